@@ -162,7 +162,11 @@ pub fn hash_of_text(text: &str) -> SecretHash {
 /// Whether two hashes are the same, in a time that does not tell where they differ.
 #[must_use]
 pub fn same(one: &SecretHash, other: &SecretHash) -> bool {
-    one.0.ct_eq(&other.0).into()
+    // By words: each comparison is a call that the compiler cannot see through.
+    let words = |hash: &SecretHash| -> [u64; 4] {
+        std::array::from_fn(|word| hash.0.as_chunks().0.get(word).copied().map_or(0, u64::from_ne_bytes))
+    };
+    words(one).ct_eq(&words(other)).into()
 }
 
 fn checksum_of(id: KeyId, secret: &[u8; SECRET_BYTES]) -> [u8; 4] {
@@ -254,6 +258,17 @@ mod tests {
             changed.replace_range(place..=place, &letter);
             prop_assume!(changed != *text);
             prop_assert!(matches!(Credential::parse(&changed), Err(Malformed::Mistyped)));
+        }
+    }
+
+    #[test]
+    fn hashes_that_differ_in_any_byte_are_not_the_same() {
+        let one = SecretHash([7; 32]);
+        assert!(same(&one, &one));
+        for byte in 0..32 {
+            let mut other = one;
+            other.0[byte] ^= 1;
+            assert!(!same(&one, &other), "{byte}");
         }
     }
 }

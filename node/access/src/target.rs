@@ -198,15 +198,17 @@ fn authority(parts: &Parts) -> Result<(HeaderValue, Cow<'_, str>), Rejection> {
 /// The host of an authority: lower case, without its port and without the dot that ends an absolute name.
 pub fn host_of(text: &str) -> Option<Cow<'_, str>> {
     let is_usual = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-');
-    if text.bytes().all(is_usual) {
-        let host = text.strip_suffix('.').unwrap_or(text);
+    let (name, rest) = text.split_at_checked(text.bytes().take_while(|byte| is_usual(*byte)).count())?;
+    let is_port = |port: &str| !port.starts_with('+') && port.parse::<u16>().is_ok();
+    if rest.is_empty() || rest.strip_prefix(':').is_some_and(is_port) {
+        let host = name.strip_suffix('.').unwrap_or(name);
         return (!host.is_empty()).then_some(Cow::Borrowed(host));
     }
     let is_plain = text.bytes().all(|byte| byte.is_ascii_alphanumeric() || matches!(byte, b'.' | b'-' | b'_'));
     let host = if is_plain {
         text
     } else {
-        // The rare forms: a port, an IPv6 address. Neither user names nor escapes.
+        // The rare forms, such as an IPv6 address. Neither user names nor escapes.
         let authority: Authority = text.parse().ok()?;
         let end = authority.host().len();
         let rest = text.get(end..)?;

@@ -4,33 +4,39 @@
 use crate::{
     caching::{self, CacheFetch, Settled},
     context::RequestContext,
-    cors,
+    cors, cost,
     filter::{self, AnswerBody, AnswerFilters, FilteredBody},
-    forward::{Body, UpstreamResponse, headers},
-    judged, limit,
+    forward::{
+        Body, UpstreamResponse,
+        headers::{self, OwnFields},
+    },
+    grpc, judged, limit,
+    memory::PooledBuffer,
     routed::RoutedRequest,
+    suspension,
     tunnel::{self, Agreed},
     unread, validate,
 };
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
-use http::{HeaderValue, Method, Response, StatusCode, header, request::Parts};
+use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::Parts};
 use resources::compile::CompiledRoute;
 use std::sync::Arc;
 
-/// What becomes of the upstream's answer, or of its failure. Also whether it leaves a part of the request's body unread.
+/// What becomes of the upstream's answer, or of its failure.
 ///
 /// # Errors
 /// If there is no answer that the client may get.
 pub(crate) fn of_upstream(
     context: &mut RequestContext,
-    routed: RoutedRequest<'_>,
+    routed: &mut RoutedRequest<'_>,
     parts: &Parts,
     answered: Result<UpstreamResponse, Rejection>,
     fetch: Option<Box<CacheFetch>>,
     wants_websocket: bool,
-) -> Result<(Response<Body>, bool), Rejection> {
-    let RoutedRequest { route, state, pool, guard, cache_target, .. } = routed;
+) -> Result<Response<Body>, Rejection> {
+    let RoutedRequest { route, state, pool, .. } = *routed;
+    let (guard, cache_target) = (routed.guard.take(), routed.cache_target.take());
     let connection = Arc::clone(&context.connection);
     let shared = &connection.worker.shared;
     if let (Some(meter), Some(pool)) = (&state.split_meter, pool) {
@@ -45,12 +51,13 @@ pub(crate) fn of_upstream(
             }
             let replaced = fetch.and_then(|fetch| fetch.failed(context, &rejection)).ok_or(rejection)?;
             context.guard = guard;
-            return Ok((stored(context, route, replaced)?, context.is_uploading()));
+            context.leaves_unread = context.is_uploading();
+            return stored(context, route, replaced);
         }
     };
     context.guard = guard;
     if let Some(call) = &mut context.call {
-        call.answered(&answer.response);
+        call.answered(answer.response.status(), || cost::fields_of(answer.response.headers()));
     }
     if answer.response.status() == StatusCode::SWITCHING_PROTOCOLS {
         if wants_websocket {
@@ -62,7 +69,7 @@ pub(crate) fn of_upstream(
         ));
     }
     // The upstream takes no more of the body than it has when it closes.
-    let leaves_unread = context.is_uploading() && unread::says_close(answer.response.headers());
+    context.leaves_unread = context.is_uploading() && unread::says_close(answer.response.headers());
     headers::clean_answer(&mut answer.response)
         .map_err(|reason| Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason))?;
     if let Some(target) = &changed {
@@ -70,29 +77,74 @@ pub(crate) fn of_upstream(
     }
     if let Some(fetch) = fetch {
         answer = match fetch.settle(context, answer) {
-            Settled::Answer(answer) => return Ok((stored(context, route, answer)?, leaves_unread)),
+            Settled::Answer(answer) => return stored(context, route, answer),
             Settled::Direct(answer) => answer,
         };
     }
     let filters = change_answer(context, route, &mut answer.response)?;
-    Ok((answer.into_response(filters), leaves_unread))
+    Ok(answer.into_response(filters))
 }
 
-/// Whether nothing looks at the fields of an answer on its way to the client, or changes them. Whatever does has its line here, but for the
-/// cost of a call, which names the fields that it reads.
-pub(crate) fn passes(context: &RequestContext, routed: &RoutedRequest<'_>, wants_websocket: bool) -> bool {
+/// Whether an answer needs nothing of [`of_upstream`]. Everything that looks up or changes its fields has a line here.
+pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, answer: &UpstreamResponse) -> bool {
     let route = routed.route;
     let is_changed = !route.headers().response.is_empty()
         || route.masks.is_some()
         || route.deprecated.is_some()
         || context.snapshot.plan.has_cors;
-    let is_read = wants_websocket
-        || context.upload.is_some()
+    let is_read = context.is_uploading()
+        || routed.state.split_meter.is_some()
         || routed.cache_target.is_some()
         || route.validation.is_some()
         || judged::are_judged(route);
     // HTTP/2 has no lines, and to `HEAD` the length of a body is told that does not come.
-    context.stream.is_none() && context.method != Method::HEAD && !is_changed && !is_read
+    let has_lines = context.stream.is_none() && answer.response.version() != Version::HTTP_2;
+    has_lines
+        && context.method != Method::HEAD
+        && !is_changed
+        && !is_read
+        && headers::may_pass(answer.response.status(), &answer.fields)
+}
+
+/// An answer whose fields go on as the lines in which they came: see [`may_pass`].
+pub(crate) fn passed(
+    context: &mut RequestContext,
+    routed: &mut RoutedRequest<'_>,
+    answer: &mut UpstreamResponse,
+) -> Response<Body> {
+    let UpstreamResponse { response: upstream, fields, .. } = answer;
+    context.guard = routed.guard.take();
+    if let Some(call) = &mut context.call {
+        call.answered(upstream.status(), || fields.iter());
+    }
+    let is_limited = !context.limited.statuses().is_empty();
+    let mut lines = PooledBuffer::take();
+    let has_date = headers::pass_fields(fields, |name| is_limited && limit::is_rate_limit_field(name), &mut lines);
+    if !has_date {
+        let worker = &context.connection.worker;
+        worker.date.write(&*worker.shared.clock, context.answered_us, &mut lines);
+    }
+    let body = AnswerBody::Upstream(std::mem::take(upstream.body_mut()));
+    let mut response = Response::new(Body::answer(FilteredBody::new(body, AnswerFilters::default())));
+    response.body_mut().lines = Some(lines);
+    *response.status_mut() = upstream.status();
+    // The reason phrase, if it is not the usual one.
+    std::mem::swap(response.extensions_mut(), upstream.extensions_mut());
+    response
+}
+
+/// The answer to a request that was refused, or whose forwarding failed.
+#[cold]
+pub(crate) fn of_rejection(context: &mut RequestContext, parts: &Parts, rejection: Rejection) -> Response<Body> {
+    suspension::count_refusal(context, &parts.headers, &rejection);
+    context.problem = Some(rejection.problem);
+    context.reason = rejection.reason;
+    context.leaves_unread = context.is_uploading();
+    if context.is_grpc {
+        grpc::refusal(rejection, context.request_id())
+    } else {
+        rejection.response(context.request_id()).map(Body::text)
+    }
 }
 
 /// Makes an answer the one that the route gives this caller. What its body goes through.
@@ -125,7 +177,7 @@ pub(crate) fn stored(
 }
 
 /// The upstream has agreed to a WebSocket: the client hears so, and then the connection is theirs.
-fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Result<(Response<Body>, bool), Rejection> {
+fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Result<Response<Body>, Rejection> {
     let unavailable = |reason| Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason);
     let (head, body) = answer.response.into_parts();
     let (upstream, idle_timeout) = body.into_upgraded().ok_or(unavailable("upgrade-broke-off"))?;
@@ -139,49 +191,41 @@ fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Res
         context.masks.cover_headers(route, response.headers_mut());
     }
     context.agreed = Some(Agreed { upstream, idle_timeout });
-    Ok((response.map(|()| Body::text(Bytes::new())), false))
+    Ok(response.map(|()| Body::text(Bytes::new())))
 }
 
-/// The answer as the client gets it. `is_bare` if it gets no body whatever it is: an answer to `HEAD`. `leaves_unread` if
-/// the rest of the request's body will not be read.
-pub(crate) fn finish(
-    mut context: Box<RequestContext>,
-    mut response: Response<Body>,
-    is_bare: bool,
-    leaves_unread: bool,
-) -> Response<Body> {
+/// Adds the gateway's own fields, and hands the context to what carries the answer to its end.
+pub(crate) fn finish(mut context: Box<RequestContext>, response: &mut Response<Body>) {
     let shared = &context.connection.worker.shared;
     let node = shared.settings.names_node.then_some(&shared.node_header);
-    headers::add_ours(response.headers_mut(), &context.request_id, node);
-    let route = context.route.and_then(|route| context.snapshot.plan.compiled.routes.get(route));
-    if let Some(deprecated) = route.and_then(|route| route.deprecated.as_ref()) {
+    let mut lines = response.body_mut().lines.take();
+    let mut ours = lines.as_deref_mut().map_or(OwnFields::Map(response.headers_mut()), OwnFields::Lines);
+    headers::add_ours(&mut ours, &context.request_id, node);
+    if let Some(limits) = context.limits() {
+        limits.fields().write(&mut ours, context.limited.statuses());
+    }
+    response.body_mut().lines = lines;
+    if let Some(deprecated) = context.route().and_then(|route| route.deprecated.as_ref()) {
         deprecated.write(response.headers_mut());
     }
     if let Some(end) = context.key_end {
         headers::warn_of_end(response.headers_mut(), end);
     }
-    if let Some(limits) = context.limits() {
-        let statuses = context.limited.statuses();
-        if !statuses.is_empty() {
-            response.body_mut().passed.remove(limit::is_of_older_draft);
-        }
-        limits.fields().write(response.headers_mut(), statuses);
-    }
     if let Some(agreed) = context.agreed.take() {
         if let Some(upgrade) = context.upgrade.take() {
             context.status = response.status().as_u16();
             upgrade.carry(context, agreed);
-            return response;
+            return;
         }
         context.status = StatusCode::SWITCHING_PROTOCOLS.as_u16();
         let connection = Arc::clone(&context.connection);
         *connection.upgraded.lock() = Some((context, agreed));
-        return response;
+        return;
     }
-    if context.connection.is_ending() || (leaves_unread && context.stream.is_none()) {
+    if context.connection.is_ending() || (context.leaves_unread && context.stream.is_none()) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
     // A refused call of gRPC is a success to HTTP.
     context.status = context.problem.map_or(response.status(), ProblemType::status).as_u16();
-    response.map(|body| body.carrying(context, is_bare))
+    response.body_mut().carry(context);
 }

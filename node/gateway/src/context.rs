@@ -7,12 +7,12 @@ use super::{
     filter::ActiveMasks,
     forward::{
         Upload,
-        headers::{self, Trace, TraceId},
+        headers::{self, Trace},
     },
     grpc,
     in_flight::RevocationGuard,
     limit::{Limited, MessageLimits, RouteLimits},
-    record,
+    memory, record,
     traces::{self, TraceNotes},
     tunnel::{Agreed, StreamUpgrade},
     worker::{Snapshot, Worker},
@@ -29,6 +29,7 @@ use connections::client_network::client_network;
 use http::{HeaderValue, Method, Uri, Version, header, request::Parts};
 use machine::{At, Name, Wall, key::KeyId};
 use resources::compile::CompiledRoute;
+use smallvec::SmallVec;
 use std::{
     net::IpAddr,
     sync::{Arc, atomic::Ordering},
@@ -47,8 +48,12 @@ pub(crate) struct RequestContext {
     pub(crate) stage: Stage,
     /// Whether it is a call of gRPC, which reads refusals in its own way.
     pub(crate) is_grpc: bool,
-    pub(crate) request_id: HeaderValue,
-    pub(crate) trace_id: TraceId,
+    /// Which fields it came with.
+    pub(crate) seen: FieldsSeen,
+    /// Visible ASCII.
+    pub(crate) request_id: SmallVec<[u8; 32]>,
+    /// The trace that it belongs to, recorded or not.
+    pub(crate) trace_parent: Trace,
     /// What its trace will tell, if it is recorded.
     pub(crate) trace: Option<Box<TraceNotes>>,
     pub(crate) client: IpAddr,
@@ -98,6 +103,8 @@ pub(crate) struct RequestContext {
     pub(crate) bytes_out: u64,
     /// The client among whose requests in flight it counts, if they are counted.
     pub(crate) counted: Option<IpAddr>,
+    /// Whether a part of its body will never be read, so that the connection must end behind the answer.
+    pub(crate) leaves_unread: bool,
     /// Whether the answer was given to its last byte.
     pub(crate) finished: bool,
     /// How often its credential was looked into before it could be judged: see [`crate::resolve`].
@@ -111,14 +118,11 @@ pub(crate) struct RequestContext {
 }
 
 impl RequestContext {
-    /// Begins a request whose head has come. Also the trace that it belongs to.
-    pub(crate) fn begin(
-        connection: Arc<Connection>,
-        stream: Option<Arc<Stream>>,
-        parts: &Parts,
-        seen: FieldsSeen,
-    ) -> (Box<Self>, Trace) {
+    /// Begins a request whose head has come.
+    pub(crate) fn begin(connection: Arc<Connection>, stream: Option<Arc<Stream>>, parts: &mut Parts) -> Box<Self> {
         let worker = &connection.worker;
+        let upgrade = stream.as_ref().and_then(|_| StreamUpgrade::read(parts, &worker.random));
+        let seen = FieldsSeen::of(&parts.headers);
         let shared = &worker.shared;
         // The order matters to the letter: the real clock after the request has begun, then the lease, then the view. A view
         // that was read before the lease can be older than a lease that was renewed in between, and a clock that was read
@@ -132,11 +136,10 @@ impl RequestContext {
         }
         shared.in_flight.fetch_add(1, Ordering::Relaxed);
         let kept = if connection.is_trusted { headers::kept_request_id(&parts.headers) } else { None };
-        let request_id = kept.unwrap_or_else(|| {
-            let id = headers::hex_id([worker.random.next(), worker.random.next()]);
-            HeaderValue::from_bytes(&id).unwrap_or(HeaderValue::from_static(""))
-        });
-        let request_id = headers::unique(request_id);
+        let request_id = match kept {
+            Some(kept) => SmallVec::from_slice(kept.as_bytes()),
+            None => SmallVec::from_buf(headers::hex_id([worker.random.next(), worker.random.next()])),
+        };
         let client = if connection.is_trusted {
             headers::client_address(&parts.headers, connection.peer, |address| connection::is_trusted(worker, address))
         } else {
@@ -145,18 +148,20 @@ impl RequestContext {
         let (trace, notes) = traces::begin(worker, parts, seen);
         let origin =
             if seen.origin && snapshot.plan.has_cors { parts.headers.get(header::ORIGIN).cloned() } else { None };
-        let context = Box::new(Self {
+        let (is_grpc, method, uri) = (grpc::is_call(parts), parts.method.clone(), parts.uri.clone());
+        memory::boxed(|| Self {
             snapshot,
             has_lease,
             stage: Stage::Route,
-            is_grpc: grpc::is_call(parts),
+            is_grpc,
+            seen,
             request_id,
-            trace_id: trace.id,
+            trace_parent: trace,
             trace: notes,
             client,
             origin,
-            method: parts.method.clone(),
-            uri: parts.uri.clone(),
+            method,
+            uri,
             canonical: None,
             route: None,
             consumer: None,
@@ -178,9 +183,10 @@ impl RequestContext {
             guard: None,
             agreed: None,
             exchange: None,
-            upgrade: None,
+            upgrade,
             bytes_out: 0,
             counted: None,
+            leaves_unread: false,
             finished: false,
             resolved: 0,
             decided: None,
@@ -189,8 +195,7 @@ impl RequestContext {
             answered_us: 0,
             connection,
             stream,
-        });
-        (context, trace)
+        })
     }
 
     /// The path for the log: without its query, which may hold anything.
@@ -199,7 +204,7 @@ impl RequestContext {
     }
 
     pub(crate) fn request_id(&self) -> &str {
-        self.request_id.to_str().unwrap_or_default()
+        str::from_utf8(&self.request_id).unwrap_or_default()
     }
 
     /// Begins with the lease and the view that are in force now. The order matters as it does in [`Self::begin`].
@@ -297,9 +302,9 @@ impl Drop for RequestContext {
             self.connection.worker.shared.client_requests.leave(client);
         }
         let now_us = self.connection.worker.shared.clock.boot_us();
-        if let Some(mut call) = self.call.take() {
-            call.settle(&self.connection.worker, cost::may_have_reached(self), now_us);
-            self.call = Some(call);
+        let reached = self.call.is_some() && cost::may_have_reached(self);
+        if let Some(call) = &mut self.call {
+            call.settle(&self.connection.worker, reached, now_us);
         }
         record::record(self, now_us);
     }

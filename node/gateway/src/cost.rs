@@ -7,7 +7,7 @@
 
 use crate::{
     caching::CacheUse, context::RequestContext, filter, forward::UploadBody, in_flight::RevocationGuard,
-    limit::HeldCosts, listen::client_body::ClientBody, routed::RoutedRequest, upload, validate::read_whole,
+    limit::HeldCosts, listen::client_body::ClientBody, memory, routed::RoutedRequest, upload, validate::read_whole,
     worker::Worker,
 };
 use access::{
@@ -16,7 +16,7 @@ use access::{
 };
 use bytes::Bytes;
 use costs::{AnswerScanner, Decimal, FoundValue, PriceTable, Quantity, ValuePath, ValueScanner};
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
+use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body::Body as _;
 use machine::Name;
 use metrics::{Counter, counter};
@@ -196,11 +196,13 @@ fn note(
 ) -> Result<(), Rejection> {
     let known = |quantity: &Quantity| match quantity {
         Quantity::Field(path) => scanner?.number(path),
-        Quantity::Header(name) => number_of(headers, name),
+        Quantity::Header(name) => number_of(fields_of(headers), name),
         Quantity::Bytes(per) => Some(Quantity::length(length, *per)),
         _ => None,
     };
-    let mut asked = SmallVec::new();
+    let shared = Arc::clone(costs);
+    let mut call =
+        memory::boxed(|| MeteredCall { costs: shared, asked: SmallVec::new(), held: SmallVec::new(), answer: None });
     for cost in &costs.costs {
         let (tokens, prices) = match cost.reserves {
             Some(tokens) => (tokens, None),
@@ -213,10 +215,9 @@ fn note(
                 (tokens, prices)
             }
         };
-        asked.push(Asked { place: cost.place, tokens: tokens.max(1), used: None, prices });
+        call.asked.push(Asked { place: cost.place, tokens: tokens.max(1), used: None, prices });
     }
-    let call = MeteredCall { costs: Arc::clone(costs), asked, held: SmallVec::new(), answer: None };
-    context.call = Some(Box::new(call));
+    context.call = Some(call);
     Ok(())
 }
 
@@ -253,11 +254,22 @@ async fn read(
     }
 }
 
-/// The largest number in the headers of this name.
-fn number_of(headers: &HeaderMap, name: &HeaderName) -> Option<Decimal> {
-    // Most have none: that takes one look.
-    headers.get(name)?;
-    headers.get_all(name).iter().filter_map(|value| value.to_str().ok()?.trim().parse::<Decimal>().ok()).max()
+/// The name and the value of a header or trailer.
+type Field<'f> = (&'f [u8], &'f [u8]);
+
+/// The fields of a map, as a call reads them.
+pub(crate) fn fields_of(headers: &HeaderMap) -> impl Iterator<Item = Field<'_>> {
+    headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()))
+}
+
+/// The values of the fields of this name.
+fn values_of<'f>(fields: impl Iterator<Item = Field<'f>>, name: &str) -> impl Iterator<Item = &'f [u8]> {
+    fields.filter(move |(other, _)| other.eq_ignore_ascii_case(name.as_bytes())).map(|(_, value)| value)
+}
+
+/// The largest number in the fields of this name.
+fn number_of<'f>(fields: impl Iterator<Item = Field<'f>>, name: &HeaderName) -> Option<Decimal> {
+    values_of(fields, name.as_str()).filter_map(|value| str::from_utf8(value.trim_ascii()).ok()?.parse().ok()).max()
 }
 
 impl MeteredCall {
@@ -290,32 +302,23 @@ impl MeteredCall {
         }
     }
 
-    /// Whether it looks at the field of this name in an answer.
-    pub(crate) fn reads(&self, name: &[u8]) -> bool {
-        let is = |field: &HeaderName| name.eq_ignore_ascii_case(field.as_str().as_bytes());
-        self.costs.of_head.iter().any(|quantity| matches!(quantity, Quantity::Header(field) if is(field)))
-            || (self.costs.counts_answer && (is(&header::CONTENT_TYPE) || is(&header::CONTENT_ENCODING)))
-    }
-
-    /// The upstream has begun to answer.
-    pub(crate) fn answered<B>(&mut self, response: &Response<B>) {
+    /// The upstream has begun to answer, with these fields.
+    pub(crate) fn answered<'f, I: Iterator<Item = Field<'f>>>(&mut self, status: StatusCode, fields: impl Fn() -> I) {
         // What follows is another protocol, of which nothing is known.
-        if response.status() == StatusCode::SWITCHING_PROTOCOLS {
+        if status == StatusCode::SWITCHING_PROTOCOLS {
             return;
         }
-        let headers = response.headers();
         let scanner = self.costs.counts_answer.then(|| {
-            let media = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-            let is_readable = headers.get(header::CONTENT_ENCODING).is_none_or(|coding| coding == "identity");
-            Box::new(AnswerScanner::new(&self.costs.of_answer, media, is_readable))
+            let media = values_of(fields(), "content-type").next().and_then(|media| str::from_utf8(media).ok());
+            let is_readable = values_of(fields(), "content-encoding").next().is_none_or(|coding| coding == b"identity");
+            Box::new(AnswerScanner::new(&self.costs.of_answer, media.unwrap_or_default(), is_readable))
         });
-        let is_error = response.status().as_u16() >= 400;
-        let mut answer = SeenAnswer { scanner, is_error, fields: SmallVec::new() };
-        answer.note(&self.costs, headers, false);
-        self.answer = Some(answer);
+        let answer = SeenAnswer { scanner, is_error: status.as_u16() >= 400, fields: SmallVec::new() };
+        self.answer.insert(answer).note(&self.costs, fields, false);
     }
 
     /// A piece of the answer's body has come. Whether the answer may go on.
+    #[inline]
     pub(crate) fn see(&mut self, data: &Bytes) -> bool {
         let Some(answer) = &mut self.answer else { return true };
         if let Some(scanner) = &mut answer.scanner {
@@ -337,7 +340,7 @@ impl MeteredCall {
     /// The answer's trailers have come.
     pub(crate) fn see_trailers(&mut self, trailers: &HeaderMap) {
         if let Some(answer) = &mut self.answer {
-            answer.note(&self.costs, trailers, true);
+            answer.note(&self.costs, || fields_of(trailers), true);
         }
     }
 
@@ -355,8 +358,13 @@ impl MeteredCall {
         if let Some(scanner) = self.answer.as_mut().and_then(|answer| answer.scanner.as_mut()) {
             scanner.finish();
         }
-        for (cost, asked) in self.costs.costs.iter().zip(&mut self.asked) {
-            let Some(held) = self.held.iter().position(|held| held.place == cost.place) else { continue };
+        while let Some(held) = self.held.pop() {
+            let mut told = self.costs.costs.iter().zip(&mut self.asked);
+            let Some((cost, asked)) = told.find(|(cost, _)| cost.place == held.place) else {
+                // A fixed cost of a call that was never admitted: the client has gone while it waited.
+                held.settle(0, worker, now_us);
+                continue;
+            };
             let (tokens, prices) = (asked.tokens, asked.prices.as_deref());
             let used = match &self.answer {
                 None if !reached => 0,
@@ -373,16 +381,13 @@ impl MeteredCall {
                 Some(owed) => cost.owed.increment(owed),
             }
             asked.used = Some(used);
-            self.held.swap_remove(held).settle(used, worker, now_us);
-        }
-        // Of a call that was never admitted: the client has gone while it waited.
-        for rest in self.held.drain(..) {
-            rest.settle(0, worker, now_us);
+            held.settle(used, worker, now_us);
         }
     }
 }
 
 impl SeenAnswer {
+    #[inline]
     fn known(&self, costs: &ToldCosts, quantity: &Quantity) -> Option<Decimal> {
         let is_it = |place: usize| costs.of_head.get(place) == Some(quantity);
         let field = || self.fields.iter().find(|(place, _)| is_it(*place)).map(|(_, number)| *number);
@@ -390,14 +395,19 @@ impl SeenAnswer {
     }
 
     /// Notes what headers or trailers tell.
-    fn note(&mut self, costs: &ToldCosts, headers: &HeaderMap, are_trailers: bool) {
+    fn note<'f, I: Iterator<Item = Field<'f>>>(
+        &mut self,
+        costs: &ToldCosts,
+        fields: impl Fn() -> I,
+        are_trailers: bool,
+    ) {
         for (place, quantity) in costs.of_head.iter().enumerate() {
             let name = match quantity {
                 Quantity::Header(name) if !are_trailers => name,
                 Quantity::Trailer(name) if are_trailers => name,
                 _ => continue,
             };
-            if let Some(number) = number_of(headers, name) {
+            if let Some(number) = number_of(fields(), name) {
                 self.fields.push((place, number));
             }
         }

@@ -211,6 +211,7 @@ pub(crate) enum FilterError {
 }
 
 impl FilteredBody {
+    #[inline]
     pub(crate) fn new(incoming: AnswerBody, filters: AnswerFilters) -> Self {
         Self { incoming, masker: filters.masker.map(Box::new), check: filters.check }
     }

@@ -24,7 +24,6 @@ mod mirror;
 mod pinned;
 mod pool;
 mod proxy_protocol;
-mod repeat;
 mod throttle;
 mod upstream_body;
 
@@ -40,12 +39,12 @@ pub(crate) use pool::UpstreamPool;
 pub use throttle::UpstreamLoad;
 pub(crate) use upstream_body::UpstreamBody;
 
-use super::{Worker, context::RequestContext, overload, traces::TracedStage};
+use super::{Worker, batch, context::RequestContext, overload, traces::TracedStage};
 use access::problem::{ProblemType, Rejection};
 use begun::BegunBody;
 use connect::{ConnectError, ConnectOptions};
 use deadline::Watch;
-use http::{HeaderMap, Method, Request, Response, Uri, Version, header};
+use http::{HeaderMap, Method, Response, Uri, header, request::Parts};
 use pool::{PooledConnection, SendFailure, Taken, TargetSet, Wanted};
 use std::{sync::Arc, task::Poll, time::Duration};
 use strict_http::http1::answer::FieldLines;
@@ -55,14 +54,25 @@ const ATTEMPTS_MAX: usize = 6;
 /// Idle connections that one request tries; after that it makes its own.
 const IDLE_ATTEMPTS_MAX: usize = 2;
 
-/// What is to be sent.
-pub(crate) struct UpstreamRequest {
-    pub(crate) method: Method,
+/// The head of a request, as HTTP/1.1 has it. It stays as it is when it is sent, so it can be sent again.
+pub(crate) struct UpstreamHead<'r> {
+    pub(crate) method: &'r Method,
     /// Path and query alone.
-    pub(crate) uri: Uri,
-    pub(crate) headers: HeaderMap,
-    /// Fields that are written already, as HTTP/1 has them: see [`headers::for_upstream`].
+    pub(crate) uri: &'r Uri,
+    pub(crate) headers: &'r mut HeaderMap,
+    /// Fields that are written already: see [`headers::OwnFields`]. Empty if [`UpstreamPool::can_share`] is true.
     pub(crate) lines: Vec<u8>,
+}
+
+impl<'r> From<&'r mut Parts> for UpstreamHead<'r> {
+    fn from(parts: &'r mut Parts) -> Self {
+        Self { method: &parts.method, uri: &parts.uri, headers: &mut parts.headers, lines: Vec::new() }
+    }
+}
+
+/// What is to be sent.
+pub(crate) struct UpstreamRequest<'r> {
+    pub(crate) head: UpstreamHead<'r>,
     pub(crate) body: UploadBody,
     /// Whether `Host` says anything.
     pub(crate) has_host: bool,
@@ -72,8 +82,6 @@ pub(crate) struct UpstreamRequest {
     pub(crate) affinity: u64,
     /// How long the upstream may take to begin its answer.
     pub(crate) response_timeout: Duration,
-    /// Whether nothing changes the fields of its answer, or looks at them, but the call's cost.
-    pub(crate) passes_answer: bool,
     /// What another upstream gets of it.
     pub(crate) mirrored: Option<Box<MirroredRequest>>,
 }
@@ -81,193 +89,194 @@ pub(crate) struct UpstreamRequest {
 /// An upstream's answer, of which the head has come.
 pub(crate) struct UpstreamResponse {
     pub(crate) response: Response<UpstreamBody>,
-    /// Fields that go on as they came, where nothing looks at them: see [`headers::read_answer`].
-    passed: FieldLines,
+    /// Its fields, if it came over HTTP/1, until [`Self::read_fields`] moves them into the response.
+    pub(crate) fields: FieldLines,
     /// What has been read of the body, if something judges it.
     begun: Option<Box<BegunBody>>,
 }
 
+/// Fields for which the map of an answer has room besides the upstream's: those that the gateway adds.
+const OWN_FIELDS_USUAL: usize = 5;
+
+impl UpstreamResponse {
+    fn new(answer: Response<FieldLines>, body: UpstreamBody) -> Self {
+        let (head, fields) = answer.into_parts();
+        Self { response: Response::from_parts(head, body), fields, begun: None }
+    }
+
+    /// Reads the fields into the map of the response, where they can be looked up and changed.
+    pub(crate) fn read_fields(&mut self) {
+        let (fields, headers) = (std::mem::take(&mut self.fields), self.response.headers_mut());
+        headers.reserve(fields.iter().len() + OWN_FIELDS_USUAL);
+        fields.read(headers);
+    }
+}
+
 /// Sends a request and waits for the head of its answer.
-///
-/// Not an `async fn`: the request would have two places in its future.
-pub(crate) fn forward(
+pub(crate) async fn forward(
     context: &mut RequestContext,
     pool: &Arc<UpstreamPool>,
-    outgoing: UpstreamRequest,
-) -> impl Future<Output = Result<UpstreamResponse, Rejection>> {
+    request: &mut UpstreamRequest<'_>,
+) -> Result<UpstreamResponse, Rejection> {
+    let UpstreamRequest { has_host, logs_in, affinity, response_timeout, .. } = *request;
+    let UpstreamRequest { head, body, mirrored, .. } = request;
     let worker = Arc::clone(&context.connection.worker);
     let may_be_link_local = worker.shared.settings.link_local_upstreams;
-    let watch = worker.deadlines.watch(outgoing.response_timeout);
-    let may_repeat = outgoing.method.is_idempotent() && outgoing.body.is_empty();
-    let UpstreamRequest { has_host, logs_in, affinity, response_timeout, passes_answer, mirrored, .. } = outgoing;
-    let mut lines = outgoing.lines;
-    let mut request = Request::new(outgoing.body);
-    *request.method_mut() = outgoing.method;
-    *request.uri_mut() = outgoing.uri;
-    *request.version_mut() = Version::HTTP_11;
-    *request.headers_mut() = outgoing.headers;
-    async move {
-        let found = if pool.upstream().targets.is_empty() {
-            // Boxed: its names were applied a moment ago.
-            Box::pin(discovery::found(&worker, Arc::clone(&context.snapshot), context.route, pool)).await
-        } else {
-            None
-        };
-        let pool = found.as_ref().unwrap_or(pool);
-        let upstream = Arc::clone(pool.upstream());
-        // A connection that says whose it is serves no other client.
-        let logs_in = logs_in || upstream.proxy_protocol.is_some();
-        let may_share = pool.can_share() && !logs_in && !request.headers().contains_key(header::UPGRADE);
-        // A whole refusal is larger, and this lives as long as the request waits.
-        let mut failure = (ProblemType::UpstreamUnavailable { sent: false }, "no-target");
-        let mut has_waited = false;
-        let mut retries: u8 = 0;
-        // Nearly always none.
-        let mut tried: Option<Box<TargetSet>> = None;
-        overload::shed_for_upstream(&worker, || pool.busy())?;
-        // A call of gRPC can expect an answer to its first message.
-        if let Some(upload) = context.upload.as_ref().filter(|_| !(context.is_grpc && may_share)) {
-            let waiting =
-                buffer::buffer_body(request.body_mut(), &watch, pool, context.counted_client(), response_timeout);
-            if let Err(refused) = Box::pin(waiting).await {
-                let broken = || upload.refusal().unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off"));
-                return Err(refused.unwrap_or_else(broken));
-            }
-            watch.rearm(response_timeout);
-            has_waited = true;
+    let watch = worker.deadlines.watch(response_timeout);
+    let may_repeat = head.method.is_idempotent() && body.is_empty();
+    let found = if pool.upstream().targets.is_empty() {
+        // Boxed: its names were applied a moment ago.
+        Box::pin(discovery::found(&worker, Arc::clone(&context.snapshot), context.route, pool)).await
+    } else {
+        None
+    };
+    let pool = found.as_ref().unwrap_or(pool);
+    let upstream = pool.upstream();
+    // A connection that says whose it is serves no other client.
+    let logs_in = logs_in || upstream.proxy_protocol.is_some();
+    let may_share = pool.can_share() && !logs_in && !head.headers.contains_key(header::UPGRADE);
+    // A whole refusal is larger, and this lives as long as the request waits.
+    let mut failure = (ProblemType::UpstreamUnavailable { sent: false }, "no-target");
+    let mut has_waited = false;
+    let mut retries: u8 = 0;
+    // Nearly always none.
+    let mut tried: Option<Box<TargetSet>> = None;
+    overload::shed_for_upstream(&worker, || pool.busy())?;
+    // A call of gRPC can expect an answer to its first message.
+    if let Some(upload) = context.upload.as_ref().filter(|_| !(context.is_grpc && may_share)) {
+        let waiting = buffer::buffer_body(body, &watch, pool, context.counted_client(), response_timeout);
+        if let Err(refused) = Box::pin(waiting).await {
+            let broken = || upload.refusal().unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off"));
+            return Err(refused.unwrap_or_else(broken));
         }
-
-        let mut place = match pool.targets().throttle() {
-            // Boxed for those whose upstream gets all that comes.
-            Some(throttle) => Some(Box::pin(throttle.enter(throttle::rank(context), &worker.shared)).await?),
-            None => None,
-        };
-
-        if let Some(mirrored) = mirrored {
-            mirrored.send(context, request.method(), request.uri(), request.body());
-        }
-
-        for attempt in 0..ATTEMPTS_MAX {
-            if attempt > 0 {
-                pool.repeated.increment(1);
-            }
-            context.enter(TracedStage::Upstream);
-            let now_us = if attempt == 0 && !has_waited { context.decided_us } else { worker.shared.clock.boot_us() };
-            let pinned = context.connection.pinned.take(pool);
-            let is_pinned = logs_in || pinned.is_some();
-            let taken = match pinned {
-                Some(lease) => Taken::Idle(lease),
-                None => {
-                    let (fresh, client) = (attempt >= IDLE_ATTEMPTS_MAX, context.counted_client());
-                    let tried = tried.as_deref().copied().unwrap_or_default();
-                    pool.take(now_us, Wanted { client, fresh, may_share, affinity, tried })
-                }
-            };
-            let mut lease = match taken {
-                Taken::Idle(lease) => lease,
-                Taken::Connect(permit) => {
-                    // Boxed: what a handshake needs would make every request's future several times as large, and it is
-                    // moved.
-                    let connecting = {
-                        let ends_us = now_us.saturating_add(upstream.connection_age_us(worker.random.next()));
-                        let client = context.client;
-                        let options = ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client };
-                        Box::pin(connect::connect(permit, upstream.connect_timeout, options))
-                    };
-                    match connecting.await {
-                        Ok(lease) => {
-                            pool.connected.increment(u64::from(!lease.is_reused()));
-                            lease
-                        }
-                        Err(ConnectError { target, timed_out, reason }) => {
-                            pool.refused.increment(1);
-                            tried.get_or_insert_default().insert(target);
-                            if pool.targets().unreachable(target, reason, worker.shared.clock.boot_us()) {
-                                worker.shared.target_checks.notify_one();
-                            }
-                            context.upstream = upstream.targets.get(target).map(|target| target.text.clone());
-                            let problem = if timed_out {
-                                ProblemType::UpstreamTimeout
-                            } else {
-                                ProblemType::UpstreamUnavailable { sent: false }
-                            };
-                            failure = (problem, reason);
-                            context.leave_failed(reason);
-                            continue;
-                        }
-                    }
-                }
-                Taken::Full(reason) => return Err(Rejection::new(ProblemType::Overloaded, reason)),
-                Taken::NoTarget => break,
-            };
-            if is_pinned {
-                lease.pin_to(&context.connection);
-            }
-            let target = upstream.targets.get(lease.target());
-            context.upstream = target.map(|target| target.text.clone());
-            if attempt > 0 {
-                http2::restore(&mut request);
-            }
-            if let Some(target) = target.filter(|_| !upstream.keeps_host || !has_host) {
-                request.headers_mut().insert(header::HOST, target.authority.clone());
-            }
-            context.trace_attempt(&upstream.name, request.headers_mut());
-            lease.begin(request, &lines, target, may_repeat);
-            match wait_for_answer(&mut lease, &watch, context.upload.as_deref(), response_timeout).await {
-                Ok(response) => {
-                    context.answered_us = worker.shared.clock.boot_us();
-                    context.trace_answer(response.status());
-                    // An error that comes fast does not make the upstream look idle.
-                    if let Some(place) = place.take().filter(|_| !response.status().is_server_error()) {
-                        place.answered(&worker.shared);
-                    }
-                    pool.targets().answered(lease.target(), now_us);
-                    pool.note_answer(lease.target(), response.status(), context.answered_us.saturating_sub(now_us));
-                    let is_read = |name: &[u8]| context.call.as_ref().is_some_and(|call| call.reads(name));
-                    let (head, passed) = headers::read_answer(response, passes_answer, is_read);
-                    let body = UpstreamBody::new(lease, watch, upstream.idle_timeout, context.answered_us);
-                    return Ok(UpstreamResponse { response: head.map(|()| body), passed, begun: None });
-                }
-                Err(SendFailure::NotSent(unsent)) => request = *unsent,
-                Err(SendFailure::TimedOut) => {
-                    lease.give_up();
-                    if let Some(place) = place.take() {
-                        place.answered(&worker.shared);
-                    }
-                    no_answer(&worker, pool, lease.target(), "no-answer-in-time");
-                    return Err(Rejection::new(ProblemType::UpstreamTimeout, "no-answer-in-time"));
-                }
-                Err(SendFailure::Malformed(reason)) => {
-                    return Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason));
-                }
-                Err(SendFailure::Broken) => {
-                    if let Some(refusal) = context.upload.as_ref().and_then(|upload| upload.refusal()) {
-                        return Err(refusal);
-                    }
-                    let may_go_on = lease.may_have_been_closed() || {
-                        no_answer(&worker, pool, lease.target(), "closed-without-answer");
-                        failure = (ProblemType::UpstreamUnavailable { sent: true }, "closed-without-answer");
-                        if upstream.targets.len() > 1 {
-                            tried.get_or_insert_default().insert(lease.target());
-                        }
-                        retries += 1;
-                        u32::from(retries) <= upstream.retries && pool.may_retry()
-                    };
-                    let head = if may_repeat && may_go_on { lease.take_head() } else { Vec::new() };
-                    let Some(again) = repeat::read_head(&head) else {
-                        let problem = ProblemType::UpstreamUnavailable { sent: true };
-                        return Err(Rejection::new(problem, "closed-without-answer"));
-                    };
-                    context.leave_failed("closed-without-answer");
-                    request = again;
-                    // It has them among its fields.
-                    lines.clear();
-                }
-            }
-        }
-        let (problem, reason) = failure;
-        Err(Rejection::new(problem, reason))
+        watch.rearm(response_timeout);
+        has_waited = true;
     }
+
+    let mut place = match pool.targets().throttle() {
+        // Boxed for those whose upstream gets all that comes.
+        Some(throttle) => Some(Box::pin(throttle.enter(throttle::rank(context), &worker.shared)).await?),
+        None => None,
+    };
+
+    if let Some(mirrored) = mirrored.take() {
+        mirrored.send(context, head.method, head.uri, body);
+    }
+
+    for attempt in 0..ATTEMPTS_MAX {
+        if attempt > 0 {
+            pool.repeated.increment(1);
+        }
+        context.enter(TracedStage::Upstream);
+        let now_us = if attempt == 0 && !has_waited { context.decided_us } else { worker.shared.clock.boot_us() };
+        let pinned = context.connection.pinned.take(pool);
+        let is_pinned = logs_in || pinned.is_some();
+        let taken = match pinned {
+            Some(lease) => Taken::Idle(lease),
+            None => {
+                let (fresh, client) = (attempt >= IDLE_ATTEMPTS_MAX, context.counted_client());
+                let tried = tried.as_deref().copied().unwrap_or_default();
+                pool.take(now_us, Wanted { client, fresh, may_share, affinity, tried })
+            }
+        };
+        let mut lease = match taken {
+            Taken::Idle(lease) => lease,
+            Taken::Connect(permit) => {
+                // Boxed: what a handshake needs would make every request's future several times as large, and it is
+                // moved.
+                let connecting = {
+                    let ends_us = now_us.saturating_add(upstream.connection_age_us(worker.random.next()));
+                    let client = context.client;
+                    let options = ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client };
+                    Box::pin(connect::connect(permit, upstream.connect_timeout, options))
+                };
+                match connecting.await {
+                    Ok(lease) => {
+                        pool.connected.increment(u64::from(!lease.is_reused()));
+                        lease
+                    }
+                    Err(ConnectError { target, timed_out, reason }) => {
+                        pool.refused.increment(1);
+                        tried.get_or_insert_default().insert(target);
+                        if pool.targets().unreachable(target, reason, worker.shared.clock.boot_us()) {
+                            worker.shared.target_checks.notify_one();
+                        }
+                        context.upstream = upstream.targets.get(target).map(|target| target.text.clone());
+                        let problem = if timed_out {
+                            ProblemType::UpstreamTimeout
+                        } else {
+                            ProblemType::UpstreamUnavailable { sent: false }
+                        };
+                        failure = (problem, reason);
+                        context.leave_failed(reason);
+                        continue;
+                    }
+                }
+            }
+            Taken::Full(reason) => return Err(Rejection::new(ProblemType::Overloaded, reason)),
+            Taken::NoTarget => break,
+        };
+        if is_pinned {
+            lease.pin_to(&context.connection);
+        }
+        let target = upstream.targets.get(lease.target());
+        context.upstream = target.map(|target| target.text.clone());
+        if let Some(target) = target.filter(|_| !upstream.keeps_host || !has_host) {
+            head.headers.insert(header::HOST, target.authority.clone());
+        }
+        context.trace_attempt(&upstream.name, head.headers);
+        lease.begin(head, std::mem::replace(body, UploadBody::empty()), target);
+        if !lease.is_shared() {
+            batch::join().await;
+        }
+        match wait_for_answer(&mut lease, &watch, context.upload.as_deref(), response_timeout).await {
+            Ok(response) => {
+                context.answered_us = worker.shared.clock.boot_us();
+                context.trace_answer(response.status());
+                // An error that comes fast does not make the upstream look idle.
+                if let Some(place) = place.take().filter(|_| !response.status().is_server_error()) {
+                    place.answered(&worker.shared);
+                }
+                pool.targets().answered(lease.target(), now_us);
+                pool.note_answer(lease.target(), response.status(), context.answered_us.saturating_sub(now_us));
+                let body = UpstreamBody::new(lease, watch, upstream.idle_timeout, context.answered_us);
+                return Ok(UpstreamResponse::new(response, body));
+            }
+            Err(SendFailure::NotSent(unsent)) => *body = unsent,
+            Err(SendFailure::TimedOut) => {
+                lease.give_up();
+                if let Some(place) = place.take() {
+                    place.answered(&worker.shared);
+                }
+                no_answer(&worker, pool, lease.target(), "no-answer-in-time");
+                return Err(Rejection::new(ProblemType::UpstreamTimeout, "no-answer-in-time"));
+            }
+            Err(SendFailure::Malformed(reason)) => {
+                return Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason));
+            }
+            Err(SendFailure::Broken) => {
+                if let Some(refusal) = context.upload.as_ref().and_then(|upload| upload.refusal()) {
+                    return Err(refusal);
+                }
+                let may_go_on = lease.may_have_been_closed() || {
+                    no_answer(&worker, pool, lease.target(), "closed-without-answer");
+                    failure = (ProblemType::UpstreamUnavailable { sent: true }, "closed-without-answer");
+                    if upstream.targets.len() > 1 {
+                        tried.get_or_insert_default().insert(lease.target());
+                    }
+                    retries += 1;
+                    u32::from(retries) <= upstream.retries && pool.may_retry()
+                };
+                if !may_repeat || !may_go_on {
+                    let problem = ProblemType::UpstreamUnavailable { sent: true };
+                    return Err(Rejection::new(problem, "closed-without-answer"));
+                }
+                context.leave_failed("closed-without-answer");
+            }
+        }
+    }
+    let (problem, reason) = failure;
+    Err(Rejection::new(problem, reason))
 }
 
 /// Notes that a target has taken a request and not answered it.
@@ -279,14 +288,14 @@ fn no_answer(worker: &Worker, pool: &UpstreamPool, target: usize, reason: &'stat
 }
 
 /// Sends the request that a connection has begun, and waits for the head of its answer.
-async fn wait_for_answer(
+fn wait_for_answer(
     lease: &mut PooledConnection,
     watch: &Watch,
     upload: Option<&Upload>,
     timeout: Duration,
-) -> Result<Response<FieldLines>, SendFailure> {
+) -> impl Future<Output = Result<Response<FieldLines>, SendFailure>> {
     let mut seen = 0;
-    std::future::poll_fn(|cx| {
+    std::future::poll_fn(move |cx| {
         if let Poll::Ready(answered) = lease.poll_answer(cx) {
             return Poll::Ready(answered);
         }
@@ -302,5 +311,4 @@ async fn wait_for_answer(
         }
         Poll::Pending
     })
-    .await
 }

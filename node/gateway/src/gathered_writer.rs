@@ -1,6 +1,7 @@
 //! Gathers what an HTTP/2 connection writes, and sends it when the connection has nothing more to write for now. hyper flushes after
 //! each frame of a body, so that eight streams which answer at the same time would be eight writes.
 
+use crate::memory::PooledBuffer;
 use parking_lot::Mutex;
 use std::{
     io::{self, IoSlice},
@@ -18,7 +19,7 @@ pub(crate) struct GatheredWriter<S>(Arc<Mutex<Gathered<S>>>);
 
 struct Gathered<S> {
     stream: S,
-    bytes: Vec<u8>,
+    bytes: PooledBuffer,
     /// So many of these have been sent.
     sent: usize,
     is_flushed: bool,
@@ -32,7 +33,7 @@ pub(crate) struct Gathering<'c, F, S> {
 
 impl<S> GatheredWriter<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(Gathered { stream, bytes: Vec::new(), sent: 0, is_flushed: true })))
+        Self(Arc::new(Mutex::new(Gathered { stream, bytes: PooledBuffer::default(), sent: 0, is_flushed: true })))
     }
 
     /// Another handle to the same stream.
@@ -74,7 +75,7 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
             return Pin::new(&mut self.stream).poll_write_vectored(cx, pieces);
         }
         for piece in pieces {
-            self.bytes.extend_from_slice(piece);
+            self.bytes.allocated().extend_from_slice(piece);
         }
         Poll::Ready(Ok(length))
     }
@@ -88,7 +89,7 @@ impl<S: AsyncWrite + Unpin> Gathered<S> {
             }
         }
         // Most connections rest most of the time, and keep no room for what they may send next.
-        (self.bytes, self.sent) = (Vec::new(), 0);
+        (self.bytes, self.sent) = Default::default();
         if !self.is_flushed {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
             self.is_flushed = true;

@@ -155,11 +155,11 @@ impl RequestsInFlight {
 ///
 /// # Errors
 /// It has; the future is dropped, and with it whatever it had under way.
-pub(crate) async fn unless_cut<T>(
+pub(crate) fn unless_cut<T>(
     guard: Option<&RevocationGuard>,
     mut future: Pin<&mut impl Future<Output = T>>,
-) -> Result<T, Rejection> {
-    std::future::poll_fn(|cx| {
+) -> impl Future<Output = Result<T, Rejection>> {
+    std::future::poll_fn(move |cx| {
         // First, and not only when there is nothing to do: what never pauses would never be asked.
         if guard.is_some_and(RevocationGuard::is_cut) {
             return Poll::Ready(Err(Rejection::new(ProblemType::Unauthenticated, CUT)));
@@ -172,7 +172,6 @@ pub(crate) async fn unless_cut<T>(
             _ => Poll::Pending,
         }
     })
-    .await
 }
 
 impl RevocationGuard {

@@ -6,6 +6,7 @@
 //! [`running`] the threads themselves.
 
 mod answer;
+mod batch;
 mod caching;
 mod challenges;
 mod coalesced_writer;
@@ -27,6 +28,7 @@ mod limit;
 pub mod listen;
 mod loops;
 mod maintenance;
+mod memory;
 mod options;
 mod outgoing;
 mod overload;
@@ -59,79 +61,47 @@ pub use splits::SplitStatus;
 pub use traces::{RequestSpan, RequestTrace, SpanSide, SpanValue, TraceOptions};
 use worker::Worker;
 
-use crate::listen::{client_body::ClientBody, connection::Connection, stream::Stream};
-use access::{FieldsSeen, PendingCredential, Stage, problem::Rejection};
+use crate::listen::client_body::ClientBody;
+use access::{PendingCredential, Stage, problem::Rejection};
 use caching::CacheVerdict;
 use context::RequestContext;
-use forward::{
-    Body,
-    headers::{self, Trace},
-};
+use forward::{Body, headers};
 use futures::future::BoxFuture;
-use http::{Method, Request, Response, request::Parts};
+use http::{Response, request::Parts};
 use routed::{Unauthorized, upload};
 use screen::Screened;
 use std::{pin::pin, sync::Arc};
-use tunnel::StreamUpgrade;
 
 /// Takes one request through all its stages. Whatever becomes of it is recorded, when its answer has been given or its
 /// client has gone: the context sees to that when it is dropped.
-///
-/// Not an `async fn`: what such a function takes has two places in its future, and this one is moved.
-pub(crate) fn handle(
-    connection: Arc<Connection>,
-    stream: Option<Arc<Stream>>,
-    request: Request<ClientBody>,
-) -> impl Future<Output = Response<Body>> {
-    let (mut parts, incoming) = request.into_parts();
-    let upgrade = stream.as_ref().and_then(|_| StreamUpgrade::read(&mut parts, &connection.worker.random));
-    let seen = FieldsSeen::of(&parts.headers);
-    let (mut context, trace) = RequestContext::begin(connection, stream, &parts, seen);
-    context.upgrade = upgrade;
-    async move {
-        let is_bare = parts.method == Method::HEAD;
-        let mut incoming = Some(incoming);
-        let (mut response, leaves_unread) = match pass(&mut context, trace, seen, &mut parts, &mut incoming).await {
-            Ok(answered) => answered,
-            Err(rejection) => {
-                suspension::count_refusal(&context, &parts.headers, &rejection);
-                context.problem = Some(rejection.problem);
-                context.reason = rejection.reason;
-                let response = if context.is_grpc {
-                    grpc::refusal(rejection, context.request_id())
-                } else {
-                    rejection.response(context.request_id()).map(Body::text)
-                };
-                (response, context.is_uploading())
-            }
-        };
-        let leaves_unread = match incoming {
-            Some(rest) if context.stream.is_none() => {
-                !unread::discard(rest, &parts.headers, &context.connection.worker.deadlines).await
-            }
-            _ => leaves_unread,
-        };
-        if context.snapshot.plan.has_cors {
-            cors::write(&context, &parts, seen, response.headers_mut());
-        }
-        answer::finish(context, response, is_bare, leaves_unread)
+pub(crate) async fn handle(mut context: Box<RequestContext>, parts: &mut Parts, body: ClientBody) -> Response<Body> {
+    let mut incoming = Some(body);
+    let mut response = match pass(&mut context, parts, &mut incoming).await {
+        Ok(response) => response,
+        Err(rejection) => answer::of_rejection(&mut context, parts, rejection),
+    };
+    if let Some(rest) = incoming.filter(|_| context.stream.is_none()) {
+        context.leaves_unread = !unread::discard(rest, &parts.headers, &context.connection.worker.deadlines).await;
     }
+    if context.snapshot.plan.has_cors {
+        cors::write(&context, parts, context.seen, response.headers_mut());
+    }
+    answer::finish(context, &mut response);
+    response
 }
 
-/// The stages, in order. Each can end the request. The answer, and whether it leaves a part of the request's body unread.
+/// The stages, in order. Each can end the request.
 async fn pass(
     context: &mut RequestContext,
-    trace: Trace,
-    seen: FieldsSeen,
     parts: &mut Parts,
     incoming: &mut Option<ClientBody>,
-) -> Result<(Response<Body>, bool), Rejection> {
+) -> Result<Response<Body>, Rejection> {
     let connection = Arc::clone(&context.connection);
     let snapshot = Arc::clone(&context.snapshot);
 
     // What is asked for; before the caller is known.
-    let target = match screen::screen(context, &connection, parts, seen)? {
-        Screened::Answered(response) => return Ok((*response, false)),
+    let target = match screen::screen(context, &connection, parts)? {
+        Screened::Answered(response) => return Ok(*response),
         Screened::Target(target) => target,
     };
 
@@ -140,9 +110,9 @@ async fn pass(
         Ok(routed) => routed,
         Err(Unauthorized::Rejected(rejection)) => return Err(rejection),
         Err(Unauthorized::Unresolved(pending)) => {
-            return pass_resolved(context, *pending, trace, seen, parts, incoming).await;
+            return pass_resolved(context, *pending, parts, incoming).await;
         }
-        Err(Unauthorized::Unread) => return pass_exchanging(context, trace, seen, parts, incoming).await,
+        Err(Unauthorized::Unread) => return pass_exchanging(context, parts, incoming).await,
     };
     routed.check_length(&parts.headers, incoming.as_ref())?;
     routed.check_throttle(context, &parts.method)?;
@@ -152,14 +122,15 @@ async fn pass(
         Some(costs) => cost::assess(context, costs, &routed, &parts.headers, incoming).await?,
         None => None,
     };
-    let traits = routed.traits(context, &parts.headers);
-    limit::limit(context, &connection.worker, &routed.state.limits, &traits, routed.guard.as_ref()).await?;
+    if !routed.state.limits.is_empty() {
+        let traits = routed.traits(context, &parts.headers);
+        limit::limit(context, &connection.worker, &routed.state.limits, &traits, routed.guard.as_ref()).await?;
+    }
     context.stage = Stage::Forward;
     context.decide(&connection.worker);
     let Some(pool) = routed.pool else {
         let exchanged = exchange::answer(context, routed.route, routed.identity.as_ref());
-        let answer = exchanged.unwrap_or_else(|| respond::answer(routed.route, &target, parts.uri.query()));
-        return Ok((answer?, false));
+        return exchanged.unwrap_or_else(|| respond::answer(routed.route, &target, parts.uri.query()));
     };
 
     // What it carries. Boxed for those whose body goes by unseen.
@@ -171,9 +142,10 @@ async fn pass(
     };
 
     // Its answer: from the cache, or from the upstream.
-    let outgoing = outgoing::write_head(context, &routed, pool, parts, (trace, seen), !body.is_empty())?;
+    let outgoing = outgoing::write_head(context, &routed, pool, parts, !body.is_empty())?;
     if !headers::count_hop(&mut parts.headers, &parts.method) {
-        return Ok((respond::nothing(), context.is_uploading()));
+        context.leaves_unread = context.is_uploading();
+        return Ok(respond::nothing());
     }
     let (wants_websocket, mut fetch) = (outgoing.wants_websocket, None);
     if let Some(question) = routed.cache_question(pool, parts).filter(|_| body.is_empty() && !wants_websocket) {
@@ -181,22 +153,30 @@ async fn pass(
         match Box::pin(caching::find(context, question, routed.guard.as_ref())).await? {
             CacheVerdict::Fetch(found) => fetch = Some(found),
             CacheVerdict::Answer(stored) => {
-                context.guard = routed.guard;
-                return Ok((answer::stored(context, routed.route, *stored)?, false));
+                context.guard = routed.guard.take();
+                return answer::stored(context, routed.route, *stored);
             }
         }
     }
-    let request = outgoing.request(context, &mut routed, pool, parts, (body, affinity));
-    let answered = {
-        let forwarding = pin!(forward::forward(context, pool, request));
+    let mut answered = {
+        let mut request = outgoing.request(context, &routed, pool, parts, (body, affinity));
+        let forwarding = pin!(forward::forward(context, pool, &mut request));
         in_flight::unless_cut(routed.guard.as_ref(), forwarding).await.and_then(|answered| answered)
     };
+    // They are the upstream's by now, and may hold its credential.
+    parts.headers.clear();
+    if let Ok(answer) = &mut answered {
+        if !wants_websocket && answer::may_pass(context, &routed, answer) {
+            return Ok(answer::passed(context, &mut routed, answer));
+        }
+        answer.read_fields();
+    }
     let answered = match answered {
-        // Boxed for those whose answers pass as they come.
+        // Boxed for those whose answers are not judged.
         Ok(answer) if judged::are_judged(routed.route) => Box::pin(judged::judge(context, &routed, answer)).await,
         answered => answered,
     };
-    answer::of_upstream(context, routed, parts, answered, fetch, wants_websocket)
+    answer::of_upstream(context, &mut routed, parts, answered, fetch, wants_websocket)
 }
 
 /// Finds out what the credential needs, and takes the request through its stages again, by what is in force then. In a box of its
@@ -204,15 +184,13 @@ async fn pass(
 fn pass_resolved<'r>(
     context: &'r mut RequestContext,
     pending: PendingCredential,
-    trace: Trace,
-    seen: FieldsSeen,
     parts: &'r mut Parts,
     incoming: &'r mut Option<ClientBody>,
-) -> BoxFuture<'r, Result<(Response<Body>, bool), Rejection>> {
+) -> BoxFuture<'r, Result<Response<Body>, Rejection>> {
     Box::pin(async move {
         resolve::resolve(context, pending).await?;
         context.renew();
-        pass(context, trace, seen, parts, incoming).await
+        pass(context, parts, incoming).await
     })
 }
 
@@ -220,15 +198,13 @@ fn pass_resolved<'r>(
 /// of its own for the same reasons.
 fn pass_exchanging<'r>(
     context: &'r mut RequestContext,
-    trace: Trace,
-    seen: FieldsSeen,
     parts: &'r mut Parts,
     incoming: &'r mut Option<ClientBody>,
-) -> BoxFuture<'r, Result<(Response<Body>, bool), Rejection>> {
+) -> BoxFuture<'r, Result<Response<Body>, Rejection>> {
     Box::pin(async move {
         exchange::read(context, parts, incoming).await?;
         context.renew();
-        pass(context, trace, seen, parts, incoming).await
+        pass(context, parts, incoming).await
     })
 }
 
@@ -240,7 +216,7 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Every request makes such a future, and it is moved. If this test fails, something large is held over an
+    /// Every request makes such a future. If this test fails, something large is held over an
     /// `await`, or passed to an `async fn` by value.
     #[test]
     fn a_request_in_progress_is_small() {

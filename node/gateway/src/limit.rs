@@ -20,7 +20,7 @@ mod slots;
 mod subjects;
 mod told;
 
-pub(crate) use fields::{RateLimitStatus, is_of_older_draft};
+pub(crate) use fields::{RateLimitStatus, is_rate_limit_field};
 pub(crate) use kept::{NodeLimits, RouteLimits, WorkerLimits};
 pub(crate) use messages::MessageLimits;
 pub(crate) use told::HeldCosts;
@@ -90,9 +90,6 @@ pub(crate) async fn limit(
     traits: &Traits<'_>,
     guard: Option<&RevocationGuard>,
 ) -> Result<(), Rejection> {
-    if limits.enforced.is_empty() && limits.shadow.is_empty() {
-        return Ok(());
-    }
     context.stage = Stage::Limit;
     if context.call.is_some() {
         return match told::reserve(context, worker, limits, traits) {

@@ -1,20 +1,18 @@
 //! The request as its upstream gets it.
 
 use crate::{
-    answer,
     context::RequestContext,
     filter,
     forward::{
-        self, MirroredRequest, UploadBody, UpstreamPool, UpstreamRequest,
-        headers::{self, Trace},
+        self, MirroredRequest, UploadBody, UpstreamHead, UpstreamPool, UpstreamRequest,
+        headers::{self, OwnFields},
     },
     grpc, judged,
     routed::RoutedRequest,
     tunnel,
 };
-use access::{CDN_LOOP, CredentialPlace, FieldsSeen, Identity, Stage, problem::Rejection};
+use access::{CDN_LOOP, CredentialPlace, Identity, Stage, problem::Rejection};
 use http::request::Parts;
-use strict_http::http1::write::write_field;
 
 /// What the gateway says to an upstream, with room to spare.
 const LINES_BYTES: usize = 512;
@@ -39,11 +37,10 @@ pub(crate) fn write_head(
     routed: &RoutedRequest<'_>,
     pool: &UpstreamPool,
     parts: &mut Parts,
-    (trace, seen): (Trace, FieldsSeen),
     has_body: bool,
 ) -> Result<Outgoing, Rejection> {
     context.stage = Stage::Forward;
-    let route = routed.route;
+    let (route, seen) = (routed.route, context.seen);
     // Messages of a WebSocket can neither be masked nor validated.
     let wants_websocket =
         seen.upgrade && context.masks.bodies == 0 && route.validation.is_none() && tunnel::is_wanted(parts);
@@ -60,7 +57,7 @@ pub(crate) fn write_head(
         key_headers: &route.key_headers,
         caller: routed.caller(),
         request_id: &context.request_id,
-        trace,
+        trace: &context.trace_parent,
     };
     let mut lines = goes_as_lines(context, routed, pool).then(|| Vec::with_capacity(LINES_BYTES));
     headers::for_upstream(&mut parts.headers, lines.as_mut(), facts);
@@ -84,10 +81,8 @@ pub(crate) fn write_head(
     if wants_websocket {
         tunnel::write_upgrade(&mut parts.headers);
     }
-    match (&context.snapshot.plan.compiled.cdn_name, &mut lines) {
-        (Some(name), Some(lines)) => write_field(lines, &CDN_LOOP, name),
-        (Some(name), None) => drop(parts.headers.append(CDN_LOOP, name.clone())),
-        (None, _) => {}
+    if let Some(name) = &context.snapshot.plan.compiled.cdn_name {
+        lines.as_mut().map_or(OwnFields::Map(&mut parts.headers), OwnFields::Lines).add(CDN_LOOP, name);
     }
     let logs_in = seen.authorization && forward::authenticates_connection(&parts.headers);
     Ok(Outgoing { wants_websocket, lines: lines.unwrap_or_default(), logs_in, mirrored })
@@ -106,28 +101,29 @@ fn goes_as_lines(context: &RequestContext, routed: &RoutedRequest<'_>, pool: &Up
 
 impl Outgoing {
     /// The request, with the head that was written.
-    pub(crate) fn request(
+    pub(crate) fn request<'r>(
         self,
         context: &RequestContext,
-        routed: &mut RoutedRequest<'_>,
+        routed: &'r RoutedRequest<'_>,
         pool: &UpstreamPool,
-        parts: &mut Parts,
+        parts: &'r mut Parts,
         (body, affinity): (UploadBody, u64),
-    ) -> UpstreamRequest {
+    ) -> UpstreamRequest<'r> {
         let most = routed.route.response_timeout.unwrap_or(pool.upstream().response_timeout);
         let deadline = if context.is_grpc { grpc::deadline(&parts.headers) } else { None };
         UpstreamRequest {
-            method: parts.method.clone(),
-            uri: std::mem::take(&mut routed.uri),
+            head: UpstreamHead {
+                method: &parts.method,
+                uri: &routed.uri,
+                headers: &mut parts.headers,
+                lines: self.lines,
+            },
             // HTTP/1.0 may come without a host.
             has_host: !routed.authority.is_empty(),
             logs_in: self.logs_in,
-            headers: std::mem::take(&mut parts.headers),
-            lines: self.lines,
             body,
             affinity,
             response_timeout: deadline.map_or(most, |deadline| deadline.min(most)),
-            passes_answer: answer::passes(context, routed, self.wants_websocket),
             mirrored: self.mirrored,
         }
     }

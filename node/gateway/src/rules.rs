@@ -49,7 +49,6 @@ pub fn forwarded(bytes: &[u8]) {
     let sent = parts.headers;
     for (is_trusted, is_beside) in [(false, false), (false, true), (true, false), (true, true)] {
         let mut headers = sent.clone();
-        let request_id = HeaderValue::from_static("the-request-id");
         let (trace, _) = headers::trace(&headers, FieldsSeen::of(&headers), || 7, |_| None);
         let facts = headers::ForwardedRequest {
             is_trusted,
@@ -60,8 +59,8 @@ pub fn forwarded(bytes: &[u8]) {
             credential: CredentialPlace::ApiKey,
             key_headers: &[],
             caller: Some(&Caller::Subject("corp/alice".into())),
-            request_id: &request_id,
-            trace,
+            request_id: b"the-request-id",
+            trace: &trace,
         };
         let mut lines = Vec::new();
         headers::for_upstream(&mut headers, is_beside.then_some(&mut lines), facts);

@@ -210,7 +210,10 @@ fn run(
     listeners: Vec<Listener>,
     asked: mpsc::Receiver<RevocationCheck>,
 ) -> std::io::Result<JoinHandle<()>> {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
+    let runtime = tokio::runtime::Builder::new_current_thread()
+        .event_interval(crate::batch::TASKS_PER_POLL)
+        .enable_all()
+        .build()?;
     let thread = thread::Builder::new().name(format!("worker-{}", worker.index)).stack_size(policy::STACK_BYTES);
     thread.spawn(move || {
         runtime.block_on(async {

@@ -5,7 +5,6 @@ use crate::{
     suspension,
 };
 use access::{
-    FieldsSeen,
     problem::{ProblemType, Rejection},
     target::{self, RequestTarget},
 };
@@ -28,9 +27,8 @@ pub(crate) fn screen<'r>(
     context: &mut RequestContext,
     connection: &Connection,
     parts: &'r Parts,
-    seen: FieldsSeen,
 ) -> Result<Screened<'r>, Rejection> {
-    let shared = &connection.worker.shared;
+    let (shared, seen) = (&connection.worker.shared, context.seen);
     if let Some(fault) = connection.fault() {
         return Err(target::malformed(fault));
     }

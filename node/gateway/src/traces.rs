@@ -106,8 +106,6 @@ pub(crate) enum TracedStage {
 /// What a recorded request notes on its way.
 pub(crate) struct TraceNotes {
     place: SpanPlace,
-    /// What the upstream would be told if it were asked once.
-    header: HeaderValue,
     state: Option<HeaderValue>,
     host: Option<HeaderValue>,
     version: Version,
@@ -158,7 +156,6 @@ impl TraceNotes {
         let authority = || parts.uri.authority().and_then(|host| HeaderValue::from_str(host.as_str()).ok());
         Self {
             place,
-            header: trace.parent.clone(),
             state: parts.headers.get(TRACESTATE).filter(|_| trace.continues).cloned(),
             host: parts.headers.get(header::HOST).cloned().or_else(authority),
             version: parts.version,
@@ -204,11 +201,10 @@ impl RequestContext {
     /// Tells the upstream that it is asked by the attempt which has begun.
     pub(crate) fn trace_attempt(&mut self, upstream: &Name, headers: &mut HeaderMap) {
         let Some(notes) = &mut self.trace else { return };
-        let given = notes.header.clone();
         if let Some(last) = notes.last() {
             last.upstream = Some(upstream.clone());
             // A route can remove the field.
-            if let (Some(field), Some(parent)) = (headers.get_mut(TRACEPARENT), headers::under_span(&given, last.span))
+            if let (Some(field), Some(parent)) = (headers.get_mut(TRACEPARENT), self.trace_parent.under_span(last.span))
             {
                 *field = parent;
             }
@@ -273,7 +269,7 @@ fn told(context: &RequestContext, notes: TraceNotes, now_us: u64) -> RequestTrac
     }
     let state = notes.state.and_then(|state| state.to_str().ok().map(str::to_owned)).unwrap_or_default();
     RequestTrace {
-        trace_id: hex_bytes(&context.trace_id).unwrap_or_default(),
+        trace_id: hex_bytes(context.trace_parent.id()).unwrap_or_default(),
         state: if state.len() > STATE_BYTES_MAX { String::new() } else { state },
         spans,
     }

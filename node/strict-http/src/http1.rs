@@ -18,7 +18,7 @@ pub mod write;
 
 pub use body::{BodyPiece, BodyReader};
 pub use fault::Fault;
-pub use head::{control_byte, is_method, is_token};
+pub use head::{control_byte, is_method, is_named, is_token};
 pub use request::{MalformedRequest, ReadRequest, RequestReader};
 
 /// What a head may take.

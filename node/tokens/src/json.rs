@@ -11,7 +11,9 @@ use serde_json::{Map, Number, Value};
 use std::{borrow::Cow, collections::HashSet, fmt, str};
 
 /// Up to as many names are compared with each other; more are looked up.
-const COMPARED_MAX: usize = 16;
+const COMPARED_MAX: usize = 32;
+/// Members for which an object has room at first: the registered claims, and a few more.
+const MEMBERS_USUAL: usize = 12;
 
 /// Why a text is not read.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -132,7 +134,7 @@ impl<'de> Deserialize<'de> for Json<'de> {
                 Ok(Json::List(list))
             }
             fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Json<'de>, A::Error> {
-                let mut members = Members(Vec::new());
+                let mut members = Members(Vec::with_capacity(MEMBERS_USUAL));
                 while let Some((MemberName(name), value)) = entries.next_entry()? {
                     members.0.push((name, value));
                 }

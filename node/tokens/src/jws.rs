@@ -80,7 +80,7 @@ fn media_type(typ: &str) -> String {
 
 fn algorithm(header: &Members<'_>) -> Result<Algorithm, TokenError> {
     let name = header.get("alg").and_then(Json::as_text).ok_or(TokenError::UnknownAlgorithm)?;
-    Algorithm::from_name(name).ok_or(match name.to_ascii_lowercase().as_str() {
+    Algorithm::from_name(name).ok_or_else(|| match name.to_ascii_lowercase().as_str() {
         "none" => TokenError::Unsigned,
         "hs256" | "hs384" | "hs512" => TokenError::SharedSecret,
         _ => TokenError::UnknownAlgorithm,

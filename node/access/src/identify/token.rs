@@ -198,7 +198,7 @@ pub(super) fn still_holds(view: &View, known: &KnownToken, now: Wall) -> bool {
 
 impl KnownToken {
     pub(crate) fn new(token: VerifiedToken, sha256: [u8; 32]) -> Self {
-        let subject = token.subject.as_ref().map(|subject| format!("{}/{subject}", token.issuer).into());
+        let subject = token.subject.as_ref().map(|subject| [token.issuer.as_str(), "/", subject].concat().into());
         // What cannot be the name of a consumer names none.
         let consumer = token.consumer.as_ref().and_then(|name| Name::new(name).ok());
         let revocable = token.revocable();

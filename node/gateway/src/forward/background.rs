@@ -5,7 +5,6 @@ use super::{
     UpstreamBody, UpstreamResponse,
     body::UploadBody,
     connect::{self, ConnectOptions},
-    headers,
     pool::{SendFailure, Taken, UpstreamPool, Wanted},
     wait_for_answer,
 };
@@ -57,7 +56,8 @@ pub(crate) async fn ask(
         lease.close_after_answer();
     }
     let watch = worker.deadlines.watch(upstream.response_timeout);
-    lease.begin(request, &[], Some(target), false);
+    let (mut head, body) = request.into_parts();
+    lease.begin(&(&mut head).into(), body, Some(target));
     let sent = wait_for_answer(&mut lease, &watch, None, upstream.response_timeout).await;
     // What fails at once does not make the upstream look idle.
     let tells = match &sent {
@@ -67,7 +67,9 @@ pub(crate) async fn ask(
     if let Some(place) = place.filter(|_| tells) {
         place.answered(&worker.shared);
     }
-    let (head, passed) = headers::read_answer(sent.map_err(|_| Unanswered::Failed)?, false, |_| true);
+    let head = sent.map_err(|_| Unanswered::Failed)?;
     let body = UpstreamBody::new(lease, watch, upstream.idle_timeout, worker.shared.clock.boot_us());
-    Ok(UpstreamResponse { response: head.map(|()| body), passed, begun: None })
+    let mut answer = UpstreamResponse::new(head, body);
+    answer.read_fields();
+    Ok(answer)
 }

@@ -7,6 +7,7 @@ use crate::{
     in_flight,
     in_flight::RevocationGuard,
     listen::{client_body::ClientBody, connection::Connection, stream::Stream},
+    memory::PooledBuffer,
     validate::HeldBytes,
 };
 use access::{
@@ -23,7 +24,7 @@ use std::{
     },
     task::{Context, Poll, ready},
 };
-use strict_http::http1::{Fault, answer::FieldLines};
+use strict_http::http1::Fault;
 
 /// How far a request body has come.
 #[derive(Debug, Default)]
@@ -326,8 +327,8 @@ pub(crate) struct Body {
     context: Option<Box<RequestContext>>,
     /// Of HTTP/2: told what the client has been handed, also after the exchange has ended.
     stream: Option<Arc<Stream>>,
-    /// Fields of the upstream's answer that go on as they came, unless the head has one of the same name.
-    pub(crate) passed: FieldLines,
+    /// Fields of the head that are written already, `Date` among them; none if all fields are in the response's map.
+    pub(crate) lines: Option<PooledBuffer>,
     content: Content,
 }
 
@@ -345,7 +346,7 @@ impl Body {
     }
 
     const fn new(content: Content) -> Self {
-        Self { context: None, stream: None, passed: FieldLines::none(), content }
+        Self { context: None, stream: None, lines: None, content }
     }
 
     /// An answer of an upstream or of the cache.
@@ -353,12 +354,11 @@ impl Body {
         Self::new(Content::Answer(body))
     }
 
-    /// The exchange ends when the body does. `is_bare` if the client gets no body whatever it is: an answer to `HEAD`.
-    pub(crate) fn carrying(mut self, mut context: Box<RequestContext>, is_bare: bool) -> Self {
-        context.finished = is_bare || self.is_end_stream();
+    /// Makes the exchange end when the body does.
+    pub(crate) fn carry(&mut self, mut context: Box<RequestContext>) {
+        context.finished = context.method == http::Method::HEAD || self.is_end_stream();
         self.stream.clone_from(&context.stream);
         self.context = Some(context);
-        self
     }
 
     fn finish(&mut self) {
@@ -385,7 +385,7 @@ impl Body {
 impl UpstreamResponse {
     /// The answer as the client gets it, but for its headers.
     pub(crate) fn into_response(self, filters: AnswerFilters) -> http::Response<Body> {
-        let Self { response, passed, begun } = self;
+        let Self { response, begun, .. } = self;
         response.map(|incoming| {
             let body = match begun {
                 Some(begun) => AnswerBody::Continued(Box::new(begun.followed_by(incoming))),
@@ -393,7 +393,7 @@ impl UpstreamResponse {
             };
             let is_over = body.is_end_stream();
             let content = if is_over { Content::Nothing } else { Content::Answer(FilteredBody::new(body, filters)) };
-            Body { passed, ..Body::new(content) }
+            Body::new(content)
         })
     }
 }

@@ -110,9 +110,9 @@ impl Deadlines {
 
 impl DeadlineList {
     fn due(&self, after: Duration) -> u64 {
-        let looks = after.as_millis().div_ceil(LOOK_INTERVAL.as_millis());
+        let looks = u64::try_from(after.as_millis()).unwrap_or(NEVER).div_ceil(LOOK_INTERVAL.as_millis() as u64);
         // The present look began up to one interval ago.
-        self.now.saturating_add(u64::try_from(looks).unwrap_or(NEVER)).saturating_add(1).min(NEVER - 1)
+        self.now.saturating_add(looks).saturating_add(1).min(NEVER - 1)
     }
 }
 

@@ -4,27 +4,30 @@
 
 mod claims;
 mod origin;
+mod own;
 mod to_client;
 mod to_upstream;
 mod trace;
 mod trailers;
 
 pub(crate) use origin::{client_address, kept_request_id};
-pub(crate) use to_client::{add_ours, clean_answer, read_answer, warn_of_end};
+pub(crate) use own::OwnFields;
+pub(crate) use to_client::{add_ours, clean_answer, may_pass, pass_fields, warn_of_end};
 pub(crate) use to_upstream::{ForwardedRequest, count_hop, for_upstream, frame_body};
-pub(crate) use trace::{SpanPlace, Trace, TraceId, hex_id, trace, under_span};
+pub(crate) use trace::{SpanPlace, Trace, hex_id, trace};
 pub(crate) use trailers::clean_trailers;
 
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 use smallvec::SmallVec;
+use strict_http::http1::is_named;
 
 /// Set by the gateway for the upstream.
 pub(crate) const CONSUMER: HeaderName = HeaderName::from_static("x-quorate-consumer");
 /// The same for a caller whom a token names who is no consumer.
 pub(crate) const SUBJECT: HeaderName = HeaderName::from_static("x-quorate-subject");
-/// On every response.
 /// When the secret of the caller's key ends, if that is soon.
 const KEY_EXPIRES: HeaderName = HeaderName::from_static("x-quorate-key-expires");
+/// On every response.
 pub(crate) const NODE: HeaderName = HeaderName::from_static("x-quorate-node");
 /// On every request and response.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
@@ -36,7 +39,7 @@ const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
 /// The value of a field that is another one in each message. HTTP/2 keeps values that may come again in a small table, from which this
 /// one would only drive them out: it is marked as one that the table must not hold.
-pub(crate) fn unique(value: HeaderValue) -> HeaderValue {
+fn unique(value: HeaderValue) -> HeaderValue {
     let mut value = value;
     value.set_sensitive(true);
     value
@@ -47,18 +50,15 @@ type Names = SmallVec<[HeaderName; 8]>;
 
 /// Whether a field belongs to one connection. The name may be in any case.
 fn is_of_connection(name: &[u8]) -> bool {
-    let names: [&[u8]; 9] = [
-        b"connection",
-        b"keep-alive",
-        b"proxy-connection",
-        b"proxy-authenticate",
-        b"proxy-authorization",
-        b"te",
-        b"transfer-encoding",
-        b"upgrade",
-        b"http2-settings",
-    ];
-    names.iter().any(|of_connection| of_connection.eq_ignore_ascii_case(name))
+    is_named(name, b"connection")
+        || is_named(name, b"keep-alive")
+        || is_named(name, b"proxy-connection")
+        || is_named(name, b"proxy-authenticate")
+        || is_named(name, b"proxy-authorization")
+        || is_named(name, b"te")
+        || is_named(name, b"transfer-encoding")
+        || is_named(name, b"upgrade")
+        || is_named(name, b"http2-settings")
 }
 
 /// Fields that `Connection` names, but for those that never go on.

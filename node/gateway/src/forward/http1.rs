@@ -16,11 +16,12 @@ pub(crate) use stream::UpstreamStream;
 pub(crate) use upgraded::UpgradedConnection;
 
 use super::{
+    UpstreamHead,
     body::UploadBody,
     pool::{Permit, SendFailure},
 };
 use bytes::Bytes;
-use http::{HeaderMap, Method, Request, Response};
+use http::{Method, Response};
 use http_body::{Frame, SizeHint};
 use hyper::ext::ReasonPhrase;
 use inbox::Inbox;
@@ -37,8 +38,6 @@ pub(crate) struct Http1Connection {
     is_bare: bool,
     inbox: Inbox,
     answer: AnswerReader,
-    /// Room for what the client will be told besides the next answer's fields: that of the last request.
-    headers: HeaderMap,
     body: AnswerBodyReader,
     /// Whether the last answer lets another request follow.
     keeps_alive: bool,
@@ -53,7 +52,6 @@ impl Http1Connection {
             is_bare: false,
             inbox: Inbox::default(),
             answer: AnswerReader::default(),
-            headers: HeaderMap::new(),
             body: AnswerBodyReader::default(),
             keeps_alive: false,
         }
@@ -65,14 +63,9 @@ impl Http1Connection {
     }
 
     /// Begins a request. [`Self::poll_answer`] sends it.
-    pub(super) fn begin(&mut self, request: Request<UploadBody>, lines: &[u8]) {
-        self.is_bare = *request.method() == Method::HEAD;
-        self.headers = self.request.begin(request, lines);
-    }
-
-    /// The head of the last request, if it had no body.
-    pub(super) fn take_head(&mut self) -> Vec<u8> {
-        self.request.take_head()
+    pub(super) fn begin(&mut self, head: &UpstreamHead<'_>, body: UploadBody) {
+        self.is_bare = *head.method == Method::HEAD;
+        self.request.begin(head, body);
     }
 
     /// Sends the request, and reads the head of its answer.
@@ -101,7 +94,6 @@ impl Http1Connection {
         let mut response = Response::new(fields);
         *response.version_mut() = version;
         *response.status_mut() = status;
-        *response.headers_mut() = std::mem::take(&mut self.headers);
         if let Some(reason) = reason.and_then(|reason| ReasonPhrase::try_from(reason).ok()) {
             response.extensions_mut().insert(reason);
         }
@@ -116,6 +108,17 @@ impl Http1Connection {
         let Self { stream, request, .. } = *self;
         let stream = UpstreamStream::Overtaken(OvertakenStream::new(stream, request));
         Box::new(Self { stream, request: RequestWriter::new(false), ..*self })
+    }
+
+    /// The body of the answer, if it has a length and exactly that much has come.
+    pub(super) fn take_whole(&mut self) -> Option<Bytes> {
+        if self.body.is_over() {
+            return Some(Bytes::new());
+        }
+        (self.body.bytes_left()? == self.inbox.come.len() as u64).then(|| {
+            self.body = AnswerBodyReader::default();
+            std::mem::take(&mut self.inbox.come)
+        })
     }
 
     /// The next part of the answer's body.

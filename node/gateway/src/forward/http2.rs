@@ -1,10 +1,11 @@
 //! HTTP/2 to upstreams. Requests share connections, so what the pool counts and divides among clients are requests, not
-//! connections. Until a target is chosen every request is one of HTTP/1.1, and after an attempt that failed it is again.
+//! connections. Until a target is chosen every request is one of HTTP/1.1.
 
-use super::{body::UploadBody, headers, http1::BrokenAnswer, pool::SendFailure, repeat};
+use super::{UpstreamHead, body::UploadBody, http1::BrokenAnswer, pool::SendFailure};
+
 use bytes::Bytes;
 use futures::future::BoxFuture;
-use http::{HeaderValue, Request, Response, Uri, Version, header, uri::Scheme};
+use http::{Request, Response, Uri, Version, header, uri::Scheme};
 use http_body::{Body as _, Frame, SizeHint};
 use hyper::{
     body::Incoming,
@@ -51,8 +52,6 @@ struct SharedConnection {
 pub(crate) struct StreamSender {
     requests: SendRequest<UploadBody>,
     users: Arc<()>,
-    /// Of a request that may have to be sent once more.
-    head: Vec<u8>,
     /// While the answer is waited for.
     sending: Option<BoxFuture<'static, Sent>>,
     answer: Option<Incoming>,
@@ -93,23 +92,22 @@ pub(super) struct SharedSender(SendRequest<UploadBody>, Arc<()>);
 
 impl StreamSender {
     pub(super) fn new(shared: SharedSender) -> Self {
-        Self { requests: shared.0, users: shared.1, head: Vec::new(), sending: None, answer: None }
+        Self { requests: shared.0, users: shared.1, sending: None, answer: None }
     }
 
     pub(super) fn is_closed(&self) -> bool {
         self.requests.is_closed()
     }
 
-    pub(super) fn begin(&mut self, mut request: Request<UploadBody>, target: Option<&CompiledTarget>, kept: bool) {
-        self.head = if kept { repeat::write_head(&request) } else { Vec::new() };
+    pub(super) fn begin(&mut self, head: &UpstreamHead<'_>, body: UploadBody, target: Option<&CompiledTarget>) {
+        let mut request = Request::new(body);
+        *request.method_mut() = head.method.clone();
+        *request.uri_mut() = head.uri.clone();
+        *request.headers_mut() = head.headers.clone();
         if let Some(target) = target {
             adapt(&mut request, target);
         }
         self.sending = Some(Box::pin(self.requests.try_send_request(request)));
-    }
-
-    pub(super) fn take_head(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.head)
     }
 
     pub(super) fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<Response<()>, SendFailure>> {
@@ -123,7 +121,7 @@ impl StreamSender {
                 Ok(Response::from_parts(parts, ()))
             }
             Err(mut error) => Err(match error.take_message() {
-                Some(request) => SendFailure::NotSent(Box::new(request)),
+                Some(request) => SendFailure::NotSent(request.into_body()),
                 None => SendFailure::Broken,
             }),
         })
@@ -167,7 +165,7 @@ where
 }
 
 /// Writes a request as HTTP/2 has it: the host is in the address, and no field is for one connection (RFC 9113, 8.2.2 and 8.3.1).
-pub(super) fn adapt(request: &mut Request<UploadBody>, target: &CompiledTarget) {
+fn adapt(request: &mut Request<UploadBody>, target: &CompiledTarget) {
     let host = request.headers_mut().remove(header::HOST);
     let authority = host.as_ref().and_then(|host| host.as_bytes().try_into().ok());
     let mut parts = std::mem::take(request.uri_mut()).into_parts();
@@ -180,30 +178,13 @@ pub(super) fn adapt(request: &mut Request<UploadBody>, target: &CompiledTarget) 
     *request.version_mut() = Version::HTTP_2;
 }
 
-/// Writes a request as HTTP/1.1 has it, if an attempt before was one of HTTP/2.
-pub(super) fn restore(request: &mut Request<UploadBody>) {
-    let Some(authority) = request.uri().authority() else { return };
-    let host = HeaderValue::from_str(authority.as_str());
-    let path = request.uri().path_and_query().cloned();
-    *request.uri_mut() = path.map_or_else(Uri::default, Uri::from);
-    *request.version_mut() = Version::HTTP_11;
-    let (method, is_empty) = (request.method().clone(), request.body().is_empty());
-    if let Ok(host) = host {
-        request.headers_mut().insert(header::HOST, host);
-    }
-    if request.headers().contains_key(header::TE) {
-        request.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("te"));
-    }
-    headers::frame_body(request.headers_mut(), &method, is_empty);
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
     use resources::document::Target;
 
     #[test]
-    fn a_request_can_go_to_another_target_by_another_version() {
+    fn the_host_moves_into_the_address_and_fields_of_the_connection_go() {
         let target = CompiledTarget::with_ca(&Target::read("http://10.0.0.5:8080").unwrap(), None).unwrap();
         let mut request = Request::new(UploadBody::empty());
         *request.uri_mut() = "/a?b=c".parse().unwrap();
@@ -220,13 +201,7 @@ mod tests {
         assert_eq!(request.uri(), "http://api.example.com/a?b=c");
         assert_eq!(
             (request.headers().len(), &request.headers()[header::TE]),
-            (1, &HeaderValue::from_static("trailers"))
+            (1, &http::HeaderValue::from_static("trailers"))
         );
-        restore(&mut request);
-        assert_eq!((request.uri().to_string().as_str(), request.version()), ("/a?b=c", Version::HTTP_11));
-        assert_eq!(request.headers()[header::HOST], "api.example.com");
-        assert_eq!(request.headers()[header::CONNECTION], "te");
-        restore(&mut request);
-        assert_eq!(request.uri(), "/a?b=c");
     }
 }

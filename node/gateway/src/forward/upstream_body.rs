@@ -11,7 +11,13 @@ use std::{
     time::Duration,
 };
 
-pub(crate) struct UpstreamBody(Option<Coming>);
+/// The default is empty.
+#[derive(Default)]
+pub(crate) struct UpstreamBody {
+    /// All of it, if it came with its head, as most do. The connection is free by then.
+    whole: Bytes,
+    coming: Option<Box<Coming>>,
+}
 
 /// A body that has not ended.
 struct Coming {
@@ -27,23 +33,26 @@ struct Coming {
 impl UpstreamBody {
     /// The body of an answer that began just now. It may stand still for `idle_timeout`.
     pub(super) fn new(lease: PooledConnection, watch: Watch, idle_timeout: Duration, now_us: u64) -> Self {
+        let mut lease = lease.release_request();
+        if let Some(whole) = lease.take_whole() {
+            lease.give_back(now_us);
+            return Self { whole, coming: None };
+        }
         watch.rearm(idle_timeout);
-        let lease = lease.release_request();
-        let mut body = Self(Some(Coming { lease, watch, idle_timeout, since_us: now_us, is_broken: false }));
-        body.settle();
-        body
+        let coming = Coming { lease, watch, idle_timeout, since_us: now_us, is_broken: false };
+        Self { whole: Bytes::new(), coming: Some(Box::new(coming)) }
     }
 
     /// The connection behind an answer that has changed its protocol, and how long that may stand still.
     pub(crate) fn into_upgraded(self) -> Option<(UpgradedConnection, Duration)> {
-        let Coming { lease, idle_timeout, .. } = self.0?;
+        let Coming { lease, idle_timeout, .. } = *self.coming?;
         Some((lease.into_upgraded()?, idle_timeout))
     }
 
     /// Gives the connection back if this was all.
     fn settle(&mut self) {
-        if let Some(Coming { lease, since_us, .. }) = self.0.take_if(|coming| coming.lease.is_over()) {
-            lease.give_back(since_us);
+        if let Some(over) = self.coming.take_if(|coming| coming.lease.is_over()) {
+            over.lease.give_back(over.since_us);
         }
     }
 }
@@ -53,14 +62,17 @@ impl Body for UpstreamBody {
     type Error = FilterError;
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, FilterError>>> {
-        let Some(coming) = &mut self.0 else { return Poll::Ready(None) };
+        let Some(coming) = &mut self.coming else {
+            let whole = std::mem::take(&mut self.whole);
+            return Poll::Ready((!whole.is_empty()).then(|| Ok(Frame::data(whole))));
+        };
         if coming.is_broken {
             return Poll::Ready(Some(Err(FilterError::Upstream)));
         }
         match coming.lease.poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
                 self.settle();
-                if let Some(coming) = &self.0 {
+                if let Some(coming) = &self.coming {
                     coming.watch.rearm(coming.idle_timeout);
                 }
                 Poll::Ready(Some(Ok(frame)))
@@ -80,10 +92,12 @@ impl Body for UpstreamBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        self.0.is_none()
+        self.coming.is_none() && self.whole.is_empty()
     }
 
     fn size_hint(&self) -> SizeHint {
-        self.0.as_ref().map_or_else(|| SizeHint::with_exact(0), |coming| coming.lease.size_hint())
+        self.coming
+            .as_ref()
+            .map_or_else(|| SizeHint::with_exact(self.whole.len() as u64), |coming| coming.lease.size_hint())
     }
 }

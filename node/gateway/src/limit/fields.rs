@@ -12,12 +12,13 @@
 //! refusal knows more: then `t` is when to try again, as in `Retry-After`. Shadow limits are not shown, because no
 //! client should slow down for them.
 
-use crate::forward::headers::unique;
-use http::{HeaderMap, HeaderName, HeaderValue};
+use crate::{forward::headers::OwnFields, memory::PooledBuffer};
+use http::{HeaderName, HeaderValue};
 use machine::limit::{Quota, Rate, Rule, Window};
 use resources::compile::CompiledLimit;
 use smallvec::SmallVec;
 use std::fmt::Write;
+use strict_http::http1::is_named;
 
 const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
 const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
@@ -65,15 +66,17 @@ impl Fields {
 
     /// Puts them on a response, in place of what an upstream has said. One standing for each limit; without any, the
     /// response was made before the limits were looked at, and says nothing of them.
-    pub(crate) fn write(&self, headers: &mut HeaderMap, statuses: &[RateLimitStatus]) {
+    pub(crate) fn write(&self, ours: &mut OwnFields<'_>, statuses: &[RateLimitStatus]) {
         let Some(policy) = self.policy.as_ref().filter(|_| !statuses.is_empty()) else { return };
-        let older: SmallVec<[HeaderName; 4]> =
-            headers.keys().filter(|name| name.as_str().starts_with(OLDER)).cloned().collect();
-        for name in older {
-            headers.remove(name);
+        if let OwnFields::Map(headers) = ours {
+            let older: SmallVec<[HeaderName; 4]> =
+                headers.keys().filter(|name| name.as_str().starts_with(OLDER)).cloned().collect();
+            for name in older {
+                headers.remove(name);
+            }
         }
-        headers.insert(RATE_LIMIT_POLICY, policy.clone());
-        let mut text: SmallVec<[u8; 128]> = SmallVec::new();
+        ours.set(RATE_LIMIT_POLICY, policy);
+        let mut text = PooledBuffer::take();
         let mut digits = itoa::Buffer::new();
         for (item, standing) in self.items.iter().zip(statuses) {
             if !text.is_empty() {
@@ -84,17 +87,14 @@ impl Fields {
             text.extend_from_slice(b";t=");
             text.extend_from_slice(digits.format(standing.seconds.min(INTEGER_MAX)).as_bytes());
         }
-        match HeaderValue::from_bytes(&text) {
-            Ok(value) => drop(headers.insert(RATE_LIMIT, unique(value))),
-            // Names and digits are always a value.
-            Err(_) => drop(headers.remove(RATE_LIMIT)),
-        }
+        ours.set_text(RATE_LIMIT, &text);
     }
 }
 
-/// The same of a field that is in no map.
-pub(crate) fn is_of_older_draft(name: &[u8]) -> bool {
-    name.get(..OLDER.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(OLDER.as_bytes()))
+/// Whether [`Fields::write`] replaces an upstream's field of this name.
+pub(crate) fn is_rate_limit_field(name: &[u8]) -> bool {
+    name.split_first_chunk::<9>()
+        .is_some_and(|(begin, rest)| matches!(rest, [] | [b'-', ..]) && is_named(begin, b"ratelimit"))
 }
 
 /// In how many seconds a limit gives as much as its burst or quota.
@@ -149,10 +149,10 @@ mod tests {
     }
 
     fn written(limits: &[CompiledLimit], statuses: &[RateLimitStatus]) -> Vec<(String, String)> {
-        let mut headers = HeaderMap::new();
+        let mut headers = http::HeaderMap::new();
         headers.insert("ratelimit", HeaderValue::from_static("\"theirs\";r=1"));
         headers.insert("ratelimit-remaining", HeaderValue::from_static("1"));
-        Fields::of(limits.iter()).write(&mut headers, statuses);
+        Fields::of(limits.iter()).write(&mut OwnFields::Map(&mut headers), statuses);
         headers.iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned())).collect()
     }
 
@@ -192,6 +192,12 @@ mod tests {
                 ("ratelimit-policy".to_owned(), "\"burst\";q=200;w=2, \"plan\";q=10000;w=86400".to_owned()),
             ]
         );
+    }
+
+    #[test]
+    fn fields_of_every_draft_are_replaced_and_no_others() {
+        assert!(is_rate_limit_field(b"RateLimit") && is_rate_limit_field(b"RateLimit-Remaining"));
+        assert!(!is_rate_limit_field(b"ratelimited") && !is_rate_limit_field(b"x-ratelimit-limit"));
     }
 
     #[test]

@@ -198,6 +198,11 @@ impl WorkerLimits {
 }
 
 impl RouteLimits {
+    /// Whether the route has no limit, not even in shadow.
+    pub(crate) fn is_empty(&self) -> bool {
+        self.enforced.is_empty() && self.shadow.is_empty()
+    }
+
     pub(crate) fn of(route: &CompiledRoute, limits: &WorkerLimits) -> Self {
         let (enforced, shadow): (Vec<_>, Vec<_>) = route
             .limits

@@ -19,7 +19,7 @@ use super::{
     serving::{KnownConnection, attend},
     wire::Wire,
 };
-use crate::coalesced_writer::Abort;
+use crate::{coalesced_writer::Abort, memory};
 use client::{Client, Gone};
 use exchange::{Outcome, exchange};
 use std::pin::pin;
@@ -48,7 +48,7 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin + Send>(client: &mut Clien
     loop {
         // Boxed, so that nothing of it is left while the connection rests; and no request is held beside its box.
         let exchange = match client.next_request().await {
-            Some(request) => Box::pin(exchange(client, request)),
+            Some(request) => Box::into_pin(memory::boxed(|| exchange(client, request))),
             None => break,
         };
         match exchange.await {

@@ -9,8 +9,7 @@ use super::{
     stream::{Stream, Streams},
     wire::Wire,
 };
-use crate::{ClientCaps, gathered_writer::GatheredWriter};
-use futures::future::FutureExt as _;
+use crate::{ClientCaps, context::RequestContext, gathered_writer::GatheredWriter, memory};
 use hyper::{body::Incoming, server::conn::http2, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
 use metrics::counter;
@@ -51,8 +50,12 @@ where
         let connection = Arc::clone(connection);
         let stream = Arc::<Stream>::default();
         *connection.newest.lock() = Some(Arc::clone(&stream));
+        let (mut parts, body) = request.into_parts();
+        let context = RequestContext::begin(connection, Some(stream), &mut parts);
         // Boxed: hyper, the stream and the runtime hand it on, and it is large.
-        Box::pin(crate::handle(connection, Some(stream), request.map(ClientBody::Http2))).map(Ok::<_, Infallible>)
+        Box::into_pin(memory::boxed(|| async move {
+            Ok::<_, Infallible>(crate::handle(context, &mut parts, ClientBody::Http2(body)).await)
+        }))
     });
     let frames = Frames::new(PREFACE.len());
     let stream = GatheredWriter::new(CountedFrames { wire, frames, connection: Arc::clone(connection) });

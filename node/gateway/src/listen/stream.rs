@@ -7,7 +7,7 @@ use super::{
 };
 use crate::ClientCaps;
 use std::{
-    pin::pin,
+    pin::Pin,
     sync::{
         Arc,
         atomic::{AtomicBool, AtomicU64, Ordering::Relaxed},
@@ -59,20 +59,24 @@ where
         // Hyper hands over each stream right after it has asked for its answer.
         let stream = self.0.newest.lock().take();
         match stream {
-            Some(stream) => drop(tokio::spawn(until_stalled(future, stream, Arc::clone(&self.0)))),
+            // Boxed: the runtime copies a task ten times before it runs.
+            Some(stream) => drop(tokio::spawn(until_stalled(Box::pin(future), stream, Arc::clone(&self.0)))),
             None => drop(tokio::spawn(future)),
         }
     }
 }
 
 /// Runs a stream to its end, or until its client has kept it waiting for too long; dropping it resets it.
-async fn until_stalled(future: impl Future<Output = ()>, stream: Arc<Stream>, connection: Arc<Connection>) {
+async fn until_stalled(
+    mut future: Pin<Box<impl Future<Output = ()>>>,
+    stream: Arc<Stream>,
+    connection: Arc<Connection>,
+) {
     let worker = &connection.worker;
     let caps = &worker.shared.settings.caps;
     let interval = watch::interval(caps.idle_timeout);
     let timer = worker.deadlines.watch(interval);
     let mut look = StreamSample::default();
-    let mut future = pin!(future);
     std::future::poll_fn(|cx| {
         if future.as_mut().poll(cx).is_ready() {
             return Poll::Ready(());

@@ -62,7 +62,11 @@ impl<S: AsyncRead + Unpin> Wire<S> {
         let mut room = [MaybeUninit::uninit(); PIECE_BYTES];
         let mut room = ReadBuf::uninit(&mut room);
         let read = ready!(Pin::new(&mut self.stream).poll_read(cx, &mut room));
-        self.come.extend_from_slice(room.filled());
+        if self.come.capacity() == 0 {
+            self.come = room.filled().into();
+        } else {
+            self.come.extend_from_slice(room.filled());
+        }
         Poll::Ready(self.has_read(read.map(|()| room.filled().len())))
     }
 

@@ -226,9 +226,9 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     date.write(line, wall_ms);
     count(line, r#"","tick":"#, at.tick.0);
     line.extend_from_slice(br#","request_id":""#);
-    line.extend_from_slice(context.request_id.as_bytes());
+    line.extend_from_slice(&context.request_id);
     line.extend_from_slice(br#"","trace_id":""#);
-    line.extend_from_slice(&context.trace_id);
+    line.extend_from_slice(context.trace_parent.id());
     count(line, r#"","node":"#, shared.node);
     let connection = &context.connection;
     if context.client == connection.peer {
@@ -346,6 +346,7 @@ fn costs<'l>(line: &mut Vec<u8>, used: impl Iterator<Item = (&'l str, u64)>) {
 }
 
 /// A name or a word of this program, which needs no escapes, behind what stands before it; or `null`.
+#[inline(always)]
 fn word(line: &mut Vec<u8>, before: &str, word: Option<&str>) {
     line.extend_from_slice(before.as_bytes());
     match word {
@@ -375,6 +376,7 @@ fn text(line: &mut Vec<u8>, before: &str, text: &str) {
     line.push(b'"');
 }
 
+#[inline(always)]
 fn count(line: &mut Vec<u8>, before: &str, count: u64) {
     line.extend_from_slice(before.as_bytes());
     number(line, count);

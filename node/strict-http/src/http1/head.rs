@@ -152,7 +152,7 @@ impl Head {
         let method = self.line..self.line + method_end;
         let target = method.end + 1..method.end + 1 + target.len();
         self.request_line = RequestLine { method, target, is_http_1_0 };
-        self.fields.reserve(FIELDS_USUAL);
+        self.fields = Vec::with_capacity(FIELDS_USUAL);
         Ok(())
     }
 
@@ -162,13 +162,13 @@ impl Head {
             return Err(Fault::TooManyFields);
         }
         match name.len() {
-            14 if name.eq_ignore_ascii_case(b"content-length") => {
+            14 if is_named(name, b"content-length") => {
                 if self.length.is_some() {
                     return Err(Fault::ContentLength);
                 }
                 self.length = Some(number(value).ok_or(Fault::ContentLength)?);
             }
-            17 if name.eq_ignore_ascii_case(b"transfer-encoding") => {
+            17 if is_named(name, b"transfer-encoding") => {
                 let is_known = trim(value).eq_ignore_ascii_case(b"chunked");
                 if self.request_line.is_http_1_0 || self.is_chunked || !is_known {
                     return Err(Fault::TransferEncoding);
@@ -184,7 +184,7 @@ impl Head {
 
 /// The name and the value of a field line.
 fn split_field(line: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
-    let end = line.iter().position(|byte| !is_token(*byte)).unwrap_or(line.len());
+    let end = token_bytes(line);
     let (name, rest) = line.split_at(end);
     match rest.split_first() {
         Some((b':', value)) if (1..=NAME_BYTES_MAX).contains(&end) => Ok((name, value)),
@@ -251,6 +251,7 @@ pub(super) fn trim(mut value: &[u8]) -> &[u8] {
 }
 
 /// The place of the first control byte from there on: below space but for the tab, and DEL.
+#[inline]
 pub fn control_byte(bytes: &[u8], mut from: usize) -> Option<usize> {
     const ONES: u64 = 0x0101_0101_0101_0101;
     const HIGH: u64 = ONES * 0x80;
@@ -283,8 +284,26 @@ const fn is_control(byte: u8) -> bool {
 }
 
 /// Whether a byte may stand in the name of a field (RFC 9110, 5.6.2).
+#[inline]
 pub fn is_token(byte: u8) -> bool {
     CLASSES.get(usize::from(byte)).is_some_and(|class| class & TOKEN != 0)
+}
+
+/// The length of the token with which a line begins.
+#[inline]
+pub(super) fn token_bytes(line: &[u8]) -> usize {
+    let class = |byte: u8| CLASSES.get(usize::from(byte)).copied().unwrap_or(0);
+    // Four bytes for each branch.
+    let are_tokens = |four: &&[u8; 4]| four.iter().fold(TOKEN, |all, byte| all & class(*byte)) != 0;
+    let known = 4 * line.as_chunks().0.iter().take_while(are_tokens).count();
+    known + line.iter().skip(known).take_while(|byte| is_token(**byte)).count()
+}
+
+/// Whether the name of a field is `known`, in any case. The name must hold no control character, and `known` only lower-case
+/// letters, digits and hyphens: then case is one bit of each byte, and all bytes are compared at once.
+#[inline]
+pub fn is_named<const N: usize>(name: &[u8], known: &[u8; N]) -> bool {
+    name.len() == N && name.iter().zip(known).fold(0, |differ, (byte, known)| differ | ((byte | 0x20) ^ known)) == 0
 }
 
 const TOKEN: u8 = 1;

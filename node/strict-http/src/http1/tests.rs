@@ -320,3 +320,13 @@ fn cost_of_a_head() {
     }
     println!("{} bytes: {:.0} ns", plain.len(), best.as_nanos() as f64 / 100_000.0);
 }
+
+#[test]
+fn names_are_compared_without_regard_to_case_and_to_nothing_else() {
+    for known in (b'a'..=b'z').chain(b'0'..=b'9').chain([b'-']) {
+        for byte in (b' '..=u8::MAX).chain([b'\t']) {
+            assert_eq!(is_named(&[b'X', byte], &[b'x', known]), byte.eq_ignore_ascii_case(&known), "{byte} {known}");
+        }
+    }
+    assert!(!is_named(b"t", b"te") && !is_named(b"tea", b"te"));
+}

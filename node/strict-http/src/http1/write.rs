@@ -7,12 +7,14 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 pub const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
 /// Writes a field line.
+#[inline]
 pub fn write_field(out: &mut Vec<u8>, name: &HeaderName, value: &HeaderValue) {
     write_line(out, name.as_str().as_bytes(), value.as_bytes());
 }
 
-pub(super) fn write_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
-    out.reserve(name.len() + value.len() + 4);
+/// Writes a field line of bytes. The caller must know that they hold no control character.
+#[inline]
+pub fn write_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     out.extend_from_slice(name);
     out.extend_from_slice(b": ");
     out.extend_from_slice(value);

@@ -1,27 +1,26 @@
 //! Towards the client: what of an answer goes on, and what the gateway adds to every response.
 
-use super::{KEY_EXPIRES, NODE, Names, REQUEST_ID, is_of_connection, named_by_connection, remove, trailers};
+use super::{KEY_EXPIRES, NODE, Names, OwnFields, REQUEST_ID, is_of_connection, named_by_connection, remove, trailers};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
 use jiff::Timestamp;
 use machine::Wall;
-use strict_http::http1::answer::FieldLines;
+use strict_http::http1::{answer::FieldLines, is_named};
 
-/// An upstream's answer with its fields in a map. If they `may_pass`, because nothing changes them, those that go to the client and are not
-/// read on the way stay lines.
-pub(crate) fn read_answer(
-    answer: Response<FieldLines>,
-    may_pass: bool,
-    is_read: impl Fn(&[u8]) -> bool,
-) -> (Response<()>, FieldLines) {
-    let (mut head, mut fields) = answer.into_parts();
-    if may_pass && has_body(head.status) && !fields.iter().any(|(name, value)| says_more(name, value)) {
-        fields.take(is_read, &mut head.headers);
-        // How long the body is will be said as it comes.
-        fields.remove(|name| is_ours_or_of_connection(name) || name.eq_ignore_ascii_case(b"content-length"));
-    } else {
-        std::mem::take(&mut fields).read(&mut head.headers);
-    }
-    (Response::from_parts(head, ()), fields)
+/// Whether [`pass_fields`] can do for an answer all that [`clean_answer`] would.
+pub(crate) fn may_pass(status: StatusCode, fields: &FieldLines) -> bool {
+    has_body(status) && !fields.iter().any(|(name, value)| says_more(name, value))
+}
+
+/// Writes the fields of an answer that the client gets, without those that the gateway replaces, and without the length,
+/// which is written with the body. Returns whether `Date` is among them.
+pub(crate) fn pass_fields(fields: &FieldLines, is_replaced: impl Fn(&[u8]) -> bool, lines: &mut Vec<u8>) -> bool {
+    let mut has_date = false;
+    fields.write(lines, |name| {
+        has_date |= is_named(name, b"date");
+        let is_written_later = is_named(name, b"content-length") || is_named(name, b"x-request-id");
+        !is_written_later && !is_ours_or_of_connection(name) && !is_replaced(name)
+    });
+    has_date
 }
 
 /// Whether the length that an answer says is that of a body.
@@ -32,13 +31,13 @@ fn has_body(status: StatusCode) -> bool {
 /// Whether a field has a say in what becomes of others: [`clean_answer`] reads those.
 fn says_more(name: &[u8], value: &[u8]) -> bool {
     let is_usual = |option: &[u8]| option.eq_ignore_ascii_case(b"keep-alive") || option.eq_ignore_ascii_case(b"close");
-    name.eq_ignore_ascii_case(b"trailer") || (name.eq_ignore_ascii_case(b"connection") && !is_usual(value))
+    is_named(name, b"trailer") || (is_named(name, b"connection") && !is_usual(value))
 }
 
 /// Whether a field is never passed on: it is for one connection, or the gateway alone may say it.
 fn is_ours_or_of_connection(name: &[u8]) -> bool {
-    const OURS: &[u8] = b"x-quorate-";
-    is_of_connection(name) || name.get(..OURS.len()).is_some_and(|begin| begin.eq_ignore_ascii_case(OURS))
+    const OURS: &[u8; 10] = b"x-quorate-";
+    is_of_connection(name) || name.get(..OURS.len()).is_some_and(|begin| is_named(begin, OURS))
 }
 
 /// Makes the head of an upstream's answer what the client may see, or says why it cannot be passed on.
@@ -99,10 +98,10 @@ fn repeated_length(headers: &HeaderMap) -> Option<HeaderValue> {
 }
 
 /// Adds what every response of the gateway carries.
-pub(crate) fn add_ours(headers: &mut HeaderMap, request_id: &HeaderValue, node: Option<&HeaderValue>) {
-    headers.insert(REQUEST_ID, request_id.clone());
+pub(crate) fn add_ours(ours: &mut OwnFields<'_>, request_id: &[u8], node: Option<&HeaderValue>) {
+    ours.set_text(REQUEST_ID, request_id);
     if let Some(node) = node {
-        headers.insert(NODE, node.clone());
+        ours.set(NODE, node);
     }
 }
 
@@ -139,7 +138,7 @@ mod tests {
             ("x-request-id", "u"),
         ];
         let mut headers = cleaned(200, &given).unwrap();
-        add_ours(&mut headers, &HeaderValue::from_static("id"), Some(&HeaderValue::from_static("1")));
+        add_ours(&mut OwnFields::Map(&mut headers), b"id", Some(&HeaderValue::from_static("1")));
         assert_eq!(
             headers,
             map(&[("set-cookie", "a"), ("set-cookie", "b"), ("x-request-id", "id"), ("x-quorate-node", "1")])
@@ -161,26 +160,31 @@ mod tests {
             "Trailer: x-sum, te",
             "set-cookie: a",
             "Set-Cookie: b",
+            "X-Request-Id: theirs",
         ];
-        let answer = |places: u32, may_pass| {
+        let read = |lines: &[u8]| {
+            let mut head = [b"HTTP/1.1 200 OK\r\n", lines, b"\r\n"].concat().into();
+            let fields = AnswerReader::default().read(&mut head, false).unwrap().unwrap().fields;
+            let mut answer = Response::new(());
+            fields.read(answer.headers_mut());
+            (fields, answer)
+        };
+        for places in 0..1_u32 << all.len() {
             let chosen = all.iter().enumerate().filter(|(place, _)| places >> place & 1 == 1);
-            let lines: String = chosen.map(|(_, line)| format!("{line}\r\n")).collect();
-            let head = AnswerReader::default().read(&mut format!("HTTP/1.1 200 OK\r\n{lines}\r\n").into(), false);
-            read_answer(Response::new(head.unwrap().unwrap().fields), may_pass, |name| {
-                name.eq_ignore_ascii_case(b"date")
-            })
-        };
-        let left = |(mut answer, passed): (Response<()>, FieldLines)| {
-            clean_answer(&mut answer).unwrap();
-            let headers = answer.headers_mut();
-            passed.read(headers);
-            headers.remove(header::CONTENT_LENGTH);
-            std::mem::take(headers)
-        };
-        for places in 0..1 << all.len() {
-            assert_eq!(left(answer(places, true)), left(answer(places, false)), "{places:b}");
+            let sent: String = chosen.map(|(_, line)| format!("{line}\r\n")).collect();
+            let (fields, mut cleaned) = read(sent.as_bytes());
+            if !may_pass(StatusCode::OK, &fields) {
+                assert!(sent.contains("Trailer") || sent.contains("X-Own"), "usual fields pass: {sent}");
+                continue;
+            }
+            clean_answer(&mut cleaned).unwrap();
+            cleaned.headers_mut().remove(header::CONTENT_LENGTH);
+            add_ours(&mut OwnFields::Map(cleaned.headers_mut()), b"id", None);
+            let mut lines = Vec::new();
+            assert_eq!(pass_fields(&fields, |_| false, &mut lines), sent.contains("date"));
+            add_ours(&mut OwnFields::Lines(&mut lines), b"id", None);
+            assert_eq!(read(&lines).1.headers(), cleaned.headers(), "{sent}");
         }
-        assert_eq!(answer(0b111, true).0.headers().len(), 1, "of the usual ones only that which is asked for is read");
     }
 
     #[test]

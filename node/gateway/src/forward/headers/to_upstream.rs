@@ -1,7 +1,7 @@
 //! Towards the upstream: what of a request goes on, and what is added that the upstream may rely on.
 
 use super::{
-    API_KEY, CONSUMER, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, Names, REQUEST_ID, SUBJECT, Trace,
+    API_KEY, CONSUMER, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, Names, OwnFields, REQUEST_ID, SUBJECT, Trace,
     claims::is_disbelieved, named_by_connection, remove, trace::TRACESTATE, trailers,
 };
 use access::{Caller, CredentialPlace, TRACEPARENT, credential};
@@ -9,7 +9,6 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use resources::{key_header, key_header::KeyHeader};
 use std::borrow::Cow;
-use strict_http::http1::write::write_field;
 
 /// What the subject of a token may hold and a header may not, or not without doubt.
 const NOT_IN_SUBJECT: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'"').add(b',');
@@ -28,8 +27,8 @@ pub(crate) struct ForwardedRequest<'a> {
     /// Where else credentials of the route may stand.
     pub(crate) key_headers: &'a [KeyHeader],
     pub(crate) caller: Option<&'a Caller>,
-    pub(crate) request_id: &'a HeaderValue,
-    pub(crate) trace: Trace,
+    pub(crate) request_id: &'a [u8],
+    pub(crate) trace: &'a Trace,
 }
 
 /// What one look at the fields of a request found: nearly always nothing, and then nothing is searched for again.
@@ -65,10 +64,15 @@ impl FieldScan {
                 header::TRAILER => look.has_trailer = true,
                 _ => {}
             }
-            look.has_forwarded |= is_trusted && name.as_str().starts_with("x-forwarded-");
-            look.has_ours |= look.has_forwarded || *name == REQUEST_ID || *name == TRACEPARENT;
-            look.has_tracestate |= *name == TRACESTATE;
-            look.has_api_key |= *name == API_KEY;
+            match name.as_str() {
+                "x-request-id" | "traceparent" => look.has_ours = true,
+                "tracestate" => look.has_tracestate = true,
+                "x-api-key" => look.has_api_key = true,
+                name if is_trusted && name.starts_with("x-forwarded-") => {
+                    (look.has_forwarded, look.has_ours) = (true, true);
+                }
+                _ => {}
+            }
             if is_disbelieved(name, is_trusted) {
                 look.unwanted.push(name.clone());
             }
@@ -112,7 +116,7 @@ pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>,
     let is_given = |name: HeaderName| look.has_forwarded && headers.contains_key(name);
     let (has_proto, has_host) = (is_given(FORWARDED_PROTO), is_given(FORWARDED_HOST));
     let forwarded_for = if is_given(FORWARDED_FOR) { &appended(headers, facts.peer) } else { facts.peer };
-    let mut ours = OwnFields { headers, lines: lines.filter(|_| !look.has_ours) };
+    let mut ours = lines.filter(|_| !look.has_ours).map_or(OwnFields::Map(headers), OwnFields::Lines);
     ours.set(FORWARDED_FOR, forwarded_for);
     if !has_proto {
         ours.set(FORWARDED_PROTO, &HeaderValue::from_static(facts.scheme));
@@ -121,44 +125,14 @@ pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>,
         ours.set(FORWARDED_HOST, facts.host);
     }
     ours.add(header::VIA, &via(facts.version));
-    ours.set(REQUEST_ID, facts.request_id);
-    ours.set(TRACEPARENT, &facts.trace.parent);
+    ours.set_text(REQUEST_ID, facts.request_id);
+    ours.set_text(TRACEPARENT, &facts.trace.parent);
     match facts.caller {
-        Some(Caller::Consumer(consumer)) => ours.say(CONSUMER, consumer.name.as_str()),
+        Some(Caller::Consumer(consumer)) => ours.set_text(CONSUMER, consumer.name.as_str().as_bytes()),
         Some(Caller::Subject(subject)) => {
-            ours.say(SUBJECT, &Cow::from(utf8_percent_encode(subject, NOT_IN_SUBJECT)));
+            ours.set_text(SUBJECT, Cow::from(utf8_percent_encode(subject, NOT_IN_SUBJECT)).as_bytes());
         }
         None => {}
-    }
-}
-
-/// Where the gateway says something itself: beside the fields of the client, or among them.
-struct OwnFields<'h> {
-    headers: &'h mut HeaderMap,
-    /// INVARIANT: what is written here is not said in `headers` as well: `what_is_forwarded_is_what_was_judged`.
-    lines: Option<&'h mut Vec<u8>>,
-}
-
-impl OwnFields<'_> {
-    /// In place of what was said before.
-    fn set(&mut self, name: HeaderName, value: &HeaderValue) {
-        match &mut self.lines {
-            Some(lines) => write_field(lines, &name, value),
-            None => drop(self.headers.insert(name, value.clone())),
-        }
-    }
-
-    fn add(&mut self, name: HeaderName, value: &HeaderValue) {
-        match &mut self.lines {
-            Some(lines) => write_field(lines, &name, value),
-            None => drop(self.headers.append(name, value.clone())),
-        }
-    }
-
-    fn say(&mut self, name: HeaderName, text: &str) {
-        if let Ok(value) = HeaderValue::from_str(text) {
-            self.set(name, &value);
-        }
     }
 }
 
@@ -192,11 +166,11 @@ pub(crate) fn count_hop(headers: &mut HeaderMap, method: &Method) -> bool {
 
 /// How the request came here (RFC 9110, 7.6.3), under a name that tells nothing of the network.
 fn via(version: Version) -> HeaderValue {
-    HeaderValue::from_static(match version {
-        Version::HTTP_2 => "2.0 quorate",
-        Version::HTTP_10 => "1.0 quorate",
-        _ => "1.1 quorate",
-    })
+    match version {
+        Version::HTTP_2 => const { HeaderValue::from_static("2.0 quorate") },
+        Version::HTTP_10 => const { HeaderValue::from_static("1.0 quorate") },
+        _ => const { HeaderValue::from_static("1.1 quorate") },
+    }
 }
 
 /// Whether the client takes trailers: it must have said so before an upstream may send any.
@@ -317,8 +291,8 @@ mod tests {
             credential,
             key_headers: &KeyHeader::defaults(),
             caller: Some(caller),
-            request_id: &HeaderValue::from_static("id-1"),
-            trace: Trace { id: [b'0'; 32], parent: HeaderValue::from_static("00-t-s-01"), continues: false },
+            request_id: b"id-1",
+            trace: &Trace { parent: *b"00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01", continues: false },
         };
         let mut beside = Vec::new();
         for_upstream(&mut headers, is_beside.then_some(&mut beside), facts);
@@ -331,7 +305,7 @@ mod tests {
 
     const ADDED: [&str; 8] = [
         "host: api.example.com:8443",
-        "traceparent: 00-t-s-01",
+        "traceparent: 00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01",
         "via: 1.1 quorate",
         "x-forwarded-for: 192.0.2.9",
         "x-forwarded-host: api.example.com:8443",

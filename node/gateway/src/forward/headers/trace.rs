@@ -7,13 +7,12 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 pub(super) const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 
 /// 32 hexadecimal digits.
-pub(crate) type TraceId = [u8; 32];
+type TraceId = [u8; 32];
 
 /// A trace that goes on, or a new one (W3C Trace Context, version 00).
 pub(crate) struct Trace {
-    pub(crate) id: TraceId,
-    /// What the upstream is told.
-    pub(crate) parent: HeaderValue,
+    /// The value of `traceparent` for the upstream.
+    pub(crate) parent: [u8; 55],
     /// Whether it is the client's.
     pub(crate) continues: bool,
 }
@@ -64,15 +63,21 @@ pub(crate) fn trace(
     put(&mut text, 36, &span);
     put(&mut text, 53, &flags);
     let place = (recorded == Some(true)).then_some(SpanPlace { span: own, parent });
-    let parent = unique(HeaderValue::from_bytes(&text).unwrap_or(HeaderValue::from_static("")));
-    (Trace { id, parent, continues }, place)
+    (Trace { parent: text, continues }, place)
 }
 
-/// The same trace under another span, for one of several requests to upstreams.
-pub(crate) fn under_span(parent: &HeaderValue, span: u64) -> Option<HeaderValue> {
-    let mut text: [u8; 55] = parent.as_bytes().try_into().ok()?;
-    text.get_mut(36..52)?.copy_from_slice(&hex_digits(span));
-    HeaderValue::from_bytes(&text).ok().map(unique)
+impl Trace {
+    /// Its id, in 32 hexadecimal digits.
+    pub(crate) fn id(&self) -> &[u8] {
+        self.parent.get(3..35).unwrap_or_default()
+    }
+
+    /// The same trace under another span, for one of several requests to upstreams.
+    pub(crate) fn under_span(&self, span: u64) -> Option<HeaderValue> {
+        let mut text = self.parent;
+        put(&mut text, 36, &hex_digits(span));
+        HeaderValue::from_bytes(&text).ok().map(unique)
+    }
 }
 
 /// The flags that this version knows, as they are sent on.
@@ -167,9 +172,9 @@ mod tests {
     fn traces_go_on_or_begin() {
         let kept = trace_of(GIVEN, None).0;
         assert!(kept.continues);
-        assert_eq!(kept.parent, GIVEN, "this gateway is no part of the trace");
+        assert_eq!(kept.parent, GIVEN.as_bytes(), "this gateway is no part of the trace");
         let later = trace_of("01-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01-more", None).0;
-        assert!(later.continues && later.parent == GIVEN);
+        assert!(later.continues && later.parent == GIVEN.as_bytes());
         for wrong in [
             "",
             "00-0af7651916cd43dd8448eb211c80319c-b7ad6b7169203331-01-more",
@@ -181,20 +186,20 @@ mod tests {
         ] {
             let begun = trace_of(wrong, None).0;
             assert!(!begun.continues, "{wrong}");
-            assert!(read_traceparent(begun.parent.as_bytes()).is_some());
+            assert!(read_traceparent(&begun.parent).is_some());
         }
     }
 
     #[test]
     fn who_records_a_trace_takes_the_place_of_its_parent() {
         let (trace, place) = trace_of(GIVEN, Some(true));
-        assert_eq!(trace.parent, "00-0af7651916cd43dd8448eb211c80319c-0000000000000007-01");
+        assert_eq!(trace.parent, *b"00-0af7651916cd43dd8448eb211c80319c-0000000000000007-01");
         assert_eq!(place.unwrap().parent, Some(*b"b7ad6b7169203331"));
-        assert_eq!(under_span(&trace.parent, 0x1f).unwrap(), "00-0af7651916cd43dd8448eb211c80319c-000000000000001f-01");
+        assert_eq!(trace.under_span(0x1f).unwrap(), "00-0af7651916cd43dd8448eb211c80319c-000000000000001f-01");
         let (trace, place) = trace_of(&GIVEN.replace("-01", "-03"), Some(false));
-        assert_eq!(trace.parent, "00-0af7651916cd43dd8448eb211c80319c-0000000000000007-02");
+        assert_eq!(trace.parent, *b"00-0af7651916cd43dd8448eb211c80319c-0000000000000007-02");
         assert!(place.is_none());
         let (trace, place) = trace_of("", Some(true));
-        assert!(trace.parent.as_bytes().ends_with(b"-01") && place.unwrap().parent.is_none());
+        assert!(trace.parent.ends_with(b"-01") && place.unwrap().parent.is_none());
     }
 }

@@ -1,8 +1,9 @@
 //! A request on its way to the socket. Its head and a short body go out in one piece; a long body goes out as it comes, and is
-//! not copied. The head of a request without a body stays here until the next one, because it may have to be sent once more.
+//! not copied.
 
+use crate::forward::UpstreamHead;
 use bytes::{Buf, Bytes};
-use http::{HeaderMap, HeaderName, HeaderValue, Request, header};
+use http::{HeaderMap, HeaderName, HeaderValue, header};
 use http_body::Body;
 use std::{
     io::{self, IoSlice},
@@ -87,26 +88,22 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         }
     }
 
-    /// Begins a request, whose head has these lines besides its fields. What is left of it is room for the fields of an answer.
-    pub(super) fn begin(&mut self, request: Request<B>, lines: &[u8]) -> HeaderMap {
-        let (parts, body) = request.into_parts();
-        let mut headers = parts.headers;
-        let target = parts.uri.path_and_query().map_or("/", |target| target.as_str());
-        // INVARIANT: no client's request is repeated for another: `a_request_is_kept_until_the_next`.
+    /// Begins a request.
+    pub(super) fn begin(&mut self, head: &UpstreamHead<'_>, body: B) {
+        let UpstreamHead { method, uri, headers, lines } = head;
+        let target = uri.path_and_query().map_or("/", |target| target.as_str());
         self.lead.clear();
         self.lead.shrink_to(KEPT_BYTES_MAX);
         self.lead.reserve(target.len() + (headers.len() + 1) * FIELD_BYTES + lines.len());
-        for part in [parts.method.as_str(), " ", target, " HTTP/1.1\r\n"] {
+        for part in [method.as_str(), " ", target, " HTTP/1.1\r\n"] {
             self.lead.extend_from_slice(part.as_bytes());
         }
         self.body = Some(body).filter(|body| !body.is_end_stream());
-        self.write_fields(&headers);
+        self.write_fields(headers);
         self.lead.extend_from_slice(lines);
         self.lead.extend_from_slice(b"\r\n");
         self.written = 0;
         self.stage = Stage::Sending;
-        headers.clear();
-        headers
     }
 
     /// Writes the fields. Those that frame the body are written as the body is, whatever was said of it.
@@ -153,11 +150,6 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
             let words = written.split_mut(|byte| *byte == b'-');
             words.filter_map(|word| word.first_mut()).for_each(|first| first.make_ascii_uppercase());
         }
-    }
-
-    /// The head of the last request, if it had no body.
-    pub(super) fn take_head(&mut self) -> Vec<u8> {
-        std::mem::take(&mut self.lead)
     }
 
     /// Whether all of the request has been sent.
@@ -288,10 +280,8 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         }
         ready!(Pin::new(stream).poll_flush(cx))?;
         self.is_held = false;
-        if self.body.is_some() {
-            self.lead.clear();
-            self.written = 0;
-        }
+        self.lead.clear();
+        self.written = 0;
         Poll::Ready(Ok(()))
     }
 

@@ -4,6 +4,7 @@
 use super::{Idle, UpstreamPool};
 use crate::{
     forward::{
+        UpstreamHead,
         body::UploadBody,
         http1::{BrokenAnswer, Http1Connection, UpgradedConnection},
         http2::{SharedSender, StreamSender},
@@ -11,7 +12,7 @@ use crate::{
     listen::connection::Connection,
 };
 use bytes::Bytes;
-use http::{Request, Response};
+use http::Response;
 use http_body::{Frame, SizeHint};
 use resources::compile::CompiledTarget;
 use std::{
@@ -48,8 +49,8 @@ pub(crate) struct Permit {
 
 /// Why a request has no answer.
 pub(crate) enum SendFailure {
-    /// Nothing of it was sent: here it is again.
-    NotSent(Box<Request<UploadBody>>),
+    /// Nothing of it was sent: here is its body again.
+    NotSent(UploadBody),
     /// Some of it may have been sent.
     Broken,
     /// The answer cannot be read: why, in one word.
@@ -130,19 +131,21 @@ impl PooledConnection {
         }
     }
 
-    /// Begins a request, in the way of the connection's version. [`Self::poll_answer`] sends it. `lines` are fields of HTTP/1 that
-    /// its head has besides; there are none where [`UpstreamPool::can_share`] is true. If it is `kept`, [`Self::take_head`] has it
-    /// afterwards.
+    /// Whether other requests share it. Then a task of its own writes what they send.
+    pub(in crate::forward) const fn is_shared(&self) -> bool {
+        matches!(self.version, ConnectionVersion::Http2(_))
+    }
+
+    /// Begins a request, in the way of the connection's version. [`Self::poll_answer`] sends it.
     pub(in crate::forward) fn begin(
         &mut self,
-        request: Request<UploadBody>,
-        lines: &[u8],
+        head: &UpstreamHead<'_>,
+        body: UploadBody,
         target: Option<&CompiledTarget>,
-        kept: bool,
     ) {
         match &mut self.version {
-            ConnectionVersion::Http1(connection) => connection.begin(request, lines),
-            ConnectionVersion::Http2(stream) => stream.begin(request, target, kept),
+            ConnectionVersion::Http1(connection) => connection.begin(head, body),
+            ConnectionVersion::Http2(stream) => stream.begin(head, body, target),
         }
     }
 
@@ -159,11 +162,11 @@ impl PooledConnection {
         }
     }
 
-    /// The head of the last request, which had no body, if it was to be kept and was sent.
-    pub(in crate::forward) fn take_head(&mut self) -> Vec<u8> {
+    /// The body of the answer, if all of it came with the head.
+    pub(in crate::forward) fn take_whole(&mut self) -> Option<Bytes> {
         match &mut self.version {
-            ConnectionVersion::Http1(connection) => connection.take_head(),
-            ConnectionVersion::Http2(stream) => stream.take_head(),
+            ConnectionVersion::Http1(connection) => connection.take_whole(),
+            ConnectionVersion::Http2(stream) => stream.is_over().then(Bytes::new),
         }
     }
 

@@ -9,16 +9,8 @@ use std::{
     pin::Pin,
     task::{Context, Poll, ready},
 };
-use strict_http::http1::{
-    answer::FieldLines,
-    write::{LAST_CHUNK, write_chunk_size, write_field, write_trailers},
-};
+use strict_http::http1::write::{LAST_CHUNK, write_chunk_size, write_field, write_trailers};
 use tokio::io::AsyncWrite;
-
-/// Room for the head of most answers.
-const HEAD_BYTES_USUAL: usize = 512;
-/// Room for a short body behind it.
-const BODY_BYTES_USUAL: usize = 2048;
 
 /// What a request asks of its answer.
 pub(super) struct AnswerRules {
@@ -43,6 +35,8 @@ pub(super) struct Answer<B> {
     frame: BodyFrame,
     /// The fields that may come behind the body.
     trailers: Vec<HeaderName>,
+    /// Whether the body broke off, or is not what the head has said.
+    is_broken: bool,
     /// Whether the connection ends behind it.
     pub(super) is_last: bool,
 }
@@ -68,13 +62,12 @@ enum Pause {
 }
 
 impl<B: Body<Data = Bytes> + Unpin> Answer<B> {
-    /// Writes the head, with what has `passed` of another's fields but for those that the response has itself.
+    /// Writes the head. `write_rest` adds the fields that are not in the response's map; it is told whether `Date` was there.
     pub(super) fn begin(
         response: Response<B>,
-        mut passed: FieldLines,
         rules: &AnswerRules,
         out: &mut Vec<u8>,
-        write_date: impl FnOnce(&mut Vec<u8>),
+        write_rest: impl FnOnce(&mut Vec<u8>, bool),
     ) -> Self {
         let (parts, body) = response.into_parts();
         let (status, is_empty) = (parts.status, body.is_end_stream());
@@ -82,13 +75,11 @@ impl<B: Body<Data = Bytes> + Unpin> Answer<B> {
         let has_body = !rules.is_head && may_have_length && status != StatusCode::NOT_MODIFIED;
         let is_chunkable = has_body && !rules.is_http_1_0;
 
-        let body_bytes = body.size_hint().exact().and_then(|bytes| usize::try_from(bytes).ok());
-        out.reserve(HEAD_BYTES_USUAL + body_bytes.filter(|bytes| *bytes <= BODY_BYTES_USUAL).unwrap_or(0));
         write_status_line(out, status, parts.extensions.get(), rules.is_http_1_0);
-        let mut answer = Self { body: None, frame: BodyFrame::UntilClose, trailers: Vec::new(), is_last: false };
+        let mut answer =
+            Self { body: None, frame: BodyFrame::UntilClose, trailers: Vec::new(), is_broken: false, is_last: false };
         let (mut length, mut has_date) = (None, false);
         for (name, value) in &parts.headers {
-            passed.remove(|other| other.eq_ignore_ascii_case(name.as_str().as_bytes()));
             match *name {
                 // The frame of the body is written below.
                 header::TRANSFER_ENCODING => continue,
@@ -110,8 +101,7 @@ impl<B: Body<Data = Bytes> + Unpin> Answer<B> {
             }
             write_field(out, name, value);
         }
-        has_date |= passed.iter().any(|(name, _)| name.eq_ignore_ascii_case(b"date"));
-        passed.write(out);
+        write_rest(out, has_date);
         if length.is_none() && may_have_length && status != StatusCode::NOT_MODIFIED {
             length = if is_empty { Some(0).filter(|_| !rules.is_head) } else { body.size_hint().exact() };
             if let Some(length) = length {
@@ -133,12 +123,17 @@ impl<B: Body<Data = Bytes> + Unpin> Answer<B> {
             (true, false) => out.extend_from_slice(b"connection: keep-alive\r\n"),
             _ => {}
         }
-        if !has_date {
-            write_date(out);
-        }
         out.extend_from_slice(b"\r\n");
         answer.body = Some(body).filter(|_| has_body && !is_empty);
         answer
+    }
+
+    /// Puts what has come of the body behind the head, and sends nothing yet.
+    pub(super) fn prepare(&mut self, out: &mut SendBuffer) -> impl Future<Output = ()> {
+        std::future::poll_fn(move |cx| {
+            self.take(out, cx);
+            Poll::Ready(())
+        })
     }
 
     /// Writes as much as there is, until the answer has been written.
@@ -182,11 +177,9 @@ impl<B: Body<Data = Bytes> + Unpin> Answer<B> {
             if is_last || !is_sound {
                 self.body = None;
             }
-            if !is_sound {
-                return Pause::Broken;
-            }
+            self.is_broken = !is_sound;
         }
-        Pause::Over
+        if self.is_broken { Pause::Broken } else { Pause::Over }
     }
 
     /// Writes a part of the body. False if it is not what the head has said.
@@ -237,6 +230,9 @@ impl<B: Body<Data = Bytes> + Unpin> Answer<B> {
 }
 
 fn write_status_line(out: &mut Vec<u8>, status: StatusCode, reason: Option<&ReasonPhrase>, is_http_1_0: bool) {
+    if status == StatusCode::OK && reason.is_none() && !is_http_1_0 {
+        return out.extend_from_slice(b"HTTP/1.1 200 OK\r\n");
+    }
     out.extend_from_slice(if is_http_1_0 { b"HTTP/1.0 " } else { b"HTTP/1.1 " });
     out.extend_from_slice(status.as_str().as_bytes());
     out.push(b' ');
@@ -311,7 +307,7 @@ mod tests {
         let request = RequestReader::new(bounds).read(&mut request.as_bytes().into()).unwrap().unwrap();
         let rules = AnswerRules::new(&request.head, request.keeps_alive, request.takes_trailers);
         let (mut out, mut wire) = (SendBuffer::default(), Vec::new());
-        let mut answer = Answer::begin(sample.response(), FieldLines::none(), &rules, out.copied(), |_| {});
+        let mut answer = Answer::begin(sample.response(), &rules, out.copied(), |_, _| {});
         std::future::poll_fn(|cx| answer.poll_send(&mut out, &mut wire, cx)).await.map_err(|_| "broken").unwrap();
         (wire, answer.is_last)
     }

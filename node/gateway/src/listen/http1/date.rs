@@ -16,9 +16,8 @@ struct DatedLine {
 }
 
 impl DateField {
-    /// Writes the field line.
-    pub(super) fn write(&self, clock: &dyn GatewayClock, out: &mut Vec<u8>) {
-        let now_us = clock.boot_us();
+    /// Writes the field line. `now_us` is a recent reading of the boot clock.
+    pub(crate) fn write(&self, clock: &dyn GatewayClock, now_us: u64, out: &mut Vec<u8>) {
         let mut dated = self.0.lock();
         if now_us >= dated.until_us {
             let now_ms = clock.time().wall.0;

@@ -4,9 +4,9 @@ use super::{
     answer::{Answer, AnswerRules},
     client::{Client, Gone, Rest},
 };
-use crate::{listen::client_body::ClientBody, tunnel::Tunnel};
+use crate::{batch, context::RequestContext, listen::client_body::ClientBody, tunnel::Tunnel};
 use bytes::Bytes;
-use http::Request;
+use http::request::Parts;
 use std::{pin::pin, sync::Arc};
 use strict_http::http1::{MalformedRequest, ReadRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
@@ -30,18 +30,27 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     request: Result<ReadRequest, Box<MalformedRequest>>,
 ) -> Result<Outcome, Gone> {
     let connection = Arc::clone(&client.connection);
-    let (request, mut rules, mut rest) = begin(client, request);
-    let mut response = {
-        let mut answering = pin!(crate::handle(Arc::clone(&connection), None, request));
-        client.meanwhile(&mut rest, |_, cx| answering.as_mut().poll(cx)).await?
-    };
+    let (mut parts, body, mut rules, mut rest) = begin(client, request);
+    let mut answer = {
+        let context = RequestContext::begin(Arc::clone(&connection), None, &mut parts);
+        let mut answering = pin!(crate::handle(context, &mut parts, body));
+        let mut response = client.meanwhile(&mut rest, |_, cx| answering.as_mut().poll(cx)).await?;
 
-    rest.answer_begins();
-    rules.keeps_alive &= !rest.is_unread() && !connection.is_leaving();
-    let worker = &connection.worker;
-    let write_date = |out: &mut Vec<u8>| worker.date.write(&*worker.shared.clock, out);
-    let passed = std::mem::take(&mut response.body_mut().passed);
-    let mut answer = Answer::begin(response, passed, &rules, client.out.copied(), write_date);
+        rest.answer_begins();
+        rules.keeps_alive &= !rest.is_unread() && !connection.is_leaving();
+        let (date, clock) = (&connection.worker.date, &*connection.worker.shared.clock);
+        let lines = response.body_mut().lines.take();
+        Answer::begin(response, &rules, client.out.copied(), |out, has_date| match lines {
+            Some(lines) => out.extend_from_slice(&lines),
+            None if has_date => {}
+            None => date.write(clock, clock.boot_us(), out),
+        })
+    };
+    drop(parts);
+    answer.prepare(&mut client.out).await;
+    // The request may have ended by now. The connection must not look idle before its answer is sent.
+    connection.write_waits(true);
+    batch::join().await;
     client.meanwhile(&mut rest, |client, cx| answer.poll_send(&mut client.out, &mut client.wire, cx)).await??;
 
     let upgraded = connection.upgraded.lock().take();
@@ -55,20 +64,21 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
 
 /// The request as the gateway takes it, what its answer must be like, and what is still to come of it. One that must not be
 /// read is taken too: it is refused, logged and counted like any other.
+#[inline]
 fn begin<S: AsyncRead + AsyncWrite + Unpin>(
     client: &mut Client<S>,
     request: Result<ReadRequest, Box<MalformedRequest>>,
-) -> (Request<ClientBody>, AnswerRules, Rest) {
+) -> (Parts, ClientBody, AnswerRules, Rest) {
     match request {
         Ok(ReadRequest { head, body, keeps_alive, expects_continue, takes_trailers }) => {
             let rules = AnswerRules::new(&head, keeps_alive, takes_trailers);
             let (body, rest) = client.body(body, expects_continue);
-            (head.map(|()| body), rules, rest)
+            (head.into_parts().0, body, rules, rest)
         }
         Err(malformed) => {
             client.connection.refuse(malformed.fault);
             let rules = AnswerRules::new(&malformed.head, false, false);
-            (malformed.head.map(|()| ClientBody::Whole(Bytes::new())), rules, Rest::Unread)
+            (malformed.head.into_parts().0, ClientBody::Whole(Bytes::new()), rules, Rest::Unread)
         }
     }
 }

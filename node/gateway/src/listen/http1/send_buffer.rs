@@ -1,6 +1,7 @@
 //! What is to be written next, in one call wherever that is possible: what is short is copied together, what is long is not
 //! copied.
 
+use crate::memory::PooledBuffer;
 use bytes::{Buf, Bytes};
 use std::{
     io::{self, IoSlice},
@@ -15,7 +16,7 @@ const COPIED_BYTES_MAX: usize = 4096;
 /// Bytes in the order in which they are written.
 #[derive(Default)]
 pub(super) struct SendBuffer {
-    copied: Vec<u8>,
+    copied: PooledBuffer,
     /// So many of these have been written.
     written: usize,
     shared: Bytes,
@@ -34,8 +35,8 @@ impl SendBuffer {
     }
 
     /// Where short things are written to, while there is room.
-    pub(super) const fn copied(&mut self) -> &mut Vec<u8> {
-        &mut self.copied
+    pub(super) fn copied(&mut self) -> &mut Vec<u8> {
+        self.copied.allocated()
     }
 
     /// Adds a part of a body, and what follows it, while there is room.

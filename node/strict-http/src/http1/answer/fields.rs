@@ -1,7 +1,6 @@
 //! The fields of an answer: judged, and kept as the lines in which the upstream wrote them. Most go to the client like that,
 //! and only for those who look at them one by one they are read into a map.
 
-use crate::http1::write::write_line;
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::ops::Range;
@@ -22,6 +21,7 @@ pub(super) struct FieldLine {
 
 impl FieldLine {
     /// Name and value, in the head that it is of.
+    #[inline]
     pub(super) fn parts<'h>(&self, head: &'h [u8]) -> (&'h [u8], &'h [u8]) {
         let part = |range: &Range<usize>| head.get(range.clone()).unwrap_or_default();
         (part(&self.name), part(&self.value))
@@ -39,23 +39,9 @@ impl FieldLines {
     }
 
     /// Name and value of each, as they came.
-    pub fn iter(&self) -> impl Iterator<Item = (&[u8], &[u8])> {
+    #[inline]
+    pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone {
         self.lines.iter().map(|line| line.parts(&self.head))
-    }
-
-    /// Leaves out those whose name is one of these.
-    pub fn remove(&mut self, is_one: impl Fn(&[u8]) -> bool) {
-        self.lines.retain(|line| !is_one(line.parts(&self.head).0));
-    }
-
-    /// Moves those whose name is one of these into a map.
-    pub fn take(&mut self, is_one: impl Fn(&[u8]) -> bool, headers: &mut HeaderMap) {
-        if self.iter().any(|(name, _)| is_one(name)) {
-            let is_taken = |line: &FieldLine| is_one(line.parts(&self.head).0);
-            let (taken, left) = std::mem::take(&mut self.lines).into_iter().partition(is_taken);
-            Self::new(self.head.clone(), taken).read(headers);
-            self.lines = left;
-        }
     }
 
     /// Reads them into a map.
@@ -71,12 +57,14 @@ impl FieldLines {
         }
     }
 
-    /// Writes them, with names in lower case.
-    pub fn write(&self, out: &mut Vec<u8>) {
-        for (name, value) in self.iter() {
-            let begin = out.len();
-            write_line(out, name, value);
-            out.get_mut(begin..begin + name.len()).unwrap_or_default().make_ascii_lowercase();
+    /// Writes those that `passes` selects by name. Names are written in lower case.
+    #[inline]
+    pub fn write(&self, out: &mut Vec<u8>, mut passes: impl FnMut(&[u8]) -> bool) {
+        for (name, value) in self.iter().filter(|(name, _)| passes(name)) {
+            out.extend(name.iter().map(u8::to_ascii_lowercase));
+            out.extend_from_slice(b": ");
+            out.extend_from_slice(value);
+            out.extend_from_slice(b"\r\n");
         }
     }
 }

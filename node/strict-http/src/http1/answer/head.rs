@@ -7,7 +7,7 @@ use super::{
 };
 use crate::http1::{
     control_byte,
-    head::{NAME_BYTES_MAX, is_token},
+    head::{NAME_BYTES_MAX, is_named, token_bytes},
 };
 use bytes::{Buf, Bytes};
 use http::{StatusCode, Version};
@@ -81,7 +81,7 @@ impl AnswerReader {
             match self.status {
                 None => {
                     self.status = Some(read_status(line)?);
-                    self.fields.reserve(FIELDS_USUAL);
+                    self.fields = Vec::with_capacity(FIELDS_USUAL);
                 }
                 Some(status) if line.is_empty() => {
                     let head = come.split_to(next);
@@ -172,20 +172,20 @@ struct Framing {
 impl Framing {
     fn note(&mut self, (name, value): (&[u8], &[u8])) -> Result<(), AnswerFault> {
         match name.len() {
-            10 if name.eq_ignore_ascii_case(b"connection") => {
+            10 if is_named(name, b"connection") => {
                 for option in value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
                     self.says_close |= option.eq_ignore_ascii_case(b"close");
                     self.says_keep_alive |= option.eq_ignore_ascii_case(b"keep-alive");
                 }
             }
-            17 if name.eq_ignore_ascii_case(b"transfer-encoding") => {
+            17 if is_named(name, b"transfer-encoding") => {
                 // No other was asked for, and the client would get it undecoded and unannounced.
                 if self.is_chunked || !value.eq_ignore_ascii_case(b"chunked") {
                     return Err(AnswerFault::TransferEncoding);
                 }
                 self.is_chunked = true;
             }
-            14 if name.eq_ignore_ascii_case(b"content-length") => {
+            14 if is_named(name, b"content-length") => {
                 for length in value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
                     let length = number(length);
                     self.is_length_wrong |= length.is_none() || self.length.is_some_and(|other| Some(other) != length);
@@ -236,7 +236,7 @@ fn read_status(line: &[u8]) -> Result<StatusLine, AnswerFault> {
 
 /// The field in a line that begins there, and whose bytes were looked at.
 fn read_field(line: &[u8], begin: usize) -> Result<FieldLine, AnswerFault> {
-    let name_end = line.iter().position(|byte| !is_token(*byte)).unwrap_or(line.len());
+    let name_end = token_bytes(line);
     let (name, rest) = line.split_at(name_end);
     // White space before the colon is removed before the answer goes on (RFC 9112, 5.1).
     let value = rest.trim_ascii_start().strip_prefix(b":").ok_or(AnswerFault::Field)?.trim_ascii_start();
@@ -250,7 +250,6 @@ fn read_field(line: &[u8], begin: usize) -> Result<FieldLine, AnswerFault> {
 
 /// Digits and nothing else.
 fn number(digits: &[u8]) -> Option<u64> {
-    let add = |number: u64, byte: &u8| number.checked_mul(10)?.checked_add(u64::from(byte - b'0'));
-    let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
-    if is_number { digits.iter().try_fold(0, add) } else { None }
+    let add = |number: u64, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into());
+    digits.iter().try_fold(0, add).filter(|_| !digits.is_empty())
 }

@@ -78,10 +78,9 @@ fn a_head_is_read_or_refused_whatever_its_pieces() {
 #[test]
 fn fields_go_on_as_lines() {
     let text = "HTTP/1.1 200 OK\r\nServer:a\r\nX-Own \t: 1\r\nSet-Cookie: \t a=B \r\nset-cookie: c\r\nx-empty:\r\n\r\n";
-    let mut fields = head(text, 1000).unwrap().unwrap().fields;
-    fields.remove(|name| name.eq_ignore_ascii_case(b"x-own"));
+    let fields = head(text, 1000).unwrap().unwrap().fields;
     let mut out = b"before\r\n".to_vec();
-    fields.write(&mut out);
+    fields.write(&mut out, |name| name != b"X-Own");
     let expected = "before\r\nserver: a\r\nset-cookie: a=B\r\nset-cookie: c\r\nx-empty: \r\n";
     assert_eq!(String::from_utf8(out).unwrap(), expected);
 }

@@ -4,7 +4,7 @@ use super::*;
 use futures::task::noop_waker;
 use http_body::Frame as BodyFrame;
 use http_body_util::BodyExt;
-use hyper::{Response, body::Incoming, server::conn::http1, service::service_fn};
+use hyper::{Request, Response, body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use proptest::prelude::*;
@@ -77,7 +77,8 @@ fn send<B: Body<Data = Bytes> + Unpin>(
     room: usize,
 ) -> Result<(String, usize), SendError> {
     let mut taker = Taker { room, taken: Vec::new(), writes: 0 };
-    assert!(writer.begin(request, &[]).is_empty());
+    let (mut head, body) = request.into_parts();
+    writer.begin(&(&mut head).into(), body);
     let waker = noop_waker();
     loop {
         if let Poll::Ready(sent) = writer.poll_send(&mut taker, &mut Context::from_waker(&waker)) {
@@ -124,14 +125,12 @@ fn what_frames_a_body_agrees_with_it() {
 }
 
 #[test]
-fn a_request_is_kept_until_the_next() {
+fn nothing_of_a_request_is_sent_with_the_next() {
     let mut writer = RequestWriter::new(false);
     for path in ["/one", "/two"] {
-        send(&mut writer, Request::get(path).header("x-a", "b").body(full("")).unwrap(), 7).unwrap();
+        let (sent, _) = send(&mut writer, Request::get(path).header("x-a", "b").body(full("")).unwrap(), 7).unwrap();
+        assert_eq!(sent, format!("GET {path} HTTP/1.1\r\nx-a: b\r\n\r\n"));
     }
-    assert_eq!(writer.take_head(), b"GET /two HTTP/1.1\r\nx-a: b\r\n\r\n");
-    send(&mut writer, Request::post("/three").body(full("ok")).unwrap(), 7).unwrap();
-    assert_eq!(writer.take_head(), b"", "a request with a body is not repeated");
 }
 
 /// What hyper's server reads: the body, and its trailers.
@@ -177,7 +176,7 @@ proptest! {
         }
         let mut taker = Taker { room, taken: Vec::new(), writes: 0 };
         let mut writer = RequestWriter::new(false);
-        writer.begin(request.body(body).unwrap(), &[]);
+        writer.begin(&(&mut request.body(()).unwrap().into_parts().0).into(), body);
         let runtime = tokio::runtime::Builder::new_current_thread().build().unwrap();
         let sent = runtime.block_on(std::future::poll_fn(|cx| writer.poll_send(&mut taker, cx)));
         prop_assert_eq!(sent, Ok(()));
