@@ -42,12 +42,25 @@ impl Decimal {
         self.0.div_ceil(PARTS)
     }
 
+    /// Reads up to 12 digits, and up to 6 more behind a point. None for anything else.
+    #[must_use]
+    pub fn read(text: &[u8]) -> Option<Self> {
+        let number = |digits: &[u8], digits_max: usize| {
+            let add = |sum: u64, byte: &u8| byte.is_ascii_digit().then(|| sum * 10 + u64::from(byte - b'0'));
+            (1..=digits_max).contains(&digits.len()).then(|| digits.iter().try_fold(0, add))?
+        };
+        let mut halves = text.splitn(2, |byte| *byte == b'.');
+        let whole = Self::whole(number(halves.next()?, 12)?);
+        let Some(places) = halves.next() else { return Some(whole) };
+        Some(whole.plus(Self((places.len()..6).fold(number(places, 6)?, |parts, _| parts * 10))))
+    }
+
     /// Reads a number as JSON writes it. One below zero counts as zero.
     pub(crate) fn of_json(text: &str) -> Option<Self> {
         if let Ok(number) = text.parse::<u64>() {
             return Some(Self::whole(number));
         }
-        if let Ok(number) = text.parse::<Self>() {
+        if let Some(number) = Self::read(text.as_bytes()) {
             return Some(number);
         }
         let number: f64 = text.parse().ok()?;
@@ -61,16 +74,8 @@ impl FromStr for Decimal {
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is not a number such as 15 or 0.25, with up to six decimal places");
-        let (whole, rest) = text.split_once('.').unwrap_or((text, "0"));
-        let are_digits = |digits: &str| !digits.is_empty() && digits.bytes().all(|byte| byte.is_ascii_digit());
-        if !are_digits(whole) || !are_digits(rest) || rest.len() > 6 || whole.len() > 12 {
-            return Err(wrong());
-        }
-        let whole: u64 = whole.parse().map_err(|_| wrong())?;
-        let parts: u64 = rest.parse().map_err(|_| wrong())?;
-        let places = u32::try_from(rest.len()).unwrap_or(6).min(6);
-        Ok(Self(whole.saturating_mul(PARTS).saturating_add(parts * 10_u64.pow(6 - places))))
+        Self::read(text.as_bytes())
+            .ok_or_else(|| format!("{text:?} is not a number such as 15 or 0.25, with up to six decimal places"))
     }
 }
 

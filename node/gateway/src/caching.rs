@@ -25,7 +25,7 @@ use crate::{
     context::RequestContext,
     filter::AnswerBody,
     forward::{UpstreamBody, UpstreamPool, UpstreamResponse},
-    in_flight::{RevocationGuard, unless_cut},
+    in_flight::{RevocationGuard, unless_cancelled},
     traces::TracedStage,
     validate::HeldBytes,
     worker::{Shared, Worker},
@@ -46,7 +46,7 @@ use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri
 use http_body::Body as _;
 use machine::{Name, Registry};
 use metrics::{counter, gauge};
-use outbox::Outbox;
+use outbox::InvalidationQueue;
 use parking_lot::{Mutex, RwLock};
 use resources::compile::CompiledRoute;
 use std::{collections::HashMap, pin::pin, sync::Arc};
@@ -73,7 +73,7 @@ pub(crate) struct NodeCache {
     flights: Flights,
     /// Places whose last answer could not be stored, and until when that counts.
     passes: Mutex<HashMap<CacheKey, u64>>,
-    pub(crate) outbox: Outbox,
+    pub(crate) outbox: InvalidationQueue,
 }
 
 /// How the cache was used, for the access log and the metrics.
@@ -174,7 +174,7 @@ impl NodeCache {
             store: RwLock::new(ResponseStore::new(part.min(BYTES_MAX))),
             flights: Flights::default(),
             passes: Mutex::default(),
-            outbox: Outbox::default(),
+            outbox: InvalidationQueue::default(),
         }
     }
 
@@ -336,7 +336,7 @@ pub(crate) async fn find(
             Turn::Wait(progress) => {
                 waits += 1;
                 context.enter(TracedStage::Cache);
-                match unless_cut(guard, pin!(flights::ended(progress))).await? {
+                match unless_cancelled(guard, pin!(flights::ended(progress))).await? {
                     Waited::Failed(problem, reason) => {
                         let replaced =
                             stale.and_then(|stale| in_place_of_error(context, &stale, own_conditions, now_ms));

@@ -248,12 +248,12 @@ impl RequestContext {
     }
 
     /// Whether the credential has ceased to hold.
-    pub(crate) fn is_cut(&self) -> bool {
-        self.guard.as_ref().is_some_and(RevocationGuard::is_cut)
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.guard.as_ref().is_some_and(RevocationGuard::is_cancelled)
     }
 
     /// Ready when the credential has ceased to hold.
-    pub(crate) fn poll_cut(&self, cx: &mut Context<'_>) -> Poll<()> {
+    pub(crate) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.guard.as_ref().map_or(Poll::Pending, |guard| guard.poll(cx))
     }
 

@@ -64,13 +64,13 @@ struct OneCost {
 pub(crate) struct MeteredCall {
     costs: Arc<ToldCosts>,
     /// In the order of the costs.
-    asked: SmallVec<[Asked; 2]>,
+    reserved: SmallVec<[ReservedCost; 2]>,
     pub(crate) held: HeldCosts,
     answer: Option<SeenAnswer>,
 }
 
 /// What a call reserves of one limit.
-struct Asked {
+struct ReservedCost {
     /// Among the enforced limits of the route.
     place: usize,
     tokens: u64,
@@ -135,6 +135,14 @@ impl ToldCosts {
             may_cut: costs.iter().any(|cost| cost.told.on_overrun == OnOverrun::Cut),
             costs,
         }))
+    }
+
+    /// What reads the body of an answer with these fields.
+    #[inline(never)]
+    fn scanner<'f, I: Iterator<Item = Field<'f>>>(&self, fields: impl Fn() -> I) -> Box<AnswerScanner> {
+        let media = values_of(fields(), "content-type").next().and_then(|media| str::from_utf8(media).ok());
+        let is_readable = values_of(fields(), "content-encoding").next().is_none_or(|coding| coding == b"identity");
+        Box::new(AnswerScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable))
     }
 
     /// How long the body of a request is, as far as that matters. None if it must be read before it is known what it may cost.
@@ -202,7 +210,7 @@ fn note(
     };
     let shared = Arc::clone(costs);
     let mut call =
-        memory::boxed(|| MeteredCall { costs: shared, asked: SmallVec::new(), held: SmallVec::new(), answer: None });
+        memory::boxed(|| MeteredCall { costs: shared, reserved: SmallVec::new(), held: SmallVec::new(), answer: None });
     for cost in &costs.costs {
         let (tokens, prices) = match cost.reserves {
             Some(tokens) => (tokens, None),
@@ -215,7 +223,7 @@ fn note(
                 (tokens, prices)
             }
         };
-        call.asked.push(Asked { place: cost.place, tokens: tokens.max(1), used: None, prices });
+        call.reserved.push(ReservedCost { place: cost.place, tokens: tokens.max(1), used: None, prices });
     }
     context.call = Some(call);
     Ok(())
@@ -269,19 +277,19 @@ fn values_of<'f>(fields: impl Iterator<Item = Field<'f>>, name: &str) -> impl It
 
 /// The largest number in the fields of this name.
 fn number_of<'f>(fields: impl Iterator<Item = Field<'f>>, name: &HeaderName) -> Option<Decimal> {
-    values_of(fields, name.as_str()).filter_map(|value| str::from_utf8(value.trim_ascii()).ok()?.parse().ok()).max()
+    values_of(fields, name.as_str()).filter_map(|value| Decimal::read(value.trim_ascii())).max()
 }
 
 impl MeteredCall {
     /// What it reserves of a limit of its route, by its place; none if it costs a fixed number.
     pub(crate) fn reserved(&self, place: usize) -> Option<u64> {
-        self.asked.iter().find(|asked| asked.place == place).map(|asked| asked.tokens)
+        self.reserved.iter().find(|reserved| reserved.place == place).map(|reserved| reserved.tokens)
     }
 
     /// Its limits have let it pass. What costs a fixed number is settled at once.
     pub(crate) fn admitted(&mut self, worker: &Worker) {
         // As many as tell their cost: none is fixed.
-        if self.held.len() == self.asked.len() {
+        if self.held.len() == self.reserved.len() {
             return;
         }
         while let Some(fixed) = self.held.iter().position(|held| self.reserved(held.place).is_none()) {
@@ -308,11 +316,7 @@ impl MeteredCall {
         if status == StatusCode::SWITCHING_PROTOCOLS {
             return;
         }
-        let scanner = self.costs.counts_answer.then(|| {
-            let media = values_of(fields(), "content-type").next().and_then(|media| str::from_utf8(media).ok());
-            let is_readable = values_of(fields(), "content-encoding").next().is_none_or(|coding| coding == b"identity");
-            Box::new(AnswerScanner::new(&self.costs.of_answer, media.unwrap_or_default(), is_readable))
-        });
+        let scanner = self.costs.counts_answer.then(|| self.costs.scanner(&fields));
         let answer = SeenAnswer { scanner, is_error: status.as_u16() >= 400, fields: SmallVec::new() };
         self.answer.insert(answer).note(&self.costs, fields, false);
     }
@@ -330,10 +334,10 @@ impl MeteredCall {
     /// Whether it has cost more than it had reserved of a limit that ends it then.
     fn is_overrun(&self) -> bool {
         let Some(answer) = &self.answer else { return false };
-        self.costs.costs.iter().zip(&self.asked).any(|(cost, asked)| {
+        self.costs.costs.iter().zip(&self.reserved).any(|(cost, reserved)| {
             let so_far =
-                || cost.told.settle.so_far(asked.prices.as_deref(), |quantity| answer.known(&self.costs, quantity));
-            cost.told.on_overrun == OnOverrun::Cut && so_far() > asked.tokens
+                || cost.told.settle.so_far(reserved.prices.as_deref(), |quantity| answer.known(&self.costs, quantity));
+            cost.told.on_overrun == OnOverrun::Cut && so_far() > reserved.tokens
         })
     }
 
@@ -347,7 +351,11 @@ impl MeteredCall {
     /// What it has cost, by limits; empty if it was not admitted, and until it has ended.
     /// Each begins with the name of its limit, as a key of JSON.
     pub(crate) fn used(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.costs.costs.iter().zip(&self.asked).filter_map(|(cost, asked)| Some((cost.label.as_str(), asked.used?)))
+        self.costs
+            .costs
+            .iter()
+            .zip(&self.reserved)
+            .filter_map(|(cost, reserved)| Some((cost.label.as_str(), reserved.used?)))
     }
 
     /// The call has ended, before this reading of the boot clock. `reached` if something of it may have reached the upstream.
@@ -359,13 +367,13 @@ impl MeteredCall {
             scanner.finish();
         }
         while let Some(held) = self.held.pop() {
-            let mut told = self.costs.costs.iter().zip(&mut self.asked);
-            let Some((cost, asked)) = told.find(|(cost, _)| cost.place == held.place) else {
+            let mut told = self.costs.costs.iter().zip(&mut self.reserved);
+            let Some((cost, reserved)) = told.find(|(cost, _)| cost.place == held.place) else {
                 // A fixed cost of a call that was never admitted: the client has gone while it waited.
                 held.settle(0, worker, now_us);
                 continue;
             };
-            let (tokens, prices) = (asked.tokens, asked.prices.as_deref());
+            let (tokens, prices) = (reserved.tokens, reserved.prices.as_deref());
             let used = match &self.answer {
                 None if !reached => 0,
                 Some(answer) if !cost.told.settle.0.is_empty() => {
@@ -380,7 +388,7 @@ impl MeteredCall {
                 Some(0) => {}
                 Some(owed) => cost.owed.increment(owed),
             }
-            asked.used = Some(used);
+            reserved.used = Some(used);
             held.settle(used, worker, now_us);
         }
     }

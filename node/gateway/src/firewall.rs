@@ -7,7 +7,7 @@
 use crate::{
     context::RequestContext,
     forward::{UploadBody, UpstreamResponse},
-    in_flight::unless_cut,
+    in_flight::unless_cancelled,
     traces::TracedStage,
     upload,
     validate::{HeldBytes, RequestBody, read_whole},
@@ -159,7 +159,7 @@ pub(crate) async fn inspect(
             let length = head + target + sent.body.len();
             let look = move |firewall: &RouteFirewall, is_over: &dyn Fn() -> bool| firewall.search(&sent, is_over);
             let searching = search(&context.connection.worker.shared, firewall, length, look);
-            let verdict = unless_cut(guard, pin!(searching)).await?;
+            let verdict = unless_cancelled(guard, pin!(searching)).await?;
             verdict.and_then(|verdict| judge(context, &verdict, false)).err()
         }
     };

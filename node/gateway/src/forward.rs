@@ -172,15 +172,15 @@ pub(crate) async fn forward(
         let pinned = context.connection.pinned.take(pool);
         let is_pinned = logs_in || pinned.is_some();
         let taken = match pinned {
-            Some(lease) => Taken::Idle(lease),
+            Some(pooled) => Taken::Idle(pooled),
             None => {
                 let (fresh, client) = (attempt >= IDLE_ATTEMPTS_MAX, context.counted_client());
                 let tried = tried.as_deref().copied().unwrap_or_default();
                 pool.take(now_us, Wanted { client, fresh, may_share, affinity, tried })
             }
         };
-        let mut lease = match taken {
-            Taken::Idle(lease) => lease,
+        let mut pooled = match taken {
+            Taken::Idle(pooled) => pooled,
             Taken::Connect(permit) => {
                 // Boxed: what a handshake needs would make every request's future several times as large, and it is
                 // moved.
@@ -191,24 +191,13 @@ pub(crate) async fn forward(
                     Box::pin(connect::connect(permit, upstream.connect_timeout, options))
                 };
                 match connecting.await {
-                    Ok(lease) => {
-                        pool.connected.increment(u64::from(!lease.is_reused()));
-                        lease
+                    Ok(pooled) => {
+                        pool.connected.increment(u64::from(!pooled.is_reused()));
+                        pooled
                     }
-                    Err(ConnectError { target, timed_out, reason }) => {
-                        pool.refused.increment(1);
-                        tried.get_or_insert_default().insert(target);
-                        if pool.targets().unreachable(target, reason, worker.shared.clock.boot_us()) {
-                            worker.shared.target_checks.notify_one();
-                        }
-                        context.upstream = upstream.targets.get(target).map(|target| target.text.clone());
-                        let problem = if timed_out {
-                            ProblemType::UpstreamTimeout
-                        } else {
-                            ProblemType::UpstreamUnavailable { sent: false }
-                        };
-                        failure = (problem, reason);
-                        context.leave_failed(reason);
+                    Err(error) => {
+                        tried.get_or_insert_default().insert(error.target);
+                        failure = not_connected(context, pool, &error);
                         continue;
                     }
                 }
@@ -217,19 +206,19 @@ pub(crate) async fn forward(
             Taken::NoTarget => break,
         };
         if is_pinned {
-            lease.pin_to(&context.connection);
+            pooled.pin_to(&context.connection);
         }
-        let target = upstream.targets.get(lease.target());
+        let target = upstream.targets.get(pooled.target());
         context.upstream = target.map(|target| target.text.clone());
         if let Some(target) = target.filter(|_| !upstream.keeps_host || !has_host) {
             head.headers.insert(header::HOST, target.authority.clone());
         }
         context.trace_attempt(&upstream.name, head.headers);
-        lease.begin(head, std::mem::replace(body, UploadBody::empty()), target);
-        if !lease.is_shared() {
+        pooled.begin(head, std::mem::replace(body, UploadBody::empty()), target);
+        if !pooled.is_shared() {
             batch::join().await;
         }
-        match wait_for_answer(&mut lease, &watch, context.upload.as_deref(), response_timeout).await {
+        match wait_for_answer(&mut pooled, &watch, context.upload.as_deref(), response_timeout).await {
             Ok(response) => {
                 context.answered_us = worker.shared.clock.boot_us();
                 context.trace_answer(response.status());
@@ -237,18 +226,18 @@ pub(crate) async fn forward(
                 if let Some(place) = place.take().filter(|_| !response.status().is_server_error()) {
                     place.answered(&worker.shared);
                 }
-                pool.targets().answered(lease.target(), now_us);
-                pool.note_answer(lease.target(), response.status(), context.answered_us.saturating_sub(now_us));
-                let body = UpstreamBody::new(lease, watch, upstream.idle_timeout, context.answered_us);
+                pool.targets().answered(pooled.target(), now_us);
+                pool.note_answer(pooled.target(), response.status(), context.answered_us.saturating_sub(now_us));
+                let body = UpstreamBody::new(pooled, watch, upstream.idle_timeout, context.answered_us);
                 return Ok(UpstreamResponse::new(response, body));
             }
             Err(SendFailure::NotSent(unsent)) => *body = unsent,
             Err(SendFailure::TimedOut) => {
-                lease.give_up();
+                pooled.give_up();
                 if let Some(place) = place.take() {
                     place.answered(&worker.shared);
                 }
-                no_answer(&worker, pool, lease.target(), "no-answer-in-time");
+                no_answer(&worker, pool, pooled.target(), "no-answer-in-time");
                 return Err(Rejection::new(ProblemType::UpstreamTimeout, "no-answer-in-time"));
             }
             Err(SendFailure::Malformed(reason)) => {
@@ -258,11 +247,11 @@ pub(crate) async fn forward(
                 if let Some(refusal) = context.upload.as_ref().and_then(|upload| upload.refusal()) {
                     return Err(refusal);
                 }
-                let may_go_on = lease.may_have_been_closed() || {
-                    no_answer(&worker, pool, lease.target(), "closed-without-answer");
+                let may_go_on = pooled.may_have_been_closed() || {
+                    no_answer(&worker, pool, pooled.target(), "closed-without-answer");
                     failure = (ProblemType::UpstreamUnavailable { sent: true }, "closed-without-answer");
                     if upstream.targets.len() > 1 {
-                        tried.get_or_insert_default().insert(lease.target());
+                        tried.get_or_insert_default().insert(pooled.target());
                     }
                     retries += 1;
                     u32::from(retries) <= upstream.retries && pool.may_retry()
@@ -279,6 +268,24 @@ pub(crate) async fn forward(
     Err(Rejection::new(problem, reason))
 }
 
+/// Notes that a target could not be reached. Returns the problem and its reason, for the case that no other one can be.
+#[cold]
+fn not_connected(
+    context: &mut RequestContext,
+    pool: &UpstreamPool,
+    error: &ConnectError,
+) -> (ProblemType, &'static str) {
+    let ConnectError { target, timed_out, reason } = *error;
+    let shared = &context.connection.worker.shared;
+    pool.refused.increment(1);
+    if pool.targets().unreachable(target, reason, shared.clock.boot_us()) {
+        shared.target_checks.notify_one();
+    }
+    context.upstream = pool.upstream().targets.get(target).map(|target| target.text.clone());
+    context.leave_failed(reason);
+    (if timed_out { ProblemType::UpstreamTimeout } else { ProblemType::UpstreamUnavailable { sent: false } }, reason)
+}
+
 /// Notes that a target has taken a request and not answered it.
 fn no_answer(worker: &Worker, pool: &UpstreamPool, target: usize, reason: &'static str) {
     pool.meter.unanswered();
@@ -289,14 +296,14 @@ fn no_answer(worker: &Worker, pool: &UpstreamPool, target: usize, reason: &'stat
 
 /// Sends the request that a connection has begun, and waits for the head of its answer.
 fn wait_for_answer(
-    lease: &mut PooledConnection,
+    pooled: &mut PooledConnection,
     watch: &Watch,
     upload: Option<&Upload>,
     timeout: Duration,
 ) -> impl Future<Output = Result<Response<FieldLines>, SendFailure>> {
     let mut seen = 0;
     std::future::poll_fn(move |cx| {
-        if let Poll::Ready(answered) = lease.poll_answer(cx) {
+        if let Poll::Ready(answered) = pooled.poll_answer(cx) {
             return Poll::Ready(answered);
         }
         while watch.poll(cx).is_ready() {

@@ -1,14 +1,13 @@
-//! What is in flight of callers who are identified, for one worker, so that it can be cut when a credential ceases to
-//! hold: its key or token revoked, a rotation's overlap over, its consumer disabled or gone, its end reached. The same for a
-//! client certificate that is revoked, also on open routes.
+//! The authenticated requests that one worker has in flight. A request is cancelled when its credential ends: its key, token
+//! or client certificate is revoked or expires, the overlap of a rotation ends, or its consumer is disabled or deleted.
 //!
-//! A worker looks through its list when a View with other keys or consumers is published, before that View counts as
-//! enforced, and once a second for what has ended by time. Both happen on the worker's own thread: a request reads its
-//! View and enters the list without a pause in between, so that at a look it is in the list, or has not begun. Routes
-//! with `on_revoke: finish` are not in it.
+//! A worker checks its list when a view with other keys or consumers is published, before that view counts as enforced. It
+//! checks for expiry once a second. Both run on the worker's own thread, and a request reads its view and enters the list
+//! without an `await` in between. So at each check a request is in the list, or has not begun. Requests of routes with
+//! `on_revoke: finish` are not in the list.
 //!
-//! What is cut is told by its waker, and its connection is ended if it has not let go soon after: a client that takes
-//! nothing keeps its exchange from being looked at.
+//! A cancelled request is woken. If it has not ended after 100 ms, its connection is closed: a request whose client reads
+//! nothing waits for the socket, and would not notice.
 
 use crate::key_use::KeyUses;
 use access::{
@@ -27,16 +26,16 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Why it was cut, for the access log and the metrics.
-pub(crate) const CUT: &str = "credential-ended";
+/// Why it was cancelled, for the access log and the metrics.
+pub(crate) const CANCELLED: &str = "credential-ended";
 
-/// The exchanges of one worker that a revocation cuts.
+/// The requests of one worker that a revocation cancels.
 #[derive(Default)]
 pub(crate) struct RequestsInFlight {
     list: Mutex<RequestList>,
-    /// Whether something is cut and has not let go: nearly never, and asked at every step of every exchange.
-    some_cut: AtomicBool,
-    /// Told when nothing is left that was cut.
+    /// Whether something is cancelled and has not let go: nearly never, and asked at every step of every request.
+    some_cancelled: AtomicBool,
+    /// Told when nothing is left that was cancelled.
     gone: Notify,
 }
 
@@ -44,8 +43,8 @@ pub(crate) struct RequestsInFlight {
 struct RequestList {
     places: Vec<Option<TrackedRequest>>,
     free: Vec<usize>,
-    /// Places that are cut and have not let go.
-    cut: usize,
+    /// Places that are cancelled and have not let go.
+    cancelled: usize,
 }
 
 struct TrackedRequest {
@@ -53,27 +52,28 @@ struct TrackedRequest {
     /// SHA-256 of the client's certificate.
     certificate: Option<[u8; 32]>,
     connection: u64,
-    /// The exchange, and its upload, which may outlive the answer.
+    /// The request, and its upload, which may outlive the answer.
     holders: usize,
-    is_cut: bool,
+    is_cancelled: bool,
     waker: Option<Waker>,
 }
 
-/// An exchange's place in the list. It leaves when the last of its guards is dropped.
+/// A request's place in the list. It leaves when the last of its guards is dropped.
 pub(crate) struct RevocationGuard {
     in_flight: Arc<RequestsInFlight>,
     index: usize,
 }
 
 impl RequestsInFlight {
-    /// Enters an exchange. Between the reading of its View and this there must be no await.
+    /// Enters a request. Between the reading of its View and this there must be no await.
     pub(crate) fn guard(
         self: &Arc<Self>,
         credential: Option<CredentialRef>,
         certificate: Option<[u8; 32]>,
         connection: u64,
     ) -> RevocationGuard {
-        let place = TrackedRequest { credential, certificate, connection, holders: 1, is_cut: false, waker: None };
+        let place =
+            TrackedRequest { credential, certificate, connection, holders: 1, is_cancelled: false, waker: None };
         let mut list = self.list.lock();
         let index = match list.free.pop() {
             Some(index) => index,
@@ -88,9 +88,9 @@ impl RequestsInFlight {
         RevocationGuard { in_flight: Arc::clone(self), index }
     }
 
-    /// Cuts what does not hold by this View; says how many.
-    pub(crate) fn look(&self, view: &View, now: Wall) -> usize {
-        self.cut(|place| {
+    /// Cancels what does not hold by this View; says how many.
+    pub(crate) fn check(&self, view: &View, now: Wall) -> usize {
+        self.cancel(|place| {
             if place.certificate.is_some_and(|sha256| view.registry.is_certificate_revoked(&sha256)) {
                 return true;
             }
@@ -101,10 +101,10 @@ impl RequestsInFlight {
         })
     }
 
-    /// Cuts what has ended by time; says how many.
-    pub(crate) fn look_at_time(&self, now: Wall) -> usize {
+    /// Cancels what has ended by time; says how many.
+    pub(crate) fn check_expiry(&self, now: Wall) -> usize {
         let end_of = |place: &TrackedRequest| place.credential.as_ref().and_then(CredentialRef::not_after);
-        self.cut(|place| end_of(place).is_some_and(|end| now >= end))
+        self.cancel(|place| end_of(place).is_some_and(|end| now >= end))
     }
 
     /// Notes that the keys of what is in flight are in use.
@@ -114,61 +114,61 @@ impl RequestsInFlight {
         credentials.for_each(|credential| uses.note_all(credential, now_us));
     }
 
-    fn cut(&self, mut must_end: impl FnMut(&mut TrackedRequest) -> bool) -> usize {
+    fn cancel(&self, mut must_end: impl FnMut(&mut TrackedRequest) -> bool) -> usize {
         let mut list = self.list.lock();
         let mut wakers = Vec::new();
-        let before = list.cut;
-        let mut cut = before;
+        let before = list.cancelled;
+        let mut cancelled = before;
         for place in list.places.iter_mut().flatten() {
-            if !place.is_cut && must_end(place) {
-                place.is_cut = true;
-                cut += 1;
+            if !place.is_cancelled && must_end(place) {
+                place.is_cancelled = true;
+                cancelled += 1;
                 wakers.extend(place.waker.take());
             }
         }
-        list.cut = cut;
-        self.some_cut.store(cut > 0, Ordering::SeqCst);
+        list.cancelled = cancelled;
+        self.some_cancelled.store(cancelled > 0, Ordering::SeqCst);
         drop(list);
         wakers.into_iter().for_each(Waker::wake);
-        cut - before
+        cancelled - before
     }
 
-    /// Resolves when everything that was cut has let go.
+    /// Resolves when everything that was cancelled has let go.
     pub(crate) async fn gone(&self) {
         loop {
             let gone = self.gone.notified();
-            if self.list.lock().cut == 0 {
+            if self.list.lock().cancelled == 0 {
                 return;
             }
             gone.await;
         }
     }
 
-    /// The connections of what was cut and has not let go.
+    /// The connections of what was cancelled and has not let go.
     pub(crate) fn lingering(&self) -> Vec<u64> {
         let list = self.list.lock();
-        list.places.iter().flatten().filter(|place| place.is_cut).map(|place| place.connection).collect()
+        list.places.iter().flatten().filter(|place| place.is_cancelled).map(|place| place.connection).collect()
     }
 }
 
-/// Lets something go on until the credential of its exchange ceases to hold.
+/// Lets something go on until the credential of its request ceases to hold.
 ///
 /// # Errors
 /// It has; the future is dropped, and with it whatever it had under way.
-pub(crate) fn unless_cut<T>(
+pub(crate) fn unless_cancelled<T>(
     guard: Option<&RevocationGuard>,
     mut future: Pin<&mut impl Future<Output = T>>,
 ) -> impl Future<Output = Result<T, Rejection>> {
     std::future::poll_fn(move |cx| {
         // First, and not only when there is nothing to do: what never pauses would never be asked.
-        if guard.is_some_and(RevocationGuard::is_cut) {
-            return Poll::Ready(Err(Rejection::new(ProblemType::Unauthenticated, CUT)));
+        if guard.is_some_and(RevocationGuard::is_cancelled) {
+            return Poll::Ready(Err(Rejection::new(ProblemType::Unauthenticated, CANCELLED)));
         }
         if let Poll::Ready(done) = future.as_mut().poll(cx) {
             return Poll::Ready(Ok(done));
         }
         match guard.map(|guard| guard.poll(cx)) {
-            Some(Poll::Ready(())) => Poll::Ready(Err(Rejection::new(ProblemType::Unauthenticated, CUT))),
+            Some(Poll::Ready(())) => Poll::Ready(Err(Rejection::new(ProblemType::Unauthenticated, CANCELLED))),
             _ => Poll::Pending,
         }
     })
@@ -176,22 +176,22 @@ pub(crate) fn unless_cut<T>(
 
 impl RevocationGuard {
     /// Whether the credential has ceased to hold.
-    pub(crate) fn is_cut(&self) -> bool {
-        self.in_flight.some_cut.load(Ordering::SeqCst)
+    pub(crate) fn is_cancelled(&self) -> bool {
+        self.in_flight.some_cancelled.load(Ordering::SeqCst)
             && self
                 .in_flight
                 .list
                 .lock()
                 .places
                 .get(self.index)
-                .is_some_and(|place| place.as_ref().is_some_and(|one| one.is_cut))
+                .is_some_and(|place| place.as_ref().is_some_and(|one| one.is_cancelled))
     }
 
     /// Ready when the credential has ceased to hold.
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut list = self.in_flight.list.lock();
         match list.places.get_mut(self.index) {
-            Some(Some(place)) if !place.is_cut => {
+            Some(Some(place)) if !place.is_cancelled => {
                 match &mut place.waker {
                     Some(waker) => waker.clone_from(cx.waker()),
                     empty => *empty = Some(cx.waker().clone()),
@@ -222,10 +222,10 @@ impl Drop for RevocationGuard {
         }
         let place = free.take();
         list.free.push(self.index);
-        if place.is_some_and(|place| place.is_cut) {
-            list.cut = list.cut.saturating_sub(1);
-            if list.cut == 0 {
-                self.in_flight.some_cut.store(false, Ordering::SeqCst);
+        if place.is_some_and(|place| place.is_cancelled) {
+            list.cancelled = list.cancelled.saturating_sub(1);
+            if list.cancelled == 0 {
+                self.in_flight.some_cancelled.store(false, Ordering::SeqCst);
                 self.in_flight.gone.notify_waiters();
             }
         }

@@ -2,8 +2,8 @@
 //! the firewall's rules. What may not leave is replaced by an error; of an error of the upstream the status passes, without the body.
 
 use crate::{
-    context::RequestContext, filter, firewall, forward::UpstreamResponse, in_flight::unless_cut, routed::RoutedRequest,
-    translate, validate,
+    context::RequestContext, filter, firewall, forward::UpstreamResponse, in_flight::unless_cancelled,
+    routed::RoutedRequest, translate, validate,
 };
 use access::problem::{ProblemType, Rejection};
 use http::{HeaderMap, HeaderValue, header};
@@ -42,7 +42,7 @@ pub(crate) async fn judge(
         validate::check_answer(context, routed.route, &mut answer).await?;
         firewall::search_answer(context, routed.state, &mut answer).await
     };
-    let Err(reason) = unless_cut(routed.guard.as_ref(), pin!(judging)).await? else { return Ok(answer) };
+    let Err(reason) = unless_cancelled(routed.guard.as_ref(), pin!(judging)).await? else { return Ok(answer) };
     if answer.response.status().as_u16() < 400 {
         return Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason));
     }

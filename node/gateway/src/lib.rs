@@ -161,7 +161,7 @@ async fn pass(
     let mut answered = {
         let mut request = outgoing.request(context, &routed, pool, parts, (body, affinity));
         let forwarding = pin!(forward::forward(context, pool, &mut request));
-        in_flight::unless_cut(routed.guard.as_ref(), forwarding).await.and_then(|answered| answered)
+        in_flight::unless_cancelled(routed.guard.as_ref(), forwarding).await.and_then(|answered| answered)
     };
     // They are the upstream's by now, and may hold its credential.
     parts.headers.clear();

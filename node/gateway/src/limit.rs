@@ -27,7 +27,7 @@ pub(crate) use told::HeldCosts;
 
 use super::{
     context::RequestContext,
-    in_flight::{RevocationGuard, unless_cut},
+    in_flight::{RevocationGuard, unless_cancelled},
     worker::Worker,
 };
 use access::{
@@ -105,7 +105,7 @@ pub(crate) async fn limit(
             let began_us = worker.shared.clock.boot_us();
             // Boxed for those who need not wait.
             let mut waiting = Box::pin(worker.shared.settings.allowances.wait(&parts, limits.wait));
-            let verdict = unless_cut(guard, waiting.as_mut()).await?;
+            let verdict = unless_cancelled(guard, waiting.as_mut()).await?;
             limited.waited_us = worker.shared.clock.boot_us().saturating_sub(began_us).max(1);
             attempt.judge(verdict, &parts, worker.shared.clock.boot_us(), &mut limited.statuses)
         }

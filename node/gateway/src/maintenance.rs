@@ -15,37 +15,37 @@ use tokio::{
 };
 
 /// How often it looks without being asked.
-const LOOK_INTERVAL: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// After so many of them it lets go of slots that were not used: five seconds to ten after they were.
-const LOOKS_PER_AGE: u64 = 5;
+const CHECKS_PER_AGE: u64 = 5;
 /// After so many of them what is in flight counts as a use of its key again: a WebSocket can last for days.
-const LOOKS_PER_USE: u64 = 30;
+const CHECKS_PER_USE: u64 = 30;
 /// Entries that are dropped on the spot; more would hold up requests.
 const DROPPED_MAX: usize = 4_096;
-/// How long what is cut may take to let go by itself. A client that takes nothing keeps it from being asked at all.
+/// How long what is cancelled may take to let go by itself. A client that takes nothing keeps it from being asked at all.
 const LET_GO_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long its connection may take to end: it only has to be looked at.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until the worker ends.
 pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<RevocationCheck>) {
-    let mut looks = interval(LOOK_INTERVAL);
-    looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    let mut ticks = interval(CHECK_INTERVAL);
+    ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut count: u64 = 0;
     loop {
         tokio::select! {
-            look = asked.recv() => {
-                let Some(done) = look else { return };
+            check = asked.recv() => {
+                let Some(done) = check else { return };
                 let view = Arc::clone(&worker.shared.published.load().view);
-                let cut = worker.in_flight.look(&view, worker.shared.clock.time().wall);
-                end(&worker, cut).await;
+                let cancelled = worker.in_flight.check(&view, worker.shared.clock.time().wall);
+                end(&worker, cancelled).await;
                 let _ = done.send(());
             }
-            _ = looks.tick() => {
-                let cut = worker.in_flight.look_at_time(worker.shared.clock.time().wall);
-                end(&worker, cut).await;
+            _ = ticks.tick() => {
+                let cancelled = worker.in_flight.check_expiry(worker.shared.clock.time().wall);
+                end(&worker, cancelled).await;
                 count = count.wrapping_add(1);
-                if count.is_multiple_of(LOOKS_PER_USE) {
+                if count.is_multiple_of(CHECKS_PER_USE) {
                     worker.in_flight.note_uses(&worker.shared.key_uses, worker.shared.clock.boot_us());
                 }
                 let_go(&worker, count);
@@ -72,11 +72,11 @@ fn let_go(worker: &Worker, count: u64) {
         if snapshot.plan.has_cache {
             worker.shared.cache.sweep(&snapshot.view.registry, worker.shared.clock.time().wall.0);
         }
-        if count.is_multiple_of(LOOKS_PER_AGE) {
+        if count.is_multiple_of(CHECKS_PER_AGE) {
             suspension::show(&published.view.registry, worker.shared.clock.time().wall);
         }
     }
-    if count.is_multiple_of(LOOKS_PER_AGE) {
+    if count.is_multiple_of(CHECKS_PER_AGE) {
         // The plan in force: one that no request has asked for yet is made, and the one before can go.
         let dropped = worker.snapshot().plan.limits.age();
         if dropped.iter().map(HashMap::len).sum::<usize>() > DROPPED_MAX {
@@ -85,12 +85,12 @@ fn let_go(worker: &Worker, count: u64) {
     }
 }
 
-/// Waits until what was cut has let go, and ends the connections of what has not.
-async fn end(worker: &Worker, cut: usize) {
-    if cut == 0 {
+/// Waits until what was cancelled has let go, and ends the connections of what has not.
+async fn end(worker: &Worker, cancelled: usize) {
+    if cancelled == 0 {
         return;
     }
-    counter!("quorate_requests_cut_total").increment(cut as u64);
+    counter!("quorate_requests_cut_total").increment(cancelled as u64);
     if timeout(LET_GO_TIMEOUT, worker.in_flight.gone()).await.is_ok() {
         return;
     }

@@ -69,7 +69,7 @@ pub struct GatewayOptions {
     /// What one client may take.
     pub caps: ClientCaps,
     /// Until when this node may admit requests.
-    pub authority: Arc<Lease>,
+    pub lease: Arc<Lease>,
     /// What this node may spend of the cluster's limits.
     pub allowances: Arc<Allowances>,
     /// How long before the end of a key's secret its answers say so.

@@ -121,8 +121,8 @@ pub(crate) fn authorize<'s>(
     }
     // From here on, whatever this worker is told of the credential finds the request. There is no await between the reading
     // of the view and this.
-    let is_cut = route.cuts_on_revoke && (identity.is_some() || certificate.is_some());
-    let guard = is_cut.then(|| {
+    let is_guarded = route.cuts_on_revoke && (identity.is_some() || certificate.is_some());
+    let guard = is_guarded.then(|| {
         let credential = identity.as_ref().map(|identity| identity.credential.clone());
         worker.in_flight.guard(credential, certificate.map(|shown| shown.sha256), connection.id)
     });

@@ -9,7 +9,7 @@ mod counts;
 
 pub(crate) use counts::RefusalCounts;
 
-use crate::{context::RequestContext, in_flight::CUT, listen::connection::is_trusted, worker::Worker};
+use crate::{context::RequestContext, in_flight::CANCELLED, listen::connection::is_trusted, worker::Worker};
 use access::{
     Stage,
     problem::{ProblemType, Rejection},
@@ -126,7 +126,7 @@ pub(crate) fn count_refusal(context: &RequestContext, headers: &HeaderMap, rejec
     }
     let kind = match rejection.problem {
         // One that was accepted and has ended since was not refused.
-        ProblemType::Unauthenticated if rejection.reason != CUT => RefusalKind::Unauthenticated,
+        ProblemType::Unauthenticated if rejection.reason != CANCELLED => RefusalKind::Unauthenticated,
         ProblemType::Forbidden if context.stage == Stage::Firewall => RefusalKind::Firewall,
         ProblemType::Forbidden => RefusalKind::Forbidden,
         _ => return,

@@ -102,8 +102,8 @@ impl Tunnel {
         mut client: &mut S,
         cx: &mut Context<'_>,
     ) -> Poll<()> {
-        if self.context.poll_cut(cx).is_ready() {
-            self.context.reason = in_flight::CUT;
+        if self.context.poll_cancelled(cx).is_ready() {
+            self.context.reason = in_flight::CANCELLED;
             self.say_goodbye(client, POLICY_VIOLATION, cx);
             return Poll::Ready(());
         }

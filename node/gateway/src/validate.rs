@@ -14,7 +14,7 @@ pub(crate) use held::{HeldBodies, HeldBytes};
 use crate::{
     context::RequestContext,
     forward::{UploadBody, WholeBody},
-    in_flight::{RevocationGuard, unless_cut},
+    in_flight::{RevocationGuard, unless_cancelled},
     listen::client_body::ClientBody,
     traces::TracedStage,
     upload,
@@ -71,7 +71,7 @@ pub(crate) async fn validate(
     let Some(schema) = schema else { return Ok(body) };
     context.enter(TracedStage::Validate);
     let fault = match read_whole(context, &mut body, validation.bytes_max, guard).await? {
-        Ok(bytes) => unless_cut(guard, pin!(check(context, schema, bytes))).await?.err(),
+        Ok(bytes) => unless_cancelled(guard, pin!(check(context, schema, bytes))).await?.err(),
         Err(fault) => Some(fault),
     };
     context.leave();
@@ -93,7 +93,7 @@ pub(crate) async fn read_whole(
     guard: Option<&RevocationGuard>,
 ) -> Result<Result<Bytes, Rejection>, Rejection> {
     let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.counted_client());
-    match unless_cut(guard, pin!(body.read_whole(bytes_max, held))).await? {
+    match unless_cancelled(guard, pin!(body.read_whole(bytes_max, held))).await? {
         Ok(WholeBody::Read(bytes)) => Ok(Ok(bytes)),
         Ok(WholeBody::Long) => Ok(Err(Rejection::new(ProblemType::RequestTooLarge, "too-long-to-check"))),
         Ok(WholeBody::NoRoom) => Ok(Err(Rejection::new(ProblemType::Overloaded, "bodies-held"))),

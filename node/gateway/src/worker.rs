@@ -185,7 +185,7 @@ pub(crate) struct RouteState {
 impl Shared {
     /// Whether the node holds a valid lease at an instant of the boot clock.
     pub(crate) fn holds_lease(&self, boot_us: u64) -> bool {
-        self.settings.authority.is_valid(boot_us) || mutation::is(Mutation::IgnoresTheLease)
+        self.settings.lease.is_valid(boot_us) || mutation::is(Mutation::IgnoresTheLease)
     }
 }
 

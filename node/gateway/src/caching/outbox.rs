@@ -26,12 +26,12 @@ pub struct OutdatedUrl {
 
 /// Writes that the other nodes have not been told of.
 #[derive(Default)]
-pub(crate) struct Outbox {
+pub(crate) struct InvalidationQueue {
     waiting: Mutex<Vec<OutdatedUrl>>,
     came: Notify,
 }
 
-impl Outbox {
+impl InvalidationQueue {
     pub(super) fn put(&self, url: OutdatedUrl) {
         let length = url.host.len() + url.path.len() + url.query.as_ref().map_or(0, String::len);
         let mut waiting = self.waiting.lock();

@@ -36,8 +36,8 @@ pub(crate) async fn ask(
     };
     let now_us = worker.shared.clock.boot_us();
     let may_share = pool.can_share() && upstream.proxy_protocol.is_none();
-    let mut lease = match pool.take(now_us, Wanted { may_share, ..Wanted::default() }) {
-        Taken::Idle(lease) => lease,
+    let mut pooled = match pool.take(now_us, Wanted { may_share, ..Wanted::default() }) {
+        Taken::Idle(pooled) => pooled,
         Taken::Connect(permit) => {
             let ends_us = now_us.saturating_add(upstream.connection_age_us(worker.random.next()));
             let may_be_link_local = worker.shared.settings.link_local_upstreams;
@@ -47,18 +47,18 @@ pub(crate) async fn ask(
         Taken::Full(_) => return Err(Unanswered::LeftOut),
         Taken::NoTarget => return Err(Unanswered::Failed),
     };
-    let target = upstream.targets.get(lease.target()).ok_or(Unanswered::Failed)?;
+    let target = upstream.targets.get(pooled.target()).ok_or(Unanswered::Failed)?;
     if !upstream.keeps_host || !request.headers().contains_key(header::HOST) {
         request.headers_mut().insert(header::HOST, target.authority.clone());
     }
     if upstream.proxy_protocol.is_some() {
         // It says whose it is, and this request is no client's.
-        lease.close_after_answer();
+        pooled.close_after_answer();
     }
     let watch = worker.deadlines.watch(upstream.response_timeout);
     let (mut head, body) = request.into_parts();
-    lease.begin(&(&mut head).into(), body, Some(target));
-    let sent = wait_for_answer(&mut lease, &watch, None, upstream.response_timeout).await;
+    pooled.begin(&(&mut head).into(), body, Some(target));
+    let sent = wait_for_answer(&mut pooled, &watch, None, upstream.response_timeout).await;
     // What fails at once does not make the upstream look idle.
     let tells = match &sent {
         Ok(answer) => !answer.status().is_server_error(),
@@ -68,7 +68,7 @@ pub(crate) async fn ask(
         place.answered(&worker.shared);
     }
     let head = sent.map_err(|_| Unanswered::Failed)?;
-    let body = UpstreamBody::new(lease, watch, upstream.idle_timeout, worker.shared.clock.boot_us());
+    let body = UpstreamBody::new(pooled, watch, upstream.idle_timeout, worker.shared.clock.boot_us());
     let mut answer = UpstreamResponse::new(head, body);
     answer.read_fields();
     Ok(answer)

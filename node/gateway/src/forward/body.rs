@@ -117,7 +117,7 @@ pub(crate) enum BodyError {
     #[error("the upstream's body came to a standstill")]
     Standstill,
     #[error("the credential of the request holds no more")]
-    Cut,
+    Cancelled,
 }
 
 impl UploadBody {
@@ -229,8 +229,8 @@ impl HttpBody for UploadBody {
 
     fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(moving) = &mut self.0 else { return Poll::Ready(None) };
-        if moving.guard.as_ref().is_some_and(RevocationGuard::is_cut) {
-            return Poll::Ready(Some(Err(BodyError::Cut)));
+        if moving.guard.as_ref().is_some_and(RevocationGuard::is_cancelled) {
+            return Poll::Ready(Some(Err(BodyError::Cancelled)));
         }
         let polled = match moving.buffer.pop(&moving.client.0.worker.buffered_bytes) {
             Some(frame) => Poll::Ready(Some(Ok(frame))),
@@ -369,8 +369,8 @@ impl Body {
     }
 
     /// Ends an answer before its end: the credential of its request holds no more.
-    fn cut(&mut self) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
-        self.fail(BodyError::Cut, in_flight::CUT)
+    fn cancel(&mut self) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
+        self.fail(BodyError::Cancelled, in_flight::CANCELLED)
     }
 
     fn fail(&mut self, error: BodyError, reason: &'static str) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
@@ -431,8 +431,8 @@ impl HttpBody for Body {
 impl Body {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self;
-        if this.context.as_ref().is_some_and(|context| context.is_cut()) {
-            return this.cut();
+        if this.context.as_ref().is_some_and(|context| context.is_cancelled()) {
+            return this.cancel();
         }
         let call = this.context.as_mut().and_then(|context| context.call.as_deref_mut());
         match &mut this.content {
@@ -488,7 +488,9 @@ impl Body {
                 self.finish();
                 Poll::Ready(None)
             }
-            Poll::Pending if self.context.as_ref().is_some_and(|context| context.poll_cut(cx).is_ready()) => self.cut(),
+            Poll::Pending if self.context.as_ref().is_some_and(|context| context.poll_cancelled(cx).is_ready()) => {
+                self.cancel()
+            }
             Poll::Pending => Poll::Pending,
         }
     }

@@ -48,7 +48,7 @@ pub(crate) async fn connect(
     let index = permit.target();
     let error = |timed_out, reason| ConnectError { target: index, timed_out, reason };
     match timeout(at_most, establish(permit, options)).await {
-        Ok(Ok(lease)) => Ok(lease),
+        Ok(Ok(pooled)) => Ok(pooled),
         Ok(Err(reason)) => Err(error(false, reason)),
         Err(_) => Err(error(true, "connect-timeout")),
     }

@@ -3,6 +3,7 @@
 
 use super::{UpstreamHead, body::UploadBody, http1::BrokenAnswer, pool::SendFailure};
 
+use crate::gathered_writer::GatheredWriter;
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response, Uri, Version, header, uri::Scheme};
@@ -14,7 +15,8 @@ use hyper::{
         http2::{self, SendRequest},
     },
 };
-use hyper_util::rt::{TokioExecutor, TokioIo};
+use hyper_util::rt::TokioIo;
+use parking_lot::Mutex;
 use resources::compile::CompiledTarget;
 use std::{
     pin::Pin,
@@ -150,7 +152,9 @@ pub(super) async fn handshake<S>(stream: S) -> Result<SendRequest<UploadBody>, &
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {
-    let (requests, connection) = http2::Builder::new(TokioExecutor::new())
+    let stream = GatheredWriter::new(stream);
+    let tasks = ConnectionTasks(Arc::new(Mutex::new(Some(stream.share()))));
+    let (requests, connection) = http2::Builder::new(tasks)
         .initial_stream_window_size(STREAM_WINDOW_BYTES)
         .initial_connection_window_size(CONNECTION_WINDOW_BYTES)
         .max_header_list_size(HEAD_BYTES_MAX)
@@ -162,6 +166,32 @@ where
         let _ = connection.await;
     });
     Ok(requests)
+}
+
+/// Runs hyper's tasks for one connection. The first task, which the handshake starts, is the only one that reads and writes.
+/// It takes the writer, so that the frames of all requests that are ready leave in one write.
+struct ConnectionTasks<S>(Arc<Mutex<Option<GatheredWriter<S>>>>);
+
+impl<S> Clone for ConnectionTasks<S> {
+    fn clone(&self) -> Self {
+        Self(Arc::clone(&self.0))
+    }
+}
+
+impl<F, S> hyper::rt::Executor<F> for ConnectionTasks<S>
+where
+    F: Future<Output = ()> + Send + 'static,
+    S: AsyncWrite + Unpin + Send + 'static,
+{
+    fn execute(&self, task: F) {
+        // Boxed: each task is as large as the whole connection, and the runtime copies it ten times before it runs.
+        let mut task = Box::pin(task);
+        let writer = self.0.lock().take();
+        match writer {
+            Some(writer) => tokio::spawn(async move { writer.drive(task.as_mut()).await }),
+            None => tokio::spawn(task),
+        };
+    }
 }
 
 /// Writes a request as HTTP/2 has it: the host is in the address, and no field is for one connection (RFC 9113, 8.2.2 and 8.3.1).

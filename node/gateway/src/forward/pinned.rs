@@ -37,17 +37,17 @@ impl PinnedConnections {
             return None;
         }
         let mut idle = self.idle.lock();
-        idle.retain_mut(|lease| !lease.is_closed());
-        let newest = idle.iter().rposition(|lease| Arc::ptr_eq(lease.pool(), pool))?;
+        idle.retain_mut(|pooled| !pooled.is_closed());
+        let newest = idle.iter().rposition(|pooled| Arc::ptr_eq(pooled.pool(), pool))?;
         Some(idle.remove(newest))
     }
 
-    pub(super) fn put(&self, lease: PooledConnection) {
+    pub(super) fn put(&self, pooled: PooledConnection) {
         let mut idle = self.idle.lock();
         if idle.len() >= KEPT_MAX {
             idle.remove(0);
         }
-        idle.push(lease);
+        idle.push(pooled);
         self.some.store(true, Ordering::Relaxed);
     }
 }

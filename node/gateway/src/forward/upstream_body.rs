@@ -21,7 +21,7 @@ pub(crate) struct UpstreamBody {
 
 /// A body that has not ended.
 struct Coming {
-    lease: PooledConnection,
+    pooled: PooledConnection,
     watch: Watch,
     idle_timeout: Duration,
     /// When the answer began.
@@ -32,27 +32,27 @@ struct Coming {
 
 impl UpstreamBody {
     /// The body of an answer that began just now. It may stand still for `idle_timeout`.
-    pub(super) fn new(lease: PooledConnection, watch: Watch, idle_timeout: Duration, now_us: u64) -> Self {
-        let mut lease = lease.release_request();
-        if let Some(whole) = lease.take_whole() {
-            lease.give_back(now_us);
+    pub(super) fn new(pooled: PooledConnection, watch: Watch, idle_timeout: Duration, now_us: u64) -> Self {
+        let mut pooled = pooled.release_request();
+        if let Some(whole) = pooled.take_whole() {
+            pooled.give_back(now_us);
             return Self { whole, coming: None };
         }
         watch.rearm(idle_timeout);
-        let coming = Coming { lease, watch, idle_timeout, since_us: now_us, is_broken: false };
+        let coming = Coming { pooled, watch, idle_timeout, since_us: now_us, is_broken: false };
         Self { whole: Bytes::new(), coming: Some(Box::new(coming)) }
     }
 
     /// The connection behind an answer that has changed its protocol, and how long that may stand still.
     pub(crate) fn into_upgraded(self) -> Option<(UpgradedConnection, Duration)> {
-        let Coming { lease, idle_timeout, .. } = *self.coming?;
-        Some((lease.into_upgraded()?, idle_timeout))
+        let Coming { pooled, idle_timeout, .. } = *self.coming?;
+        Some((pooled.into_upgraded()?, idle_timeout))
     }
 
     /// Gives the connection back if this was all.
     fn settle(&mut self) {
-        if let Some(over) = self.coming.take_if(|coming| coming.lease.is_over()) {
-            over.lease.give_back(over.since_us);
+        if let Some(over) = self.coming.take_if(|coming| coming.pooled.is_over()) {
+            over.pooled.give_back(over.since_us);
         }
     }
 }
@@ -69,7 +69,7 @@ impl Body for UpstreamBody {
         if coming.is_broken {
             return Poll::Ready(Some(Err(FilterError::Upstream)));
         }
-        match coming.lease.poll_frame(cx) {
+        match coming.pooled.poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
                 self.settle();
                 if let Some(coming) = &self.coming {
@@ -98,6 +98,6 @@ impl Body for UpstreamBody {
     fn size_hint(&self) -> SizeHint {
         self.coming
             .as_ref()
-            .map_or_else(|| SizeHint::with_exact(self.whole.len() as u64), |coming| coming.lease.size_hint())
+            .map_or_else(|| SizeHint::with_exact(self.whole.len() as u64), |coming| coming.pooled.size_hint())
     }
 }

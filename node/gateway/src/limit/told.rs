@@ -10,7 +10,7 @@ use super::{
 use crate::{
     context::RequestContext,
     cost::MeteredCall,
-    in_flight::{RevocationGuard, unless_cut},
+    in_flight::{RevocationGuard, unless_cancelled},
     limit::RateLimitStatus,
     worker::Worker,
 };
@@ -184,7 +184,7 @@ pub(super) async fn wait(
 ) -> Result<(), Rejection> {
     let began_us = worker.shared.clock.boot_us();
     let tokens = pin!(worker.shared.settings.allowances.wait_reserving(&parts, limits.wait));
-    let reserved = unless_cut(guard, tokens).await?;
+    let reserved = unless_cancelled(guard, tokens).await?;
     let now_us = worker.shared.clock.boot_us();
     context.limited.waited_us = now_us.saturating_sub(began_us).max(1);
     decide(context, worker, limits, traits, &parts, (reserved, now_us))

@@ -97,7 +97,7 @@ pub fn settings() -> GatewayOptions {
         access_log: AccessLogTarget::Off,
         traces: None,
         caps: ClientCaps::default(),
-        authority: Arc::new(Lease::until(u64::MAX)),
+        lease: Arc::new(Lease::until(u64::MAX)),
         allowances: allowances(7, AllowanceCaps::default()),
         key_notice: Duration::from_secs(14 * 86_400),
         unknown_key: Arc::default(),

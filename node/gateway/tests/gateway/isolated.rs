@@ -1,14 +1,14 @@
-//! What a node without authority answers.
+//! What a node without lease answers.
 
 use crate::harness::*;
 use allowances::Lease;
 use http::Request;
 use std::sync::Arc;
 
-async fn cluster(authority: Lease, defaults: &str) -> (Cluster, Upstream) {
+async fn cluster(lease: Lease, defaults: &str) -> (Cluster, Upstream) {
     let upstream = Upstream::echo().await;
     let mut with = settings();
-    with.authority = Arc::new(authority);
+    with.lease = Arc::new(lease);
     let text = format!(
         "defaults: {{ {defaults} }}
 upstreams: {{ u: {{ targets: ['{}'] }} }}

@@ -347,7 +347,7 @@ async fn without_the_cluster_a_limit_is_unavailable_and_not_ignored() {
   b: { paths: [/b], upstream: u, policies: off, limits: [here] }";
     for authority in [u64::MAX, 1] {
         let scene = Scene::unserved(limits, routes, "allowance_wait: 20ms, when_isolated: serve", |settings| {
-            settings.authority = Arc::new(Lease::until(authority));
+            settings.lease = Arc::new(Lease::until(authority));
         })
         .await;
         let mut client = scene.client().await;

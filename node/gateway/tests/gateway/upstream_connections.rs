@@ -156,7 +156,7 @@ routes: {{ open: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none] }} 
 "
     );
     let cluster = Cluster::start(&resources).await;
-    for is_cut in [false, true] {
+    for is_cancelled in [false, true] {
         let mut client = Client::connect(cluster.address()).await;
         let asking = tokio::spawn(async move {
             let response = client.send(get("/x", "")).await.unwrap();
@@ -167,7 +167,7 @@ routes: {{ open: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none] }} 
         read_head(&mut stream).await;
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nhello").await.unwrap();
         stream.flush().await.unwrap();
-        if is_cut {
+        if is_cancelled {
             // Who sits between the two can end a connection of TCP, and not one of TLS.
             stream.get_mut().0.shutdown().await.unwrap();
             assert!(soon("the end", asking).await.unwrap().is_err());

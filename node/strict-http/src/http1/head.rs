@@ -292,11 +292,7 @@ pub fn is_token(byte: u8) -> bool {
 /// The length of the token with which a line begins.
 #[inline]
 pub(super) fn token_bytes(line: &[u8]) -> usize {
-    let class = |byte: u8| CLASSES.get(usize::from(byte)).copied().unwrap_or(0);
-    // Four bytes for each branch.
-    let are_tokens = |four: &&[u8; 4]| four.iter().fold(TOKEN, |all, byte| all & class(*byte)) != 0;
-    let known = 4 * line.as_chunks().0.iter().take_while(are_tokens).count();
-    known + line.iter().skip(known).take_while(|byte| is_token(**byte)).count()
+    line.iter().position(|byte| !is_token(*byte)).unwrap_or(line.len())
 }
 
 /// Whether the name of a field is `known`, in any case. The name must hold no control character, and `known` only lower-case

@@ -53,70 +53,70 @@ struct FieldScan {
 
 impl FieldScan {
     fn at(headers: &HeaderMap, host: &HeaderValue, is_trusted: bool) -> Self {
-        let mut look = Self::default();
+        let mut scan = Self::default();
         for (name, value) in headers {
             match *name {
-                header::AUTHORIZATION => look.has_authorization = true,
-                header::CONNECTION => look.has_connection = true,
-                header::EXPECT => look.has_expect = true,
-                header::HOST => look.has_host = value == host,
-                header::TE => look.takes_trailers = takes_trailers(headers),
-                header::TRAILER => look.has_trailer = true,
+                header::AUTHORIZATION => scan.has_authorization = true,
+                header::CONNECTION => scan.has_connection = true,
+                header::EXPECT => scan.has_expect = true,
+                header::HOST => scan.has_host = value == host,
+                header::TE => scan.takes_trailers = takes_trailers(headers),
+                header::TRAILER => scan.has_trailer = true,
                 _ => {}
             }
             match name.as_str() {
-                "x-request-id" | "traceparent" => look.has_ours = true,
-                "tracestate" => look.has_tracestate = true,
-                "x-api-key" => look.has_api_key = true,
+                "x-request-id" | "traceparent" => scan.has_ours = true,
+                "tracestate" => scan.has_tracestate = true,
+                "x-api-key" => scan.has_api_key = true,
                 name if is_trusted && name.starts_with("x-forwarded-") => {
-                    (look.has_forwarded, look.has_ours) = (true, true);
+                    (scan.has_forwarded, scan.has_ours) = (true, true);
                 }
                 _ => {}
             }
             if is_disbelieved(name, is_trusted) {
-                look.unwanted.push(name.clone());
+                scan.unwanted.push(name.clone());
             }
         }
-        if look.has_connection {
-            look.unwanted.extend(named_by_connection(headers));
+        if scan.has_connection {
+            scan.unwanted.extend(named_by_connection(headers));
         }
-        look
+        scan
     }
 }
 
 /// Makes the header of a request what the upstream may see. What the gateway says itself is written into `lines`, if there are
 /// any, as HTTP/1 has it: it costs less there, and nothing can look at it or change it any more.
 pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>, facts: ForwardedRequest<'_>) {
-    let look = FieldScan::at(headers, facts.host, facts.is_trusted);
-    remove(headers, &look.unwanted);
-    remove_credentials(headers, &facts, &look);
+    let scan = FieldScan::at(headers, facts.host, facts.is_trusted);
+    remove(headers, &scan.unwanted);
+    remove_credentials(headers, &facts, &scan);
     if headers.len() > headers.keys_len() {
         join_cookies(headers);
     }
-    if look.has_expect {
+    if scan.has_expect {
         // It was for this gateway, which has decided to take the body.
         headers.remove(header::EXPECT);
     }
-    if look.takes_trailers {
+    if scan.takes_trailers {
         headers.insert(header::TE, HeaderValue::from_static("trailers"));
         headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
     }
-    if look.has_trailer {
+    if scan.has_trailer {
         trailers::clean_announcement(headers);
     }
 
-    if look.has_tracestate && !facts.trace.continues {
+    if scan.has_tracestate && !facts.trace.continues {
         headers.remove(TRACESTATE);
     }
     // `Connection` may have named it.
-    if !look.has_host || look.has_connection {
+    if !scan.has_host || scan.has_connection {
         headers.insert(header::HOST, facts.host.clone());
     }
 
-    let is_given = |name: HeaderName| look.has_forwarded && headers.contains_key(name);
+    let is_given = |name: HeaderName| scan.has_forwarded && headers.contains_key(name);
     let (has_proto, has_host) = (is_given(FORWARDED_PROTO), is_given(FORWARDED_HOST));
     let forwarded_for = if is_given(FORWARDED_FOR) { &appended(headers, facts.peer) } else { facts.peer };
-    let mut ours = lines.filter(|_| !look.has_ours).map_or(OwnFields::Map(headers), OwnFields::Lines);
+    let mut ours = lines.filter(|_| !scan.has_ours).map_or(OwnFields::Map(headers), OwnFields::Lines);
     ours.set(FORWARDED_FOR, forwarded_for);
     if !has_proto {
         ours.set(FORWARDED_PROTO, &HeaderValue::from_static(facts.scheme));
@@ -192,12 +192,12 @@ fn join_cookies(headers: &mut HeaderMap) {
 
 /// Removes the credential that was accepted, and whatever else is one of our keys or that credential again, in the headers
 /// where keys may stand: who runs the upstream could use it.
-fn remove_credentials(headers: &mut HeaderMap, facts: &ForwardedRequest<'_>, look: &FieldScan) {
+fn remove_credentials(headers: &mut HeaderMap, facts: &ForwardedRequest<'_>, scan: &FieldScan) {
     let (accepted, has_api_key, has_authorization) = match facts.credential {
-        CredentialPlace::ApiKey => (headers.remove(API_KEY), false, look.has_authorization),
-        CredentialPlace::Authorization => (headers.remove(header::AUTHORIZATION), look.has_api_key, false),
-        CredentialPlace::Elsewhere(name) => (headers.remove(name), look.has_api_key, look.has_authorization),
-        CredentialPlace::Nowhere => (None, look.has_api_key, look.has_authorization),
+        CredentialPlace::ApiKey => (headers.remove(API_KEY), false, scan.has_authorization),
+        CredentialPlace::Authorization => (headers.remove(header::AUTHORIZATION), scan.has_api_key, false),
+        CredentialPlace::Elsewhere(name) => (headers.remove(name), scan.has_api_key, scan.has_authorization),
+        CredentialPlace::Nowhere => (None, scan.has_api_key, scan.has_authorization),
     };
     if has_api_key {
         remove_keys(headers, &API_KEY, accepted.as_ref());
