@@ -3,15 +3,18 @@
 //!     cargo build --profile dist -p quorate -p quoratectl
 //!     QUORATE_BIN_DIR=$PWD/target/dist cargo bench -p tests --bench credentials
 //!
-//! Tokens come from the identity provider of the tests. What a token costs more when it is seen first is held against the bare check of
-//! such a signature, which is measured in the same run.
+//! What a token costs more when it is seen first is compared with the bare check of the same signatures, in the same round. Such
+//! tokens have the claims of the tests' identity provider, and are signed here, because there are thousands.
 #![allow(
     clippy::expect_used,
+    clippy::indexing_slicing,
     clippy::panic,
     clippy::print_stdout,
     clippy::unwrap_used,
     reason = "a measurement fails by panicking and answers on standard output"
 )]
+
+mod rounds;
 
 use aws_lc_rs::{
     rand::SystemRandom,
@@ -21,10 +24,14 @@ use aws_lc_rs::{
         RSA_PKCS1_2048_8192_SHA256, RSA_PKCS1_SHA256,
     },
 };
-use base64::{Engine, engine::general_purpose::STANDARD};
+use base64::{
+    Engine,
+    engine::general_purpose::{STANDARD, URL_SAFE_NO_PAD},
+};
 use rcgen::{BasicConstraints, CertificateParams, CertifiedIssuer, DnType, IsCa, KeyPair};
 use rustix::time::{ClockId, clock_gettime};
-use std::{collections::VecDeque, fs};
+use serde_json::{Value, json};
+use std::fs;
 use tests::{
     Client, Cluster, Upstream,
     client::{Call, get},
@@ -32,25 +39,21 @@ use tests::{
     free_port::free_port,
     identity_provider::{AUDIENCE, IdentityProvider},
     json::text,
-    process::thread_seconds,
     upstream::Reply,
 };
 
-const ROUNDS: usize = 6;
-const REQUESTS: usize = 2_000;
-/// Requests of a round for which each needs a token of its own: making those takes the provider a while.
-const FIRST_SEEN: usize = 500;
+const ROUNDS: usize = 60;
+/// Of each row in each round.
+const REQUESTS: usize = 64;
+/// The issuer of the tokens that are signed here.
+const ISSUER: &str = "https://bench.example";
 
-/// A way to call: its name, who connects, and the headers of each request.
-struct Row<'c> {
-    name: &'static str,
-    client: &'c Client,
-    next: Box<dyn FnMut() -> Call>,
-    requests: usize,
-    least_us: f64,
-    /// What part of it must take, done by this program once behind each request: alone in a loop it would take much less, because
-    /// nothing else would need the processor's caches.
-    bare: Option<(BareCheck, f64)>,
+/// What the requests of a row show.
+enum Shown<'s> {
+    /// The same in each request.
+    Same(Box<dyn Fn() -> Call + 's>),
+    /// A token that the node has not seen.
+    New(&'s Signer),
 }
 
 fn main() {
@@ -74,7 +77,13 @@ fn main() {
 
     let address = format!("127.0.0.1:{}", free_port());
     let files = format!("{}:{}", server.display(), server.display());
-    let upstream = Upstream::with(|_| Reply::default());
+    let upstream = Upstream::at([127, 0, 0, 1].into(), 0, |_| Reply::default());
+    let real = provider.token("RS256");
+    let claims: Value =
+        serde_json::from_slice(&URL_SAFE_NO_PAD.decode(real.split('.').nth(1).unwrap()).unwrap()).unwrap();
+    let (rs256, es256) = (Signer::rs256(claims.clone()), Signer::es256(claims));
+    let key_set = json!({ "keys": [rs256.jwk, es256.jwk] }).to_string();
+    let keys = Upstream::with(move |_| Reply { body: key_set.clone().into(), ..Reply::default() });
     let cluster = Cluster::start_with(
         1,
         &[
@@ -82,12 +91,13 @@ fn main() {
             ("QUORATE_GATEWAY_TLS_CERTIFICATES", files.as_str()),
             ("QUORATE_GATEWAY_TLS_CLIENT_CA", authorities.to_str().unwrap()),
             ("QUORATE_GATEWAY_TLS_CLIENT_CERTIFICATES", "optional"),
+            ("QUORATE_GATEWAY_WORKERS", "1"),
             ("IDP_SECRET", "secret"),
         ],
     );
     cluster.ctl().apply(&format!(
         "issuers:
-  corp: {{ issuer: '{issuer}', audiences: ['{AUDIENCE}'] }}
+  corp: {{ issuer: '{ISSUER}', audiences: ['{AUDIENCE}'], jwks_url: '{keys}/keys' }}
   opaque: {{ issuer: '{issuer}', audiences: ['{AUDIENCE}'], consumer: client_id,
     introspection: {{ url: '{issuer}/token/introspection', client_id: acme, client_secret: 'env:IDP_SECRET', cache: 1h }} }}
 upstreams: {{ u: {{ targets: ['{upstream}'] }} }}
@@ -100,7 +110,7 @@ routes:
   password: {{ paths: ['/password'], upstream: u, authenticate: [basic] }}
   certificate: {{ paths: ['/certificate'], upstream: u, authenticate: [client_certificate] }}
 ",
-        issuer = provider.issuer(),
+issuer = provider.issuer(), keys = keys.url(),
         upstream = upstream.url()
     ));
     let key = text(&cluster.ctl().json(["keys", "create", "--consumer", "acme"]), "key").to_owned();
@@ -108,112 +118,151 @@ routes:
     let basic = format!("Basic {}", STANDARD.encode(format!("till-7:{}", text(&made, "password"))));
     let plain = Client::new(&address).tls(&authorities);
     let certified = Client::new(&address).tls_with_certificate(&authorities, &client);
-    let bearer = |token: &str| get("/token").header("authorization", &format!("Bearer {token}"));
-    for algorithm in ["RS256", "ES256"] {
-        let token = provider.token(algorithm);
-        eventually("a token is taken", || match plain.send(bearer(&token)) {
-            answer if answer.status == 200 => Ok(()),
-            answer => Err(answer.to_string()),
-        });
-    }
-    let row = |name, client, requests, next| Row { name, client, next, requests, least_us: f64::MAX, bare: None };
+    let repeated = rs256.sign().text();
+    eventually("a token is taken", || match plain.send(bearer(&repeated)) {
+        answer if answer.status == 200 => Ok(()),
+        answer => Err(answer.to_string()),
+    });
     let opaque = format!("Bearer {}", provider.opaque_token());
-    let (repeated, shown_key) = (provider.token("RS256"), key);
-    let first_seen = |algorithm: &str| {
-        let mut tokens: VecDeque<String> = (0..ROUNDS * FIRST_SEEN).map(|_| provider.token(algorithm)).collect();
-        Box::new(move || bearer(&tokens.pop_front().expect("a token for each request"))) as Box<dyn FnMut() -> Call>
-    };
-    let (first_rs256, first_es256) = (first_seen("RS256"), first_seen("ES256"));
-    let mut rows = [
-        row("API key", &plain, REQUESTS, Box::new(move || get("/key").header("x-api-key", &shown_key))),
-        row(
-            "password that was seen before",
+    let rows = [
+        ("API key", &plain, Shown::Same(Box::new(|| get("/key").header("x-api-key", &key)))),
+        ("token, seen before", &plain, Shown::Same(Box::new(|| bearer(&repeated)))),
+        ("token, seen first, RS256", &plain, Shown::New(&rs256)),
+        ("token, seen first, ES256", &plain, Shown::New(&es256)),
+        ("password, seen before", &plain, Shown::Same(Box::new(|| get("/password").header("authorization", &basic)))),
+        (
+            "opaque token, seen before",
             &plain,
-            REQUESTS,
-            Box::new(move || get("/password").header("authorization", &basic)),
+            Shown::Same(Box::new(|| get("/opaque").header("authorization", &opaque))),
         ),
-        row("token that was seen before", &plain, REQUESTS, Box::new(move || bearer(&repeated))),
-        row(
-            "opaque token that was seen before",
-            &plain,
-            REQUESTS,
-            Box::new(move || get("/opaque").header("authorization", &opaque)),
-        ),
-        Row {
-            bare: Some((BareCheck::rs256(), f64::MAX)),
-            ..row("token seen first, RS256", &plain, FIRST_SEEN, first_rs256)
-        },
-        Row {
-            bare: Some((BareCheck::es256(), f64::MAX)),
-            ..row("token seen first, ES256", &plain, FIRST_SEEN, first_es256)
-        },
-        row("client certificate", &certified, REQUESTS, Box::new(|| get("/certificate"))),
+        ("client certificate", &certified, Shown::Same(Box::new(|| get("/certificate")))),
     ];
     let process = cluster.node(1).process.as_ref().unwrap().pid();
+    for (_, client, shown) in &rows {
+        if let Shown::Same(call) = shown {
+            client.send(call()).ok();
+        }
+    }
+    for at_a_time in [REQUESTS, 1] {
+        println!("\n{at_a_time} at a time; medians of {ROUNDS} rounds\n");
+        compare(process, &rows, at_a_time);
+    }
+}
+
+fn bearer(token: &str) -> Call {
+    get("/token").header("authorization", &format!("Bearer {token}"))
+}
+
+/// Measures the rows in turn and prints their table. The first is the API key, the second the repeated token.
+fn compare(process: u32, rows: &[(&str, &Client, Shown<'_>)], at_a_time: usize) {
+    let connect = |client: &Client| (0..at_a_time).map(|_| client.connect().unwrap()).collect::<Vec<_>>();
+    let mut connections: Vec<_> = rows.iter().map(|(_, client, _)| connect(client)).collect();
+    // By round and row: µs of the node, and of the bare check.
+    let mut rounds: Vec<Vec<(f64, f64)>> = Vec::new();
     for _ in 0..ROUNDS {
-        for row in &mut rows {
-            // For each round: a node closes connections on which no request comes.
-            let mut connection = row.client.connect().unwrap();
-            let before = thread_seconds(process, "worker-");
-            let mut of_checks = 0.0;
-            for _ in 0..row.requests {
-                connection.send((row.next)()).ok();
-                of_checks += row.bare.as_ref().map_or(0.0, |(check, _)| check.run());
-            }
-            let each = (thread_seconds(process, "worker-") - before) * 1e6 / row.requests as f64;
-            row.least_us = row.least_us.min(each);
-            if let Some((_, least_us)) = &mut row.bare {
-                *least_us = least_us.min(of_checks / row.requests as f64);
+        let prepared: Vec<_> = rows.iter().map(|(_, _, shown)| shown.prepare()).collect();
+        let round = connections.iter_mut().zip(prepared).map(|(connections, (calls, bare_us))| {
+            // Every row begins alike: with a node that is awake, and connections that were just used.
+            rounds::worker_us(process, connections, rows[0].2.prepare().0.split_off(REQUESTS - at_a_time));
+            (rounds::worker_us(process, connections, calls), bare_us)
+        });
+        rounds.push(round.collect());
+    }
+    println!(
+        "| credential | µs a request | of the API key's | bare check, µs | more than a repeated token, in bare checks |"
+    );
+    println!("| --- | ---: | ---: | ---: | ---: |");
+    for (row, (name, _, shown)) in rows.iter().enumerate() {
+        let each = rounds::median(rounds.iter().map(|round| round[row].0), 1);
+        let of_key = rounds::median(rounds.iter().map(|round| round[row].0 / round[0].0), 2);
+        let bare = rounds::median(rounds.iter().map(|round| round[row].1), 1);
+        let more = rounds::median(rounds.iter().map(|round| (round[row].0 - round[1].0) / round[row].1), 2);
+        match shown {
+            Shown::Same(_) => println!("| {name} | {each} | {of_key} | | |"),
+            Shown::New(_) => println!("| {name} | {each} | {of_key} | {bare} | {more} |"),
+        }
+    }
+}
+
+impl Shown<'_> {
+    /// The requests of a round, and the µs that the bare check of one of their signatures takes.
+    fn prepare(&self) -> (Vec<Call>, f64) {
+        match self {
+            Self::Same(call) => ((0..REQUESTS).map(|_| call()).collect(), 0.0),
+            Self::New(signer) => {
+                let tokens: Vec<SignedToken> = (0..REQUESTS).map(|_| signer.sign()).collect();
+                (tokens.iter().map(|token| bearer(&token.text())).collect(), signer.check_us(&tokens))
             }
         }
     }
-    let [key, _, repeated, ..] = &rows;
-    let of = key.least_us;
-    println!(
-        "| credential | CPU of the node, µs a request | of the API key's | more than a repeated token's, of a bare signature check |"
-    );
-    println!("| --- | --- | --- | --- |");
-    for row in &rows {
-        let more = row.bare.as_ref().map_or_else(String::new, |(_, us)| {
-            format!("{:.2} of {us:.0} µs", (row.least_us - repeated.least_us) / us)
-        });
-        println!("| {} | {:.0} | {:.2} | {more} |", row.name, row.least_us, row.least_us / of);
-    }
 }
 
-/// The check of a signature over a token's bytes with a key that is parsed, and nothing else.
-struct BareCheck {
-    key: ParsedPublicKey,
-    message: [u8; 400],
+type Sign = Box<dyn Fn(&[u8]) -> Vec<u8>>;
+
+/// One key of [`ISSUER`].
+struct Signer {
+    jwk: Value,
+    claims: Value,
+    public: ParsedPublicKey,
+    sign: Sign,
+}
+
+struct SignedToken {
+    message: String,
     signature: Vec<u8>,
 }
 
-impl BareCheck {
-    fn rs256() -> Self {
-        let (random, message) = (SystemRandom::new(), [b'a'; 400]);
+impl Signer {
+    fn rs256(claims: Value) -> Self {
         let key = RsaKeyPair::generate(KeySize::Rsa2048).unwrap();
-        let mut signature = vec![0; key.public_modulus_len()];
-        key.sign(&RSA_PKCS1_SHA256, &random, &message, &mut signature).unwrap();
-        let key = ParsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, key.public_key().as_ref()).unwrap();
-        Self { key, message, signature }
+        let modulus = URL_SAFE_NO_PAD.encode(key.public_key().modulus().big_endian_without_leading_zero());
+        let jwk = json!({ "kty": "RSA", "kid": "rsa", "alg": "RS256", "n": modulus, "e": "AQAB" });
+        let public = ParsedPublicKey::new(&RSA_PKCS1_2048_8192_SHA256, key.public_key().as_ref()).unwrap();
+        let sign = Box::new(move |message: &[u8]| {
+            let mut signature = vec![0; key.public_modulus_len()];
+            key.sign(&RSA_PKCS1_SHA256, &SystemRandom::new(), message, &mut signature).unwrap();
+            signature
+        });
+        Self { jwk, claims, public, sign }
     }
 
-    fn es256() -> Self {
-        let (random, message) = (SystemRandom::new(), [b'a'; 400]);
+    fn es256(claims: Value) -> Self {
         let key = EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap();
-        let signature = key.sign(&random, &message).unwrap().as_ref().to_vec();
-        let key = ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, key.public_key().as_ref()).unwrap();
-        Self { key, message, signature }
+        let point = key.public_key().as_ref();
+        let [x, y] = [&point[1..33], &point[33..]].map(|half| URL_SAFE_NO_PAD.encode(half));
+        let jwk = json!({ "kty": "EC", "kid": "ec", "alg": "ES256", "crv": "P-256", "x": x, "y": y });
+        let public = ParsedPublicKey::new(&ECDSA_P256_SHA256_FIXED, point).unwrap();
+        let sign = Box::new(move |message: &[u8]| key.sign(&SystemRandom::new(), message).unwrap().as_ref().to_vec());
+        Self { jwk, claims, public, sign }
     }
 
-    /// The processor time of one check, in µs.
-    fn run(&self) -> f64 {
+    /// A token with an id of its own.
+    fn sign(&self) -> SignedToken {
+        let (mut claims, mut id) = (self.claims.clone(), [0; 16]);
+        aws_lc_rs::rand::fill(&mut id).unwrap();
+        claims["iss"] = json!(ISSUER);
+        claims["jti"] = json!(URL_SAFE_NO_PAD.encode(id));
+        let header = json!({ "alg": self.jwk["alg"], "typ": "at+jwt", "kid": self.jwk["kid"] });
+        let message = [header, claims].map(|part| URL_SAFE_NO_PAD.encode(part.to_string())).join(".");
+        SignedToken { signature: (self.sign)(message.as_bytes()), message }
+    }
+
+    /// The processor time of checking a signature with a parsed key, in a loop that does nothing else, in µs.
+    fn check_us(&self, tokens: &[SignedToken]) -> f64 {
         let now = || {
             let now = clock_gettime(ClockId::ThreadCPUTime);
             now.tv_sec as f64 * 1e6 + now.tv_nsec as f64 / 1e3
         };
         let before = now();
-        self.key.verify_sig(&self.message, &self.signature).unwrap();
-        now() - before
+        for token in tokens {
+            self.public.verify_sig(token.message.as_bytes(), &token.signature).unwrap();
+        }
+        (now() - before) / tokens.len() as f64
+    }
+}
+
+impl SignedToken {
+    fn text(&self) -> String {
+        format!("{}.{}", self.message, URL_SAFE_NO_PAD.encode(&self.signature))
     }
 }

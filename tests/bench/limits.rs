@@ -13,6 +13,8 @@
     reason = "a measurement fails by panicking and answers on standard output"
 )]
 
+mod rounds;
+
 use http_body_util::{BodyExt, Empty};
 use hyper::client::conn::http1::SendRequest;
 use hyper_util::rt::TokioIo;
@@ -31,8 +33,9 @@ use tests::{
 };
 use tokio::net::TcpStream;
 
-const PARTS: [(&str, fn()); 7] = [
+const PARTS: [(&str, fn()); 8] = [
     ("warm", warm),
+    ("settle", settle),
     ("fence", fence),
     ("entries", entries),
     ("hot", hot),
@@ -450,4 +453,36 @@ fn cold() {
         after - before,
         bytes_after.saturating_sub(bytes) as f64 / count as f64
     );
+}
+
+/// A call that reserves and settles by a header, beside the same call under a plain limit, on a busy node.
+fn settle() {
+    const PAIRS: usize = 4_000;
+    const CALLS: usize = 64;
+    let tells_cost = |_: &_| Reply { headers: vec![("x-cost", "2".to_owned())], ..Reply::default() };
+    let upstream = Upstream::at([127, 0, 0, 1].into(), 0, tells_cost);
+    let cluster = Cluster::start_with(1, &[("QUORATE_ACCESS_LOG", "off"), ("QUORATE_GATEWAY_WORKERS", "1")]);
+    let route = "upstream: u, authenticate: [none], policies: off, limits: [one]";
+    cluster.ctl().apply(&format!(
+        "defaults: {{ allowance_wait: 5s }}
+upstreams: {{ u: {{ targets: ['{}'] }} }}
+limits: {{ one: {{ rate: 1000000/s, per: route }} }}\nroutes:
+  a: {{ paths: [/a], {route} }}
+  b: {{ paths: [/b], {route}, cost: {{ reserve: 3, settle: 'header:x-cost' }} }}\n",
+        upstream.url()
+    ));
+    let process = cluster.node(1).process.as_ref().expect("it runs").pid();
+    let client = tests::Client::new(&cluster.node(1).gateway);
+    let mut connections: Vec<_> = (0..CALLS).map(|_| client.connect().unwrap()).collect();
+    let mut took = |path| rounds::worker_us(process, &mut connections, (0..CALLS).map(|_| get(path)).collect());
+    let pair = |number: usize| {
+        // Neither of the two is always the second.
+        let first = number.is_multiple_of(2).then(|| took("/a"));
+        let settled = took("/b");
+        (first.unwrap_or_else(|| took("/a")), settled)
+    };
+    let pairs: Vec<(f64, f64)> = (0..PAIRS).map(pair).collect();
+    println!("under a plain limit: {} µs a request", rounds::median(pairs.iter().map(|(plain, _)| *plain), 2));
+    let more_ns = pairs.iter().map(|(plain, settled)| (settled - plain) * 1e3);
+    println!("reserving and settling: {} ns more", rounds::median(more_ns, 0));
 }

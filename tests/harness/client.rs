@@ -276,7 +276,8 @@ impl Connection {
         })
     }
 
-    async fn exchange(&mut self, call: Call) -> Result<Answer, String> {
+    /// Sends a request, and waits for its answer without a time limit.
+    pub async fn exchange(&mut self, call: Call) -> Result<Answer, String> {
         let mut request = Request::builder().method(call.method);
         request = match &self.sender {
             Sender::One(_) => request.uri(call.target).header("host", call.host),
