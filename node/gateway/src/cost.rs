@@ -64,7 +64,7 @@ struct OneCost {
 pub(crate) struct MeteredCall {
     costs: Arc<ToldCosts>,
     /// In the order of the costs.
-    reserved: SmallVec<[ReservedCost; 2]>,
+    reserved: SmallVec<[ReservedCost; 1]>,
     pub(crate) held: HeldCosts,
     answer: Option<SeenAnswer>,
 }
@@ -86,7 +86,7 @@ struct SeenAnswer {
     scanner: Option<Box<AnswerScanner>>,
     is_error: bool,
     /// What headers and trailers tell, by the places of [`ToldCosts::of_head`].
-    fields: SmallVec<[(usize, Decimal); 2]>,
+    fields: SmallVec<[(usize, Decimal); 1]>,
 }
 
 impl ToldCosts {

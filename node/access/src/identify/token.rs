@@ -12,7 +12,10 @@ use http::{HeaderMap, header};
 use machine::{Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
 use policy::ContextUse;
 use sha2::{Digest, Sha256};
-use std::{str, sync::Arc};
+use std::{
+    str,
+    sync::{Arc, OnceLock},
+};
 use tokens::{Confirmation, TokenError, TrustedIssuer, VerifiedToken, certificate, dpop};
 
 /// Bytes of tokens in each half of a [`TokenCache`]. What a token says takes about three times as much as its text.
@@ -31,7 +34,8 @@ pub struct KnownToken {
     subject: Option<Arc<str>>,
     /// The consumer that it names.
     consumer: Option<Name>,
-    revocable: RevocableToken,
+    /// Made when the cluster first has a revocation to compare it with.
+    revocable: OnceLock<RevocableToken>,
     /// The credentials behind it, if the cluster gave it for others.
     sources: Vec<TradedSource>,
 }
@@ -61,9 +65,10 @@ pub(super) fn identify(
         Presented::Id(_) | Presented::Nothing => return Err(reason::NONE.into()),
     };
     let issuers = rules.compiled.issuers.iter().filter(|issuer| only.is_none_or(|only| issuer.settings.name == *only));
-    let known = known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, &now)?;
+    let now = now();
+    let known = known(rules, (text, matches!(scheme, Scheme::Saml)), issuers, now)?;
     let VerifiedToken { refused_from, confirmation, .. } = &known.token;
-    if now() >= *refused_from {
+    if now >= *refused_from {
         return Err(TokenError::Expired.into());
     }
     match (scheme, confirmation) {
@@ -71,10 +76,10 @@ pub(super) fn identify(
         (Scheme::Bearer | Scheme::Saml, Some(bound_to)) => {
             certificate::check(bound_to, request.certificate.map(|certificate| &certificate.sha256))?;
         }
-        (Scheme::Dpop, Some(bound_to)) => check_proof(rules, request, text, bound_to, now())?,
+        (Scheme::Dpop, Some(bound_to)) => check_proof(rules, request, text, bound_to, now)?,
         (Scheme::Dpop, None) => return Err(reason::PROOF.into()),
     }
-    if rules.view.registry.is_token_revoked(&known.revocable) || !known.sources_hold(rules.view, &now) {
+    if known.is_revoked(rules.view, now) {
         return Err(reason::REVOKED_TOKEN.into());
     }
     let caller = caller(rules.view, &known)?;
@@ -144,7 +149,7 @@ fn known<'r>(
     rules: &Rules<'_>,
     (text, is_assertion): (&str, bool),
     issuers: impl Iterator<Item = &'r Arc<TrustedIssuer>> + Clone,
-    now: impl Fn() -> Wall,
+    now: Wall,
 ) -> Result<Arc<KnownToken>, Unidentified> {
     let sha256: [u8; 32] = Sha256::digest(text).into();
     if let Some(known) = rules.tokens.and_then(|cache| cache.lock().recall(&sha256, issuers.clone())) {
@@ -154,13 +159,13 @@ fn known<'r>(
     // Those that are asked about their tokens have no keys.
     let is_asked = |issuer: &Arc<TrustedIssuer>| asked.iter().any(|one| Arc::ptr_eq(&one.issuer, issuer));
     let verifying = issuers.clone().filter(|issuer| !is_asked(issuer));
-    let token = match tokens::verify(text, verifying.map(|issuer| &**issuer), now()) {
+    let token = match tokens::verify(text, verifying.map(|issuer| &**issuer), now) {
         Ok(token) => token,
         // Of no issuer whose keys are here.
         Err(error @ (TokenError::Malformed | TokenError::Encrypted | TokenError::UnknownIssuer))
             if !asked.is_empty() =>
         {
-            return introspected::identify(rules, text, issuers, (error, is_assertion), now());
+            return introspected::identify(rules, text, issuers, (error, is_assertion), now);
         }
         Err(error) => return Err(error.into()),
     };
@@ -191,8 +196,7 @@ fn caller(view: &View, known: &KnownToken) -> Result<Caller, Unidentified> {
 pub(super) fn still_holds(view: &View, known: &KnownToken, now: Wall) -> bool {
     now < known.token.refused_from
         && view.registry.document(Kind::Issuer, &known.token.issuer).is_some()
-        && !view.registry.is_token_revoked(&known.revocable)
-        && known.sources_hold(view, || now)
+        && !known.is_revoked(view, now)
         && caller(view, known).is_ok()
 }
 
@@ -201,7 +205,7 @@ impl KnownToken {
         let subject = token.subject.as_ref().map(|subject| [token.issuer.as_str(), "/", subject].concat().into());
         // What cannot be the name of a consumer names none.
         let consumer = token.consumer.as_ref().and_then(|name| Name::new(name).ok());
-        let revocable = token.revocable();
+        let revocable = OnceLock::new();
         // What cannot be read is of a key that does not exist, so the token is refused.
         let sources =
             TradedSource::read(&token.claims).unwrap_or_else(|()| vec![TradedSource::Key(KeyId([0; 10]), None)]);
@@ -216,9 +220,12 @@ impl KnownToken {
         }
     }
 
-    /// Whether the credentials still hold for which the cluster gave it.
-    fn sources_hold(&self, view: &View, now: impl Fn() -> Wall) -> bool {
-        self.sources.is_empty() || self.sources.iter().all(|source| source.holds(view, now()))
+    /// Whether it is revoked, or a credential has ended for which the cluster gave it.
+    fn is_revoked(&self, view: &View, now: Wall) -> bool {
+        let registry = &view.registry;
+        let revocable = || self.revocable.get_or_init(|| self.token.revocable());
+        (!registry.revocations.is_empty() && registry.is_token_revoked(revocable()))
+            || !self.sources.iter().all(|source| source.holds(view, now))
     }
 
     /// The name of the issuer and the token's subject, `corp/alice`; nothing if it has none.

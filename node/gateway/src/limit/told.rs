@@ -64,7 +64,7 @@ pub(super) enum CallAttempt {
 }
 
 /// What a call has reserved.
-pub(crate) type HeldCosts = SmallVec<[HeldCost; 2]>;
+pub(crate) type HeldCosts = SmallVec<[HeldCost; 1]>;
 
 /// Reserves what the call of `context` may cost, refuses it, or says what it must wait for.
 pub(super) fn reserve(
