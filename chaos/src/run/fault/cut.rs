@@ -151,6 +151,7 @@ impl Fault for Cut {
             Err(why) => return Took::Skipped(why),
         };
         let cuts = match self.directions(cluster) {
+            Ok(cuts) if cuts.is_empty() => return Took::NotNow("two nodes have no such link to cut".to_owned()),
             Ok(cuts) => cuts,
             Err(why) => return Took::NotNow(why),
         };
