@@ -219,7 +219,7 @@ impl Fault for Change {
 
     fn heal(&mut self, cluster: &mut Cluster) -> Healing {
         let Some(place) = self.at else { return Healing::Healed };
-        if let Some(name) = self.leaves.clone() {
+        if let Some(mut name) = self.leaves.clone() {
             if self.how == How::Add
                 && let Ok(node) = cluster.node_mut(place)
             {
@@ -227,6 +227,9 @@ impl Fault for Change {
                     return Healing::NotYet("another fault has the node".to_owned());
                 }
                 node.held_by = Some("member-add".to_owned());
+                // Another fault may have replaced the newcomer. Then its successor leaves: otherwise that one would be
+                // killed below and stay a member to the end of the run.
+                name.clone_from(&node.name);
             }
             if let Ok(node) = cluster.node_mut(place) {
                 node.removed = true;

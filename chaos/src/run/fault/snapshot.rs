@@ -13,12 +13,13 @@ const PATIENCE: Duration = Duration::from_secs(6);
 
 struct Snapshots {
     random: Random,
-    before: Option<BTreeMap<usize, u64>>,
+    /// The newest snapshot of each node when it first answered. At the first attempt all nodes may be down.
+    before: BTreeMap<usize, u64>,
 }
 
 /// A backup, and snapshots.
 pub(super) fn backup(random: &mut Random) -> Box<dyn Fault> {
-    Box::new(Snapshots { random: random.clone(), before: None })
+    Box::new(Snapshots { random: random.clone(), before: BTreeMap::new() })
 }
 
 fn snapshots(cluster: &Cluster) -> BTreeMap<usize, u64> {
@@ -32,7 +33,9 @@ impl Fault for Snapshots {
     }
 
     fn install(&mut self, cluster: &mut Cluster) -> Took {
-        let before = self.before.get_or_insert_with(|| snapshots(cluster)).clone();
+        for (place, index) in snapshots(cluster) {
+            self.before.entry(place).or_insert(index);
+        }
         let members = cluster.members();
         let Some(place) = self.random.pick(&members).copied() else {
             return Took::NotNow("the cluster has no members".to_owned());
@@ -52,7 +55,7 @@ impl Fault for Snapshots {
             Err(failure) => return Took::NotNow(failure.to_string()),
         };
         let newer =
-            snapshots(cluster).into_iter().find(|(place, index)| before.get(place).is_some_and(|old| old < index));
+            snapshots(cluster).into_iter().find(|(place, index)| self.before.get(place).is_some_and(|old| old < index));
         match newer {
             Some((place, index)) => Took::Installed {
                 nodes: cluster.ids(&[place]),
