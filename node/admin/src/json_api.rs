@@ -5,6 +5,7 @@
 mod openapi;
 mod problem;
 mod reader;
+mod unread;
 mod writer;
 
 use crate::{FILES_REQUEST_BYTES_MAX, REQUEST_BYTES_MAX};
@@ -27,12 +28,12 @@ use proto::{
 use std::{
     collections::BTreeMap,
     convert::Infallible,
-    future::ready,
     sync::{Arc, OnceLock},
     task::{Context, Poll},
 };
 use tonic::{Code, Status, body::Body};
 use tower::{Layer, Service};
+use unread::UnreadBody;
 
 /// Where the description of the API is.
 const DOCUMENT: &str = "/openapi.json";
@@ -72,7 +73,7 @@ impl JsonApi {
     /// The call that a request means, or what is answered at once.
     fn translate(
         &self,
-        request: Request<Body>,
+        request: Request<UnreadBody>,
     ) -> Result<(&'static MethodDescription, Request<Body>), Box<Response<Body>>> {
         let this = &self.0;
         let (mut parts, body) = request.into_parts();
@@ -105,7 +106,7 @@ impl JsonApi {
             let message = if method.is_safe {
                 reader::from_query(method.request, &query)?
             } else {
-                let text = Limited::new(body, text_bytes_max(method)).collect().await;
+                let text = Limited::new(body.take(), text_bytes_max(method)).collect().await;
                 let text = text.map_err(|error| unreadable(&*error, text_bytes_max(method)))?.to_bytes();
                 identified(method.request, reader::from_json(method.request, &text)?, &raft)?
             };
@@ -301,13 +302,20 @@ where
         if is_grpc(request.headers()) {
             return Either::Left(self.inner.call(request));
         }
-        Either::Right(match self.api.translate(request) {
-            Ok((method, call)) => {
-                let answered = self.inner.call(call);
-                async move { Ok(respond(method, answered.await?).await) }.boxed()
+        let request = request.map(UnreadBody::new);
+        // The node waits for no client without a certificate.
+        let unread = (self.api.0.has_certificate)(request.extensions()).then(|| request.body().clone());
+        let called = self.api.translate(request).map(|(method, call)| (method, self.inner.call(call)));
+        Either::Right(Box::pin(async move {
+            let response = match called {
+                Ok((method, answered)) => respond(method, answered.await?).await,
+                Err(response) => *response,
+            };
+            if let Some(unread) = unread {
+                unread.discard().await;
             }
-            Err(response) => ready(Ok(*response)).boxed(),
-        })
+            Ok(response)
+        }))
     }
 }
 
