@@ -58,8 +58,11 @@ def recover_page(world, shells):
     follow(PAGE, commands[:restore], shells)
     answers("200 401")
     run["node3"]("systemctl start --no-block quorate")
-    removed = "journalctl --unit quorate | grep 'has been removed from the cluster'"
+    removed = "journalctl --unit quorate | grep 'the cluster has removed this node: it stops'"
     until("an old node that comes back is refused", lambda: run["node3"](removed)[0] == 0)
+    unit = lambda name: run["node3"](f"systemctl show --property {name} --value quorate")[1].strip()
+    until("the old node stays stopped", lambda: unit("ActiveState") in ("failed", "inactive"))
+    assert unit("NRestarts") == "0"
     step("docs/recover.md: restore a backup")
     follow(PAGE, commands[restore:again], shells)
     # The quota counts as used up; and what the surviving directory knows to be revoked stays so.
