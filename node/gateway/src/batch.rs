@@ -7,7 +7,7 @@
 use std::task::Poll;
 
 /// Tasks that a worker runs before it asks the kernel for events again. With Tokio's default of 61, new requests would
-/// break up most batches. So many take about 2 ms, which is how late a timer of a saturated worker can be.
+/// break up most batches. The price: on a saturated worker, timers and new events wait for so many tasks.
 pub(crate) const TASKS_PER_POLL: u32 = 251;
 
 /// Lets the tasks that are ready run first. Call it when a message is prepared, before it is sent.
