@@ -3,7 +3,7 @@
 use crate::command_line::Audit;
 use crate::exit::{Exit, Failure};
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use proto::admin::audit_client::AuditClient;
 use proto::admin::{AuditEntry, ReadAuditRequest};
@@ -64,7 +64,7 @@ impl TryFrom<EntryData> for AuditEntry {
 }
 
 /// What there is.
-pub async fn read(session: &Session, audit: Audit) -> Result<Answer, Failure> {
+pub async fn read(session: &Session, audit: Audit) -> Result<CommandOutput, Failure> {
     let mut entries = open(session, &audit, 0).await?;
     let (mut rows, mut data) = (Vec::new(), Vec::new());
     while let Some(entry) = tokio::time::timeout(session.client.timeout(), entries.message())
@@ -83,7 +83,7 @@ pub async fn read(session: &Session, audit: Audit) -> Result<Answer, Failure> {
         data.push(EntryData::from(entry));
     }
     let columns = vec!["NUMBER", "AT", "ACTOR", "ACTION", "SUBJECT", "REVISION"];
-    Ok(Answer::new(data, vec![Block::Table(columns, rows, "no entries")]))
+    Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no entries")]))
 }
 
 /// What there is and what comes, a line each, until the program is stopped. Goes on at another node if one is lost.
@@ -103,7 +103,7 @@ pub async fn follow(session: &Session, audit: Audit) -> Result<(), Failure> {
                         entry.subject,
                         revisions(&entry)
                     );
-                    session.printer.item(&Answer::new(EntryData::from(entry), vec![Block::Text(line)]))?;
+                    session.printer.item(&CommandOutput::new(EntryData::from(entry), vec![Block::Text(line)]))?;
                 }
                 Ok(None) => break None,
                 Err(status) => break Some(session.client.failure(&status)),

@@ -6,7 +6,7 @@ use crate::audit::EntryData;
 use crate::client::sha256;
 use crate::exit::{Exit, Failure};
 use crate::moment;
-use crate::render::{Answer, Block, Printer};
+use crate::render::{Block, CommandOutput, Printer};
 use crate::session::Session;
 use crate::snapshot;
 use proto::admin::audit_client::AuditClient;
@@ -19,7 +19,7 @@ use std::path::Path;
 
 /// A log up to some entry: everything fits so far.
 #[derive(Debug, Default)]
-struct Chain {
+struct VerifiedChain {
     /// Entries that are linked.
     entries: u64,
     /// Entries before them, from before there was a chain.
@@ -53,8 +53,8 @@ struct Verified {
 }
 
 /// Checks the log of the cluster.
-pub async fn verify_cluster(session: &Session, since: Option<String>) -> Result<Answer, Failure> {
-    let mut chain = Chain::new(since);
+pub async fn verify_cluster(session: &Session, since: Option<String>) -> Result<CommandOutput, Failure> {
+    let mut chain = VerifiedChain::new(since);
     let request = ReadAuditRequest::default();
     let mut entries =
         session.client.read(async |channel| AuditClient::new(channel).read(request.clone()).await).await?;
@@ -73,7 +73,7 @@ pub fn verify_file(path: &Path, since: Option<String>, printer: Printer) -> Resu
     let name = path.display().to_string();
     let unreadable = |error: std::io::Error| Failure::usage(format!("{name} cannot be read: {error}"), "");
     let mut file = BufReader::new(File::open(path).map_err(unreadable)?);
-    let mut chain = Chain::new(since);
+    let mut chain = VerifiedChain::new(since);
     match file.fill_buf().map_err(unreadable)?.iter().find(|byte| !byte.is_ascii_whitespace()) {
         Some(b'[' | b'{') => chain.add_all(file, &name)?,
         _ => chain.add_all(snapshot::audit(path)?.as_slice(), &name)?,
@@ -90,7 +90,7 @@ pub fn parse_digest(text: &str) -> Result<String, String> {
     }
 }
 
-impl Chain {
+impl VerifiedChain {
     fn new(since: Option<String>) -> Self {
         Self { since, ..Self::default() }
     }
@@ -157,7 +157,7 @@ impl Chain {
     }
 
     /// What is to be said of a log in which everything fits.
-    fn finish(self, name: &str) -> Result<Answer, Failure> {
+    fn finish(self, name: &str) -> Result<CommandOutput, Failure> {
         let (Some(first), Some(last)) = (&self.first, &self.last) else {
             let message =
                 format!("the audit log of {name} carries no digests: it is from before the log was a hash chain");
@@ -181,7 +181,7 @@ impl Chain {
             unchained: self.unchained,
         };
         let people = vec![Block::Text(verified.text())];
-        Ok(Answer::new(verified, people))
+        Ok(CommandOutput::new(verified, people))
     }
 }
 
@@ -254,7 +254,7 @@ mod tests {
     }
 
     fn check(entries: Vec<AuditEntry>, since: Option<&str>) -> Result<String, String> {
-        let mut chain = Chain::new(since.map(str::to_owned));
+        let mut chain = VerifiedChain::new(since.map(str::to_owned));
         let added = entries.into_iter().try_for_each(|entry| chain.add(entry));
         let answer = added.and_then(|()| chain.finish("the cluster")).map_err(|failure| failure.message)?;
         answer.text(crate::render::Format::Table).map_err(|failure| failure.message)
@@ -318,11 +318,11 @@ mod tests {
         let list = serde_json::to_string_pretty(&entries).unwrap();
         let lines: String = entries.iter().map(|entry| serde_json::to_string(entry).unwrap() + "\n").collect();
         for export in [list, lines] {
-            let mut chain = Chain::default();
+            let mut chain = VerifiedChain::default();
             chain.add_all(export.as_bytes(), "f").unwrap();
             assert_eq!((chain.entries, chain.digest), (3, log()[2].digest.clone()));
         }
-        let failure = Chain::default().add_all("[1]".as_bytes(), "f").unwrap_err();
+        let failure = VerifiedChain::default().add_all("[1]".as_bytes(), "f").unwrap_err();
         assert!(failure.message.starts_with("f is no audit log"), "{failure:?}");
     }
 }

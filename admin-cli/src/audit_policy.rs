@@ -5,7 +5,7 @@ use crate::command_line::AuditPolicy;
 use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::moment;
-use crate::render::{Answer, Block, Format};
+use crate::render::{Block, CommandOutput, Format};
 use crate::resource_file;
 use crate::session::Session;
 use proto::admin::audit_client::AuditClient;
@@ -17,29 +17,29 @@ use serde_json::Value;
 const RULES_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Serialize)]
-struct Report {
+struct ComplianceReport {
     passed: bool,
     cluster: String,
     revision: u64,
     at: Option<String>,
-    rules: RulesData,
+    rules: RuleSetData,
     /// How many resources were judged.
     resources: u64,
     errors: usize,
     warnings: usize,
     /// Findings that are not listed, because there are too many.
     omitted: u64,
-    findings: Vec<Finding>,
+    findings: Vec<FindingData>,
 }
 
 #[derive(Serialize)]
-struct RulesData {
+struct RuleSetData {
     name: String,
     count: u64,
 }
 
 #[derive(Serialize)]
-struct Finding {
+struct FindingData {
     severity: &'static str,
     rule: String,
     kind: String,
@@ -67,13 +67,13 @@ pub async fn run(session: &Session, audit: AuditPolicy) -> Result<(), Failure> {
     };
     let reply = session.client.read(ask).await?;
     let notices = resource_file::warnings(&reply.warnings);
-    let report = Report::from(reply);
+    let report = ComplianceReport::from(reply);
     let (errors, omitted) = (report.errors, report.omitted);
     if audit.markdown && session.printer.format() == Format::Table {
         session.printer.raw(&report.markdown())?;
     } else {
         let people = report.people();
-        session.printer.answer(&Answer::new(report, people).with_notices(notices))?;
+        session.printer.answer(&CommandOutput::new(report, people).with_notices(notices))?;
     }
     match errors {
         0 if omitted == 0 => Ok(()),
@@ -84,10 +84,10 @@ pub async fn run(session: &Session, audit: AuditPolicy) -> Result<(), Failure> {
     }
 }
 
-impl From<AuditPolicyReply> for Report {
+impl From<AuditPolicyReply> for ComplianceReport {
     fn from(reply: AuditPolicyReply) -> Self {
         let omitted = reply.findings_count.saturating_sub(reply.findings.len() as u64);
-        let mut findings: Vec<Finding> = reply.findings.into_iter().map(Finding::from).collect();
+        let mut findings: Vec<FindingData> = reply.findings.into_iter().map(FindingData::from).collect();
         // Errors before warnings; the cluster's order within each.
         findings.sort_by_key(|finding| finding.severity);
         let errors = findings.iter().filter(|finding| finding.severity == "error").count();
@@ -96,7 +96,7 @@ impl From<AuditPolicyReply> for Report {
             cluster: reply.cluster,
             revision: reply.revision,
             at: moment::text(reply.at_ms),
-            rules: RulesData { name: reply.rules_name, count: reply.rules },
+            rules: RuleSetData { name: reply.rules_name, count: reply.rules },
             resources: reply.resources,
             errors,
             warnings: findings.len() - errors,
@@ -106,7 +106,7 @@ impl From<AuditPolicyReply> for Report {
     }
 }
 
-impl From<BrokenRule> for Finding {
+impl From<BrokenRule> for FindingData {
     fn from(broken: BrokenRule) -> Self {
         Self {
             severity: if broken.is_error { "error" } else { "warning" },
@@ -119,7 +119,7 @@ impl From<BrokenRule> for Finding {
     }
 }
 
-impl Report {
+impl ComplianceReport {
     fn heading(&self) -> Vec<(&'static str, String)> {
         let result = match (self.passed, self.warnings) {
             (true, 0) => "passed".to_owned(),
@@ -137,7 +137,7 @@ impl Report {
     }
 
     fn people(&self) -> Vec<Block> {
-        let row = |one: &Finding| {
+        let row = |one: &FindingData| {
             let resource = format!("{} {}", one.kind, one.name);
             vec![one.severity.to_owned(), one.rule.clone(), resource.trim().to_owned(), one.message.clone()]
         };
@@ -161,7 +161,7 @@ impl Report {
                 "\n| severity | rule | resource | what is wrong | evidence |\n| --- | --- | --- | --- | --- |\n",
             );
         }
-        for Finding { severity, rule, kind, name, message, evidence } in &self.findings {
+        for FindingData { severity, rule, kind, name, message, evidence } in &self.findings {
             let cells = [*severity, rule, &format!("{kind} {name}"), message, &format!("`{evidence}`")].map(cell);
             text.push_str(&format!("| {} |\n", cells.join(" | ")));
         }
@@ -196,19 +196,19 @@ mod tests {
 
     #[test]
     fn errors_come_first_and_fail_it() {
-        let report = Report::from(reply(true));
+        let report = ComplianceReport::from(reply(true));
         assert_eq!((report.passed, report.errors, report.warnings), (false, 1, 1));
         assert_eq!(report.findings[0].rule, "open");
-        assert!(Report::from(reply(false)).passed);
+        assert!(ComplianceReport::from(reply(false)).passed);
         assert!(
-            !Report::from(AuditPolicyReply { findings_count: 3, ..reply(false) }).passed,
+            !ComplianceReport::from(AuditPolicyReply { findings_count: 3, ..reply(false) }).passed,
             "what is not told may fail"
         );
     }
 
     #[test]
     fn a_report_keeps_the_evidence_in_its_cell() {
-        let text = Report::from(reply(true)).markdown();
+        let text = ComplianceReport::from(reply(true)).markdown();
         assert!(text.contains("| error | open | Route a | one \\| other | `{\"open\":true}` |"), "{text}");
         assert!(text.contains("2023-11-14"), "{text}");
     }

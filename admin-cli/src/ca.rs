@@ -2,10 +2,10 @@
 //! goes on trusting the nodes.
 
 use crate::command_line::CaVerb;
-use crate::context::Trust;
+use crate::context::TrustChange;
 use crate::exit::Failure;
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::ca_client::CaClient;
@@ -16,33 +16,33 @@ use serde::Serialize;
 const DIGEST_SHOWN: usize = 16;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: CaVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: CaVerb) -> Result<CommandOutput, Failure> {
     match verb {
         CaVerb::Status => {
             let call = async |channel| CaClient::new(channel).status(CaStatusRequest {}).await;
             let reply = session.client.read(call).await?;
             let tables = tables(&reply);
-            Ok(Answer::new(StatusData::from(reply), tables))
+            Ok(CommandOutput::new(CaStatusData::from(reply), tables))
         }
-        CaVerb::Rotate { finish: false, .. } => rotate(session, Step::Begin).await,
+        CaVerb::Rotate { finish: false, .. } => rotate(session, RotationStep::Begin).await,
         CaVerb::Rotate { finish: true, force } => {
             session.confirm("Trust the authority before no more? What it signed is cut off.")?;
-            rotate(session, Step::Finish { force }).await
+            rotate(session, RotationStep::Finish { force }).await
         }
     }
 }
 
 #[derive(Clone, Copy)]
-enum Step {
+enum RotationStep {
     Begin,
     Finish { force: bool },
 }
 
-async fn rotate(session: &Session, step: Step) -> Result<Answer, Failure> {
+async fn rotate(session: &Session, step: RotationStep) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         #[serde(flatten)]
-        status: StatusData,
+        status: CaStatusData,
         context_updated: Option<String>,
         #[serde(flatten)]
         written: Written,
@@ -52,18 +52,18 @@ async fn rotate(session: &Session, step: Step) -> Result<Answer, Failure> {
         .write("quoratectl ca status", async |channel, write| {
             let (write, mut client) = (Some(write), CaClient::new(channel));
             match step {
-                Step::Begin => client.rotate(CaRotateRequest { write }).await,
-                Step::Finish { force } => client.finish(CaFinishRequest { write, force }).await,
+                RotationStep::Begin => client.rotate(CaRotateRequest { write }).await,
+                RotationStep::Finish { force } => client.finish(CaFinishRequest { write, force }).await,
             }
         })
         .await?;
     let (done, trust) = match step {
-        Step::Begin => (
+        RotationStep::Begin => (
             "A new authority signs from now on, and nodes renew their certificates by it. The one before stays \
              trusted until `quoratectl ca rotate --finish`.",
-            Trust::Also,
+            TrustChange::Also,
         ),
-        Step::Finish { .. } => ("The authority before is trusted no more.", Trust::Only),
+        RotationStep::Finish { .. } => ("The authority before is trusted no more.", TrustChange::Only),
     };
     let written = Written::from_answer(reply.result)?;
     let notices = written.notices();
@@ -86,13 +86,13 @@ async fn rotate(session: &Session, step: Step) -> Result<Answer, Failure> {
     }
     people.push(Block::Text(written.sentence()));
     let data = Data { status: status.into(), context_updated: updated, written };
-    Ok(Answer::new(data, people).with_notices(notices))
+    Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
 #[derive(Serialize)]
-struct StatusData {
+struct CaStatusData {
     authorities: Vec<AuthorityData>,
-    nodes: Vec<NodeData>,
+    nodes: Vec<NodeCertificateData>,
 }
 
 #[derive(Serialize)]
@@ -104,14 +104,14 @@ struct AuthorityData {
 }
 
 #[derive(Serialize)]
-struct NodeData {
+struct NodeCertificateData {
     node: u64,
     reachable: bool,
     authority_sha256: String,
     expires_at: Option<String>,
 }
 
-impl From<CaStatusReply> for StatusData {
+impl From<CaStatusReply> for CaStatusData {
     fn from(reply: CaStatusReply) -> Self {
         let authorities = reply
             .authorities
@@ -126,7 +126,7 @@ impl From<CaStatusReply> for StatusData {
         let nodes = reply
             .nodes
             .into_iter()
-            .map(|node| NodeData {
+            .map(|node| NodeCertificateData {
                 node: node.node,
                 reachable: node.reachable,
                 authority_sha256: node.authority_sha256,

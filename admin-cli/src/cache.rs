@@ -2,7 +2,7 @@
 
 use crate::command_line::CacheVerb;
 use crate::exit::Failure;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::PurgeCacheRequest;
@@ -10,7 +10,7 @@ use proto::admin::cache_client::CacheClient;
 use serde::Serialize;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: CacheVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: CacheVerb) -> Result<CommandOutput, Failure> {
     let CacheVerb::Purge { route, path } = verb;
     #[derive(Serialize)]
     struct Data {
@@ -34,5 +34,5 @@ pub async fn run(session: &Session, verb: CacheVerb) -> Result<Answer, Failure> 
     };
     let people = vec![Block::Text(format!("{what}\n{}", written.sentence())), written.table()];
     let notices = written.notices();
-    Ok(Answer::new(Data { route, path, written }, people).with_notices(notices))
+    Ok(CommandOutput::new(Data { route, path, written }, people).with_notices(notices))
 }

@@ -12,8 +12,8 @@ pub use proof::{Voters, sha256};
 use crate::context::{Context, keep_voters};
 use crate::duration;
 use crate::exit::{Exit, Failure};
-use crate::request::RequestId;
-use problem::{NOT_VOUCHED, Verdict};
+use crate::request::WriteId;
+use problem::{CallOutcome, NOT_VOUCHED};
 use proto::admin::cluster_client::ClusterClient;
 use proto::admin::{GetSettingsRequest, ProveMembershipRequest, WriteOptions};
 use std::cell::{Cell, RefCell};
@@ -41,7 +41,7 @@ const FENCE_MAX: Duration = Duration::from_secs(10);
 
 /// How this invocation wants its writes.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct Wishes {
+pub struct WriteSettings {
     /// The revision that the thing must still have.
     pub if_revision: Option<u64>,
     /// Do not wait for the nodes.
@@ -49,14 +49,14 @@ pub struct Wishes {
 }
 
 /// Speaks to the cluster.
-pub struct Client {
+pub struct AdminClient {
     /// Those of the context, and those that nodes have named since.
     endpoints: RefCell<Vec<String>>,
     tls: TlsConnector,
     timeout: Duration,
     deadline: Cell<Instant>,
-    wishes: Wishes,
-    current: RefCell<Current>,
+    wishes: WriteSettings,
+    current: RefCell<CurrentEndpoint>,
     /// The context file, which keeps the voters' keys.
     context: PathBuf,
     voters: RefCell<Voters>,
@@ -66,7 +66,7 @@ pub struct Client {
 
 /// The endpoint whose turn it is, and the connection to it.
 #[derive(Default)]
-struct Current {
+struct CurrentEndpoint {
     endpoint: usize,
     channel: Option<Channel>,
     /// The fingerprint of the node's key.
@@ -80,9 +80,14 @@ struct Unusable {
     passes: bool,
 }
 
-impl Client {
+impl AdminClient {
     /// A client for one command: the time starts to run. `endpoints` replace those of the context, if there are any.
-    pub fn new(context: &Context, endpoints: Vec<String>, timeout: Duration, wishes: Wishes) -> Result<Self, Failure> {
+    pub fn new(
+        context: &Context,
+        endpoints: Vec<String>,
+        timeout: Duration,
+        wishes: WriteSettings,
+    ) -> Result<Self, Failure> {
         let endpoints = if endpoints.is_empty() { &context.endpoints } else { &endpoints };
         let endpoints = endpoints.iter().map(|text| transport::endpoint(text)).collect::<Result<Vec<_>, _>>()?;
         let deadline =
@@ -186,8 +191,10 @@ impl Client {
     /// A status that came in the middle of a stream.
     pub fn failure(&self, status: &Status) -> Failure {
         match problem::verdict(status) {
-            Verdict::Final(failure) | Verdict::Unwelcome(failure) | Verdict::Outdated(failure, _) => failure,
-            Verdict::Elsewhere { failure, .. } => Failure { exit: Exit::Unreachable, ..failure },
+            CallOutcome::Final(failure) | CallOutcome::Unwelcome(failure) | CallOutcome::Outdated(failure, _) => {
+                failure
+            }
+            CallOutcome::Elsewhere { failure, .. } => Failure { exit: Exit::Unreachable, ..failure },
         }
     }
 
@@ -196,7 +203,7 @@ impl Client {
         check: Option<&str>,
         call: impl AsyncFn(Channel, WriteOptions) -> Result<Response<T>, Status>,
     ) -> Result<T, Failure> {
-        let mut request = new_request(RequestId::new())?;
+        let mut request = new_request(WriteId::new())?;
         let mut redated = false;
         // Whether the write was sent and may have happened. From then on the request id must not change: a second one
         // could do the thing a second time.
@@ -232,17 +239,17 @@ impl Client {
                     Err(_) => return Err(self.gave_up(check, reasons)),
                 };
                 match verdict {
-                    Verdict::Outdated(failure, cluster_ms) => {
+                    CallOutcome::Outdated(failure, cluster_ms) => {
                         if redated || doubt || cluster_ms == 0 {
                             return Err(self.refusal(failure, doubt));
                         }
                         redated = true;
-                        request = new_request(RequestId::at(cluster_ms))?;
+                        request = new_request(WriteId::at(cluster_ms))?;
                         continue;
                     }
-                    Verdict::Final(failure) => return Err(self.refusal(failure, doubt)),
-                    Verdict::Unwelcome(failure) => reasons.push(failure),
-                    Verdict::Elsewhere { failure, doubt: unsure, broken, ask } => {
+                    CallOutcome::Final(failure) => return Err(self.refusal(failure, doubt)),
+                    CallOutcome::Unwelcome(failure) => reasons.push(failure),
+                    CallOutcome::Elsewhere { failure, doubt: unsure, broken, ask } => {
                         doubt |= unsure && check.is_some();
                         worth_waiting = true;
                         let message = match failure.kind.as_str() {
@@ -317,8 +324,10 @@ impl Client {
     /// What it means that a node refuses to prove anything.
     fn unproved(&self, status: &Status) -> Unusable {
         let (failure, passes) = match problem::verdict(status) {
-            Verdict::Final(failure) | Verdict::Unwelcome(failure) | Verdict::Outdated(failure, _) => (failure, false),
-            Verdict::Elsewhere { failure, ask, .. } => {
+            CallOutcome::Final(failure) | CallOutcome::Unwelcome(failure) | CallOutcome::Outdated(failure, _) => {
+                (failure, false)
+            }
+            CallOutcome::Elsewhere { failure, ask, .. } => {
                 self.learn(ask);
                 (failure, true)
             }
@@ -362,7 +371,7 @@ impl Client {
         self.deadline.get().saturating_duration_since(Instant::now())
     }
 
-    fn options(&self, request: RequestId) -> WriteOptions {
+    fn options(&self, request: WriteId) -> WriteOptions {
         // The cluster must answer before this side stops listening, or a write that is done looks lost.
         let fence = (self.remaining() * 2 / 3).min(FENCE_MAX);
         let mut options = WriteOptions {
@@ -438,7 +447,7 @@ fn is_hopeless(reasons: &[Failure]) -> bool {
         && reasons.iter().all(|failure| [NO_MAJORITY, "learner", "unreachable"].contains(&failure.kind.as_str()))
 }
 
-fn new_request(request: Option<RequestId>) -> Result<RequestId, Failure> {
+fn new_request(request: Option<WriteId>) -> Result<WriteId, Failure> {
     request.ok_or_else(no_random_bytes)
 }
 

@@ -6,7 +6,7 @@ use crate::exit::Failure;
 use crate::join_tokens;
 use crate::members;
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::whatif;
 use crate::written::Written;
@@ -21,7 +21,7 @@ use serde::Serialize;
 const ADMINS_END_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: ClusterVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, Failure> {
     match verb {
         ClusterVerb::Status => status(session).await,
         ClusterVerb::Whatif { lose } => whatif::run(session, lose).await,
@@ -46,12 +46,12 @@ struct TrustData {
     voters: usize,
 }
 
-async fn trust(session: &Session) -> Result<Answer, Failure> {
+async fn trust(session: &Session) -> Result<CommandOutput, Failure> {
     let endpoints = session.client.endpoints().join(", ");
     session.confirm(&format!("Trust whichever node of the cluster's authority answers at {endpoints}?"))?;
     let voters = session.client.trust_endpoints().await?;
     let noun = if voters == 1 { "voter" } else { "voters" };
-    Ok(Answer::new(TrustData { voters }, vec![Block::Text(format!("The context knows {voters} {noun} now."))]))
+    Ok(CommandOutput::new(TrustData { voters }, vec![Block::Text(format!("The context knows {voters} {noun} now."))]))
 }
 
 #[derive(Serialize)]
@@ -102,7 +102,7 @@ impl From<NodeStatus> for NodeData {
     }
 }
 
-async fn status(session: &Session) -> Result<Answer, Failure> {
+async fn status(session: &Session) -> Result<CommandOutput, Failure> {
     let ask = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
     let mut notices = Vec::new();
     let reply = match session.client.read(ask).await {
@@ -177,7 +177,8 @@ async fn status(session: &Session) -> Result<Answer, Failure> {
         admins_end: moment::text(reply.admins_end_ms),
         nodes: reply.nodes.into_iter().map(NodeData::from).collect(),
     };
-    Ok(Answer::new(data, vec![Block::Pairs(pairs), Block::Table(columns, rows, "no nodes")]).with_notices(notices))
+    Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(columns, rows, "no nodes")])
+        .with_notices(notices))
 }
 
 /// Names the nodes that run an older release than others. What is new in the others cannot be used before these have it too.
@@ -195,7 +196,7 @@ fn upgrade_waits_for(nodes: &[NodeStatus]) -> Option<String> {
     })
 }
 
-async fn transfer_leader(session: &Session, to: u64) -> Result<Answer, Failure> {
+async fn transfer_leader(session: &Session, to: u64) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         leader: u64,
@@ -205,10 +206,10 @@ async fn transfer_leader(session: &Session, to: u64) -> Result<Answer, Failure> 
     let call = async |channel| ClusterClient::new(channel).transfer_leader(TransferLeaderRequest { to }).await;
     let reply = session.client.read(call).await?;
     let text = format!("Node {} leads, in term {}.", reply.leader, reply.term);
-    Ok(Answer::new(Data { leader: reply.leader, term: reply.term }, vec![Block::Text(text)]))
+    Ok(CommandOutput::new(Data { leader: reply.leader, term: reply.term }, vec![Block::Text(text)]))
 }
 
-async fn clock(session: &Session) -> Result<Answer, Failure> {
+async fn clock(session: &Session) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         tick_us: u64,
@@ -232,10 +233,10 @@ async fn clock(session: &Session) -> Result<Answer, Failure> {
         .collect();
     let nodes = reply.nodes.iter().map(|node| Node { node: node.node, offset_ms: node.offset_ms }).collect();
     let data = Data { tick_us: reply.tick_us, wall, wall_ms: reply.wall_ms, nodes };
-    Ok(Answer::new(data, vec![Block::Pairs(pairs), Block::Table(vec!["NODE", "OFFSET"], rows, "no nodes")]))
+    Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(vec!["NODE", "OFFSET"], rows, "no nodes")]))
 }
 
-async fn settings(session: &Session) -> Result<Answer, Failure> {
+async fn settings(session: &Session) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         voters: u32,
@@ -257,10 +258,10 @@ async fn settings(session: &Session) -> Result<Answer, Failure> {
         audit_entries_max: reply.audit_entries_max,
         revision: reply.revision,
     };
-    Ok(Answer::new(data, vec![Block::Pairs(pairs)]))
+    Ok(CommandOutput::new(data, vec![Block::Pairs(pairs)]))
 }
 
-async fn put_settings(session: &Session, set: SettingsSet) -> Result<Answer, Failure> {
+async fn put_settings(session: &Session, set: SettingsSet) -> Result<CommandOutput, Failure> {
     let result = session
         .client
         .write("quoratectl cluster settings", async |channel, write| {
@@ -276,7 +277,7 @@ async fn put_settings(session: &Session, set: SettingsSet) -> Result<Answer, Fai
     Ok(Written::from(result).answer("The settings are changed."))
 }
 
-async fn finalize_upgrade(session: &Session) -> Result<Answer, Failure> {
+async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         feature_level: u32,
@@ -296,7 +297,7 @@ async fn finalize_upgrade(session: &Session) -> Result<Answer, Failure> {
         Block::Text(written.sentence()),
     ];
     let notices = written.notices();
-    Ok(Answer::new(Data { feature_level: reply.feature_level, written }, people).with_notices(notices))
+    Ok(CommandOutput::new(Data { feature_level: reply.feature_level, written }, people).with_notices(notices))
 }
 
 fn signed_ms(ms: i64) -> String {

@@ -3,8 +3,8 @@
 mod keys;
 mod nodes;
 
-pub use keys::{KeyState, KeysVerb, RenewKeys, RotateKey};
-pub use nodes::{ClusterVerb, JoinTokenVerb, Member, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb};
+pub use keys::{KeyStateArg, KeysVerb, RenewKeys, RotateKey};
+pub use nodes::{ClusterVerb, JoinTokenVerb, MemberArg, MembersVerb, NewJoinToken, Replace, SettingsSet, SettingsVerb};
 
 use crate::render::Format;
 use crate::{audit_chain, duration, moment};
@@ -29,7 +29,7 @@ pub struct CommandLine {
     pub global: Global,
     /// What to do.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: AdminCommand,
 }
 
 const EXIT_CODES: &str = "\
@@ -68,7 +68,7 @@ pub struct Global {
 
 /// The nouns.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum AdminCommand {
     /// The cluster as a whole.
     #[command(subcommand)]
     Cluster(ClusterVerb),
@@ -170,7 +170,7 @@ pub struct Top {
 
 /// What an operator may do.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum Role {
+pub enum RoleArg {
     /// Reads.
     Viewer,
     /// Changes keys and resources.
@@ -190,7 +190,7 @@ pub enum OperatorsVerb {
         name: String,
         /// What it may do.
         #[arg(long, value_enum)]
-        role: Role,
+        role: RoleArg,
         /// End the access after this time. Without it the certificate lasts 90 days, and is renewed while it is used.
         #[arg(long, value_parser = duration::parse_positive, value_name = "DURATION")]
         expires: Option<Duration>,

@@ -2,20 +2,20 @@
 
 use crate::duration;
 use crate::exit::Failure;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use proto::admin::ConsoleSignInRequest;
 use proto::admin::console_client::ConsoleClient;
 use serde::Serialize;
 
 #[derive(Serialize)]
-struct Data {
+struct ConsoleData {
     address: String,
     life_ms: u64,
 }
 
 /// Asks a node for an address. That changes nothing, so it works without a majority, which is when the console is needed.
-pub async fn run(session: &Session) -> Result<Answer, Failure> {
+pub async fn run(session: &Session) -> Result<CommandOutput, Failure> {
     let ask = async |channel| ConsoleClient::new(channel).sign_in(ConsoleSignInRequest {}).await;
     let mut notices = Vec::new();
     let reply = match session.client.read(ask).await {
@@ -31,6 +31,6 @@ pub async fn run(session: &Session) -> Result<Answer, Failure> {
     };
     let life = duration::text(reply.life_ms);
     let text = format!("{}\n\nIt signs you in once, within {life}.", reply.address);
-    let data = Data { address: reply.address, life_ms: reply.life_ms };
-    Ok(Answer::new(data, vec![Block::Text(text)]).with_notices(notices))
+    let data = ConsoleData { address: reply.address, life_ms: reply.life_ms };
+    Ok(CommandOutput::new(data, vec![Block::Text(text)]).with_notices(notices))
 }

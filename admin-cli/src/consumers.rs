@@ -2,16 +2,16 @@
 
 use crate::command_line::ConsumersVerb;
 use crate::exit::Failure;
-use crate::render::Answer;
-use crate::resources::{self, Kind, resources};
+use crate::render::CommandOutput;
+use crate::resources::{self, KindArg, resources};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::SetConsumerEnabledRequest;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: ConsumersVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: ConsumersVerb) -> Result<CommandOutput, Failure> {
     match verb {
-        ConsumersVerb::Resource(verb) => resources::run(session, Kind::Consumer, verb).await,
+        ConsumersVerb::Resource(verb) => resources::run(session, KindArg::Consumer, verb).await,
         ConsumersVerb::Disable { name } => {
             session.confirm(&format!("Disable consumer {name} and refuse all its keys?"))?;
             enable(session, name, false).await
@@ -20,7 +20,7 @@ pub async fn run(session: &Session, verb: ConsumersVerb) -> Result<Answer, Failu
     }
 }
 
-async fn enable(session: &Session, name: String, enabled: bool) -> Result<Answer, Failure> {
+async fn enable(session: &Session, name: String, enabled: bool) -> Result<CommandOutput, Failure> {
     let result = session
         .client
         .write(&format!("quoratectl consumers get {name}"), async |channel, write| {

@@ -3,7 +3,7 @@
 
 use crate::client::{Voters, transport};
 use crate::exit::Failure;
-use crate::file::{self, Aside};
+use crate::file::{self, StagedFile};
 use rustls_pki_types::pem::PemObject;
 use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use serde::{Deserialize, Serialize};
@@ -78,7 +78,7 @@ pub struct Context {
 
 /// What a new bundle of authorities does to the one in the context.
 #[derive(Clone, Copy, PartialEq, Eq)]
-pub enum Trust {
+pub enum TrustChange {
     /// The bundle is trusted besides what is trusted already.
     Also,
     /// The bundle alone is trusted.
@@ -133,16 +133,16 @@ impl Context {
 
     /// Gets ready to put another certificate into the context file. It fails here if that file cannot be replaced, so that the cluster is
     /// not asked for a certificate that cannot be kept.
-    pub fn begin_renewal(&self) -> Result<Aside, Failure> {
+    pub fn begin_renewal(&self) -> Result<StagedFile, Failure> {
         let target = std::fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         // The rename below would replace a file that its owner has made read-only.
         OpenOptions::new().append(true).open(&target).map_err(|error| file::unwritable(&target, &error))?;
         // The context file will hold the key, so it must not be more readable than the key is now.
-        Aside::create(&target, mode(&self.path) & (mode(&self.key_path) | 0o200))
+        StagedFile::create(&target, mode(&self.path) & (mode(&self.key_path) | 0o200))
     }
 
     /// Puts a certificate and its key into the context file, in one step: what is written is usable, or the file stays as it is.
-    pub fn finish_renewal(&self, aside: Aside, certificate: String, key: String) -> Result<(), Failure> {
+    pub fn finish_renewal(&self, aside: StagedFile, certificate: String, key: String) -> Result<(), Failure> {
         let (mut table, name) = table(&self.path)?;
         if Self::read(&self.path)?.certificates != self.certificates {
             // Another command has renewed it meanwhile.
@@ -161,7 +161,7 @@ impl Context {
 
     /// Writes what the cluster's nodes are to be trusted by into the context. Returns the file that was changed, or none
     /// if it said so already.
-    pub fn trust(&self, bundle: &str, trust: Trust) -> Result<Option<PathBuf>, Failure> {
+    pub fn trust(&self, bundle: &str, trust: TrustChange) -> Result<Option<PathBuf>, Failure> {
         let merged = merge(&self.authorities_pem, bundle, trust);
         if blocks(&merged).is_empty() {
             return Err(Failure::malformed("certificate authorities"));
@@ -337,10 +337,10 @@ fn blocks(text: &str) -> Vec<(CertificateDer<'static>, String)> {
         .collect()
 }
 
-fn merge(trusted: &str, bundle: &str, trust: Trust) -> String {
+fn merge(trusted: &str, bundle: &str, trust: TrustChange) -> String {
     let mut kept: Vec<(CertificateDer<'static>, String)> = match trust {
-        Trust::Also => blocks(trusted),
-        Trust::Only => Vec::new(),
+        TrustChange::Also => blocks(trusted),
+        TrustChange::Only => Vec::new(),
     };
     for (certificate, text) in blocks(bundle) {
         if !kept.iter().any(|(known, _)| *known == certificate) {
@@ -456,14 +456,14 @@ mod tests {
         };
         let path = dir.path().join("context.toml");
         fs::write(&path, toml::to_string_pretty(&inline).unwrap()).unwrap();
-        assert_eq!(Context::read(&path).unwrap().trust(&old, Trust::Also).unwrap(), None);
+        assert_eq!(Context::read(&path).unwrap().trust(&old, TrustChange::Also).unwrap(), None);
         let both = format!("{old}{new}");
-        assert_eq!(Context::read(&path).unwrap().trust(&both, Trust::Also).unwrap(), Some(path.clone()));
+        assert_eq!(Context::read(&path).unwrap().trust(&both, TrustChange::Also).unwrap(), Some(path.clone()));
         assert_eq!(Context::read(&path).unwrap().authorities.len(), 2);
-        Context::read(&path).unwrap().trust(&new, Trust::Only).unwrap();
+        Context::read(&path).unwrap().trust(&new, TrustChange::Only).unwrap();
         let context = Context::read(&path).unwrap();
         assert_eq!(context.authorities, certificates("", "", &new).unwrap());
-        assert!(context.trust("nothing", Trust::Only).is_err());
+        assert!(context.trust("nothing", TrustChange::Only).is_err());
 
         let ca = dir.path().join("ca.pem");
         fs::write(&ca, &old).unwrap();
@@ -471,7 +471,7 @@ mod tests {
         fs::write(dir.path().join("op.key"), &key).unwrap();
         let files = "endpoints = ['a:1']\nca = 'ca.pem'\ncertificate = 'op.pem'\nkey = 'op.key'\n";
         fs::write(&path, files).unwrap();
-        assert_eq!(Context::read(&path).unwrap().trust(&new, Trust::Also).unwrap(), Some(ca));
+        assert_eq!(Context::read(&path).unwrap().trust(&new, TrustChange::Also).unwrap(), Some(ca));
         assert_eq!(fs::read_to_string(&path).unwrap(), files);
         assert_eq!(Context::read(&path).unwrap().authorities.len(), 2);
     }

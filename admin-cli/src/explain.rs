@@ -3,7 +3,7 @@
 use crate::command_line::Explain;
 use crate::exit::Failure;
 use crate::file;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use proto::admin::resources_client::ResourcesClient;
 use proto::admin::{ExplainRequest, LimitUse};
@@ -17,7 +17,7 @@ const CREDENTIAL_BYTES_MAX: u64 = 16 * 1024;
 const CERTIFICATE_BYTES_MAX: u64 = 64 * 1024;
 
 #[derive(Serialize)]
-struct Data {
+struct ExplanationData {
     allowed: bool,
     stage: String,
     reason: String,
@@ -25,12 +25,12 @@ struct Data {
     consumer: Option<String>,
     subject: Option<String>,
     policies: Vec<String>,
-    limits: Vec<LimitData>,
+    limits: Vec<ExplainedLimitData>,
     upstream: Option<String>,
 }
 
 #[derive(Serialize)]
-struct LimitData {
+struct ExplainedLimitData {
     limit: String,
     subject: String,
     per: String,
@@ -41,7 +41,7 @@ struct LimitData {
 }
 
 /// Asks the cluster.
-pub async fn run(session: &Session, explain: Explain) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, Failure> {
     let credential = |written: Option<&str>| match written {
         Some("-") => Ok(file::read_text(Path::new("-"), CREDENTIAL_BYTES_MAX)?.0.trim().to_owned()),
         other => Ok::<_, Failure>(other.unwrap_or_default().to_owned()),
@@ -83,7 +83,7 @@ pub async fn run(session: &Session, explain: Explain) -> Result<Answer, Failure>
         .collect();
     let columns = vec!["LIMIT", "RULE", "PER", "SUBJECT", "COST", "MODE", "SCOPE"];
     let none = if reply.allowed { "no limit counts it" } else { "no limit counts what is refused before" };
-    let data = Data {
+    let data = ExplanationData {
         allowed: reply.allowed,
         stage: reply.stage,
         reason: reply.reason,
@@ -91,13 +91,13 @@ pub async fn run(session: &Session, explain: Explain) -> Result<Answer, Failure>
         consumer: named(&reply.consumer),
         subject: named(&reply.subject),
         policies: reply.policies,
-        limits: reply.limits.into_iter().map(LimitData::from).collect(),
+        limits: reply.limits.into_iter().map(ExplainedLimitData::from).collect(),
         upstream: named(&reply.upstream),
     };
-    Ok(Answer::new(data, vec![Block::Pairs(pairs), Block::Table(columns, rows, none)]))
+    Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(columns, rows, none)]))
 }
 
-impl From<LimitUse> for LimitData {
+impl From<LimitUse> for ExplainedLimitData {
     fn from(used: LimitUse) -> Self {
         let LimitUse { limit, subject, per, rule, cost, mode, scope } = used;
         Self { limit, subject, per, rule, cost, mode, scope }

@@ -30,20 +30,20 @@ pub fn read_text(path: &Path, bytes_max: u64) -> Result<(String, String), Failur
 /// Replaces a file in one step: written aside, synced, renamed. A symbolic link is followed, not replaced.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
-    let aside = Aside::create(&target, mode)?;
+    let aside = StagedFile::create(&target, mode)?;
     aside.write(bytes)?;
     aside.publish()
 }
 
 /// A file being written beside its target. Removed again unless it is published.
-pub struct Aside {
+pub struct StagedFile {
     file: File,
     path: PathBuf,
     target: PathBuf,
     published: bool,
 }
 
-impl Aside {
+impl StagedFile {
     /// Opens the file beside `target`, visible to no one else while it is written.
     pub fn create(target: &Path, mode: u32) -> Result<Self, Failure> {
         let mut name = target.file_name().unwrap_or_default().to_owned();
@@ -73,7 +73,7 @@ impl Aside {
     }
 }
 
-impl Drop for Aside {
+impl Drop for StagedFile {
     fn drop(&mut self) {
         if !self.published {
             // Nothing else can be done about a leftover that cannot be removed, and the failure that led here is told.
@@ -109,7 +109,7 @@ mod tests {
     #[test]
     fn what_is_not_published_leaves_nothing() {
         let dir = tempfile::tempdir().unwrap();
-        Aside::create(&dir.path().join("a"), 0o600).unwrap().write(b"half").unwrap();
+        StagedFile::create(&dir.path().join("a"), 0o600).unwrap().write(b"half").unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);
     }
 

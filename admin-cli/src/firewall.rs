@@ -2,7 +2,7 @@
 
 use crate::command_line::FirewallVerb;
 use crate::exit::Failure;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use proto::admin::firewall_client::FirewallClient;
 use proto::admin::{FirewallRulesReply, FirewallRulesRequest, NodeFirewallRules};
@@ -10,14 +10,14 @@ use serde::Serialize;
 use std::collections::BTreeSet;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: FirewallVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: FirewallVerb) -> Result<CommandOutput, Failure> {
     let FirewallVerb::Rules = verb;
     let ask = async |channel| FirewallClient::new(channel).rules(FirewallRulesRequest {}).await;
     Ok(answer(session.client.read(ask).await?))
 }
 
 #[derive(Serialize)]
-struct RulesData {
+struct FirewallRulesData {
     node: u64,
     name: String,
     reachable: bool,
@@ -27,7 +27,7 @@ struct RulesData {
     problem: String,
 }
 
-fn answer(reply: FirewallRulesReply) -> Answer {
+fn answer(reply: FirewallRulesReply) -> CommandOutput {
     let mut nodes = reply.nodes;
     nodes.sort_by_key(|node| node.node);
     let rows = nodes.iter().map(|node| {
@@ -53,9 +53,9 @@ fn answer(reply: FirewallRulesReply) -> Answer {
         notices
             .push("the nodes have different rules, and so decide differently: give all of them the same folder".into());
     }
-    let data: Vec<RulesData> = nodes
+    let data: Vec<FirewallRulesData> = nodes
         .into_iter()
-        .map(|NodeFirewallRules { node, name, unreachable, rules, digest, problem }| RulesData {
+        .map(|NodeFirewallRules { node, name, unreachable, rules, digest, problem }| FirewallRulesData {
             node,
             name,
             reachable: !unreachable,
@@ -64,5 +64,5 @@ fn answer(reply: FirewallRulesReply) -> Answer {
             problem,
         })
         .collect();
-    Answer::new(data, vec![table]).with_notices(notices)
+    CommandOutput::new(data, vec![table]).with_notices(notices)
 }

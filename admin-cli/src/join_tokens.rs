@@ -4,7 +4,7 @@ use crate::command_line::{JoinTokenVerb, NewJoinToken};
 use crate::duration;
 use crate::exit::Failure;
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::cluster_client::ClusterClient;
@@ -12,7 +12,7 @@ use proto::admin::{CreateJoinTokenReply, CreateJoinTokenRequest, ListJoinTokensR
 use serde::Serialize;
 
 /// Makes one, or does something with those that are there.
-pub async fn run(session: &Session, verb: Option<JoinTokenVerb>, new: &NewJoinToken) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: Option<JoinTokenVerb>, new: &NewJoinToken) -> Result<CommandOutput, Failure> {
     match verb {
         None => make(session, new).await,
         Some(JoinTokenVerb::List) => list(session).await,
@@ -36,7 +36,7 @@ pub async fn create(session: &Session, new: &NewJoinToken) -> Result<CreateJoinT
         .await
 }
 
-async fn make(session: &Session, new: &NewJoinToken) -> Result<Answer, Failure> {
+async fn make(session: &Session, new: &NewJoinToken) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         token: String,
@@ -63,10 +63,10 @@ async fn make(session: &Session, new: &NewJoinToken) -> Result<Answer, Failure> 
     let people = vec![Block::Text(format!("{}\n", reply.token)), Block::Text(good_for)];
     let notices = written.notices();
     let data = Data { token: reply.token, id: reply.id, expires_at: moment::text(reply.expires_at_ms), written };
-    Ok(Answer::new(data, people).with_notices(notices))
+    Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
-async fn list(session: &Session) -> Result<Answer, Failure> {
+async fn list(session: &Session) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         id: String,
@@ -98,10 +98,10 @@ async fn list(session: &Session) -> Result<Answer, Failure> {
     });
     let rows = rows.collect();
     let columns = vec!["ID", "FOR", "MEMBERS BY IT", "EXPIRES"];
-    Ok(Answer::new(data, vec![Block::Table(columns, rows, "no node can join: there is no token")]))
+    Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no node can join: there is no token")]))
 }
 
-async fn revoke(session: &Session, id: &str) -> Result<Answer, Failure> {
+async fn revoke(session: &Session, id: &str) -> Result<CommandOutput, Failure> {
     let result = session
         .client
         .write("quoratectl cluster join-token list", async |channel, write| {

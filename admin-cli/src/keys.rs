@@ -5,9 +5,9 @@ mod renew;
 mod users;
 mod uses;
 
-use crate::command_line::{KeyState, KeysVerb, RotateKey};
+use crate::command_line::{KeyStateArg, KeysVerb, RotateKey};
 use crate::exit::Failure;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use crate::{client, duration, file, moment};
@@ -28,7 +28,7 @@ const PAGE_KEYS: u32 = 1_000;
 const PASSWORD_BYTES_MAX: u64 = 4 * 1024;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: KeysVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Failure> {
     match verb {
         KeysVerb::Create { consumer, name, basic_user, password_stdin, scopes, expires } => {
             let request = CreateKeyRequest {
@@ -104,7 +104,7 @@ fn chosen_password(is_there: bool) -> Result<String, Failure> {
 }
 
 #[derive(Serialize)]
-struct CreatedData {
+struct CreatedKeyData {
     id: String,
     #[serde(skip_serializing_if = "Option::is_none")]
     key: Option<String>,
@@ -118,7 +118,7 @@ struct CreatedData {
     written: Written,
 }
 
-async fn create(session: &Session, request: CreateKeyRequest) -> Result<Answer, Failure> {
+async fn create(session: &Session, request: CreateKeyRequest) -> Result<CommandOutput, Failure> {
     let consumer = &request.consumer;
     let check =
         format!("quoratectl keys list --consumer {consumer}; a key whose secret was not shown: rotate or revoke it");
@@ -142,7 +142,7 @@ async fn rotate(session: &Session, request: &RotateKeyRequest) -> Result<CreateK
         .await
 }
 
-fn secret(reply: CreateKeyReply, what: &str) -> Result<Answer, Failure> {
+fn secret(reply: CreateKeyReply, what: &str) -> Result<CommandOutput, Failure> {
     let written = Written::from_answer(reply.result)?;
     let CreateKeyReply { id, key, consumer, expires_at_ms, basic_user: user, .. } = reply;
     let expires = moment::text_or(expires_at_ms, "never");
@@ -159,7 +159,7 @@ fn secret(reply: CreateKeyReply, what: &str) -> Result<Answer, Failure> {
     people.push(Block::Text(written.sentence()));
     let notices = written.notices();
     let (key, password) = if user.is_empty() { (Some(key), None) } else { (None, Some(key)) };
-    let data = CreatedData {
+    let data = CreatedKeyData {
         id,
         key,
         basic_user: Some(user).filter(|user| !user.is_empty()),
@@ -168,7 +168,7 @@ fn secret(reply: CreateKeyReply, what: &str) -> Result<Answer, Failure> {
         expires_at: moment::text(expires_at_ms),
         written,
     };
-    Ok(Answer::new(data, people).with_notices(notices))
+    Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
 #[derive(Serialize)]
@@ -191,7 +191,7 @@ struct KeyData {
 struct ShownData {
     #[serde(flatten)]
     key: KeyData,
-    uses: uses::KeyUses,
+    uses: uses::ClusterKeyUses,
 }
 
 impl From<KeyInfo> for KeyData {
@@ -231,7 +231,12 @@ async fn all(session: &Session, mut request: ListKeysRequest, limit: usize) -> R
     Ok(found)
 }
 
-async fn list(session: &Session, consumer: String, state: Option<KeyState>, limit: usize) -> Result<Answer, Failure> {
+async fn list(
+    session: &Session,
+    consumer: String,
+    state: Option<KeyStateArg>,
+    limit: usize,
+) -> Result<CommandOutput, Failure> {
     let state = state.and_then(|state| state.to_possible_value()).map(|value| value.get_name().to_owned());
     let request = ListKeysRequest { consumer, state: state.unwrap_or_default(), ..ListKeysRequest::default() };
     let found: Vec<KeyData> = all(session, request, limit).await?.into_iter().map(KeyData::from).collect();
@@ -250,10 +255,10 @@ async fn list(session: &Session, consumer: String, state: Option<KeyState>, limi
         })
         .collect();
     let columns = vec!["ID", "CONSUMER", "STATE", "NAME", "SCOPES", "CREATED", "EXPIRES"];
-    Ok(Answer::new(found, vec![Block::Table(columns, rows, "no keys")]))
+    Ok(CommandOutput::new(found, vec![Block::Table(columns, rows, "no keys")]))
 }
 
-async fn show(session: &Session, id: String) -> Result<Answer, Failure> {
+async fn show(session: &Session, id: String) -> Result<CommandOutput, Failure> {
     let key = find(session, &id).await?;
     let mut pairs = vec![
         ("id", key.id.clone()),
@@ -269,10 +274,10 @@ async fn show(session: &Session, id: String) -> Result<Answer, Failure> {
     pairs.push(("revision", key.revision.to_string()));
     let uses = uses::ask(session, &id).await?;
     pairs.extend(uses.pairs());
-    Ok(Answer::new(ShownData { key, uses }, vec![Block::Pairs(pairs)]))
+    Ok(CommandOutput::new(ShownData { key, uses }, vec![Block::Pairs(pairs)]))
 }
 
-async fn revoke(session: &Session, id: String) -> Result<Answer, Failure> {
+async fn revoke(session: &Session, id: String) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         id: String,
@@ -289,5 +294,5 @@ async fn revoke(session: &Session, id: String) -> Result<Answer, Failure> {
     let written = Written::from(result);
     let people = vec![Block::Text(format!("Key {id} is revoked.\n{}", written.sentence())), written.table()];
     let notices = written.notices();
-    Ok(Answer::new(Data { id, written }, people).with_notices(notices))
+    Ok(CommandOutput::new(Data { id, written }, people).with_notices(notices))
 }

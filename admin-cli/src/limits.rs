@@ -5,8 +5,8 @@ use crate::command_line::{LimitUsage, LimitsVerb};
 use crate::exit::Failure;
 use crate::keys;
 use crate::moment;
-use crate::render::{Answer, Block};
-use crate::resources::{self, Kind, resources};
+use crate::render::{Block, CommandOutput};
+use crate::resources::{self, KindArg, resources};
 use crate::session::Session;
 use proto::admin::{LimitUsageReply, LimitUsageRequest, Outstanding};
 use serde::Serialize;
@@ -16,9 +16,9 @@ use serde_json::Value;
 const KEY_ID_CHARS: usize = 16;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: LimitsVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: LimitsVerb) -> Result<CommandOutput, Failure> {
     match verb {
-        LimitsVerb::Resource(verb) => resources::run(session, Kind::Limit, verb).await,
+        LimitsVerb::Resource(verb) => resources::run(session, KindArg::Limit, verb).await,
         LimitsVerb::Usage(asked) => usage(session, asked).await,
     }
 }
@@ -54,12 +54,12 @@ fn told(one: Outstanding) -> OutstandingData {
     OutstandingData { node, amount, reserved, owed }
 }
 
-async fn usage(session: &Session, asked: LimitUsage) -> Result<Answer, Failure> {
+async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Failure> {
     let subject = if asked.overflow {
         Vec::new()
     } else {
         // The order of the parts is the limit's own affair.
-        let spec = resources::spec(session, Kind::Limit, &asked.name).await?;
+        let spec = resources::spec(session, KindArg::Limit, &asked.name).await?;
         let per = per(&spec).ok_or_else(|| Failure::malformed("`per` of the limit"))?;
         parts(&asked.name, &per, asked.subject)?
     };
@@ -68,7 +68,7 @@ async fn usage(session: &Session, asked: LimitUsage) -> Result<Answer, Failure> 
     Ok(answer(reply))
 }
 
-fn answer(reply: LimitUsageReply) -> Answer {
+fn answer(reply: LimitUsageReply) -> CommandOutput {
     let held = reply.outstanding.iter().fold(0, |sum: u64, one| sum.saturating_add(one.amount));
     // What nodes hold may be spent by now, and they have not said so yet.
     let used = reply.limit_value.saturating_sub(reply.available).saturating_sub(held);
@@ -103,7 +103,7 @@ fn answer(reply: LimitUsageReply) -> Answer {
         window_end,
         reset_ms: reply.reset_ms,
     };
-    Answer::new(data, people)
+    CommandOutput::new(data, people)
 }
 
 /// What a limit counts by, of its specification.

@@ -7,7 +7,7 @@ use crate::context::LoginContext;
 use crate::exit::{Exit, Failure};
 use crate::moment;
 use crate::operators::key_pair;
-use crate::render::{Answer, Block, Printer};
+use crate::render::{Block, CommandOutput, Printer};
 use proto::admin::logins_client::LoginsClient;
 use proto::admin::{BeginLoginRequest, FinishLoginReply, FinishLoginRequest};
 use serde::Serialize;
@@ -31,7 +31,7 @@ struct LoginData {
 }
 
 /// Who is asked.
-struct Nodes {
+struct LoginEndpoints {
     context: LoginContext,
     endpoints: Vec<String>,
     tls: TlsConnector,
@@ -45,7 +45,7 @@ pub async fn run(global: &Global, printer: Printer) -> Result<(), Failure> {
     let endpoints = if global.endpoints.is_empty() { &context.endpoints } else { &global.endpoints };
     let endpoints = endpoints.iter().map(|text| transport::endpoint(text)).collect::<Result<Vec<_>, _>>()?;
     let tls = transport::tls_without_certificate(&context.path, &context.authorities)?;
-    let nodes = Nodes { context, endpoints, tls, within: global.timeout };
+    let nodes = LoginEndpoints { context, endpoints, tls, within: global.timeout };
 
     let begun = nodes.ask(async |channel| LoginsClient::new(channel).begin(BeginLoginRequest {}).await).await?;
     let address = if begun.verification_uri_complete.is_empty() {
@@ -79,10 +79,10 @@ pub async fn run(global: &Global, printer: Printer) -> Result<(), Failure> {
         context: nodes.context.path.display().to_string(),
         expires_at: moment::text(done.expires_at_ms),
     };
-    printer.answer(&Answer::new(data, vec![Block::Text(told)]))
+    printer.answer(&CommandOutput::new(data, vec![Block::Text(told)]))
 }
 
-impl Nodes {
+impl LoginEndpoints {
     /// Asks one node after the other until one answers.
     async fn ask<T>(&self, call: impl AsyncFn(Channel) -> Result<Response<T>, Status>) -> Result<T, Failure> {
         let mut failed = Failure::usage("the context names no endpoints", "");

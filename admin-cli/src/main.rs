@@ -46,11 +46,11 @@ mod written;
 use clap::error::ErrorKind;
 use clap::{CommandFactory, Parser};
 use command_line::{
-    Audit, AuditVerb, AuditVerify, CertsVerb, Command, CommandLine, PoliciesVerb, SnapshotVerb, TokensVerb,
+    AdminCommand, Audit, AuditVerb, AuditVerify, CertsVerb, CommandLine, PoliciesVerb, SnapshotVerb, TokensVerb,
 };
 use exit::{Exit, Failure};
 use render::{Format, Printer};
-use resources::Kind;
+use resources::KindArg;
 use session::Session;
 use std::ffi::OsString;
 use std::process::ExitCode;
@@ -75,16 +75,17 @@ fn main() -> ExitCode {
 
 fn run(line: CommandLine, printer: Printer) -> Result<(), Failure> {
     let CommandLine { global, command } = line;
-    if let Command::Completions { shell } = command {
+    if let AdminCommand::Completions { shell } = command {
         let mut script = Vec::new();
         clap_complete::generate(shell, &mut CommandLine::command(), "quoratectl", &mut script);
         return printer.raw(&String::from_utf8_lossy(&script));
     }
-    if let Command::Snapshot(SnapshotVerb::Inspect { file }) = command {
+    if let AdminCommand::Snapshot(SnapshotVerb::Inspect { file }) = command {
         return snapshot::inspect(&file, printer);
     }
-    if let Command::Audit(Audit { verb: Some(AuditVerb::Verify(AuditVerify { file: Some(file), since })), .. }) =
-        command
+    if let AdminCommand::Audit(Audit {
+        verb: Some(AuditVerb::Verify(AuditVerify { file: Some(file), since })), ..
+    }) = command
     {
         return audit_chain::verify_file(&file, since, printer);
     }
@@ -93,7 +94,7 @@ fn run(line: CommandLine, printer: Printer) -> Result<(), Failure> {
         .build()
         .map_err(|error| Failure::local(format!("the program cannot start: {error}")))?;
     runtime.block_on(async {
-        if let Command::Login = command {
+        if let AdminCommand::Login = command {
             return login::run(&global, printer).await;
         }
         let session = Session::open(global, printer)?;
@@ -104,52 +105,54 @@ fn run(line: CommandLine, printer: Printer) -> Result<(), Failure> {
 }
 
 /// Asks the cluster, and prints what it answers.
-async fn perform(session: &Session, command: Command) -> Result<(), Failure> {
+async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure> {
     let answer = match command {
-        Command::Cluster(verb) => cluster::run(session, verb).await?,
-        Command::Members(verb) => members::run(session, verb).await?,
-        Command::Operators(verb) => operators::run(session, verb).await?,
-        Command::Ca(verb) => ca::run(session, verb).await?,
-        Command::Snapshot(SnapshotVerb::Save { file }) => snapshot::save(session, file).await?,
-        Command::Keys(verb) => keys::run(session, verb).await?,
-        Command::Tokens(TokensVerb::Revoke(which)) => revocations::tokens(session, which).await?,
-        Command::Certs(CertsVerb::Revoke { sha256, expires }) => {
+        AdminCommand::Cluster(verb) => cluster::run(session, verb).await?,
+        AdminCommand::Members(verb) => members::run(session, verb).await?,
+        AdminCommand::Operators(verb) => operators::run(session, verb).await?,
+        AdminCommand::Ca(verb) => ca::run(session, verb).await?,
+        AdminCommand::Snapshot(SnapshotVerb::Save { file }) => snapshot::save(session, file).await?,
+        AdminCommand::Keys(verb) => keys::run(session, verb).await?,
+        AdminCommand::Tokens(TokensVerb::Revoke(which)) => revocations::tokens(session, which).await?,
+        AdminCommand::Certs(CertsVerb::Revoke { sha256, expires }) => {
             revocations::certificate(session, &sha256, expires.unwrap_or_default()).await?
         }
-        Command::Consumers(verb) => consumers::run(session, verb).await?,
-        Command::Routes(verb) => resources::run(session, Kind::Route, verb).await?,
-        Command::Upstreams(verb) => upstreams::run(session, verb).await?,
-        Command::Limits(verb) => limits::run(session, verb).await?,
-        Command::Policies(PoliciesVerb::Test(test)) => return policies::test(session, test).await,
-        Command::Policies(PoliciesVerb::Resource(verb)) => resources::run(session, Kind::Policy, verb).await?,
-        Command::Cache(verb) => cache::run(session, verb).await?,
-        Command::Firewall(verb) => firewall::run(session, verb).await?,
-        Command::Secrets(verb) => secrets::run(session, verb).await?,
-        Command::Suspensions(verb) => suspensions::run(session, verb).await?,
-        Command::Issuers(verb) => resources::run(session, Kind::Issuer, verb).await?,
-        Command::Schemas(verb) => resources::run(session, Kind::Schema, verb).await?,
-        Command::Apis(verb) => resources::run(session, Kind::Api, verb).await?,
-        Command::Certificates(verb) => resources::run(session, Kind::Certificate, verb).await?,
-        Command::Apply(apply) => resource_file::apply(session, apply).await?,
-        Command::Diff(diff) => resource_file::diff(session, diff).await?,
-        Command::Export => return resource_file::export(session).await,
-        Command::Validate(validate) => resource_file::validate(session, validate).await?,
-        Command::Explain(explain) => explain::run(session, explain).await?,
-        Command::Console => console::run(session).await?,
-        Command::Audit(Audit { verb: Some(AuditVerb::Policy(policy)), .. }) => {
+        AdminCommand::Consumers(verb) => consumers::run(session, verb).await?,
+        AdminCommand::Routes(verb) => resources::run(session, KindArg::Route, verb).await?,
+        AdminCommand::Upstreams(verb) => upstreams::run(session, verb).await?,
+        AdminCommand::Limits(verb) => limits::run(session, verb).await?,
+        AdminCommand::Policies(PoliciesVerb::Test(test)) => return policies::test(session, test).await,
+        AdminCommand::Policies(PoliciesVerb::Resource(verb)) => resources::run(session, KindArg::Policy, verb).await?,
+        AdminCommand::Cache(verb) => cache::run(session, verb).await?,
+        AdminCommand::Firewall(verb) => firewall::run(session, verb).await?,
+        AdminCommand::Secrets(verb) => secrets::run(session, verb).await?,
+        AdminCommand::Suspensions(verb) => suspensions::run(session, verb).await?,
+        AdminCommand::Issuers(verb) => resources::run(session, KindArg::Issuer, verb).await?,
+        AdminCommand::Schemas(verb) => resources::run(session, KindArg::Schema, verb).await?,
+        AdminCommand::Apis(verb) => resources::run(session, KindArg::Api, verb).await?,
+        AdminCommand::Certificates(verb) => resources::run(session, KindArg::Certificate, verb).await?,
+        AdminCommand::Apply(apply) => resource_file::apply(session, apply).await?,
+        AdminCommand::Diff(diff) => resource_file::diff(session, diff).await?,
+        AdminCommand::Export => return resource_file::export(session).await,
+        AdminCommand::Validate(validate) => resource_file::validate(session, validate).await?,
+        AdminCommand::Explain(explain) => explain::run(session, explain).await?,
+        AdminCommand::Console => console::run(session).await?,
+        AdminCommand::Audit(Audit { verb: Some(AuditVerb::Policy(policy)), .. }) => {
             return audit_policy::run(session, policy).await;
         }
-        Command::Audit(Audit { verb: Some(AuditVerb::Verify(AuditVerify { since, .. })), .. }) => {
+        AdminCommand::Audit(Audit { verb: Some(AuditVerb::Verify(AuditVerify { since, .. })), .. }) => {
             audit_chain::verify_cluster(session, since).await?
         }
-        Command::Audit(Audit { verb: Some(AuditVerb::WhoCould(question)), .. }) => {
+        AdminCommand::Audit(Audit { verb: Some(AuditVerb::WhoCould(question)), .. }) => {
             who_could::run(session, question).await?
         }
-        Command::Audit(audit) if audit.follow => return audit::follow(session, audit).await,
-        Command::Audit(audit) => audit::read(session, audit).await?,
-        Command::Top(top) => return top::run(session, top).await,
+        AdminCommand::Audit(audit) if audit.follow => return audit::follow(session, audit).await,
+        AdminCommand::Audit(audit) => audit::read(session, audit).await?,
+        AdminCommand::Top(top) => return top::run(session, top).await,
         // Answered above, where no cluster is needed, or no certificate.
-        Command::Completions { .. } | Command::Login | Command::Snapshot(SnapshotVerb::Inspect { .. }) => return Ok(()),
+        AdminCommand::Completions { .. }
+        | AdminCommand::Login
+        | AdminCommand::Snapshot(SnapshotVerb::Inspect { .. }) => return Ok(()),
     };
     session.printer.answer(&answer)
 }

@@ -1,10 +1,10 @@
 //! `quoratectl members`: the nodes that belong to the cluster. How they are doing is `cluster status`.
 
-use crate::command_line::{Member, MembersVerb, NewJoinToken, Replace};
+use crate::command_line::{MemberArg, MembersVerb, NewJoinToken, Replace};
 use crate::exit::{Exit, Failure};
 use crate::join_tokens;
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::cluster_client::ClusterClient;
@@ -14,16 +14,16 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: MembersVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: MembersVerb) -> Result<CommandOutput, Failure> {
     match verb {
         MembersVerb::List => list(session).await,
-        MembersVerb::Promote(member) => change(session, &member, Change::Promote).await,
-        MembersVerb::Demote(member) => change(session, &member, Change::Demote).await,
+        MembersVerb::Promote(member) => change(session, &member, MemberChange::Promote).await,
+        MembersVerb::Demote(member) => change(session, &member, MemberChange::Demote).await,
         MembersVerb::Remove(member) => {
             if session.asks() {
                 session.confirm(&format!("Remove {} from the cluster?", described(session, &member.member).await?))?;
             }
-            change(session, &member, Change::Remove).await
+            change(session, &member, MemberChange::Remove).await
         }
         MembersVerb::Replace(replace) => self::replace(session, &replace).await,
     }
@@ -31,7 +31,7 @@ pub async fn run(session: &Session, verb: MembersVerb) -> Result<Answer, Failure
 
 /// Removes a node that is gone, and makes a token for the next one of its name. The token comes first: if anything goes wrong, the
 /// command can be repeated.
-async fn replace(session: &Session, replace: &Replace) -> Result<Answer, Failure> {
+async fn replace(session: &Session, replace: &Replace) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         node: u64,
@@ -63,7 +63,7 @@ async fn replace(session: &Session, replace: &Replace) -> Result<Answer, Failure
     let written = if node.role == "leaving" {
         None
     } else {
-        let removed = write(session, &node.id.to_string(), Change::Remove).await?;
+        let removed = write(session, &node.id.to_string(), MemberChange::Remove).await?;
         session.client.follow_voters().await;
         Some(Written::from(removed))
     };
@@ -82,7 +82,7 @@ async fn replace(session: &Session, replace: &Replace) -> Result<Answer, Failure
     let notices = written.as_ref().map(Written::notices).unwrap_or_default();
     let expires_at = moment::text(token.expires_at_ms);
     let data = Data { node: node.id, name: node.name.clone(), token: token.token, expires_at, peers, written };
-    Ok(Answer::new(data, vec![Block::Text(text)]).with_notices(notices))
+    Ok(CommandOutput::new(data, vec![Block::Text(text)]).with_notices(notices))
 }
 
 /// Warns of a zone with so many of the votes that its loss would stop the cluster, by the role and zone of each node.
@@ -131,7 +131,7 @@ async fn described(session: &Session, member: &str) -> Result<String, Failure> {
 }
 
 #[derive(Clone, Copy)]
-enum Change {
+enum MemberChange {
     Promote,
     Demote,
     Remove,
@@ -153,7 +153,7 @@ struct MemberData {
     revision: u64,
 }
 
-async fn list(session: &Session) -> Result<Answer, Failure> {
+async fn list(session: &Session) -> Result<CommandOutput, Failure> {
     let reply =
         session.client.read(async |channel| MembersClient::new(channel).list(ListMembersRequest {}).await).await?;
     let rows = reply
@@ -193,31 +193,31 @@ async fn list(session: &Session) -> Result<Answer, Failure> {
             revision: member.revision,
         })
         .collect();
-    Ok(Answer::new(data, vec![Block::Table(columns, rows, "no members")]).with_notices(warning))
+    Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no members")]).with_notices(warning))
 }
 
-async fn write(session: &Session, member: &str, change: Change) -> Result<WriteResult, Failure> {
+async fn write(session: &Session, member: &str, change: MemberChange) -> Result<WriteResult, Failure> {
     session
         .client
         .write("quoratectl members list", async |channel, write| {
             let request = MemberRequest { write: Some(write), member: member.to_owned() };
             let mut client = MembersClient::new(channel);
             match change {
-                Change::Promote => client.promote(request).await,
-                Change::Demote => client.demote(request).await,
-                Change::Remove => client.remove(request).await,
+                MemberChange::Promote => client.promote(request).await,
+                MemberChange::Demote => client.demote(request).await,
+                MemberChange::Remove => client.remove(request).await,
             }
         })
         .await
 }
 
-async fn change(session: &Session, member: &Member, change: Change) -> Result<Answer, Failure> {
+async fn change(session: &Session, member: &MemberArg, change: MemberChange) -> Result<CommandOutput, Failure> {
     let result = write(session, &member.member, change).await?;
     session.client.follow_voters().await;
     let done = match change {
-        Change::Promote => "may vote; it becomes a voter once it has caught up and there is room.",
-        Change::Demote => "is to be a learner.",
-        Change::Remove => "is leaving; it is forgotten once it can do no harm.",
+        MemberChange::Promote => "may vote; it becomes a voter once it has caught up and there is room.",
+        MemberChange::Demote => "is to be a learner.",
+        MemberChange::Remove => "is leaving; it is forgotten once it can do no harm.",
     };
     Ok(Written::from(result).answer(format!("Node {} {done}", member.member)))
 }

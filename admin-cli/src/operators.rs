@@ -4,8 +4,8 @@
 use crate::command_line::OperatorsVerb;
 use crate::context::ContextFile;
 use crate::exit::Failure;
-use crate::file::{self, Aside};
-use crate::render::{Answer, Block};
+use crate::file::{self, StagedFile};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use crate::{duration, moment};
@@ -25,7 +25,7 @@ use zeroize::{Zeroize, Zeroizing};
 const CERTIFICATE_BYTES_MAX: u64 = 16 * 1024;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput, Failure> {
     match verb {
         OperatorsVerb::Create { name, role, expires, renew, certificate, out } => {
             let out = new_file(&name, out)?;
@@ -44,7 +44,7 @@ pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<Answer, Failu
 }
 
 #[derive(Serialize)]
-struct CreatedData {
+struct CreatedOperatorData {
     name: String,
     role: String,
     context: String,
@@ -70,7 +70,7 @@ async fn create(
     role: String,
     expires: Option<(Duration, bool)>,
     (file, path): (NewFile, PathBuf),
-) -> Result<Answer, Failure> {
+) -> Result<CommandOutput, Failure> {
     let (key, certificate_request_pem) = key_pair(&name)?;
     let check = format!("quoratectl operators list; if {name} is there, revoke it: its key was not kept");
     let request = CreateOperatorRequest {
@@ -98,7 +98,7 @@ async fn register(
     role: String,
     certificate: &Path,
     (file, path): (NewFile, PathBuf),
-) -> Result<Answer, Failure> {
+) -> Result<CommandOutput, Failure> {
     let (certificate_pem, _) = file::read_text(certificate, CERTIFICATE_BYTES_MAX)?;
     let request = CreateOperatorRequest {
         name: name.clone(),
@@ -145,7 +145,7 @@ fn answer(
     endpoints: Vec<String>,
     reply: CreateOperatorReply,
     told: &str,
-) -> Result<Answer, Failure> {
+) -> Result<CommandOutput, Failure> {
     let written = Written::from_answer(reply.result)?;
     let people = vec![
         Block::Text(format!(
@@ -155,7 +155,7 @@ fn answer(
         Block::Text(written.sentence()),
     ];
     let notices = written.notices();
-    let data = CreatedData {
+    let data = CreatedOperatorData {
         name,
         role,
         context: path.display().to_string(),
@@ -163,13 +163,13 @@ fn answer(
         expires_at: moment::text(reply.expires_at_ms),
         written,
     };
-    Ok(Answer::new(data, people).with_notices(notices))
+    Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
 /// Where the context goes.
 enum NewFile {
     /// A file that is not there yet.
-    Aside(Aside),
+    Aside(StagedFile),
     /// A device or a pipe, such as `/dev/stdout`.
     Stream(File, PathBuf),
 }
@@ -184,7 +184,7 @@ impl NewFile {
             _ if path.symlink_metadata().is_ok() => {
                 Err(Failure::usage(format!("{} exists already", path.display()), "name another file with --out"))
             }
-            _ => Ok(Self::Aside(Aside::create(path, 0o600)?)),
+            _ => Ok(Self::Aside(StagedFile::create(path, 0o600)?)),
         }
     }
 
@@ -225,7 +225,7 @@ struct OperatorData {
     revision: u64,
 }
 
-async fn list(session: &Session) -> Result<Answer, Failure> {
+async fn list(session: &Session) -> Result<CommandOutput, Failure> {
     let call = async |channel| OperatorsClient::new(channel).list(ListOperatorsRequest {}).await;
     let reply = session.client.read(call).await?;
     let rows = reply
@@ -255,10 +255,10 @@ async fn list(session: &Session) -> Result<Answer, Failure> {
         })
         .collect();
     let columns = vec!["NAME", "ROLE", "STATE", "CREATED", "EXPIRES"];
-    Ok(Answer::new(data, vec![Block::Table(columns, rows, "no operators")]))
+    Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no operators")]))
 }
 
-async fn revoke(session: &Session, name: String) -> Result<Answer, Failure> {
+async fn revoke(session: &Session, name: String) -> Result<CommandOutput, Failure> {
     let result = session
         .client
         .write("quoratectl operators list", async |channel, write| {

@@ -4,7 +4,7 @@
 use crate::command_line::PoliciesTest;
 use crate::exit::{Exit, Failure};
 use crate::file;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::resource_file;
 use crate::resources::resources;
 use crate::session::Session;
@@ -32,20 +32,20 @@ struct Case {
     consumer: String,
     #[serde(default)]
     scopes: Vec<String>,
-    token: Option<Token>,
+    token: Option<CaseToken>,
     #[serde(default = "get")]
     method: String,
     url: String,
     #[serde(default)]
     ip: String,
-    expect: Expected,
+    expect: ExpectedDecision,
     /// The policy that must be among those that decide.
     policy: Option<String>,
 }
 
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Token {
+struct CaseToken {
     issuer: String,
     #[serde(default)]
     claims: Map<String, Value>,
@@ -53,13 +53,13 @@ struct Token {
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Deserialize, Serialize)]
 #[serde(rename_all = "lowercase")]
-enum Expected {
+enum ExpectedDecision {
     Allow,
     Deny,
 }
 
 #[derive(Serialize)]
-struct Data {
+struct PolicyTestData {
     cases: usize,
     failed: usize,
     results: Vec<ResultData>,
@@ -69,7 +69,7 @@ struct Data {
 struct ResultData {
     name: String,
     passed: bool,
-    expected: Expected,
+    expected: ExpectedDecision,
     allowed: bool,
     stage: String,
     reason: String,
@@ -98,8 +98,8 @@ pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> 
     let failed = results.iter().filter(|result| !result.passed).count();
     let mut lines: Vec<String> = results.iter().filter(|result| !result.passed).map(ResultData::line).collect();
     lines.push(format!("{} of {} cases are as expected.", results.len() - failed, results.len()));
-    let data = Data { cases: results.len(), failed, results };
-    session.printer.answer(&Answer::new(data, vec![Block::Text(lines.join("\n"))]).with_notices(warnings))?;
+    let data = PolicyTestData { cases: results.len(), failed, results };
+    session.printer.answer(&CommandOutput::new(data, vec![Block::Text(lines.join("\n"))]).with_notices(warnings))?;
     match failed {
         0 => Ok(()),
         1 => Err(Failure::new(Exit::Refused, "cases_failed", "one case is decided otherwise", "")),
@@ -121,7 +121,7 @@ fn read(text: &str, name: &str) -> Result<Vec<Case>, Failure> {
 
 impl Case {
     fn request(&self) -> PolicyCase {
-        let claims = |token: &Token| Value::Object(token.claims.clone()).to_string();
+        let claims = |token: &CaseToken| Value::Object(token.claims.clone()).to_string();
         PolicyCase {
             consumer: self.consumer.clone(),
             scopes: self.scopes.clone(),
@@ -134,7 +134,7 @@ impl Case {
     }
 
     fn judge(self, reply: ExplainReply) -> ResultData {
-        let is_expected = reply.allowed == (self.expect == Expected::Allow);
+        let is_expected = reply.allowed == (self.expect == ExpectedDecision::Allow);
         // A statement of a policy with several is called NAME#2.
         let is_by = |policy: &String| {
             reply

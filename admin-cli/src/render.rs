@@ -22,8 +22,8 @@ pub enum Format {
 }
 
 /// What a command has to say: once as data, once for people.
-pub struct Answer {
-    data: Box<dyn Data>,
+pub struct CommandOutput {
+    data: Box<dyn Printable>,
     people: Vec<Block>,
     /// Remarks that do not belong to the result; to standard error.
     notices: Vec<String>,
@@ -41,12 +41,12 @@ pub enum Block {
 }
 
 /// Data that can be printed for programs.
-trait Data {
+trait Printable {
     fn text(&self, format: Format) -> Result<String, Failure>;
     fn line(&self) -> Result<String, Failure>;
 }
 
-impl<T: Serialize> Data for T {
+impl<T: Serialize> Printable for T {
     fn text(&self, format: Format) -> Result<String, Failure> {
         match format {
             Format::Yaml => serde_saphyr::to_string(self).map_err(|error| unprintable(&error)),
@@ -62,7 +62,7 @@ impl<T: Serialize> Data for T {
 /// The data of a command that has printed all it had while it went on.
 struct Printed;
 
-impl Data for Printed {
+impl Printable for Printed {
     fn text(&self, _: Format) -> Result<String, Failure> {
         Ok(String::new())
     }
@@ -72,7 +72,7 @@ impl Data for Printed {
     }
 }
 
-impl Answer {
+impl CommandOutput {
     /// The answer of a command that has printed its items already: only remarks are left.
     pub fn printed(notices: Vec<String>) -> Self {
         Self { data: Box::new(Printed), people: Vec::new(), notices }
@@ -152,14 +152,14 @@ impl Printer {
     }
 
     /// The result of a command.
-    pub fn answer(&self, answer: &Answer) -> Result<(), Failure> {
+    pub fn answer(&self, answer: &CommandOutput) -> Result<(), Failure> {
         out(&answer.text(self.format)?)?;
         self.notices(answer);
         Ok(())
     }
 
     /// One item of a stream.
-    pub fn item(&self, answer: &Answer) -> Result<(), Failure> {
+    pub fn item(&self, answer: &CommandOutput) -> Result<(), Failure> {
         out(&answer.item(self.format)?)
     }
 
@@ -183,7 +183,7 @@ impl Printer {
         err(&failure_text(failure, self.format));
     }
 
-    fn notices(&self, answer: &Answer) {
+    fn notices(&self, answer: &CommandOutput) {
         if self.format == Format::Table {
             for notice in &answer.notices {
                 self.notice(notice);
@@ -345,7 +345,7 @@ mod tests {
             expires_at: Option<&'static str>,
             scopes: Vec<&'static str>,
         }
-        let answer = Answer::new(
+        let answer = CommandOutput::new(
             Thing { name: "a: b", expires_at: None, scopes: vec!["x", "yes"] },
             vec![
                 Block::Pairs(vec![("name", "a: b".into()), ("expires", "never".into())]),
@@ -364,7 +364,7 @@ mod tests {
     #[test]
     fn the_terminal_is_not_told_what_to_do() {
         let cell = vec![vec!["a\u{1b}[2Jb\nc".to_owned()]];
-        let answer = Answer::new((), vec![Block::Table(vec!["X"], cell, ""), Block::Text("\u{7}ok".into())]);
+        let answer = CommandOutput::new((), vec![Block::Table(vec!["X"], cell, ""), Block::Text("\u{7}ok".into())]);
         assert_eq!(answer.text(Format::Table).unwrap(), "X\na\u{fffd}[2Jb c\n\n\u{fffd}ok\n");
         // Directions, and what has no width: these reorder a table, or make two names look the same.
         assert_eq!(harmless("a\u{202e}b\u{2066}c\u{200b}d\u{feff}e\u{e0041}é\u{5d0}"), "a�b�c�d�e�é\u{5d0}");

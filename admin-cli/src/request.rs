@@ -6,12 +6,12 @@ use proto::admin::WriteOptions;
 
 /// Identifies one wanted write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct RequestId {
+pub struct WriteId {
     random: [u8; 16],
     issued_ms: u64,
 }
 
-impl RequestId {
+impl WriteId {
     /// A new one, dated by this machine's clock. None if the system gives no random bytes.
     pub fn new() -> Option<Self> {
         Self::at(moment::now_ms())
@@ -37,7 +37,7 @@ mod tests {
 
     #[test]
     fn no_two_are_the_same() {
-        let (one, other) = (RequestId::at(7).unwrap(), RequestId::at(7).unwrap());
+        let (one, other) = (WriteId::at(7).unwrap(), WriteId::at(7).unwrap());
         assert_ne!(one, other);
         let mut options = WriteOptions::default();
         one.put(&mut options);

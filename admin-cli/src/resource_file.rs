@@ -6,7 +6,7 @@ mod folder;
 use crate::command_line::{Apply, Diff, ResourceFiles, Validate};
 use crate::exit::Failure;
 use crate::file;
-use crate::render::{Answer, Block, Format, PlaceData, place_text};
+use crate::render::{Block, CommandOutput, Format, PlaceData, place_text};
 use crate::resources::resources;
 use crate::session::Session;
 use crate::written::Written;
@@ -62,7 +62,7 @@ struct ChangeData {
 }
 
 /// Applies files.
-pub async fn apply(session: &Session, apply: Apply) -> Result<Answer, Failure> {
+pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Failure> {
     let files = read(&apply.files.files)?;
     session.client.restart();
     if apply.dry_run {
@@ -97,7 +97,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<Answer, Failure> {
     let mut notices = warnings(&reply.warnings);
     notices.extend(written.notices());
     let data = ApplyData { changes: changes(reply.changes), warnings: places(&reply.warnings), written };
-    Ok(Answer::new(data, people).with_notices(notices))
+    Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
 /// What is asked before resources go.
@@ -117,7 +117,7 @@ fn question(gone: &[ResourceChange]) -> String {
 }
 
 /// Shows what applying files would change.
-pub async fn diff(session: &Session, diff: Diff) -> Result<Answer, Failure> {
+pub async fn diff(session: &Session, diff: Diff) -> Result<CommandOutput, Failure> {
     let files = read(&diff.files.files)?;
     session.client.restart();
     shown(compare(session, files, diff.prune).await?)
@@ -138,11 +138,11 @@ pub async fn export(session: &Session) -> Result<(), Failure> {
     let options = serde_saphyr::options! { strict_booleans: true, budget: None };
     let value: serde_json::Value = serde_saphyr::from_str_with_options(&reply.text, options)
         .map_err(|error| Failure::local(format!("the export cannot be turned into JSON: {error}")))?;
-    session.printer.answer(&Answer::new(value, Vec::new()))
+    session.printer.answer(&CommandOutput::new(value, Vec::new()))
 }
 
 /// Checks files.
-pub async fn validate(session: &Session, validate: Validate) -> Result<Answer, Failure> {
+pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         resources: u32,
@@ -158,7 +158,7 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<Answer, F
     let reply = session.client.read(async |channel| resources(channel).validate(request.clone()).await).await?;
     let text = format!("{checked}: {} resources, no mistakes.", reply.resources);
     let data = Data { resources: reply.resources, warnings: places(&reply.warnings) };
-    Ok(Answer::new(data, vec![Block::Text(text)]).with_notices(warnings(&reply.warnings)))
+    Ok(CommandOutput::new(data, vec![Block::Text(text)]).with_notices(warnings(&reply.warnings)))
 }
 
 /// All files, those of folders too.
@@ -193,7 +193,7 @@ async fn ask(session: &Session, request: ApplyRequest) -> Result<ApplyReply, Fai
     session.client.read(async |channel| resources(channel).apply(request.clone()).await).await
 }
 
-fn shown(reply: ApplyReply) -> Result<Answer, Failure> {
+fn shown(reply: ApplyReply) -> Result<CommandOutput, Failure> {
     let revision = reply.result.as_ref().map_or(0, |result| result.revision);
     let mut people: Vec<Block> = reply
         .changes
@@ -215,7 +215,7 @@ fn shown(reply: ApplyReply) -> Result<Answer, Failure> {
         access: reply.access.into_iter().map(AccessData::from).collect(),
         access_notes: reply.access_notes,
     };
-    Ok(Answer::new(data, people).with_notices(notices))
+    Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
 /// A line for each consumer and route that it gains or loses.

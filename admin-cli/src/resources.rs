@@ -5,7 +5,7 @@ use crate::client;
 use crate::command_line::ResourceVerb;
 use crate::exit::Failure;
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::resources_client::ResourcesClient;
@@ -19,7 +19,7 @@ const CELL_CHARS_MAX: usize = 60;
 
 /// The kinds of resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Kind {
+pub enum KindArg {
     /// Who calls.
     Consumer,
     /// Which requests go where.
@@ -42,7 +42,7 @@ pub enum Kind {
     Certificate,
 }
 
-impl Kind {
+impl KindArg {
     /// As the admin API calls it.
     pub fn name(self) -> &'static str {
         match self {
@@ -112,7 +112,7 @@ pub fn resources(channel: Channel) -> ResourcesClient<Channel> {
 }
 
 /// Does one of their verbs.
-pub async fn run(session: &Session, kind: Kind, verb: ResourceVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, kind: KindArg, verb: ResourceVerb) -> Result<CommandOutput, Failure> {
     match verb {
         ResourceVerb::List => list(session, kind).await,
         ResourceVerb::Get { name } => get(session, kind, name).await,
@@ -176,8 +176,8 @@ impl CertificateData {
 }
 
 impl ResourceData {
-    fn new(kind: Kind, info: ResourceInfo) -> Result<Self, Failure> {
-        let consumer = kind == Kind::Consumer;
+    fn new(kind: KindArg, info: ResourceInfo) -> Result<Self, Failure> {
+        let consumer = kind == KindArg::Consumer;
         let spec = if info.json.is_empty() {
             Value::Null
         } else {
@@ -195,7 +195,7 @@ impl ResourceData {
     }
 }
 
-async fn list(session: &Session, kind: Kind) -> Result<Answer, Failure> {
+async fn list(session: &Session, kind: KindArg) -> Result<CommandOutput, Failure> {
     let request = ListResourcesRequest { kind: kind.name().into() };
     let reply = session.client.read(async |channel| resources(channel).list(request.clone()).await).await?;
     let found = reply
@@ -205,30 +205,30 @@ async fn list(session: &Session, kind: Kind) -> Result<Answer, Failure> {
         .collect::<Result<Vec<ResourceData>, Failure>>()?;
     let rows = found.iter().map(|resource| row(kind, resource)).collect();
     let mut columns = vec!["NAME"];
-    if kind == Kind::Consumer {
+    if kind == KindArg::Consumer {
         columns.extend(["ENABLED", "KEYS"]);
     }
-    if kind == Kind::Certificate {
+    if kind == KindArg::Certificate {
         columns.extend(["NAMES", "FROM", "ENDS", "PROBLEM"]);
     }
     columns.extend(kind.columns().iter().map(|(column, ..)| *column));
     columns.push("REVISION");
     let none = match kind {
-        Kind::Consumer => "no consumers",
-        Kind::Route => "no routes",
-        Kind::Upstream => "no upstreams",
-        Kind::Limit => "no limits",
-        Kind::Policy => "no policies",
-        Kind::Issuer => "no issuers",
-        Kind::Schema => "no schemas",
-        Kind::Api => "no APIs",
-        Kind::Suspension => "no rule suspends callers",
-        Kind::Certificate => "no certificates beside the files of the nodes",
+        KindArg::Consumer => "no consumers",
+        KindArg::Route => "no routes",
+        KindArg::Upstream => "no upstreams",
+        KindArg::Limit => "no limits",
+        KindArg::Policy => "no policies",
+        KindArg::Issuer => "no issuers",
+        KindArg::Schema => "no schemas",
+        KindArg::Api => "no APIs",
+        KindArg::Suspension => "no rule suspends callers",
+        KindArg::Certificate => "no certificates beside the files of the nodes",
     };
-    Ok(Answer::new(found, vec![Block::Table(columns, rows, none)]))
+    Ok(CommandOutput::new(found, vec![Block::Table(columns, rows, none)]))
 }
 
-fn row(kind: Kind, resource: &ResourceData) -> Vec<String> {
+fn row(kind: KindArg, resource: &ResourceData) -> Vec<String> {
     let mut row = vec![resource.name.clone()];
     row.extend(resource.enabled.map(|enabled| if enabled { "yes".to_owned() } else { "no".to_owned() }));
     row.extend(resource.keys.map(|keys| keys.to_string()));
@@ -257,17 +257,17 @@ fn cell(value: Option<&Value>, default: &str) -> String {
 }
 
 /// What a resource file would say of one.
-pub async fn spec(session: &Session, kind: Kind, name: &str) -> Result<Value, Failure> {
+pub async fn spec(session: &Session, kind: KindArg, name: &str) -> Result<Value, Failure> {
     Ok(find(session, kind, name.to_owned()).await?.spec)
 }
 
-async fn find(session: &Session, kind: Kind, name: String) -> Result<ResourceData, Failure> {
+async fn find(session: &Session, kind: KindArg, name: String) -> Result<ResourceData, Failure> {
     let request = GetResourceRequest { kind: kind.name().into(), name };
     let info = session.client.read(async |channel| resources(channel).get(request.clone()).await).await?;
     ResourceData::new(kind, info)
 }
 
-async fn get(session: &Session, kind: Kind, name: String) -> Result<Answer, Failure> {
+async fn get(session: &Session, kind: KindArg, name: String) -> Result<CommandOutput, Failure> {
     let resource = find(session, kind, name).await?;
     let mut pairs = vec![("name", resource.name.clone()), ("revision", resource.revision.to_string())];
     pairs.extend(resource.enabled.map(|enabled| ("enabled", if enabled { "yes" } else { "no" }.to_owned())));
@@ -279,10 +279,10 @@ async fn get(session: &Session, kind: Kind, name: String) -> Result<Answer, Fail
         Value::String(text) => text.clone(),
         spec => serde_saphyr::to_string(spec).map_err(|error| Failure::local(error.to_string()))?,
     };
-    Ok(Answer::new(resource, vec![Block::Pairs(pairs), Block::Text(spec)]))
+    Ok(CommandOutput::new(resource, vec![Block::Pairs(pairs), Block::Text(spec)]))
 }
 
-async fn delete(session: &Session, kind: Kind, name: String) -> Result<Answer, Failure> {
+async fn delete(session: &Session, kind: KindArg, name: String) -> Result<CommandOutput, Failure> {
     let result = session
         .client
         .write(&format!("quoratectl {} list", kind.plural()), async |channel, write| {

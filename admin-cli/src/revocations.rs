@@ -3,7 +3,7 @@
 use crate::command_line::RevokeTokens;
 use crate::exit::Failure;
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::revocations_client::RevocationsClient;
@@ -22,7 +22,7 @@ struct TokensData {
 }
 
 /// Revokes tokens of an issuer.
-pub async fn tokens(session: &Session, which: RevokeTokens) -> Result<Answer, Failure> {
+pub async fn tokens(session: &Session, which: RevokeTokens) -> Result<CommandOutput, Failure> {
     let RevokeTokens { issuer, jti, subject, issued_before, expires } = which;
     let before = issued_before.and_then(moment::text).unwrap_or_else(|| "now".to_owned());
     if jti.is_none() && subject.is_none() {
@@ -53,11 +53,11 @@ pub async fn tokens(session: &Session, which: RevokeTokens) -> Result<Answer, Fa
     };
     let people = vec![Block::Text(format!("{done}\n{}", written.sentence())), written.table()];
     let notices = written.notices();
-    Ok(Answer::new(TokensData { issuer: reply.issuer, jti, subject, written }, people).with_notices(notices))
+    Ok(CommandOutput::new(TokensData { issuer: reply.issuer, jti, subject, written }, people).with_notices(notices))
 }
 
 /// Revokes a client certificate.
-pub async fn certificate(session: &Session, fingerprint: &str, ends_at_ms: u64) -> Result<Answer, Failure> {
+pub async fn certificate(session: &Session, fingerprint: &str, ends_at_ms: u64) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         sha256: String,
@@ -79,7 +79,7 @@ pub async fn certificate(session: &Session, fingerprint: &str, ends_at_ms: u64) 
     let sha256: String = sha256.iter().map(|byte| format!("{byte:02x}")).collect();
     let people = vec![Block::Text(format!("The certificate is revoked.\n{}", written.sentence())), written.table()];
     let notices = written.notices();
-    Ok(Answer::new(Data { sha256, written }, people).with_notices(notices))
+    Ok(CommandOutput::new(Data { sha256, written }, people).with_notices(notices))
 }
 
 /// 64 hexadecimal digits, with colons or without, maybe behind what openssl writes before them.

@@ -5,7 +5,7 @@ use crate::command_line::SecretsVerb;
 use crate::exit::Failure;
 use crate::file;
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::secrets_client::SecretsClient;
@@ -18,7 +18,7 @@ use zeroize::Zeroizing;
 const BYTES_MAX: u64 = 64 * 1024;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: SecretsVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: SecretsVerb) -> Result<CommandOutput, Failure> {
     match verb {
         SecretsVerb::Set { name } => set(session, name).await,
         SecretsVerb::List => list(session).await,
@@ -27,7 +27,7 @@ pub async fn run(session: &Session, verb: SecretsVerb) -> Result<Answer, Failure
     }
 }
 
-async fn set(session: &Session, name: String) -> Result<Answer, Failure> {
+async fn set(session: &Session, name: String) -> Result<CommandOutput, Failure> {
     let text = Zeroizing::new(file::read_text(Path::new("-"), BYTES_MAX)?.0);
     let value = text.strip_suffix('\n').unwrap_or(&text);
     let value = value.strip_suffix('\r').unwrap_or(value);
@@ -45,12 +45,12 @@ async fn set(session: &Session, name: String) -> Result<Answer, Failure> {
     Ok(Written::from(result).answer(format!("The secret {name} is set. Resources refer to it as secret:{name}.")))
 }
 
-async fn list(session: &Session) -> Result<Answer, Failure> {
+async fn list(session: &Session) -> Result<CommandOutput, Failure> {
     let ask = async |channel| SecretsClient::new(channel).list(ListSecretsRequest {}).await;
     Ok(answer(session.client.read(ask).await?))
 }
 
-fn answer(reply: ListSecretsReply) -> Answer {
+fn answer(reply: ListSecretsReply) -> CommandOutput {
     #[derive(Serialize)]
     struct Data {
         name: String,
@@ -84,10 +84,10 @@ fn answer(reply: ListSecretsReply) -> Answer {
             format!("warning: the node that answered cannot open {name}; if that stays so, set it again: quoratectl secrets set {name}")
         })
         .collect();
-    Answer::new(secrets, vec![table]).with_notices(notices)
+    CommandOutput::new(secrets, vec![table]).with_notices(notices)
 }
 
-async fn delete(session: &Session, name: String) -> Result<Answer, Failure> {
+async fn delete(session: &Session, name: String) -> Result<CommandOutput, Failure> {
     session.confirm(&format!("Delete the secret {name}? Nobody can read it back."))?;
     let result = session
         .client
@@ -98,7 +98,7 @@ async fn delete(session: &Session, name: String) -> Result<Answer, Failure> {
     Ok(Written::from(result).answer(format!("The secret {name} is deleted.")))
 }
 
-async fn reseal(session: &Session) -> Result<Answer, Failure> {
+async fn reseal(session: &Session) -> Result<CommandOutput, Failure> {
     let result = session
         .client
         .write("quoratectl secrets reseal; doing it again does no harm", async |channel, write| {

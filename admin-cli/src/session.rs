@@ -1,6 +1,6 @@
 //! What every verb gets: the client, the context it came from, and how to speak to the person.
 
-use crate::client::{Client, Wishes};
+use crate::client::{AdminClient, WriteSettings};
 use crate::command_line::Global;
 use crate::confirm;
 use crate::context::Context;
@@ -10,7 +10,7 @@ use crate::render::Printer;
 /// One invocation, ready to ask the cluster.
 pub struct Session {
     /// Speaks to the cluster.
-    pub client: Client,
+    pub client: AdminClient,
     /// Where the cluster is and who asks.
     pub context: Context,
     /// Prints.
@@ -24,8 +24,8 @@ impl Session {
     pub fn open(global: Global, printer: Printer) -> Result<Self, Failure> {
         let chosen = global.context.or_else(|| std::env::var("QUORATE_CONTEXT").ok());
         let context = Context::load(chosen.as_deref())?;
-        let wishes = Wishes { if_revision: global.if_revision, no_wait: global.no_wait };
-        let client = Client::new(&context, global.endpoints, global.timeout, wishes)?;
+        let wishes = WriteSettings { if_revision: global.if_revision, no_wait: global.no_wait };
+        let client = AdminClient::new(&context, global.endpoints, global.timeout, wishes)?;
         Ok(Self { client, context, printer, yes: global.yes })
     }
 

@@ -2,8 +2,8 @@
 //! to look into one is left to the program `quorate`, of the same release as the nodes.
 
 use crate::exit::{Exit, Failure};
-use crate::file::Aside;
-use crate::render::{Answer, Block, Format, Printer};
+use crate::file::StagedFile;
+use crate::render::{Block, CommandOutput, Format, Printer};
 use crate::session::Session;
 use proto::admin::SaveSnapshotRequest;
 use proto::admin::snapshots_client::SnapshotsClient;
@@ -13,7 +13,7 @@ use std::process::Command;
 use std::time::Instant;
 
 /// Writes a backup into a new file.
-pub async fn save(session: &Session, path: PathBuf) -> Result<Answer, Failure> {
+pub async fn save(session: &Session, path: PathBuf) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         file: String,
@@ -25,7 +25,7 @@ pub async fn save(session: &Session, path: PathBuf) -> Result<Answer, Failure> {
     }
     let began = Instant::now();
     // A snapshot holds the hashes of all credentials.
-    let aside = Aside::create(&path, 0o600)?;
+    let aside = StagedFile::create(&path, 0o600)?;
     let call = async |channel| SnapshotsClient::new(channel).save(SaveSnapshotRequest {}).await;
     let mut pieces = session.client.read(call).await?;
     let mut bytes = 0u64;
@@ -45,7 +45,7 @@ pub async fn save(session: &Session, path: PathBuf) -> Result<Answer, Failure> {
     let file = path.display().to_string();
     let elapsed_ms = crate::duration::millis(began.elapsed());
     let text = format!("{file}: {bytes} bytes ({elapsed_ms} ms).");
-    Ok(Answer::new(Data { file, bytes, elapsed_ms }, vec![Block::Text(text)]))
+    Ok(CommandOutput::new(Data { file, bytes, elapsed_ms }, vec![Block::Text(text)]))
 }
 
 /// Has `quorate` look into a snapshot file, and prints what it says.
@@ -58,7 +58,7 @@ pub fn inspect(file: &Path, printer: Printer) -> Result<(), Failure> {
     }
     let data: serde_json::Value =
         serde_json::from_str(&said).map_err(|_| Failure::malformed("what quorate says of the snapshot"))?;
-    printer.answer(&Answer::new(data, Vec::new()))
+    printer.answer(&CommandOutput::new(data, Vec::new()))
 }
 
 /// The audit log in a snapshot file, an entry in JSON a line.

@@ -3,8 +3,8 @@
 use crate::command_line::SuspensionsVerb;
 use crate::exit::Failure;
 use crate::moment;
-use crate::render::{Answer, Block};
-use crate::resources::{self, Kind};
+use crate::render::{Block, CommandOutput};
+use crate::resources::{self, KindArg};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::suspensions_client::SuspensionsClient;
@@ -12,20 +12,20 @@ use proto::admin::{LiftSuspensionRequest, ListSuspensionsReply, ListSuspensionsR
 use serde::Serialize;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: SuspensionsVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: SuspensionsVerb) -> Result<CommandOutput, Failure> {
     match verb {
         SuspensionsVerb::List => list(session).await,
         SuspensionsVerb::Lift { id } => lift(session, id).await,
-        SuspensionsVerb::Rules(verb) => resources::run(session, Kind::Suspension, verb).await,
+        SuspensionsVerb::Rules(verb) => resources::run(session, KindArg::Suspension, verb).await,
     }
 }
 
-async fn list(session: &Session) -> Result<Answer, Failure> {
+async fn list(session: &Session) -> Result<CommandOutput, Failure> {
     let ask = async |channel| SuspensionsClient::new(channel).list(ListSuspensionsRequest {}).await;
     Ok(answer(session.client.read(ask).await?))
 }
 
-fn answer(reply: ListSuspensionsReply) -> Answer {
+fn answer(reply: ListSuspensionsReply) -> CommandOutput {
     #[derive(Serialize)]
     struct Data {
         id: u64,
@@ -56,10 +56,10 @@ fn answer(reply: ListSuspensionsReply) -> Answer {
     };
     let rows = suspensions.iter().map(row).collect();
     let columns = vec!["ID", "KIND", "CALLER", "RULE", "SINCE", "UNTIL"];
-    Answer::new(suspensions, vec![Block::Table(columns, rows, "no caller is suspended")])
+    CommandOutput::new(suspensions, vec![Block::Table(columns, rows, "no caller is suspended")])
 }
 
-async fn lift(session: &Session, id: u64) -> Result<Answer, Failure> {
+async fn lift(session: &Session, id: u64) -> Result<CommandOutput, Failure> {
     let result = session
         .client
         .write("quoratectl suspensions list", async |channel, write| {

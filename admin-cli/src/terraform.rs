@@ -9,7 +9,7 @@ mod secret;
 mod set;
 mod settings;
 
-use crate::client::{Client, Wishes};
+use crate::client::{AdminClient, WriteSettings};
 use crate::context::Context;
 use crate::exit::Failure;
 use crate::render::{Format, Printer};
@@ -24,7 +24,7 @@ use std::path::Path;
 use std::process::ExitCode;
 use std::time::Duration;
 use terraform::value::{get, is_known, text, texts, unknown, with};
-use terraform::{Answer, Ask, Attribute, Remark, SaidBy, Schemas, Value};
+use terraform::{Attribute, AttributeSource, ProviderDiagnostic, ProviderRequest, ProviderResponse, Schemas, Value};
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
@@ -46,14 +46,14 @@ const PROVIDER: &[Attribute] = &[
         name: "context",
         kind: "\"string\"",
         description: "A context file, or the name of one, as of `quoratectl --context`. Without it, $QUORATE_CONTEXT.",
-        said_by: SaidBy::ConfigurationMaybe,
+        said_by: AttributeSource::ConfigurationMaybe,
         is_sensitive: false,
     },
     Attribute {
         name: "endpoints",
         kind: "[\"list\",\"string\"]",
         description: "Asks these nodes (HOST:PORT) instead of the context's.",
-        said_by: SaidBy::ConfigurationMaybe,
+        said_by: AttributeSource::ConfigurationMaybe,
         is_sensitive: false,
     },
 ];
@@ -78,11 +78,13 @@ pub fn run() -> ExitCode {
     let (ask, questions) = mpsc::channel(QUESTIONS_MAX);
     let provider = Provider::default();
     let served = runtime.block_on(async {
-        let answering =
-            ReceiverStream::new(questions).for_each_concurrent(QUESTIONS_MAX, async |question: terraform::Question| {
+        let answering = ReceiverStream::new(questions).for_each_concurrent(
+            QUESTIONS_MAX,
+            async |question: terraform::ProviderCall| {
                 let (ask, answer) = question.split();
                 answer(provider.answer(ask).await);
-            });
+            },
+        );
         tokio::select! {
             served = terraform::serve(schemas(), ask) => served,
             () = answering => Ok(()),
@@ -121,29 +123,31 @@ struct Provider {
 }
 
 impl Provider {
-    async fn answer(&self, ask: Ask) -> Answer {
+    async fn answer(&self, ask: ProviderRequest) -> ProviderResponse {
         match ask {
-            Ask::Configure { config } => match self.configure(&config).await {
-                Ok(()) => Answer::state(Value::Nil),
+            ProviderRequest::Configure { config } => match self.configure(&config).await {
+                Ok(()) => ProviderResponse::state(Value::Nil),
                 Err(failure) => refused(Value::Nil, Vec::new(), failure),
             },
-            Ask::Read { kind, state, private } => {
+            ProviderRequest::Read { kind, state, private } => {
                 let read = self.read(&kind, &state, &private).await;
                 read.unwrap_or_else(|failure| refused(state, private, failure))
             }
-            Ask::Plan { proposed: Value::Nil, private, .. } => Answer::state(Value::Nil).keep(private),
-            Ask::Plan { kind, prior, proposed, private } => {
+            ProviderRequest::Plan { proposed: Value::Nil, private, .. } => {
+                ProviderResponse::state(Value::Nil).keep(private)
+            }
+            ProviderRequest::Plan { kind, prior, proposed, private } => {
                 let planned = self.plan(&kind, &prior, proposed, &private).await;
                 planned.unwrap_or_else(|failure| refused(prior, private, failure))
             }
-            Ask::Apply { kind, prior, planned, private } => {
+            ProviderRequest::Apply { kind, prior, planned, private } => {
                 let done = match planned {
-                    Value::Nil => self.delete(&kind, &prior).await.map(|()| Answer::state(Value::Nil)),
+                    Value::Nil => self.delete(&kind, &prior).await.map(|()| ProviderResponse::state(Value::Nil)),
                     planned => self.apply(&kind, &prior, planned).await,
                 };
                 done.unwrap_or_else(|failure| refused(prior, private, failure))
             }
-            Ask::Import { kind, id } => {
+            ProviderRequest::Import { kind, id } => {
                 let imported = self.import(&kind, &id).await;
                 imported.unwrap_or_else(|failure| refused(Value::Nil, Vec::new(), failure))
             }
@@ -163,7 +167,7 @@ impl Provider {
             chosen => Some(chosen.to_owned()),
         };
         let context = Context::load(chosen.as_deref())?;
-        let client = Client::new(&context, texts(config, "endpoints"), TIMEOUT, Wishes::default())?;
+        let client = AdminClient::new(&context, texts(config, "endpoints"), TIMEOUT, WriteSettings::default())?;
         let session = Session { client, context, printer: Printer::new(Format::Table), yes: true };
         renewal::renew_if_due(&session).await;
         // It is configured once.
@@ -177,7 +181,7 @@ impl Provider {
         Ok(session)
     }
 
-    async fn read(&self, kind: &str, state: &Value, private: &[u8]) -> Result<Answer, Failure> {
+    async fn read(&self, kind: &str, state: &Value, private: &[u8]) -> Result<ProviderResponse, Failure> {
         let session = self.session()?;
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => document::read(session, kind, state, private).await,
@@ -189,7 +193,13 @@ impl Provider {
         }
     }
 
-    async fn plan(&self, kind: &str, prior: &Value, proposed: Value, private: &[u8]) -> Result<Answer, Failure> {
+    async fn plan(
+        &self,
+        kind: &str,
+        prior: &Value,
+        proposed: Value,
+        private: &[u8],
+    ) -> Result<ProviderResponse, Failure> {
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => self.plan_document(kind, prior, proposed, private).await,
             ResourceType::Set => set::plan(self.session()?, prior, proposed).await,
@@ -205,13 +215,13 @@ impl Provider {
         }
     }
 
-    async fn apply(&self, kind: &str, prior: &Value, planned: Value) -> Result<Answer, Failure> {
+    async fn apply(&self, kind: &str, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
         let session = self.session()?;
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => document::apply(session, kind, planned).await,
             ResourceType::Set => set::apply(session, prior, planned).await,
             // Only what was imported is changed in place: by what the configuration says and the cluster does not tell.
-            ResourceType::Key | ResourceType::Operator if !prior.is_nil() => Ok(Answer::state(planned)),
+            ResourceType::Key | ResourceType::Operator if !prior.is_nil() => Ok(ProviderResponse::state(planned)),
             ResourceType::Key => key::create(session, planned).await,
             ResourceType::Operator => operator::create(session, planned).await,
             ResourceType::Secret => secret::set(session, planned).await,
@@ -242,7 +252,7 @@ impl Provider {
         }
     }
 
-    async fn import(&self, kind: &str, id: &str) -> Result<Answer, Failure> {
+    async fn import(&self, kind: &str, id: &str) -> Result<ProviderResponse, Failure> {
         let session = self.session()?;
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => document::import(session, kind, id).await,
@@ -256,8 +266,8 @@ impl Provider {
 }
 
 /// Plans a thing that is made once: whatever of it changes, it is made again.
-fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]) -> Answer {
-    let told = |attribute: &&Attribute| attribute.said_by != SaidBy::Provider;
+fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]) -> ProviderResponse {
+    let told = |attribute: &&Attribute| attribute.said_by != AttributeSource::Provider;
     let differs = |attribute: &&Attribute| {
         let before = get(prior, attribute.name);
         *before != *get(&proposed, attribute.name) && !(private == IMPORTED && before.is_nil())
@@ -267,9 +277,9 @@ fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]
         _ => attributes.iter().filter(told).filter(differs).map(|attribute| attribute.name).collect(),
     };
     let is_new = prior.is_nil() || !replace.is_empty();
-    let made = attributes.iter().filter(|attribute| is_new && attribute.said_by == SaidBy::Provider);
+    let made = attributes.iter().filter(|attribute| is_new && attribute.said_by == AttributeSource::Provider);
     let state = made.fold(proposed.clone(), |state, attribute| with(state, attribute.name, unknown()));
-    Answer { replace, ..Answer::state(state).keep(private) }
+    ProviderResponse { replace, ..ProviderResponse::state(state).keep(private) }
 }
 
 /// The state with what the cluster says of an attribute; what it does not say may be null or empty in a configuration.
@@ -279,20 +289,25 @@ fn told(state: Value, name: &str, value: Value) -> Value {
     if is_empty(&value) && is_empty(get(&state, name)) { state } else { with(state, name, value) }
 }
 
-fn refused(state: Value, private: Vec<u8>, failure: Failure) -> Answer {
-    let mut remarks: Vec<Remark> =
-        failure.places.iter().map(|place| Remark { is_error: true, ..remark(place) }).collect();
+fn refused(state: Value, private: Vec<u8>, failure: Failure) -> ProviderResponse {
+    let mut remarks: Vec<ProviderDiagnostic> =
+        failure.places.iter().map(|place| ProviderDiagnostic { is_error: true, ..remark(place) }).collect();
     if remarks.is_empty() {
-        remarks.push(Remark { is_error: true, summary: failure.message, detail: failure.hint, attribute: None });
+        remarks.push(ProviderDiagnostic {
+            is_error: true,
+            summary: failure.message,
+            detail: failure.hint,
+            attribute: None,
+        });
     }
-    Answer { remarks, ..Answer::state(state).keep(private) }
+    ProviderResponse { remarks, ..ProviderResponse::state(state).keep(private) }
 }
 
 /// A place in a resource, as a warning.
-fn remark(place: &proto::admin::Place) -> Remark {
+fn remark(place: &proto::admin::Place) -> ProviderDiagnostic {
     let summary = match place.field.as_str() {
         "" => place.message.clone(),
         field => format!("{field}: {}", place.message),
     };
-    Remark { is_error: false, summary, detail: String::new(), attribute: None }
+    ProviderDiagnostic { is_error: false, summary, detail: String::new(), attribute: None }
 }

@@ -7,16 +7,16 @@ mod screen;
 
 use crate::command_line::Top;
 use crate::exit::Failure;
-use crate::render::{Answer, Block, Format};
+use crate::render::{Block, CommandOutput, Format};
 use crate::session::Session;
-use picture::{Counted, Picture};
+use picture::{CounterInterval, Picture};
 use proto::admin::cluster_client::ClusterClient;
 use proto::admin::traffic_client::TrafficClient;
 use proto::admin::upstreams_client::UpstreamsClient;
 use proto::admin::{
     StatusReply, StatusRequest, TrafficReply, TrafficRequest, UpstreamHealthReply, UpstreamHealthRequest,
 };
-use screen::{Pressed, Screen};
+use screen::{Screen, UserInput};
 use std::io::{self, IsTerminal};
 use std::time::Duration;
 use tokio::time::Instant;
@@ -33,7 +33,7 @@ const BUCKETS: u32 = 50;
 const WIDTH: u16 = 120;
 
 /// One look at the cluster.
-struct Look {
+struct ClusterSample {
     status: StatusReply,
     traffic: TrafficReply,
     health: UpstreamHealthReply,
@@ -55,19 +55,19 @@ async fn once(session: &Session) -> Result<(), Failure> {
     let width = screen::size().map_or(WIDTH, |(width, _)| width);
     let lines = frame::lines(&picture, usize::from(width), usize::MAX);
     let text = lines.iter().map(|line| format!("{}\n", line.text.trim_end())).collect();
-    session.printer.answer(&Answer::new(picture, vec![Block::Text(text)]))
+    session.printer.answer(&CommandOutput::new(picture, vec![Block::Text(text)]))
 }
 
 async fn live(session: &Session, interval: Duration) -> Result<(), Failure> {
     let mut screen = Screen::open()?;
-    let (mut before, mut shown): (Option<Look>, Option<Picture>) = (None, None);
+    let (mut before, mut shown): (Option<ClusterSample>, Option<Picture>) = (None, None);
     let mut proved = true;
     loop {
         let looked = tokio::select! {
             looked = look(session, &mut proved) => looked,
             pressed = screen.pressed() => match pressed {
-                Pressed::Quit => return Ok(()),
-                Pressed::Other => continue,
+                UserInput::Quit => return Ok(()),
+                UserInput::Other => continue,
             },
         };
         let trouble = match looked {
@@ -83,9 +83,9 @@ async fn live(session: &Session, interval: Duration) -> Result<(), Failure> {
         loop {
             screen.draw(|width, height| frame::live(shown.as_ref(), trouble.as_deref(), width, height))?;
             match tokio::time::timeout_at(next, screen.pressed()).await {
-                Ok(Pressed::Quit) => return Ok(()),
+                Ok(UserInput::Quit) => return Ok(()),
                 // The size may be another one.
-                Ok(Pressed::Other) => {}
+                Ok(UserInput::Other) => {}
                 Err(_) => break,
             }
         }
@@ -94,7 +94,7 @@ async fn live(session: &Session, interval: Duration) -> Result<(), Failure> {
 
 /// Asks one node for everything, over one connection. Without a majority no node can prove that it is one of the cluster, and that is
 /// when people look: then the first that answers is believed, until there is a leader again.
-async fn look(session: &Session, proved: &mut bool) -> Result<Look, Failure> {
+async fn look(session: &Session, proved: &mut bool) -> Result<ClusterSample, Failure> {
     session.client.restart();
     if *proved {
         match session.client.read(ask).await {
@@ -107,7 +107,7 @@ async fn look(session: &Session, proved: &mut bool) -> Result<Look, Failure> {
     Ok(look)
 }
 
-async fn ask(channel: Channel) -> Result<Response<Look>, Status> {
+async fn ask(channel: Channel) -> Result<Response<ClusterSample>, Status> {
     let request = TrafficRequest { metrics: picture::METRICS.map(str::to_owned).to_vec(), buckets: BUCKETS };
     let (mut cluster, mut traffic, mut upstreams) =
         (ClusterClient::new(channel.clone()), TrafficClient::new(channel.clone()), UpstreamsClient::new(channel));
@@ -119,7 +119,7 @@ async fn ask(channel: Channel) -> Result<Response<Look>, Status> {
     // Who leads and who answers is worth showing alone.
     let traffic = traffic.map(Response::into_inner).unwrap_or_default();
     let health = health.map(Response::into_inner).unwrap_or_default();
-    Ok(Response::new(Look { status: status?.into_inner(), traffic, health, at: Instant::now() }))
+    Ok(Response::new(ClusterSample { status: status?.into_inner(), traffic, health, at: Instant::now() }))
 }
 
 fn within<T>(message: T) -> Request<T> {
@@ -128,10 +128,10 @@ fn within<T>(message: T) -> Request<T> {
     request
 }
 
-impl Look {
+impl ClusterSample {
     fn picture(&self, before: &Self) -> Picture {
         let seconds = self.at.duration_since(before.at).as_secs_f64();
-        let counted = Counted { now: &self.traffic, before: &before.traffic, seconds };
+        let counted = CounterInterval { now: &self.traffic, before: &before.traffic, seconds };
         Picture::new(&self.status, &counted, &self.health)
     }
 }

@@ -2,8 +2,8 @@
 
 use crate::command_line::UpstreamsVerb;
 use crate::exit::Failure;
-use crate::render::{Answer, Block};
-use crate::resources::{self, Kind};
+use crate::render::{Block, CommandOutput};
+use crate::resources::{self, KindArg};
 use crate::session::Session;
 use proto::admin::upstreams_client::UpstreamsClient;
 use proto::admin::{TargetHealth, UpstreamHealthReply, UpstreamHealthRequest, UpstreamLoad};
@@ -12,9 +12,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 /// Does one of its verbs.
-pub async fn run(session: &Session, verb: UpstreamsVerb) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, verb: UpstreamsVerb) -> Result<CommandOutput, Failure> {
     match verb {
-        UpstreamsVerb::Resource(verb) => resources::run(session, Kind::Upstream, verb).await,
+        UpstreamsVerb::Resource(verb) => resources::run(session, KindArg::Upstream, verb).await,
         UpstreamsVerb::Health { name } => health(session, name.as_deref()).await,
     }
 }
@@ -47,13 +47,13 @@ struct LoadData {
     refused: u64,
 }
 
-async fn health(session: &Session, name: Option<&str>) -> Result<Answer, Failure> {
+async fn health(session: &Session, name: Option<&str>) -> Result<CommandOutput, Failure> {
     let ask = async |channel| UpstreamsClient::new(channel).health(UpstreamHealthRequest {}).await;
     let reply = session.client.read(ask).await?;
     Ok(answer(&reply, name))
 }
 
-fn answer(reply: &UpstreamHealthReply, name: Option<&str>) -> Answer {
+fn answer(reply: &UpstreamHealthReply, name: Option<&str>) -> CommandOutput {
     let mut targets: BTreeMap<(&str, &str), Vec<SeenData>> = BTreeMap::new();
     for node in &reply.nodes {
         for target in node.targets.iter().filter(|target| name.is_none_or(|name| target.upstream == name)) {
@@ -86,7 +86,7 @@ fn answer(reply: &UpstreamHealthReply, name: Option<&str>) -> Answer {
         .into_iter()
         .map(|((upstream, target), nodes)| TargetData { upstream: upstream.into(), target: target.into(), nodes })
         .collect();
-    Answer::new(data, blocks)
+    CommandOutput::new(data, blocks)
 }
 
 /// What the nodes let those upstreams have that do not get all that comes.

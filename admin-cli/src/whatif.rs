@@ -2,14 +2,14 @@
 
 use crate::duration;
 use crate::exit::Failure;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use proto::admin::cluster_client::ClusterClient;
 use proto::admin::{LostTokens, NodeStatus, StatusRequest, WhatIfReply, WhatIfRequest};
 use serde::Serialize;
 
 #[derive(Serialize)]
-struct Data {
+struct WhatIfData {
     lost: Vec<String>,
     isolated: Vec<String>,
     writes: bool,
@@ -18,11 +18,11 @@ struct Data {
     voters_left: u32,
     writes_pause_ms: u64,
     lease_ms: u64,
-    limits: Vec<LimitData>,
+    limits: Vec<AffectedLimitData>,
 }
 
 #[derive(Serialize)]
-struct LimitData {
+struct AffectedLimitData {
     limit: String,
     buckets: u64,
     tokens: u64,
@@ -32,7 +32,7 @@ struct LimitData {
 }
 
 /// Asks, and says it in words and numbers.
-pub async fn run(session: &Session, lose: Vec<String>) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, lose: Vec<String>) -> Result<CommandOutput, Failure> {
     let request = WhatIfRequest { lose };
     let ask = async |channel| ClusterClient::new(channel).what_if(request.clone()).await;
     let reply = session.client.read(ask).await?;
@@ -50,7 +50,7 @@ pub async fn run(session: &Session, lose: Vec<String>) -> Result<Answer, Failure
     if reply.limits_left_out {
         notices.push("there are too many buckets to look at all of them: limits may lose more".to_owned());
     }
-    let data = Data {
+    let data = WhatIfData {
         lost: names(&nodes, &reply.lost),
         isolated: names(&nodes, &reply.isolated),
         writes: reply.leader != 0,
@@ -62,7 +62,7 @@ pub async fn run(session: &Session, lose: Vec<String>) -> Result<Answer, Failure
         limits: reply
             .limits
             .into_iter()
-            .map(|lost| LimitData {
+            .map(|lost| AffectedLimitData {
                 limit: lost.limit,
                 buckets: lost.buckets,
                 tokens: lost.tokens,
@@ -72,7 +72,7 @@ pub async fn run(session: &Session, lose: Vec<String>) -> Result<Answer, Failure
             })
             .collect(),
     };
-    Ok(Answer::new(data, vec![Block::Pairs(pairs), table]).with_notices(notices))
+    Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), table]).with_notices(notices))
 }
 
 fn sentences(reply: &WhatIfReply, nodes: &[NodeStatus]) -> Vec<(&'static str, String)> {

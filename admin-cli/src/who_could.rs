@@ -3,14 +3,14 @@
 use crate::command_line::AuditWhoCould;
 use crate::exit::Failure;
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use proto::admin::audit_client::AuditClient;
 use proto::admin::{RouteCaller, TokenRole, WhoCouldReply, WhoCouldRequest};
 use serde::Serialize;
 
 #[derive(Serialize)]
-struct Data {
+struct WhoCouldData {
     route: String,
     at: Option<String>,
     /// Every client could, without a credential.
@@ -40,7 +40,7 @@ struct TokenData {
 }
 
 /// Asks the cluster.
-pub async fn run(session: &Session, question: AuditWhoCould) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, question: AuditWhoCould) -> Result<CommandOutput, Failure> {
     let AuditWhoCould { at, route } = question;
     let request = WhoCouldRequest { route: route.clone(), at_ms: at };
     session.client.restart();
@@ -49,7 +49,7 @@ pub async fn run(session: &Session, question: AuditWhoCould) -> Result<Answer, F
         client.clone().who_could(request.clone()).await
     };
     let WhoCouldReply { open, callers, tokens, notes } = session.client.read(ask).await?;
-    let data = Data {
+    let data = WhoCouldData {
         route,
         at: moment::text(at),
         open,
@@ -58,10 +58,10 @@ pub async fn run(session: &Session, question: AuditWhoCould) -> Result<Answer, F
         notes: notes.clone(),
     };
     let people = data.people();
-    Ok(Answer::new(data, people).with_notices(notes))
+    Ok(CommandOutput::new(data, people).with_notices(notes))
 }
 
-impl Data {
+impl WhoCouldData {
     fn people(&self) -> Vec<Block> {
         if self.open {
             return vec![Block::Text(format!("Every client could call {}: it asked for no credential.", self.route))];

@@ -1,7 +1,7 @@
 //! What every write answers with: the revision, what each node said about it, and how long it took.
 
 use crate::exit::Failure;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use proto::admin::WriteResult;
 use serde::Serialize;
 
@@ -77,10 +77,10 @@ impl Written {
     }
 
     /// The whole answer of a write that has nothing else to say.
-    pub fn answer(self, done: impl Into<String>) -> Answer {
+    pub fn answer(self, done: impl Into<String>) -> CommandOutput {
         let people = vec![Block::Text(done.into()), Block::Text(self.sentence())];
         let notices = self.notices();
-        Answer::new(self, people).with_notices(notices)
+        CommandOutput::new(self, people).with_notices(notices)
     }
 }
 

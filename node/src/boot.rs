@@ -32,13 +32,13 @@ use crate::{
 use clock::SystemClock;
 use connections::raise_file_limit;
 use console::{Console, ConsoleTls};
-use departure::Membership;
+use departure::FinalMembership;
 use gateway::listen::{CertificateError, server_config};
 use gateway_settings::{NodeClock, gateway_settings};
 use machine::{Outcome, command::Initialize};
 use pki::{
     PkiError, authority,
-    certificate::{Speaker, speaker},
+    certificate::{CertificateSubject, speaker},
     dial::dialer,
     enrol::{
         Registrar, endorse,
@@ -60,7 +60,7 @@ use proto::{
     peer::{key_uses_server::KeyUsesServer, stored_answers_server::StoredAnswersServer, targets_server::TargetsServer},
 };
 use publishing::Publishing;
-use signals::{Ending, Signals};
+use signals::{ShutdownReason, Signals};
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -72,7 +72,7 @@ use tonic::service::Routes;
 
 /// How a node is to be run.
 #[derive(Clone, Debug)]
-pub struct Running {
+pub struct RunOptions {
     /// How to join first, if the data directory is new.
     pub join: Option<Join>,
     /// Stop when standard input ends.
@@ -151,7 +151,7 @@ pub enum BootError {
 ///
 /// # Errors
 /// [`BootError`]: it could not start, or something of this machine has failed.
-pub async fn run(settings: NodeConfig, running: Running) -> Result<(), BootError> {
+pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootError> {
     let recorder = ops::start_metrics();
     raise_file_limit();
     let mut signals = Signals::receive(running.stop_with_stdin).map_err(BootError::Signals)?;
@@ -233,12 +233,12 @@ pub async fn run(settings: NodeConfig, running: Running) -> Result<(), BootError
             return Err(error);
         }
         // The gateway has not started, so there are no clients to wait for.
-        Err(Ending::Told { .. }) => (None, Ending::Told { in_a_hurry: true }),
+        Err(ShutdownReason::Told { .. }) => (None, ShutdownReason::Told { in_a_hurry: true }),
         Err(ended) => (None, ended),
     };
     condition.drains();
     systemd::stopping();
-    let was_away = ended == Ending::Removed && gateway.is_none();
+    let was_away = ended == ShutdownReason::Removed && gateway.is_none();
     let ended = tokio::select! {
         ended = end(&settings, ended, gateway, &raft, port) => ended,
         () = signals.again() => {
@@ -253,7 +253,7 @@ pub async fn run(settings: NodeConfig, running: Running) -> Result<(), BootError
 }
 
 /// What is known to be good before anything listens.
-struct Prepared {
+struct BootInputs {
     directory: Directory,
     identity: NodeIdentity,
     first_entry: Option<Initialize>,
@@ -262,7 +262,7 @@ struct Prepared {
     firewall: Option<Arc<firewall::FirewallRules>>,
 }
 
-impl Prepared {
+impl BootInputs {
     /// What the console is served with; nothing where only this machine reaches it.
     fn console_tls(&self, settings: &NodeConfig) -> Result<Option<ConsoleTls>, BootError> {
         let Some(listener) = settings.console.as_ref().filter(|listener| !listener.bind.ip().is_loopback()) else {
@@ -280,7 +280,7 @@ impl Prepared {
 }
 
 /// Opens the data directory and reads all keys. If the directory is new and `join` says how, joins the cluster first.
-async fn prepare(settings: &NodeConfig, join: Option<&Join>) -> Result<Prepared, BootError> {
+async fn prepare(settings: &NodeConfig, join: Option<&Join>) -> Result<BootInputs, BootError> {
     let firewall = settings.gateway.firewall_rules.as_deref().map(firewall_rules).transpose()?.map(Arc::new);
     let directory = Directory::open(settings)?;
     directory.refuse_if_pending()?;
@@ -295,7 +295,7 @@ async fn prepare(settings: &NodeConfig, join: Option<&Join>) -> Result<Prepared,
     let first_entry = directory.first_entry()?;
     let trust = load_trust(&directory, &identity, SystemClock)?;
     let certificates = settings.gateway.tls.as_ref().map(open_certificates).transpose()?;
-    Ok(Prepared { directory, identity, first_entry, trust, certificates, firewall })
+    Ok(BootInputs { directory, identity, first_entry, trust, certificates, firewall })
 }
 
 /// Reads the files of the HTTPS listener. What can be used of them is served: one bad file must not take the other names
@@ -369,13 +369,13 @@ struct Consensus {
 
 async fn begin_consensus(
     settings: &NodeConfig,
-    prepared: &Prepared,
+    prepared: &BootInputs,
     timing: raft::Timing,
     publishing: &Publishing,
     condition: &Arc<ops::Condition>,
     listener: TcpListener,
 ) -> Result<Consensus, BootError> {
-    let Prepared { directory, identity, trust, .. } = prepared;
+    let BootInputs { directory, identity, trust, .. } = prepared;
     let keys = MemberKeys::told(&identity.peers, identity.peers_revision);
     let dial = dialer(trust.clone(), keys.clone(), timing.dial);
     let raft = raft::start(raft::Start {
@@ -471,13 +471,13 @@ pub(crate) fn routes(
 /// Takes part in the cluster, and once everything that was acknowledged is known here, takes requests.
 async fn begin_serving(
     settings: &NodeConfig,
-    prepared: &Prepared,
+    prepared: &BootInputs,
     registrar: &Registrar,
     publishing: &Publishing,
     unknown_key: Arc<Notify>,
     traces: Option<gateway::TraceOptions>,
 ) -> Result<gateway::GatewayHandle, BootError> {
-    let Prepared { directory, identity, first_entry, certificates, firewall, .. } = prepared;
+    let BootInputs { directory, identity, first_entry, certificates, firewall, .. } = prepared;
     let raft = registrar.raft();
     begin_cluster(raft, directory, identity, first_entry.as_ref()).await?;
     catch_up(raft).await;
@@ -506,15 +506,15 @@ async fn begin_serving(
 /// Stops the node in order: load balancers stop sending requests, then those in flight finish, then consensus stops.
 async fn end(
     settings: &NodeConfig,
-    ended: Ending,
+    ended: ShutdownReason,
     gateway: Option<gateway::GatewayHandle>,
     raft: &raft::Handle,
     port: ClusterPort,
-) -> Result<Membership, BootError> {
+) -> Result<FinalMembership, BootError> {
     let (delay, timeout, is_hurried) = match &ended {
-        Ending::Told { in_a_hurry: false } => (settings.drain_delay, settings.drain_timeout, false),
-        Ending::Told { in_a_hurry: true } | Ending::Removed => (Duration::ZERO, HURRY, true),
-        Ending::Failed(reason) => return Err(BootError::Failed(reason.clone())),
+        ShutdownReason::Told { in_a_hurry: false } => (settings.drain_delay, settings.drain_timeout, false),
+        ShutdownReason::Told { in_a_hurry: true } | ShutdownReason::Removed => (Duration::ZERO, HURRY, true),
+        ShutdownReason::Failed(reason) => return Err(BootError::Failed(reason.clone())),
     };
     tracing::info!(?ended, "the node is stopping");
     // Early, so that the cluster goes on while this node finishes what it has. Otherwise `stop` sees to it.
@@ -552,7 +552,7 @@ fn load_trust(directory: &Directory, identity: &NodeIdentity, clock: SystemClock
     let certificate = store
         .node()?
         .ok_or_else(|| mixed("pki/node.pem, its certificate, is missing: the node must join again".to_owned()))?;
-    let own = Speaker::Node { cluster: identity.cluster, id: identity.node };
+    let own = CertificateSubject::Node { cluster: identity.cluster, id: identity.node };
     if speaker(&certificate.leaf) != Some(own) {
         return Err(mixed(format!(
             "pki/node.pem is not the certificate of node {} of cluster {}: it is damaged, or the directory was put together from \

@@ -38,7 +38,7 @@ pub struct Canary {
 
 /// What a node makes of an entry.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Seen {
+pub(crate) struct CanaryObservation {
     /// The entry by whose state its gateway decides; 0 if it does not run.
     pub(crate) decides_by: u64,
     /// Of the state behind the entry that was asked for, if the node still knows.
@@ -51,15 +51,15 @@ impl Canary {
     }
 
     /// What this node makes of an entry.
-    pub(crate) async fn own(&self, index: u64) -> Seen {
+    pub(crate) async fn own(&self, index: u64) -> CanaryObservation {
         let decides_by = self.gateway.get().map_or(0, GatewayHandle::decides_by);
         let raft = self.registrar.raft().clone();
         let digest = tokio::task::spawn_blocking(move || raft.proof(index)).await;
-        Seen { decides_by, digest: digest.ok().and_then(Result::ok).flatten() }
+        CanaryObservation { decides_by, digest: digest.ok().and_then(Result::ok).flatten() }
     }
 
     /// The same of another node; nothing if it does not answer.
-    async fn of(&self, member: &Member, index: u64) -> Option<Seen> {
+    async fn of(&self, member: &Member, index: u64) -> Option<CanaryObservation> {
         if member.id == self.registrar.node {
             return Some(self.own(index).await);
         }
@@ -68,7 +68,7 @@ impl Canary {
             TargetsClient::new(channel).look(LookRequest { canary: index, ..LookRequest::default() }).await
         };
         let reply = timeout(PATIENCE, asking).await.ok()?.ok()?.into_inner();
-        Some(Seen { decides_by: reply.decides_by, digest: Digest::try_from(&*reply.state_digest).ok() })
+        Some(CanaryObservation { decides_by: reply.decides_by, digest: Digest::try_from(&*reply.state_digest).ok() })
     }
 
     /// Writes an entry a minute while this node leads. Ends when it is aborted.
@@ -121,7 +121,7 @@ impl Canary {
         let index = written.index;
         let view = self.registrar.raft().view();
         let asked = view.registry.members.values().map(async |member| (member, self.of(member, index).await));
-        let seen: Vec<(&Arc<Member>, Seen)> =
+        let seen: Vec<(&Arc<Member>, CanaryObservation)> =
             join_all(asked).await.into_iter().filter_map(|(member, seen)| Some((member, seen?))).collect();
         let digests: Vec<(&str, Digest)> =
             seen.iter().filter_map(|(member, seen)| Some((member.name.as_str(), seen.digest?))).collect();

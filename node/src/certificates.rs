@@ -18,7 +18,7 @@ use machine::{
     secret::{self, StoredSecret},
 };
 use metrics::{counter, gauge};
-use order::{Authority, OrderError, PendingOrder};
+use order::{AcmeDirectory, OrderError, PendingOrder};
 use pki::{certificate, enrol::Registrar, sha256};
 use raft::{Fence, RaftRole};
 use renewal::{CertificateLife, RenewalWindow};
@@ -58,7 +58,7 @@ pub(crate) struct CertificateOrders {
     registrar: Registrar,
     fetcher: Fetcher,
     /// Certificates that are there, by name.
-    known: HashMap<Name, Known>,
+    known: HashMap<Name, ManagedCertificate>,
     /// The state in which nothing was due, and until when that holds.
     looked: Option<(Arc<View>, Instant)>,
     /// Those whose failures this node shows in its metrics.
@@ -66,7 +66,7 @@ pub(crate) struct CertificateOrders {
 }
 
 /// A certificate that is there, as the leader knows it.
-struct Known {
+struct ManagedCertificate {
     /// The revision of its secret.
     revision: u64,
     /// None while its secret cannot be opened, since then.
@@ -213,7 +213,7 @@ impl CertificateOrders {
                 };
                 let issued = opened.and_then(|secret| Issued::read(&IssuedCertificate::read(&secret)?));
                 let since = before.and_then(|known| known.issued.err()).unwrap_or_else(Instant::now);
-                Known { revision: kept.revision, issued: issued.ok_or(since) }
+                ManagedCertificate { revision: kept.revision, issued: issued.ok_or(since) }
             }
         };
         self.known.insert(name.clone(), known);
@@ -224,7 +224,7 @@ impl CertificateOrders {
         let Some(leaf) = self.issued(name).map(|issued| issued.leaf.clone()) else { return };
         let suggestion = async {
             let credentials = self.open(view, &account_secret(order)?).await?;
-            let account = Authority::new(self.fetcher, order).account(&credentials).await.ok()?;
+            let account = AcmeDirectory::new(self.fetcher, order).account(&credentials).await.ok()?;
             order::suggested_window(&account, &leaf).await
         };
         let suggestion = suggestion.await;
@@ -239,7 +239,7 @@ impl CertificateOrders {
 
     /// Orders a certificate and stores it. The error comes with how long the authority does not want to be asked again.
     async fn order(&self, due: &DueOrder) -> Result<(), (OrderError, Duration)> {
-        let authority = Authority::new(self.fetcher, &due.order);
+        let authority = AcmeDirectory::new(self.fetcher, &due.order);
         let ordering = async {
             let account = self.account(&authority, &due.order, false).await?;
             let placed = PendingOrder::place(&account, &due.order, due.replaces.as_ref()).await;
@@ -262,7 +262,7 @@ impl CertificateOrders {
     /// The cluster's account at an authority. It is made if there is none, or none that the authority knows.
     async fn account(
         &self,
-        authority: &Authority,
+        authority: &AcmeDirectory,
         order: &CertificateOrder,
         again: bool,
     ) -> Result<Account, OrderError> {

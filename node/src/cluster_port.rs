@@ -11,7 +11,7 @@ mod tests;
 pub use gate::Gate;
 
 use connections::ConnectionState;
-use pki::{certificate::Speaker, trust::Trust};
+use pki::{certificate::CertificateSubject, trust::Trust};
 use rustls_pki_types::CertificateDer;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
 use tokio::{
@@ -54,7 +54,7 @@ impl ConnectedPeer {
 #[derive(Clone, Debug)]
 pub struct PeerCertificate {
     /// Whom it names; `None` for neither a node nor an operator.
-    pub speaker: Option<Speaker>,
+    pub speaker: Option<CertificateSubject>,
     /// SHA-256 of its DER.
     pub sha256: [u8; 32],
     /// The DER of its public key.
@@ -83,7 +83,8 @@ impl ClusterPort {
         let (stop, stopped) = watch::channel(false);
         let (http2, incoming_http2) = mpsc::channel(16);
         let (any, incoming) = mpsc::channel(16);
-        let accepting = tokio::spawn(accept::accept(listener, trust, accept::Ready { http2, any }, stopped.clone()));
+        let accepting =
+            tokio::spawn(accept::accept(listener, trust, accept::AcceptedSender { http2, any }, stopped.clone()));
         let serving = tokio::spawn(async move {
             let server = Server::builder()
                 .layer(gate.json_api())

@@ -9,25 +9,25 @@ use units::Span;
 /// An API gateway whose nodes agree.
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = env!("QUORATE_VERSION"), max_term_width = 120)]
-pub struct CommandLine {
+pub struct NodeCommandLine {
     /// What to do.
     #[command(subcommand)]
-    pub command: Command,
+    pub command: NodeCommand,
 }
 
 /// What to do.
 #[derive(Debug, Subcommand)]
-pub enum Command {
+pub enum NodeCommand {
     /// Start a whole cluster on this machine, to try things out.
     Dev(Dev),
     /// Prepare the data directory of a new cluster's first node, and print a join token for the second.
     Init(Box<Init>),
     /// Prepare the data directory of a node that joins a cluster.
-    Join(Box<Join>),
+    Join(Box<JoinArgs>),
     /// Run a node.
-    Run(Box<Run>),
+    Run(Box<RunArgs>),
     /// Say whether a file of node settings, or a resource file, is in order.
-    Check(Check),
+    Check(CheckArgs),
     /// Turn the configuration of another gateway into a resource file.
     Import(import::command::ImportOptions),
     /// Renew the node's certificate, where certificates are signed outside.
@@ -37,15 +37,15 @@ pub enum Command {
     Recover(Box<Recover>),
     /// Look at backups, and restore them.
     #[command(subcommand)]
-    Snapshot(SnapshotVerb),
+    Snapshot(LocalSnapshotVerb),
     /// Make an operator on the machine of a node that votes, when no other admin is left.
     #[command(subcommand)]
-    Operators(OperatorsVerb),
+    Operators(LocalOperatorsVerb),
 }
 
 /// `quorate operators`.
 #[derive(Clone, Debug, Subcommand)]
-pub enum OperatorsVerb {
+pub enum LocalOperatorsVerb {
     /// Make an operator through the node that runs here. The audit log says that the node did it.
     Create {
         /// Its name; it must be new.
@@ -163,13 +163,13 @@ pub struct Init {
 
 /// `quorate join`.
 #[derive(Clone, Debug, Args)]
-pub struct Join {
+pub struct JoinArgs {
     /// A file of node settings.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// How to join.
     #[command(flatten)]
-    pub joining: Joining,
+    pub joining: JoinOptions,
     /// Where certificates are signed outside: get a number in the cluster, and write the request to sign into this file.
     #[arg(long, value_name = "FILE")]
     pub csr_out: Option<PathBuf>,
@@ -186,7 +186,7 @@ pub struct Join {
 
 /// How to join a cluster.
 #[derive(Clone, Debug, Default, Args)]
-pub struct Joining {
+pub struct JoinOptions {
     /// The cluster listener of a node of the cluster; may be given several times. A node that has joined asks there too, if it
     /// finds no leader where the members were before.
     #[arg(long = "peer", env = "QUORATE_JOIN_PEER", value_delimiter = ',', value_name = "HOST:PORT")]
@@ -207,13 +207,13 @@ pub struct Joining {
 
 /// `quorate run`.
 #[derive(Clone, Debug, Args)]
-pub struct Run {
+pub struct RunArgs {
     /// A file of node settings.
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
     /// How to join first, if the data directory is new.
     #[command(flatten)]
-    pub joining: Joining,
+    pub joining: JoinOptions,
     /// Stop when standard input ends: how `quorate dev` makes sure that no node outlives it.
     #[arg(long, hide = true)]
     pub stop_with_stdin: bool,
@@ -227,7 +227,7 @@ pub struct Run {
 
 /// `quorate check`.
 #[derive(Clone, Debug, Args)]
-pub struct Check {
+pub struct CheckArgs {
     /// Node settings (TOML) or a resource file (YAML or JSON).
     pub file: PathBuf,
 }
@@ -280,7 +280,7 @@ pub struct Recover {
 
 /// `quorate snapshot`.
 #[derive(Clone, Debug, Subcommand)]
-pub enum SnapshotVerb {
+pub enum LocalSnapshotVerb {
     /// Say what a snapshot file holds, and whether it is whole. Reads all of it; exit code 1 if it is damaged.
     Inspect {
         /// The snapshot file.
@@ -295,12 +295,12 @@ pub enum SnapshotVerb {
         file: PathBuf,
     },
     /// Make the first node of a new cluster from a snapshot file, in an empty data directory.
-    Restore(Box<Restore>),
+    Restore(Box<RestoreArgs>),
 }
 
 /// `quorate snapshot restore`.
 #[derive(Clone, Debug, Args)]
-pub struct Restore {
+pub struct RestoreArgs {
     /// The snapshot file.
     pub file: PathBuf,
     /// A file of node settings.
@@ -350,13 +350,13 @@ mod tests {
 
     #[test]
     fn the_command_line_is_sound() {
-        CommandLine::command().debug_assert();
+        NodeCommandLine::command().debug_assert();
     }
 
     /// Every setting of the file is also a flag and an environment variable, by one rule.
     #[test]
     fn settings_have_the_same_name_everywhere() {
-        let command = CommandLine::command();
+        let command = NodeCommandLine::command();
         let run = command.find_subcommand("run").unwrap();
         let mut settings = 0;
         for argument in run

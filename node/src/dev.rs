@@ -23,11 +23,11 @@ use crate::{
     config::{LogOutputSettings, value::LogFormat},
     logging,
 };
-use children::{Children, Event};
+use children::{ChildExit, Children};
 use clock::SystemClock;
-use home::{Home, Layout};
-use operator::Operator;
-use ready::Ready;
+use home::{DevDirectory, Layout};
+use operator::DevOperator;
+use ready::ReadyFile;
 use std::{
     net::SocketAddr,
     path::{Path, PathBuf},
@@ -100,7 +100,7 @@ pub async fn run(options: &command_line::Dev) -> Result<(), DevError> {
             "--no-echo leaves the example without an upstream: give --upstream URL or --config FILE".to_owned(),
         ));
     }
-    let (home, layout) = Home::open(options)?;
+    let (home, layout) = DevDirectory::open(options)?;
     let mut children = Children::new(&home)?;
     let ran = tokio::select! {
         ran = serve(options, &home, layout, &mut children) => ran,
@@ -129,7 +129,7 @@ async fn told_to_stop() -> Result<(), DevError> {
 /// Brings everything up, tells so, and then looks after the nodes.
 async fn serve(
     options: &command_line::Dev,
-    home: &Home,
+    home: &DevDirectory,
     layout: Option<Layout>,
     children: &mut Children,
 ) -> Result<(), DevError> {
@@ -177,7 +177,7 @@ async fn serve(
     }
     operator.wait_until_whole(layout.nodes.len(), layout.voters(), START_TIMEOUT).await?;
 
-    let mut ready = Ready::new(home, &layout, children, &api_key, options.config.is_none());
+    let mut ready = ReadyFile::new(home, &layout, children, &api_key, options.config.is_none());
     if let Some(file) = &options.ready_file {
         ready.write(file)?;
     }
@@ -188,14 +188,14 @@ async fn serve(
 }
 
 /// Makes a new cluster: node 1 by `init`, the others by `join`.
-async fn begin(home: &Home, layout: &Layout, children: &mut Children) -> Result<Operator, DevError> {
+async fn begin(home: &DevDirectory, layout: &Layout, children: &mut Children) -> Result<DevOperator, DevError> {
     let context = home.context_folder();
     let context_argument = context.display().to_string();
     children.perform(1, &["init", "--operator", "dev", "--context-dir", &context_argument]).await?;
     home.issue_gateway_certificate(SystemClock)?;
     children.start(1)?;
     children.wait_ready(layout, 1, START_TIMEOUT).await?;
-    let operator = Operator::of(home, layout)?;
+    let operator = DevOperator::of(home, layout)?;
     for node in layout.nodes.iter().skip(1) {
         let token = operator.join_token().await?;
         let token_file = home.write_token(&token)?;
@@ -210,11 +210,11 @@ async fn begin(home: &Home, layout: &Layout, children: &mut Children) -> Result<
     }
     // The context that init wrote knows of the first node alone.
     home.write_context(layout)?;
-    Operator::of(home, layout)
+    DevOperator::of(home, layout)
 }
 
 /// Starts the nodes of a cluster that was there before.
-async fn resume(home: &Home, layout: &Layout, children: &mut Children) -> Result<Operator, DevError> {
+async fn resume(home: &DevDirectory, layout: &Layout, children: &mut Children) -> Result<DevOperator, DevError> {
     home.issue_gateway_certificate(SystemClock)?;
     for node in &layout.nodes {
         children.start(node.id)?;
@@ -222,26 +222,26 @@ async fn resume(home: &Home, layout: &Layout, children: &mut Children) -> Result
     for node in &layout.nodes {
         children.wait_ready(layout, node.id, START_TIMEOUT).await?;
     }
-    Operator::of(home, layout)
+    DevOperator::of(home, layout)
 }
 
 /// Says when a node's process ends, and starts it again if that was asked for. Ends when none is left.
 async fn look_after(
     options: &command_line::Dev,
-    home: &Home,
+    home: &DevDirectory,
     layout: &Layout,
     children: &mut Children,
-    ready: &mut Ready,
+    ready: &mut ReadyFile,
 ) -> Result<(), DevError> {
     loop {
-        let Event { node, status } = children.next_end().await;
+        let ChildExit { node, status } = children.next_end().await;
         say(&format!("Node {node} has ended ({status}).\n"));
         if options.restart {
             tokio::time::sleep(RESTART_PAUSE).await;
             children.start(node)?;
             say(&format!("Node {node} is started again (process {}).\n", children.pid(node).unwrap_or_default()));
             if let Some(file) = &options.ready_file {
-                *ready = Ready::new(home, layout, children, ready.api_key(), options.config.is_none());
+                *ready = ReadyFile::new(home, layout, children, ready.api_key(), options.config.is_none());
                 ready.write(file)?;
             }
         } else if children.is_empty() {

@@ -214,7 +214,7 @@ pub(crate) fn begin(
         directory,
         settings,
         new,
-        &Beginning {
+        &InitialState {
             identity: NodeIdentity::new(cluster, number, settings.name.clone(), Origin::Init, Vec::new()),
             authority_sha256: authority.sha256(),
             authorities_pem: authority.certificates_pem(),
@@ -230,7 +230,7 @@ pub(crate) fn begin(
 }
 
 /// All that a new cluster begins with.
-struct Beginning<'a> {
+struct InitialState<'a> {
     identity: NodeIdentity,
     authority_sha256: [u8; 32],
     authorities_pem: &'a str,
@@ -247,7 +247,7 @@ fn establish(
     directory: &Directory,
     settings: &NodeConfig,
     new: &NewCluster,
-    beginning: &Beginning<'_>,
+    beginning: &InitialState<'_>,
     keep: impl FnOnce(Initialize) -> Result<(), InitError>,
 ) -> Result<Prepared, InitError> {
     let cluster = beginning.identity.cluster;

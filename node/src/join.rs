@@ -2,7 +2,7 @@
 //! as it is. Where certificates are signed outside, it takes two steps: a number and a request to sign, then the certificate.
 
 use crate::{
-    command_line::{Joining, Output},
+    command_line::{JoinOptions, Output},
     config::NodeConfig,
     directory::{Directory, DirectoryError},
 };
@@ -67,7 +67,7 @@ pub struct Joined {
 ///
 /// # Errors
 /// The token is none, or half of what is needed is missing.
-pub fn wish(joining: Joining) -> Result<Option<Join>, JoinCommandError> {
+pub fn wish(joining: JoinOptions) -> Result<Option<Join>, JoinCommandError> {
     // A variable that is set and empty is how some tools say that there is none.
     let token = match (joining.token.filter(|token| !token.is_empty()), joining.token_file) {
         (Some(token), _) => Zeroizing::new(token),
@@ -88,7 +88,7 @@ pub fn wish(joining: Joining) -> Result<Option<Join>, JoinCommandError> {
 ///
 /// # Errors
 /// [`JoinCommandError`].
-pub async fn join(settings: &NodeConfig, joining: Joining, clock: SystemClock) -> Result<Joined, JoinCommandError> {
+pub async fn join(settings: &NodeConfig, joining: JoinOptions, clock: SystemClock) -> Result<Joined, JoinCommandError> {
     let join = needed(joining)?;
     let directory = Directory::open(settings)?;
     if let Some(identity) = &directory.identity {
@@ -107,7 +107,7 @@ pub async fn join(settings: &NodeConfig, joining: Joining, clock: SystemClock) -
 /// [`JoinCommandError`].
 pub async fn request(
     settings: &NodeConfig,
-    joining: Joining,
+    joining: JoinOptions,
     file: &Path,
     clock: SystemClock,
 ) -> Result<Joined, JoinCommandError> {
@@ -168,7 +168,7 @@ pub fn finish(settings: &NodeConfig, certificate: &Path, clock: SystemClock) -> 
     Ok(Joined { identity: pending.identity.clone(), already: false, request: None })
 }
 
-fn needed(joining: Joining) -> Result<Join, JoinCommandError> {
+fn needed(joining: JoinOptions) -> Result<Join, JoinCommandError> {
     wish(joining)?.ok_or_else(|| {
         JoinCommandError::Request("a join token is needed: --token, --token-file or QUORATE_JOIN_TOKEN".to_owned())
     })

@@ -53,16 +53,16 @@ pub(crate) struct KeyNotices {
 
 /// How far notices were sent: the end and id of the last key. What is written in the replicated state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-struct Progress {
+struct NoticeCursor {
     end_ms: u64,
     key: Option<KeyId>,
 }
 
 /// Keys that end soon, after a look at all of them.
 #[derive(Debug, Default, PartialEq, Eq)]
-struct Due {
+struct ExpiringKeys {
     /// Those that end first, in that order.
-    keys: Vec<Progress>,
+    keys: Vec<NoticeCursor>,
     /// When the next one is due, if no key changes; 0 for at once.
     next_ms: u64,
 }
@@ -137,13 +137,13 @@ impl KeyNotices {
     }
 
     /// How far the notices have come, and the revision of that.
-    fn progress(&self, registry: &Registry) -> Option<(Progress, u64)> {
-        let Some(note) = registry.notes.get(&note_name()?) else { return Some((Progress::default(), 0)) };
+    fn progress(&self, registry: &Registry) -> Option<(NoticeCursor, u64)> {
+        let Some(note) = registry.notes.get(&note_name()?) else { return Some((NoticeCursor::default(), 0)) };
         // What a newer release has written and this one cannot read is left alone.
         Some((serde_json::from_slice(&note.bytes).ok()?, note.revision))
     }
 
-    async fn note(&self, progress: Progress, revision: u64) {
+    async fn note(&self, progress: NoticeCursor, revision: u64) {
         let (Some(name), Ok(bytes), Ok(random)) = (note_name(), serde_json::to_vec(&progress), pki::random()) else {
             return;
         };
@@ -160,7 +160,7 @@ impl KeyNotices {
         }
     }
 
-    async fn send(&self, registry: &Registry, due: &[Progress]) -> Result<(), String> {
+    async fn send(&self, registry: &Registry, due: &[NoticeCursor]) -> Result<(), String> {
         let keys = due.iter().filter_map(|due| Some((registry.keys.get(&due.key?)?, due.end_ms)));
         let message = Message {
             kind: "key.ending",
@@ -226,11 +226,11 @@ fn note_name() -> Option<Name> {
 }
 
 /// The keys that end within the notice and after those that were told.
-fn due(registry: &Registry, told: Progress, before_ms: u64, now_ms: u64) -> Due {
-    let mut due = Due { keys: Vec::new(), next_ms: u64::MAX };
+fn due(registry: &Registry, told: NoticeCursor, before_ms: u64, now_ms: u64) -> ExpiringKeys {
+    let mut due = ExpiringKeys { keys: Vec::new(), next_ms: u64::MAX };
     for key in &registry.keys {
         let Some(Wall(end_ms)) = key.current().not_after else { continue };
-        let ending = Progress { end_ms, key: Some(key.id) };
+        let ending = NoticeCursor { end_ms, key: Some(key.id) };
         if key.revoked_at().is_some() || end_ms <= now_ms || ending <= told {
             continue;
         }
@@ -318,8 +318,8 @@ mod tests {
             (6, 0, Some(130)),
         ];
         let registry = registry(&keys);
-        let told = |due: &Due| due.keys.iter().map(|one| one.key.unwrap().0[0]).collect::<Vec<u8>>();
-        let first = due(&registry, Progress::default(), 10 * DAY, 100 * DAY);
+        let told = |due: &ExpiringKeys| due.keys.iter().map(|one| one.key.unwrap().0[0]).collect::<Vec<u8>>();
+        let first = due(&registry, NoticeCursor::default(), 10 * DAY, 100 * DAY);
         assert_eq!((told(&first), first.next_ms), (vec![2, 1], 120 * DAY));
         let after = due(&registry, first.keys[0], 10 * DAY, 100 * DAY);
         assert_eq!(told(&after), [1]);

@@ -12,7 +12,7 @@ const LOOKS: usize = 7;
 const TARGET_PERCENT: f64 = 60.0;
 
 /// When it was looked, and how much processor time the process had used: both in microseconds.
-type Look = (u64, u64);
+type CpuSample = (u64, u64);
 
 /// Measures until the node ends. Each worker of the data plane has a processor at most.
 pub(crate) async fn measure(workers: usize, clock: SystemClock) {
@@ -32,7 +32,7 @@ pub(crate) async fn measure(workers: usize, clock: SystemClock) {
 
 /// How many nodes with so many processors would each use [`TARGET_PERCENT`] of them for what this one has done.
 #[expect(clippy::cast_precision_loss, reason = "half a minute in microseconds is far below 2^53")]
-fn nodes_wanted((from_us, used_before_us): Look, (to_us, used_us): Look, processors: usize) -> f64 {
+fn nodes_wanted((from_us, used_before_us): CpuSample, (to_us, used_us): CpuSample, processors: usize) -> f64 {
     let there_us = to_us.saturating_sub(from_us).max(1) as f64 * processors as f64;
     let used_percent = 100.0 * used_us.saturating_sub(used_before_us) as f64 / there_us;
     used_percent / TARGET_PERCENT

@@ -189,7 +189,7 @@ impl OperatorLogins {
         let raft = self.registrar.raft();
         let written =
             raft.propose(request, Actor::Node(self.registrar.node), command, Fence::Within(FENCE_TIMEOUT)).await?;
-        if matches!(&written.outcome, Outcome::Refused(machine::Refusal::AlreadyExists { .. })) {
+        if matches!(&written.outcome, Outcome::Refused(machine::ProposalRejection::AlreadyExists { .. })) {
             return Err(refused(format!("the access of operator {name} was revoked, or an admin gave that name")));
         }
         done(written.outcome, raft.time().wall)?;

@@ -4,7 +4,7 @@ use clap::Parser;
 use clock::SystemClock;
 use quorate::{
     boot,
-    command_line::{self, CertificateVerb, Command, CommandLine, Init, OperatorsVerb, SnapshotVerb},
+    command_line::{self, CertificateVerb, Init, LocalOperatorsVerb, LocalSnapshotVerb, NodeCommand, NodeCommandLine},
     config::{self, NodeConfig, check, value::TelemetrySignal},
     dev, faults, init, inspect, join, logging, operators,
     ownership::DirectoryOwner,
@@ -17,7 +17,7 @@ use std::{io::Write, process::ExitCode};
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 fn main() -> ExitCode {
-    match perform(CommandLine::parse().command) {
+    match perform(NodeCommandLine::parse().command) {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // If standard error is closed, there is nowhere to report the failure.
@@ -27,13 +27,13 @@ fn main() -> ExitCode {
     }
 }
 
-fn perform(command: Command) -> anyhow::Result<()> {
+fn perform(command: NodeCommand) -> anyhow::Result<()> {
     let clock = SystemClock;
     match command {
-        Command::Dev(options) => runtime()?.block_on(dev::run(&options))?,
-        Command::Init(options) => print(&begin(*options, clock)?)?,
-        Command::Join(options) => {
-            let command_line::Join { config, settings, joining, certificate, csr_out, output } = *options;
+        NodeCommand::Dev(options) => runtime()?.block_on(dev::run(&options))?,
+        NodeCommand::Init(options) => print(&begin(*options, clock)?)?,
+        NodeCommand::Join(options) => {
+            let command_line::JoinArgs { config, settings, joining, certificate, csr_out, output } = *options;
             let settings = config::load(config.as_deref(), settings)?;
             logging::start(&settings.log, None);
             let joined = prepare(&settings, || {
@@ -45,7 +45,7 @@ fn perform(command: Command) -> anyhow::Result<()> {
             })?;
             print(&joined.report(&settings, config.as_deref(), output))?;
         }
-        Command::Run(options) => {
+        NodeCommand::Run(options) => {
             let mut settings = config::load(options.config.as_deref(), options.settings)?;
             settings.peers.extend(options.joining.peers.iter().cloned());
             let join = join::wish(options.joining)?;
@@ -55,44 +55,44 @@ fn perform(command: Command) -> anyhow::Result<()> {
             if let Some(file) = options.unsafe_test_faults {
                 faults::obey(file)?;
             }
-            let running = boot::Running { join, stop_with_stdin: options.stop_with_stdin };
+            let running = boot::RunOptions { join, stop_with_stdin: options.stop_with_stdin };
             let runtime = runtime()?;
             let ran = runtime.block_on(boot::run(settings, running));
             // Reading standard input cannot be interrupted: a node that has stopped does not wait for it.
             runtime.shutdown_background();
             ran?;
         }
-        Command::Check(options) => match check::check(&options.file, clock) {
+        NodeCommand::Check(options) => match check::check(&options.file, clock) {
             Ok(checked) => print(&format!("{}: {checked}\n", options.file.display()))?,
             Err(wrong) => anyhow::bail!("{wrong}"),
         },
-        Command::Import(options) => import::command::perform(&options)?,
-        Command::Certificate(CertificateVerb::Request { csr_out, config, settings }) => {
+        NodeCommand::Import(options) => import::command::perform(&options)?,
+        NodeCommand::Certificate(CertificateVerb::Request { csr_out, config, settings }) => {
             let settings = config::load(config.as_deref(), *settings)?;
             print(&prepare(&settings, || Ok(renew::request(&settings, config.as_deref(), &csr_out)?))?)?;
         }
-        Command::Certificate(CertificateVerb::Install { certificate, config, settings }) => {
+        NodeCommand::Certificate(CertificateVerb::Install { certificate, config, settings }) => {
             let settings = config::load(config.as_deref(), *settings)?;
             print(&prepare(&settings, || Ok(renew::install(&settings, &certificate, clock)?))?)?;
         }
-        Command::Recover(options) => {
+        NodeCommand::Recover(options) => {
             let settings = config::load(options.config.as_deref(), options.settings)?;
             let recovery = prepare(&settings, || Ok(recover::recover(&settings, options.force_new_cluster, clock)?))?;
             print(&recovery.report(&settings, options.config.as_deref(), options.output))?;
         }
-        Command::Snapshot(SnapshotVerb::Inspect { file, output }) => print(&inspect::report(&file, output)?)?,
-        Command::Snapshot(SnapshotVerb::Audit { file }) => print(&inspect::audit(&file)?)?,
-        Command::Operators(OperatorsVerb::Create { operator, role, config, context_dir, settings }) => {
+        NodeCommand::Snapshot(LocalSnapshotVerb::Inspect { file, output }) => print(&inspect::report(&file, output)?)?,
+        NodeCommand::Snapshot(LocalSnapshotVerb::Audit { file }) => print(&inspect::audit(&file)?)?,
+        NodeCommand::Operators(LocalOperatorsVerb::Create { operator, role, config, context_dir, settings }) => {
             let settings = config::load(config.as_deref(), *settings)?;
             let making = operators::create(&settings, &operator, role.into(), context_dir, clock);
             let context = runtime()?.block_on(making)?;
             print(&operators::report(&context, role.into()))?;
         }
-        Command::Snapshot(SnapshotVerb::Restore(options)) => {
-            let command_line::Restore { file, config, operator, context_dir, token_ttl, output, .. } = &*options;
+        NodeCommand::Snapshot(LocalSnapshotVerb::Restore(options)) => {
+            let command_line::RestoreArgs { file, config, operator, context_dir, token_ttl, output, .. } = &*options;
             let settings = config::load(config.as_deref(), options.settings.clone())?;
             let new = init::NewCluster::from_options(operator, context_dir.clone(), *token_ttl, None)?;
-            let wish = restore::Wish {
+            let wish = restore::RestoreOptions {
                 file,
                 accept_loss_after: options.accept_loss_after,
                 surviving: &options.surviving,

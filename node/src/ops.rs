@@ -12,7 +12,7 @@ pub use condition::{Condition, NotReady};
 pub use metrics::{Metrics, start as start_metrics};
 
 use bytes::Bytes;
-use connections::{Client, ConnectionLimiter, ConnectionPhase, ConnectionState, LimitMeter};
+use connections::{ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPhase, ConnectionState};
 use http::{Method, Request, Response, StatusCode, header};
 use http_body_util::Full;
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
@@ -34,10 +34,10 @@ const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 pub fn serve(listener: TcpListener, condition: Arc<Condition>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let connections = ConnectionLimiter::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
-        let meter = LimitMeter::new("ops", "connections");
+        let meter = ConnectionMeter::new("ops", "connections");
         loop {
             let (stream, client) = match listener.accept().await {
-                Ok((stream, peer)) => (stream, Client::at(peer.ip())),
+                Ok((stream, peer)) => (stream, ClientKey::at(peer.ip())),
                 Err(error) => {
                     tracing::warn!(%error, "the ops listener could not accept a connection");
                     connections.make_room(None);

@@ -11,7 +11,7 @@ use crate::{
 use clock::SystemClock;
 use machine::{
     Actor, Command, Name, Outcome, RequestId, Wall,
-    member::{Member, NodeId, Standing},
+    member::{Member, MemberStanding, NodeId},
 };
 use pki::{PkiError, outside::time, random, sealing::SealingKeys};
 use raft::{Recovered, StartError};
@@ -90,12 +90,12 @@ pub fn recover(settings: &NodeConfig, force: bool, clock: SystemClock) -> Result
     let standing = member.standing;
     if force {
         let mut commands = Vec::new();
-        if standing != Standing::Eligible {
-            commands.push(Command::SetStanding { id: identity.node, standing: Standing::Eligible });
+        if standing != MemberStanding::Eligible {
+            commands.push(Command::SetStanding { id: identity.node, standing: MemberStanding::Eligible });
         }
         for other in &recovery.others {
             if !other.is_leaving() {
-                commands.push(Command::SetStanding { id: other.id, standing: Standing::Leaving });
+                commands.push(Command::SetStanding { id: other.id, standing: MemberStanding::Leaving });
             }
             commands.push(Command::ForgetMember { id: other.id });
         }

@@ -30,7 +30,7 @@ use storage::layout::DataDir;
 
 /// What is to be restored, and what may get lost by it.
 #[derive(Clone, Copy, Debug)]
-pub struct Wish<'a> {
+pub struct RestoreOptions<'a> {
     /// The snapshot file.
     pub file: &'a Path,
     /// The revision of the snapshot, as a sign that the loss of everything after it is known.
@@ -48,7 +48,7 @@ pub struct Wish<'a> {
 pub fn restore(
     settings: &NodeConfig,
     new: &NewCluster,
-    wish: &Wish<'_>,
+    wish: &RestoreOptions<'_>,
     clock: SystemClock,
 ) -> Result<Prepared, InitError> {
     let directory = Directory::open(settings)?;
@@ -102,7 +102,7 @@ fn apply(restored: &mut Recovered, clock: SystemClock, actor: Actor, command: Co
 }
 
 /// Refuses to go on before it is known what that gives up.
-fn accept_loss(wish: &Wish<'_>, state: &State) -> Result<(), InitError> {
+fn accept_loss(wish: &RestoreOptions<'_>, state: &State) -> Result<(), InitError> {
     let (revision, file) = (state.registry.revision, wish.file.display());
     if wish.accept_loss_after == Some(revision) {
         return Ok(());

@@ -6,7 +6,7 @@ mod judge;
 use crate::upstream_health::UpstreamHealth;
 use futures::future::join_all;
 use gateway::SplitStatus;
-use judge::{Counts, Window};
+use judge::{OutcomeCounts, SplitWindow};
 use machine::{Actor, Command, Name, Outcome, RequestId, SPLIT_RETURNS_LEVEL, Wall, split_return::SplitEvidence};
 use pki::enrol::Registrar;
 use raft::{Fence, RaftRole};
@@ -24,7 +24,7 @@ pub struct SplitReturns {
 }
 
 /// A part of a split, as it was last changed.
-type Part = (String, u64, String);
+type SplitPart = (String, u64, String);
 
 impl SplitReturns {
     /// Nothing is watched before [`SplitReturns::keep`].
@@ -35,7 +35,7 @@ impl SplitReturns {
 
     /// Sends back what must go back while this node leads. Ends when it is aborted.
     pub async fn keep(self) {
-        let mut seen: HashMap<Part, Window> = HashMap::new();
+        let mut seen: HashMap<SplitPart, SplitWindow> = HashMap::new();
         loop {
             sleep(INTERVAL).await;
             let raft = self.registrar.raft();
@@ -59,7 +59,7 @@ impl SplitReturns {
             });
             for (node, counts) in answers {
                 for of in counts {
-                    let counts = Counts { requests: of.requests, failed: of.failed, late: of.late };
+                    let counts = OutcomeCounts { requests: of.requests, failed: of.failed, late: of.late };
                     let is_watched =
                         splits.iter().any(|split| split.route.as_str() == of.route && split.revision == of.revision);
                     if is_watched {
@@ -67,7 +67,7 @@ impl SplitReturns {
                     }
                 }
             }
-            seen.values_mut().for_each(Window::advance);
+            seen.values_mut().for_each(SplitWindow::advance);
             for split in splits.iter().filter(|split| !registry.split_returns.contains_key(&split.route)) {
                 if let Some(evidence) = judge(split, &seen) {
                     self.send_back(split, evidence).await;
@@ -97,14 +97,14 @@ impl SplitReturns {
 }
 
 /// What speaks against a part of a split, if that is enough.
-fn judge(split: &SplitStatus, seen: &HashMap<Part, Window>) -> Option<SplitEvidence> {
+fn judge(split: &SplitStatus, seen: &HashMap<SplitPart, SplitWindow>) -> Option<SplitEvidence> {
     let SplitStatus { route, revision, rule, upstream, .. } = split;
     if *upstream == rule.to {
         return None;
     }
     let of = |upstream: &Name| {
         let part = (route.to_string(), *revision, upstream.to_string());
-        seen.get(&part).map(Window::sum).unwrap_or_default()
+        seen.get(&part).map(SplitWindow::sum).unwrap_or_default()
     };
     let (new, before) = (of(upstream), of(&rule.to));
     let errors = rule.errors.map(|share| share.0);

@@ -53,7 +53,7 @@ pub struct Telemetry {
 
 /// A node as the collector knows it.
 #[derive(Clone)]
-struct Sender {
+struct TelemetrySender {
     resource: Resource,
     collector: Arc<Collector>,
     stop: watch::Receiver<bool>,
@@ -74,7 +74,7 @@ impl Telemetry {
             ],
             ..Resource::default()
         };
-        let sender = Sender { resource, collector: Arc::new(Collector::new(settings)?), stop: stopped };
+        let sender = TelemetrySender { resource, collector: Arc::new(Collector::new(settings)?), stop: stopped };
         let mut telemetry = Self { tasks: Vec::new(), stop, traces: None };
         let examples = Arc::new(TraceExamples::default());
         for signal in &settings.signals {
@@ -124,7 +124,7 @@ impl Drop for Telemetry {
     }
 }
 
-impl Sender {
+impl TelemetrySender {
     /// Sends what comes through a queue, in batches. Told to stop, it sends what is there and ends.
     async fn send_all<T>(mut self, mut waiting: mpsc::Receiver<T>, export: impl Fn(Vec<T>, &Resource) -> Export) {
         let mut stopping = false;

@@ -14,7 +14,7 @@
 #[path = "cluster/nodes.rs"]
 mod nodes;
 
-use allowances::{Allowances, Clock, Slot, Verdict, admit};
+use allowances::{Allowances, Clock, Slot, TokenResult, admit};
 use machine::{
     Actor, Command, Name,
     allowance::BucketId,
@@ -47,9 +47,9 @@ fn slot(allowances: &Allowances, id: &BucketId) -> Vec<(Arc<Slot>, u64)> {
     vec![(allowances.slot(id, RULE.burst()).unwrap(), 1)]
 }
 
-async fn spend(allowances: &Allowances, parts: &[(Arc<Slot>, u64)]) -> Verdict {
+async fn spend(allowances: &Allowances, parts: &[(Arc<Slot>, u64)]) -> TokenResult {
     match admit(parts, Real.boot_us()) {
-        Verdict::Dry => allowances.wait(parts, WAIT).await,
+        TokenResult::Dry => allowances.wait(parts, WAIT).await,
         verdict => verdict,
     }
 }
@@ -129,7 +129,7 @@ async fn hot(nodes: &[Handle], buckets: u64, each_s: u64, time: Duration) -> (u6
                     let due = (began.elapsed().as_secs_f64() * (buckets * each_s) as f64) as u64;
                     while made < due {
                         let parts = &parts[(made % buckets) as usize];
-                        if admit(parts, Real.boot_us()) == Verdict::Dry {
+                        if admit(parts, Real.boot_us()) == TokenResult::Dry {
                             dry += 1;
                             // A request that waits does not hold up the others.
                             let (allowances, parts) = (Arc::clone(&allowances), parts.clone());
@@ -173,7 +173,7 @@ async fn main() {
     let (mut warm, mut took, began) = (0_u64, Duration::ZERO, Instant::now());
     while began.elapsed() < Duration::from_secs(3) {
         let run = Instant::now();
-        let admitted = (0..256).all(|_| matches!(admit(&parts, Real.boot_us()), Verdict::Admitted { .. }));
+        let admitted = (0..256).all(|_| matches!(admit(&parts, Real.boot_us()), TokenResult::Admitted { .. }));
         if admitted {
             (warm, took) = (warm + 256, took + run.elapsed());
         } else {

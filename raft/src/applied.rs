@@ -7,7 +7,7 @@ use std::sync::Arc;
 
 /// The state after one log entry.
 #[derive(Clone, Debug, Default)]
-pub(crate) struct Applied {
+pub(crate) struct AppliedState {
     /// The state.
     pub(crate) state: State,
     /// The last entry in it.
@@ -20,7 +20,7 @@ pub(crate) struct Applied {
     pub(crate) news: u64,
 }
 
-impl Applied {
+impl AppliedState {
     pub(crate) fn new(state: State, last: Option<LogIdForm>, membership: StoredMembershipForm) -> Self {
         let index = last.map_or(0, |last| last.index);
         let view = Arc::new(View { index, at: state.at, registry: state.registry.clone() });

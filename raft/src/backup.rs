@@ -3,7 +3,7 @@
 use crate::{
     handle::{Backup, ReadError},
     node::Node,
-    state_store::VaultError,
+    state_store::StateStoreError,
 };
 use bytes::Bytes;
 use std::{fs::File, io::Read, sync::Arc};
@@ -23,9 +23,9 @@ impl Node {
         self.read().await?;
         let (state_store, applied) = (Arc::clone(&self.state_store), self.applied());
         // Opened at once: a newer snapshot removes this one's name, and not what is open.
-        let write = move || -> Result<_, VaultError> {
+        let write = move || -> Result<_, StateStoreError> {
             let held = state_store.snapshot(&applied)?;
-            let file = File::open(&held.stored.path).map_err(|error| VaultError::Gone(error.to_string()))?;
+            let file = File::open(&held.stored.path).map_err(|error| StateStoreError::Gone(error.to_string()))?;
             Ok((held, file))
         };
         let (held, file) = match tokio::task::spawn_blocking(write).await {

@@ -11,15 +11,15 @@ mod asked;
 pub(crate) use asked::ACQUIRE_BYTES_MAX;
 
 use crate::{
-    adapt::engine::{Engine, RaftStatus, WriteError, Wrote},
+    adapt::engine::{Engine, RaftStatus, WriteError, WriteOutcome},
     disk::Disk,
     session::leader_state::LeaderState,
 };
-use asked::{Asked, Asking};
+use asked::{AcquireQueue, QueuedAcquire};
 use futures::{StreamExt, future::BoxFuture, stream::FuturesOrdered};
 use machine::{
     Entry, Outcome, Proposal,
-    allowance::{Acquire, Answer},
+    allowance::{Acquire, AcquireReply},
     bucket::Terms,
 };
 use std::{
@@ -58,7 +58,7 @@ const TIME_LOOK: Duration = Duration::from_millis(10);
 
 /// Why a leader has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Declined {
+pub(crate) enum BatchError {
     /// This node does not lead. Not done.
     NotLeader,
     /// Too many proposals wait. Not done.
@@ -71,7 +71,7 @@ pub(crate) enum Declined {
     Stopped,
 }
 
-impl From<WriteError> for Declined {
+impl From<WriteError> for BatchError {
     fn from(error: WriteError) -> Self {
         match error {
             WriteError::NotLeader => Self::NotLeader,
@@ -82,39 +82,39 @@ impl From<WriteError> for Declined {
 }
 
 /// A proposal that waits.
-pub(crate) struct Pending {
+pub(crate) struct PendingProposal {
     proposal: Proposal,
     bytes: usize,
     /// Set once, by the first of two: the batcher that takes it, or the caller that takes it back.
     decided: Arc<AtomicBool>,
-    answer: oneshot::Sender<Result<(Outcome, u64), Declined>>,
+    answer: oneshot::Sender<Result<(Outcome, u64), BatchError>>,
 }
 
 /// Where proposals and acquires go in.
 #[derive(Clone)]
 pub(crate) struct Batcher {
-    queue: mpsc::Sender<Pending>,
-    asked: Arc<Asked>,
+    queue: mpsc::Sender<PendingProposal>,
+    asked: Arc<AcquireQueue>,
 }
 
 /// What [`run`] takes from.
-pub(crate) struct Intake {
-    queue: mpsc::Receiver<Pending>,
-    asked: Arc<Asked>,
+pub(crate) struct BatchReceiver {
+    queue: mpsc::Receiver<PendingProposal>,
+    asked: Arc<AcquireQueue>,
 }
 
 impl Batcher {
     /// The way in, and what [`run`] takes from.
-    pub(crate) fn new() -> (Self, Intake) {
+    pub(crate) fn new() -> (Self, BatchReceiver) {
         let (queue, receive) = mpsc::channel(QUEUE_MAX);
-        let asked = Arc::<Asked>::default();
-        (Self { queue, asked: Arc::clone(&asked) }, Intake { queue: receive, asked })
+        let asked = Arc::<AcquireQueue>::default();
+        (Self { queue, asked: Arc::clone(&asked) }, BatchReceiver { queue: receive, asked })
     }
 
     /// Has a node's request served by this node as the leader. One that is not answered may have been served all the
     /// same: asked again, it gets the same.
-    pub(crate) async fn acquire(&self, acquire: Acquire, bytes: usize) -> Result<Answer, Declined> {
-        self.asked.put(acquire, bytes).await.unwrap_or(Err(Declined::Stopped))
+    pub(crate) async fn acquire(&self, acquire: Acquire, bytes: usize) -> Result<AcquireReply, BatchError> {
+        self.asked.put(acquire, bytes).await.unwrap_or(Err(BatchError::Stopped))
     }
 
     /// Has a proposal done by this node as the leader, or takes it back after so long.
@@ -123,29 +123,29 @@ impl Batcher {
         proposal: Proposal,
         bytes: usize,
         within: Duration,
-    ) -> Result<(Outcome, u64), Declined> {
+    ) -> Result<(Outcome, u64), BatchError> {
         let decided = Arc::new(AtomicBool::new(false));
         let (answer, wait) = oneshot::channel();
-        let pending = Pending { proposal, bytes, decided: Arc::clone(&decided), answer };
+        let pending = PendingProposal { proposal, bytes, decided: Arc::clone(&decided), answer };
         self.queue.try_send(pending).map_err(|error| match error {
-            mpsc::error::TrySendError::Full(_) => Declined::Overloaded,
-            mpsc::error::TrySendError::Closed(_) => Declined::Stopped,
+            mpsc::error::TrySendError::Full(_) => BatchError::Overloaded,
+            mpsc::error::TrySendError::Closed(_) => BatchError::Stopped,
         })?;
         match tokio::time::timeout(within, wait).await {
             Ok(Ok(answer)) => answer,
-            Ok(Err(_)) | Err(_) if decided.swap(true, Ordering::AcqRel) => Err(Declined::Unknown),
-            Ok(Err(_)) => Err(Declined::Stopped),
-            Err(_) => Err(Declined::NotLeader),
+            Ok(Err(_)) | Err(_) if decided.swap(true, Ordering::AcqRel) => Err(BatchError::Unknown),
+            Ok(Err(_)) => Err(BatchError::Stopped),
+            Err(_) => Err(BatchError::NotLeader),
         }
     }
 }
 
-type Answers = Vec<oneshot::Sender<Result<(Outcome, u64), Declined>>>;
+type Answers = Vec<oneshot::Sender<Result<(Outcome, u64), BatchError>>>;
 
 /// Gathers and appends until the queue is closed or raft stops.
 pub(crate) async fn run(
     engine: Engine,
-    Intake { mut queue, asked }: Intake,
+    BatchReceiver { mut queue, asked }: BatchReceiver,
     leader_state: watch::Receiver<Option<Arc<LeaderState>>>,
     standing: watch::Receiver<Arc<RaftStatus>>,
     terms: Terms,
@@ -180,21 +180,21 @@ pub(crate) async fn run(
         let gathered = first.map(|first| gather(first, &mut queue, &mut left_over)).unwrap_or_default();
         let leads = leader_state.borrow().clone();
         let Some(leads) = leads else {
-            decline(gathered.into_iter().map(|pending| pending.answer), Declined::NotLeader);
-            decline(asked.take().into_iter().map(|asking| asking.answer), Declined::NotLeader);
+            decline(gathered.into_iter().map(|pending| pending.answer), BatchError::NotLeader);
+            decline(asked.take().into_iter().map(|asking| asking.answer), BatchError::NotLeader);
             continue;
         };
         // Asked for every entry: a disk can run full between two of them. What traffic needs goes on until there is no room at
         // all.
         let low = disk.look();
         let gathered = if low {
-            decline(gathered.into_iter().map(|pending| pending.answer), Declined::DiskFull);
+            decline(gathered.into_iter().map(|pending| pending.answer), BatchError::DiskFull);
             Vec::new()
         } else {
             gathered
         };
         if low && disk.is_short() {
-            decline(asked.take().into_iter().map(|asking| asking.answer), Declined::DiskFull);
+            decline(asked.take().into_iter().map(|asking| asking.answer), BatchError::DiskFull);
             continue;
         }
         knows_time(&leads, &standing).await;
@@ -212,7 +212,11 @@ pub(crate) async fn run(
     while on_the_way.next().await.is_some() {}
 }
 
-fn gather(first: Pending, queue: &mut mpsc::Receiver<Pending>, left_over: &mut Option<Pending>) -> Vec<Pending> {
+fn gather(
+    first: PendingProposal,
+    queue: &mut mpsc::Receiver<PendingProposal>,
+    left_over: &mut Option<PendingProposal>,
+) -> Vec<PendingProposal> {
     let mut bytes = first.bytes;
     let mut gathered = vec![first];
     while gathered.len() < PROPOSALS_MAX {
@@ -241,8 +245,8 @@ async fn append(
     leads: &Arc<LeaderState>,
     standing: &watch::Receiver<Arc<RaftStatus>>,
     terms: Terms,
-    gathered: Vec<Pending>,
-    asking: Vec<Asking>,
+    gathered: Vec<PendingProposal>,
+    asking: Vec<QueuedAcquire>,
 ) -> Option<BoxFuture<'static, bool>> {
     let mut proposals = Vec::with_capacity(gathered.len());
     let mut answers: Answers = Vec::with_capacity(gathered.len());
@@ -281,7 +285,7 @@ async fn append(
     }))
 }
 
-fn answer(answers: Answers, askers: Vec<oneshot::Sender<Result<Answer, Declined>>>, written: Wrote) {
+fn answer(answers: Answers, askers: Vec<oneshot::Sender<Result<AcquireReply, BatchError>>>, written: WriteOutcome) {
     match written {
         Ok(done) => {
             // A caller that has gone asks again with the same request id, if it still wants to know.
@@ -299,7 +303,7 @@ fn answer(answers: Answers, askers: Vec<oneshot::Sender<Result<Answer, Declined>
     }
 }
 
-fn decline<T>(answers: impl IntoIterator<Item = oneshot::Sender<Result<T, Declined>>>, declined: Declined) {
+fn decline<T>(answers: impl IntoIterator<Item = oneshot::Sender<Result<T, BatchError>>>, declined: BatchError) {
     for answer in answers {
         let _: Result<_, _> = answer.send(Err(declined));
     }

@@ -8,7 +8,7 @@
 
 use crate::{
     adapt::engine::RaftStatus,
-    applied::Applied,
+    applied::AppliedState,
     codec::form::VoteForm,
     start::{Endorsed, PeerIdentity},
     types::lock,
@@ -35,13 +35,13 @@ const LEARNER_DEPOSES_EVERY: Duration = Duration::from_secs(600);
 
 /// A node that calls, as its certificate proves it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Proved {
+pub(crate) struct AuthenticatedNode {
     pub(crate) node: NodeId,
     /// See [`Endorsed`]; 0 for none.
     endorsed_at: u64,
 }
 
-impl Proved {
+impl AuthenticatedNode {
     pub(crate) fn of<T>(request: &Request<T>) -> Result<Self, Status> {
         let extensions = request.extensions();
         let caller = extensions.get().copied();
@@ -64,7 +64,7 @@ impl Proved {
 
 /// What this node knows of who may lead.
 pub(crate) struct Electorate {
-    applied: watch::Receiver<Arc<Applied>>,
+    applied: watch::Receiver<Arc<AppliedState>>,
     /// Set once raft runs.
     standing: OnceLock<watch::Receiver<Arc<RaftStatus>>>,
     /// When a learner's answer was last believed against this node's own lead.
@@ -72,7 +72,7 @@ pub(crate) struct Electorate {
 }
 
 impl Electorate {
-    pub(crate) fn new(applied: watch::Receiver<Arc<Applied>>) -> Self {
+    pub(crate) fn new(applied: watch::Receiver<Arc<AppliedState>>) -> Self {
         Self { applied, standing: OnceLock::new(), deposed: Mutex::default() }
     }
 
@@ -83,7 +83,7 @@ impl Electorate {
     }
 
     /// Refuses a call that asks this node to follow or vote for a node that may not lead.
-    pub(crate) fn check_call(&self, caller: Proved, vote: VoteForm) -> Result<(), Status> {
+    pub(crate) fn check_call(&self, caller: AuthenticatedNode, vote: VoteForm) -> Result<(), Status> {
         caller.speaks_for(vote.node)?;
         self.check_caller(caller)?;
         let term = self.term();
@@ -100,7 +100,7 @@ impl Electorate {
     }
 
     /// Refuses a node that may not lead.
-    pub(crate) fn check_caller(&self, caller: Proved) -> Result<(), Status> {
+    pub(crate) fn check_caller(&self, caller: AuthenticatedNode) -> Result<(), Status> {
         let applied = self.applied.borrow();
         let standing = self.standing.get().map(|standing| Arc::clone(&standing.borrow()));
         let none = BTreeSet::new();
@@ -132,13 +132,13 @@ impl Electorate {
     }
 }
 
-fn check(registry: &Registry, voters: &BTreeSet<NodeId>, caller: Proved) -> Result<(), Status> {
-    use member::Standing::{Eligible, Learner, Leaving};
+fn check(registry: &Registry, voters: &BTreeSet<NodeId>, caller: AuthenticatedNode) -> Result<(), Status> {
+    use member::MemberStanding::{Eligible, Learner, Leaving};
     // Before the first entry there is nothing to go by.
     if !registry.is_initialized() {
         return Ok(());
     }
-    let Proved { node, endorsed_at } = caller;
+    let AuthenticatedNode { node, endorsed_at } = caller;
     let knows_less = registry.revision < endorsed_at;
     let standing = |node: &NodeId| registry.members.get(node).map(|member| member.standing);
     let may_lead = match standing(&node) {
@@ -167,7 +167,7 @@ mod tests {
     use super::*;
     use machine::{
         Name, Wall,
-        member::{Member, Standing as Wanted},
+        member::{Member, MemberStanding as Wanted},
     };
     use tonic::Code;
 
@@ -205,7 +205,8 @@ mod tests {
 
     fn code(registry: &Registry, node: NodeId, endorsed_at: u64) -> Code {
         let voters = BTreeSet::from([1, 2, 3]);
-        check(registry, &voters, Proved { node, endorsed_at }).map_or_else(|status| status.code(), |()| Code::Ok)
+        check(registry, &voters, AuthenticatedNode { node, endorsed_at })
+            .map_or_else(|status| status.code(), |()| Code::Ok)
     }
 
     #[test]

@@ -6,7 +6,7 @@ use crate::{
     adapt::engine::RaftStatus,
     codec,
     handle::{CommittedWrite, Fence, ProposeError, ReadError, TransferError, Usage},
-    lead::{Committed, Kept, Refused},
+    lead::{Committed, LeaderError, LeadershipKept},
     node::Node,
     status::{FenceState, Observation},
 };
@@ -38,7 +38,7 @@ const DEPART_PATIENCE: Duration = Duration::from_secs(5);
 
 /// What is asked of the leader.
 #[derive(Clone)]
-enum Question {
+enum LeaderRequest {
     /// To have a proposal done.
     Propose { proposal: Box<Proposal>, encoded: Bytes, within: Duration, fence: Duration },
     /// Up to where a read must have applied.
@@ -52,18 +52,18 @@ enum Question {
 }
 
 /// What the leader says.
-enum Answer {
-    Proposed(Result<Committed, Refused>),
+enum LeaderReply {
+    Proposed(Result<Committed, LeaderError>),
     Index(u64),
     Observation(Observation),
-    Transferred(Result<NodeId, Kept>),
+    Transferred(Result<NodeId, LeadershipKept>),
     Departed(bool),
 }
 
 /// What became of one attempt.
-enum Tried {
+enum ForwardAttempt {
     /// Answered.
-    Done(Answer),
+    Done(LeaderReply),
     /// The one who was asked does not lead, or could not be reached. Nothing happened there.
     Elsewhere,
     /// It was asked, and did not answer.
@@ -124,12 +124,16 @@ impl Node {
             }
             let within = deadline - Instant::now();
             let fence = if done.is_some() { within } else { fence };
-            let question =
-                Question::Propose { proposal: Box::new(proposal.clone()), encoded: encoded.clone(), within, fence };
+            let question = LeaderRequest::Propose {
+                proposal: Box::new(proposal.clone()),
+                encoded: encoded.clone(),
+                within,
+                fence,
+            };
             let answer = match self.ask(deadline + fence, question).await {
-                Tried::Done(Answer::Proposed(answer)) => answer,
-                Tried::Done(_) | Tried::Elsewhere => Err(Refused::NotLeader),
-                Tried::Lost => Err(Refused::Unknown),
+                ForwardAttempt::Done(LeaderReply::Proposed(answer)) => answer,
+                ForwardAttempt::Done(_) | ForwardAttempt::Elsewhere => Err(LeaderError::NotLeader),
+                ForwardAttempt::Lost => Err(LeaderError::Unknown),
             };
             match answer {
                 Ok(Committed { outcome, index, fence: states, fence_lost }) => {
@@ -143,15 +147,15 @@ impl Node {
                     }
                     done = Some(written);
                 }
-                Err(Refused::NotLeader) => self.pause(deadline).await,
-                Err(Refused::Unknown) => {
+                Err(LeaderError::NotLeader) => self.pause(deadline).await,
+                Err(LeaderError::Unknown) => {
                     perhaps = true;
                     self.pause(deadline).await;
                 }
                 Err(_) if perhaps || done.is_some() => break,
-                Err(Refused::Overloaded) => return Err(ProposeError::Overloaded),
-                Err(Refused::DiskFull) => return Err(ProposeError::DiskFull),
-                Err(Refused::TooLarge) => return Err(ProposeError::TooLarge { bytes, max }),
+                Err(LeaderError::Overloaded) => return Err(ProposeError::Overloaded),
+                Err(LeaderError::DiskFull) => return Err(ProposeError::DiskFull),
+                Err(LeaderError::TooLarge) => return Err(ProposeError::TooLarge { bytes, max }),
             }
             if self.is_stopping() {
                 break;
@@ -181,7 +185,7 @@ impl Node {
             return Ok(self.view());
         }
         let deadline = Instant::now() + self.timing.read;
-        let Some(Answer::Index(index)) = self.ask_until(deadline, Question::ReadIndex).await else {
+        let Some(LeaderReply::Index(index)) = self.ask_until(deadline, LeaderRequest::ReadIndex).await else {
             return Err(self.why_no_answer());
         };
         let mut applied = self.watch_applied();
@@ -238,8 +242,8 @@ impl Node {
     /// See [`crate::Handle::observe`].
     pub(crate) async fn observe(&self) -> Result<Observation, ReadError> {
         let deadline = Instant::now() + self.timing.read;
-        match self.ask_until(deadline, Question::Observe).await {
-            Some(Answer::Observation(observation)) => Ok(observation),
+        match self.ask_until(deadline, LeaderRequest::Observe).await {
+            Some(LeaderReply::Observation(observation)) => Ok(observation),
             _ => Err(self.why_no_answer()),
         }
     }
@@ -247,10 +251,10 @@ impl Node {
     /// See [`crate::Handle::transfer_leader`].
     pub(crate) async fn transfer_leader(&self, to: Option<NodeId>) -> Result<NodeId, TransferError> {
         let deadline = Instant::now() + self.timing.propose;
-        match self.ask_until(deadline, Question::Transfer(to)).await {
-            Some(Answer::Transferred(Ok(leader))) => Ok(leader),
-            Some(Answer::Transferred(Err(Kept::Refused(why)))) => Err(TransferError::Refused(why)),
-            Some(Answer::Transferred(Err(Kept::TimedOut))) => Err(TransferError::TimedOut),
+        match self.ask_until(deadline, LeaderRequest::Transfer(to)).await {
+            Some(LeaderReply::Transferred(Ok(leader))) => Ok(leader),
+            Some(LeaderReply::Transferred(Err(LeadershipKept::Refused(why)))) => Err(TransferError::Refused(why)),
+            Some(LeaderReply::Transferred(Err(LeadershipKept::TimedOut))) => Err(TransferError::TimedOut),
             _ if self.is_stopping() => Err(TransferError::Stopped),
             _ => Err(TransferError::NoLeader),
         }
@@ -260,7 +264,9 @@ impl Node {
     pub(crate) async fn depart(&self) -> bool {
         let deadline = Instant::now() + DEPART_PATIENCE;
         while Instant::now() < deadline {
-            if let Tried::Done(Answer::Departed(removed)) = self.ask(deadline, Question::Depart).await {
+            if let ForwardAttempt::Done(LeaderReply::Departed(removed)) =
+                self.ask(deadline, LeaderRequest::Depart).await
+            {
                 return removed;
             }
             self.pause(deadline).await;
@@ -276,9 +282,9 @@ impl Node {
     }
 
     /// Asks until there is an answer: for questions that do no harm when they are asked twice.
-    async fn ask_until(&self, deadline: Instant, question: Question) -> Option<Answer> {
+    async fn ask_until(&self, deadline: Instant, question: LeaderRequest) -> Option<LeaderReply> {
         while Instant::now() < deadline && !self.is_stopping() {
-            if let Tried::Done(answer) = self.ask(deadline, question.clone()).await {
+            if let ForwardAttempt::Done(answer) = self.ask(deadline, question.clone()).await {
                 return Some(answer);
             }
             self.pause(deadline).await;
@@ -287,18 +293,18 @@ impl Node {
     }
 
     /// Asks the present leader, once; gives up when another node leads.
-    async fn ask(&self, deadline: Instant, question: Question) -> Tried {
+    async fn ask(&self, deadline: Instant, question: LeaderRequest) -> ForwardAttempt {
         let mut standing = self.watch_raft_status();
-        let Some(leader) = standing.borrow_and_update().leader else { return Tried::Elsewhere };
+        let Some(leader) = standing.borrow_and_update().leader else { return ForwardAttempt::Elsewhere };
         if leader == self.id {
             // Ends by itself: the leader's own work is bounded, and it knows best when its time is over.
-            return self.ask_here(question).await.map_or(Tried::Elsewhere, Tried::Done);
+            return self.ask_here(question).await.map_or(ForwardAttempt::Elsewhere, ForwardAttempt::Done);
         }
         let link = match self.peers.link(leader).await {
             Ok(link) => link,
             Err(error) => {
                 tracing::debug!(leader, %error, "the leader is not reachable");
-                return Tried::Elsewhere;
+                return ForwardAttempt::Elsewhere;
             }
         };
         let client = LeaderClient::new(link.channel.clone())
@@ -311,20 +317,20 @@ impl Node {
         };
         tokio::select! {
             answer = self.ask_there(client, question) => match answer {
-                Ok(Some(answer)) => Tried::Done(answer),
-                Ok(None) => Tried::Elsewhere,
+                Ok(Some(answer)) => ForwardAttempt::Done(answer),
+                Ok(None) => ForwardAttempt::Elsewhere,
                 Err(status) if matches!(status.code(), Code::PermissionDenied | Code::Unauthenticated) => {
                     tracing::warn!(leader, why = status.message(), "the leader refuses this node");
-                    Tried::Elsewhere
+                    ForwardAttempt::Elsewhere
                 }
                 Err(status) => {
                     tracing::debug!(leader, code = ?status.code(), why = status.message(), "no answer");
                     self.peers.blame(&link, &status);
-                    Tried::Lost
+                    ForwardAttempt::Lost
                 }
             },
-            () = another => Tried::Lost,
-            () = tokio::time::sleep_until(deadline + GRACE) => Tried::Lost,
+            () = another => ForwardAttempt::Lost,
+            () = tokio::time::sleep_until(deadline + GRACE) => ForwardAttempt::Lost,
         }
     }
 
@@ -345,46 +351,50 @@ impl Node {
     }
 
     /// Asks this node itself; `None` if it does not lead.
-    async fn ask_here(&self, question: Question) -> Option<Answer> {
+    async fn ask_here(&self, question: LeaderRequest) -> Option<LeaderReply> {
         match question {
-            Question::Propose { proposal, encoded, within, fence } => {
-                Some(Answer::Proposed(self.lead_propose(*proposal, encoded.len(), within, fence).await))
+            LeaderRequest::Propose { proposal, encoded, within, fence } => {
+                Some(LeaderReply::Proposed(self.lead_propose(*proposal, encoded.len(), within, fence).await))
             }
-            Question::ReadIndex => self.lead_read_index().await.map(Answer::Index),
-            Question::Observe => self.lead_observe().map(Answer::Observation),
-            Question::Transfer(to) => match self.lead_transfer(to).await {
-                Err(Kept::NotLeader) => None,
-                transferred => Some(Answer::Transferred(transferred)),
+            LeaderRequest::ReadIndex => self.lead_read_index().await.map(LeaderReply::Index),
+            LeaderRequest::Observe => self.lead_observe().map(LeaderReply::Observation),
+            LeaderRequest::Transfer(to) => match self.lead_transfer(to).await {
+                Err(LeadershipKept::NotLeader) => None,
+                transferred => Some(LeaderReply::Transferred(transferred)),
             },
-            Question::Depart => self.lead_depart(self.id).await.ok().map(Answer::Departed),
+            LeaderRequest::Depart => self.lead_depart(self.id).await.ok().map(LeaderReply::Departed),
         }
     }
 
     /// Asks another node; `None` if it does not lead.
-    async fn ask_there(&self, mut client: LeaderClient<Channel>, question: Question) -> Result<Option<Answer>, Status> {
+    async fn ask_there(
+        &self,
+        mut client: LeaderClient<Channel>,
+        question: LeaderRequest,
+    ) -> Result<Option<LeaderReply>, Status> {
         match question {
-            Question::Propose { encoded, within, fence, .. } => {
+            LeaderRequest::Propose { encoded, within, fence, .. } => {
                 let (timeout_ms, fence_timeout_ms) = (millis(within), millis(fence));
                 let request = ProposeRequest { proposal: encoded, timeout_ms, fence_timeout_ms };
                 let reply = client.propose(request).await?.into_inner();
                 if self.leads_not(reply.not_leader, reply.leader, &reply.leader_address) {
                     return Ok(None);
                 }
-                Ok(Some(Answer::Proposed(proposed(&reply)?)))
+                Ok(Some(LeaderReply::Proposed(proposed(&reply)?)))
             }
-            Question::ReadIndex => {
+            LeaderRequest::ReadIndex => {
                 let reply = client.read_index(ReadIndexRequest {}).await?.into_inner();
                 if self.leads_not(reply.not_leader, reply.leader, &reply.leader_address) {
                     return Ok(None);
                 }
-                Ok(Some(Answer::Index(reply.index)))
+                Ok(Some(LeaderReply::Index(reply.index)))
             }
-            Question::Observe => {
+            LeaderRequest::Observe => {
                 let reply = client.observe(ObserveRequest {}).await?.into_inner();
                 if self.leads_not(reply.not_leader, reply.leader, &reply.leader_address) {
                     return Ok(None);
                 }
-                Ok(Some(Answer::Observation(Observation {
+                Ok(Some(LeaderReply::Observation(Observation {
                     leader: reply.leader,
                     term: reply.term,
                     last_index: reply.last_index,
@@ -394,27 +404,27 @@ impl Node {
                     members: reply.members.into_iter().map(Into::into).collect(),
                 })))
             }
-            Question::Transfer(to) => {
+            LeaderRequest::Transfer(to) => {
                 let reply = client.transfer_to(TransferToRequest { to: to.unwrap_or(0) }).await?.into_inner();
                 if self.leads_not(reply.not_leader, reply.leader, &reply.leader_address) {
                     return Ok(None);
                 }
-                Ok(Some(Answer::Transferred(match reply.refused {
-                    _ if reply.timed_out => Err(Kept::TimedOut),
+                Ok(Some(LeaderReply::Transferred(match reply.refused {
+                    _ if reply.timed_out => Err(LeadershipKept::TimedOut),
                     why if why.is_empty() => Ok(reply.leader),
-                    why => Err(Kept::Refused(why)),
+                    why => Err(LeadershipKept::Refused(why)),
                 })))
             }
-            Question::Depart => {
+            LeaderRequest::Depart => {
                 let reply = match client.depart(DepartRequest {}).await {
                     // An earlier try was done, and the cluster has forgotten this node since.
-                    Err(status) if status.code() == Code::NotFound => return Ok(Some(Answer::Departed(true))),
+                    Err(status) if status.code() == Code::NotFound => return Ok(Some(LeaderReply::Departed(true))),
                     reply => reply?.into_inner(),
                 };
                 if self.leads_not(reply.not_leader, reply.leader, &reply.leader_address) {
                     return Ok(None);
                 }
-                Ok(Some(Answer::Departed(reply.removed)))
+                Ok(Some(LeaderReply::Departed(reply.removed)))
             }
         }
     }
@@ -432,13 +442,13 @@ fn millis(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
-pub(crate) fn proposed(reply: &ProposeReply) -> Result<Result<Committed, Refused>, Status> {
+pub(crate) fn proposed(reply: &ProposeReply) -> Result<Result<Committed, LeaderError>, Status> {
     match reply.declined() {
         peer::Declined::Unspecified => {}
-        peer::Declined::Overloaded => return Ok(Err(Refused::Overloaded)),
-        peer::Declined::DiskFull => return Ok(Err(Refused::DiskFull)),
-        peer::Declined::TooLarge => return Ok(Err(Refused::TooLarge)),
-        peer::Declined::Unknown => return Ok(Err(Refused::Unknown)),
+        peer::Declined::Overloaded => return Ok(Err(LeaderError::Overloaded)),
+        peer::Declined::DiskFull => return Ok(Err(LeaderError::DiskFull)),
+        peer::Declined::TooLarge => return Ok(Err(LeaderError::TooLarge)),
+        peer::Declined::Unknown => return Ok(Err(LeaderError::Unknown)),
     }
     let outcome = codec::decode(&reply.outcome).map_err(|error| Status::data_loss(error.to_string()))?;
     let fence = reply.fence.iter().map(|fenced| (fenced.node, FenceState::from(fenced.state()))).collect();

@@ -11,7 +11,7 @@ use crate::{
         },
     },
     forward,
-    session::table::{MemberReport, Table},
+    session::table::{MemberReport, MemberTable},
     state_store,
     status::Observed,
     types::{LogEntry, SnapshotMeta, TypeConfig, Vote},
@@ -119,7 +119,7 @@ pub fn observed(message: peer::Observed) {
 
 /// What members report, one after the other, as the leader's table takes it.
 pub fn reports(reports: Vec<Report>) {
-    let mut table = Table::open(1, Duration::from_secs(1));
+    let mut table = MemberTable::open(1, Duration::from_secs(1));
     for report in reports {
         let (node, now_us) = (report.node, report.sequence);
         let said = MemberReport {

@@ -4,7 +4,7 @@
 use crate::{
     adapt::server::RaftService,
     digest::Digest,
-    electorate::Proved,
+    electorate::AuthenticatedNode,
     holdings::Holdings,
     majority::NoMajority,
     node::Node,
@@ -317,7 +317,7 @@ impl Handle {
     /// # Errors
     /// `NotFound` for a node that was removed, `PermissionDenied` for one without a vote.
     pub fn check_leader(&self, caller: PeerIdentity, endorsed: Option<Endorsed>) -> Result<(), Status> {
-        self.node.electorate.check_caller(Proved::new(caller, endorsed))
+        self.node.electorate.check_caller(AuthenticatedNode::new(caller, endorsed))
     }
 
     /// The services for the node's cluster port.

@@ -2,7 +2,7 @@
 
 use crate::{
     codec::{self, form::PlaceForm},
-    state_store::{VaultError, state_of},
+    state_store::{StateStoreError, state_of},
 };
 use machine::{At, audit::AuditEntry, member::NodeId, resource::Kind};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
@@ -65,9 +65,9 @@ pub enum InspectError {
 }
 
 impl InspectError {
-    pub(crate) fn of(file: &Path, error: VaultError) -> Self {
+    pub(crate) fn of(file: &Path, error: StateStoreError) -> Self {
         match error {
-            VaultError::Storage(error) => Self::File(error),
+            StateStoreError::Storage(error) => Self::File(error),
             other => Self::Content { file: file.display().to_string(), what: other.to_string() },
         }
     }
@@ -87,7 +87,7 @@ pub fn audit_log(file: &Path) -> Result<Vec<(u64, Arc<AuditEntry>)>, InspectErro
 /// # Errors
 /// [`InspectError`]: no node would take it in.
 pub fn inspect(file: &Path) -> Result<Inspected, InspectError> {
-    let content = |error: VaultError| InspectError::of(file, error);
+    let content = |error: StateStoreError| InspectError::of(file, error);
     let reader = Reader::open(file)?;
     let bytes = reader.file_bytes()?;
     let place: PlaceForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;

@@ -1,7 +1,7 @@
 //! What only the leader can answer. Each of these is asked by this node's own handle and by other nodes' alike.
 
 use crate::{
-    batch::{ACQUIRE_BYTES_MAX, Declined, PROPOSAL_BYTES_MAX},
+    batch::{ACQUIRE_BYTES_MAX, BatchError, PROPOSAL_BYTES_MAX},
     codec,
     node::Node,
     session::leader_state::{LeaderState, SessionId},
@@ -10,9 +10,9 @@ use crate::{
 use allowances::mutation::{self, Mutation};
 use machine::{
     Actor, At, Command, Outcome, Proposal,
-    allowance::{Acquire, Answer},
+    allowance::{Acquire, AcquireReply},
     bucket::Incarnation,
-    member::{NodeId, Standing},
+    member::{MemberStanding, NodeId},
 };
 use std::{
     collections::BTreeSet,
@@ -39,7 +39,7 @@ pub(crate) struct Committed {
 
 /// Why leadership stays where it is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum Kept {
+pub(crate) enum LeadershipKept {
     /// It was not this node's to give.
     NotLeader,
     /// It would be wrong, and why.
@@ -50,14 +50,14 @@ pub(crate) enum Kept {
 
 /// A lease, as the leader answers it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) struct Grant {
+pub(crate) struct LeaseGrant {
     pub(crate) ttl_us: u64,
     pub(crate) read_index: u64,
 }
 
 /// Why a leader has no outcome.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum Refused {
+pub(crate) enum LeaderError {
     /// This node does not lead, or no longer. Not done.
     NotLeader,
     /// Not done.
@@ -70,13 +70,13 @@ pub(crate) enum Refused {
     Unknown,
 }
 
-impl From<Declined> for Refused {
-    fn from(declined: Declined) -> Self {
+impl From<BatchError> for LeaderError {
+    fn from(declined: BatchError) -> Self {
         match declined {
-            Declined::NotLeader | Declined::Stopped => Self::NotLeader,
-            Declined::Overloaded => Self::Overloaded,
-            Declined::DiskFull => Self::DiskFull,
-            Declined::Unknown => Self::Unknown,
+            BatchError::NotLeader | BatchError::Stopped => Self::NotLeader,
+            BatchError::Overloaded => Self::Overloaded,
+            BatchError::DiskFull => Self::DiskFull,
+            BatchError::Unknown => Self::Unknown,
         }
     }
 }
@@ -89,19 +89,19 @@ impl Node {
         bytes: usize,
         within: Duration,
         fence_within: Duration,
-    ) -> Result<Committed, Refused> {
-        let leader_state = self.leader_state().ok_or(Refused::NotLeader)?;
+    ) -> Result<Committed, LeaderError> {
+        let leader_state = self.leader_state().ok_or(LeaderError::NotLeader)?;
         if bytes > PROPOSAL_BYTES_MAX {
-            return Err(Refused::TooLarge);
+            return Err(LeaderError::TooLarge);
         }
         if self.disks_full(&leader_state) {
-            return Err(Refused::DiskFull);
+            return Err(LeaderError::DiskFull);
         }
         if self.ends_own_vote(&proposal.command)
             && let Some(heir) = self.heir(&leader_state)
             && self.lead_transfer(Some(heir)).await.is_ok()
         {
-            return Err(Refused::NotLeader);
+            return Err(LeaderError::NotLeader);
         }
         // Not at once: without its first keys a run does not begin.
         if mutation::is(Mutation::AcknowledgesBeforeTheCommit) && self.applied().index() > 200 {
@@ -144,7 +144,7 @@ impl Node {
     /// Whether a command takes this node's own vote. Another node is to lead when it is done: followers take nothing from a leader that is
     /// removed, and would have to find out by silence.
     fn ends_own_vote(&self, command: &Command) -> bool {
-        matches!(command, Command::SetStanding { id, standing } if *id == self.id && *standing != Standing::Eligible)
+        matches!(command, Command::SetStanding { id, standing } if *id == self.id && *standing != MemberStanding::Eligible)
     }
 
     /// A bug, see [`Mutation::AcknowledgesBeforeTheCommit`].
@@ -165,11 +165,11 @@ impl Node {
     }
 
     /// Serves what a node asks of the limits.
-    pub(crate) async fn lead_acquire(&self, acquire: Acquire, bytes: usize) -> Result<Answer, Refused> {
+    pub(crate) async fn lead_acquire(&self, acquire: Acquire, bytes: usize) -> Result<AcquireReply, LeaderError> {
         if bytes > ACQUIRE_BYTES_MAX {
-            return Err(Refused::TooLarge);
+            return Err(LeaderError::TooLarge);
         }
-        self.leader_state().ok_or(Refused::NotLeader)?;
+        self.leader_state().ok_or(LeaderError::NotLeader)?;
         Ok(self.batcher.acquire(acquire, bytes).await?)
     }
 
@@ -181,7 +181,7 @@ impl Node {
         session: SessionId,
         member: NodeId,
         process: Incarnation,
-    ) -> Option<Grant> {
+    ) -> Option<LeaseGrant> {
         let stays = || {
             let view = self.view();
             view.registry.members.get(&member).is_some_and(|member| !member.is_leaving())
@@ -207,7 +207,7 @@ impl Node {
         };
         // A leader whose time has ended grants no more leases: the next one assumes grants up to its own beginning alone.
         let lasts = self.leader_state().is_some_and(|now| now.leader_term == leader_state.leader_term);
-        lasts.then(|| Grant { ttl_us: leader_state.lease_us(), read_index })
+        lasts.then(|| LeaseGrant { ttl_us: leader_state.lease_us(), read_index })
     }
 
     /// Whether so many voters' disks are nearly full that the others are no majority, or this node's own is.
@@ -246,24 +246,24 @@ impl Node {
     }
 
     /// Hands leadership over and waits until another leads.
-    pub(crate) async fn lead_transfer(&self, to: Option<NodeId>) -> Result<NodeId, Kept> {
-        let leader_state = self.leader_state().ok_or(Kept::NotLeader)?;
+    pub(crate) async fn lead_transfer(&self, to: Option<NodeId>) -> Result<NodeId, LeadershipKept> {
+        let leader_state = self.leader_state().ok_or(LeadershipKept::NotLeader)?;
         let to = match to {
-            Some(to) => self.fit(&leader_state, to).map(|()| to).map_err(Kept::Refused)?,
+            Some(to) => self.fit(&leader_state, to).map(|()| to).map_err(LeadershipKept::Refused)?,
             None => self
                 .heir(&leader_state)
-                .ok_or_else(|| Kept::Refused("no other voter is reachable and up to date".to_owned()))?,
+                .ok_or_else(|| LeadershipKept::Refused("no other voter is reachable and up to date".to_owned()))?,
         };
         if to == self.id {
             return Ok(to);
         }
         tracing::info!(to, "handing over leadership");
-        self.engine.transfer(to).await.map_err(|_| Kept::NotLeader)?;
+        self.engine.transfer(to).await.map_err(|_| LeadershipKept::NotLeader)?;
         let mut standing = self.watch_raft_status();
         let led_by_another = standing.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id));
         match tokio::time::timeout(self.timing.election_max * 4, led_by_another).await {
             Ok(Ok(now)) => Ok(now.leader.unwrap_or(to)),
-            _ => Err(Kept::TimedOut),
+            _ => Err(LeadershipKept::TimedOut),
         }
     }
 
@@ -287,17 +287,17 @@ impl Node {
     }
 
     /// Removes a member of a pool that stops, as it asks itself. Whether it is removed: other members stay until an operator removes them.
-    pub(crate) async fn lead_depart(&self, member: NodeId) -> Result<bool, Refused> {
-        let leader_state = self.leader_state().ok_or(Refused::NotLeader)?;
+    pub(crate) async fn lead_depart(&self, member: NodeId) -> Result<bool, LeaderError> {
+        let leader_state = self.leader_state().ok_or(LeaderError::NotLeader)?;
         match self.view().registry.members.get(&member) {
             Some(known) if known.is_leaving() => return Ok(true),
             Some(known) if known.pool.is_none() => return Ok(false),
             _ => {}
         }
         let request = leader_state.request(leader_state.time(&self.raft_status().voters).wall);
-        let command = Command::SetStanding { id: member, standing: Standing::Leaving };
+        let command = Command::SetStanding { id: member, standing: MemberStanding::Leaving };
         let proposal = Proposal { request, actor: Actor::Node(member), command };
-        let bytes = codec::encode(&proposal).map_err(|_| Refused::TooLarge)?.len();
+        let bytes = codec::encode(&proposal).map_err(|_| LeaderError::TooLarge)?.len();
         let committed = self.lead_propose(proposal, bytes, self.timing.propose, Duration::ZERO).await?;
         Ok(!matches!(committed.outcome, Outcome::Refused(_)))
     }
@@ -326,7 +326,7 @@ impl Node {
         let view = self.view();
         let stays = |node: &NodeId| {
             let member = view.registry.members.get(node);
-            member.is_none_or(|member| member.standing == machine::member::Standing::Eligible)
+            member.is_none_or(|member| member.standing == machine::member::MemberStanding::Eligible)
         };
         standing
             .voters

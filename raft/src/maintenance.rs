@@ -1,7 +1,7 @@
 //! What goes on beside the log: checkpoints, snapshot files (behind which openraft cuts the log), the watch over the
 //! disk's room, and the gauges. Writing happens on blocking threads; one such task at a time.
 
-use crate::{node::Node, state_store::VaultError, status::RaftRole, timing::Maintenance};
+use crate::{node::Node, state_store::StateStoreError, status::RaftRole, timing::Maintenance};
 use machine::At;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
@@ -16,7 +16,7 @@ const DISK_LOOK: Duration = Duration::from_secs(2);
 const CLOCK_LOOK: Duration = Duration::from_secs(2);
 
 /// What has gathered since the last checkpoint and the last snapshot.
-struct Gathered {
+struct UnsavedChanges {
     checkpoint_bytes: u64,
     checkpoint_at: Instant,
     snapshot_bytes: u64,
@@ -25,7 +25,7 @@ struct Gathered {
 /// Keeps house until the node stops.
 pub(crate) async fn keep(node: Arc<Node>) {
     let mut stopping = node.watch_stopping();
-    let mut gathered = Gathered { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0 };
+    let mut gathered = UnsavedChanges { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0 };
     let (mut disk_at, mut clock_at) = (Instant::now(), Instant::now());
     node.disk.look();
     while !*stopping.borrow_and_update() {
@@ -49,7 +49,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
     }
 }
 
-async fn checkpoint_if_due(node: &Arc<Node>, gathered: &mut Gathered) {
+async fn checkpoint_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
     let appended = node.appended_bytes();
     let much = appended.saturating_sub(gathered.checkpoint_bytes) >= node.maintenance.checkpoint_bytes;
     if much || gathered.checkpoint_at.elapsed() >= node.maintenance.checkpoint_every {
@@ -63,7 +63,7 @@ async fn checkpoint_if_due(node: &Arc<Node>, gathered: &mut Gathered) {
 }
 
 /// Writes what has changed since the last checkpoint.
-pub(crate) async fn checkpoint(node: &Arc<Node>) -> Result<(), VaultError> {
+pub(crate) async fn checkpoint(node: &Arc<Node>) -> Result<(), StateStoreError> {
     let (state_store, applied) = (Arc::clone(&node.state_store), node.applied());
     let began = Instant::now();
     let written = state_store.blocking().run(move || state_store.checkpoint(&applied)).await;
@@ -76,7 +76,7 @@ pub(crate) async fn checkpoint(node: &Arc<Node>) -> Result<(), VaultError> {
     Ok(())
 }
 
-async fn snapshot_if_due(node: &Arc<Node>, gathered: &mut Gathered) {
+async fn snapshot_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
     let appended = node.appended_bytes();
     let held = node.state_store.newest();
     let (at, bytes) = held.map_or((0, 0), |held| (held.stored.index, held.stored.bytes));

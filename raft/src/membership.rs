@@ -8,7 +8,7 @@
 use crate::{adapt::engine::ChangeError, lead::NEARLY_THERE, node::Node, session::leader_state::LeaderState};
 use machine::{
     Actor, Command, Outcome, Registry,
-    member::{MemberSpec, NodeId, Standing},
+    member::{MemberSpec, MemberStanding, NodeId},
 };
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -31,7 +31,7 @@ const PAUSE: Duration = Duration::from_secs(1);
 struct ClusterView {
     me: NodeId,
     /// What the operator wants, by member.
-    wanted: BTreeMap<NodeId, Standing>,
+    wanted: BTreeMap<NodeId, MemberStanding>,
     addresses: BTreeMap<NodeId, String>,
     /// The failure domains of members that name one.
     zones: BTreeMap<NodeId, String>,
@@ -159,7 +159,7 @@ fn cluster(node: &Node, leader_state: &LeaderState) -> ClusterView {
 
 fn differs(registry: &Registry, id: NodeId, spec: &MemberSpec) -> bool {
     registry.members.get(&id).is_some_and(|member| {
-        member.standing != Standing::Leaving
+        member.standing != MemberStanding::Leaving
             && *spec
                 != MemberSpec {
                     name: member.name.clone(),
@@ -187,7 +187,7 @@ fn plan(cluster: &ClusterView) -> Option<Step> {
         let command = Command::UpdateMember { id: *id, spec: spec.clone() };
         return Some(Step::Propose(*id, command));
     }
-    let stays = |id: &NodeId| cluster.wanted.get(id).is_some_and(|standing| *standing != Standing::Leaving);
+    let stays = |id: &NodeId| cluster.wanted.get(id).is_some_and(|standing| *standing != MemberStanding::Leaving);
     if let Some(newcomer) = cluster.wanted.keys().find(|id| stays(id) && !cluster.known.contains(id)) {
         return Some(Step::Follow(*newcomer));
     }
@@ -196,8 +196,8 @@ fn plan(cluster: &ClusterView) -> Option<Step> {
 
 /// Who shall vote, and who shall be let go.
 fn voters(cluster: &ClusterView) -> Option<Step> {
-    let eligible = |id: &NodeId| cluster.wanted.get(id) == Some(&Standing::Eligible);
-    let leaves = |id: &NodeId| cluster.wanted.get(id).is_none_or(|is| *is == Standing::Leaving);
+    let eligible = |id: &NodeId| cluster.wanted.get(id) == Some(&MemberStanding::Eligible);
+    let leaves = |id: &NodeId| cluster.wanted.get(id).is_none_or(|is| *is == MemberStanding::Leaving);
 
     let keep: Vec<NodeId> = cluster.voters.iter().copied().filter(eligible).collect();
     let ready = |id: &NodeId| {
@@ -280,7 +280,8 @@ fn change(cluster: &ClusterView, voters: BTreeSet<NodeId>) -> Step {
 /// A member on its way out that can do no harm any more.
 fn forget(cluster: &ClusterView) -> Option<Step> {
     let harmless = |id: &NodeId| !cluster.known.contains(id) && cluster.over.contains(id);
-    let (gone, _) = cluster.wanted.iter().find(|(id, standing)| **standing == Standing::Leaving && harmless(id))?;
+    let (gone, _) =
+        cluster.wanted.iter().find(|(id, standing)| **standing == MemberStanding::Leaving && harmless(id))?;
     Some(Step::Propose(cluster.me, Command::ForgetMember { id: *gone }))
 }
 
@@ -293,8 +294,8 @@ fn expire(cluster: &ClusterView) -> Option<Step> {
     let (gone, _) = cluster
         .wanted
         .iter()
-        .find(|(id, standing)| **standing != Standing::Leaving && !cluster.voters.contains(id) && vanished(id))?;
-    Some(Step::Propose(cluster.me, Command::SetStanding { id: *gone, standing: Standing::Leaving }))
+        .find(|(id, standing)| **standing != MemberStanding::Leaving && !cluster.voters.contains(id) && vanished(id))?;
+    Some(Step::Propose(cluster.me, Command::SetStanding { id: *gone, standing: MemberStanding::Leaving }))
 }
 
 async fn take(node: &Node, leader_state: &LeaderState, cluster: &ClusterView, step: Step) -> Result<(), ChangeError> {
@@ -348,7 +349,7 @@ mod tests {
         let all = BTreeSet::from([1, 2, 3]);
         ClusterView {
             me: 1,
-            wanted: all.iter().map(|id| (*id, Standing::Eligible)).collect(),
+            wanted: all.iter().map(|id| (*id, MemberStanding::Eligible)).collect(),
             voters_wanted: 3,
             learner_expiry_ms: 60_000,
             voters: all.clone(),
@@ -362,7 +363,7 @@ mod tests {
         }
     }
 
-    fn newcomer(cluster: &mut ClusterView, id: NodeId, standing: Standing) {
+    fn newcomer(cluster: &mut ClusterView, id: NodeId, standing: MemberStanding) {
         cluster.wanted.insert(id, standing);
         cluster.known.insert(id);
         cluster.reachable.insert(id);
@@ -401,11 +402,11 @@ mod tests {
     #[test]
     fn a_fourth_node_and_a_learner_do_not_vote() {
         let mut cluster = three();
-        newcomer(&mut cluster, 4, Standing::Eligible);
+        newcomer(&mut cluster, 4, MemberStanding::Eligible);
         assert_eq!(plan(&cluster), None);
-        cluster.wanted.insert(3, Standing::Learner);
+        cluster.wanted.insert(3, MemberStanding::Learner);
         assert_eq!(plan(&cluster), vote([1, 2, 4]), "demoted, and the fourth steps in");
-        cluster.wanted.insert(4, Standing::Learner);
+        cluster.wanted.insert(4, MemberStanding::Learner);
         assert_eq!(plan(&cluster), vote([1, 2]));
     }
 
@@ -418,8 +419,8 @@ mod tests {
     #[test]
     fn who_leaves_is_replaced_let_go_and_forgotten() {
         let mut cluster = three();
-        newcomer(&mut cluster, 4, Standing::Eligible);
-        cluster.wanted.insert(2, Standing::Leaving);
+        newcomer(&mut cluster, 4, MemberStanding::Eligible);
+        cluster.wanted.insert(2, MemberStanding::Leaving);
         assert_eq!(plan(&cluster), vote([1, 3, 4]));
         cluster.voters = [1, 3, 4].into();
         assert_eq!(plan(&cluster), Some(Step::LetGo([2].into())));
@@ -433,7 +434,7 @@ mod tests {
     #[test]
     fn a_removed_leader_hands_over_first() {
         let mut cluster = three();
-        cluster.wanted.insert(1, Standing::Leaving);
+        cluster.wanted.insert(1, MemberStanding::Leaving);
         assert_eq!(plan(&cluster), Some(Step::HandOver(2)));
         cluster.behind.insert(2, 10_000);
         assert_eq!(plan(&cluster), Some(Step::HandOver(3)));
@@ -444,9 +445,9 @@ mod tests {
     #[test]
     fn the_last_voter_stays_until_another_can_take_over() {
         let mut cluster = ClusterView { voters: [1].into(), known: [1].into(), ..three() };
-        cluster.wanted = BTreeMap::from([(1, Standing::Leaving)]);
+        cluster.wanted = BTreeMap::from([(1, MemberStanding::Leaving)]);
         assert!(matches!(plan(&cluster), Some(Step::Hold(_))));
-        newcomer(&mut cluster, 2, Standing::Eligible);
+        newcomer(&mut cluster, 2, MemberStanding::Eligible);
         assert_eq!(plan(&cluster), vote([1, 2]), "it gets a vote, and then the lead");
         cluster.voters.insert(2);
         assert_eq!(plan(&cluster), Some(Step::HandOver(2)));
@@ -456,10 +457,10 @@ mod tests {
     fn a_removal_never_leaves_a_minority_that_is_heard_of() {
         let mut cluster = three();
         cluster.reachable.remove(&3);
-        cluster.wanted.insert(2, Standing::Leaving);
+        cluster.wanted.insert(2, MemberStanding::Leaving);
         assert!(matches!(plan(&cluster), Some(Step::Hold(_))), "1 and 3 would be left, and 3 is not heard of");
-        cluster.wanted.insert(2, Standing::Eligible);
-        cluster.wanted.insert(3, Standing::Leaving);
+        cluster.wanted.insert(2, MemberStanding::Eligible);
+        cluster.wanted.insert(3, MemberStanding::Leaving);
         assert_eq!(plan(&cluster), vote([1, 2]), "the one that is gone can go");
     }
 
@@ -468,7 +469,7 @@ mod tests {
         let mut cluster = ClusterView { voters_wanted: 1, ..three() };
         assert_eq!(plan(&cluster), vote([1]));
         for id in [4, 5] {
-            newcomer(&mut cluster, id, Standing::Eligible);
+            newcomer(&mut cluster, id, MemberStanding::Eligible);
         }
         cluster.voters = [1, 2, 3, 4, 5].into();
         cluster.voters_wanted = 3;
@@ -481,7 +482,7 @@ mod tests {
         let zones = |of: &[(NodeId, &str)]| of.iter().map(|(id, zone)| (*id, (*zone).to_owned())).collect();
         let mut cluster = three();
         for id in [4, 5] {
-            newcomer(&mut cluster, id, Standing::Eligible);
+            newcomer(&mut cluster, id, MemberStanding::Eligible);
         }
         // Two votes are free: one for each zone that has none.
         cluster.voters = [1].into();
@@ -506,10 +507,10 @@ mod tests {
     #[test]
     fn a_learner_that_vanished_is_removed_and_a_voter_never() {
         let mut cluster = three();
-        newcomer(&mut cluster, 4, Standing::Learner);
+        newcomer(&mut cluster, 4, MemberStanding::Learner);
         cluster.silent_ms.extend([(2, 100_000), (4, 100_000)]);
         cluster.reachable.remove(&4);
-        let step = Step::Propose(1, Command::SetStanding { id: 4, standing: Standing::Leaving });
+        let step = Step::Propose(1, Command::SetStanding { id: 4, standing: MemberStanding::Leaving });
         assert_eq!(plan(&cluster), Some(step));
         cluster.learner_expiry_ms = 0;
         assert_eq!(plan(&cluster), None);

@@ -5,31 +5,31 @@ use crate::{
     adapt::{
         engine::{Engine, RaftStatus, WriteError},
         followers::Followers,
-        log::Log,
+        log::RaftLog,
         machine::Machine,
         network::Network,
         server::RaftService,
     },
-    applied::Applied,
+    applied::AppliedState,
     batch::{self, Batcher},
     digest::{Digest, Marks},
     disk::Disk,
     electorate::Electorate,
     environment::Environment,
     handle::{AuditPage, Fence, ProposeError, Services},
-    lead::Grant,
+    lead::LeaseGrant,
     maintenance, membership,
     peers::Peers,
     publish,
     session::{
-        clock::HeardTime,
+        clock::FollowerClock,
         leader_state::{self, LeaderState},
         refresher::{self, RequestQueue},
         report,
         server::LeaderService,
     },
     start::{Folders, ShownCertificate, Start, StartError},
-    state_store::{StateStore, VaultError},
+    state_store::{StateStore, StateStoreError},
     status::{LocalStatus, RaftRole, SessionStatus},
     tenancies,
     timing::{Maintenance, Timing},
@@ -43,8 +43,8 @@ use allowances::{
 use futures::{FutureExt, future::BoxFuture};
 use imbl::OrdMap;
 use machine::{
-    Actor, At, Command, Outcome, Refusal, RequestId, View, Wall,
-    allowance::{Answer, Recall},
+    Actor, At, Command, Outcome, ProposalRejection, RequestId, View, Wall,
+    allowance::{AcquireReply, Recall},
     bucket::Incarnation,
     command::Initialize,
     history::PastRegistry,
@@ -80,8 +80,8 @@ pub(crate) struct Node {
     pub(crate) state_store: Arc<StateStore>,
     pub(crate) batcher: Batcher,
     marks: Arc<Marks>,
-    log: Mutex<Option<Log>>,
-    applied: watch::Receiver<Arc<Applied>>,
+    log: Mutex<Option<RaftLog>>,
+    applied: watch::Receiver<Arc<AppliedState>>,
     views: watch::Receiver<Arc<View>>,
     enforced: watch::Sender<u64>,
     /// What workers read before they admit a request, and its keeper.
@@ -101,7 +101,7 @@ pub(crate) struct Node {
 /// What this node heard of its leader.
 struct LeaderContact {
     session: SessionStatus,
-    time: HeardTime,
+    time: FollowerClock,
     at_us: Option<u64>,
     /// What was committed when the present session began.
     committed: Option<u64>,
@@ -155,8 +155,12 @@ impl Node {
         let (incarnation, authority) = (incarnation(), Arc::<Lease>::default());
         let allowances = Allowances::new(node, incarnation, pace, caps, Arc::clone(&clock));
         let allowances = Arc::new(allowances.with_lease(Arc::clone(&authority)));
-        let heard =
-            LeaderContact { session: SessionStatus::Seeking, time: HeardTime::default(), at_us: None, committed: None };
+        let heard = LeaderContact {
+            session: SessionStatus::Seeking,
+            time: FollowerClock::default(),
+            at_us: None,
+            committed: None,
+        };
         let node = Arc::new(Self {
             id: node,
             incarnation,
@@ -191,7 +195,7 @@ impl Node {
     }
 
     /// Every task that this node runs. They end with it, at the latest in [`Node::stop`].
-    fn spawn(self: &Arc<Self>, publish: crate::start::Publish, intake: batch::Intake) {
+    fn spawn(self: &Arc<Self>, publish: crate::start::Publish, intake: batch::BatchReceiver) {
         let (heard, clock) = (Arc::clone(&self.heard), Arc::clone(&self.clock));
         let heard_wall = move || {
             let time = lock(&heard).time;
@@ -209,7 +213,7 @@ impl Node {
         let (authority, lease) = (Arc::clone(&self.authority), Arc::clone(&self.lease));
         let (allowances, mut limits) = (Arc::clone(&self.allowances), OrdMap::new());
         let id = self.id;
-        let put_in_force = move |applied: &Applied| {
+        let put_in_force = move |applied: &AppliedState| {
             // First what this state ends of what the node holds, then the lease that waits for it.
             allowances.enforce(id, &limits, &applied.state);
             limits.clone_from(&applied.state.registry.limits);
@@ -239,7 +243,7 @@ impl Node {
         if registry.is_initialized() {
             let same = registry.cluster == initialize.cluster;
             let done = Outcome::Done { revision: registry.revision };
-            return Ok(if same { done } else { Outcome::Refused(Refusal::AlreadyInitialized) });
+            return Ok(if same { done } else { Outcome::Refused(ProposalRejection::AlreadyInitialized) });
         }
         let address = initialize.member.address.clone();
         self.engine.initialize(self.id, address).await.map_err(|_: WriteError| ProposeError::Stopped)?;
@@ -249,7 +253,7 @@ impl Node {
         let command = Command::Initialize(Box::new(initialize));
         let outcome = self.propose(request, Actor::Bootstrap, command, Fence::None).await?.outcome;
         let registry = &self.view().registry;
-        if outcome == Outcome::Refused(Refusal::AlreadyInitialized) && registry.cluster == cluster {
+        if outcome == Outcome::Refused(ProposalRejection::AlreadyInitialized) && registry.cluster == cluster {
             // An earlier try was done after all.
             return Ok(Outcome::Done { revision: registry.revision });
         }
@@ -264,11 +268,11 @@ impl Node {
         self.views.clone()
     }
 
-    pub(crate) fn applied(&self) -> Arc<Applied> {
+    pub(crate) fn applied(&self) -> Arc<AppliedState> {
         Arc::clone(&self.applied.borrow())
     }
 
-    pub(crate) fn watch_applied(&self) -> watch::Receiver<Arc<Applied>> {
+    pub(crate) fn watch_applied(&self) -> watch::Receiver<Arc<AppliedState>> {
         self.applied.clone()
     }
 
@@ -315,7 +319,7 @@ impl Node {
     }
 
     /// The leader has answered what this node asked of the limits.
-    pub(crate) fn answered(&self, request: u64, answer: &Answer) {
+    pub(crate) fn answered(&self, request: u64, answer: &AcquireReply) {
         if mutation::is(Mutation::OneTokenTooMany) {
             let mut answer = answer.clone();
             for grant in &mut answer.grants {
@@ -333,8 +337,8 @@ impl Node {
     }
 
     /// The leader has granted this. `sent_us` is from before the report was sent that asked for it.
-    pub(crate) fn granted(&self, sent_us: u64, grant: Grant) {
-        let Grant { mut ttl_us, mut read_index } = grant;
+    pub(crate) fn granted(&self, sent_us: u64, grant: LeaseGrant) {
+        let LeaseGrant { mut ttl_us, mut read_index } = grant;
         if mutation::is(Mutation::ShortLeases) {
             ttl_us /= 8;
         }
@@ -373,15 +377,15 @@ impl Node {
     }
 
     pub(crate) fn appended_bytes(&self) -> u64 {
-        lock(&self.log).as_ref().map_or(0, Log::appended_bytes)
+        lock(&self.log).as_ref().map_or(0, RaftLog::appended_bytes)
     }
 
     /// Whether the registry or raft knows this node and it is not gone for good.
     pub(crate) fn is_member(&self, node: NodeId) -> bool {
-        use machine::member::Standing;
+        use machine::member::MemberStanding;
         let known_to_raft = self.raft_status().peers.contains_key(&node);
         match self.view().registry.members.get(&node) {
-            Some(member) => member.standing != Standing::Leaving || known_to_raft,
+            Some(member) => member.standing != MemberStanding::Leaving || known_to_raft,
             None => known_to_raft,
         }
     }
@@ -394,7 +398,10 @@ impl Node {
     /// Whether a member may vote, as far as this node knows: such a node is worth an admin.
     pub(crate) fn is_eligible(&self, node: NodeId) -> bool {
         let view = self.view();
-        view.registry.members.get(&node).is_some_and(|member| member.standing == machine::member::Standing::Eligible)
+        view.registry
+            .members
+            .get(&node)
+            .is_some_and(|member| member.standing == machine::member::MemberStanding::Eligible)
     }
 
     /// Who leads and where, for one who asked the wrong node; 0 and nothing if that is not known.
@@ -532,7 +539,7 @@ impl Node {
     pub(crate) async fn failed(&self) -> String {
         let mut standing = self.watch_raft_status();
         let failed = standing.wait_for(|now| now.failed.is_some()).await.map(|now| now.failed.clone());
-        match lock(&self.log).as_ref().and_then(Log::failure) {
+        match lock(&self.log).as_ref().and_then(RaftLog::failure) {
             Some(error) if error.is_full() => format!(
                 "{error}. Make room on that file system and start the node again: nothing that was acknowledged is lost"
             ),
@@ -599,24 +606,24 @@ fn incarnation() -> Incarnation {
 
 /// What the disk holds.
 struct Opened {
-    log: Log,
+    log: RaftLog,
     /// What writes the log, if it has no thread for that.
     stepping: Option<BoxFuture<'static, ()>>,
     state_store: Arc<StateStore>,
-    applied: Applied,
+    applied: AppliedState,
 }
 
 /// Reads what the disk holds, and whether it fits together.
 fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Result<Opened, StartError> {
     let settings = storage::LogSettings::default();
     let (store, stepper) = match environment {
-        Environment::System => (storage::Log::open(&folders.log, settings).map_err(VaultError::from)?, None),
+        Environment::System => (storage::Log::open(&folders.log, settings).map_err(StateStoreError::from)?, None),
         Environment::Simulated(environment) => {
             // Small segments: otherwise nothing would ever be removed.
             let settings = storage::LogSettings { segment_bytes: 64 << 10, reserve_bytes: 0, ..settings };
             let files = Arc::clone(&environment.files);
             let (store, stepper) =
-                storage::Log::open_stepped(files, &folders.log, settings).map_err(VaultError::from)?;
+                storage::Log::open_stepped(files, &folders.log, settings).map_err(StateStoreError::from)?;
             (store, Some((stepper, Arc::clone(&environment.pause))))
         }
     };
@@ -624,9 +631,9 @@ fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Resu
         tracing::info!(bytes = store.torn_bytes(), "what was being written when this node ended is cut off the log");
     }
     let (log, stepping) = match stepper {
-        None => (Log::new(store), None),
+        None => (RaftLog::new(store), None),
         Some((stepper, pause)) => {
-            let (log, stepping) = Log::stepped(store, stepper, pause);
+            let (log, stepping) = RaftLog::stepped(store, stepper, pause);
             (log, Some(stepping.boxed()))
         }
     };
@@ -645,7 +652,7 @@ fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Resu
 /// Tells the dialer where peers are, as the registry and raft's membership change.
 async fn addresses(
     peers: Arc<Peers>,
-    mut applied: watch::Receiver<Arc<Applied>>,
+    mut applied: watch::Receiver<Arc<AppliedState>>,
     mut standing: watch::Receiver<Arc<RaftStatus>>,
 ) {
     let (mut known, mut joined) = (OrdMap::new(), BTreeMap::new());
@@ -672,13 +679,13 @@ async fn addresses(
     }
 }
 
-impl From<VaultError> for StartError {
-    fn from(error: VaultError) -> Self {
+impl From<StateStoreError> for StartError {
+    fn from(error: StateStoreError) -> Self {
         match error {
-            VaultError::Storage(
+            StateStoreError::Storage(
                 error @ (storage::Error::Io { .. } | storage::Error::Full { .. } | storage::Error::Locked { .. }),
             ) => Self::Disk(error.to_string()),
-            newer @ VaultError::NewerRelease { .. } => Self::Settings(newer.to_string()),
+            newer @ StateStoreError::NewerRelease { .. } => Self::Settings(newer.to_string()),
             other => Self::Damaged(other.to_string()),
         }
     }

@@ -5,7 +5,7 @@
 //! entries of the log count, also those that this node does not know to be committed.
 
 use crate::{
-    applied::Applied,
+    applied::AppliedState,
     codec::{
         self,
         form::{EntryForm, LogIdForm, MembershipForm, PayloadForm, PlaceForm, StoredMembershipForm, VoteForm},
@@ -13,7 +13,7 @@ use crate::{
     environment::Environment,
     inspect::InspectError,
     start::{Folders, StartError},
-    state_store::{Offered, StateStore, VaultError, state_of},
+    state_store::{IncomingSnapshot, StateStore, StateStoreError, state_of},
 };
 use bytes::Bytes;
 use machine::{Actor, At, Command, Outcome, Proposal, RequestId, State, member::NodeId};
@@ -43,26 +43,26 @@ impl Recovered {
     /// # Errors
     /// The data are damaged, or the disk refuses; the text names the file.
     pub fn read(folders: &Folders) -> Result<Self, StartError> {
-        let log = storage::Log::open(&folders.log, settings()).map_err(VaultError::from)?;
+        let log = storage::Log::open(&folders.log, settings()).map_err(StateStoreError::from)?;
         let (state_store, mut applied) = StateStore::open(folders, &Environment::System)?;
         if let Some(held) = state_store.newest().filter(|held| index(held.place.last) > applied.index()) {
             let last = held.place.last;
-            applied = state_store.install(Offered::Held(held), last)?;
+            applied = state_store.install(IncomingSnapshot::Held(held), last)?;
         }
-        let Applied { mut state, mut last, mut membership, .. } = applied;
+        let AppliedState { mut state, mut last, mut membership, .. } = applied;
         let end = log.last_index().map_or(0, |last| last.saturating_add(1));
         loop {
             let next = index(last).saturating_add(1);
             if next >= end {
                 break;
             }
-            let records = log.read(next..end, READ_BYTES_MAX).map_err(VaultError::from)?;
+            let records = log.read(next..end, READ_BYTES_MAX).map_err(StateStoreError::from)?;
             if records.first().is_none_or(|record| record.index != next) {
                 let folder = folders.log.display();
                 return Err(StartError::Damaged(format!("{folder}: entry {next} is missing behind the newest state")));
             }
             for record in records {
-                let entry: EntryForm = codec::decode(&record.bytes).map_err(VaultError::from)?;
+                let entry: EntryForm = codec::decode(&record.bytes).map_err(StateStoreError::from)?;
                 match &entry.payload {
                     PayloadForm::Blank => {}
                     PayloadForm::Proposals(proposals) => drop(state.apply_entry(record.index, proposals)),
@@ -81,7 +81,7 @@ impl Recovered {
     /// # Errors
     /// [`InspectError`]: no node would take it in.
     pub fn from_snapshot(file: &Path) -> Result<Self, InspectError> {
-        let content = |error: VaultError| InspectError::of(file, error);
+        let content = |error: StateStoreError| InspectError::of(file, error);
         let reader = Reader::open(file)?;
         let place: PlaceForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;
         let state = state_of(reader).map_err(content)?;
@@ -117,12 +117,12 @@ impl Recovered {
     /// # Errors
     /// The disk refuses.
     pub fn become_only_member(self, folders: &Folders, node: NodeId, address: &str) -> Result<(), StartError> {
-        let log = storage::Log::open(&folders.log, settings()).map_err(VaultError::from)?;
+        let log = storage::Log::open(&folders.log, settings()).map_err(StateStoreError::from)?;
         let last = self.next();
         if log.vote().is_none() {
             // The vote of a node that never took part; without one the node would take its log for lost.
             let vote =
-                codec::encode(&VoteForm { term: last.term, node, committed: false }).map_err(VaultError::from)?;
+                codec::encode(&VoteForm { term: last.term, node, committed: false }).map_err(StateStoreError::from)?;
             durable(|done| log.save_vote(vote, done))?;
         }
         let membership = MembershipForm {
@@ -131,9 +131,9 @@ impl Recovered {
         };
         let membership = StoredMembershipForm { set_by: Some(last), membership };
         let (state_store, _) = StateStore::open(folders, &Environment::System)?;
-        state_store.snapshot(&Applied::new(self.state, Some(last), membership))?;
+        state_store.snapshot(&AppliedState::new(self.state, Some(last), membership))?;
         // The state first: a log that ends before its state goes on behind it, and a state that ends before its log is damaged.
-        let marker: Bytes = codec::encode(&last).map_err(VaultError::from)?;
+        let marker: Bytes = codec::encode(&last).map_err(StateStoreError::from)?;
         durable(|done| log.purge_to(last.index, marker, done))
     }
 }
@@ -151,5 +151,5 @@ fn durable(write: impl FnOnce(Box<dyn FnOnce(Result<(), storage::Error>) + Send>
     let (done, written) = sync_channel(1);
     write(Box::new(move |result| drop(done.send(result))));
     let written = written.recv().unwrap_or(Ok(()));
-    Ok(written.map_err(VaultError::from)?)
+    Ok(written.map_err(StateStoreError::from)?)
 }

@@ -29,20 +29,20 @@ const BACKOFF_MAX: Duration = Duration::from_secs(1);
 pub(crate) struct Peers {
     dial: Dial,
     patience: Duration,
-    inner: Mutex<Inner>,
+    inner: Mutex<PeersState>,
     /// Whether it was logged that a member refuses this node as a removed one.
     is_removal_logged: AtomicBool,
 }
 
 #[derive(Default)]
-struct Inner {
-    addresses: Addresses,
-    lines: BTreeMap<NodeId, Line>,
+struct PeersState {
+    addresses: PeerAddresses,
+    lines: BTreeMap<NodeId, PeerChannel>,
 }
 
 /// Where peers are, by how well it is known.
 #[derive(Default)]
-struct Addresses {
+struct PeerAddresses {
     registry: BTreeMap<NodeId, String>,
     membership: BTreeMap<NodeId, String>,
     told: BTreeMap<NodeId, String>,
@@ -50,7 +50,7 @@ struct Addresses {
     found: BTreeMap<NodeId, String>,
 }
 
-impl Addresses {
+impl PeerAddresses {
     fn of(&self, node: NodeId) -> Option<&String> {
         [&self.found, &self.registry, &self.membership, &self.told].into_iter().find_map(|map| map.get(&node))
     }
@@ -59,7 +59,7 @@ impl Addresses {
 type Dialing = Shared<BoxFuture<'static, Result<Channel, DialError>>>;
 
 /// The channel to one peer, or the attempt to get one.
-struct Line {
+struct PeerChannel {
     address: String,
     /// Tells a channel from the one before it: a late complaint must not cut a new channel.
     number: u64,
@@ -78,8 +78,8 @@ pub(crate) struct Link {
 
 impl Peers {
     pub(crate) fn new(dial: Dial, patience: Duration, told: Vec<(NodeId, String)>) -> Self {
-        let addresses = Addresses { told: told.into_iter().collect(), ..Addresses::default() };
-        let inner = Mutex::new(Inner { addresses, lines: BTreeMap::new() });
+        let addresses = PeerAddresses { told: told.into_iter().collect(), ..PeerAddresses::default() };
+        let inner = Mutex::new(PeersState { addresses, lines: BTreeMap::new() });
         Self { dial, patience, inner, is_removal_logged: AtomicBool::new(false) }
     }
 
@@ -168,9 +168,9 @@ impl Peers {
         let Some(address) = inner.addresses.of(node) else {
             return Err(DialError(format!("the address of node {node} is not known")));
         };
-        let line = inner.lines.entry(node).or_insert_with(|| Line::to(address));
+        let line = inner.lines.entry(node).or_insert_with(|| PeerChannel::to(address));
         if line.address != *address {
-            *line = Line { number: line.number.wrapping_add(1), ..Line::to(address) };
+            *line = PeerChannel { number: line.number.wrapping_add(1), ..PeerChannel::to(address) };
         }
         if let Some(dialing) = &line.dialing {
             return Ok((dialing.clone(), line.number));
@@ -191,12 +191,12 @@ impl Peers {
         Ok((dialing, line.number))
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, PeersState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Line {
+impl PeerChannel {
     fn to(address: &str) -> Self {
         Self { address: address.to_owned(), number: 0, dialing: None, failures: 0, not_before: None }
     }

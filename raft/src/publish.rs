@@ -2,17 +2,17 @@
 //! not wait for it, and a View is skipped when a newer one is there. Entries that only serve allowances, many a second,
 //! change nothing that workers decide by: they count as enforced without notifying the tasks that wait.
 
-use crate::{applied::Applied, start::Publish};
+use crate::{applied::AppliedState, start::Publish};
 use allowances::mutation::{self, Mutation};
 use std::sync::Arc;
 use tokio::sync::watch;
 
 /// Publishes until the state ends. `enforced` moves only once every worker has the View, and so does what waits for it.
 pub(crate) async fn publish(
-    mut applied: watch::Receiver<Arc<Applied>>,
+    mut applied: watch::Receiver<Arc<AppliedState>>,
     publish: Publish,
     enforced: watch::Sender<u64>,
-    mut put_in_force: impl FnMut(&Applied),
+    mut put_in_force: impl FnMut(&AppliedState),
 ) {
     let mut published = None;
     loop {
@@ -56,9 +56,9 @@ mod tests {
     use std::sync::Mutex;
     use tokio::sync::Semaphore;
 
-    fn at(index: u64) -> Arc<Applied> {
+    fn at(index: u64) -> Arc<AppliedState> {
         let last = Some(LogIdForm { term: 1, node: 1, index });
-        Arc::new(Applied::new(State::default(), last, StoredMembershipForm::default()))
+        Arc::new(AppliedState::new(State::default(), last, StoredMembershipForm::default()))
     }
 
     #[tokio::test]
@@ -107,7 +107,7 @@ mod tests {
             notes.send_replace(applied.index());
         }));
         enforces.wait_for(|index| *index == 1).await.unwrap();
-        applied.send_replace(Arc::new(Applied { news: 1, ..Applied::clone(&at(2)) }));
+        applied.send_replace(Arc::new(AppliedState { news: 1, ..AppliedState::clone(&at(2)) }));
         noted.wait_for(|index| *index == 2).await.unwrap();
         tokio::task::yield_now().await;
         assert_eq!(*enforces.borrow(), 2);

@@ -9,7 +9,7 @@ use allowances::Clock;
 use futures::future::BoxFuture;
 use machine::{
     View,
-    member::{MemberSpec, NodeId, Standing},
+    member::{MemberSpec, MemberStanding, NodeId},
 };
 use std::{fmt, path::PathBuf, sync::Arc};
 use tokio::sync::watch;
@@ -64,7 +64,7 @@ impl Endorsed {
     #[must_use]
     pub fn by(view: &View, node: NodeId) -> Option<Self> {
         let member = view.registry.members.get(&node)?;
-        (member.standing == Standing::Eligible).then_some(Self(view.registry.revision))
+        (member.standing == MemberStanding::Eligible).then_some(Self(view.registry.revision))
     }
 }
 

@@ -9,7 +9,7 @@
 //! was large (see `maintenance`); checkpoints are written often, and hold only what has changed.
 
 use crate::{
-    applied::Applied,
+    applied::AppliedState,
     codec::{
         self,
         form::{LogIdForm, PlaceForm},
@@ -38,7 +38,7 @@ const BATCHES_WAITING: usize = 8;
 
 /// Why the store cannot go on.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum VaultError {
+pub(crate) enum StateStoreError {
     /// The disk refused, or holds damage.
     #[error(transparent)]
     Storage(#[from] storage::Error),
@@ -65,10 +65,10 @@ pub(crate) enum VaultError {
     Gone(String),
 }
 
-impl From<VaultError> for std::io::Error {
-    fn from(error: VaultError) -> Self {
+impl From<StateStoreError> for std::io::Error {
+    fn from(error: StateStoreError) -> Self {
         match error {
-            VaultError::Storage(error) => crate::adapt::log::disk(error),
+            StateStoreError::Storage(error) => crate::adapt::log::disk(error),
             other => Self::new(std::io::ErrorKind::InvalidData, other),
         }
     }
@@ -76,33 +76,33 @@ impl From<VaultError> for std::io::Error {
 
 /// A snapshot file, and where the state in it stands.
 #[derive(Clone, Debug)]
-pub(crate) struct Held {
+pub(crate) struct CurrentSnapshot {
     pub(crate) stored: Stored,
     pub(crate) place: PlaceForm,
 }
 
 /// A snapshot on its way in: a file of ours, or bytes that have just arrived and are not verified yet.
 #[derive(Debug)]
-pub(crate) enum Offered {
-    Held(Held),
+pub(crate) enum IncomingSnapshot {
+    Held(CurrentSnapshot),
     Incoming(Incoming),
 }
 
 /// The checkpoint and the snapshot files of one node.
 pub(crate) struct StateStore {
     snapshots: Snapshots,
-    newest: Mutex<Option<Held>>,
+    newest: Mutex<Option<CurrentSnapshot>>,
     /// Held while a snapshot file is written: one at a time.
     writing: Mutex<()>,
     /// The newest snapshot has just been written for openraft, which is about to ask for it.
     ordered: AtomicBool,
     /// `None` once it is closed.
-    checkpoint: Mutex<Option<Slot>>,
+    checkpoint: Mutex<Option<CheckpointSlot>>,
     blocking: Blocking,
 }
 
 /// The checkpoint, and the state in it: what the next one is compared with. `None` if it must be written whole.
-struct Slot {
+struct CheckpointSlot {
     store: Checkpoint,
     last: Option<(State, Option<LogIdForm>)>,
 }
@@ -110,7 +110,7 @@ struct Slot {
 impl StateStore {
     /// Opens the folders and reads the checkpoint. Without one the state is empty, and openraft takes in the newest
     /// snapshot before it goes on with the log.
-    pub(crate) fn open(folders: &Folders, environment: &Environment) -> Result<(Self, Applied), VaultError> {
+    pub(crate) fn open(folders: &Folders, environment: &Environment) -> Result<(Self, AppliedState), StateStoreError> {
         let snapshots = match environment {
             Environment::System => Snapshots::open(&folders.snapshots)?,
             Environment::Simulated(environment) => {
@@ -122,7 +122,7 @@ impl StateStore {
         let (newest, blocking) = (Mutex::new(newest), environment.blocking());
         if let Environment::Simulated(_) = environment {
             let checkpoint = Mutex::new(None);
-            return Ok((Self { snapshots, newest, writing, ordered, checkpoint, blocking }, Applied::default()));
+            return Ok((Self { snapshots, newest, writing, ordered, checkpoint, blocking }, AppliedState::default()));
         }
         let mut store = Checkpoint::open(&folders.checkpoint)?;
         let (applied, last) = match load(&mut store) {
@@ -134,15 +134,15 @@ impl StateStore {
                 if let Some(why) = store.discarded() {
                     tracing::warn!(why, "the checkpoint was thrown away: the state is rebuilt from snapshot and log");
                 }
-                (Applied::default(), None)
+                (AppliedState::default(), None)
             }
-            Err(error @ VaultError::NewerRelease { .. }) => return Err(error),
+            Err(error @ StateStoreError::NewerRelease { .. }) => return Err(error),
             Err(error) => {
                 tracing::warn!(%error, "the checkpoint is unusable: the state is rebuilt from snapshot and log");
-                (Applied::default(), None)
+                (AppliedState::default(), None)
             }
         };
-        let checkpoint = Mutex::new(Some(Slot { store, last }));
+        let checkpoint = Mutex::new(Some(CheckpointSlot { store, last }));
         Ok((Self { snapshots, newest, writing, ordered, checkpoint, blocking }, applied))
     }
 
@@ -152,17 +152,17 @@ impl StateStore {
     }
 
     /// The bytes of a snapshot file.
-    pub(crate) fn file(&self, held: &Held) -> Result<Box<dyn File>, VaultError> {
+    pub(crate) fn file(&self, held: &CurrentSnapshot) -> Result<Box<dyn File>, StateStoreError> {
         Ok(self.snapshots.file(&held.stored)?)
     }
 
     /// The newest snapshot file.
-    pub(crate) fn newest(&self) -> Option<Held> {
+    pub(crate) fn newest(&self) -> Option<CurrentSnapshot> {
         lock(&self.newest).clone()
     }
 
     /// Writes what has changed since the last checkpoint. Returns how many records that were.
-    pub(crate) fn checkpoint(&self, applied: &Applied) -> Result<usize, VaultError> {
+    pub(crate) fn checkpoint(&self, applied: &AppliedState) -> Result<usize, StateStoreError> {
         let mut slot = lock(&self.checkpoint);
         let Some(slot) = slot.as_mut() else { return Ok(0) };
         let index = |last: Option<LogIdForm>| last.map(|last| last.index);
@@ -180,7 +180,7 @@ impl StateStore {
                     .map(|(key, record)| {
                         Ok((codec::encode_plain(&key)?, record.map(|record| value(&record)).transpose()?))
                     })
-                    .collect::<Result<Vec<_>, VaultError>>()?;
+                    .collect::<Result<Vec<_>, StateStoreError>>()?;
                 let written = changes.len();
                 slot.store.commit(changes, marker)?;
                 written
@@ -192,7 +192,7 @@ impl StateStore {
     }
 
     /// Writes a snapshot file of this state, reads it back, and removes older ones.
-    pub(crate) fn snapshot(&self, applied: &Applied) -> Result<Held, VaultError> {
+    pub(crate) fn snapshot(&self, applied: &AppliedState) -> Result<CurrentSnapshot, StateStoreError> {
         let _writing = lock(&self.writing);
         if let Some(held) = self.newest().filter(|held| held.place.last == applied.last && applied.last.is_some())
             && self.snapshots.read(&held.stored).and_then(Reader::verify).is_ok()
@@ -205,7 +205,7 @@ impl StateStore {
         for (key, record) in applied.state.records() {
             writer.put(&codec::encode_plain(&key)?, &value(&record)?)?;
         }
-        let held = Held { stored: writer.finish()?, place };
+        let held = CurrentSnapshot { stored: writer.finish()?, place };
         self.snapshots.read(&held.stored)?.verify()?;
         self.keep(&held);
         Ok(held)
@@ -213,14 +213,14 @@ impl StateStore {
 
     /// Writes a snapshot file for openraft to take note of. Written before it is asked for: a failure in there would
     /// stop the node, and a full disk must not.
-    pub(crate) fn order(&self, applied: &Applied) -> Result<Held, VaultError> {
+    pub(crate) fn order(&self, applied: &AppliedState) -> Result<CurrentSnapshot, StateStoreError> {
         let held = self.snapshot(applied)?;
         self.ordered.store(true, Ordering::Release);
         Ok(held)
     }
 
     /// The snapshot that was ordered, or else one that is written now.
-    pub(crate) fn deliver(&self, applied: &Applied) -> Result<Held, VaultError> {
+    pub(crate) fn deliver(&self, applied: &AppliedState) -> Result<CurrentSnapshot, StateStoreError> {
         match self.newest().filter(|_| self.ordered.swap(false, Ordering::AcqRel)) {
             Some(held) => Ok(held),
             None => self.snapshot(applied),
@@ -233,21 +233,25 @@ impl StateStore {
     }
 
     /// A place for the bytes of a snapshot file from elsewhere.
-    pub(crate) fn receive(&self) -> Result<Incoming, VaultError> {
+    pub(crate) fn receive(&self) -> Result<Incoming, StateStoreError> {
         Ok(self.snapshots.receive()?)
     }
 
     /// Takes in a snapshot: verifies it, makes it this node's newest, and puts it into the checkpoint.
-    pub(crate) fn install(&self, offered: Offered, last: Option<LogIdForm>) -> Result<Applied, VaultError> {
+    pub(crate) fn install(
+        &self,
+        offered: IncomingSnapshot,
+        last: Option<LogIdForm>,
+    ) -> Result<AppliedState, StateStoreError> {
         let stored = match offered {
-            Offered::Held(held) => held.stored,
-            Offered::Incoming(incoming) => incoming.finish()?,
+            IncomingSnapshot::Held(held) => held.stored,
+            IncomingSnapshot::Incoming(incoming) => incoming.finish()?,
         };
         let (applied, place) = self.read(&stored)?;
         if place.last != last {
-            return Err(VaultError::Mismatch);
+            return Err(StateStoreError::Mismatch);
         }
-        self.keep(&Held { stored, place });
+        self.keep(&CurrentSnapshot { stored, place });
         let mut slot = lock(&self.checkpoint);
         let Some(slot) = slot.as_mut() else { return Ok(applied) };
         // Whole, and not compared with what is there: that may belong to entries that were never committed.
@@ -258,14 +262,18 @@ impl StateStore {
     }
 
     /// Reads a snapshot file whole, and says whether it is sound. A damaged one is replaced by one of this state.
-    pub(crate) fn renew_if_damaged(&self, held: &Held, applied: &Applied) -> Result<bool, VaultError> {
+    pub(crate) fn renew_if_damaged(
+        &self,
+        held: &CurrentSnapshot,
+        applied: &AppliedState,
+    ) -> Result<bool, StateStoreError> {
         let Err(error) = self.snapshots.read(&held.stored).and_then(Reader::verify) else { return Ok(true) };
         tracing::error!(%error, "a snapshot file is damaged and will be replaced: check this disk");
         self.snapshot(applied)?;
         Ok(false)
     }
 
-    fn keep(&self, held: &Held) {
+    fn keep(&self, held: &CurrentSnapshot) {
         {
             let mut newest = lock(&self.newest);
             if newest.as_ref().is_some_and(|newest| newest.stored.index > held.stored.index) {
@@ -278,15 +286,15 @@ impl StateStore {
         }
     }
 
-    fn read(&self, stored: &Stored) -> Result<(Applied, PlaceForm), VaultError> {
+    fn read(&self, stored: &Stored) -> Result<(AppliedState, PlaceForm), StateStoreError> {
         let reader = self.snapshots.read(stored)?;
         let place: PlaceForm = codec::decode(reader.head())?;
-        Ok((Applied::new(state_of(reader)?, place.last, place.membership.clone()), place))
+        Ok((AppliedState::new(state_of(reader)?, place.last, place.membership.clone()), place))
     }
 }
 
 /// The state in a snapshot file, read to the end.
-pub(crate) fn state_of(mut reader: Reader) -> Result<State, VaultError> {
+pub(crate) fn state_of(mut reader: Reader) -> Result<State, StateStoreError> {
     decode_aside(|batch| {
         for record in reader.by_ref().take(BATCH_RECORDS) {
             batch.push(record?);
@@ -296,32 +304,34 @@ pub(crate) fn state_of(mut reader: Reader) -> Result<State, VaultError> {
 }
 
 /// The newest snapshot file whose head can be read. Its records are verified when they are needed.
-fn newest(snapshots: &Snapshots) -> Result<Option<Held>, VaultError> {
+fn newest(snapshots: &Snapshots) -> Result<Option<CurrentSnapshot>, StateStoreError> {
     for stored in snapshots.list()?.into_iter().rev() {
-        let head = snapshots.read(&stored).map_err(VaultError::from);
+        let head = snapshots.read(&stored).map_err(StateStoreError::from);
         match head.and_then(|reader| Ok(codec::decode::<PlaceForm>(reader.head())?)) {
-            Ok(place) => return Ok(Some(Held { stored, place })),
+            Ok(place) => return Ok(Some(CurrentSnapshot { stored, place })),
             Err(error) => tracing::warn!(%error, file = %stored.path.display(), "a snapshot file is passed over"),
         }
     }
     Ok(None)
 }
 
-fn load(store: &mut Checkpoint) -> Result<Option<Applied>, VaultError> {
+fn load(store: &mut Checkpoint) -> Result<Option<AppliedState>, StateStoreError> {
     let loaded = store.load(|loading| {
         let place: PlaceForm = codec::decode(&loading.marker)?;
         let state = decode_aside(|batch| {
             batch.extend(loading.records.by_ref().take(BATCH_RECORDS));
             Ok(())
         })?;
-        Ok(Applied::new(state, place.last, place.membership))
+        Ok(AppliedState::new(state, place.last, place.membership))
     })?;
     loaded.transpose()
 }
 
 /// The state that records make, decoded on a thread of its own while the next ones are read: a node with a million keys starts in
 /// little more than half the time. `read` adds a batch of records; the first empty one is the end.
-fn decode_aside(mut read: impl FnMut(&mut Vec<KeyValue>) -> Result<(), VaultError>) -> Result<State, VaultError> {
+fn decode_aside(
+    mut read: impl FnMut(&mut Vec<KeyValue>) -> Result<(), StateStoreError>,
+) -> Result<State, StateStoreError> {
     let (hand_over, batches) = sync_channel::<Vec<KeyValue>>(BATCHES_WAITING);
     std::thread::scope(|scope| {
         let decoding = scope.spawn(move || {
@@ -350,11 +360,12 @@ fn decode_aside(mut read: impl FnMut(&mut Vec<KeyValue>) -> Result<(), VaultErro
     })
 }
 
-fn replace(store: &mut Checkpoint, applied: &Applied, marker: bytes::Bytes) -> Result<usize, VaultError> {
+fn replace(store: &mut Checkpoint, applied: &AppliedState, marker: bytes::Bytes) -> Result<usize, StateStoreError> {
     let mut failed = None;
     let mut written = 0;
     let records = applied.state.records().map_while(|(key, record)| {
-        let encoded = codec::encode_plain(&key).map_err(VaultError::from).and_then(|key| Ok((key, value(&record)?)));
+        let encoded =
+            codec::encode_plain(&key).map_err(StateStoreError::from).and_then(|key| Ok((key, value(&record)?)));
         written += 1;
         encoded.map_err(|error| failed = Some(error)).ok()
     });
@@ -366,15 +377,15 @@ fn replace(store: &mut Checkpoint, applied: &Applied, marker: bytes::Bytes) -> R
     Ok(written)
 }
 
-fn value(record: &Record) -> Result<Vec<u8>, VaultError> {
+fn value(record: &Record) -> Result<Vec<u8>, StateStoreError> {
     Ok(codec::encode(record)?.into())
 }
 
 /// The cluster's own record comes first: what a newer release has written behind it need not be readable.
-fn decode(key: &[u8], value: &[u8]) -> Result<(RecordKey, Record), VaultError> {
+fn decode(key: &[u8], value: &[u8]) -> Result<(RecordKey, Record), StateStoreError> {
     match (codec::decode_plain(key)?, codec::decode(value)?) {
         (_, Record::Cluster(cluster)) if cluster.feature_level > FEATURE_LEVEL_MAX => {
-            Err(VaultError::NewerRelease { level: cluster.feature_level })
+            Err(StateStoreError::NewerRelease { level: cluster.feature_level })
         }
         record => Ok(record),
     }
@@ -393,7 +404,7 @@ mod tests {
         state.registry.feature_level = FEATURE_LEVEL_MAX + 1;
         let last = Some(LogIdForm { term: 1, node: 1, index: 1 });
         let (store, _) = StateStore::open(&folders, &Environment::System).unwrap();
-        store.checkpoint(&Applied::new(state, last, crate::codec::form::StoredMembershipForm::default())).unwrap();
+        store.checkpoint(&AppliedState::new(state, last, crate::codec::form::StoredMembershipForm::default())).unwrap();
         store.close();
         let refused = StateStore::open(&folders, &Environment::System).map(drop).unwrap_err().to_string();
         assert!(refused.contains(&format!("feature level {}", FEATURE_LEVEL_MAX + 1)), "{refused}");

@@ -2,7 +2,7 @@
 
 use machine::{
     Outcome,
-    allowance::{Answer, Recall},
+    allowance::{AcquireReply, Recall},
     member::NodeId,
 };
 use serde::{Deserialize, Serialize};
@@ -29,7 +29,7 @@ pub(crate) struct EntryResult {
     /// Of each proposal, and where in the log it was done: for a retry, the first time.
     pub(crate) outcomes: Vec<(Outcome, u64)>,
     /// To each node that asked for allowances.
-    pub(crate) answers: Vec<Answer>,
+    pub(crate) answers: Vec<AcquireReply>,
     /// Standing shares that the leader wants back.
     pub(crate) recalls: Vec<Recall>,
 }

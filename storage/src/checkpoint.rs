@@ -20,7 +20,7 @@ use bytes::Bytes;
 
 use crate::{Error, KeyValue};
 use records::{Records, Total};
-use tree::{Tree, Writes, add};
+use tree::{SledTree, Writes, add};
 
 mod records;
 mod tree;
@@ -40,7 +40,7 @@ pub struct Loading {
 pub struct Checkpoint {
     dir: PathBuf,
     /// None: there is no checkpoint (any more) to build on.
-    tree: Option<Tree>,
+    tree: Option<SledTree>,
     /// What the tree holds; None until it has been loaded or replaced.
     total: Option<Total>,
     discarded: Option<String>,
@@ -62,7 +62,7 @@ impl Checkpoint {
     pub fn open(dir: &Path) -> Result<Checkpoint, Error> {
         let mut checkpoint = Checkpoint { dir: dir.to_owned(), tree: None, total: None, discarded: None };
         if tree::exists(dir) {
-            match Tree::open(dir)? {
+            match SledTree::open(dir)? {
                 Ok(tree) => checkpoint.tree = Some(tree),
                 Err(why) => checkpoint.discard(why)?,
             }
@@ -138,7 +138,7 @@ impl Checkpoint {
     /// Replaces everything. Each key comes once. Until this returns, there is no checkpoint.
     pub fn replace(&mut self, records: impl IntoIterator<Item = KeyValue>, marker: Bytes) -> Result<(), Error> {
         self.clear()?;
-        let tree = match Tree::open(&self.dir)? {
+        let tree = match SledTree::open(&self.dir)? {
             Ok(tree) => tree,
             Err(why) => return Err(Error::io(&self.dir, "open the new checkpoint in", std::io::Error::other(why))),
         };

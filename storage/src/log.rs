@@ -42,8 +42,8 @@ use bytes::Bytes;
 
 use crate::Error;
 use crate::fs::{Fs, Real};
-use contents::{Contents, Place};
-use segment::{Run, Segment};
+use contents::{EntryLocation, LogContents};
+use segment::{EntryRun, Segment};
 
 mod contents;
 mod format;
@@ -158,8 +158,8 @@ impl Job {
 }
 
 /// What callers and the I/O thread share.
-struct Shared {
-    inner: Mutex<Inner>,
+struct SharedLog {
+    inner: Mutex<LogState>,
     /// There is something to write, or the end has come.
     work: Condvar,
     /// The queue has room again.
@@ -167,8 +167,8 @@ struct Shared {
 }
 
 #[derive(Default)]
-struct Inner {
-    contents: Contents,
+struct LogState {
+    contents: LogContents,
     segments: BTreeMap<u32, Arc<Segment>>,
     bytes: u64,
     queue: VecDeque<Job>,
@@ -179,8 +179,8 @@ struct Inner {
     closing: bool,
 }
 
-impl Shared {
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+impl SharedLog {
+    fn lock(&self) -> MutexGuard<'_, LogState> {
         self.inner.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
@@ -188,11 +188,11 @@ impl Shared {
 /// The log. See the head of this file.
 #[derive(Clone)]
 pub struct Log {
-    owner: Arc<Owner>,
+    owner: Arc<LogOwner>,
 }
 
-struct Owner {
-    shared: Arc<Shared>,
+struct LogOwner {
+    shared: Arc<SharedLog>,
     settings: LogSettings,
     torn_bytes: u64,
     shortage: Shortage,
@@ -207,7 +207,7 @@ impl Log {
 
     /// Opens the log on another file system than the real one.
     pub fn open_on(fs: Arc<dyn Fs>, dir: &Path, settings: LogSettings) -> Result<Log, Error> {
-        let (writer, mut owner) = Owner::open(fs, dir, settings)?;
+        let (writer, mut owner) = LogOwner::open(fs, dir, settings)?;
         let thread = std::thread::Builder::new()
             .name("storage-log".to_owned())
             .spawn(move || writer.run())
@@ -219,7 +219,7 @@ impl Log {
     /// Opens the log without a thread: nothing is written before the caller [steps](Stepper::step). For simulations
     /// that choose the moment of every write. [`Log::sync`] then returns only if another thread steps.
     pub fn open_stepped(fs: Arc<dyn Fs>, dir: &Path, settings: LogSettings) -> Result<(Log, Stepper), Error> {
-        let (writer, owner) = Owner::open(fs, dir, settings)?;
+        let (writer, owner) = LogOwner::open(fs, dir, settings)?;
         Ok((Log { owner: Arc::new(owner) }, Stepper::new(writer)))
     }
 
@@ -242,7 +242,7 @@ impl Log {
         if inner.failure.is_none() {
             inner.tickets += records.len() as u64;
             for (ticket, record) in (ticket..).zip(&records) {
-                inner.contents.push(record.index, Place::Queued { ticket }, Some(record.bytes.clone()));
+                inner.contents.push(record.index, EntryLocation::Queued { ticket }, Some(record.bytes.clone()));
             }
         }
         let entries = records.into_iter().map(|record| record.bytes).collect();
@@ -294,14 +294,14 @@ impl Log {
                 let place = inner.contents.place(index);
                 let length = match (&recent, place) {
                     (Some(bytes), _) => bytes.len(),
-                    (None, Some(Place::Stored { len, .. })) => len as usize,
+                    (None, Some(EntryLocation::Stored { len, .. })) => len as usize,
                     _ => break,
                 };
                 if length > bytes_left && !records.is_empty() {
                     break;
                 }
                 bytes_left = bytes_left.saturating_sub(length);
-                if let (None, Some(Place::Stored { segment, len, offset })) = (&recent, place)
+                if let (None, Some(EntryLocation::Stored { segment, len, offset })) = (&recent, place)
                     && let Some(segment) = inner.segments.get(&segment)
                 {
                     stored.push((segment.clone(), records.len(), index, offset, len));
@@ -315,7 +315,7 @@ impl Log {
                 slot.bytes = bytes;
             }
         };
-        let mut run = Run::default();
+        let mut run = EntryRun::default();
         let mut run_from = 0;
         for (segment, at, index, offset, len) in stored {
             if !run.takes(&segment, offset) {
@@ -416,12 +416,12 @@ impl Log {
         self.owner.torn_bytes
     }
 
-    fn lock(&self) -> MutexGuard<'_, Inner> {
+    fn lock(&self) -> MutexGuard<'_, LogState> {
         self.owner.shared.lock()
     }
 
     /// Waits until the queue is below its limit.
-    fn room(&self) -> MutexGuard<'_, Inner> {
+    fn room(&self) -> MutexGuard<'_, LogState> {
         let mut inner = self.lock();
         while inner.queued_bytes >= self.owner.settings.queue_bytes.max(1) && inner.failure.is_none() {
             inner = self.owner.shared.room.wait(inner).unwrap_or_else(PoisonError::into_inner);
@@ -429,7 +429,7 @@ impl Log {
         inner
     }
 
-    fn queue(&self, mut inner: MutexGuard<'_, Inner>, job: Job) {
+    fn queue(&self, mut inner: MutexGuard<'_, LogState>, job: Job) {
         if let Some(failure) = inner.failure.as_ref().map(Error::poison) {
             drop(inner);
             if let Some(done) = job.done() {
@@ -455,18 +455,18 @@ impl fmt::Debug for Log {
     }
 }
 
-impl Owner {
-    fn open(fs: Arc<dyn Fs>, dir: &Path, settings: LogSettings) -> Result<(writer::Writer, Owner), Error> {
+impl LogOwner {
+    fn open(fs: Arc<dyn Fs>, dir: &Path, settings: LogSettings) -> Result<(writer::IoThread, LogOwner), Error> {
         fs.create_dir(dir).map_err(|error| Error::io(dir, "create", error))?;
         let replayed = replay::replay(fs.as_ref(), dir)?;
         let torn_bytes = replayed.torn_bytes;
         let shortage = Shortage::default();
-        let (writer, shared) = writer::Writer::new(fs, dir, &settings, replayed, shortage.clone())?;
-        Ok((writer, Owner { shared, settings, torn_bytes, shortage, thread: None }))
+        let (writer, shared) = writer::IoThread::new(fs, dir, &settings, replayed, shortage.clone())?;
+        Ok((writer, LogOwner { shared, settings, torn_bytes, shortage, thread: None }))
     }
 }
 
-impl Drop for Owner {
+impl Drop for LogOwner {
     fn drop(&mut self) {
         self.shared.lock().closing = true;
         self.shared.work.notify_one();

@@ -135,17 +135,17 @@ impl Snapshots {
         self.fs.sync_dir(&self.dir).map_err(|error| Error::io(&self.dir, "sync", error))
     }
 
-    fn aside(&self) -> Result<Aside, Error> {
+    fn aside(&self) -> Result<TemporaryFile, Error> {
         let number = self.unfinished.fetch_add(1, Ordering::Relaxed);
         let path = self.dir.join(format!("{number}{UNFINISHED}"));
         let file = self.fs.create(&path).map_err(|error| Error::io(&path, "create", error))?;
-        Ok(Aside { fs: self.fs.clone(), dir: self.dir.clone(), path, file, end: 0, finished: false })
+        Ok(TemporaryFile { fs: self.fs.clone(), dir: self.dir.clone(), path, file, end: 0, finished: false })
     }
 }
 
 /// A file that does not have its final name yet. Dropped unfinished, it is removed.
 #[derive(Debug)]
-struct Aside {
+struct TemporaryFile {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
     path: PathBuf,
@@ -154,7 +154,7 @@ struct Aside {
     finished: bool,
 }
 
-impl Aside {
+impl TemporaryFile {
     fn append(&mut self, bytes: &[u8]) -> Result<(), Error> {
         self.file.write_at(bytes, self.end).map_err(|error| Error::io(&self.path, "write", error))?;
         self.end += bytes.len() as u64;
@@ -172,7 +172,7 @@ impl Aside {
     }
 }
 
-impl Drop for Aside {
+impl Drop for TemporaryFile {
     fn drop(&mut self) {
         if !self.finished {
             // If this fails, opening the directory the next time removes it.

@@ -9,7 +9,7 @@ use tonic::{Code, Status};
 
 /// What a failed call means for the command.
 #[derive(Debug)]
-pub enum Verdict {
+pub enum CallOutcome {
     /// The cluster has answered, and the answer stands.
     Final(Failure),
     /// The request is too old or too new for the cluster's clock, which this is.
@@ -39,15 +39,15 @@ pub const NOT_VOUCHED: &str = "not_vouched";
 const NOTHING_DONE: [&str; 7] = ["learner", "no_leader", NO_MAJORITY, "overloaded", "stopping", "behind", "disk_full"];
 
 /// What a status means.
-pub fn verdict(status: &Status) -> Verdict {
+pub fn verdict(status: &Status) -> CallOutcome {
     if let Some(alert) = certificate_refused(status) {
-        return Verdict::Unwelcome(alert);
+        return CallOutcome::Unwelcome(alert);
     }
     let problem = problem(status);
     let failure = failure(status);
     match &problem {
         Some(problem) if problem.r#type == "outdated_request" => {
-            return Verdict::Outdated(failure, problem.cluster_wall_ms);
+            return CallOutcome::Outdated(failure, problem.cluster_wall_ms);
         }
         _ => {}
     }
@@ -56,13 +56,18 @@ pub fn verdict(status: &Status) -> Verdict {
             let kind = problem.as_ref().map_or("", |problem| problem.r#type.as_str());
             let broken = problem.is_none();
             let doubt = !NOTHING_DONE.contains(&kind);
-            Verdict::Elsewhere { failure, doubt, broken, ask: problem.map(|problem| problem.ask).unwrap_or_default() }
+            CallOutcome::Elsewhere {
+                failure,
+                doubt,
+                broken,
+                ask: problem.map(|problem| problem.ask).unwrap_or_default(),
+            }
         }
         // Without the cluster's details these come from the connection: it broke while the answer was awaited.
         Code::Unknown | Code::Internal | Code::Cancelled if problem.is_none() => {
-            Verdict::Elsewhere { failure, doubt: true, broken: true, ask: Vec::new() }
+            CallOutcome::Elsewhere { failure, doubt: true, broken: true, ask: Vec::new() }
         }
-        _ => Verdict::Final(failure),
+        _ => CallOutcome::Final(failure),
     }
 }
 
@@ -218,7 +223,7 @@ mod tests {
     #[test]
     fn only_what_certainly_did_nothing_leaves_no_doubt() {
         let doubt = |status: &Status| match verdict(status) {
-            Verdict::Elsewhere { doubt, .. } => Some(doubt),
+            CallOutcome::Elsewhere { doubt, .. } => Some(doubt),
             _ => None,
         };
         assert_eq!(doubt(&refused(Code::Unavailable, "no_leader")), Some(false));
@@ -239,7 +244,7 @@ mod tests {
     #[test]
     fn an_outdated_request_carries_the_clusters_clock() {
         let verdict = verdict(&refused(Code::FailedPrecondition, "outdated_request"));
-        assert!(matches!(verdict, Verdict::Outdated(_, 9)), "{verdict:?}");
+        assert!(matches!(verdict, CallOutcome::Outdated(_, 9)), "{verdict:?}");
     }
 
     #[test]

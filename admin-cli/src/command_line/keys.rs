@@ -7,7 +7,7 @@ use std::time::Duration;
 
 /// What a key may be.
 #[derive(Clone, Copy, Debug, ValueEnum)]
-pub enum KeyState {
+pub enum KeyStateArg {
     /// It is good.
     Active,
     /// Its time is over.
@@ -49,7 +49,7 @@ pub enum KeysVerb {
         consumer: String,
         /// In this state alone.
         #[arg(long, value_enum)]
-        state: Option<KeyState>,
+        state: Option<KeyStateArg>,
         /// At most so many.
         #[arg(long, value_name = "N")]
         limit: Option<usize>,

@@ -109,11 +109,11 @@ pub enum MembersVerb {
     /// All of them, with their addresses.
     List,
     /// Lets a node become a voter again.
-    Promote(Member),
+    Promote(MemberArg),
     /// Makes a voter a learner for good: it serves, and never votes.
-    Demote(Member),
+    Demote(MemberArg),
     /// Takes a node out of the cluster.
-    Remove(Member),
+    Remove(MemberArg),
     /// Removes a node that is gone for good, and makes a join token for another one with its name.
     Replace(Replace),
 }
@@ -123,7 +123,7 @@ pub enum MembersVerb {
 pub struct Replace {
     /// Which.
     #[command(flatten)]
-    pub member: Member,
+    pub member: MemberArg,
     /// How long the join token is good for.
     #[arg(long, value_parser = duration::parse_positive, default_value = "1h", value_name = "DURATION")]
     pub expires: Duration,
@@ -131,7 +131,7 @@ pub struct Replace {
 
 /// Which member.
 #[derive(Args, Debug)]
-pub struct Member {
+pub struct MemberArg {
     /// Its number or its name.
     #[arg(value_name = "NODE")]
     pub member: String,

@@ -6,7 +6,7 @@ use super::{keys, users};
 use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::moment;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use proto::admin::{ImportKey, ImportKeysRequest, Place};
@@ -34,7 +34,7 @@ struct Row {
 }
 
 /// Imports a file.
-pub async fn run(session: &Session, path: &Path) -> Result<Answer, Failure> {
+pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         imported: usize,
@@ -84,7 +84,7 @@ pub async fn run(session: &Session, path: &Path) -> Result<Answer, Failure> {
     if revoked > 0 {
         notices.push(format!("warning: {revoked} of the keys are revoked, and stay so"));
     }
-    Ok(Answer::new(Data { imported, existing, ids, written }, people).with_notices(notices))
+    Ok(CommandOutput::new(Data { imported, existing, ids, written }, people).with_notices(notices))
 }
 
 fn request(rows: &[Row]) -> ImportKeysRequest {
@@ -153,7 +153,7 @@ fn find_doubles(rows: &[Row], places: &mut Vec<Place>) {
 
 #[derive(Deserialize)]
 #[serde(deny_unknown_fields)]
-struct Line {
+struct KeyRecord {
     sha256: String,
     consumer: String,
     #[serde(default)]
@@ -167,7 +167,7 @@ struct Line {
 fn parse_json_lines(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
     let mut found = Vec::new();
     for (number, line) in (1u32..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
-        match serde_json::from_str::<Line>(line) {
+        match serde_json::from_str::<KeyRecord>(line) {
             Ok(key) => {
                 let column = |field: &&'static str| {
                     let begin = line.get(..line.find(&format!("\"{field}\""))?)?;
@@ -222,7 +222,7 @@ fn parse_csv(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
         };
         let scopes =
             field("scopes").split([' ', ';', ',', '|']).filter(|scope| !scope.is_empty()).map(str::to_owned).collect();
-        let line = Line {
+        let line = KeyRecord {
             sha256: field("sha256"),
             consumer: field("consumer"),
             name: field("name"),
@@ -235,7 +235,7 @@ fn parse_csv(text: &str, places: &mut Vec<Place>) -> Vec<Row> {
     found
 }
 
-fn checked(line: Line, number: u32, columns: Vec<(&'static str, u32)>, places: &mut Vec<Place>) -> Option<Row> {
+fn checked(line: KeyRecord, number: u32, columns: Vec<(&'static str, u32)>, places: &mut Vec<Place>) -> Option<Row> {
     let mut wrong = |field: &str, message: String| {
         let column = columns.iter().find(|(name, _)| *name == field).map_or(0, |(_, column)| *column);
         places.push(Place { line: number, column, field: field.to_owned(), message, ..Place::default() });

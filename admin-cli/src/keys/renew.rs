@@ -4,7 +4,7 @@
 use super::{all, rotate};
 use crate::command_line::RenewKeys;
 use crate::exit::Failure;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::{duration, moment};
 use proto::admin::{CreateKeyReply, ListKeysRequest, RotateKeyRequest};
@@ -22,7 +22,7 @@ struct RenewedData {
 }
 
 /// Prints each new secret as soon as it is there: whatever stops the command, none is lost.
-pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<Answer, Failure> {
+pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOutput, Failure> {
     let RenewKeys { ending_within, expires, consumer } = which;
     let until = moment::now_ms().saturating_add(duration::millis(ending_within));
     let found = all(session, ListKeysRequest { consumer, ..ListKeysRequest::default() }, usize::MAX).await?;
@@ -55,7 +55,7 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<Answer, F
             expires_at: moment::text(expires_at_ms),
             previous_expires_at: moment::text(key.expires_at_ms),
         };
-        session.printer.item(&Answer::new(data, vec![Block::Text(line)]))?;
+        session.printer.item(&CommandOutput::new(data, vec![Block::Text(line)]))?;
         renewed += 1;
     }
     let told = match renewed {
@@ -63,5 +63,5 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<Answer, F
         1 => "1 key has a new secret".to_owned(),
         more => format!("{more} keys have new secrets"),
     };
-    Ok(Answer::printed(vec![told]))
+    Ok(CommandOutput::printed(vec![told]))
 }

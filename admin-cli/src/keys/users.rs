@@ -3,7 +3,7 @@
 
 use super::{all, import, keys};
 use crate::exit::{Exit, Failure};
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use proto::admin::{CreateKeyRequest, ListKeysRequest, Place};
 use serde::Serialize;
@@ -25,7 +25,7 @@ pub(super) fn is_list(text: &str) -> bool {
 }
 
 /// Prints each password as soon as it is made: whatever stops the command, none is lost, and it can be repeated.
-pub(super) async fn run(session: &Session, text: &str, file: &str) -> Result<Answer, Failure> {
+pub(super) async fn run(session: &Session, text: &str, file: &str) -> Result<CommandOutput, Failure> {
     let users = parse(text, file)?;
     let there = all(session, ListKeysRequest::default(), usize::MAX).await?;
     let there: HashSet<&str> =
@@ -47,11 +47,11 @@ pub(super) async fn run(session: &Session, text: &str, file: &str) -> Result<Ans
         let line = format!("{}  {}  {}", reply.basic_user, reply.key, reply.consumer);
         let data =
             UserData { id: reply.id, consumer: reply.consumer, basic_user: reply.basic_user, password: reply.key };
-        session.printer.item(&Answer::new(data, vec![Block::Text(line)]))?;
+        session.printer.item(&CommandOutput::new(data, vec![Block::Text(line)]))?;
         made += 1;
     }
     let there = if existing == 0 { String::new() } else { format!("; {existing} had one already, and keep it") };
-    Ok(Answer::printed(vec![format!("new passwords: {made}{there}")]))
+    Ok(CommandOutput::printed(vec![format!("new passwords: {made}{there}")]))
 }
 
 /// User names with their consumers.

@@ -2,7 +2,7 @@
 
 use super::keys;
 use crate::exit::Failure;
-use crate::render::{Answer, Block};
+use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use crate::{duration, moment};
@@ -12,7 +12,7 @@ use std::time::Duration;
 
 /// What the nodes know of the use of a key.
 #[derive(Serialize)]
-pub(super) struct KeyUses {
+pub(super) struct ClusterKeyUses {
     /// When its secret was last shown to a node; none if none knows of a use.
     last_used_at: Option<String>,
     /// The same of the secret before, while it overlaps.
@@ -24,13 +24,13 @@ pub(super) struct KeyUses {
 }
 
 /// Asks the nodes.
-pub(super) async fn ask(session: &Session, id: &str) -> Result<KeyUses, Failure> {
+pub(super) async fn ask(session: &Session, id: &str) -> Result<ClusterKeyUses, Failure> {
     let request = KeyUsesRequest { id: id.to_owned() };
     let reply = session.client.read(async |channel| keys(channel).uses(request.clone()).await).await?;
-    Ok(KeyUses::of(&reply.nodes))
+    Ok(ClusterKeyUses::of(&reply.nodes))
 }
 
-impl KeyUses {
+impl ClusterKeyUses {
     fn of(nodes: &[NodeKeyUses]) -> Self {
         let last = |of: fn(&NodeKeyUses) -> u64| moment::text(nodes.iter().map(of).max().unwrap_or(0));
         let silent: Vec<String> = nodes.iter().filter(|node| node.unreachable).map(|node| node.name.clone()).collect();
@@ -56,7 +56,11 @@ impl KeyUses {
 }
 
 /// Ends the secret before the last rotation.
-pub(super) async fn finish_rotation(session: &Session, id: &str, unused_for: Duration) -> Result<Answer, Failure> {
+pub(super) async fn finish_rotation(
+    session: &Session,
+    id: &str,
+    unused_for: Duration,
+) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
         id: String,
@@ -83,5 +87,5 @@ pub(super) async fn finish_rotation(session: &Session, id: &str, unused_for: Dur
     };
     let people = vec![Block::Text(done), Block::Text(written.sentence())];
     let notices = written.notices();
-    Ok(Answer::new(Data { id: id.to_owned(), unused_since, written }, people).with_notices(notices))
+    Ok(CommandOutput::new(Data { id: id.to_owned(), unused_since, written }, people).with_notices(notices))
 }

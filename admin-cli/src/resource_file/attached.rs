@@ -11,7 +11,7 @@ use std::path::Path;
 
 /// The part of a resource file that can name others.
 #[derive(Deserialize)]
-struct Naming {
+struct FileReferences {
     #[serde(default)]
     schemas: BTreeMap<String, Value>,
     #[serde(default)]
@@ -39,7 +39,9 @@ fn named(text: &str) -> BTreeSet<String> {
         return BTreeSet::new();
     }
     let options = serde_saphyr::options! { strict_booleans: true, budget: None };
-    let Ok(naming) = serde_saphyr::from_str_with_options::<Naming>(text, options) else { return BTreeSet::new() };
+    let Ok(naming) = serde_saphyr::from_str_with_options::<FileReferences>(text, options) else {
+        return BTreeSet::new();
+    };
     let file = |schema: &Value| match schema.as_object() {
         Some(fields) if fields.len() == 1 => fields.get("file")?.as_str().map(str::to_owned),
         _ => None,

@@ -11,7 +11,7 @@ use proto::admin::{
 use serde_json::{Map, Value as Json, json};
 use std::collections::{BTreeMap, BTreeSet};
 use terraform::value::{from_json, get, is_known, object, text, to_json, with};
-use terraform::{Answer, Attribute, SaidBy, Value};
+use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// A kind of thing in resource files.
 pub struct DocumentKind {
@@ -51,14 +51,14 @@ const SPEC: Attribute = Attribute {
     name: "spec",
     kind: "\"dynamic\"",
     description: "As a resource file has it: docs/resources.md.",
-    said_by: SaidBy::Configuration,
+    said_by: AttributeSource::Configuration,
     is_sensitive: false,
 };
 const NAME: Attribute = Attribute {
     name: "name",
     kind: "\"string\"",
     description: "By which others refer to it.",
-    said_by: SaidBy::Configuration,
+    said_by: AttributeSource::Configuration,
     is_sensitive: false,
 };
 
@@ -165,19 +165,19 @@ pub async fn read(
     kind: &'static DocumentKind,
     state: &Value,
     private: &[u8],
-) -> Result<Answer, Failure> {
+) -> Result<ProviderResponse, Failure> {
     let name = kind.name(state);
-    let Some(info) = find(session, kind, &name).await? else { return Ok(Answer::state(Value::Nil)) };
+    let Some(info) = find(session, kind, &name).await? else { return Ok(ProviderResponse::state(Value::Nil)) };
     let now = info.json.clone().into_bytes();
     if now == private {
-        return Ok(Answer::state(state.clone()).keep(now));
+        return Ok(ProviderResponse::state(state.clone()).keep(now));
     }
     // A later release may write the same thing in another way.
     let things = BTreeMap::from([((kind.section, name), spec(state)?)]);
     let request = ApplyRequest { files: vec![file(things.iter())], dry_run: true, ..ApplyRequest::default() };
     let is_same = ask(session, &request).await.is_ok_and(|reply| reply.changes.is_empty());
     let state = if is_same { state.clone() } else { with(state.clone(), "spec", parsed(&info)?) };
-    Ok(Answer::state(state).keep(now))
+    Ok(ProviderResponse::state(state).keep(now))
 }
 
 impl Provider {
@@ -188,11 +188,11 @@ impl Provider {
         prior: &Value,
         proposed: Value,
         private: &[u8],
-    ) -> Result<Answer, Failure> {
+    ) -> Result<ProviderResponse, Failure> {
         let is_renamed = !prior.is_nil() && get(prior, "name") != get(&proposed, "name");
         let replace = if is_renamed { vec!["name"] } else { Vec::new() };
         if !is_known(&proposed) || prior == &proposed {
-            return Ok(Answer { replace, ..Answer::state(proposed).keep(private) });
+            return Ok(ProviderResponse { replace, ..ProviderResponse::state(proposed).keep(private) });
         }
         let name = kind.name(&proposed);
         let mut things = self.planned.borrow().clone();
@@ -210,17 +210,21 @@ impl Provider {
         let remarks = of_this.map(remark).collect();
         let is_changed = reply.changes.iter().any(|change| change.kind == kind.kind && change.name == name);
         let state = if is_changed || prior.is_nil() || is_renamed { proposed } else { prior.clone() };
-        Ok(Answer { replace, remarks, ..Answer::state(state).keep(private) })
+        Ok(ProviderResponse { replace, remarks, ..ProviderResponse::state(state).keep(private) })
     }
 }
 
 /// Creates or replaces it.
-pub async fn apply(session: &Session, kind: &'static DocumentKind, planned: Value) -> Result<Answer, Failure> {
+pub async fn apply(
+    session: &Session,
+    kind: &'static DocumentKind,
+    planned: Value,
+) -> Result<ProviderResponse, Failure> {
     let things = BTreeMap::from([((kind.section, kind.name(&planned)), spec(&planned)?)]);
     let request = ApplyRequest { files: vec![file(things.iter())], describe: true, ..ApplyRequest::default() };
     let reply = ask(session, &request).await?;
     let now = reply.resources.into_iter().next().map(|resource| resource.json).unwrap_or_default();
-    Ok(Answer::state(planned).keep(now))
+    Ok(ProviderResponse::state(planned).keep(now))
 }
 
 /// Deletes it.
@@ -234,12 +238,12 @@ pub async fn delete(session: &Session, kind: &'static DocumentKind, prior: &Valu
 }
 
 /// Finds one that is there.
-pub async fn import(session: &Session, kind: &'static DocumentKind, id: &str) -> Result<Answer, Failure> {
+pub async fn import(session: &Session, kind: &'static DocumentKind, id: &str) -> Result<ProviderResponse, Failure> {
     let name = if kind.kind == DEFAULTS { DEFAULTS } else { id };
     let info = find(session, kind, name).await?;
     let info = info.ok_or_else(|| Failure::usage(format!("there is no {} {name:?}", kind.kind), ""))?;
     let spec = parsed(&info)?;
     let state =
         if kind.kind == DEFAULTS { object([("spec", spec)]) } else { object([("name", name.into()), ("spec", spec)]) };
-    Ok(Answer::state(state).keep(info.json))
+    Ok(ProviderResponse::state(state).keep(info.json))
 }

@@ -8,37 +8,42 @@ use crate::{duration, moment};
 use proto::admin::keys_client::KeysClient;
 use proto::admin::{CreateKeyRequest, KeyInfo, RevokeKeyRequest, ShowKeyRequest};
 use terraform::value::{object, text, texts, with};
-use terraform::{Answer, Attribute, SaidBy, Value};
+use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// For people.
 pub const DESCRIPTION: &str = "An API key of a consumer. Whatever changes of it, another one is made.";
 
-const fn attribute(name: &'static str, kind: &'static str, said_by: SaidBy, description: &'static str) -> Attribute {
+const fn attribute(
+    name: &'static str,
+    kind: &'static str,
+    said_by: AttributeSource,
+    description: &'static str,
+) -> Attribute {
     Attribute { name, kind, description, said_by, is_sensitive: false }
 }
 
 /// What a configuration says of it.
 pub const ATTRIBUTES: &[Attribute] = &[
-    attribute("consumer", "\"string\"", SaidBy::Configuration, "Who calls with it."),
-    attribute("name", "\"string\"", SaidBy::ConfigurationMaybe, "What people call it."),
-    attribute("scopes", "[\"list\",\"string\"]", SaidBy::ConfigurationMaybe, "What policies read of it."),
+    attribute("consumer", "\"string\"", AttributeSource::Configuration, "Who calls with it."),
+    attribute("name", "\"string\"", AttributeSource::ConfigurationMaybe, "What people call it."),
+    attribute("scopes", "[\"list\",\"string\"]", AttributeSource::ConfigurationMaybe, "What policies read of it."),
     attribute(
         "lasts",
         "\"string\"",
-        SaidBy::ConfigurationMaybe,
+        AttributeSource::ConfigurationMaybe,
         "How long it is valid: `90d`. Without it, until it is revoked.",
     ),
-    attribute("id", "\"string\"", SaidBy::Provider, "By which the cluster names it."),
+    attribute("id", "\"string\"", AttributeSource::Provider, "By which the cluster names it."),
     Attribute {
         is_sensitive: true,
         ..attribute(
             "key",
             "\"string\"",
-            SaidBy::Provider,
+            AttributeSource::Provider,
             "The credential. The cluster does not know it, so an imported key has none here.",
         )
     },
-    attribute("expires_at", "\"string\"", SaidBy::Provider, "When it ends."),
+    attribute("expires_at", "\"string\"", AttributeSource::Provider, "When it ends."),
 ];
 
 async fn find(session: &Session, id: &str) -> Result<Option<KeyInfo>, Failure> {
@@ -58,13 +63,15 @@ fn with_info(state: Value, key: KeyInfo) -> Value {
 }
 
 /// As it is.
-pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<Answer, Failure> {
+pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<ProviderResponse, Failure> {
     let found = find(session, text(state, "id")).await?;
-    Ok(found.map_or(Answer::state(Value::Nil), |key| Answer::state(with_info(state.clone(), key)).keep(private)))
+    Ok(found.map_or(ProviderResponse::state(Value::Nil), |key| {
+        ProviderResponse::state(with_info(state.clone(), key)).keep(private)
+    }))
 }
 
 /// Makes it.
-pub async fn create(session: &Session, planned: Value) -> Result<Answer, Failure> {
+pub async fn create(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
     let lasts = match text(&planned, "lasts") {
         "" => 0,
         lasts => duration::millis(
@@ -86,7 +93,11 @@ pub async fn create(session: &Session, planned: Value) -> Result<Answer, Failure
     let made = session.client.write(&check, call).await?;
     let state = with(planned, "id", made.id.into());
     let state = with(state, "key", made.key.into());
-    Ok(Answer::state(with(state, "expires_at", moment::text(made.expires_at_ms).map_or(Value::Nil, Value::from))))
+    Ok(ProviderResponse::state(with(
+        state,
+        "expires_at",
+        moment::text(made.expires_at_ms).map_or(Value::Nil, Value::from),
+    )))
 }
 
 /// Ends it, on every node.
@@ -99,7 +110,7 @@ pub async fn revoke(session: &Session, prior: &Value) -> Result<(), Failure> {
 }
 
 /// Finds one by its id.
-pub async fn import(session: &Session, id: &str) -> Result<Answer, Failure> {
+pub async fn import(session: &Session, id: &str) -> Result<ProviderResponse, Failure> {
     let key =
         find(session, id).await?.ok_or_else(|| Failure::usage(format!("there is no key {id:?} that is valid"), ""))?;
     let nothing = || Value::Nil;
@@ -112,5 +123,5 @@ pub async fn import(session: &Session, id: &str) -> Result<Answer, Failure> {
         ("key", nothing()),
         ("expires_at", nothing()),
     ]);
-    Ok(Answer::state(with_info(state, key)).keep(IMPORTED))
+    Ok(ProviderResponse::state(with_info(state, key)).keep(IMPORTED))
 }

@@ -8,33 +8,33 @@ use crate::{duration, moment};
 use proto::admin::operators_client::OperatorsClient;
 use proto::admin::{CreateOperatorRequest, ListOperatorsRequest, OperatorInfo, RevokeOperatorRequest};
 use terraform::value::{object, text, with};
-use terraform::{Answer, Attribute, SaidBy, Value};
+use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// For people.
 pub const DESCRIPTION: &str =
     "An operator. The cluster keeps the names of operators that are gone, so another one needs another name.";
 
-const fn text_attribute(name: &'static str, said_by: SaidBy, description: &'static str) -> Attribute {
+const fn text_attribute(name: &'static str, said_by: AttributeSource, description: &'static str) -> Attribute {
     Attribute { name, kind: "\"string\"", description, said_by, is_sensitive: false }
 }
 
 /// What a configuration says of it.
 pub const ATTRIBUTES: &[Attribute] = &[
-    text_attribute("name", SaidBy::Configuration, "As the audit log shows it."),
-    text_attribute("role", SaidBy::Configuration, "viewer, operator or admin."),
+    text_attribute("name", AttributeSource::Configuration, "As the audit log shows it."),
+    text_attribute("role", AttributeSource::Configuration, "viewer, operator or admin."),
     text_attribute(
         "certificate_request_pem",
-        SaidBy::Configuration,
+        AttributeSource::Configuration,
         "A request for a certificate, as `tls_cert_request` makes it.",
     ),
     text_attribute(
         "lasts",
-        SaidBy::ConfigurationMaybe,
+        AttributeSource::ConfigurationMaybe,
         "How long the certificate is valid: `90d`, which is also what it is without this.",
     ),
-    text_attribute("certificate_pem", SaidBy::Provider, "The certificate."),
-    text_attribute("authorities_pem", SaidBy::Provider, "What the operator must trust."),
-    text_attribute("expires_at", SaidBy::Provider, "When the certificate ends."),
+    text_attribute("certificate_pem", AttributeSource::Provider, "The certificate."),
+    text_attribute("authorities_pem", AttributeSource::Provider, "What the operator must trust."),
+    text_attribute("expires_at", AttributeSource::Provider, "When the certificate ends."),
 ];
 
 async fn find(session: &Session, name: &str) -> Result<Option<OperatorInfo>, Failure> {
@@ -50,13 +50,15 @@ fn with_info(state: Value, operator: OperatorInfo) -> Value {
 }
 
 /// As it is.
-pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<Answer, Failure> {
+pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<ProviderResponse, Failure> {
     let found = find(session, text(state, "name")).await?;
-    Ok(found.map_or(Answer::state(Value::Nil), |one| Answer::state(with_info(state.clone(), one)).keep(private)))
+    Ok(found.map_or(ProviderResponse::state(Value::Nil), |one| {
+        ProviderResponse::state(with_info(state.clone(), one)).keep(private)
+    }))
 }
 
 /// Gives it a certificate.
-pub async fn create(session: &Session, planned: Value) -> Result<Answer, Failure> {
+pub async fn create(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
     let lasts = match text(&planned, "lasts") {
         "" => 0,
         lasts => duration::millis(
@@ -77,7 +79,11 @@ pub async fn create(session: &Session, planned: Value) -> Result<Answer, Failure
     let made = session.client.write("quoratectl operators list", call).await?;
     let state = with(planned, "certificate_pem", made.certificate_pem.into());
     let state = with(state, "authorities_pem", made.authorities_pem.into());
-    Ok(Answer::state(with(state, "expires_at", moment::text(made.expires_at_ms).map_or(Value::Nil, Value::from))))
+    Ok(ProviderResponse::state(with(
+        state,
+        "expires_at",
+        moment::text(made.expires_at_ms).map_or(Value::Nil, Value::from),
+    )))
 }
 
 /// Takes its access.
@@ -90,7 +96,7 @@ pub async fn revoke(session: &Session, prior: &Value) -> Result<(), Failure> {
 }
 
 /// Finds one by its name.
-pub async fn import(session: &Session, id: &str) -> Result<Answer, Failure> {
+pub async fn import(session: &Session, id: &str) -> Result<ProviderResponse, Failure> {
     let found = find(session, id).await?.ok_or_else(|| Failure::usage(format!("there is no operator {id:?}"), ""))?;
     let nothing = || Value::Nil;
     let state = object([
@@ -102,5 +108,5 @@ pub async fn import(session: &Session, id: &str) -> Result<Answer, Failure> {
         ("authorities_pem", nothing()),
         ("expires_at", nothing()),
     ]);
-    Ok(Answer::state(with_info(state, found)).keep(IMPORTED))
+    Ok(ProviderResponse::state(with_info(state, found)).keep(IMPORTED))
 }

@@ -5,7 +5,7 @@ use crate::session::Session;
 use proto::admin::secrets_client::SecretsClient;
 use proto::admin::{DeleteSecretRequest, ListSecretsRequest, Secret, SetSecretRequest};
 use terraform::value::{get, object, text, with};
-use terraform::{Answer, Attribute, SaidBy, Value};
+use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// For people.
 pub const DESCRIPTION: &str = "A secret that resources refer to as `secret:NAME`.";
@@ -16,14 +16,14 @@ pub const ATTRIBUTES: &[Attribute] = &[
         name: "name",
         kind: "\"string\"",
         description: "By which resources refer to it.",
-        said_by: SaidBy::Configuration,
+        said_by: AttributeSource::Configuration,
         is_sensitive: false,
     },
     Attribute {
         name: "value",
         kind: "\"string\"",
         description: "What it is. It stands in Terraform's state.",
-        said_by: SaidBy::Configuration,
+        said_by: AttributeSource::Configuration,
         is_sensitive: true,
     },
 ];
@@ -34,28 +34,33 @@ async fn find(session: &Session, name: &str) -> Result<Option<Secret>, Failure> 
 }
 
 /// Whether it is there, and still what Terraform has set.
-pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<Answer, Failure> {
-    let Some(secret) = find(session, text(state, "name")).await? else { return Ok(Answer::state(Value::Nil)) };
+pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<ProviderResponse, Failure> {
+    let Some(secret) = find(session, text(state, "name")).await? else {
+        return Ok(ProviderResponse::state(Value::Nil));
+    };
     let is_ours = secret.revision.to_string().as_bytes() == private;
     let state = if is_ours { state.clone() } else { with(state.clone(), "value", Value::Nil) };
-    Ok(Answer::state(state).keep(private))
+    Ok(ProviderResponse::state(state).keep(private))
 }
 
 /// Another value is set in place.
-pub fn plan(prior: &Value, proposed: Value, private: &[u8]) -> Answer {
+pub fn plan(prior: &Value, proposed: Value, private: &[u8]) -> ProviderResponse {
     let is_renamed = !prior.is_nil() && get(prior, "name") != get(&proposed, "name");
-    Answer { replace: if is_renamed { vec!["name"] } else { Vec::new() }, ..Answer::state(proposed).keep(private) }
+    ProviderResponse {
+        replace: if is_renamed { vec!["name"] } else { Vec::new() },
+        ..ProviderResponse::state(proposed).keep(private)
+    }
 }
 
 /// Sets it.
-pub async fn set(session: &Session, planned: Value) -> Result<Answer, Failure> {
+pub async fn set(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
     let (name, value) = (text(&planned, "name"), text(&planned, "value"));
     let call = async |channel, write| {
         let request = SetSecretRequest { write: Some(write), name: name.to_owned(), value: value.as_bytes().to_vec() };
         SecretsClient::new(channel).set(request).await
     };
     let revision = session.client.write("quoratectl secrets list", call).await?.revision;
-    Ok(Answer::state(planned).keep(revision.to_string()))
+    Ok(ProviderResponse::state(planned).keep(revision.to_string()))
 }
 
 /// Deletes it.
@@ -68,9 +73,9 @@ pub async fn delete(session: &Session, prior: &Value) -> Result<(), Failure> {
 }
 
 /// Finds one by its name. What it is has to be set again.
-pub async fn import(session: &Session, id: &str) -> Result<Answer, Failure> {
+pub async fn import(session: &Session, id: &str) -> Result<ProviderResponse, Failure> {
     match find(session, id).await? {
-        Some(_) => Ok(Answer::state(object([("name", id.into()), ("value", Value::Nil)]))),
+        Some(_) => Ok(ProviderResponse::state(object([("name", id.into()), ("value", Value::Nil)]))),
         None => Err(Failure::usage(format!("there is no secret {id:?}"), "")),
     }
 }

@@ -9,7 +9,7 @@ use crate::session::Session;
 use proto::admin::{ApplyReply, ApplyRequest, ExportRequest, ListResourcesRequest, ResourceFile, ResourceName};
 use std::collections::{BTreeMap, BTreeSet};
 use terraform::value::{get, is_known, object, texts, unknown, with};
-use terraform::{Answer, Attribute, SaidBy, Value};
+use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// For people.
 pub const DESCRIPTION: &str = "Resource files, applied as one revision or not at all.";
@@ -20,37 +20,37 @@ pub const ATTRIBUTES: &[Attribute] = &[
         name: "files",
         kind: "[\"list\",\"string\"]",
         description: "The texts of resource files, in YAML or JSON: `[file(\"gateway.yaml\")]` or `[yamlencode({ … })]`.",
-        said_by: SaidBy::Configuration,
+        said_by: AttributeSource::Configuration,
         is_sensitive: false,
     },
     Attribute {
         name: "resources",
         kind: "[\"map\",\"string\"]",
         description: "What the cluster holds of them: by kind and name, in canonical JSON.",
-        said_by: SaidBy::Provider,
+        said_by: AttributeSource::Provider,
         is_sensitive: false,
     },
 ];
 
 /// Resources by kind and name: `route.orders`.
-type Held = BTreeMap<String, String>;
+type ResourcesByName = BTreeMap<String, String>;
 
-fn held(state: &Value) -> Held {
+fn held(state: &Value) -> ResourcesByName {
     let entries = get(state, "resources").as_map().map(Vec::as_slice).unwrap_or_default();
     let text = |value: &Value| value.as_str().map(str::to_owned);
     entries.iter().filter_map(|(key, value)| Some((text(key)?, text(value)?))).collect()
 }
 
-fn resources_value(held: Held) -> Value {
+fn resources_value(held: ResourcesByName) -> Value {
     Value::Map(held.into_iter().map(|(name, json)| (name.into(), json.into())).collect())
 }
 
-fn described(reply: &ApplyReply) -> Held {
+fn described(reply: &ApplyReply) -> ResourcesByName {
     reply.resources.iter().map(|one| (format!("{}.{}", one.kind, one.name), one.json.clone())).collect()
 }
 
 /// Applies the files of a state, and deletes what they no longer name of what was held.
-fn request(state: &Value, before: &Held, dry_run: bool) -> ApplyRequest {
+fn request(state: &Value, before: &ResourcesByName, dry_run: bool) -> ApplyRequest {
     let files = texts(state, "files").into_iter().enumerate();
     let files = files.map(|(place, text)| ResourceFile { name: format!("files[{place}]"), text, attached: Vec::new() });
     let delete: Vec<ResourceName> = before
@@ -71,10 +71,10 @@ fn request(state: &Value, before: &Held, dry_run: bool) -> ApplyRequest {
 }
 
 /// What there is still of what was held, as it is now.
-pub async fn read(session: &Session, state: &Value) -> Result<Answer, Failure> {
+pub async fn read(session: &Session, state: &Value) -> Result<ProviderResponse, Failure> {
     let mut now = held(state);
     let kinds: BTreeSet<String> = now.keys().filter_map(|held| Some(held.split_once('.')?.0.to_owned())).collect();
-    let mut there = Held::new();
+    let mut there = ResourcesByName::new();
     for kind in kinds {
         let call = async |channel| resources(channel).list(ListResourcesRequest { kind: kind.clone() }).await;
         let listed = session.client.read(call).await?.resources;
@@ -82,13 +82,13 @@ pub async fn read(session: &Session, state: &Value) -> Result<Answer, Failure> {
     }
     now.retain(|name, _| there.contains_key(name));
     now.iter_mut().for_each(|(name, json)| *json = there.remove(name).unwrap_or_default());
-    Ok(Answer::state(with(state.clone(), "resources", resources_value(now))))
+    Ok(ProviderResponse::state(with(state.clone(), "resources", resources_value(now))))
 }
 
 /// What would change.
-pub async fn plan(session: &Session, prior: &Value, proposed: Value) -> Result<Answer, Failure> {
+pub async fn plan(session: &Session, prior: &Value, proposed: Value) -> Result<ProviderResponse, Failure> {
     if !is_known(get(&proposed, "files")) {
-        return Ok(Answer::state(with(proposed, "resources", unknown())));
+        return Ok(ProviderResponse::state(with(proposed, "resources", unknown())));
     }
     let before = held(prior);
     let reply = ask(session, &request(&proposed, &before, true)).await?;
@@ -99,13 +99,13 @@ pub async fn plan(session: &Session, prior: &Value, proposed: Value) -> Result<A
     } else {
         with(proposed, "resources", resources_value(after))
     };
-    Ok(Answer { remarks: reply.warnings.iter().map(remark).collect(), ..Answer::state(state) })
+    Ok(ProviderResponse { remarks: reply.warnings.iter().map(remark).collect(), ..ProviderResponse::state(state) })
 }
 
 /// Changes all of it at once.
-pub async fn apply(session: &Session, prior: &Value, planned: Value) -> Result<Answer, Failure> {
+pub async fn apply(session: &Session, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
     let reply = ask(session, &request(&planned, &held(prior), false)).await?;
-    Ok(Answer::state(with(planned, "resources", resources_value(described(&reply)))))
+    Ok(ProviderResponse::state(with(planned, "resources", resources_value(described(&reply)))))
 }
 
 /// Deletes all of it at once.
@@ -115,14 +115,14 @@ pub async fn delete(session: &Session, prior: &Value) -> Result<(), Failure> {
 }
 
 /// Everything that the cluster holds.
-pub async fn import(session: &Session) -> Result<Answer, Failure> {
+pub async fn import(session: &Session) -> Result<ProviderResponse, Failure> {
     let export = session.client.read(async |channel| resources(channel).export(ExportRequest {}).await).await?;
-    let mut held = Held::new();
+    let mut held = ResourcesByName::new();
     for kind in KINDS {
         let request = ListResourcesRequest { kind: kind.kind.to_owned() };
         let listed = session.client.read(async |channel| resources(channel).list(request.clone()).await).await?;
         held.extend(listed.resources.into_iter().map(|one| (format!("{}.{}", one.kind, one.name), one.json)));
     }
     let files = vec![Value::from(export.text)].into();
-    Ok(Answer::state(object([("files", files), ("resources", resources_value(held))])))
+    Ok(ProviderResponse::state(object([("files", files), ("resources", resources_value(held))])))
 }

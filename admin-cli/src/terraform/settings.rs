@@ -6,7 +6,7 @@ use crate::session::Session;
 use proto::admin::cluster_client::ClusterClient;
 use proto::admin::{GetSettingsRequest, PutSettingsRequest, Settings};
 use terraform::value::{get, object, text, unknown, with};
-use terraform::{Answer, Attribute, SaidBy, Value};
+use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// For people.
 pub const DESCRIPTION: &str = "The settings of the cluster. When this is destroyed, they stay as they are.";
@@ -17,21 +17,21 @@ pub const ATTRIBUTES: &[Attribute] = &[
         name: "voters",
         kind: "\"number\"",
         description: "How many nodes vote: 3, 5 or 7.",
-        said_by: SaidBy::Both,
+        said_by: AttributeSource::Both,
         is_sensitive: false,
     },
     Attribute {
         name: "learner_expiry",
         kind: "\"string\"",
         description: "After how long a learner that has vanished is removed: `24h`.",
-        said_by: SaidBy::Both,
+        said_by: AttributeSource::Both,
         is_sensitive: false,
     },
     Attribute {
         name: "audit_entries_max",
         kind: "\"number\"",
         description: "How many entries the audit log keeps.",
-        said_by: SaidBy::Both,
+        said_by: AttributeSource::Both,
         is_sensitive: false,
     },
 ];
@@ -46,27 +46,31 @@ fn expiry_ms(state: &Value) -> Result<Option<u64>, Failure> {
     }
 }
 
-async fn with_settings(session: &Session, state: Value) -> Result<Answer, Failure> {
+async fn with_settings(session: &Session, state: Value) -> Result<ProviderResponse, Failure> {
     let call = async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await;
     let Settings { voters, learner_expiry_ms, audit_entries_max, .. } = session.client.read(call).await?;
     let is_same = expiry_ms(&state)? == Some(learner_expiry_ms);
     let state = if is_same { state } else { with(state, "learner_expiry", duration::text(learner_expiry_ms).into()) };
-    Ok(Answer::state(with(with(state, "voters", voters.into()), "audit_entries_max", audit_entries_max.into())))
+    Ok(ProviderResponse::state(with(
+        with(state, "voters", voters.into()),
+        "audit_entries_max",
+        audit_entries_max.into(),
+    )))
 }
 
 /// As they are.
-pub async fn read(session: &Session, state: &Value) -> Result<Answer, Failure> {
+pub async fn read(session: &Session, state: &Value) -> Result<ProviderResponse, Failure> {
     with_settings(session, state.clone()).await
 }
 
 /// What is left out is known once the cluster was asked.
-pub fn plan(proposed: Value) -> Answer {
+pub fn plan(proposed: Value) -> ProviderResponse {
     let open = ATTRIBUTES.iter().filter(|attribute| get(&proposed, attribute.name).is_nil());
-    Answer::state(open.fold(proposed.clone(), |state, attribute| with(state, attribute.name, unknown())))
+    ProviderResponse::state(open.fold(proposed.clone(), |state, attribute| with(state, attribute.name, unknown())))
 }
 
 /// Changes them.
-pub async fn put(session: &Session, planned: Value) -> Result<Answer, Failure> {
+pub async fn put(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
     let request = PutSettingsRequest {
         write: None,
         voters: get(&planned, "voters").as_u64().and_then(|voters| voters.try_into().ok()),
@@ -81,7 +85,7 @@ pub async fn put(session: &Session, planned: Value) -> Result<Answer, Failure> {
 }
 
 /// There is one set of them, whatever it is called.
-pub async fn import(session: &Session) -> Result<Answer, Failure> {
+pub async fn import(session: &Session) -> Result<ProviderResponse, Failure> {
     let nothing = [("voters", Value::Nil), ("learner_expiry", Value::Nil), ("audit_entries_max", Value::Nil)];
     with_settings(session, object(nothing)).await
 }

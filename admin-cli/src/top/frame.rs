@@ -4,7 +4,7 @@ use super::picture::{NodePicture, Picture};
 
 /// A line and what it means.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Line {
+pub struct ScreenLine {
     pub tone: Tone,
     pub text: String,
 }
@@ -19,7 +19,7 @@ pub enum Tone {
 }
 
 /// A section: its title and columns, and its rows. Numbers stand on the right.
-struct Section {
+struct ScreenSection {
     title: String,
     columns: &'static [&'static str],
     rows: Vec<(Tone, Vec<String>)>,
@@ -31,7 +31,7 @@ struct Section {
 const SECTION_MIN: usize = 3;
 
 /// A frame while the screen lasts: what was seen last, and why there is nothing newer.
-pub fn live(picture: Option<&Picture>, trouble: Option<&str>, width: usize, height: usize) -> Vec<Line> {
+pub fn live(picture: Option<&Picture>, trouble: Option<&str>, width: usize, height: usize) -> Vec<ScreenLine> {
     let mut all = Vec::new();
     if let Some(trouble) = trouble {
         let said = trouble.lines().next().unwrap_or_default();
@@ -51,7 +51,7 @@ pub fn live(picture: Option<&Picture>, trouble: Option<&str>, width: usize, heig
 }
 
 /// The picture in at most so many lines, none of them wider.
-pub fn lines(picture: &Picture, width: usize, height: usize) -> Vec<Line> {
+pub fn lines(picture: &Picture, width: usize, height: usize) -> Vec<ScreenLine> {
     let leader = picture.nodes.iter().find(|node| Some(node.id) == picture.leader);
     let led = leader.map_or_else(|| "no leader".to_owned(), |node| format!("{} leads", node.name));
     let cluster = picture.cluster.get(..8).unwrap_or(&picture.cluster);
@@ -77,7 +77,7 @@ pub fn lines(picture: &Picture, width: usize, height: usize) -> Vec<Line> {
     all
 }
 
-fn sections(picture: &Picture) -> [Section; 5] {
+fn sections(picture: &Picture) -> [ScreenSection; 5] {
     let node = |node: &NodePicture| {
         let tone = if node.reachable { Tone::Plain } else { Tone::Bad };
         let row = vec![
@@ -110,7 +110,7 @@ fn sections(picture: &Picture) -> [Section; 5] {
         let rates = [route.per_second, route.refused_per_second, route.failed_per_second].map(rate);
         (tone, [vec![name.to_owned()], rates.to_vec()].concat())
     };
-    let refusal = |refusal: &super::picture::RefusalPicture| {
+    let refusal = |refusal: &super::picture::RejectionPicture| {
         (Tone::Plain, vec![refusal.problem.clone(), refusal.reason.clone(), rate(refusal.per_second)])
     };
     let limit = |used: &super::picture::LimitPicture| {
@@ -118,7 +118,7 @@ fn sections(picture: &Picture) -> [Section; 5] {
         (tone, vec![used.limit.clone(), used.subject.clone(), format!("{} of {}", used.left, used.limit_value)])
     };
     [
-        Section {
+        ScreenSection {
             title: "NODES".to_owned(),
             columns: &[
                 "NODE",
@@ -134,25 +134,25 @@ fn sections(picture: &Picture) -> [Section; 5] {
             rows: picture.nodes.iter().map(node).collect(),
             empty: "none is known",
         },
-        Section {
+        ScreenSection {
             title: "TARGETS THAT GET NO REQUESTS".to_owned(),
             columns: &["UPSTREAM", "TARGET", "REASON", "SEEN BY", ">FOR"],
             rows: picture.targets.iter().map(target).collect(),
             empty: "none: all targets are well",
         },
-        Section {
+        ScreenSection {
             title: "BUSIEST ROUTES".to_owned(),
             columns: &["ROUTE", ">REQUESTS/s", ">REFUSED/s", ">FAILED/s"],
             rows: picture.routes.iter().map(route).collect(),
             empty: "no requests",
         },
-        Section {
+        ScreenSection {
             title: "REFUSALS".to_owned(),
             columns: &["PROBLEM", "REASON", ">REQUESTS/s"],
             rows: picture.refusals.iter().map(refusal).collect(),
             empty: "none",
         },
-        Section {
+        ScreenSection {
             title: "LIMITS THAT ARE NEARLY USED UP".to_owned(),
             columns: &["LIMIT", "SUBJECT", ">LEFT"],
             rows: picture.limits.iter().map(limit).collect(),
@@ -161,9 +161,9 @@ fn sections(picture: &Picture) -> [Section; 5] {
     ]
 }
 
-impl Section {
+impl ScreenSection {
     /// At most so many lines, at least [`SECTION_MIN`].
-    fn lines(&self, width: usize, room: usize) -> Vec<Line> {
+    fn lines(&self, width: usize, room: usize) -> Vec<ScreenLine> {
         let mut all = vec![line(Tone::Plain, "", width)];
         if self.rows.is_empty() {
             all.push(line(Tone::Title, &self.title, width));
@@ -207,9 +207,9 @@ impl Section {
 }
 
 /// A text that fits, without what a terminal would obey.
-fn line(tone: Tone, text: &str, width: usize) -> Line {
+fn line(tone: Tone, text: &str, width: usize) -> ScreenLine {
     let shown = text.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
-    Line { tone, text: shown.take(width).collect() }
+    ScreenLine { tone, text: shown.take(width).collect() }
 }
 
 fn rate(per_second: f64) -> String {

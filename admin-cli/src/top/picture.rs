@@ -15,7 +15,7 @@ pub const METRICS: [&str; 3] = [REQUESTS, REFUSALS, IN_FLIGHT];
 const LAG_MAX: u64 = 100;
 
 /// The same counters at two times.
-pub struct Counted<'a> {
+pub struct CounterInterval<'a> {
     pub now: &'a TrafficReply,
     pub before: &'a TrafficReply,
     pub seconds: f64,
@@ -32,7 +32,7 @@ pub struct Picture {
     /// Why an admin write takes long, or does not go; empty if nothing holds it up.
     pub writes_wait_for: Vec<String>,
     pub routes: Vec<RoutePicture>,
-    pub refusals: Vec<RefusalPicture>,
+    pub refusals: Vec<RejectionPicture>,
     pub limits: Vec<LimitPicture>,
     /// Those that some node passes over.
     pub targets: Vec<TargetPicture>,
@@ -64,7 +64,7 @@ pub struct RoutePicture {
 }
 
 #[derive(Clone, Debug, Default, Serialize)]
-pub struct RefusalPicture {
+pub struct RejectionPicture {
     pub problem: String,
     pub reason: String,
     pub per_second: f64,
@@ -90,7 +90,7 @@ pub struct TargetPicture {
 }
 
 impl Picture {
-    pub fn new(status: &StatusReply, counted: &Counted<'_>, health: &UpstreamHealthReply) -> Self {
+    pub fn new(status: &StatusReply, counted: &CounterInterval<'_>, health: &UpstreamHealthReply) -> Self {
         let nodes: Vec<NodePicture> = status.nodes.iter().map(|node| node_picture(node, counted)).collect();
         let (routes, refusals) = counted.rates();
         let limits = counted.now.buckets.iter().map(|used| LimitPicture {
@@ -114,7 +114,7 @@ impl Picture {
     }
 }
 
-fn node_picture(node: &NodeStatus, counted: &Counted<'_>) -> NodePicture {
+fn node_picture(node: &NodeStatus, counted: &CounterInterval<'_>) -> NodePicture {
     let traffic = counted.of(node.id);
     let sum = |is_wanted: fn(&MetricValue) -> bool| {
         traffic.map(|both| counted.rate(both).filter(|(value, _)| is_wanted(value)).map(|(_, rate)| rate).sum())
@@ -134,7 +134,7 @@ fn node_picture(node: &NodeStatus, counted: &Counted<'_>) -> NodePicture {
     }
 }
 
-impl Counted<'_> {
+impl CounterInterval<'_> {
     /// What a node has counted now and before. None if it did not say now.
     fn of(&self, node: u64) -> Option<(&NodeTraffic, Option<&NodeTraffic>)> {
         let find = |reply: &TrafficReply| reply.nodes.iter().position(|one| one.node == node && !one.unreachable);
@@ -162,7 +162,7 @@ impl Counted<'_> {
     }
 
     /// Of all nodes together, the most first.
-    fn rates(&self) -> (Vec<RoutePicture>, Vec<RefusalPicture>) {
+    fn rates(&self) -> (Vec<RoutePicture>, Vec<RejectionPicture>) {
         let mut routes: BTreeMap<&str, RoutePicture> = BTreeMap::new();
         let mut refusals: BTreeMap<(&str, &str), f64> = BTreeMap::new();
         let nodes = self.now.nodes.iter().filter_map(|node| self.of(node.node));
@@ -182,12 +182,12 @@ impl Counted<'_> {
         let named = |(name, route): (&str, RoutePicture)| RoutePicture { route: name.to_owned(), ..route };
         let mut routes: Vec<RoutePicture> = routes.into_iter().map(named).collect();
         routes.sort_by(|one, other| other.per_second.total_cmp(&one.per_second));
-        let told = |((problem, reason), per_second): ((&str, &str), f64)| RefusalPicture {
+        let told = |((problem, reason), per_second): ((&str, &str), f64)| RejectionPicture {
             problem: problem.to_owned(),
             reason: reason.to_owned(),
             per_second,
         };
-        let mut refusals: Vec<RefusalPicture> = refusals.into_iter().map(told).collect();
+        let mut refusals: Vec<RejectionPicture> = refusals.into_iter().map(told).collect();
         refusals.sort_by(|one, other| other.per_second.total_cmp(&one.per_second));
         (routes, refusals)
     }
@@ -276,7 +276,7 @@ mod tests {
             value(REFUSALS, &refusal, 2.0),
             value(IN_FLIGHT, &[], 7.0),
         ]);
-        let counted = Counted { now: &now, before: &before, seconds: 2.0 };
+        let counted = CounterInterval { now: &now, before: &before, seconds: 2.0 };
         let nodes = vec![node(1, "leader", true, Some(1)), node(2, "voter", false, Some(0))];
         let status = StatusReply { leader: 1, nodes, ..StatusReply::default() };
         let picture = Picture::new(&status, &counted, &UpstreamHealthReply::default());

@@ -1,7 +1,7 @@
 //! A terminal that is drawn on as a whole, and given back as it was. The only file that writes to one: everything else is printed by
 //! `render.rs`.
 
-use super::frame::{Line, Tone};
+use super::frame::{ScreenLine, Tone};
 use crate::exit::Failure;
 use crossterm::cursor::{Hide, MoveTo, Show};
 use crossterm::event::{self, Event, KeyCode, KeyEvent, KeyEventKind, KeyModifiers};
@@ -18,13 +18,13 @@ const KEYS_MAX: usize = 64;
 
 /// The terminal while it is drawn on.
 pub struct Screen {
-    keys: mpsc::Receiver<Pressed>,
+    keys: mpsc::Receiver<UserInput>,
     has_colours: bool,
 }
 
 /// What the user did.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Pressed {
+pub enum UserInput {
     Quit,
     /// Another key, or another size.
     Other,
@@ -55,18 +55,18 @@ impl Screen {
     }
 
     /// Waits for the user. A terminal that is gone is one that was left.
-    pub async fn pressed(&mut self) -> Pressed {
-        self.keys.recv().await.unwrap_or(Pressed::Quit)
+    pub async fn pressed(&mut self) -> UserInput {
+        self.keys.recv().await.unwrap_or(UserInput::Quit)
     }
 
     /// Draws what is made for the size that the terminal has now.
-    pub fn draw(&self, frame: impl FnOnce(usize, usize) -> Vec<Line>) -> Result<(), Failure> {
+    pub fn draw(&self, frame: impl FnOnce(usize, usize) -> Vec<ScreenLine>) -> Result<(), Failure> {
         let (width, height) = size().unwrap_or((80, 24));
         let lines = frame(usize::from(width), usize::from(height));
         self.write(&lines).map_err(|error| unusable(&error))
     }
 
-    fn write(&self, lines: &[Line]) -> io::Result<()> {
+    fn write(&self, lines: &[ScreenLine]) -> io::Result<()> {
         let mut out = io::stdout().lock();
         for (place, line) in (0..).zip(lines) {
             queue!(out, MoveTo(0, place))?;
@@ -96,14 +96,14 @@ impl Drop for Screen {
 }
 
 /// In raw mode Ctrl-C is a key like others.
-fn meaning(event: &Event) -> Pressed {
+fn meaning(event: &Event) -> UserInput {
     match event {
         Event::Key(KeyEvent { code, modifiers, kind: KeyEventKind::Press, .. }) => match code {
-            KeyCode::Char('q') | KeyCode::Esc => Pressed::Quit,
-            KeyCode::Char('c' | 'd') if modifiers.contains(KeyModifiers::CONTROL) => Pressed::Quit,
-            _ => Pressed::Other,
+            KeyCode::Char('q') | KeyCode::Esc => UserInput::Quit,
+            KeyCode::Char('c' | 'd') if modifiers.contains(KeyModifiers::CONTROL) => UserInput::Quit,
+            _ => UserInput::Other,
         },
-        _ => Pressed::Other,
+        _ => UserInput::Other,
     }
 }
 

@@ -2,8 +2,8 @@
 //! connects by mutual TLS. Both sides pin the other's certificate, so no other program of the machine is let in.
 
 use crate::{
-    Question, Schemas, plugin::grpc_controller_server::GrpcControllerServer, protocol::provider_server::ProviderServer,
-    service::Service,
+    ProviderCall, Schemas, plugin::grpc_controller_server::GrpcControllerServer,
+    protocol::provider_server::ProviderServer, service::Service,
 };
 use data_encoding::BASE64_NOPAD;
 use rustls::{
@@ -70,7 +70,7 @@ pub fn is_asked_for() -> bool {
 ///
 /// # Errors
 /// It cannot connect.
-pub async fn serve(schemas: Schemas, questions: mpsc::Sender<Question>) -> Result<(), ServeError> {
+pub async fn serve(schemas: Schemas, questions: mpsc::Sender<ProviderCall>) -> Result<(), ServeError> {
     let client = std::env::var("PLUGIN_CLIENT_CERT").map_err(|_| ServeError::NoCertificate)?;
     let client = CertificateDer::from_pem_slice(client.as_bytes()).map_err(|_| ServeError::NoCertificate)?;
     let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()])?;

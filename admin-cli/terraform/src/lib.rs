@@ -22,7 +22,7 @@ mod plugin {
 
 /// Who says what an attribute is.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum SaidBy {
+pub enum AttributeSource {
     /// The configuration, always.
     Configuration,
     /// The configuration, if it wants to.
@@ -43,7 +43,7 @@ pub struct Attribute {
     /// For people.
     pub description: &'static str,
     /// Who says what it is.
-    pub said_by: SaidBy,
+    pub said_by: AttributeSource,
     /// Whether Terraform must not print it.
     pub is_sensitive: bool,
 }
@@ -60,7 +60,7 @@ pub struct Schemas {
 /// What Terraform wants to know, or to be done. States are objects; one that is null stands for a resource that is not there. Private bytes are
 /// the provider's own: Terraform keeps them with the state.
 #[derive(Clone, Debug)]
-pub enum Ask {
+pub enum ProviderRequest {
     /// Comes first.
     Configure {
         /// The attributes of the provider.
@@ -108,7 +108,7 @@ pub enum Ask {
 
 /// What a provider answers.
 #[derive(Clone, Debug)]
-pub struct Answer {
+pub struct ProviderResponse {
     /// How the resource is, or will be.
     pub state: Value,
     /// For Terraform to keep.
@@ -116,10 +116,10 @@ pub struct Answer {
     /// Of a plan: attributes that cannot be changed, so that the resource must be made again.
     pub replace: Vec<&'static str>,
     /// For the user.
-    pub remarks: Vec<Remark>,
+    pub remarks: Vec<ProviderDiagnostic>,
 }
 
-impl Answer {
+impl ProviderResponse {
     /// The resource is, or will be, like this.
     #[must_use]
     pub const fn state(state: Value) -> Self {
@@ -136,7 +136,7 @@ impl Answer {
 
 /// An error or a warning.
 #[derive(Clone, Debug)]
-pub struct Remark {
+pub struct ProviderDiagnostic {
     /// Whether something was not done.
     pub is_error: bool,
     /// In one line.
@@ -149,15 +149,15 @@ pub struct Remark {
 
 /// A question of Terraform's. One that is dropped is answered with an error.
 #[derive(Debug)]
-pub struct Question {
+pub struct ProviderCall {
     /// What it wants.
-    pub ask: Ask,
-    answer: oneshot::Sender<Answer>,
+    pub ask: ProviderRequest,
+    answer: oneshot::Sender<ProviderResponse>,
 }
 
-impl Question {
+impl ProviderCall {
     /// Splits it into what is asked and where the answer goes.
-    pub fn split(self) -> (Ask, impl FnOnce(Answer)) {
+    pub fn split(self) -> (ProviderRequest, impl FnOnce(ProviderResponse)) {
         let Self { ask, answer } = self;
         // Terraform may have stopped waiting.
         (ask, move |said| drop(answer.send(said)))

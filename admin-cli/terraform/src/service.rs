@@ -1,7 +1,7 @@
 //! The calls of the protocol, turned into questions and back.
 
 use crate::{
-    Answer, Ask, Attribute, Question, Remark, SaidBy, Schemas,
+    Attribute, AttributeSource, ProviderCall, ProviderDiagnostic, ProviderRequest, ProviderResponse, Schemas,
     plugin::{Empty, grpc_controller_server::GrpcController},
     protocol::{
         ApplyReply, ApplyRequest, AttributePath, Block, ConfigureRequest, Diagnostic, DynamicValue, ImportReply,
@@ -19,15 +19,15 @@ use tonic::{Request, Response, Status};
 #[derive(Clone)]
 pub(crate) struct Service {
     pub schemas: Arc<Schemas>,
-    pub questions: mpsc::Sender<Question>,
+    pub questions: mpsc::Sender<ProviderCall>,
     pub stop: Arc<watch::Sender<bool>>,
 }
 
 impl Service {
-    async fn ask(&self, ask: Ask) -> Result<Answer, Status> {
+    async fn ask(&self, ask: ProviderRequest) -> Result<ProviderResponse, Status> {
         let (answer, answered) = oneshot::channel();
         let stopped = |_| Status::unavailable("the provider has stopped");
-        self.questions.send(Question { ask, answer }).await.map_err(|_| stopped(()))?;
+        self.questions.send(ProviderCall { ask, answer }).await.map_err(|_| stopped(()))?;
         answered.await.map_err(|_| stopped(()))
     }
 }
@@ -50,9 +50,9 @@ fn schema(description: &str, attributes: &[Attribute]) -> Schema {
         name: attribute.name.to_owned(),
         r#type: attribute.kind.as_bytes().to_vec(),
         description: attribute.description.to_owned(),
-        required: attribute.said_by == SaidBy::Configuration,
-        optional: matches!(attribute.said_by, SaidBy::ConfigurationMaybe | SaidBy::Both),
-        computed: matches!(attribute.said_by, SaidBy::Provider | SaidBy::Both),
+        required: attribute.said_by == AttributeSource::Configuration,
+        optional: matches!(attribute.said_by, AttributeSource::ConfigurationMaybe | AttributeSource::Both),
+        computed: matches!(attribute.said_by, AttributeSource::Provider | AttributeSource::Both),
         sensitive: attribute.is_sensitive,
     });
     let block = Block { version: 0, attributes: attributes.collect(), description: description.to_owned() };
@@ -64,7 +64,7 @@ fn path(attribute: &str) -> AttributePath {
     AttributePath { steps: vec![Step { selector }] }
 }
 
-fn diagnostics(remarks: Vec<Remark>) -> Vec<Diagnostic> {
+fn diagnostics(remarks: Vec<ProviderDiagnostic>) -> Vec<Diagnostic> {
     let remarks = remarks.into_iter().map(|remark| Diagnostic {
         severity: if remark.is_error { 1 } else { 2 },
         summary: remark.summary,
@@ -111,13 +111,13 @@ impl Provider for Service {
 
     async fn configure_provider(&self, request: Request<ConfigureRequest>) -> Result<Response<ValidateReply>, Status> {
         let config = read(request.into_inner().config)?;
-        let answer = self.ask(Ask::Configure { config }).await?;
+        let answer = self.ask(ProviderRequest::Configure { config }).await?;
         Ok(Response::new(ValidateReply { diagnostics: diagnostics(answer.remarks) }))
     }
 
     async fn read_resource(&self, request: Request<ReadRequest>) -> Result<Response<ReadReply>, Status> {
         let ReadRequest { type_name: kind, current_state, private } = request.into_inner();
-        let answer = self.ask(Ask::Read { kind, state: read(current_state)?, private }).await?;
+        let answer = self.ask(ProviderRequest::Read { kind, state: read(current_state)?, private }).await?;
         Ok(Response::new(ReadReply {
             new_state: write(&answer.state)?,
             diagnostics: diagnostics(answer.remarks),
@@ -129,7 +129,7 @@ impl Provider for Service {
         let PlanRequest { type_name: kind, prior_state, proposed_new_state, prior_private: private, .. } =
             request.into_inner();
         let (prior, proposed) = (read(prior_state)?, read(proposed_new_state)?);
-        let answer = self.ask(Ask::Plan { kind, prior, proposed, private }).await?;
+        let answer = self.ask(ProviderRequest::Plan { kind, prior, proposed, private }).await?;
         Ok(Response::new(PlanReply {
             planned_state: write(&answer.state)?,
             requires_replace: answer.replace.into_iter().map(path).collect(),
@@ -142,7 +142,7 @@ impl Provider for Service {
         let ApplyRequest { type_name: kind, prior_state, planned_state, planned_private: private, .. } =
             request.into_inner();
         let (prior, planned) = (read(prior_state)?, read(planned_state)?);
-        let answer = self.ask(Ask::Apply { kind, prior, planned, private }).await?;
+        let answer = self.ask(ProviderRequest::Apply { kind, prior, planned, private }).await?;
         Ok(Response::new(ApplyReply {
             new_state: write(&answer.state)?,
             private: answer.private,
@@ -152,7 +152,7 @@ impl Provider for Service {
 
     async fn import_resource_state(&self, request: Request<ImportRequest>) -> Result<Response<ImportReply>, Status> {
         let ImportRequest { type_name, id } = request.into_inner();
-        let answer = self.ask(Ask::Import { kind: type_name.clone(), id }).await?;
+        let answer = self.ask(ProviderRequest::Import { kind: type_name.clone(), id }).await?;
         let imported = match answer.state {
             Value::Nil => Vec::new(),
             state => vec![ImportedResource { type_name, state: write(&state)?, private: answer.private }],

@@ -6,7 +6,7 @@ use machine::{
     bucket::{Spent, Terms},
     command::{Initialize, Precondition},
     key::{ImportedKey, KeyId, SecretHash},
-    member::{MemberSpec, Standing},
+    member::{MemberSpec, MemberStanding},
     operator::Role,
     settings::Settings,
     time::{At, Tick, Wall},
@@ -169,7 +169,7 @@ fn tell() -> Story {
             Command::AdmitMember { token: hash, spec: spec(number), public_key: Vec::new(), learner: number == 4 };
         story.propose(Actor::Node(1), admit);
     }
-    story.propose(root(), Command::SetStanding { id: 3, standing: Standing::Leaving });
+    story.propose(root(), Command::SetStanding { id: 3, standing: MemberStanding::Leaving });
     story.propose(root(), Command::AddAuthority { sha256: [5; 32], certificate_pem: "next".to_owned() });
     story.acquire(vec![acquire(1, 1, &[]), acquire(2, 1, &[])]);
     let reports = [(bucket("each", &[1; 10]), Spent { allowance: 1, spent: 2, close: false })];

@@ -7,7 +7,7 @@ use crate::{
 };
 use machine::{
     Entry, Outcome, Proposal,
-    allowance::{Acquire, Answer},
+    allowance::{Acquire, AcquireReply},
     bucket::Terms,
     invariant,
     member::MemberSpec,
@@ -15,7 +15,7 @@ use machine::{
 use prost::Message;
 use proto::peer;
 use raft::fuzzing::{RAFT_MESSAGES, value};
-use session::ledger::{Ledger, Pace};
+use session::ledger::{Ledger, RefreshSettings};
 use std::fmt::Debug;
 
 /// Acquires and answers of one input: the time of a run is bounded.
@@ -77,7 +77,7 @@ fn acquires(bytes: &[u8]) {
 
 /// What a leader answers, as a node's ledger takes it.
 fn answers(bytes: &[u8]) {
-    let pace = Pace {
+    let pace = RefreshSettings {
         cycle_us: 10_000,
         renew_us: 100_000,
         election_us: 1_000_000,
@@ -94,7 +94,7 @@ fn answers(bytes: &[u8]) {
         ledger.wait(&parts);
         now_us += 50_000;
         let asked = ledger.collect(now_us).map_or(1, |acquire| acquire.request);
-        if let Some(answer) = value::<Answer>(piece) {
+        if let Some(answer) = value::<AcquireReply>(piece) {
             ledger.accept(asked, &answer, now_us);
             // A second time it is ignored, or gives back what it grants.
             ledger.accept(asked, &answer, now_us);

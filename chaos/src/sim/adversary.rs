@@ -118,7 +118,7 @@ impl World {
         }
     }
 
-    pub(super) fn held(&self, id: NodeId) -> Vec<session::ledger::Held> {
+    pub(super) fn held(&self, id: NodeId) -> Vec<session::ledger::HeldAllowance> {
         let Some((node, bucket)) = self.nodes.get(&id).zip(self.buckets.first()) else { return Vec::new() };
         node.held(bucket)
     }

@@ -13,7 +13,7 @@ use machine::{
     bucket::Spent,
     member::NodeId,
 };
-use session::ledger::{self, Reservation, Verdict};
+use session::ledger::{self, Reservation, TokenResult};
 use std::{collections::BTreeMap, mem};
 
 /// Buckets that calls are under: one of a rate, one of a quota.
@@ -126,7 +126,7 @@ impl Node {
         let parts = self.parts_of(call, now_us);
         let reservation = match ledger::reserve(&parts, now_us) {
             Ok(mut reservations) => reservations.pop(),
-            Err(Verdict::Dry) => return false,
+            Err(TokenResult::Dry) => return false,
             Err(_) => None,
         };
         let Some(reservation) = reservation else {

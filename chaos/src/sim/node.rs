@@ -13,7 +13,7 @@ use super::{
 use imbl::OrdMap;
 use machine::{
     Name,
-    allowance::{Acquire, Answer, BucketId, Grant, Recall, Refill},
+    allowance::{Acquire, AcquireReply, BucketId, Grant, Recall, Refill},
     bucket::{Limit, Spent},
     limit::Rule,
     member::NodeId,
@@ -21,7 +21,7 @@ use machine::{
 };
 use session::{
     lease::{Lease, LeaseKeeper},
-    ledger::{self, Ledger, Pace, Slot},
+    ledger::{self, Ledger, RefreshSettings, Slot},
 };
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -32,7 +32,7 @@ const REPEAT_US: u64 = 150_000;
 const CYCLE_US: u64 = 4_000;
 pub(super) const ALLOWANCE_WAIT_US: u64 = 250_000;
 const CLOCK_CACHE_US: u64 = 5_000;
-const PACE: Pace = Pace {
+const PACE: RefreshSettings = RefreshSettings {
     cycle_us: CYCLE_US,
     renew_us: 1_000_000,
     election_us: ELECTION_MAX_US,
@@ -54,7 +54,7 @@ pub enum Packet {
     /// Shares that are wanted back.
     Recalled(Vec<Recall>),
     /// The answer to an acquire.
-    Answered { request: u64, process: u64, answer: Answer },
+    Answered { request: u64, process: u64, answer: AcquireReply },
 }
 
 /// What a node wants to happen later to itself.
@@ -262,7 +262,7 @@ impl Node {
             let asked = self.ledger.collect(now_us).map(|acquire| acquire.request);
             self.ledger.done_waiting(&[(slot, 1)]);
             let grant = Grant { ttl_us: ends_us - now_us, ..grant };
-            let answer = Answer { grants: vec![grant.clone()], ..Answer::default() };
+            let answer = AcquireReply { grants: vec![grant.clone()], ..AcquireReply::default() };
             self.ledger.accept(asked.unwrap_or(0), &answer, now_us);
             self.remembered.push((grant, ends_us));
         }
@@ -315,7 +315,7 @@ impl Node {
     }
 
     /// What it holds of a bucket.
-    pub fn held(&self, id: &BucketId) -> Vec<ledger::Held> {
+    pub fn held(&self, id: &BucketId) -> Vec<ledger::HeldAllowance> {
         self.slots.get(id).map(|slot| slot.held()).unwrap_or_default()
     }
 
@@ -506,7 +506,7 @@ impl Node {
         }
     }
 
-    fn answered(&mut self, request: u64, mut answer: Answer, context: &mut Context<'_>) {
+    fn answered(&mut self, request: u64, mut answer: AcquireReply, context: &mut Context<'_>) {
         let now_us = self.now(context);
         let mut request = request;
         match context.mutation {
@@ -612,7 +612,7 @@ impl Node {
         self.ask(context);
     }
 
-    fn trace_applied(&self, number: usize, payload: &Payload, answers: &[Answer], context: &mut Context<'_>) {
+    fn trace_applied(&self, number: usize, payload: &Payload, answers: &[AcquireReply], context: &mut Context<'_>) {
         for grant in answers.iter().flat_map(|answer| &answer.grants) {
             let window = self.replica.buckets.buckets.get(&grant.bucket).map_or(Wall(0), |bucket| bucket.window_end());
             context.trace.granted(grant.allowance, &grant.bucket, grant.amount, window);

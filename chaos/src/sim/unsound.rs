@@ -114,7 +114,7 @@ impl Replica {
     }
 
     /// A light want that got an allowance gets a share as well as if there were room.
-    fn share_without_room(&mut self, acquire: &Acquire, answer: &mut machine::allowance::Answer) {
+    fn share_without_room(&mut self, acquire: &Acquire, answer: &mut machine::allowance::AcquireReply) {
         let members = self.sharers().max(1);
         for (id, spent) in &acquire.reports {
             let Some(Rule::Rate(rate)) = self.limits.get(&id.limit).map(|limit| limit.rule) else { continue };

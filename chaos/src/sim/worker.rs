@@ -7,7 +7,7 @@ use super::{
     trace::Admit,
 };
 use machine::{allowance::BucketId, bucket::AllowanceId};
-use session::ledger::{self, Slot, Verdict};
+use session::ledger::{self, Slot, TokenResult};
 use std::sync::Arc;
 
 /// How long the task that asks for allowances takes to wake up.
@@ -79,7 +79,7 @@ impl Request {
 #[derive(Debug)]
 pub(super) struct Halfway {
     request: Request,
-    taken: ledger::Taken,
+    taken: ledger::TakenTokens,
     spent: Spending,
 }
 
@@ -97,7 +97,7 @@ pub type Spending = Vec<(BucketId, Source)>;
 
 /// What can be seen of a slot before and after a request.
 struct Seen {
-    held: Vec<ledger::Held>,
+    held: Vec<ledger::HeldAllowance>,
     share: Option<ledger::HeldShare>,
 }
 
@@ -195,11 +195,11 @@ impl Node {
             _ => ledger::admit(&parts, now_us),
         };
         // As a real worker before it waits: tokens may have arrived since it read the clock.
-        if verdict == Verdict::Dry && context.mutation != Some(Mutation::CachedClock) {
+        if verdict == TokenResult::Dry && context.mutation != Some(Mutation::CachedClock) {
             verdict = ledger::admit(&parts, local_us);
         }
         match verdict {
-            Verdict::Admitted { at_us } => {
+            TokenResult::Admitted { at_us } => {
                 // The instant that counts cannot be before the clock that the worker should have read.
                 let wrong_clock = matches!(
                     context.mutation,
@@ -225,11 +225,11 @@ impl Node {
                 }
                 self.stop_waiting(&request, &parts);
             }
-            Verdict::Refused { .. } => {
+            TokenResult::Refused { .. } => {
                 context.trace.refused += 1;
                 self.stop_waiting(&request, &parts);
             }
-            Verdict::Dry => {
+            TokenResult::Dry => {
                 if request.gives_up_us.is_none() {
                     request.gives_up_us = Some(local_us + ALLOWANCE_WAIT_US);
                     self.ledger.wait(&parts);
@@ -263,7 +263,7 @@ impl Node {
         let parts = self.parts(&request.combination, local_us);
         let Some((_, others)) = parts.split_first() else { return };
         let before: Vec<Seen> = others.iter().map(|(slot, _)| Seen::of(slot, local_us)).collect();
-        if matches!(ledger::admit(others, request.now_us), Verdict::Admitted { .. }) {
+        if matches!(ledger::admit(others, request.now_us), TokenResult::Admitted { .. }) {
             taken.spend();
             spent.extend(others.iter().zip(before).filter_map(|((slot, _), before)| before.spent(slot, local_us)));
             context.trace.admits.push(Admit {

@@ -12,7 +12,7 @@ use chaos::history::{
     Version, What,
 };
 use machine::{
-    Actor, Command, Name, Outcome, Refusal, RequestId, View,
+    Actor, Command, Name, Outcome, ProposalRejection, RequestId, View,
     command::Precondition,
     consumer::ConsumerSpec,
     key::{KeyId, SecretHash},
@@ -335,15 +335,17 @@ fn fence_of(state: FenceState) -> Fenced {
     }
 }
 
-fn refused(refusal: &Refusal) -> AdminOutcome {
+fn refused(refusal: &ProposalRejection) -> AdminOutcome {
     match refusal {
-        Refusal::AlreadyExists { .. } => AdminOutcome::Refused(Refused::AlreadyExists),
-        Refusal::NotFound { .. } => AdminOutcome::Refused(Refused::NotFound),
-        Refusal::KeyRevoked => AdminOutcome::Refused(Refused::Revoked),
-        Refusal::Conflict { object: machine::outcome::ObjectKind::Resources, .. } => {
+        ProposalRejection::AlreadyExists { .. } => AdminOutcome::Refused(Refused::AlreadyExists),
+        ProposalRejection::NotFound { .. } => AdminOutcome::Refused(Refused::NotFound),
+        ProposalRejection::KeyRevoked => AdminOutcome::Refused(Refused::Revoked),
+        ProposalRejection::Conflict { object: machine::outcome::ObjectKind::Resources, .. } => {
             AdminOutcome::Failed { why: "the resources have changed".to_owned() }
         }
-        Refusal::Conflict { actual, .. } => AdminOutcome::Refused(Refused::Conflict { actual: Some(*actual) }),
+        ProposalRejection::Conflict { actual, .. } => {
+            AdminOutcome::Refused(Refused::Conflict { actual: Some(*actual) })
+        }
         other => AdminOutcome::Failed { why: other.to_string() },
     }
 }

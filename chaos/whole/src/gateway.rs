@@ -6,7 +6,7 @@ use super::{
     record::Admit,
     seat::{Phase, Seat, lock},
 };
-use allowances::{Clock as _, Slot, Verdict, admit};
+use allowances::{Clock as _, Slot, TokenResult, admit};
 use chaos::history::{Arrival, Logged, Request, RequestOutcome, Text, What};
 use futures::FutureExt as _;
 use machine::{Name, View, allowance::BucketId};
@@ -172,14 +172,14 @@ impl Gateway {
             return answered(503, Some("limit-unavailable"));
         };
         let mut verdict = admit(&parts, local_us);
-        if !matches!(verdict, Verdict::Admitted { .. }) && self.spend_remembered(route, &parts) {
-            verdict = Verdict::Admitted { at_us: seat.clock.boot_us() };
+        if !matches!(verdict, TokenResult::Admitted { .. }) && self.spend_remembered(route, &parts) {
+            verdict = TokenResult::Admitted { at_us: seat.clock.boot_us() };
         }
-        if verdict == Verdict::Dry {
+        if verdict == TokenResult::Dry {
             verdict = handle.allowances().wait(&parts, WAIT).await;
         }
         match verdict {
-            Verdict::Admitted { at_us } => {
+            TokenResult::Admitted { at_us } => {
                 self.remember(route, &parts);
                 let at = handle.time();
                 cluster.record.event(What::Arrival(Arrival { request: number, consumer: Some(Text::from("acme")) }));
@@ -201,11 +201,11 @@ impl Gateway {
                 });
                 answered(200, None);
             }
-            Verdict::Refused { .. } => {
+            TokenResult::Refused { .. } => {
                 cluster.record.note(|known| known.figures.refused += 1);
                 answered(429, Some("rate-limited"));
             }
-            Verdict::Dry => {
+            TokenResult::Dry => {
                 cluster.record.note(|known| known.figures.unavailable += 1);
                 answered(503, Some("limit-unavailable"));
             }

@@ -2,7 +2,7 @@
 
 use super::{Mutation, record::Figures};
 use chaos::sim::random::Random;
-use machine::member::Standing;
+use machine::member::MemberStanding;
 use storage::fs::Loss;
 
 /// The shortest time of work and faults.
@@ -75,7 +75,7 @@ pub(super) enum Action {
     /// Leadership goes to this one.
     Transfer(usize),
     /// What is wanted of a member.
-    Stand(usize, Standing),
+    Stand(usize, MemberStanding),
     /// The cluster is told to use what the newest release can do.
     FinalizeUpgrade,
     /// A new node joins.
@@ -221,15 +221,15 @@ impl Plan {
                     self.at(until_ms, Action::Start(node));
                 }
                 92..96 => {
-                    self.at(at_ms, Action::Stand(node, Standing::Learner));
-                    self.at(until_ms, Action::Stand(node, Standing::Eligible));
+                    self.at(at_ms, Action::Stand(node, MemberStanding::Learner));
+                    self.at(until_ms, Action::Stand(node, MemberStanding::Eligible));
                 }
                 _ => {
                     if spare < nodes + usize::try_from(self.spares).unwrap_or(0) {
                         self.at(at_ms, Action::Admit(spare, random.chance(300)));
                         spare += 1;
                     } else if self.founders > 3 && node >= 3 && node < nodes {
-                        self.at(at_ms, Action::Stand(node, Standing::Leaving));
+                        self.at(at_ms, Action::Stand(node, MemberStanding::Leaving));
                     }
                 }
             }

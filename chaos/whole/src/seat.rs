@@ -2,7 +2,7 @@
 
 use super::{Mutation, clock::NodeClock, disk::Disk, record::Record};
 use chaos::{history::Operation, sim::random::Random};
-use machine::{Command, RequestId, key::KeyId, member::Standing};
+use machine::{Command, RequestId, key::KeyId, member::MemberStanding};
 use std::{
     collections::VecDeque,
     sync::{
@@ -38,7 +38,7 @@ pub(super) enum Order {
     /// Hands leadership to this node.
     Transfer(u64),
     /// Changes what is wanted of a member.
-    Stand(u64, Standing),
+    Stand(u64, MemberStanding),
     /// Raises the feature level.
     FinalizeUpgrade,
     /// Lets this seat's node in.

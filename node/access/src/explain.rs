@@ -29,7 +29,7 @@ use std::{
     sync::Arc,
 };
 use strict_http::path::{self, Canonical};
-use suspended::Caller;
+use suspended::ExplainedCaller;
 
 /// A request that is not sent.
 #[derive(Clone, Copy, Debug)]
@@ -117,13 +117,18 @@ fn explained(
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
             let explanation = permitted(view, &access, &target, uri.query());
-            Caller { client: request.client, identity, route }.unless_suspended(registry, suspensions, now, explanation)
+            ExplainedCaller { client: request.client, identity, route }.unless_suspended(
+                registry,
+                suspensions,
+                now,
+                explanation,
+            )
         }
         Err(denied) => {
             let identity = denied.identity.clone();
             let explanation = rejected(compiled, &target, *denied);
             let (identity, route) = (identity.as_ref(), explanation.route.clone());
-            let caller = Caller { client: request.client, identity, route: route.as_ref() };
+            let caller = ExplainedCaller { client: request.client, identity, route: route.as_ref() };
             caller.unless_suspended(registry, suspensions, now, explanation)
         }
     })

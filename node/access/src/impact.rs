@@ -50,7 +50,7 @@ pub struct AccessDifference {
 }
 
 /// A route on one side of the change.
-pub(crate) struct Side {
+pub(crate) struct RouteVersion {
     route: Arc<CompiledRoute>,
     document: Route,
     outlook: Option<PolicyOutlook>,
@@ -73,8 +73,8 @@ pub fn access_impact(before: &Registry, after: &Registry, stop: impl Fn() -> boo
         if compared.is_empty() {
             continue;
         }
-        let old_side = old_route.and_then(|route| Side::new(before, route));
-        let new_side = new_route.and_then(|route| Side::new(after, route));
+        let old_side = old_route.and_then(|route| RouteVersion::new(before, route));
+        let new_side = new_route.and_then(|route| RouteVersion::new(after, route));
         for (was, is) in compared {
             pairs += 1;
             if pairs > PAIRS_MAX {
@@ -162,8 +162,8 @@ fn differ(
 
 fn compare(
     route: &Name,
-    (old, was): (Option<&Side>, &Consumer),
-    (new, is): (Option<&Side>, &Consumer),
+    (old, was): (Option<&RouteVersion>, &Consumer),
+    (new, is): (Option<&RouteVersion>, &Consumer),
     changed: &BTreeSet<&str>,
 ) -> AccessDifference {
     let mut difference = AccessDifference {
@@ -174,9 +174,9 @@ fn compare(
         depends: Vec::new(),
         policies: Vec::new(),
     };
-    let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(Side::methods).collect();
+    let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::methods).collect();
     for method in methods {
-        let decide = |side: Option<&Side>, consumer: &Consumer| {
+        let decide = |side: Option<&RouteVersion>, consumer: &Consumer| {
             side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, method))
         };
         let ((then, old_policies), (now, new_policies)) = (decide(old, was), decide(new, is));
@@ -203,7 +203,7 @@ impl AccessDifference {
     }
 }
 
-impl Side {
+impl RouteVersion {
     /// `None` if the route cannot serve: then no request passes.
     pub(crate) fn new(registry: &Registry, route: &Arc<CompiledRoute>) -> Option<Self> {
         route.upstream.as_ref().ok()?;

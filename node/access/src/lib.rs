@@ -30,5 +30,5 @@ pub use identify::{
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};
-pub use traded::{TokenWish, traded_claims};
+pub use traded::{ExchangeOptions, traded_claims};
 pub use who_could::{MethodsAllowed, RouteAccess, RouteCaller, who_could};

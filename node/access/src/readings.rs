@@ -17,7 +17,7 @@ use strict_http::path::{self, PathError, ambiguity};
 const PATH_BYTES_MAX: usize = 4096;
 
 /// What else a path may be taken for.
-pub(crate) struct Reading {
+pub(crate) struct PathReading {
     path: String,
     /// The route that judges it, by its place.
     route: usize,
@@ -32,7 +32,7 @@ pub(crate) fn find(
     target: &RequestTarget<'_>,
     method: &Method,
     index: usize,
-) -> Result<Vec<Reading>, PathError> {
+) -> Result<Vec<PathReading>, PathError> {
     if target.holds.is_empty() {
         return Ok(Vec::new());
     }
@@ -54,7 +54,7 @@ pub(crate) fn find(
         } else if (target.holds | holds).check(permitted(route)).is_err() {
             return Err(PathError::OtherRoute);
         }
-        Ok(Reading { path, route })
+        Ok(PathReading { path, route })
     };
     ambiguity::readings(&target.path).into_iter().map(read).collect()
 }
@@ -63,11 +63,11 @@ pub(crate) fn find(
 pub(crate) fn authorize(
     compiled: &Compiled,
     cache: Option<&Mutex<DecisionCache>>,
-    readings: Vec<Reading>,
+    readings: Vec<PathReading>,
     identity: Option<&Identity>,
     facts: &RequestFacts<'_>,
 ) -> Result<(), Rejection> {
-    for Reading { path, route } in readings {
+    for PathReading { path, route } in readings {
         let Some(route) = compiled.routes.get(route) else { continue };
         let is_permitted = match identity {
             Some(_) => authorize::is_permitted(cache, route, identity, &RequestFacts { path: &path, ..*facts }).0,

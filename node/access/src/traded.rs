@@ -22,7 +22,7 @@ const SOURCES: &str = "quorate_sources";
 
 /// What a client asks of the token that it gets.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub struct TokenWish {
+pub struct ExchangeOptions {
     /// For whom it is to be; without any, for all audiences of the issuer.
     pub audiences: Vec<String>,
     /// What it is to be restricted to; without it, to what the credential is.
@@ -45,7 +45,7 @@ pub(crate) enum TradedSource {
 pub fn traded_claims(
     identity: &Identity,
     issuer: &IssuerSettings,
-    wish: &TokenWish,
+    wish: &ExchangeOptions,
     lifetime: Duration,
     id: &str,
     now: Wall,

@@ -1,7 +1,7 @@
 //! Who could call a route at a time of the past: each consumer with the keys that were good then, and the roles with which a token of a
 //! caller without a name here got in. Decided by the same policies as real requests; what depends on the request is said to.
 
-use crate::{authorize, impact::Side};
+use crate::{authorize, impact::RouteVersion};
 use machine::{
     Name, Wall,
     consumer::Consumer,
@@ -71,7 +71,7 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
     let compiled = Compiled::new(registry, &Compiled::default());
     let mut access = RouteAccess::default();
     let side = compiled.routes.iter().find(|compiled| compiled.name == *route);
-    let Some(side) = side.and_then(|compiled| Side::new(registry, compiled)) else {
+    let Some(side) = side.and_then(|compiled| RouteVersion::new(registry, compiled)) else {
         access.notes.push(format!(
             "the route {route} could not serve then: an upstream, or something else it needs, was missing"
         ));
@@ -132,7 +132,7 @@ fn ways(authenticate: &Authenticate, consumer: &Consumer, keys: &[&Key], is_dele
 }
 
 /// What tokens of callers who are no consumers could do, by role.
-fn tokens(side: &Side, past: &PastRegistry) -> Vec<(Option<Name>, MethodsAllowed)> {
+fn tokens(side: &RouteVersion, past: &PastRegistry) -> Vec<(Option<Name>, MethodsAllowed)> {
     let judge = |role: Option<&Name>| {
         let id = PrincipalId::Subject("");
         methods(side, &Principal { id, roles: role.into_iter().map(Name::as_str).collect(), attributes: Vec::new() })
@@ -158,7 +158,7 @@ fn roles(past: &PastRegistry) -> BTreeSet<Name> {
     roles
 }
 
-fn methods(side: &Side, principal: &Principal<'_>) -> MethodsAllowed {
+fn methods(side: &RouteVersion, principal: &Principal<'_>) -> MethodsAllowed {
     let mut allowed = MethodsAllowed::default();
     for method in side.methods() {
         match side.judge(principal, method).0 {

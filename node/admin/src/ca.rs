@@ -4,7 +4,7 @@
 
 use super::{
     Admin, CallingOperator, caller,
-    write::{Done, Write},
+    write::{CompletedWrite, Write},
 };
 use machine::{
     Command, View,
@@ -52,8 +52,8 @@ impl Ca for Admin {
         let incoming = match in_phase(&before, Phase::Incoming) {
             Some(incoming) => incoming.sha256,
             None => match self.add_authority(&caller, &write).await? {
-                Step::Added(sha256) => sha256,
-                Step::DoneBefore(done) => return Ok(Response::new(self.reply(&done).await?)),
+                AuthorityAdded::Added(sha256) => sha256,
+                AuthorityAdded::DoneBefore(done) => return Ok(Response::new(self.reply(&done).await?)),
             },
         };
         self.spread_key(&incoming).await?;
@@ -101,16 +101,16 @@ impl Ca for Admin {
 const NO_AUTHORITY: [u8; 32] = [0; 32];
 
 /// What adding an authority came to.
-enum Step {
+enum AuthorityAdded {
     /// This one was added.
     Added([u8; 32]),
     /// An earlier try of the same request did all there was to do.
-    DoneBefore(Done),
+    DoneBefore(CompletedWrite),
 }
 
 impl Admin {
     /// Makes an authority and has every reachable node trust it.
-    async fn add_authority(&self, caller: &CallingOperator, write: &Write) -> Result<Step, Problem> {
+    async fn add_authority(&self, caller: &CallingOperator, write: &Write) -> Result<AuthorityAdded, Problem> {
         let certificate_pem = self.registrar.prepare_authority().await?;
         let prepared = authorities_from_pem(&certificate_pem)
             .ok()
@@ -120,11 +120,12 @@ impl Admin {
         let done = self.write(caller, &write.step("add"), command).await?;
         let view = self.applied(done.index).await?;
         if view.registry.authorities.contains_key(&prepared) {
-            return Ok(Step::Added(prepared));
+            return Ok(AuthorityAdded::Added(prepared));
         }
         // The request had been tried before: whatever that try added is what counts.
         let view = Self::read(self).await?;
-        Ok(in_phase(&view, Phase::Incoming).map_or(Step::DoneBefore(done), |incoming| Step::Added(incoming.sha256)))
+        Ok(in_phase(&view, Phase::Incoming)
+            .map_or(AuthorityAdded::DoneBefore(done), |incoming| AuthorityAdded::Added(incoming.sha256)))
     }
 
     /// Gives the key of the next signing authority to every voter that can be reached. If only one node held the key
@@ -186,7 +187,7 @@ impl Admin {
         .hint("nodes renew within a minute; one that is gone for good is to be removed first, or use --force"))
     }
 
-    async fn reply(&self, done: &Done) -> Result<CaRotateReply, Problem> {
+    async fn reply(&self, done: &CompletedWrite) -> Result<CaRotateReply, Problem> {
         let view = self.applied(done.index).await?;
         // It is done: that the status cannot be had this moment must not look otherwise.
         let observation = self.raft().observe().await.ok();

@@ -2,9 +2,9 @@
 
 use super::{Admin, ReadFrom, caller, join_tokens::check_level, operators::admins_end, write::Write};
 use machine::{
-    Command, Refusal, View, Wall,
+    Command, ProposalRejection, View, Wall,
     command::Precondition,
-    member::{Member, Standing},
+    member::{Member, MemberStanding},
     outcome::ObjectKind,
     settings::Settings as ClusterSettings,
     token::token_id,
@@ -205,7 +205,7 @@ impl Cluster for Admin {
 
 /// The refusal of a change that crossed others again and again.
 pub(super) fn crossed(object: ObjectKind) -> Problem {
-    Problem::from(Refusal::Conflict { object, expected: 0, actual: 0 })
+    Problem::from(ProposalRejection::Conflict { object, expected: 0, actual: 0 })
         .message(format!("the {object} changed again and again while this was being done: try again"))
 }
 
@@ -232,7 +232,7 @@ fn observed_status(member: &Arc<Member>, observation: &Observation) -> NodeStatu
 /// As a node sees it that hears of no leader.
 fn lonely_status(member: &Arc<Member>, local: &raft::LocalStatus, reachable: bool) -> NodeStatus {
     let is_self = member.id == local.node;
-    let voter = if is_self { local.voter } else { member.standing == Standing::Eligible };
+    let voter = if is_self { local.voter } else { member.standing == MemberStanding::Eligible };
     NodeStatus {
         id: member.id,
         name: member.name.to_string(),

@@ -2,7 +2,7 @@
 //! `quoratectl`, because the rules are Cedar and read what the cluster holds: keys, consumers, and what files leave as it is.
 
 use super::{Admin, CallingOperator, cluster::now, jobs::Abandoned};
-use machine::{Refusal, View, Wall, resource::Change};
+use machine::{ProposalRejection, View, Wall, resource::Change};
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{AuditPolicyReply, AuditPolicyRequest, BrokenRule, Place};
 use resources::compliance::{self, ComplianceRules, PolicyTextError};
@@ -44,7 +44,8 @@ fn judge(
     abandoned: &Abandoned,
 ) -> Result<AuditPolicyReply, Problem> {
     let rules = ComplianceRules::read(text).map_err(|errors| wrong(name, text, &errors))?;
-    let registry = view.registry.preview(changes, view.at.tick).map_err(|refusal: Refusal| Problem::from(refusal))?;
+    let registry =
+        view.registry.preview(changes, view.at.tick).map_err(|refusal: ProposalRejection| Problem::from(refusal))?;
     let (resources, unreadable) = compliance::audited(&registry, now);
     let verdicts = rules.judge(&resources, || abandoned.is_set());
     let mut findings = Vec::new();

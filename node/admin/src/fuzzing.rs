@@ -6,7 +6,7 @@ use access::{Presented, explain::HypotheticalRequest};
 use machine::{
     Command, RequestId, View,
     key::{KeyId, SecretHash},
-    member::{MemberSpec, Standing},
+    member::{MemberSpec, MemberStanding},
     operator::Role,
     token::TokenSpec,
 };
@@ -46,13 +46,13 @@ pub fn admin_command(verb: u8, message: &[u8], view: &View) -> Option<(RequestId
     asked.ok().flatten()
 }
 
-type Asked = Result<Option<(RequestId, Command)>, Problem>;
+type DecodedCommand = Result<Option<(RequestId, Command)>, Problem>;
 
 fn decode<T: Message + Default>(message: &[u8]) -> Result<T, Problem> {
     T::decode(message).map_err(|error| Problem::invalid(error.to_string()))
 }
 
-fn create_key(message: &[u8]) -> Asked {
+fn create_key(message: &[u8]) -> DecodedCommand {
     let request: CreateKeyRequest = decode(message)?;
     let write = Write::new(request.write)?;
     let command = Command::CreateKey {
@@ -66,7 +66,7 @@ fn create_key(message: &[u8]) -> Asked {
     Ok(Some((write.request, command)))
 }
 
-fn import_keys(message: &[u8]) -> Asked {
+fn import_keys(message: &[u8]) -> DecodedCommand {
     let request: ImportKeysRequest = decode(message)?;
     let write = Write::new(request.write)?;
     let keys = request.keys.into_iter().enumerate().map(|(place, key)| keys::imported(&write, place, key));
@@ -74,7 +74,7 @@ fn import_keys(message: &[u8]) -> Asked {
     Ok(Some((write.request, Command::ImportKeys(keys))))
 }
 
-fn rotate_key(message: &[u8]) -> Asked {
+fn rotate_key(message: &[u8]) -> DecodedCommand {
     let request: RotateKeyRequest = decode(message)?;
     let write = Write::new(request.write)?;
     let command = Command::RotateKey {
@@ -87,14 +87,14 @@ fn rotate_key(message: &[u8]) -> Asked {
     Ok(Some((write.request, command)))
 }
 
-fn revoke_key(message: &[u8]) -> Asked {
+fn revoke_key(message: &[u8]) -> DecodedCommand {
     let request: RevokeKeyRequest = decode(message)?;
     let write = Write::new(request.write)?;
     let command = Command::RevokeKey { id: keys::key_id(&request.id)?, precondition: write.precondition() };
     Ok(Some((write.request, command)))
 }
 
-fn create_operator(message: &[u8], view: &View) -> Asked {
+fn create_operator(message: &[u8], view: &View) -> DecodedCommand {
     let request: CreateOperatorRequest = decode(message)?;
     let write = Write::new(request.write)?;
     let name = name(&request.name)?;
@@ -114,7 +114,7 @@ fn create_operator(message: &[u8], view: &View) -> Asked {
     Ok(Some((write.request, command)))
 }
 
-fn set_enabled(message: &[u8]) -> Asked {
+fn set_enabled(message: &[u8]) -> DecodedCommand {
     let request: SetConsumerEnabledRequest = decode(message)?;
     let write = Write::new(request.write)?;
     let command = Command::SetConsumerEnabled {
@@ -125,7 +125,7 @@ fn set_enabled(message: &[u8]) -> Asked {
     Ok(Some((write.request, command)))
 }
 
-fn delete(message: &[u8], view: &View) -> Asked {
+fn delete(message: &[u8], view: &View) -> DecodedCommand {
     let request: DeleteResourceRequest = decode(message)?;
     let (object, name) = (resource_files::object(&request.kind)?, name(&request.name)?);
     let write = Write::new(request.write)?;
@@ -135,14 +135,14 @@ fn delete(message: &[u8], view: &View) -> Asked {
     Ok(Some((write.request, command)))
 }
 
-fn remove_member(message: &[u8], view: &View) -> Asked {
+fn remove_member(message: &[u8], view: &View) -> DecodedCommand {
     let request: MemberRequest = decode(message)?;
     let write = Write::new(request.write)?;
     let id = members::find(&view.registry, &request.member)?;
-    Ok(Some((write.request, Command::SetStanding { id, standing: Standing::Leaving })))
+    Ok(Some((write.request, Command::SetStanding { id, standing: MemberStanding::Leaving })))
 }
 
-fn create_join_token(message: &[u8]) -> Asked {
+fn create_join_token(message: &[u8]) -> DecodedCommand {
     let request: CreateJoinTokenRequest = decode(message)?;
     let write = Write::new(request.write)?;
     let command = Command::CreateJoinToken(TokenSpec {
@@ -155,7 +155,7 @@ fn create_join_token(message: &[u8]) -> Asked {
 }
 
 /// The request of a newcomer, which the cluster does not know yet.
-fn join(message: &[u8]) -> Asked {
+fn join(message: &[u8]) -> DecodedCommand {
     let request: JoinRequest = decode(message)?;
     let token = request.token.as_ref().try_into().map_err(|_| Problem::invalid("no token"))?;
     let _ = is_signed(&token, &request.statement, &request.signature);

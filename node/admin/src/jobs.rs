@@ -28,11 +28,11 @@ const ADMITTED_MAX: usize = 8;
 pub(super) struct Jobs {
     running: Arc<Semaphore>,
     /// The operators that have jobs.
-    operators: Arc<Mutex<HashMap<Name, Share>>>,
+    operators: Arc<Mutex<HashMap<Name, OperatorShare>>>,
 }
 
 /// What one operator may have.
-struct Share {
+struct OperatorShare {
     /// One permit for each job, running or waiting.
     admitted: Arc<Semaphore>,
     /// The one permit to run.
@@ -45,7 +45,7 @@ impl Default for Jobs {
     }
 }
 
-impl Default for Share {
+impl Default for OperatorShare {
     fn default() -> Self {
         Self { admitted: Arc::new(Semaphore::new(ADMITTED_MAX)), turn: Arc::new(Semaphore::new(1)) }
     }
@@ -63,9 +63,9 @@ impl Abandoned {
 }
 
 /// Dropped with the future that waits for the answer, which is when the client has gone.
-struct Waiting(Abandoned);
+struct JobGuard(Abandoned);
 
-impl Drop for Waiting {
+impl Drop for JobGuard {
     fn drop(&mut self) {
         self.0.0.store(true, Ordering::Relaxed);
     }
@@ -86,7 +86,7 @@ impl Jobs {
         let turn = turn.acquire_owned().await.map_err(closed)?;
         let running = Arc::clone(&self.running).acquire_owned().await.map_err(closed)?;
         let abandoned = Abandoned::default();
-        let _waiting = Waiting(abandoned.clone());
+        let _waiting = JobGuard(abandoned.clone());
         let job = tokio::task::spawn_blocking(move || {
             // Given back when the work ends, which can be after its client has gone.
             let _permits = (admitted, turn, running);

@@ -2,7 +2,7 @@
 
 use super::{Admin, caller, cluster::now, write::Write};
 use machine::{
-    Command, POOLS_LEVEL, Refusal, Registry,
+    Command, POOLS_LEVEL, ProposalRejection, Registry,
     outcome::ObjectKind,
     token::{StoredJoinToken, token_id},
 };
@@ -42,7 +42,7 @@ impl Admin {
 /// Refuses what nodes of the release before could not read in the log.
 pub(super) fn check_level(registry: &Registry) -> Result<(), Problem> {
     if registry.feature_level < POOLS_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: POOLS_LEVEL }.into());
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: POOLS_LEVEL }.into());
     }
     Ok(())
 }

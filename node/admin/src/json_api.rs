@@ -45,9 +45,9 @@ const FRAME_HEAD_BYTES: usize = 5;
 
 /// Puts the JSON form of the admin API before the services. Clones are the same.
 #[derive(Clone)]
-pub struct JsonApi(Arc<Shared>);
+pub struct JsonApi(Arc<JsonApiState>);
 
-struct Shared {
+struct JsonApiState {
     raft: raft::Handle,
     methods: BTreeMap<String, &'static MethodDescription>,
     role: fn(proto::Method) -> Option<Role>,
@@ -67,7 +67,13 @@ impl JsonApi {
         let methods = SERVICES
             .iter()
             .flat_map(|service| service.methods.iter().map(|method| (path(service.name, method.name), method)));
-        Self(Arc::new(Shared { raft, methods: methods.collect(), role, has_certificate, document: OnceLock::new() }))
+        Self(Arc::new(JsonApiState {
+            raft,
+            methods: methods.collect(),
+            role,
+            has_certificate,
+            document: OnceLock::new(),
+        }))
     }
 
     /// The call that a request means, or what is answered at once.

@@ -6,7 +6,7 @@ use super::{
     cluster::now,
     name,
     passwords::NewSecret,
-    write::{Done, Write},
+    write::{CompletedWrite, Write},
 };
 use access::credential::{Credential, same};
 use allowances::mutation::{self, Mutation};
@@ -219,7 +219,7 @@ fn holds(view: &View, credential: &NewSecret) -> bool {
     view.registry.keys.get(&credential.id()).is_some_and(|key| same(&key.current().hash, &credential.hash()))
 }
 
-fn created(done: &Done, credential: &NewSecret, view: &View) -> CreateKeyReply {
+fn created(done: &CompletedWrite, credential: &NewSecret, view: &View) -> CreateKeyReply {
     let key = view.registry.keys.get(&credential.id());
     CreateKeyReply {
         result: Some(done.result()),

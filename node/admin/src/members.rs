@@ -3,7 +3,7 @@
 use super::{Admin, caller, cluster::role, write::Write};
 use machine::{
     Command, Registry,
-    member::{NodeId, Standing},
+    member::{MemberStanding, NodeId},
 };
 use pki::problem::Problem;
 use proto::admin::{
@@ -42,15 +42,15 @@ impl Members for Admin {
     }
 
     async fn promote(&self, request: Request<MemberRequest>) -> Result<Response<WriteResult>, Status> {
-        Ok(self.set_standing(request, Standing::Eligible).await?)
+        Ok(self.set_standing(request, MemberStanding::Eligible).await?)
     }
 
     async fn demote(&self, request: Request<MemberRequest>) -> Result<Response<WriteResult>, Status> {
-        Ok(self.set_standing(request, Standing::Learner).await?)
+        Ok(self.set_standing(request, MemberStanding::Learner).await?)
     }
 
     async fn remove(&self, request: Request<MemberRequest>) -> Result<Response<WriteResult>, Status> {
-        Ok(self.set_standing(request, Standing::Leaving).await?)
+        Ok(self.set_standing(request, MemberStanding::Leaving).await?)
     }
 }
 
@@ -58,7 +58,7 @@ impl Admin {
     async fn set_standing(
         &self,
         request: Request<MemberRequest>,
-        standing: Standing,
+        standing: MemberStanding,
     ) -> Result<Response<WriteResult>, Problem> {
         let caller = caller(&request)?;
         let request = request.into_inner();
@@ -69,10 +69,10 @@ impl Admin {
             && member.revision != expected
         {
             let object = machine::outcome::ObjectKind::Member;
-            return Err(machine::Refusal::Conflict { object, expected, actual: member.revision }.into());
+            return Err(machine::ProposalRejection::Conflict { object, expected, actual: member.revision }.into());
         }
         let mut notices = Vec::new();
-        if standing == Standing::Leaving {
+        if standing == MemberStanding::Leaving {
             notices = self.after_removal(&view.registry, id);
         }
         let done = self.write(&caller, &write, Command::SetStanding { id, standing }).await?;
@@ -83,7 +83,7 @@ impl Admin {
     fn after_removal(&self, registry: &Registry, id: NodeId) -> Vec<String> {
         let Some(member) = registry.members.get(&id) else { return Vec::new() };
         let mut notices = vec![format!("take {} out of the endpoints of context files", member.address)];
-        let had_key = self.raft().voters().contains(&id) || member.standing == Standing::Eligible;
+        let had_key = self.raft().voters().contains(&id) || member.standing == MemberStanding::Eligible;
         if had_key && !self.registrar.signed_outside {
             notices.push(format!(
                 "node {id} may have held the key of the cluster's authority: if an outsider may have had access to \
@@ -108,10 +108,10 @@ pub(super) fn find(registry: &Registry, text: &str) -> Result<NodeId, Problem> {
 }
 
 /// As the protocol names it.
-const fn standing(standing: Standing) -> &'static str {
+const fn standing(standing: MemberStanding) -> &'static str {
     match standing {
-        Standing::Eligible => "eligible",
-        Standing::Learner => "learner",
-        Standing::Leaving => "leaving",
+        MemberStanding::Eligible => "eligible",
+        MemberStanding::Learner => "learner",
+        MemberStanding::Leaving => "leaving",
     }
 }

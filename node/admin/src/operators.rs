@@ -3,7 +3,7 @@
 
 use super::{Admin, caller, cluster::now, name, write::Write};
 use machine::{
-    Command, Name, RENEWAL_LEVEL, Refusal, Registry, Wall,
+    Command, Name, ProposalRejection, RENEWAL_LEVEL, Registry, Wall,
     operator::{Operator, Role},
 };
 use pki::{
@@ -102,7 +102,7 @@ impl Operators for Admin {
         let write = Write::new(request.write)?;
         if self.raft().view().registry.feature_level < RENEWAL_LEVEL {
             // Older nodes cannot read the command, so it must not be in the log.
-            return Err(Problem::from(Refusal::NeedsFeatureLevel { needed: RENEWAL_LEVEL }).into());
+            return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: RENEWAL_LEVEL }).into());
         }
         let Some(OperatorLife::Renewable(life)) = life else {
             let message = format!("the access of operator {} ends with its certificate", caller.name);

@@ -4,7 +4,7 @@
 use super::{Admin, CallingOperator};
 use access::{credential::Credential, password};
 use machine::{
-    PASSWORDS_LEVEL, Refusal,
+    PASSWORDS_LEVEL, ProposalRejection,
     key::{KeyId, SecretHash},
 };
 use pki::problem::Problem;
@@ -58,7 +58,7 @@ impl Admin {
         password::check_user(user).map_err(Problem::invalid)?;
         let view = self.raft().view();
         if view.registry.feature_level < PASSWORDS_LEVEL {
-            return Err(Problem::from(Refusal::NeedsFeatureLevel { needed: PASSWORDS_LEVEL }));
+            return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: PASSWORDS_LEVEL }));
         }
         match view.registry.key_of_user(user) {
             Some(other) if other.id != id => {

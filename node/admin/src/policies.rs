@@ -12,7 +12,7 @@ use access::{
     AccessImpact,
     explain::{AssumedCaller, AssumedRequest, Explainer},
 };
-use machine::{Refusal, Registry, View, Wall, resource::Change};
+use machine::{ProposalRejection, Registry, View, Wall, resource::Change};
 use pki::problem::Problem;
 use proto::admin::{ExplainReply, PolicyCase, TestPoliciesReply, TestPoliciesRequest};
 use std::sync::Arc;
@@ -37,7 +37,7 @@ impl Admin {
         let (changes, remarks) = self.changes_by(caller, &view, request.files).await?;
         let decide = move |abandoned: &Abandoned| {
             let registry = view.registry.preview(&changes, view.at.tick)?;
-            Ok::<_, Refusal>(decide(&registry, now, &requests, abandoned))
+            Ok::<_, ProposalRejection>(decide(&registry, now, &requests, abandoned))
         };
         Ok(TestPoliciesReply { results: self.jobs.run(caller, decide).await??, warnings: remarks })
     }
@@ -56,7 +56,7 @@ impl Admin {
         let changes = changes.to_vec();
         let compare = move |abandoned: &Abandoned| {
             let after = view.registry.preview(&changes, view.at.tick)?;
-            Ok::<_, Refusal>(access::access_impact(&view.registry, &after, || abandoned.is_set()))
+            Ok::<_, ProposalRejection>(access::access_impact(&view.registry, &after, || abandoned.is_set()))
         };
         Ok(self.jobs.run(caller, compare).await??)
     }

@@ -7,13 +7,15 @@ use super::{
     cluster::{crossed, now},
     jobs::Abandoned,
     name,
-    write::{Done, Write},
+    write::{CompletedWrite, Write},
 };
 use access::{
     AccessDifference, AccessImpact, ClientCertificate, Presented,
     explain::{AppliedLimit, Explanation, HypotheticalRequest},
 };
-use machine::{Command, Name, Refusal, Registry, SUSPENSIONS_LEVEL, View, cap, outcome::ObjectKind, resource::Change};
+use machine::{
+    Command, Name, ProposalRejection, Registry, SUSPENSIONS_LEVEL, View, cap, outcome::ObjectKind, resource::Change,
+};
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{
     AccessChange, ApplyReply, ApplyRequest, DeleteResourceRequest, DescribedResource, ExplainReply, ExplainRequest,
@@ -138,7 +140,7 @@ impl Resources for Admin {
                         && described.revision != expected
                     {
                         let actual = described.revision;
-                        return Err(Refusal::Conflict { object: subject(object), expected, actual }.into());
+                        return Err(ProposalRejection::Conflict { object: subject(object), expected, actual }.into());
                     }
                     // Looks through whatever could need it.
                     let delete = move |_: &_| deleted(&view.registry, object, &name);
@@ -238,7 +240,7 @@ impl Admin {
         caller: &CallingOperator,
         mut write: Write,
         plan: impl Fn(Arc<View>) -> F + Send,
-    ) -> Result<(Done, T), Problem>
+    ) -> Result<(CompletedWrite, T), Problem>
     where
         F: Future<Output = Result<(Vec<Change>, T), Problem>> + Send,
     {
@@ -249,7 +251,7 @@ impl Admin {
             if let Some(expected) = write.if_revision
                 && !(actual..=view.registry.revision).contains(&expected)
             {
-                return Err(Refusal::Conflict { object: ObjectKind::Resources, expected, actual }.into());
+                return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected, actual }.into());
             }
             let (changes, planned) = plan(view).await?;
             match self.apply_changes(caller, &write, actual, changes).await {
@@ -270,7 +272,7 @@ impl Admin {
         write: &Write,
         validated_against: u64,
         changes: Vec<Change>,
-    ) -> Result<Done, Problem> {
+    ) -> Result<CompletedWrite, Problem> {
         let mut parts = divide(changes);
         if parts.len() <= 1 {
             let changes = parts.pop().unwrap_or_default();
@@ -351,7 +353,7 @@ impl Admin {
             _ => 0,
         });
         match needed.max() {
-            Some(needed) if needed > level => Err(Refusal::NeedsFeatureLevel { needed }.into()),
+            Some(needed) if needed > level => Err(ProposalRejection::NeedsFeatureLevel { needed }.into()),
             _ => Ok(plan),
         }
     }

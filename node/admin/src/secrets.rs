@@ -2,7 +2,8 @@
 
 use super::{Admin, CallingOperator, caller, cluster::crossed, name, resource_files::ATTEMPTS_MAX, write::Write};
 use machine::{
-    Command, Name, Refusal, SECRETS_LEVEL, View, cap::SECRET_BYTES_MAX, command::Precondition, outcome::ObjectKind,
+    Command, Name, ProposalRejection, SECRETS_LEVEL, View, cap::SECRET_BYTES_MAX, command::Precondition,
+    outcome::ObjectKind,
 };
 use pki::{enrol::sealing::SealingKeyError, problem::Problem};
 use proto::admin::{
@@ -27,7 +28,7 @@ impl Secrets for Admin {
         let view = self.read().await?;
         if view.registry.feature_level < SECRETS_LEVEL {
             // Older nodes have no keys to give or take.
-            return Err(Problem::from(Refusal::NeedsFeatureLevel { needed: SECRETS_LEVEL }).into());
+            return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: SECRETS_LEVEL }).into());
         }
         let key = self.registrar.key_to_seal_with(&view).await.map_err(no_key)?;
         let sealed = key.seal(&name, &value).map_err(|error| no_key(error.into()))?;

@@ -26,10 +26,10 @@ impl Snapshots for Admin {
     }
 }
 
-type Piece = (Result<bytes::Bytes, raft::ReadError>, u64);
+type SnapshotChunk = (Result<bytes::Bytes, raft::ReadError>, u64);
 
 fn async_stream(
-    pieces: impl futures::Stream<Item = Piece> + Send + 'static,
+    pieces: impl futures::Stream<Item = SnapshotChunk> + Send + 'static,
     announced: u64,
 ) -> BoxStream<'static, Result<SnapshotPiece, Status>> {
     futures::stream::unfold((pieces.boxed(), 0_u64, false), move |(mut pieces, total, ended)| async move {

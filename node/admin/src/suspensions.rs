@@ -1,7 +1,7 @@
 //! Callers who are suspended, and how they are let in again.
 
 use super::{Admin, caller, write::Write};
-use machine::{Command, Refusal, SUSPENSIONS_LEVEL};
+use machine::{Command, ProposalRejection, SUSPENSIONS_LEVEL};
 use pki::problem::Problem;
 use proto::admin::{
     LiftSuspensionRequest, ListSuspensionsReply, ListSuspensionsRequest, Suspension, WriteResult,
@@ -38,7 +38,7 @@ impl Suspensions for Admin {
         let write = Write::new(request.write)?;
         if self.raft().view().registry.feature_level < SUSPENSIONS_LEVEL {
             // Members of an older release could not read the entry.
-            return Err(Problem::from(Refusal::NeedsFeatureLevel { needed: SUSPENSIONS_LEVEL }).into());
+            return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: SUSPENSIONS_LEVEL }).into());
         }
         let command = Command::LiftSuspension { id: request.id };
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))

@@ -10,25 +10,25 @@ use std::{
     time::Duration,
 };
 
-type Nodes = BTreeSet<NodeId>;
+type NodeSet = BTreeSet<NodeId>;
 
 /// What is lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Loss {
-    nodes: Nodes,
+struct Outage {
+    nodes: NodeSet,
     /// Links: no node of the one side hears one of the other.
-    links: Vec<(Nodes, Nodes)>,
+    links: Vec<(NodeSet, NodeSet)>,
 }
 
 /// Who could go on.
 #[derive(Clone, Debug, PartialEq, Eq)]
-struct Aftermath {
+struct Survivors {
     /// Who leads then; none if no node reaches a majority.
     leader: Option<NodeId>,
     /// The voters that it reaches, itself included.
     voters_left: usize,
     /// Nodes that run and do not hear that leader.
-    isolated: Nodes,
+    isolated: NodeSet,
     /// A voter that would reach more nodes than that leader.
     better_leader: Option<NodeId>,
 }
@@ -36,19 +36,19 @@ struct Aftermath {
 impl Admin {
     pub(super) async fn what_if(&self, request: &WhatIfRequest) -> Result<WhatIfReply, Problem> {
         let view = self.read().await?;
-        let loss = Loss::read(&view.registry, &request.lose)?;
+        let loss = Outage::read(&view.registry, &request.lose)?;
         let observation = self.led(self.raft().observe()).await?;
-        let voters: Nodes =
+        let voters: NodeSet =
             observation.members.iter().filter(|member| member.voter).map(|member| member.node).collect();
         // Who is not heard of is lost already.
         let silent = observation.members.iter().filter(|member| !member.reachable).map(|member| member.node);
-        let gone: Nodes = loss.nodes.iter().copied().chain(silent).collect();
+        let gone: NodeSet = loss.nodes.iter().copied().chain(silent).collect();
         let members = view.registry.members.values().filter(|member| !member.is_leaving()).map(|member| member.id);
-        let running: Nodes = members.filter(|id| !gone.contains(id)).collect();
+        let running: NodeSet = members.filter(|id| !gone.contains(id)).collect();
         let after = aftermath(&loss, &running, &voters, observation.leader);
 
         let timing = self.raft().timing();
-        let cut_off: Nodes = loss.nodes.union(&after.isolated).copied().collect();
+        let cut_off: NodeSet = loss.nodes.union(&after.isolated).copied().collect();
         let leases = observation.members.iter().filter(|member| cut_off.contains(&member.node));
         let lease_ms = leases.filter_map(|member| member.authority_ms).max().unwrap_or(0);
         let raft = self.raft().clone();
@@ -81,7 +81,7 @@ impl Admin {
     }
 }
 
-impl Loss {
+impl Outage {
     /// Reads `NODE`, `zone:NAME`, and `link:A/B` between two of these.
     fn read(registry: &Registry, texts: &[String]) -> Result<Self, Problem> {
         let mut loss = Self::default();
@@ -103,7 +103,7 @@ impl Loss {
     }
 
     fn connects(&self, one: NodeId, other: NodeId) -> bool {
-        let is_cut = |(here, there): &(Nodes, Nodes)| {
+        let is_cut = |(here, there): &(NodeSet, NodeSet)| {
             (here.contains(&one) && there.contains(&other)) || (here.contains(&other) && there.contains(&one))
         };
         one == other || !self.links.iter().any(is_cut)
@@ -111,10 +111,10 @@ impl Loss {
 }
 
 /// A node, or those of a zone.
-fn nodes(registry: &Registry, text: &str) -> Result<Nodes, Problem> {
-    let Some(zone) = text.strip_prefix("zone:") else { return Ok(Nodes::from([members::find(registry, text)?])) };
+fn nodes(registry: &Registry, text: &str) -> Result<NodeSet, Problem> {
+    let Some(zone) = text.strip_prefix("zone:") else { return Ok(NodeSet::from([members::find(registry, text)?])) };
     let of_zone = registry.members.values().filter(|member| member.zone.as_deref() == Some(zone));
-    let found: Nodes = of_zone.map(|member| member.id).collect();
+    let found: NodeSet = of_zone.map(|member| member.id).collect();
     if found.is_empty() {
         let zones: BTreeMap<&str, ()> =
             registry.members.values().filter_map(|member| Some((member.zone.as_deref()?, ()))).collect();
@@ -128,14 +128,14 @@ fn nodes(registry: &Registry, text: &str) -> Result<Nodes, Problem> {
     Ok(found)
 }
 
-fn aftermath(loss: &Loss, running: &Nodes, voters: &Nodes, leader: NodeId) -> Aftermath {
-    let reached = |by: NodeId, of: &Nodes| of.iter().filter(|other| loss.connects(by, **other)).count();
-    let running_voters: Nodes = voters.intersection(running).copied().collect();
+fn aftermath(loss: &Outage, running: &NodeSet, voters: &NodeSet, leader: NodeId) -> Survivors {
+    let reached = |by: NodeId, of: &NodeSet| of.iter().filter(|other| loss.connects(by, **other)).count();
+    let running_voters: NodeSet = voters.intersection(running).copied().collect();
     let can_lead = |id: &NodeId| running_voters.contains(id) && reached(*id, &running_voters) * 2 > voters.len();
     // A leader that reaches a majority goes on, whom else it may lose.
     let next = Some(leader).filter(can_lead).or_else(|| running_voters.iter().copied().find(can_lead));
     let Some(next) = next else {
-        return Aftermath {
+        return Survivors {
             leader: None,
             voters_left: running_voters.len(),
             isolated: running.clone(),
@@ -143,7 +143,7 @@ fn aftermath(loss: &Loss, running: &Nodes, voters: &Nodes, leader: NodeId) -> Af
         };
     };
     let best = running_voters.iter().copied().filter(can_lead).max_by_key(|id| reached(*id, running));
-    Aftermath {
+    Survivors {
         leader: Some(next),
         voters_left: reached(next, &running_voters),
         isolated: running.iter().copied().filter(|id| !loss.connects(next, *id)).collect(),
@@ -164,17 +164,17 @@ mod tests {
     use super::*;
 
     /// Nodes 1 to 3 vote, 4 does not, node 1 leads.
-    fn after(loss: &Loss) -> Aftermath {
+    fn after(loss: &Outage) -> Survivors {
         let running = (1..=4).filter(|id| !loss.nodes.contains(id)).collect();
-        aftermath(loss, &running, &Nodes::from([1, 2, 3]), 1)
+        aftermath(loss, &running, &NodeSet::from([1, 2, 3]), 1)
     }
 
-    fn lost(nodes: &[NodeId]) -> Loss {
-        Loss { nodes: nodes.iter().copied().collect(), links: Vec::new() }
+    fn lost(nodes: &[NodeId]) -> Outage {
+        Outage { nodes: nodes.iter().copied().collect(), links: Vec::new() }
     }
 
-    fn cut(one: &[NodeId], other: &[NodeId]) -> Loss {
-        Loss { links: vec![(one.iter().copied().collect(), other.iter().copied().collect())], ..Loss::default() }
+    fn cut(one: &[NodeId], other: &[NodeId]) -> Outage {
+        Outage { links: vec![(one.iter().copied().collect(), other.iter().copied().collect())], ..Outage::default() }
     }
 
     #[test]
@@ -183,16 +183,16 @@ mod tests {
         assert_eq!((follower.leader, follower.voters_left, follower.isolated.len()), (Some(1), 2, 0));
         assert_eq!(after(&lost(&[1, 4])).leader, Some(2));
         let most = after(&lost(&[1, 2]));
-        assert_eq!((most.leader, most.voters_left, most.isolated), (None, 1, Nodes::from([3, 4])));
+        assert_eq!((most.leader, most.voters_left, most.isolated), (None, 1, NodeSet::from([3, 4])));
     }
 
     #[test]
     fn a_node_that_does_not_hear_the_leader_is_isolated_though_others_hear_it() {
         let link = after(&cut(&[1], &[3]));
-        assert_eq!((link.leader, link.isolated, link.better_leader), (Some(1), Nodes::from([3]), Some(2)));
+        assert_eq!((link.leader, link.isolated, link.better_leader), (Some(1), NodeSet::from([3]), Some(2)));
         // The leader is on the smaller side.
         let split = after(&cut(&[1, 4], &[2, 3]));
-        assert_eq!((split.leader, split.isolated), (Some(2), Nodes::from([1, 4])));
-        assert_eq!(after(&cut(&[2], &[3])).isolated, Nodes::new(), "followers need not hear each other");
+        assert_eq!((split.leader, split.isolated), (Some(2), NodeSet::from([1, 4])));
+        assert_eq!(after(&cut(&[2], &[3])).isolated, NodeSet::new(), "followers need not hear each other");
     }
 }

@@ -80,7 +80,7 @@ impl Write {
 
 /// A write that was done.
 #[derive(Debug)]
-pub(super) struct Done {
+pub(super) struct CompletedWrite {
     /// The cluster's revision after it.
     pub revision: u64,
     /// The log entry that did it.
@@ -88,7 +88,7 @@ pub(super) struct Done {
     written: CommittedWrite,
 }
 
-impl Done {
+impl CompletedWrite {
     /// For the client.
     pub(super) fn result(&self) -> WriteResult {
         WriteResult {
@@ -112,7 +112,7 @@ impl Admin {
         caller: &CallingOperator,
         write: &Write,
         command: Command,
-    ) -> Result<Done, Problem> {
+    ) -> Result<CompletedWrite, Problem> {
         let actor = Actor::Operator(caller.name.clone());
         if self.raft().local().authority_ms == 0 {
             // Fails while nothing has been done: once a leader without a majority has the proposal, it may yet happen.
@@ -133,7 +133,7 @@ impl Admin {
             }
         }
         let revision = done(written.outcome.clone(), self.raft().time().wall)?;
-        Ok(Done { revision, index: written.index, written })
+        Ok(CompletedWrite { revision, index: written.index, written })
     }
 
     /// The state once this node has applied a log entry.

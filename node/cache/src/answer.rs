@@ -18,7 +18,7 @@ pub struct CachedAnswer {
 
 /// What of the body is wanted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wanted {
+enum RequestedRange {
     Whole,
     /// From the first byte up to before the second.
     Part(usize, usize),
@@ -53,13 +53,13 @@ impl CachedResponse {
         }
         let length = body.len();
         let range = match self.wanted(conditions) {
-            Wanted::Whole => return CachedAnswer { status, headers, body },
-            Wanted::Part(from, to) => {
+            RequestedRange::Whole => return CachedAnswer { status, headers, body },
+            RequestedRange::Part(from, to) => {
                 status = StatusCode::PARTIAL_CONTENT;
                 body = body.slice(from..to);
                 format!("bytes {from}-{}/{length}", to.saturating_sub(1))
             }
-            Wanted::Beyond => {
+            RequestedRange::Beyond => {
                 status = StatusCode::RANGE_NOT_SATISFIABLE;
                 body = Bytes::new();
                 format!("bytes */{length}")
@@ -88,9 +88,9 @@ impl CachedResponse {
     }
 
     /// The one range that is asked for. Several, or one that cannot be read, are answered with everything.
-    fn wanted(&self, conditions: &HeaderMap) -> Wanted {
+    fn wanted(&self, conditions: &HeaderMap) -> RequestedRange {
         let Some(range) = conditions.get(header::RANGE).filter(|_| self.is_same_as_part(conditions)) else {
-            return Wanted::Whole;
+            return RequestedRange::Whole;
         };
         read_range(range.as_bytes(), self.body.len())
     }
@@ -105,23 +105,23 @@ impl CachedResponse {
 }
 
 /// `bytes=0-1`, `bytes=5-` or `bytes=-5` of so many bytes.
-fn read_range(range: &[u8], length: usize) -> Wanted {
+fn read_range(range: &[u8], length: usize) -> RequestedRange {
     let unit = range.get(..6).unwrap_or_default();
     let Some(range) = range.get(6..).filter(|_| unit.eq_ignore_ascii_case(b"bytes=")).map(<[u8]>::trim_ascii) else {
-        return Wanted::Whole;
+        return RequestedRange::Whole;
     };
-    let Some(dash) = range.iter().position(|byte| *byte == b'-') else { return Wanted::Whole };
+    let Some(dash) = range.iter().position(|byte| *byte == b'-') else { return RequestedRange::Whole };
     let (first, last) = range.split_at(dash);
     let last = last.get(1..).unwrap_or_default();
     let number = |digits: &[u8]| seconds(digits).map(|number| usize::try_from(number).unwrap_or(usize::MAX));
     let (from, to) = match (number(first), number(last)) {
         (Some(from), Some(last)) if from <= last => (from, last.saturating_add(1).min(length)),
         (Some(from), None) if last.is_empty() => (from, length),
-        (None, Some(0)) if first.is_empty() => return Wanted::Beyond,
+        (None, Some(0)) if first.is_empty() => return RequestedRange::Beyond,
         (None, Some(last)) if first.is_empty() => (length.saturating_sub(last), length),
-        _ => return Wanted::Whole,
+        _ => return RequestedRange::Whole,
     };
-    if from < length { Wanted::Part(from, to) } else { Wanted::Beyond }
+    if from < length { RequestedRange::Part(from, to) } else { RequestedRange::Beyond }
 }
 
 /// Entity tags of a list. A comma within quotes belongs to its tag.
@@ -147,23 +147,23 @@ mod tests {
     #[test]
     fn one_range_is_read_and_the_rest_left_out() {
         for (range, wanted) in [
-            ("bytes=0-1", Wanted::Part(0, 2)),
-            ("Bytes=1-", Wanted::Part(1, 10)),
-            ("bytes=-3", Wanted::Part(7, 10)),
-            ("bytes=-30", Wanted::Part(0, 10)),
-            ("bytes=9-99999999999999999999999", Wanted::Part(9, 10)),
-            ("bytes=10-", Wanted::Beyond),
-            ("bytes=-0", Wanted::Beyond),
-            ("bytes=3-2", Wanted::Whole),
-            ("bytes=0-1,4-5", Wanted::Whole),
-            ("bytes=-", Wanted::Whole),
-            ("bytes=", Wanted::Whole),
-            ("rows=0-1", Wanted::Whole),
+            ("bytes=0-1", RequestedRange::Part(0, 2)),
+            ("Bytes=1-", RequestedRange::Part(1, 10)),
+            ("bytes=-3", RequestedRange::Part(7, 10)),
+            ("bytes=-30", RequestedRange::Part(0, 10)),
+            ("bytes=9-99999999999999999999999", RequestedRange::Part(9, 10)),
+            ("bytes=10-", RequestedRange::Beyond),
+            ("bytes=-0", RequestedRange::Beyond),
+            ("bytes=3-2", RequestedRange::Whole),
+            ("bytes=0-1,4-5", RequestedRange::Whole),
+            ("bytes=-", RequestedRange::Whole),
+            ("bytes=", RequestedRange::Whole),
+            ("rows=0-1", RequestedRange::Whole),
         ] {
             assert_eq!(read_range(range.as_bytes(), 10), wanted, "{range}");
         }
-        assert_eq!(read_range(b"bytes=0-", 0), Wanted::Beyond);
-        assert_eq!(read_range(b"bytes=-5", 0), Wanted::Beyond);
+        assert_eq!(read_range(b"bytes=0-", 0), RequestedRange::Beyond);
+        assert_eq!(read_range(b"bytes=-5", 0), RequestedRange::Beyond);
     }
 
     #[test]
@@ -175,7 +175,7 @@ mod tests {
     proptest! {
         #[test]
         fn a_part_lies_within_the_body(range in "bytes=[0-9]{0,3}-[0-9]{0,3}", length in 0_usize..300) {
-            if let Wanted::Part(from, to) = read_range(range.as_bytes(), length) {
+            if let RequestedRange::Part(from, to) = read_range(range.as_bytes(), length) {
                 prop_assert!(from < to && to <= length);
             }
         }

@@ -5,7 +5,7 @@ use crate::{
     control::ResponseDirectives,
     date,
     freshness::{Exchanged, Lifetime, is_heuristically_cacheable, said_age},
-    vary::Selecting,
+    vary::VaryFields,
 };
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -74,7 +74,7 @@ pub struct CachedResponse {
     pub(crate) headers: HeaderMap,
     pub(crate) body: Bytes,
     pub(crate) lifetime: Lifetime,
-    selecting: Selecting,
+    selecting: VaryFields,
     is_public: bool,
     revision: u64,
 }
@@ -126,7 +126,7 @@ impl CachedResponse {
         let directives = ResponseDirectives::of(&headers);
         let at = Exchanged { asked_ms, received_ms, said_age_ms: said_age(fetched.headers) };
         let lifetime = Lifetime::of(rules, &directives, status, &headers, at);
-        let selecting = Selecting::of(rules, lifetime.by_ttl, request, &headers);
+        let selecting = VaryFields::of(rules, lifetime.by_ttl, request, &headers);
         let refusal =
             if selecting.is_none() { Some("vary") } else { refusal(&directives, status, &headers, &lifetime) };
         let (selecting, is_public) = (selecting.unwrap_or_default(), directives.public);

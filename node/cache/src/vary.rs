@@ -8,9 +8,9 @@ const SELECTING_BYTES_MAX: usize = 8 * 1024;
 
 /// The fields on which an answer depends, as they were in its request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Selecting(Vec<(HeaderName, Option<Box<[u8]>>)>);
+pub(crate) struct VaryFields(Vec<(HeaderName, Option<Box<[u8]>>)>);
 
-impl Selecting {
+impl VaryFields {
     /// None if no other request can be known to get the same answer.
     pub(crate) fn of(rules: &CacheRules, by_ttl: bool, request: &HeaderMap, answer: &HeaderMap) -> Option<Self> {
         let mut names = rules.vary.clone();
@@ -124,7 +124,7 @@ mod tests {
     }
 
     fn matches(answer: &[(&str, &str)], stored: &[(&str, &str)], asked: &[(&str, &str)]) -> bool {
-        let selecting = Selecting::of(&CacheRules::default(), false, &headers(stored), &headers(answer));
+        let selecting = VaryFields::of(&CacheRules::default(), false, &headers(stored), &headers(answer));
         selecting.is_some_and(|selecting| selecting.matches(&headers(asked)))
     }
 
@@ -157,7 +157,7 @@ mod tests {
         assert!(!matches(&own, &[("origin", "https://a.example")], &[("origin", "https://b.example")]));
         assert!(matches(&[("access-control-allow-origin", "*")], &[("origin", "https://a.example")], &[]));
         let rules = CacheRules { vary: vec!["x-tenant".parse().unwrap()], ..CacheRules::default() };
-        let by_ttl = Selecting::of(&rules, true, &headers(&[("accept", "text/html")]), &headers(&[])).unwrap();
+        let by_ttl = VaryFields::of(&rules, true, &headers(&[("accept", "text/html")]), &headers(&[])).unwrap();
         assert!(by_ttl.matches(&headers(&[("accept", "text/html")])));
         assert!(!by_ttl.matches(&headers(&[("accept", "application/json")])));
         assert!(!by_ttl.matches(&headers(&[("accept", "text/html"), ("x-tenant", "b")])));

@@ -21,7 +21,7 @@ pub struct ClockOffsets {
 
 /// Since when they have been so wrong, by the true clock and by the wrong one: a clock whose rate changes does not jump.
 #[derive(Clone, Copy)]
-struct Since {
+struct SkewStart {
     wrong: ClockOffsets,
     true_us: u64,
     shown_us: u64,
@@ -29,8 +29,8 @@ struct Since {
 
 /// Whether the clocks were ever made wrong: all that a request pays for it.
 static EVER_WRONG: AtomicBool = AtomicBool::new(false);
-static SINCE: RwLock<Since> =
-    RwLock::new(Since { wrong: ClockOffsets { utc_offset_ms: 0, boot_rate_ppm: 0 }, true_us: 0, shown_us: 0 });
+static SINCE: RwLock<SkewStart> =
+    RwLock::new(SkewStart { wrong: ClockOffsets { utc_offset_ms: 0, boot_rate_ppm: 0 }, true_us: 0, shown_us: 0 });
 
 impl SystemClock {
     /// Microseconds since the machine started, counting the time it was suspended: for deadlines and leases.
@@ -63,7 +63,7 @@ impl SystemClock {
         let mut since = SINCE.write();
         let now_us = true_boot_us();
         let shown_us = if EVER_WRONG.load(Ordering::Relaxed) { since.boot_us(now_us) } else { now_us };
-        *since = Since { wrong, true_us: now_us, shown_us };
+        *since = SkewStart { wrong, true_us: now_us, shown_us };
         EVER_WRONG.store(true, Ordering::Relaxed);
     }
 
@@ -78,7 +78,7 @@ impl SystemClock {
     }
 }
 
-impl Since {
+impl SkewStart {
     fn boot_us(&self, now_us: u64) -> u64 {
         let passed_us = now_us.saturating_sub(self.true_us);
         let more_us = i128::from(passed_us) * i128::from(self.wrong.boot_rate_ppm) / 1_000_000;
@@ -87,7 +87,7 @@ impl Since {
     }
 }
 
-fn since() -> Since {
+fn since() -> SkewStart {
     *SINCE.read()
 }
 
@@ -133,13 +133,16 @@ mod tests {
 
     #[test]
     fn a_clock_whose_rate_is_wrong_does_not_jump() {
-        let fast =
-            Since { wrong: ClockOffsets { utc_offset_ms: 0, boot_rate_ppm: 4_000 }, true_us: 1_000, shown_us: 5_000 };
+        let fast = SkewStart {
+            wrong: ClockOffsets { utc_offset_ms: 0, boot_rate_ppm: 4_000 },
+            true_us: 1_000,
+            shown_us: 5_000,
+        };
         assert_eq!(fast.boot_us(1_000), 5_000);
         assert_eq!(fast.boot_us(1_001_000), 1_009_000);
         // A thread that read the true clock before the rate changed.
         assert_eq!(fast.boot_us(900), 5_000);
-        let slow = Since { wrong: ClockOffsets { utc_offset_ms: 0, boot_rate_ppm: -4_000 }, ..fast };
+        let slow = SkewStart { wrong: ClockOffsets { utc_offset_ms: 0, boot_rate_ppm: -4_000 }, ..fast };
         assert_eq!(slow.boot_us(1_001_000), 1_001_000);
     }
 }

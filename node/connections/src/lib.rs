@@ -45,9 +45,9 @@ pub fn raise_file_limit() {
 
 /// Whose connections are counted together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
-pub struct Client(NonZeroU64);
+pub struct ClientKey(NonZeroU64);
 
-impl Client {
+impl ClientKey {
     /// The client at this address. All addresses of an IPv6 /64 are one client.
     pub fn at(address: IpAddr) -> Self {
         match client_network(address) {
@@ -174,7 +174,7 @@ impl fmt::Debug for ConnectionState {
 }
 
 /// Counts what a limiter does for one listener.
-pub struct LimitMeter {
+pub struct ConnectionMeter {
     /// Newcomers refused, because all were active.
     full: Counter,
     /// The same, where their client had as many as one may.
@@ -183,7 +183,7 @@ pub struct LimitMeter {
     closed: Counter,
 }
 
-impl LimitMeter {
+impl ConnectionMeter {
     /// `reason` names what there is too much of.
     pub fn new(listener: &'static str, reason: &'static str) -> Self {
         Self {
@@ -211,21 +211,21 @@ pub struct ConnectionLimiter {
 #[derive(Default)]
 struct Shard {
     /// By their ids, which grow with time.
-    connections: HashMap<u64, Entry>,
+    connections: HashMap<u64, TrackedConnection>,
     /// Connections of each client that has any.
-    clients: HashMap<Client, usize>,
+    clients: HashMap<ClientKey, usize>,
 }
 
-struct Entry {
-    client: Option<Client>,
+struct TrackedConnection {
+    client: Option<ClientKey>,
     state: Arc<ConnectionState>,
 }
 
 /// A connection without a request in progress.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Expendable {
+struct IdleConnection {
     id: u64,
-    client: Option<Client>,
+    client: Option<ClientKey>,
     phase: u8,
 }
 
@@ -233,7 +233,7 @@ struct Expendable {
 pub struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
     id: u64,
-    client: Option<Client>,
+    client: Option<ClientKey>,
 }
 
 impl ConnectionLimiter {
@@ -257,9 +257,9 @@ impl ConnectionLimiter {
     /// connection without a client (of a proxy, which brings everybody's) counts only towards the sum.
     pub fn admit(
         self: &Arc<Self>,
-        client: Option<Client>,
+        client: Option<ClientKey>,
         state: &Arc<ConnectionState>,
-        meter: &LimitMeter,
+        meter: &ConnectionMeter,
     ) -> Option<ConnectionPermit> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
         self.open.fetch_add(1, Ordering::SeqCst);
@@ -278,7 +278,7 @@ impl ConnectionLimiter {
                 }
                 *shard.clients.entry(client).or_default() += 1;
             }
-            shard.connections.insert(id, Entry { client, state: Arc::clone(state) });
+            shard.connections.insert(id, TrackedConnection { client, state: Arc::clone(state) });
         }
         let permit = ConnectionPermit { limiter: Arc::clone(self), id, client };
         if self.open() > self.max {
@@ -305,8 +305,8 @@ impl ConnectionLimiter {
     }
 
     /// Closes these, as far as they are still idle. All of them are in the shard, if one is given.
-    fn close(&self, chosen: Vec<Expendable>, mut held: Option<&mut Shard>) -> usize {
-        let close = |one: &Expendable, shard: &mut Shard| {
+    fn close(&self, chosen: Vec<IdleConnection>, mut held: Option<&mut Shard>) -> usize {
+        let close = |one: &IdleConnection, shard: &mut Shard| {
             let ends = shard.connections.get(&one.id).is_some_and(|entry| entry.state.end_if_idle());
             ends && shard.remove(one.id, one.client)
         };
@@ -322,7 +322,7 @@ impl ConnectionLimiter {
         closed
     }
 
-    fn shard(&self, id: u64, client: Option<Client>) -> &Mutex<Shard> {
+    fn shard(&self, id: u64, client: Option<ClientKey>) -> &Mutex<Shard> {
         // Neighbours differ in the last bits of an IPv4 address, and in the middle of an IPv6 one.
         let bits = client.map_or(id, |client| client.0.get() ^ (client.0.get() >> 16));
         let [first, ..] = &self.shards;
@@ -331,14 +331,14 @@ impl ConnectionLimiter {
 }
 
 impl Shard {
-    fn expendable(&self) -> impl Iterator<Item = Expendable> {
+    fn expendable(&self) -> impl Iterator<Item = IdleConnection> {
         self.connections.iter().filter_map(|(id, entry)| {
             let phase = entry.state.phase.load(Ordering::Relaxed);
-            (phase < ConnectionPhase::Active as u8).then_some(Expendable { id: *id, client: entry.client, phase })
+            (phase < ConnectionPhase::Active as u8).then_some(IdleConnection { id: *id, client: entry.client, phase })
         })
     }
 
-    fn remove(&mut self, id: u64, client: Option<Client>) -> bool {
+    fn remove(&mut self, id: u64, client: Option<ClientKey>) -> bool {
         if self.connections.remove(&id).is_none() {
             return false;
         }
@@ -357,11 +357,11 @@ impl Shard {
 /// Chooses which connections to close: each time one of the client that has the most left, so that a client loses none
 /// while another has more. Among connections of one client, and of clients with equally many, the least advanced phase
 /// goes first, then the oldest connection.
-fn choose(mut idle: Vec<Expendable>, count: usize) -> Vec<Expendable> {
+fn choose(mut idle: Vec<IdleConnection>, count: usize) -> Vec<IdleConnection> {
     idle.sort_unstable_by_key(|one| (one.client, Reverse((one.phase, one.id))));
     let mut before = None;
     let mut kept_first = 0_usize;
-    let mut ranked: Vec<(Reverse<usize>, u8, u64, Expendable)> = Vec::with_capacity(idle.len());
+    let mut ranked: Vec<(Reverse<usize>, u8, u64, IdleConnection)> = Vec::with_capacity(idle.len());
     for one in idle {
         // Without a client each is on its own.
         kept_first = if one.client.is_some() && one.client == before { kept_first + 1 } else { 0 };

@@ -2,8 +2,8 @@
 
 use super::*;
 
-fn client(address: &str) -> Client {
-    Client::at(address.parse().unwrap())
+fn client(address: &str) -> ClientKey {
+    ClientKey::at(address.parse().unwrap())
 }
 
 /// A connection as its listener holds it.
@@ -14,7 +14,7 @@ struct Open {
 
 fn admit(limiter: &Arc<ConnectionLimiter>, address: &str, phase: ConnectionPhase) -> Option<Open> {
     let state = Arc::<ConnectionState>::default();
-    let permit = limiter.admit(Some(client(address)), &state, &LimitMeter::new("test", "connections"))?;
+    let permit = limiter.admit(Some(client(address)), &state, &ConnectionMeter::new("test", "connections"))?;
     state.set(phase);
     Some(Open { state, _permit: permit })
 }
@@ -81,7 +81,7 @@ fn a_client_that_has_as_many_as_it_may_pays_for_its_own() {
 #[test]
 fn connections_of_proxies_are_not_counted_together() {
     let limiter = ConnectionLimiter::new(4, 1);
-    let meter = LimitMeter::new("test", "connections");
+    let meter = ConnectionMeter::new("test", "connections");
     let admit_proxy = || {
         let state = Arc::<ConnectionState>::default();
         limiter.admit(None, &state, &meter).map(|permit| Open { state, _permit: permit })

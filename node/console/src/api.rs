@@ -92,12 +92,12 @@ impl Api {
 }
 
 /// Waits for an answer, and not for long.
-pub(crate) async fn read<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Trouble> {
+pub(crate) async fn read<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, ApiFailure> {
     within(READ_TIMEOUT, call, "The overview says which nodes are missing").await
 }
 
 /// The same of something that changes the cluster.
-pub(crate) async fn write<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, Trouble> {
+pub(crate) async fn write<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, ApiFailure> {
     let unknown = "It may have been done all the same. Send the form again: what it asks for is done once";
     within(WRITE_TIMEOUT, call, unknown).await
 }
@@ -106,10 +106,10 @@ async fn within<T>(
     time: Duration,
     call: impl Future<Output = Result<Response<T>, Status>>,
     late: &str,
-) -> Result<T, Trouble> {
+) -> Result<T, ApiFailure> {
     match tokio::time::timeout(time, call).await {
-        Ok(answer) => answer.map(Response::into_inner).map_err(Trouble::from),
-        Err(_) => Err(Trouble::new(StatusCode::GATEWAY_TIMEOUT, "The cluster did not answer in time", late)),
+        Ok(answer) => answer.map(Response::into_inner).map_err(ApiFailure::from),
+        Err(_) => Err(ApiFailure::new(StatusCode::GATEWAY_TIMEOUT, "The cluster did not answer in time", late)),
     }
 }
 
@@ -126,7 +126,7 @@ pub(crate) fn write_options(random: &str, issued_ms: u64, if_revision: Option<u6
 
 /// Why there is no answer, for people.
 #[derive(Clone, Debug, PartialEq)]
-pub(crate) struct Trouble {
+pub(crate) struct ApiFailure {
     pub status: StatusCode,
     pub title: String,
     pub hint: String,
@@ -136,7 +136,7 @@ pub(crate) struct Trouble {
     pub is_conflict: bool,
 }
 
-impl Trouble {
+impl ApiFailure {
     pub(crate) fn new(status: StatusCode, title: &str, hint: &str) -> Self {
         Self { status, title: title.to_owned(), hint: hint.to_owned(), places: Vec::new(), is_conflict: false }
     }
@@ -171,7 +171,7 @@ pub(crate) fn sentence(text: &str) -> String {
     format!("{}{rest}{end}", first.to_uppercase())
 }
 
-impl From<Status> for Trouble {
+impl From<Status> for ApiFailure {
     fn from(status: Status) -> Self {
         let Problem { message, hint, places, .. } = Problem::decode(status.details()).unwrap_or_default();
         let message = if message.is_empty() { status.message() } else { &message };
@@ -203,7 +203,7 @@ mod tests {
         let place = Place { line: 3, field: "routes.a".to_owned(), message: "unknown".to_owned(), ..Place::default() };
         let problem = Problem { message: "the file is wrong".to_owned(), places: vec![place], ..Problem::default() };
         let status = Status::with_details(Code::InvalidArgument, "x", problem.encode_to_vec().into());
-        let trouble = Trouble::from(status);
+        let trouble = ApiFailure::from(status);
         assert_eq!((trouble.status, trouble.title.as_str()), (StatusCode::BAD_REQUEST, "The file is wrong"));
         assert!(trouble.to_html().into_string().contains("line 3"));
     }

@@ -27,10 +27,10 @@ pub(crate) struct Sample {
 
 /// The last samples.
 #[derive(Default)]
-pub(crate) struct History(Mutex<Kept>);
+pub(crate) struct History(Mutex<SampleHistory>);
 
 #[derive(Default)]
-struct Kept {
+struct SampleHistory {
     samples: VecDeque<Sample>,
     last: RequestCounts,
     /// The older one first.
@@ -39,7 +39,7 @@ struct Kept {
 
 /// What was counted lately.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Lately {
+pub(crate) struct RecentCounts {
     pub since: Duration,
     /// By route.
     pub routes: BTreeMap<String, Sample>,
@@ -85,16 +85,16 @@ impl History {
         self.0.lock().samples.iter().copied().collect()
     }
 
-    pub(crate) fn lately(&self, now: Instant) -> Lately {
+    pub(crate) fn lately(&self, now: Instant) -> RecentCounts {
         let kept = self.0.lock();
-        let Some((at, before)) = kept.marks.front() else { return Lately::default() };
+        let Some((at, before)) = kept.marks.front() else { return RecentCounts::default() };
         let refused_before: BTreeMap<_, u64> = before.refusals.iter().map(|(a, b, count)| ((a, b), *count)).collect();
         let refusals = kept.last.refusals.iter().map(|(problem, reason, count)| {
             let before = refused_before.get(&(problem, reason)).copied().unwrap_or(0);
             ((problem.clone(), reason.clone()), count.saturating_sub(before))
         });
         let routes = by_route(&kept.last, before).into_iter().filter(|(_, sample)| *sample != Sample::default());
-        Lately {
+        RecentCounts {
             since: now.duration_since(*at),
             routes: routes.collect(),
             refusals: refusals.filter(|(_, count)| *count > 0).collect(),

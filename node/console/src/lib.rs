@@ -111,9 +111,9 @@ pub trait ConsoleHost: Send + Sync + 'static {
 
 /// The console of a node. Clones are the same.
 #[derive(Clone)]
-pub struct Console(Arc<Inner>);
+pub struct Console(Arc<ConsoleState>);
 
-struct Inner {
+struct ConsoleState {
     host: Box<dyn ConsoleHost>,
     services: GatedServices,
     /// `https://node1.example.com:9500`
@@ -128,7 +128,7 @@ impl Console {
     #[must_use]
     pub fn new(host: Box<dyn ConsoleHost>, services: GatedServices, address: String) -> Self {
         let (sessions, recent, history) = Default::default();
-        Self(Arc::new(Inner { host, services, address, sessions, recent, history }))
+        Self(Arc::new(ConsoleState { host, services, address, sessions, recent, history }))
     }
 
     /// An address that signs a browser in as this operator, once, and how long it is good for. `None` if the system gives

@@ -16,12 +16,12 @@ mod traffic;
 mod upstreams;
 
 use crate::{
-    Inner, LocalNode, SignedInOperator,
-    api::{Api, Trouble},
+    ConsoleState, LocalNode, SignedInOperator,
+    api::{Api, ApiFailure},
     html::Html,
     layout,
     outlook::WriteOutlook,
-    request::Fields,
+    request::FormFields,
     respond::{PageResponse, page},
 };
 use futures::future::BoxFuture;
@@ -30,12 +30,12 @@ use std::sync::Arc;
 
 /// What a page is made from.
 pub(crate) struct Visit {
-    pub console: Arc<Inner>,
+    pub console: Arc<ConsoleState>,
     pub here: LocalNode,
     pub operator: SignedInOperator,
     pub admin: Api,
     /// Of the query or the form.
-    pub fields: Fields,
+    pub fields: FormFields,
     /// Whether it answers a form.
     pub is_form: bool,
 }
@@ -52,26 +52,26 @@ impl Visit {
 }
 
 /// What a page shows.
-pub(crate) struct Shown {
+pub(crate) struct PageContent {
     /// In place of the title in the list of pages: a page of one thing is called by it.
     title: Option<String>,
     content: Html,
 }
 
-impl Shown {
+impl PageContent {
     fn titled(title: impl Into<String>, content: Html) -> Self {
         Self { title: Some(title.into()), content }
     }
 }
 
-impl From<Html> for Shown {
+impl From<Html> for PageContent {
     fn from(content: Html) -> Self {
         Self { title: None, content }
     }
 }
 
 /// A page on its way.
-type Content<'a> = BoxFuture<'a, Result<Shown, Trouble>>;
+type PageFuture<'a> = BoxFuture<'a, Result<PageContent, ApiFailure>>;
 
 /// A page.
 pub(crate) struct Page {
@@ -79,18 +79,18 @@ pub(crate) struct Page {
     pub title: &'static str,
     /// Under which heading it is listed.
     pub group: &'static str,
-    show: fn(&Visit) -> Content<'_>,
+    show: fn(&Visit) -> PageFuture<'_>,
 }
 
 /// A page that is reached from another one.
-struct Step {
+struct SubPage {
     path: &'static str,
     title: &'static str,
     /// The page in the list to which it belongs.
     of: &'static str,
     /// Whether it takes a form.
     is_form: bool,
-    show: fn(&Visit) -> Content<'_>,
+    show: fn(&Visit) -> PageFuture<'_>,
 }
 
 /// In the order in which they are listed.
@@ -118,31 +118,37 @@ pub(crate) const PAGES: &[Page] = &[
     },
 ];
 
-const STEPS: &[Step] = &[
-    Step {
+const STEPS: &[SubPage] = &[
+    SubPage {
         path: "/explain",
         title: "Explain a request",
         of: "/explain",
         is_form: true,
         show: |visit| Box::pin(explain::show(visit)),
     },
-    Step {
+    SubPage {
         path: "/change",
         title: "Review the change",
         of: "",
         is_form: false,
         show: |visit| Box::pin(change::review(visit)),
     },
-    Step { path: "/change", title: "Change", of: "", is_form: true, show: |visit| Box::pin(change::make(visit)) },
-    Step { path: "/edit", title: "Edit resources", of: "", is_form: false, show: |visit| Box::pin(edit::edit(visit)) },
-    Step {
+    SubPage { path: "/change", title: "Change", of: "", is_form: true, show: |visit| Box::pin(change::make(visit)) },
+    SubPage {
+        path: "/edit",
+        title: "Edit resources",
+        of: "",
+        is_form: false,
+        show: |visit| Box::pin(edit::edit(visit)),
+    },
+    SubPage {
         path: "/review",
         title: "Review the change",
         of: "",
         is_form: true,
         show: |visit| Box::pin(edit::review(visit)),
     },
-    Step { path: "/apply", title: "Apply", of: "", is_form: true, show: |visit| Box::pin(edit::apply(visit)) },
+    SubPage { path: "/apply", title: "Apply", of: "", is_form: true, show: |visit| Box::pin(edit::apply(visit)) },
 ];
 
 /// Finds the page, and puts it together with how the cluster is.
@@ -154,12 +160,12 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
     let (title, place, content) = match found {
         Some((title, place, show)) => (title, place, show(&visit)),
         None => {
-            let missing = Trouble::new(
+            let missing = ApiFailure::new(
                 StatusCode::NOT_FOUND,
                 "There is no such page",
                 "The list of pages has all that there are.",
             );
-            ("Not found", "", Box::pin(std::future::ready(Err(missing))) as Content<'_>)
+            ("Not found", "", Box::pin(std::future::ready(Err(missing))) as PageFuture<'_>)
         }
     };
     let (status, content) = futures::join!(visit.console.recent.status(&visit.admin), content);

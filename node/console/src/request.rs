@@ -14,13 +14,13 @@ const FIELDS_MAX: usize = 64;
 
 /// The fields of a query or form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Fields(Vec<(String, String)>);
+pub(crate) struct FormFields(Vec<(String, String)>);
 
 /// A request of a browser.
 #[derive(Debug)]
 pub(crate) struct PageRequest {
     pub path: String,
-    pub fields: Fields,
+    pub fields: FormFields,
     /// The token of the session, if it sent one.
     pub session: Option<String>,
     /// Whether it is one that may change something.
@@ -59,9 +59,9 @@ impl PageRequest {
             }
             let most = if session.as_deref().is_some_and(is_known) { BODY_BYTES_MAX } else { SIGN_IN_BYTES_MAX };
             let body = Limited::new(body, most).collect().await.map_err(|_| BadRequest::Body)?;
-            Fields::parse(&String::from_utf8_lossy(&body.to_bytes()))
+            FormFields::parse(&String::from_utf8_lossy(&body.to_bytes()))
         } else if matches!(parts.method, Method::GET | Method::HEAD) {
-            Fields::parse(parts.uri.query().unwrap_or_default())
+            FormFields::parse(parts.uri.query().unwrap_or_default())
         } else {
             return Err(BadRequest::Method);
         };
@@ -90,7 +90,7 @@ fn session(headers: &HeaderMap, cookie: &str) -> Option<String> {
         .find_map(|(name, value)| (name == cookie).then(|| value.to_owned()))
 }
 
-impl Fields {
+impl FormFields {
     fn parse(text: &str) -> Self {
         let decode = |text: &str| percent_decode_str(&text.replace('+', " ")).decode_utf8_lossy().into_owned();
         let pairs = text.split('&').filter(|pair| !pair.is_empty()).take(FIELDS_MAX);
@@ -141,9 +141,9 @@ mod tests {
 
     #[test]
     fn fields_are_decoded() {
-        let fields = Fields::parse("a=b+c%26&empty=&d");
+        let fields = FormFields::parse("a=b+c%26&empty=&d");
         assert_eq!((fields.get("a"), fields.get("empty"), fields.get("d"), fields.get("none")), ("b c&", "", "", ""));
-        assert_eq!(Fields::parse("n=12").number("n"), Some(12));
+        assert_eq!(FormFields::parse("n=12").number("n"), Some(12));
     }
 
     #[test]

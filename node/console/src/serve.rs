@@ -2,15 +2,17 @@
 //! is asked for.
 
 use crate::{
-    Console, Inner,
-    api::{Api, Trouble},
+    Console, ConsoleState,
+    api::{Api, ApiFailure},
     layout,
     pages::{self, Visit},
     request::{BadRequest, PageRequest},
     respond::{PageResponse, asset, page, see_other},
     sessions::SESSION_LIFE,
 };
-use connections::{Client, ConnectionLimiter, ConnectionPhase, ConnectionState, FIRST_BYTES_TIMEOUT, LimitMeter};
+use connections::{
+    ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPhase, ConnectionState, FIRST_BYTES_TIMEOUT,
+};
 use http::{Request, StatusCode};
 use hyper::{body::Incoming, server::conn::http1, service::service_fn};
 use hyper_util::rt::{TokioIo, TokioTimer};
@@ -66,13 +68,13 @@ impl fmt::Debug for ConsoleTls {
 /// Accepts browsers until the task is aborted.
 pub(crate) async fn serve(listener: TcpListener, tls: Option<ConsoleTls>, console: Console) {
     let limiter = ConnectionLimiter::new(CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX);
-    let meter = LimitMeter::new("console", "connections");
+    let meter = ConnectionMeter::new("console", "connections");
     // Cookies are not kept apart by port, and the nodes of `quorate dev` share an address.
     let port = listener.local_addr().map_or(0, |address| address.port());
-    let origin = Arc::new(Origin::new(tls.is_some(), port));
+    let origin = Arc::new(ConsoleOrigin::new(tls.is_some(), port));
     loop {
         let (stream, client) = match listener.accept().await {
-            Ok((stream, peer)) => (stream, Client::at(peer.ip())),
+            Ok((stream, peer)) => (stream, ClientKey::at(peer.ip())),
             Err(error) => {
                 tracing::warn!(%error, "the console could not accept a connection");
                 limiter.make_room(None);
@@ -99,7 +101,7 @@ async fn serve_connection(
     tls: Option<ConsoleTls>,
     state: &ConnectionState,
     console: &Console,
-    origin: &Origin,
+    origin: &ConsoleOrigin,
 ) -> io::Result<()> {
     stream.set_nodelay(true)?;
     let Some(tls) = tls else { return speak(stream, state, console, origin).await };
@@ -114,15 +116,18 @@ async fn speak(
     stream: impl AsyncRead + AsyncWrite + Unpin,
     state: &ConnectionState,
     console: &Console,
-    origin: &Origin,
+    origin: &ConsoleOrigin,
 ) -> io::Result<()> {
     let service = service_fn(|request: Request<Incoming>| async move {
         state.set(ConnectionPhase::Active);
         let answered = timeout(REQUEST_TIMEOUT, answer(request, console, origin)).await;
         state.set(ConnectionPhase::Idle);
         Ok::<_, Infallible>(answered.unwrap_or_else(|_| {
-            let late =
-                Trouble::new(StatusCode::GATEWAY_TIMEOUT, "This took too long", "Nothing is known of what came of it.");
+            let late = ApiFailure::new(
+                StatusCode::GATEWAY_TIMEOUT,
+                "This took too long",
+                "Nothing is known of what came of it.",
+            );
             page(late.status, layout::outside(&late.to_html()))
         }))
     });
@@ -134,12 +139,12 @@ async fn speak(
 }
 
 /// How browsers know this console.
-struct Origin {
+struct ConsoleOrigin {
     scheme: &'static str,
     cookie: String,
 }
 
-impl Origin {
+impl ConsoleOrigin {
     fn new(has_tls: bool, port: u16) -> Self {
         // With this prefix browsers take the cookie over TLS alone, and from this host alone.
         let (scheme, prefix) = if has_tls { ("https", "__Host-") } else { ("http", "") };
@@ -152,7 +157,7 @@ impl Origin {
     }
 }
 
-async fn answer(request: Request<Incoming>, Console(console): &Console, origin: &Origin) -> PageResponse {
+async fn answer(request: Request<Incoming>, Console(console): &Console, origin: &ConsoleOrigin) -> PageResponse {
     let is_known = |token: &str| console.sessions.proof(token, Instant::now()).is_some();
     let request = match PageRequest::read(request, origin.scheme, &origin.cookie, is_known).await {
         Ok(request) => request,
@@ -194,17 +199,17 @@ async fn answer(request: Request<Incoming>, Console(console): &Console, origin: 
     pages::answer(visit, &request.path).await
 }
 
-fn refused(bad: BadRequest) -> Trouble {
+fn refused(bad: BadRequest) -> ApiFailure {
     match bad {
         BadRequest::Method => {
-            Trouble::new(StatusCode::METHOD_NOT_ALLOWED, "Not served", "There are pages and forms here.")
+            ApiFailure::new(StatusCode::METHOD_NOT_ALLOWED, "Not served", "There are pages and forms here.")
         }
-        BadRequest::Body => Trouble::new(
+        BadRequest::Body => ApiFailure::new(
             StatusCode::PAYLOAD_TOO_LARGE,
             "The form is too large",
             "Apply large resource files with quoratectl apply -f FILE.",
         ),
-        BadRequest::CrossSite => Trouble::new(
+        BadRequest::CrossSite => ApiFailure::new(
             StatusCode::FORBIDDEN,
             "Refused: this did not come from the console",
             "A page of another site sent this request, and nothing was done. If it was you, open the console and try again there.",
@@ -212,7 +217,7 @@ fn refused(bad: BadRequest) -> Trouble {
     }
 }
 
-fn sign_in(console: &Inner, request: &PageRequest, origin: &Origin) -> PageResponse {
+fn sign_in(console: &ConsoleState, request: &PageRequest, origin: &ConsoleOrigin) -> PageResponse {
     if !request.is_post {
         return sign_in_page(console, StatusCode::OK, "");
     }
@@ -226,6 +231,6 @@ fn sign_in(console: &Inner, request: &PageRequest, origin: &Origin) -> PageRespo
     }
 }
 
-fn sign_in_page(console: &Inner, status: StatusCode, notice: &str) -> PageResponse {
+fn sign_in_page(console: &ConsoleState, status: StatusCode, notice: &str) -> PageResponse {
     page(status, layout::sign_in(&console.host.here().name, notice))
 }

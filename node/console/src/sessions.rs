@@ -31,16 +31,16 @@ type TokenHash = [u8; 32];
 
 /// Codes that wait for a browser, and browsers that are signed in.
 #[derive(Default)]
-pub(crate) struct Sessions(Mutex<Kept>);
+pub(crate) struct Sessions(Mutex<SessionTable>);
 
 #[derive(Default)]
-struct Kept {
-    codes: HashMap<TokenHash, Entry>,
-    sessions: HashMap<TokenHash, Entry>,
+struct SessionTable {
+    codes: HashMap<TokenHash, SessionEntry>,
+    sessions: HashMap<TokenHash, SessionEntry>,
 }
 
 #[derive(Clone)]
-struct Entry {
+struct SessionEntry {
     operator: String,
     proof: OperatorProof,
     end: Instant,
@@ -50,7 +50,7 @@ impl Sessions {
     /// A code with which a browser signs in as this operator, once and soon. `None` without random bytes.
     pub(crate) fn code(&self, operator: &str, proof: OperatorProof, now: Instant) -> Option<String> {
         let (text, hash) = token()?;
-        let entry = Entry { operator: operator.to_owned(), proof, end: now + CODE_LIFE };
+        let entry = SessionEntry { operator: operator.to_owned(), proof, end: now + CODE_LIFE };
         keep(&mut self.0.lock().codes, hash, entry, CODES_PER_OPERATOR_MAX, now);
         Some(text)
     }
@@ -60,7 +60,7 @@ impl Sessions {
         let mut kept = self.0.lock();
         let entry = kept.codes.remove(&hash(code)).filter(|entry| entry.end > now)?;
         let (text, hash) = token()?;
-        let entry = Entry { end: now + SESSION_LIFE, ..entry };
+        let entry = SessionEntry { end: now + SESSION_LIFE, ..entry };
         keep(&mut kept.sessions, hash, entry, SESSIONS_PER_OPERATOR_MAX, now);
         Some(text)
     }
@@ -79,9 +79,15 @@ impl Sessions {
 
 /// Keeps an entry, in place of the oldest of its operator if that has too many. So the number of all is bounded by that of
 /// operators, and none can push out another's.
-fn keep(entries: &mut HashMap<TokenHash, Entry>, hash: TokenHash, entry: Entry, most: usize, now: Instant) {
+fn keep(
+    entries: &mut HashMap<TokenHash, SessionEntry>,
+    hash: TokenHash,
+    entry: SessionEntry,
+    most: usize,
+    now: Instant,
+) {
     entries.retain(|_, entry| entry.end > now);
-    let own = |(_, other): &(&TokenHash, &Entry)| other.operator == entry.operator;
+    let own = |(_, other): &(&TokenHash, &SessionEntry)| other.operator == entry.operator;
     if entries.iter().filter(own).count() >= most {
         let oldest = entries.iter().filter(own).min_by_key(|(_, other)| other.end).map(|(hash, _)| *hash);
         oldest.and_then(|oldest| entries.remove(&oldest));

@@ -13,22 +13,22 @@ const DATA: &[u8] = b"data:";
 #[derive(Clone, Debug)]
 pub struct AnswerScanner {
     scanner: ValueScanner,
-    form: Form,
+    form: AnswerFormat,
     bytes: u64,
     events: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Form {
+enum AnswerFormat {
     Json,
-    Events(Line),
+    Events(EventPosition),
     /// Only its length is looked at.
     Opaque,
 }
 
 /// Where in an event stream the next byte stands.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-struct Line {
+struct EventPosition {
     /// Bytes of the line that are those of [`DATA`]; none if it is another line.
     matched: Option<usize>,
     /// Whether the event has data.
@@ -38,18 +38,18 @@ struct Line {
     after_cr: bool,
 }
 
-const BEGIN: Line = Line { matched: Some(0), has_data: false, is_begun: false, after_cr: false };
+const BEGIN: EventPosition = EventPosition { matched: Some(0), has_data: false, is_begun: false, after_cr: false };
 
 impl AnswerScanner {
     /// Looks for values at these places. An answer that is not of such a media type, or compressed, tells only its length.
     pub fn new<'p>(paths: impl IntoIterator<Item = &'p ValuePath>, content_type: &str, is_readable: bool) -> Self {
         let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
         let form = match essence.as_str() {
-            _ if !is_readable => Form::Opaque,
-            "text/event-stream" => Form::Events(BEGIN),
-            "application/json" | "text/json" | "application/x-ndjson" | "application/jsonl" => Form::Json,
-            other if other.ends_with("+json") => Form::Json,
-            _ => Form::Opaque,
+            _ if !is_readable => AnswerFormat::Opaque,
+            "text/event-stream" => AnswerFormat::Events(BEGIN),
+            "application/json" | "text/json" | "application/x-ndjson" | "application/jsonl" => AnswerFormat::Json,
+            other if other.ends_with("+json") => AnswerFormat::Json,
+            _ => AnswerFormat::Opaque,
         };
         Self { scanner: ValueScanner::new(paths), form, bytes: 0, events: 0 }
     }
@@ -58,9 +58,9 @@ impl AnswerScanner {
     pub fn push(&mut self, piece: &[u8]) {
         self.bytes = self.bytes.saturating_add(piece.len() as u64);
         match self.form {
-            Form::Json => self.scanner.push(piece),
-            Form::Events(line) => self.form = Form::Events(self.push_events(piece, line)),
-            Form::Opaque => {}
+            AnswerFormat::Json => self.scanner.push(piece),
+            AnswerFormat::Events(line) => self.form = AnswerFormat::Events(self.push_events(piece, line)),
+            AnswerFormat::Opaque => {}
         }
     }
 
@@ -76,12 +76,12 @@ impl AnswerScanner {
             Quantity::Number(number) => Some(Decimal::whole(*number)),
             Quantity::Field(path) => self.scanner.number(path),
             Quantity::Bytes(per) => Some(Quantity::length(self.bytes, *per)),
-            Quantity::Events => matches!(self.form, Form::Events(_)).then(|| Decimal::whole(self.events)),
+            Quantity::Events => matches!(self.form, AnswerFormat::Events(_)).then(|| Decimal::whole(self.events)),
             Quantity::Header(_) | Quantity::Trailer(_) => None,
         }
     }
 
-    fn push_events(&mut self, piece: &[u8], mut line: Line) -> Line {
+    fn push_events(&mut self, piece: &[u8], mut line: EventPosition) -> EventPosition {
         let mut rest = piece;
         while let Some((byte, behind)) = rest.split_first() {
             let is_end = matches!(byte, b'\n' | b'\r');
@@ -115,9 +115,9 @@ impl AnswerScanner {
     }
 
     /// An empty line ends the event. Its data may be spread over several lines.
-    fn end_line(&mut self, line: Line) -> Line {
+    fn end_line(&mut self, line: EventPosition) -> EventPosition {
         if line.is_begun {
-            return Line { has_data: line.has_data, ..BEGIN };
+            return EventPosition { has_data: line.has_data, ..BEGIN };
         }
         if line.has_data {
             self.events = self.events.saturating_add(1);

@@ -22,7 +22,7 @@ pub enum FoundValue {
 /// Looks for values at some places.
 #[derive(Clone, Debug)]
 pub struct ValueScanner {
-    places: Vec<Place>,
+    places: Vec<PathProgress>,
     /// Of several numbers at one place the largest counts, and not the last.
     takes_largest: bool,
     /// A bit for each open value: whether it is an object.
@@ -30,7 +30,7 @@ pub struct ValueScanner {
     levels: u32,
     /// Objects among them.
     objects: usize,
-    state: State,
+    state: ScanState,
     is_escaped: bool,
     held: Vec<u8>,
     /// The text is longer than what is held of it.
@@ -38,7 +38,7 @@ pub struct ValueScanner {
 }
 
 #[derive(Clone, Debug)]
-struct Place {
+struct PathProgress {
     path: ValuePath,
     /// Names of the path, from its beginning, that lead to what is being read.
     matched: usize,
@@ -46,7 +46,7 @@ struct Place {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum State {
+enum ScanState {
     /// Before a name of an object, or its end.
     Name,
     /// Before a value, a comma or an end.
@@ -61,10 +61,10 @@ enum State {
 impl ValueScanner {
     /// Looks for the values at these places. Of several at one place the last counts.
     pub fn new<'p>(paths: impl IntoIterator<Item = &'p ValuePath>) -> Self {
-        let mut places: Vec<Place> = Vec::new();
+        let mut places: Vec<PathProgress> = Vec::new();
         for path in paths {
             if places.iter().all(|place| place.path != *path) {
-                places.push(Place { path: path.clone(), matched: 0, found: None });
+                places.push(PathProgress { path: path.clone(), matched: 0, found: None });
             }
         }
         Self {
@@ -73,7 +73,7 @@ impl ValueScanner {
             kinds: 0,
             levels: 0,
             objects: 0,
-            state: State::Value,
+            state: ScanState::Value,
             is_escaped: false,
             held: Vec::new(),
             is_over: false,
@@ -107,7 +107,7 @@ impl ValueScanner {
     pub fn restart(&mut self) {
         self.end_scalar();
         (self.kinds, self.levels, self.objects) = (0, 0, 0);
-        (self.state, self.is_escaped) = (State::Value, false);
+        (self.state, self.is_escaped) = (ScanState::Value, false);
         self.forget();
     }
 
@@ -116,17 +116,17 @@ impl ValueScanner {
         let mut rest = piece;
         while let Some((byte, behind)) = rest.split_first() {
             rest = match self.state {
-                State::Lost => return,
-                State::NameText | State::Text => self.text(rest),
-                State::Scalar if is_scalar(*byte) => {
+                ScanState::Lost => return,
+                ScanState::NameText | ScanState::Text => self.text(rest),
+                ScanState::Scalar if is_scalar(*byte) => {
                     self.hold(&[*byte]);
                     behind
                 }
-                State::Scalar => {
+                ScanState::Scalar => {
                     self.end_scalar();
                     rest
                 }
-                State::Name | State::Value => {
+                ScanState::Name | ScanState::Value => {
                     self.begin(*byte);
                     behind
                 }
@@ -138,26 +138,26 @@ impl ValueScanner {
         match byte {
             b'{' | b'[' => {
                 if self.levels == LEVELS_MAX {
-                    self.state = State::Lost;
+                    self.state = ScanState::Lost;
                     return;
                 }
                 let is_object = byte == b'{';
                 self.kinds = self.kinds << 1 | u128::from(is_object);
                 self.levels += 1;
                 self.objects += usize::from(is_object);
-                self.state = if is_object { State::Name } else { State::Value };
+                self.state = if is_object { ScanState::Name } else { ScanState::Value };
             }
             b'}' | b']' => {
                 self.objects = self.objects.saturating_sub(usize::from(self.kinds & 1 == 1));
                 self.kinds >>= 1;
                 self.levels = self.levels.saturating_sub(1);
-                self.state = State::Value;
+                self.state = ScanState::Value;
             }
-            b',' => self.state = if self.kinds & 1 == 1 { State::Name } else { State::Value },
-            b':' => self.state = State::Value,
-            b'"' => self.state = if self.state == State::Name { State::NameText } else { State::Text },
+            b',' => self.state = if self.kinds & 1 == 1 { ScanState::Name } else { ScanState::Value },
+            b':' => self.state = ScanState::Value,
+            b'"' => self.state = if self.state == ScanState::Name { ScanState::NameText } else { ScanState::Text },
             byte if is_scalar(byte) => {
-                self.state = State::Scalar;
+                self.state = ScanState::Scalar;
                 self.hold(&[byte]);
             }
             _ => {}
@@ -170,7 +170,7 @@ impl ValueScanner {
     }
 
     fn hold(&mut self, bytes: &[u8]) {
-        if self.state != State::NameText && !self.is_wanted() {
+        if self.state != ScanState::NameText && !self.is_wanted() {
             return;
         }
         self.is_over |= self.held.len() + bytes.len() > HELD_BYTES_MAX;
@@ -213,8 +213,8 @@ impl ValueScanner {
     }
 
     fn end_text(&mut self) {
-        let is_name = self.state == State::NameText;
-        self.state = State::Value;
+        let is_name = self.state == ScanState::NameText;
+        self.state = ScanState::Value;
         if is_name {
             let held = std::mem::take(&mut self.held);
             let name = if self.is_over { None } else { unescaped(&held) };
@@ -238,8 +238,8 @@ impl ValueScanner {
     }
 
     fn end_scalar(&mut self) {
-        if self.state == State::Scalar {
-            self.state = State::Value;
+        if self.state == ScanState::Scalar {
+            self.state = ScanState::Value;
             let number = std::str::from_utf8(&self.held).ok().filter(|_| !self.is_over).and_then(Decimal::of_json);
             if let Some(number) = number {
                 self.find(&FoundValue::Number(number));
@@ -266,7 +266,7 @@ impl ValueScanner {
     }
 }
 
-impl Place {
+impl PathProgress {
     fn is_reached(&self, objects: usize) -> bool {
         self.matched == objects && self.path.names().len() == objects
     }

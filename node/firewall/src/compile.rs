@@ -7,13 +7,13 @@
 use crate::{
     RuleFiles, RulePlace, RulesError, UnsupportedRule,
     exclusion::{RuleExclusion, Selector},
-    operator::{Context, Operator},
+    operator::{OperatorInputs, RuleOperator},
     request::BodyProcessor,
-    seclang::{self, ActionText, Directive},
-    template::{Slots, Template, slot_of},
+    seclang::{self, ActionText, SecLangDirective},
+    template::{Template, VariableSlots, slot_of},
     texts::{ChainId, Chains, Prefilter},
     transform::Transformation,
-    variable::{Collection, Target},
+    variable::{Collection, RuleTarget},
 };
 use std::{collections::HashMap, sync::Arc};
 
@@ -32,34 +32,34 @@ pub(crate) const PHASES: usize = 3;
 /// All rules, ready to be evaluated.
 #[derive(Debug)]
 pub(crate) struct Program {
-    pub(crate) rules: Vec<Rule>,
+    pub(crate) rules: Vec<CompiledRule>,
     /// For each phase the rules by their number.
     pub(crate) phases: [Vec<u32>; PHASES],
-    pub(crate) sources: Vec<Source>,
-    pub(crate) views: Vec<View>,
+    pub(crate) sources: Vec<ValueSource>,
+    pub(crate) views: Vec<TransformedSource>,
     pub(crate) chains: Chains,
     pub(crate) prefilter: Prefilter,
-    pub(crate) slots: Slots,
+    pub(crate) slots: VariableSlots,
 }
 
 /// A rule, with those that are chained to it.
 #[derive(Debug)]
-pub(crate) struct Rule {
+pub(crate) struct CompiledRule {
     pub(crate) id: u32,
     pub(crate) tags: Vec<String>,
     pub(crate) message: Arc<str>,
     pub(crate) logs: bool,
-    pub(crate) verdict: RuleVerdict,
+    pub(crate) verdict: RuleDecision,
     /// Where the phase goes on if it matches.
     pub(crate) skip_to: Option<usize>,
     /// Values that it never looks at, by `SecRuleUpdateTargetById`.
-    pub(crate) excluded: Vec<Target>,
-    pub(crate) links: Vec<Link>,
+    pub(crate) excluded: Vec<RuleTarget>,
+    pub(crate) links: Vec<RuleCondition>,
 }
 
 /// What a rule decides if it matches.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(crate) enum RuleVerdict {
+pub(crate) enum RuleDecision {
     /// Nothing: it scores.
     None,
     Deny,
@@ -69,17 +69,17 @@ pub(crate) enum RuleVerdict {
 
 /// One condition of a rule.
 #[derive(Debug)]
-pub(crate) struct Link {
-    pub(crate) lookup: Lookup,
-    pub(crate) operator: Operator,
+pub(crate) struct RuleCondition {
+    pub(crate) lookup: ValueLookup,
+    pub(crate) operator: RuleOperator,
     pub(crate) negated: bool,
     pub(crate) captures: bool,
-    pub(crate) actions: Vec<Action>,
+    pub(crate) actions: Vec<RuleAction>,
 }
 
 /// How a condition finds its values.
 #[derive(Debug)]
-pub(crate) enum Lookup {
+pub(crate) enum ValueLookup {
     /// `SecAction`: it has none and always holds.
     None,
     /// One for each variable that the rule names.
@@ -89,28 +89,28 @@ pub(crate) enum Lookup {
     /// How many there are of it: none or one.
     SlotCount(usize),
     /// Variables that rules change.
-    Own(Selection, Steps),
+    Own(CompiledSelection, Steps),
 }
 
 /// Some values of some variables.
 #[derive(Debug)]
-pub(crate) struct Selection {
-    pub(crate) targets: Vec<Target>,
-    pub(crate) excluded: Vec<Target>,
+pub(crate) struct CompiledSelection {
+    pub(crate) targets: Vec<RuleTarget>,
+    pub(crate) excluded: Vec<RuleTarget>,
 }
 
 /// Some values of one variable of the request.
 #[derive(Debug)]
-pub(crate) struct Source {
+pub(crate) struct ValueSource {
     /// As it is written in the rules.
     name: String,
-    pub(crate) target: Target,
-    pub(crate) excluded: Vec<Target>,
+    pub(crate) target: RuleTarget,
+    pub(crate) excluded: Vec<RuleTarget>,
 }
 
 /// The values of a source after some transformations.
 #[derive(Clone, Copy, Debug, PartialEq)]
-pub(crate) struct View {
+pub(crate) struct TransformedSource {
     pub(crate) source: usize,
     pub(crate) steps: Steps,
 }
@@ -125,11 +125,11 @@ pub(crate) struct Steps {
 
 /// What a rule does for each value that matches.
 #[derive(Debug)]
-pub(crate) enum Action {
+pub(crate) enum RuleAction {
     /// Sets, adds to or removes a variable of the rules.
     Set {
         name: VariableName,
-        change: Change,
+        change: VariableChange,
     },
     Remove(Selector),
     Exclude(RuleExclusion),
@@ -148,7 +148,7 @@ pub(crate) enum VariableName {
 
 /// How a variable changes.
 #[derive(Debug)]
-pub(crate) enum Change {
+pub(crate) enum VariableChange {
     To(Template),
     By(Template, i64),
     Unset,
@@ -156,9 +156,9 @@ pub(crate) enum Change {
 
 impl Program {
     /// The number of a view, which is a new one if no rule has it so far.
-    fn view(&mut self, source: Source, steps: Steps) -> usize {
+    fn view(&mut self, source: ValueSource, steps: Steps) -> usize {
         let known = self.sources.iter().position(|known| known.name == source.name);
-        let view = View { source: known.unwrap_or(self.sources.len()), steps };
+        let view = TransformedSource { source: known.unwrap_or(self.sources.len()), steps };
         if known.is_none() {
             self.sources.push(source);
         }
@@ -181,13 +181,13 @@ pub(crate) struct Compiler<'f> {
     skips: Vec<(usize, usize, String, RulePlace)>,
     /// For each phase whether `block` denies.
     denies: [bool; PHASES],
-    open: Option<Open>,
+    open: Option<OpenChain>,
     pub(crate) unsupported: Vec<UnsupportedRule>,
 }
 
 /// A chain that is not complete.
-struct Open {
-    rule: Result<Rule, String>,
+struct OpenChain {
+    rule: Result<CompiledRule, String>,
     id: u32,
     place: RulePlace,
     /// None for phases of the other side.
@@ -204,7 +204,7 @@ impl<'f> Compiler<'f> {
             views: Vec::new(),
             chains: Chains::new(),
             prefilter: Prefilter::new(&[]).map_err(|_| RulesError::TooLarge)?,
-            slots: Slots::new(),
+            slots: VariableSlots::new(),
         };
         Ok(Self {
             side,
@@ -247,7 +247,7 @@ impl<'f> Compiler<'f> {
         }
         let Program { rules, slots, .. } = &mut self.program;
         for link in rules.iter_mut().flat_map(|rule| &mut rule.links) {
-            let Lookup::Own(selection, _) = &mut link.lookup else { continue };
+            let ValueLookup::Own(selection, _) = &mut link.lookup else { continue };
             for target in selection.targets.iter_mut().filter(|target| target.collection == Collection::Tx) {
                 let names = slots.names().iter().enumerate();
                 let meant = names.filter(|(_, name)| target.selects(Some(name.as_bytes())));
@@ -258,8 +258,8 @@ impl<'f> Compiler<'f> {
         Ok((self.program, self.unsupported))
     }
 
-    fn directive(&mut self, directive: Directive) -> Result<(), String> {
-        let Directive { place, name, arguments } = directive;
+    fn directive(&mut self, directive: SecLangDirective) -> Result<(), String> {
+        let SecLangDirective { place, name, arguments } = directive;
         let argument = |index: usize| arguments.get(index).map(String::as_str).unwrap_or_default();
         match name.as_str() {
             "secrule" if arguments.len() < 2 => return Err("a rule needs variables and an operator".to_owned()),
@@ -295,7 +295,7 @@ impl<'f> Compiler<'f> {
                         self.unsupported.push(UnsupportedRule { rule: 0, place: place.clone(), reason });
                         continue;
                     };
-                    let target = Target::read(target)?;
+                    let target = RuleTarget::read(target)?;
                     for rule in self.program.rules.iter_mut().filter(|rule| selector.covers(rule.id, &rule.tags)) {
                         rule.excluded.push(target.clone());
                     }
@@ -329,7 +329,7 @@ impl<'f> Compiler<'f> {
                 let id = value("id").ok_or("the rule has no id")?;
                 let id = id.parse().map_err(|_| format!("`{id}` is no id of a rule"))?;
                 let phase = phase(self.side, &actions)?;
-                let rule = Rule {
+                let rule = CompiledRule {
                     id,
                     tags: actions.iter().filter(|action| action.name == "tag").map(|tag| tag.value.clone()).collect(),
                     message: value("msg").unwrap_or_default().into(),
@@ -339,7 +339,7 @@ impl<'f> Compiler<'f> {
                     excluded: Vec::new(),
                     links: Vec::new(),
                 };
-                Open { rule: Ok(rule), id, place, phase, skip_after: value("skipafter").map(str::to_owned) }
+                OpenChain { rule: Ok(rule), id, place, phase, skip_after: value("skipafter").map(str::to_owned) }
             }
         };
         // Of the rules for requests those of the configuration count for answers too: they look at nothing else.
@@ -377,18 +377,18 @@ impl<'f> Compiler<'f> {
     }
 
     /// What the last of its actions that decide says. `block` means what the defaults say.
-    fn verdict(&self, phase: Option<usize>, actions: &[ActionText]) -> RuleVerdict {
+    fn verdict(&self, phase: Option<usize>, actions: &[ActionText]) -> RuleDecision {
         let verdict = actions.iter().rev().find_map(|action| match action.name.as_str() {
-            "deny" | "drop" | "redirect" => Some(RuleVerdict::Deny),
-            "pass" => Some(RuleVerdict::None),
-            "allow" => Some(RuleVerdict::Allow),
+            "deny" | "drop" | "redirect" => Some(RuleDecision::Deny),
+            "pass" => Some(RuleDecision::None),
+            "allow" => Some(RuleDecision::Allow),
             _ => None,
         });
         let denies = phase.and_then(|phase| self.denies.get(phase)).is_some_and(|denies| *denies);
-        verdict.unwrap_or(if denies { RuleVerdict::Deny } else { RuleVerdict::None })
+        verdict.unwrap_or(if denies { RuleDecision::Deny } else { RuleDecision::None })
     }
 
-    fn link(&mut self, condition: Option<(&str, &str)>, actions: &[ActionText]) -> Result<Link, String> {
+    fn link(&mut self, condition: Option<(&str, &str)>, actions: &[ActionText]) -> Result<RuleCondition, String> {
         let mut chain = ChainId::default();
         let mut done = Vec::new();
         for ActionText { name, value } in actions {
@@ -412,64 +412,69 @@ impl<'f> Compiler<'f> {
         }
         let has = |name: &str| actions.iter().any(|action| action.name == name);
         let (lookup, (operator, negated)) = match condition {
-            None => (Lookup::None, (Operator::Always, false)),
+            None => (ValueLookup::None, (RuleOperator::Always, false)),
             Some((variables, operator)) => {
                 let lookup = self.lookup(variables, Steps { chain, each: has("multimatch") })?;
                 let files = self.files;
                 let file = |name: &str| files.data(name);
                 let (slots, required) = (&mut self.program.slots, &mut self.required);
-                (lookup, Operator::read(operator, &mut Context { slots, required, file: &file })?)
+                (lookup, RuleOperator::read(operator, &mut OperatorInputs { slots, required, file: &file })?)
             }
         };
-        Ok(Link { lookup, operator, negated, captures: has("capture"), actions: done })
+        Ok(RuleCondition { lookup, operator, negated, captures: has("capture"), actions: done })
     }
 
-    fn lookup(&mut self, variables: &str, steps: Steps) -> Result<Lookup, String> {
+    fn lookup(&mut self, variables: &str, steps: Steps) -> Result<ValueLookup, String> {
         let (mut targets, mut excluded) = (Vec::new(), Vec::new());
         for variable in seclang::variables(variables) {
             match variable.strip_prefix('!') {
-                Some(variable) => excluded.push((variable, Target::read(variable)?)),
-                None => targets.push((variable, Target::read(variable)?)),
+                Some(variable) => excluded.push((variable, RuleTarget::read(variable)?)),
+                None => targets.push((variable, RuleTarget::read(variable)?)),
             }
         }
         if let ([(_, target)], []) = (targets.as_slice(), excluded.as_slice())
             && let Some(slot) = slot_of(target, &mut self.program.slots)
         {
-            return Ok(if target.counts { Lookup::SlotCount(slot) } else { Lookup::Slot(slot, steps.chain) });
+            return Ok(if target.counts { ValueLookup::SlotCount(slot) } else { ValueLookup::Slot(slot, steps.chain) });
         }
         if targets.iter().any(|(_, target)| target.collection.changes()) {
-            let unnamed = |named: Vec<(&str, Target)>| named.into_iter().map(|(_, target)| target).collect();
-            return Ok(Lookup::Own(Selection { targets: unnamed(targets), excluded: unnamed(excluded) }, steps));
+            let unnamed = |named: Vec<(&str, RuleTarget)>| named.into_iter().map(|(_, target)| target).collect();
+            return Ok(ValueLookup::Own(
+                CompiledSelection { targets: unnamed(targets), excluded: unnamed(excluded) },
+                steps,
+            ));
         }
         let views = targets.into_iter().map(|(name, target)| {
             let excluded = excluded.iter().filter(|(_, excluded)| excluded.concerns(target.collection));
-            let (names, excluded): (Vec<&str>, Vec<Target>) = excluded.cloned().unzip();
+            let (names, excluded): (Vec<&str>, Vec<RuleTarget>) = excluded.cloned().unzip();
             let name = [&[name], names.as_slice()].concat().join("|!");
-            self.program.view(Source { name, target, excluded }, steps)
+            self.program.view(ValueSource { name, target, excluded }, steps)
         });
-        Ok(Lookup::Views(views.collect()))
+        Ok(ValueLookup::Views(views.collect()))
     }
 
     /// Reads `tx.score=+5`.
-    fn set_variable(&mut self, text: &str) -> Result<Action, String> {
+    fn set_variable(&mut self, text: &str) -> Result<RuleAction, String> {
         let slots = &mut self.program.slots;
         let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
         let (unset, name) = name.strip_prefix('!').map_or((false, name), |name| (true, name));
         let name = name.get(..3).filter(|start| start.eq_ignore_ascii_case("tx.")).and_then(|_| name.get(3..));
         let name = Template::read(name.ok_or_else(|| format!("only `tx` can be set, not `{text}`"))?, slots)?;
         let name = match name.pieces.as_slice() {
-            [crate::template::Piece::Text(text)] => VariableName::Slot(slots.of(&String::from_utf8_lossy(text))),
+            [crate::template::TemplatePiece::Text(text)] => {
+                VariableName::Slot(slots.of(&String::from_utf8_lossy(text)))
+            }
             _ => VariableName::Composed(name),
         };
         let change = match (unset, value.unwrap_or("1")) {
-            (true, _) => Change::Unset,
+            (true, _) => VariableChange::Unset,
             (_, value) => match (value.strip_prefix('+'), value.strip_prefix('-')) {
-                (Some(value), _) => Change::By(Template::read(value, slots)?, 1),
-                (_, Some(value)) => Change::By(Template::read(value, slots)?, -1),
-                _ => Change::To(Template::read(value, slots)?),
+                (Some(value), _) => VariableChange::By(Template::read(value, slots)?, 1),
+                (_, Some(value)) => VariableChange::By(Template::read(value, slots)?, -1),
+                _ => VariableChange::To(Template::read(value, slots)?),
             },
         };
-        Ok(Action::Set { name, change })
+        Ok(RuleAction::Set { name, change })
     }
 }
 
@@ -505,30 +510,30 @@ fn phase(side: Side, actions: &[ActionText]) -> Result<Option<usize>, String> {
 }
 
 /// Reads `ruleRemoveById=1`. None for what concerns other parts of ModSecurity.
-fn control(text: &str) -> Result<Option<Action>, String> {
+fn control(text: &str) -> Result<Option<RuleAction>, String> {
     let (name, value) = text.split_once('=').unwrap_or((text, ""));
     let targets = || {
         let (selector, target) = value.split_once(';').ok_or_else(|| format!("`{text}` names no variable"))?;
-        Ok::<_, String>((selector, Target::read(target)?))
+        Ok::<_, String>((selector, RuleTarget::read(target)?))
     };
     Ok(Some(match name.to_ascii_lowercase().as_str() {
-        "ruleremovebyid" => Action::Remove(Selector::ids(value)?),
-        "ruleremovebytag" => Action::Remove(Selector::tag(value)),
+        "ruleremovebyid" => RuleAction::Remove(Selector::ids(value)?),
+        "ruleremovebytag" => RuleAction::Remove(Selector::tag(value)),
         "ruleremovetargetbyid" => {
             let (ids, target) = targets()?;
-            Action::Exclude(RuleExclusion::of(Selector::ids(ids)?, target))
+            RuleAction::Exclude(RuleExclusion::of(Selector::ids(ids)?, target))
         }
         "ruleremovetargetbytag" => {
             let (tag, target) = targets()?;
-            Action::Exclude(RuleExclusion::of(Selector::tag(tag), target))
+            RuleAction::Exclude(RuleExclusion::of(Selector::tag(tag), target))
         }
         "requestbodyprocessor" => {
             let processor = BodyProcessor::named(value);
-            Action::Processor(processor.ok_or_else(|| format!("bodies cannot be read as `{value}`"))?)
+            RuleAction::Processor(processor.ok_or_else(|| format!("bodies cannot be read as `{value}`"))?)
         }
-        "forcerequestbodyvariable" => Action::ForceBody,
-        "ruleengine" if value.eq_ignore_ascii_case("detectiononly") => Action::Report,
-        "ruleengine" if value.eq_ignore_ascii_case("off") => Action::Remove(Selector::All),
+        "forcerequestbodyvariable" => RuleAction::ForceBody,
+        "ruleengine" if value.eq_ignore_ascii_case("detectiononly") => RuleAction::Report,
+        "ruleengine" if value.eq_ignore_ascii_case("off") => RuleAction::Remove(Selector::All),
         "auditengine" | "auditlogparts" | "ruleengine" => return Ok(None),
         _ => return Err(format!("the control `{name}` is not supported")),
     }))

@@ -1,16 +1,19 @@
 //! Runs the rules over one request or answer, in their order.
 
 use crate::{
-    FirewallMode, FirewallProfile, RuleHit, SearchBudget, SearchOutcome, SearchVerdict, SearchedRequest,
+    FirewallMode, FirewallProfile, RuleHit, SearchBudget, SearchOutcome, SearchResult, SearchedRequest,
     SearchedResponse,
-    compile::{Action, Change, Link, Lookup, PHASES, Program, Rule, RuleVerdict, Source, Steps, VariableName, View},
+    compile::{
+        CompiledRule, PHASES, Program, RuleAction, RuleCondition, RuleDecision, Steps, TransformedSource, ValueLookup,
+        ValueSource, VariableChange, VariableName,
+    },
     exclusion::{RuleExclusion, Selector},
-    operator::{self, Operator},
+    operator::{self, RuleOperator},
     request::{BodyProcessor, Variables},
-    template::{Piece, Template},
+    template::{Template, TemplatePiece},
     texts::{Candidates, ChainId, TextId, Texts},
     transform::Classes,
-    variable::{Collection, Item, Target},
+    variable::{Collection, Item, RuleTarget},
 };
 use std::{borrow::Cow, net::IpAddr, ops::Range};
 
@@ -25,14 +28,14 @@ const VALUE_COST: u64 = 8;
 
 /// The value of a variable of the rules.
 #[derive(Clone, Copy)]
-enum Value {
+enum VariableValue {
     Number(i64),
     Text(TextId),
 }
 
 /// The values of a source, or of a view of it.
 #[derive(Clone, Copy, Default)]
-struct Seen {
+struct SourceValues {
     /// Where they begin and end among the items.
     items: (usize, usize),
     candidates: Candidates,
@@ -48,12 +51,12 @@ struct Evaluation<'a, 'b> {
     budget: &'b SearchBudget<'b>,
     texts: Texts<'a>,
     variables: Variables,
-    slots: Vec<Option<Value>>,
-    made: Vec<(Vec<u8>, Value)>,
+    slots: Vec<Option<VariableValue>>,
+    made: Vec<(Vec<u8>, VariableValue)>,
     /// What views and sources of this phase have, one after the other.
     items: Vec<Item>,
-    sources: Vec<Option<Seen>>,
-    views: Vec<Option<Seen>>,
+    sources: Vec<Option<SourceValues>>,
+    views: Vec<Option<SourceValues>>,
     /// What the conditions of this rule matched, as the rules see it.
     matched: Vec<Item>,
     removed: Vec<Selector>,
@@ -65,7 +68,7 @@ struct Evaluation<'a, 'b> {
 }
 
 /// How a phase ended.
-enum End {
+enum PhaseResult {
     Done,
     Allowed,
     OverBudget,
@@ -78,7 +81,7 @@ pub(crate) fn inspect<'a>(
     profile: &'a FirewallProfile,
     request: &SearchedRequest<'a>,
     budget: &SearchBudget<'_>,
-) -> SearchVerdict {
+) -> SearchResult {
     let mut texts = Texts::new(&program.chains, &program.prefilter);
     let variables = Variables::new(request, &mut texts);
     let mut evaluation = Evaluation::new(program, profile, &profile.removed, budget, texts, variables);
@@ -92,7 +95,7 @@ pub(crate) fn inspect_response<'a>(
     profile: &'a FirewallProfile,
     response: &SearchedResponse<'a>,
     budget: &SearchBudget<'_>,
-) -> SearchVerdict {
+) -> SearchResult {
     let mut texts = Texts::new(&program.chains, &program.prefilter);
     let variables = Variables::of_response(response, &mut texts);
     let mut evaluation = Evaluation::new(program, profile, &profile.removed_responses, budget, texts, variables);
@@ -130,19 +133,19 @@ impl<'a, 'b> Evaluation<'a, 'b> {
             hits: Vec::new(),
         };
         if let Some(slot) = program.slots.find(crate::PARANOIA_VARIABLE) {
-            evaluation.set(slot, Some(Value::Number(profile.paranoia.into())));
+            evaluation.set(slot, Some(VariableValue::Number(profile.paranoia.into())));
         }
         evaluation
     }
 
     /// `scores` are the variables that the sum may stand in.
-    fn verdict(self, outcome: SearchOutcome, scores: [&str; 2]) -> SearchVerdict {
+    fn verdict(self, outcome: SearchOutcome, scores: [&str; 2]) -> SearchResult {
         let score = scores.into_iter().filter_map(|name| {
             let value = self.slots.get(self.program.slots.find(name)?).copied().flatten()?;
             Some(self.number(value))
         });
         let score = u32::try_from(score.max().unwrap_or(0)).unwrap_or(0);
-        SearchVerdict { outcome, reports: self.reports, score, hits: self.hits, cost: self.texts.cost }
+        SearchResult { outcome, reports: self.reports, score, hits: self.hits, cost: self.texts.cost }
     }
 
     fn run(&mut self, request: &SearchedRequest<'a>) -> SearchOutcome {
@@ -173,16 +176,16 @@ impl<'a, 'b> Evaluation<'a, 'b> {
             self.sources.fill(None);
             self.views.fill(None);
             match self.phase(phase, &mut denied) {
-                End::Done => {}
-                End::Allowed => break,
-                End::Denied => return SearchOutcome::Denied,
-                End::OverBudget => return SearchOutcome::OverBudget,
+                PhaseResult::Done => {}
+                PhaseResult::Allowed => break,
+                PhaseResult::Denied => return SearchOutcome::Denied,
+                PhaseResult::OverBudget => return SearchOutcome::OverBudget,
             }
         }
         if denied { SearchOutcome::Denied } else { SearchOutcome::Passed }
     }
 
-    fn phase(&mut self, phase: usize, denied: &mut bool) -> End {
+    fn phase(&mut self, phase: usize, denied: &mut bool) -> PhaseResult {
         let program = self.program;
         let rules = program.phases.get(phase).map(Vec::as_slice).unwrap_or_default();
         let mut at = 0;
@@ -192,7 +195,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
             let Some(rule) = program.rules.get(number) else { continue };
             self.texts.cost += RULE_COST;
             if self.is_over() {
-                return End::OverBudget;
+                return PhaseResult::OverBudget;
             }
             if rule.links.is_empty()
                 || self.removed_rules.get(number).copied().unwrap_or(false)
@@ -205,25 +208,25 @@ impl<'a, 'b> Evaluation<'a, 'b> {
                 at = next;
             }
             match rule.verdict {
-                RuleVerdict::None => {}
-                RuleVerdict::Allow => return End::Allowed,
-                RuleVerdict::Deny if self.reports => *denied = true,
-                RuleVerdict::Deny => return End::Denied,
+                RuleDecision::None => {}
+                RuleDecision::Allow => return PhaseResult::Allowed,
+                RuleDecision::Deny if self.reports => *denied = true,
+                RuleDecision::Deny => return PhaseResult::Denied,
             }
         }
-        End::Done
+        PhaseResult::Done
     }
 
     fn is_over(&self) -> bool {
         self.texts.cost > self.budget.cost_max || (self.budget.is_over)()
     }
 
-    fn is_removed(&self, rule: &Rule) -> bool {
+    fn is_removed(&self, rule: &CompiledRule) -> bool {
         self.removed.iter().any(|selector| selector.covers(rule.id, &rule.tags))
     }
 
     /// Whether all conditions of a rule hold.
-    fn matches(&mut self, rule: &'a Rule) -> bool {
+    fn matches(&mut self, rule: &'a CompiledRule) -> bool {
         self.matched.clear();
         for link in &rule.links {
             if !self.holds(rule, link) {
@@ -237,21 +240,21 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         true
     }
 
-    fn holds(&mut self, rule: &'a Rule, link: &'a Link) -> bool {
+    fn holds(&mut self, rule: &'a CompiledRule, link: &'a RuleCondition) -> bool {
         match &link.lookup {
-            Lookup::None => {
+            ValueLookup::None => {
                 self.act(link);
                 true
             }
-            Lookup::Slot(slot, chain) => {
+            ValueLookup::Slot(slot, chain) => {
                 let Some(value) = self.slots.get(*slot).copied().flatten() else { return false };
                 self.variable_holds(rule, link, value, *chain)
             }
-            Lookup::SlotCount(slot) => {
+            ValueLookup::SlotCount(slot) => {
                 let is_set = self.slots.get(*slot).is_some_and(Option::is_some);
-                self.variable_holds(rule, link, Value::Number(is_set.into()), ChainId::default())
+                self.variable_holds(rule, link, VariableValue::Number(is_set.into()), ChainId::default())
             }
-            Lookup::Own(selection, steps) => {
+            ValueLookup::Own(selection, steps) => {
                 let start = self.items.len();
                 selection.targets.iter().for_each(|target| self.look_up(target, &selection.excluded));
                 let end = self.items.len();
@@ -260,7 +263,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
                 self.items.truncate(start);
                 any
             }
-            Lookup::Views(views) => {
+            ValueLookup::Views(views) => {
                 let pattern = link.operator.number().filter(|_| !link.negated);
                 let mut any = false;
                 for view in views {
@@ -275,9 +278,15 @@ impl<'a, 'b> Evaluation<'a, 'b> {
     }
 
     /// Whether a variable of the rules is what a condition asks for.
-    fn variable_holds(&mut self, rule: &'a Rule, link: &'a Link, value: Value, chain: ChainId) -> bool {
+    fn variable_holds(
+        &mut self,
+        rule: &'a CompiledRule,
+        link: &'a RuleCondition,
+        value: VariableValue,
+        chain: ChainId,
+    ) -> bool {
         // Most rules of this kind only ask for the paranoia level.
-        if let (Value::Number(number), Operator::Number { relation, with }) = (value, &link.operator)
+        if let (VariableValue::Number(number), RuleOperator::Number { relation, with }) = (value, &link.operator)
             && chain == ChainId::default()
         {
             let holds = relation.holds(number, self.template_number(with)) != link.negated;
@@ -292,7 +301,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
     }
 
     /// Checks values one by one. All of them: each may set variables.
-    fn check_all(&mut self, rule: &'a Rule, link: &'a Link, (start, end): (usize, usize)) -> bool {
+    fn check_all(&mut self, rule: &'a CompiledRule, link: &'a RuleCondition, (start, end): (usize, usize)) -> bool {
         let mut any = false;
         for at in start..end {
             let Some(item) = self.items.get(at).copied() else { break };
@@ -305,22 +314,24 @@ impl<'a, 'b> Evaluation<'a, 'b> {
     }
 
     /// The values of a view, computed when the first rule asks.
-    fn view(&mut self, number: usize) -> Seen {
+    fn view(&mut self, number: usize) -> SourceValues {
         if let Some(Some(seen)) = self.views.get(number) {
             return *seen;
         }
         let program = self.program;
-        let Some(View { source, steps }) = program.views.get(number).copied() else { return Seen::default() };
+        let Some(TransformedSource { source, steps }) = program.views.get(number).copied() else {
+            return SourceValues::default();
+        };
         let selected = match (self.sources.get(source), program.sources.get(source)) {
             (Some(Some(selected)), _) => *selected,
-            (_, Some(Source { target, excluded, .. })) => {
+            (_, Some(ValueSource { target, excluded, .. })) => {
                 let start = self.items.len();
                 self.look_up(target, excluded);
                 let selected = self.seen(start);
                 self.sources.get_mut(source).into_iter().for_each(|known| *known = Some(selected));
                 selected
             }
-            _ => return Seen::default(),
+            _ => return SourceValues::default(),
         };
         // Most values have nothing that most transformations change.
         let seen = if program.chains.keeps(steps.chain, selected.classes) {
@@ -335,15 +346,15 @@ impl<'a, 'b> Evaluation<'a, 'b> {
     }
 
     /// What is known of the last items together: which patterns may match any of them.
-    fn seen(&mut self, start: usize) -> Seen {
+    fn seen(&mut self, start: usize) -> SourceValues {
         let items = self.items.get(start..).unwrap_or_default();
         let values = items.iter().map(|item| item.value);
         let classes = values.clone().fold(0, |classes, value| classes | self.texts.classes(value));
-        Seen { items: (start, self.items.len()), candidates: self.texts.common_candidates(values), classes }
+        SourceValues { items: (start, self.items.len()), candidates: self.texts.common_candidates(values), classes }
     }
 
     /// Adds the values that a target means to the items.
-    fn look_up(&mut self, target: &'a Target, excluded: &'a [Target]) {
+    fn look_up(&mut self, target: &'a RuleTarget, excluded: &'a [RuleTarget]) {
         let start = self.items.len();
         match target.collection {
             Collection::Tx => self.made_items(target),
@@ -403,7 +414,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
     }
 
     /// Adds variables that rules have set, by name or pattern.
-    fn made_items(&mut self, target: &Target) {
+    fn made_items(&mut self, target: &RuleTarget) {
         let program = self.program;
         for slot in &target.slots {
             let Some(value) = self.slots.get(*slot).copied().flatten() else { continue };
@@ -416,14 +427,14 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         }
     }
 
-    fn made_item(&mut self, name: Cow<'a, [u8]>, value: Value) {
+    fn made_item(&mut self, name: Cow<'a, [u8]>, value: VariableValue) {
         let name = Some(self.texts.add(name));
         let value = self.text(value);
         self.items.push(Item { collection: Collection::Tx, name, value });
     }
 
     /// Whether a value is what a condition asks for; if so, does what the condition says.
-    fn check(&mut self, rule: &'a Rule, link: &'a Link, item: Item) -> bool {
+    fn check(&mut self, rule: &'a CompiledRule, link: &'a RuleCondition, item: Item) -> bool {
         let answer = self.ask(link, item.value);
         if answer == link.negated || self.is_excluded(rule, item) {
             return false;
@@ -433,13 +444,13 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         true
     }
 
-    fn is_excluded(&self, rule: &Rule, item: Item) -> bool {
+    fn is_excluded(&self, rule: &CompiledRule, item: Item) -> bool {
         let mut exclusions = self.profile.exclusions.iter().chain(self.excluded.iter().copied());
         rule.excluded.iter().any(|target| target.covers(item, &self.texts))
             || exclusions.any(|exclusion| exclusion.covers(rule.id, &rule.tags, item, &self.texts))
     }
 
-    fn ask(&mut self, link: &'a Link, value: TextId) -> bool {
+    fn ask(&mut self, link: &'a RuleCondition, value: TextId) -> bool {
         if let Some(pattern) = link.operator.number()
             && !self.texts.may_match_text(value, pattern)
         {
@@ -448,7 +459,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         let length = self.texts.bytes(value).len() as u64;
         self.texts.cost += VALUE_COST;
         match &link.operator {
-            Operator::Pattern { regex, .. } => {
+            RuleOperator::Pattern { regex, .. } => {
                 self.texts.cost += 2 * length;
                 let text = self.texts.bytes(value);
                 // That it matches is found out sooner than where, and most do not.
@@ -458,73 +469,73 @@ impl<'a, 'b> Evaluation<'a, 'b> {
                 let captures: Vec<Option<Vec<u8>>> =
                     captures.iter().take(10).map(|group| group.map(|group| group.as_bytes().to_vec())).collect();
                 for (slot, capture) in captures.into_iter().chain(std::iter::repeat(None)).take(10).enumerate() {
-                    let capture = capture.map(|capture| Value::Text(self.texts.add(capture)));
+                    let capture = capture.map(|capture| VariableValue::Text(self.texts.add(capture)));
                     self.set(slot, capture);
                 }
                 true
             }
-            Operator::Phrases { automaton, .. } => {
+            RuleOperator::Phrases { automaton, .. } => {
                 self.texts.cost += length;
                 let text = self.texts.bytes(value);
                 let Some(found) = automaton.find(text) else { return false };
                 if link.captures {
                     let found = text.get(found.range()).unwrap_or_default().to_vec();
                     let found = self.texts.add(found);
-                    self.set(0, Some(Value::Text(found)));
+                    self.set(0, Some(VariableValue::Text(found)));
                 }
                 true
             }
-            Operator::Text { relation, with } => {
+            RuleOperator::Text { relation, with } => {
                 self.texts.cost += length;
                 relation.holds(self.texts.bytes(value), &self.template(with))
             }
-            Operator::Number { relation, with } => {
+            RuleOperator::Number { relation, with } => {
                 relation.holds(number_of(self.texts.bytes(value)), self.template_number(with))
             }
-            Operator::Bytes(refused) => {
+            RuleOperator::Bytes(refused) => {
                 self.texts.cost += length;
                 let is_refused = |byte: &u8| refused.get(usize::from(*byte)).copied().unwrap_or(true);
                 self.texts.bytes(value).iter().any(is_refused)
             }
-            Operator::UrlEncoding => operator::has_invalid_url_encoding(self.texts.bytes(value)),
-            Operator::Utf8 => std::str::from_utf8(self.texts.bytes(value)).is_err(),
-            Operator::Address(networks) => {
+            RuleOperator::UrlEncoding => operator::has_invalid_url_encoding(self.texts.bytes(value)),
+            RuleOperator::Utf8 => std::str::from_utf8(self.texts.bytes(value)).is_err(),
+            RuleOperator::Address(networks) => {
                 let address =
                     std::str::from_utf8(self.texts.bytes(value)).ok().and_then(|text| text.parse::<IpAddr>().ok());
                 address.is_some_and(|address| networks.iter().any(|network| network.contains(&address)))
             }
-            Operator::Sql => {
+            RuleOperator::Sql => {
                 self.texts.cost += operator::sql_cost(self.texts.bytes(value));
                 let classes = self.texts.classes(value);
                 operator::is_sql(self.texts.bytes(value), classes)
             }
-            Operator::Script => {
+            RuleOperator::Script => {
                 self.texts.cost += 8 * length;
                 let classes = self.texts.classes(value);
                 operator::is_script(self.texts.bytes(value), classes)
             }
-            Operator::Always => true,
-            Operator::Never => false,
+            RuleOperator::Always => true,
+            RuleOperator::Never => false,
         }
     }
 
-    fn act(&mut self, link: &'a Link) {
+    fn act(&mut self, link: &'a RuleCondition) {
         for action in &link.actions {
             match action {
-                Action::Set { name, change } => self.change(name, change),
-                Action::Remove(selector) => self.removed.push(selector.clone()),
-                Action::Exclude(exclusion) => self.excluded.push(exclusion),
-                Action::Processor(processor) => {
+                RuleAction::Set { name, change } => self.change(name, change),
+                RuleAction::Remove(selector) => self.removed.push(selector.clone()),
+                RuleAction::Exclude(exclusion) => self.excluded.push(exclusion),
+                RuleAction::Processor(processor) => {
                     self.processor = Some(*processor);
                     self.variables.set_processor(self.processor, &mut self.texts);
                 }
-                Action::ForceBody => self.forces_body = true,
-                Action::Report => self.reports = true,
+                RuleAction::ForceBody => self.forces_body = true,
+                RuleAction::Report => self.reports = true,
             }
         }
     }
 
-    fn change(&mut self, name: &'a VariableName, change: &'a Change) {
+    fn change(&mut self, name: &'a VariableName, change: &'a VariableChange) {
         let composed;
         let slot = match name {
             VariableName::Slot(slot) => Some(*slot),
@@ -538,15 +549,15 @@ impl<'a, 'b> Evaluation<'a, 'b> {
             _ => Vec::new(),
         };
         let value = match change {
-            Change::Unset => None,
-            Change::To(template) => Some(self.template_value(template)),
-            Change::By(template, sign) => {
+            VariableChange::Unset => None,
+            VariableChange::To(template) => Some(self.template_value(template)),
+            VariableChange::By(template, sign) => {
                 let before = match slot {
                     Some(slot) => self.slots.get(slot).copied().flatten(),
                     None => self.made.iter().find(|(name, _)| *name == made_name).map(|(_, value)| *value),
                 };
                 let before = before.map_or(0, |value| self.number(value));
-                Some(Value::Number(before.saturating_add(sign * self.template_number(template))))
+                Some(VariableValue::Number(before.saturating_add(sign * self.template_number(template))))
             }
         };
         match (slot, value) {
@@ -562,42 +573,44 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         self.texts.cost += VALUE_COST + self.made.len() as u64;
     }
 
-    fn set(&mut self, slot: usize, value: Option<Value>) {
+    fn set(&mut self, slot: usize, value: Option<VariableValue>) {
         if let Some(variable) = self.slots.get_mut(slot) {
             *variable = value;
         }
     }
 
-    fn text(&mut self, value: Value) -> TextId {
+    fn text(&mut self, value: VariableValue) -> TextId {
         match value {
-            Value::Text(text) => text,
-            Value::Number(number) => self.texts.add(number.to_string().into_bytes()),
+            VariableValue::Text(text) => text,
+            VariableValue::Number(number) => self.texts.add(number.to_string().into_bytes()),
         }
     }
 
-    fn number(&self, value: Value) -> i64 {
+    fn number(&self, value: VariableValue) -> i64 {
         match value {
-            Value::Number(number) => number,
-            Value::Text(text) => number_of(self.texts.bytes(text)),
+            VariableValue::Number(number) => number,
+            VariableValue::Text(text) => number_of(self.texts.bytes(text)),
         }
     }
 
     fn template_number(&self, template: &Template) -> i64 {
         match (template.number, template.pieces.as_slice()) {
             (Some(number), _) => number,
-            (_, [Piece::Slot(slot)]) => self.slots.get(*slot).copied().flatten().map_or(0, |value| self.number(value)),
+            (_, [TemplatePiece::Slot(slot)]) => {
+                self.slots.get(*slot).copied().flatten().map_or(0, |value| self.number(value))
+            }
             _ => number_of(&self.template(template)),
         }
     }
 
-    fn template_value(&mut self, template: &'a Template) -> Value {
+    fn template_value(&mut self, template: &'a Template) -> VariableValue {
         match (template.number, template.pieces.as_slice()) {
-            (Some(number), _) => Value::Number(number),
-            (_, [Piece::Slot(slot)]) if let Some(value) = self.slots.get(*slot).copied().flatten() => value,
-            (_, [Piece::Text(text)]) => Value::Text(self.texts.add(text.as_slice())),
+            (Some(number), _) => VariableValue::Number(number),
+            (_, [TemplatePiece::Slot(slot)]) if let Some(value) = self.slots.get(*slot).copied().flatten() => value,
+            (_, [TemplatePiece::Text(text)]) => VariableValue::Text(self.texts.add(text.as_slice())),
             _ => {
                 let text = self.template(template).into_owned();
-                Value::Text(self.texts.add(text))
+                VariableValue::Text(self.texts.add(text))
             }
         }
     }
@@ -612,15 +625,15 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         text.into()
     }
 
-    fn piece<'t>(&'t self, piece: &'t Piece) -> Cow<'t, [u8]> {
+    fn piece<'t>(&'t self, piece: &'t TemplatePiece) -> Cow<'t, [u8]> {
         match piece {
-            Piece::Text(text) => text.into(),
-            Piece::Slot(slot) => match self.slots.get(*slot).copied().flatten() {
-                Some(Value::Text(text)) => self.texts.bytes(text).into(),
-                Some(Value::Number(number)) => Cow::Owned(number.to_string().into_bytes()),
+            TemplatePiece::Text(text) => text.into(),
+            TemplatePiece::Slot(slot) => match self.slots.get(*slot).copied().flatten() {
+                Some(VariableValue::Text(text)) => self.texts.bytes(text).into(),
+                Some(VariableValue::Number(number)) => Cow::Owned(number.to_string().into_bytes()),
                 None => Cow::Borrowed(&[]),
             },
-            Piece::Variable(target) => match target.collection {
+            TemplatePiece::Variable(target) => match target.collection {
                 Collection::MatchedVar => {
                     self.matched.last().map(|item| self.texts.bytes(item.value)).unwrap_or_default().into()
                 }

@@ -2,7 +2,7 @@
 
 use crate::{
     texts::Texts,
-    variable::{Item, Target},
+    variable::{Item, RuleTarget},
 };
 
 /// Some rules.
@@ -46,7 +46,7 @@ impl Selector {
 pub struct RuleExclusion {
     pub(crate) rules: Vec<Selector>,
     /// None for all values.
-    pub(crate) targets: Vec<Target>,
+    pub(crate) targets: Vec<RuleTarget>,
 }
 
 impl RuleExclusion {
@@ -62,7 +62,7 @@ impl RuleExclusion {
     ) -> Result<Self, String> {
         let mut rules: Vec<Selector> = ids.into_iter().map(Selector::ids).collect::<Result<_, _>>()?;
         rules.extend(tags.into_iter().map(Selector::tag));
-        let targets: Vec<Target> = targets.into_iter().map(Target::read).collect::<Result<_, _>>()?;
+        let targets: Vec<RuleTarget> = targets.into_iter().map(RuleTarget::read).collect::<Result<_, _>>()?;
         if targets.iter().any(|target| target.counts || target.collection.changes()) {
             return Err("only values of requests can be left out".to_owned());
         }
@@ -75,7 +75,7 @@ impl RuleExclusion {
         Ok(Self { rules, targets })
     }
 
-    pub(crate) fn of(rules: Selector, target: Target) -> Self {
+    pub(crate) fn of(rules: Selector, target: RuleTarget) -> Self {
         Self { rules: vec![rules], targets: vec![target] }
     }
 

@@ -156,7 +156,7 @@ impl FirewallRules {
         profile: &'a FirewallProfile,
         request: &SearchedRequest<'a>,
         budget: &SearchBudget<'_>,
-    ) -> SearchVerdict {
+    ) -> SearchResult {
         evaluate::inspect(&self.program, profile, request, budget)
     }
 
@@ -166,7 +166,7 @@ impl FirewallRules {
         profile: &'a FirewallProfile,
         response: &SearchedResponse<'a>,
         budget: &SearchBudget<'_>,
-    ) -> SearchVerdict {
+    ) -> SearchResult {
         evaluate::inspect_response(&self.responses, profile, response, budget)
     }
 }
@@ -198,7 +198,7 @@ impl FirewallProfile {
         let (whole, partly): (Vec<RuleExclusion>, Vec<_>) =
             exclusions.iter().cloned().partition(|one| one.targets.is_empty());
         let is_removed =
-            |rule: &compile::Rule| whole.iter().any(|exclusion| exclusion.covers_rule(rule.id, &rule.tags));
+            |rule: &compile::CompiledRule| whole.iter().any(|exclusion| exclusion.covers_rule(rule.id, &rule.tags));
         let removed = |program: &Program| program.rules.iter().map(is_removed).collect();
         let (removed, removed_responses) = (removed(&rules.program), removed(&rules.responses));
         Self { paranoia: paranoia.clamp(1, PARANOIA_MAX), mode, exclusions: partly, removed, removed_responses }
@@ -235,7 +235,7 @@ pub struct SearchedResponse<'a> {
 
 /// What a request may take.
 pub struct SearchBudget<'b> {
-    /// In the unit of [`SearchVerdict::cost`].
+    /// In the unit of [`SearchResult::cost`].
     pub cost_max: u64,
     /// Asked before each rule: whether the time is over.
     pub is_over: &'b dyn Fn() -> bool,
@@ -254,7 +254,7 @@ pub enum SearchOutcome {
 
 /// What was found in a request.
 #[derive(Debug)]
-pub struct SearchVerdict {
+pub struct SearchResult {
     /// Whether it may pass.
     pub outcome: SearchOutcome,
     /// Whether a rule or the route says that it is only told.

@@ -15,7 +15,7 @@ const REQUIRED_MAX: usize = 3_000;
 type Strings = BTreeSet<Vec<u8>>;
 
 /// What is known of a part of a pattern. All strings are in lower case.
-struct Part {
+struct PatternPart {
     /// All that it matches, if that is little.
     exact: Option<Strings>,
     /// Each match contains one of these.
@@ -27,7 +27,7 @@ pub(crate) fn required(pattern: &Hir) -> Option<Vec<Vec<u8>>> {
     part(pattern).best().map(|strings| strings.into_iter().collect())
 }
 
-impl Part {
+impl PatternPart {
     const UNKNOWN: Self = Self { exact: None, required: None };
 
     fn exactly(strings: Strings) -> Self {
@@ -57,10 +57,10 @@ fn best_of(one: Option<Strings>, other: Option<Strings>) -> Option<Strings> {
     }
 }
 
-fn part(pattern: &Hir) -> Part {
+fn part(pattern: &Hir) -> PatternPart {
     match pattern.kind() {
-        HirKind::Empty | HirKind::Look(_) => Part::exactly(Strings::from([Vec::new()])),
-        HirKind::Literal(literal) => Part::exactly(Strings::from([literal.0.to_ascii_lowercase()])),
+        HirKind::Empty | HirKind::Look(_) => PatternPart::exactly(Strings::from([Vec::new()])),
+        HirKind::Literal(literal) => PatternPart::exactly(Strings::from([literal.0.to_ascii_lowercase()])),
         HirKind::Class(class) => class_part(class),
         HirKind::Capture(capture) => part(&capture.sub),
         HirKind::Repetition(repetition) => {
@@ -68,11 +68,13 @@ fn part(pattern: &Hir) -> Part {
             match (repetition.min, repetition.max, sub.exact) {
                 (0, Some(1), Some(mut exact)) => {
                     exact.insert(Vec::new());
-                    Part::exactly(exact)
+                    PatternPart::exactly(exact)
                 }
-                (0, ..) => Part::UNKNOWN,
-                (1, Some(1), exact) => Part { exact, required: sub.required },
-                (_, _, exact) => Part { exact: None, required: Part { exact, required: sub.required }.best() },
+                (0, ..) => PatternPart::UNKNOWN,
+                (1, Some(1), exact) => PatternPart { exact, required: sub.required },
+                (_, _, exact) => {
+                    PatternPart { exact: None, required: PatternPart { exact, required: sub.required }.best() }
+                }
             }
         }
         HirKind::Concat(parts) => concatenation(parts),
@@ -80,20 +82,20 @@ fn part(pattern: &Hir) -> Part {
     }
 }
 
-fn class_part(class: &Class) -> Part {
+fn class_part(class: &Class) -> PatternPart {
     let ranges: Vec<(u32, u32)> = match class {
         Class::Bytes(class) => class.iter().map(|range| (range.start().into(), range.end().into())).collect(),
         Class::Unicode(class) => class.iter().map(|range| (range.start().into(), range.end().into())).collect(),
     };
     if ranges.iter().any(|(_, end)| *end > 0xff) || ranges.iter().map(|(start, end)| end - start + 1).sum::<u32>() > 32
     {
-        return Part::UNKNOWN;
+        return PatternPart::UNKNOWN;
     }
     let bytes = ranges.iter().flat_map(|(start, end)| *start..=*end).filter_map(|byte| u8::try_from(byte).ok());
-    Part::exactly(bytes.map(|byte| vec![byte.to_ascii_lowercase()]).collect())
+    PatternPart::exactly(bytes.map(|byte| vec![byte.to_ascii_lowercase()]).collect())
 }
 
-fn concatenation(parts: &[Hir]) -> Part {
+fn concatenation(parts: &[Hir]) -> PatternPart {
     // What the parts since the last unknown one match together.
     let mut run = Strings::from([Vec::new()]);
     let mut required = None;
@@ -109,19 +111,19 @@ fn concatenation(parts: &[Hir]) -> Part {
             }
             exact => {
                 is_exact = false;
-                required = best_of(required, Part::exactly(std::mem::take(&mut run)).best());
+                required = best_of(required, PatternPart::exactly(std::mem::take(&mut run)).best());
                 required = best_of(required, next.required);
                 run = exact.unwrap_or_else(|| Strings::from([Vec::new()]));
             }
         }
     }
     if is_exact {
-        return Part::exactly(run);
+        return PatternPart::exactly(run);
     }
-    Part { exact: None, required: best_of(required, Part::exactly(run).best()) }
+    PatternPart { exact: None, required: best_of(required, PatternPart::exactly(run).best()) }
 }
 
-fn alternation(parts: &[Hir]) -> Part {
+fn alternation(parts: &[Hir]) -> PatternPart {
     let mut exact = Some(Strings::new());
     let mut required = Some(Strings::new());
     for next in parts {
@@ -136,7 +138,7 @@ fn alternation(parts: &[Hir]) -> Part {
         });
     }
     let within = |strings: &Strings| strings.len() <= REQUIRED_MAX;
-    Part { exact: exact.filter(within), required: required.filter(within) }
+    PatternPart { exact: exact.filter(within), required: required.filter(within) }
 }
 
 #[cfg(test)]

@@ -4,7 +4,7 @@
 use crate::{
     literals,
     portable::portable,
-    template::{Slots, Template},
+    template::{Template, VariableSlots},
     transform::{Classes, MARKUP, NOT_LETTER},
 };
 use aho_corasick::AhoCorasick;
@@ -19,7 +19,7 @@ const PATTERN_CACHE_BYTES_MAX: usize = 1024 * 1024;
 
 /// A question about a value.
 #[derive(Debug)]
-pub(crate) enum Operator {
+pub(crate) enum RuleOperator {
     /// `@rx`. Patterns and phrases have numbers, under which the prefilter knows them.
     Pattern {
         regex: Box<Regex>,
@@ -99,20 +99,20 @@ impl NumberRelation {
 }
 
 /// What operators are read with.
-pub(crate) struct Context<'c> {
-    pub(crate) slots: &'c mut Slots,
+pub(crate) struct OperatorInputs<'c> {
+    pub(crate) slots: &'c mut VariableSlots,
     /// What each pattern so far needs, by its number.
     pub(crate) required: &'c mut Vec<Option<Vec<Vec<u8>>>>,
     /// The text of a file beside the rules.
     pub(crate) file: &'c dyn Fn(&str) -> Option<&'c str>,
 }
 
-impl Operator {
+impl RuleOperator {
     /// Reads `!@rx pattern`. The flag says that it is negated.
     ///
     /// # Errors
     /// If it is not supported, or its argument is none.
-    pub(crate) fn read(text: &str, context: &mut Context<'_>) -> Result<(Self, bool), String> {
+    pub(crate) fn read(text: &str, context: &mut OperatorInputs<'_>) -> Result<(Self, bool), String> {
         let text = text.trim_start();
         let (negated, text) = text.strip_prefix('!').map_or((false, text), |text| (true, text.trim_start()));
         let (name, argument) = match text.strip_prefix('@') {
@@ -174,7 +174,7 @@ impl Operator {
     }
 }
 
-fn pattern(pattern: &str, context: &mut Context<'_>) -> Result<Operator, String> {
+fn pattern(pattern: &str, context: &mut OperatorInputs<'_>) -> Result<RuleOperator, String> {
     if pattern.contains("%{") {
         return Err("a pattern with a variable is not supported".to_owned());
     }
@@ -192,10 +192,13 @@ fn pattern(pattern: &str, context: &mut Context<'_>) -> Result<Operator, String>
     let regex = builder.build().map_err(|_| "the pattern is too large".to_owned())?;
     let number = context.required.len() as u32;
     context.required.push(literals::required(&parsed));
-    Ok(Operator::Pattern { regex: Box::new(regex), number })
+    Ok(RuleOperator::Pattern { regex: Box::new(regex), number })
 }
 
-fn phrases<'p>(phrases: impl Iterator<Item = &'p str>, context: &mut Context<'_>) -> Result<Operator, String> {
+fn phrases<'p>(
+    phrases: impl Iterator<Item = &'p str>,
+    context: &mut OperatorInputs<'_>,
+) -> Result<RuleOperator, String> {
     let phrases: Vec<Vec<u8>> = phrases.map(|phrase| phrase.to_ascii_lowercase().into_bytes()).collect();
     if phrases.is_empty() {
         return Err("there are no phrases".to_owned());
@@ -204,10 +207,10 @@ fn phrases<'p>(phrases: impl Iterator<Item = &'p str>, context: &mut Context<'_>
     let automaton = automaton.map_err(|_| "there are too many phrases".to_owned())?;
     let number = context.required.len() as u32;
     context.required.push(Some(phrases));
-    Ok(Operator::Phrases { automaton: Box::new(automaton), number })
+    Ok(RuleOperator::Phrases { automaton: Box::new(automaton), number })
 }
 
-fn networks(name: &str, argument: &str, context: &Context<'_>) -> Result<Vec<IpNet>, String> {
+fn networks(name: &str, argument: &str, context: &OperatorInputs<'_>) -> Result<Vec<IpNet>, String> {
     let text = match name {
         "ipmatch" => argument,
         _ => (context.file)(argument).ok_or_else(|| format!("there is no file `{argument}`"))?,

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 /// One directive.
 #[derive(Debug)]
-pub(crate) struct Directive {
+pub(crate) struct SecLangDirective {
     pub(crate) place: RulePlace,
     pub(crate) name: String,
     pub(crate) arguments: Vec<String>,
@@ -23,7 +23,7 @@ pub(crate) struct ActionText {
 ///
 /// # Errors
 /// If a line is no directive, or a quote does not end.
-pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Directive>, RulesError> {
+pub(crate) fn read(file: &str, text: &str) -> Result<Vec<SecLangDirective>, RulesError> {
     let file: Arc<str> = file.into();
     let mut directives = Vec::new();
     let mut lines = text.lines().enumerate();
@@ -45,7 +45,7 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Vec<Directive>, RulesError>
         if !name.get(..3).is_some_and(|start| start.eq_ignore_ascii_case("sec")) {
             return Err(place.error(format!("`{}` is no directive", name.chars().take(40).collect::<String>())));
         }
-        directives.push(Directive { place, name: name.to_ascii_lowercase(), arguments: words.collect() });
+        directives.push(SecLangDirective { place, name: name.to_ascii_lowercase(), arguments: words.collect() });
     }
     Ok(directives)
 }

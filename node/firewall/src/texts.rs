@@ -15,10 +15,10 @@ pub(crate) struct ChainId(u32);
 
 /// All sequences of transformations that rules ask for: each is a shorter one and one transformation more.
 #[derive(Debug)]
-pub(crate) struct Chains(Vec<Chain>);
+pub(crate) struct Chains(Vec<TransformationChain>);
 
 #[derive(Debug)]
-struct Chain {
+struct TransformationChain {
     before: ChainId,
     last: Transformation,
     /// A text without any of these bytes stays as it is.
@@ -27,7 +27,7 @@ struct Chain {
 
 impl Chains {
     pub(crate) fn new() -> Self {
-        Self(vec![Chain { before: ChainId(0), last: Transformation::Lowercase, touches: 0 }])
+        Self(vec![TransformationChain { before: ChainId(0), last: Transformation::Lowercase, touches: 0 }])
     }
 
     /// The sequence that goes on with `next` after `before`.
@@ -36,12 +36,12 @@ impl Chains {
         let index = known.map_or(self.0.len(), |index| index + 1);
         if known.is_none() {
             let touches = self.get(before).map_or(0, |chain| chain.touches) | next.touches();
-            self.0.push(Chain { before, last: next, touches });
+            self.0.push(TransformationChain { before, last: next, touches });
         }
         ChainId(index as u32)
     }
 
-    fn get(&self, id: ChainId) -> Option<&Chain> {
+    fn get(&self, id: ChainId) -> Option<&TransformationChain> {
         self.0.get(id.0 as usize)
     }
 
@@ -175,7 +175,7 @@ impl<'a> Texts<'a> {
     /// What transformations make of a text.
     pub(crate) fn transformed(&mut self, id: TextId, chain: ChainId) -> TextId {
         let chains = self.chains;
-        let Some(Chain { before, last, touches }) = chains.get(chain) else { return id };
+        let Some(TransformationChain { before, last, touches }) = chains.get(chain) else { return id };
         if self.classes(id) & touches == 0 {
             return id;
         }

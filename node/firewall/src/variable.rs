@@ -105,7 +105,7 @@ pub(crate) enum Selection {
 
 /// What a rule looks at.
 #[derive(Clone, Debug)]
-pub(crate) struct Target {
+pub(crate) struct RuleTarget {
     pub(crate) collection: Collection,
     pub(crate) selection: Selection,
     /// How many there are, not what they are.
@@ -114,7 +114,7 @@ pub(crate) struct Target {
     pub(crate) slots: Vec<usize>,
 }
 
-impl Target {
+impl RuleTarget {
     /// Reads `ARGS`, `&ARGS`, `ARGS:name` or `ARGS:/pattern/`.
     ///
     /// # Errors

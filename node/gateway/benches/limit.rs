@@ -56,7 +56,7 @@ fn main() {
 
 /// What reserving and settling costs beyond spending, in the ledger alone.
 async fn ledger(batches: u32) {
-    use allowances::{AllowanceCaps, Verdict, admit, reserve};
+    use allowances::{AllowanceCaps, TokenResult, admit, reserve};
     use machine::{Name, allowance::BucketId, limit::Rate, limit::Rule};
     let allowances = harness::allowances(7, AllowanceCaps::default());
     let name = Name::new("one").unwrap();
@@ -69,7 +69,7 @@ async fn ledger(batches: u32) {
     let mut held = allowances.wait_reserving(&all, std::time::Duration::from_secs(10)).await.unwrap();
     held.pop().unwrap().settle(0, now_us());
     let parts = [(slot, 3)];
-    let spending = quickest(batches, || assert!(matches!(admit(&parts, now_us()), Verdict::Admitted { .. })));
+    let spending = quickest(batches, || assert!(matches!(admit(&parts, now_us()), TokenResult::Admitted { .. })));
     let reserving = quickest(batches, || {
         for reservation in reserve(&parts, now_us()).unwrap() {
             reservation.settle(2, now_us());

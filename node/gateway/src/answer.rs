@@ -2,19 +2,19 @@
 //! fields of the gateway.
 
 use crate::{
-    caching::{self, CacheFetch, Settled},
+    caching::{self, CacheFetch, CacheOutcome},
     context::RequestContext,
     cors, cost,
     filter::{self, AnswerBody, AnswerFilters, FilteredBody},
     forward::{
-        Body, UpstreamResponse,
+        ResponseBody, UpstreamResponse,
         headers::{self, OwnFields},
     },
     grpc, judged, limit,
     memory::PooledBuffer,
     routed::RoutedRequest,
     suspension,
-    tunnel::{self, Agreed},
+    tunnel::{self, NegotiatedUpgrade},
     unread, validate,
 };
 use access::problem::{ProblemType, Rejection};
@@ -34,7 +34,7 @@ pub(crate) fn of_upstream(
     answered: Result<UpstreamResponse, Rejection>,
     fetch: Option<Box<CacheFetch>>,
     wants_websocket: bool,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let RoutedRequest { route, state, pool, .. } = *routed;
     let (guard, cache_target) = (routed.guard.take(), routed.cache_target.take());
     let connection = Arc::clone(&context.connection);
@@ -77,8 +77,8 @@ pub(crate) fn of_upstream(
     }
     if let Some(fetch) = fetch {
         answer = match fetch.settle(context, answer) {
-            Settled::Answer(answer) => return stored(context, route, answer),
-            Settled::Direct(answer) => answer,
+            CacheOutcome::Answer(answer) => return stored(context, route, answer),
+            CacheOutcome::Direct(answer) => answer,
         };
     }
     let filters = change_answer(context, route, &mut answer.response)?;
@@ -111,7 +111,7 @@ pub(crate) fn passed(
     context: &mut RequestContext,
     routed: &mut RoutedRequest<'_>,
     answer: &mut UpstreamResponse,
-) -> Response<Body> {
+) -> Response<ResponseBody> {
     let UpstreamResponse { response: upstream, fields, .. } = answer;
     context.guard = routed.guard.take();
     if let Some(call) = &mut context.call {
@@ -125,7 +125,7 @@ pub(crate) fn passed(
         worker.date.write(&*worker.shared.clock, context.answered_us, &mut lines);
     }
     let body = AnswerBody::Upstream(std::mem::take(upstream.body_mut()));
-    let mut response = Response::new(Body::answer(FilteredBody::new(body, AnswerFilters::default())));
+    let mut response = Response::new(ResponseBody::answer(FilteredBody::new(body, AnswerFilters::default())));
     response.body_mut().lines = Some(lines);
     *response.status_mut() = upstream.status();
     // The reason phrase, if it is not the usual one.
@@ -135,7 +135,11 @@ pub(crate) fn passed(
 
 /// The answer to a request that was refused, or whose forwarding failed.
 #[cold]
-pub(crate) fn of_rejection(context: &mut RequestContext, parts: &Parts, rejection: Rejection) -> Response<Body> {
+pub(crate) fn of_rejection(
+    context: &mut RequestContext,
+    parts: &Parts,
+    rejection: Rejection,
+) -> Response<ResponseBody> {
     suspension::count_refusal(context, &parts.headers, &rejection);
     context.problem = Some(rejection.problem);
     context.reason = rejection.reason;
@@ -143,7 +147,7 @@ pub(crate) fn of_rejection(context: &mut RequestContext, parts: &Parts, rejectio
     if context.is_grpc {
         grpc::refusal(rejection, context.request_id())
     } else {
-        rejection.response(context.request_id()).map(Body::text)
+        rejection.response(context.request_id()).map(ResponseBody::text)
     }
 }
 
@@ -171,13 +175,13 @@ pub(crate) fn stored(
     context: &RequestContext,
     route: &CompiledRoute,
     mut answer: Response<AnswerBody>,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let filters = change_answer(context, route, &mut answer)?;
-    Ok(answer.map(|body| Body::answer(FilteredBody::new(body, filters))))
+    Ok(answer.map(|body| ResponseBody::answer(FilteredBody::new(body, filters))))
 }
 
 /// The upstream has agreed to a WebSocket: the client hears so, and then the connection is theirs.
-fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Result<Response<Body>, Rejection> {
+fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Result<Response<ResponseBody>, Rejection> {
     let unavailable = |reason| Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason);
     let (head, body) = answer.response.into_parts();
     let (upstream, idle_timeout) = body.into_upgraded().ok_or(unavailable("upgrade-broke-off"))?;
@@ -190,12 +194,12 @@ fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Res
     if let Some(route) = context.route() {
         context.masks.cover_headers(route, response.headers_mut());
     }
-    context.agreed = Some(Agreed { upstream, idle_timeout });
-    Ok(response.map(|()| Body::text(Bytes::new())))
+    context.agreed = Some(NegotiatedUpgrade { upstream, idle_timeout });
+    Ok(response.map(|()| ResponseBody::text(Bytes::new())))
 }
 
 /// Adds the gateway's own fields, and hands the context to what carries the answer to its end.
-pub(crate) fn finish(mut context: Box<RequestContext>, response: &mut Response<Body>) {
+pub(crate) fn finish(mut context: Box<RequestContext>, response: &mut Response<ResponseBody>) {
     let shared = &context.connection.worker.shared;
     let node = shared.settings.names_node.then_some(&shared.node_header);
     let mut lines = response.body_mut().lines.take();

@@ -41,7 +41,7 @@ use cache::{
     CacheCondition, CacheKey, CacheKeys, CacheRules, CachedAnswer, CachedResponse, FetchedResponse, RequestDirectives,
     ResponseStore, TargetDigest, invalidated_by, remove_conditions,
 };
-use flights::{FetchProgress, Fetching, Flights, Turn, Waited};
+use flights::{FetchGuard, FetchProgress, FlightResult, FlightRole, Flights};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
 use http_body::Body as _;
 use machine::{Name, Registry};
@@ -119,7 +119,7 @@ impl CacheTarget {
 }
 
 /// What is to be done for a request.
-pub(crate) enum CacheVerdict {
+pub(crate) enum CacheDecision {
     /// The client gets this.
     Answer(Box<Response<AnswerBody>>),
     /// The upstream is asked, and what comes of it goes through [`CacheFetch::settle`].
@@ -127,7 +127,7 @@ pub(crate) enum CacheVerdict {
 }
 
 /// What became of an upstream's answer.
-pub(crate) enum Settled {
+pub(crate) enum CacheOutcome {
     /// The client gets this.
     Answer(Response<AnswerBody>),
     /// It goes on as it came.
@@ -142,7 +142,7 @@ pub(crate) struct CacheFetch {
     /// What is validated.
     stale: Option<Arc<CachedResponse>>,
     /// None if no request waits for this one.
-    fetching: Option<Fetching>,
+    fetching: Option<FetchGuard>,
     may_store: bool,
 }
 
@@ -245,7 +245,7 @@ pub(crate) async fn find(
     context: &mut RequestContext,
     question: CacheQuestion<'_>,
     guard: Option<&RevocationGuard>,
-) -> Result<CacheVerdict, Rejection> {
+) -> Result<CacheDecision, Rejection> {
     let worker = Arc::clone(&context.connection.worker);
     let cache = &worker.shared.cache;
     let CacheQuestion { route, pool, target, caller, method, uri, headers } = question;
@@ -278,7 +278,7 @@ pub(crate) async fn find(
             CacheFetch { question: ask(headers), conditions: None, stale: None, fetching: None, may_store: false };
         restore(headers, conditions);
         context.cached = Some(CacheUse::Bypass);
-        return Ok(CacheVerdict::Fetch(Box::new(fetch)));
+        return Ok(CacheDecision::Fetch(Box::new(fetch)));
     }
     if *method == Method::HEAD
         && let Some(conditions) = &mut conditions
@@ -297,7 +297,7 @@ pub(crate) async fn find(
             Some((key, stored)) => {
                 let condition = stored.condition(now_ms);
                 if condition == CacheCondition::StaleWhileRevalidate
-                    && let Turn::Fetch(fetching) = cache.turn(key, revision, since)
+                    && let FlightRole::Fetch(fetching) = cache.turn(key, revision, since)
                 {
                     let fetch = CacheFetch {
                         question: ask(headers),
@@ -312,7 +312,7 @@ pub(crate) async fn find(
                     let is_fresh = condition == CacheCondition::Fresh;
                     context.cached = Some(if is_fresh { CacheUse::Hit } else { CacheUse::Stale });
                     let status = format!("quorate; hit; ttl={}", stored.ttl_s(now_ms));
-                    return Ok(CacheVerdict::Answer(Box::new(answer(stored.answer(own_conditions, now_ms), &status))));
+                    return Ok(CacheDecision::Answer(Box::new(answer(stored.answer(own_conditions, now_ms), &status))));
                 }
                 (key, Some(stored))
             }
@@ -332,19 +332,22 @@ pub(crate) async fn find(
             break (stale.filter(|_| *method == Method::GET), None);
         }
         match cache.turn(key, revision, since) {
-            Turn::Fetch(fetching) => break (stale, Some(fetching)),
-            Turn::Wait(progress) => {
+            FlightRole::Fetch(fetching) => break (stale, Some(fetching)),
+            FlightRole::Wait(progress) => {
                 waits += 1;
                 context.enter(TracedStage::Cache);
                 match unless_cancelled(guard, pin!(flights::ended(progress))).await? {
-                    Waited::Failed(problem, reason) => {
+                    FlightResult::Failed(problem, reason) => {
                         let replaced =
                             stale.and_then(|stale| in_place_of_error(context, &stale, own_conditions, now_ms));
-                        return replaced.map(Box::new).map(CacheVerdict::Answer).ok_or(Rejection::new(problem, reason));
+                        return replaced
+                            .map(Box::new)
+                            .map(CacheDecision::Answer)
+                            .ok_or(Rejection::new(problem, reason));
                     }
                     // What is stored now may be for another variant of the request.
-                    Waited::Stored | Waited::Alone => is_alone = true,
-                    Waited::GivenUp => {}
+                    FlightResult::Stored | FlightResult::Alone => is_alone = true,
+                    FlightResult::GivenUp => {}
                 }
             }
         }
@@ -362,7 +365,7 @@ pub(crate) async fn find(
         None
     };
     let may_store = *method == Method::GET;
-    Ok(CacheVerdict::Fetch(Box::new(CacheFetch { question, conditions, stale, fetching, may_store })))
+    Ok(CacheDecision::Fetch(Box::new(CacheFetch { question, conditions, stale, fetching, may_store })))
 }
 
 /// A stored answer that may be used because the upstream has failed.
@@ -411,7 +414,7 @@ impl CacheFetch {
     }
 
     /// Looks at what the upstream has answered, whose head is that for the client: stores it, or renews what is stored by it.
-    pub(crate) fn settle(self: Box<Self>, context: &mut RequestContext, answer: UpstreamResponse) -> Settled {
+    pub(crate) fn settle(self: Box<Self>, context: &mut RequestContext, answer: UpstreamResponse) -> CacheOutcome {
         let worker = Arc::clone(&context.connection.worker);
         let now_ms = worker.shared.clock.time().wall.0;
         if answer.response.status().is_server_error()
@@ -421,34 +424,34 @@ impl CacheFetch {
             if let Some(fetching) = &self.fetching {
                 fetching.tell(FetchProgress::Failed(ProblemType::UpstreamUnavailable { sent: true }, "server-error"));
             }
-            return Settled::Answer(replaced);
+            return CacheOutcome::Answer(replaced);
         }
         let conditions = self.conditions.clone();
         let client = context.counted_client();
         match self.keep(&worker, client, answer, now_ms) {
-            Kept::Renewed(response, is_stored) => {
+            StoreResult::Renewed(response, is_stored) => {
                 context.cached = Some(CacheUse::Revalidated);
                 let stored = if is_stored { "; stored" } else { "" };
                 let status = format!("quorate; fwd=stale; fwd-status=304{stored}");
-                Settled::Answer(self::answer(response.answer(conditions.as_ref(), now_ms), &status))
+                CacheOutcome::Answer(self::answer(response.answer(conditions.as_ref(), now_ms), &status))
             }
-            Kept::Stored(response, mut answer) => {
+            StoreResult::Stored(response, mut answer) => {
                 let known = conditions.and_then(|conditions| response.answer_if_known(&conditions, now_ms));
                 if let Some(known) = known {
                     // The answer is read to its end without the client.
-                    return Settled::Answer(self::answer(known, "quorate; fwd=miss; stored"));
+                    return CacheOutcome::Answer(self::answer(known, "quorate; fwd=miss; stored"));
                 }
                 say(answer.headers_mut(), "quorate; fwd=miss; stored");
-                Settled::Answer(*answer)
+                CacheOutcome::Answer(*answer)
             }
-            Kept::Nothing(reason, mut answer) => {
+            StoreResult::Nothing(reason, mut answer) => {
                 let status = match (context.cached, reason) {
                     (Some(CacheUse::Bypass), _) => "quorate; fwd=bypass".to_owned(),
                     (_, "") => "quorate; fwd=miss".to_owned(),
                     (_, reason) => format!("quorate; fwd=miss; detail={reason}"),
                 };
                 say(answer.response.headers_mut(), &status);
-                Settled::Direct(*answer)
+                CacheOutcome::Direct(*answer)
             }
         }
     }
@@ -460,7 +463,7 @@ impl CacheFetch {
         client: Option<std::net::IpAddr>,
         answer: UpstreamResponse,
         now_ms: u64,
-    ) -> Kept {
+    ) -> StoreResult {
         let Self { question, stale, fetching, may_store, .. } = self;
         let cache = &worker.shared.cache;
         let fetched = FetchedResponse {
@@ -471,7 +474,7 @@ impl CacheFetch {
             received_ms: now_ms,
             revision: question.revision,
         };
-        let is_outdated = fetching.as_ref().is_some_and(Fetching::is_outdated);
+        let is_outdated = fetching.as_ref().is_some_and(FetchGuard::is_outdated);
         if let Some(stale) = stale.filter(|_| answer.response.status() == StatusCode::NOT_MODIFIED) {
             let (response, is_storable) = stale.renewed(&question.rules, fetched);
             let is_stored = is_storable && !is_outdated;
@@ -482,10 +485,10 @@ impl CacheFetch {
                 fetching.tell(if is_stored { FetchProgress::Stored } else { FetchProgress::NotStored });
             }
             drop(answer);
-            return Kept::Renewed(Box::new(response), is_stored);
+            return StoreResult::Renewed(Box::new(response), is_stored);
         }
         if !may_store {
-            return Kept::Nothing("", Box::new(answer));
+            return StoreResult::Nothing("", Box::new(answer));
         }
         let bytes_max = cache.store.read().response_bytes_max();
         let length = fetched.headers.get(header::CONTENT_LENGTH).and_then(|length| length.to_str().ok()?.parse().ok());
@@ -504,7 +507,7 @@ impl CacheFetch {
                 if let Some(fetching) = fetching {
                     fetching.tell(FetchProgress::NotStored);
                 }
-                return Kept::Nothing(reason, Box::new(answer));
+                return StoreResult::Nothing(reason, Box::new(answer));
             }
         };
         if let Some(fetching) = &fetching {
@@ -521,17 +524,17 @@ impl CacheFetch {
                 fetching.tell(FetchProgress::Stored);
             }
             let answer = Response::from_parts(head, AnswerBody::Stored(Bytes::new()));
-            return Kept::Stored(Box::new(response), Box::new(answer));
+            return StoreResult::Stored(Box::new(response), Box::new(answer));
         }
         let (body, source) = filling::pipe(incoming, held, bytes_max);
         let key = question.place(&response);
         tokio::spawn(store(Arc::clone(&worker.shared), source, key, question, response.clone(), fetching));
-        Kept::Stored(Box::new(response), Box::new(Response::from_parts(head, AnswerBody::Filling(body))))
+        StoreResult::Stored(Box::new(response), Box::new(Response::from_parts(head, AnswerBody::Filling(body))))
     }
 }
 
 /// What was done with an answer.
-enum Kept {
+enum StoreResult {
     /// What was stored is still right, and whether it is stored as renewed.
     Renewed(Box<CachedResponse>, bool),
     /// It is stored when its body has come.
@@ -543,11 +546,11 @@ enum Kept {
 /// Reads an answer to its end and stores it.
 async fn store(
     shared: Arc<Shared>,
-    source: filling::Source,
+    source: filling::FillSource,
     key: CacheKey,
     question: StoredQuestion,
     response: CachedResponse,
-    fetching: Option<Fetching>,
+    fetching: Option<FetchGuard>,
 ) {
     let now_ms = || shared.clock.time().wall.0;
     let too_long = || {
@@ -557,7 +560,7 @@ async fn store(
         }
     };
     let body = source.read(too_long).await;
-    let is_outdated = fetching.as_ref().is_some_and(Fetching::is_outdated);
+    let is_outdated = fetching.as_ref().is_some_and(FetchGuard::is_outdated);
     if let Some(body) = body.filter(|_| !is_outdated) {
         shared.cache.insert(key, question.route.as_str(), response.with_body(body));
         if let Some(fetching) = &fetching {

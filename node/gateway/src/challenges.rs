@@ -1,7 +1,7 @@
 //! Answers to authorities that look whose a domain is, before they issue a certificate which the cluster has ordered (ACME). The leader
 //! writes the answers into the replicated state, so that any node can give them: which one is asked is up to a load balancer.
 
-use crate::forward::Body;
+use crate::forward::ResponseBody;
 use bytes::Bytes;
 use http::{HeaderValue, Response, header};
 use machine::Registry;
@@ -58,9 +58,9 @@ impl AcmeChallenges {
     }
 
     /// The answer to a request for this path; none if it is not for the gateway.
-    pub(crate) fn answer(&self, path: &str) -> Option<Response<Body>> {
+    pub(crate) fn answer(&self, path: &str) -> Option<Response<ResponseBody>> {
         let text = self.texts.get(path.strip_prefix(PATH)?)?;
-        let mut response = Response::new(Body::text(text.clone()));
+        let mut response = Response::new(ResponseBody::text(text.clone()));
         response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/octet-stream"));
         Some(response)
     }

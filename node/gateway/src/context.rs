@@ -11,10 +11,10 @@ use super::{
     },
     grpc,
     in_flight::RevocationGuard,
-    limit::{Limited, MessageLimits, RouteLimits},
+    limit::{LimitState, MessageLimits, RouteLimits},
     memory, record,
     traces::{self, TraceNotes},
-    tunnel::{Agreed, StreamUpgrade},
+    tunnel::{NegotiatedUpgrade, StreamUpgrade},
     worker::{Snapshot, Worker},
 };
 use crate::listen::{
@@ -22,7 +22,7 @@ use crate::listen::{
     stream::Stream,
 };
 use access::{
-    Denied, FieldsSeen, Identity, Stage, TokenWish,
+    Denied, ExchangeOptions, FieldsSeen, Identity, Stage,
     problem::{ProblemType, Rejection},
 };
 use connections::client_network::client_network;
@@ -78,7 +78,7 @@ pub(crate) struct RequestContext {
     pub(crate) problem: Option<ProblemType>,
     /// Why it was refused, for operators.
     pub(crate) reason: &'static str,
-    pub(crate) limited: Limited,
+    pub(crate) limited: LimitState,
     /// What was wrong with the body of a request that passed all the same; empty if nothing was.
     pub(crate) reported: &'static str,
     /// How the cache was used, if its route has one.
@@ -95,9 +95,9 @@ pub(crate) struct RequestContext {
     /// Its place among what a revocation cuts, once it is forwarded.
     pub(crate) guard: Option<RevocationGuard>,
     /// What the upstream has agreed to, if the request asked for a WebSocket.
-    pub(crate) agreed: Option<Agreed>,
+    pub(crate) agreed: Option<NegotiatedUpgrade>,
     /// What the client asks of the token for which it trades its credential.
-    pub(crate) exchange: Option<Box<TokenWish>>,
+    pub(crate) exchange: Option<Box<ExchangeOptions>>,
     /// The stream of HTTP/2 that is to become one.
     pub(crate) upgrade: Option<Box<StreamUpgrade>>,
     pub(crate) bytes_out: u64,
@@ -172,7 +172,7 @@ impl RequestContext {
             status: 0,
             problem: None,
             reason: "",
-            limited: Limited::default(),
+            limited: LimitState::default(),
             reported: "",
             cached: None,
             firewall: None,

@@ -1,7 +1,7 @@
 //! Pages of other origins (CORS, <https://fetch.spec.whatwg.org/#http-cors-protocol>): which of them may read the answers of
 //! a route, refusals included, and what a browser hears that asks before it sends a request of such a page.
 
-use crate::{context::RequestContext, forward::Body};
+use crate::{context::RequestContext, forward::ResponseBody};
 use access::{
     FieldsSeen, Stage,
     target::{self, RequestTarget},
@@ -32,7 +32,7 @@ pub(crate) fn preflight(
     context: &mut RequestContext,
     target: &RequestTarget<'_>,
     parts: &Parts,
-) -> Option<Response<Body>> {
+) -> Option<Response<ResponseBody>> {
     if parts.method != Method::OPTIONS {
         return None;
     }
@@ -46,7 +46,7 @@ pub(crate) fn preflight(
     context.stage = Stage::Forward;
     context.decide(&Arc::clone(&context.connection.worker));
 
-    let mut response = Response::new(Body::text(Bytes::new()));
+    let mut response = Response::new(ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
     headers.insert(

@@ -22,14 +22,14 @@ use machine::Name;
 use metrics::{Counter, counter};
 use resources::{
     compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX},
-    document::{Cost, OnOverrun, ToldCost},
+    document::{Cost, MeteredCost, OnOverrun},
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
 
 /// What the calls of a route tell of their cost.
-pub(crate) struct ToldCosts {
-    costs: Vec<OneCost>,
+pub(crate) struct RouteCosts {
+    costs: Vec<LimitCost>,
     /// The fields of requests that they read.
     of_request: Vec<ValuePath>,
     /// The fields of answers that they read.
@@ -46,12 +46,12 @@ pub(crate) struct ToldCosts {
 }
 
 /// What calls tell of one limit.
-struct OneCost {
+struct LimitCost {
     /// Among the enforced limits of the route.
     place: usize,
     /// How the access log names it: `"tokens":`.
     label: String,
-    told: ToldCost,
+    told: MeteredCost,
     /// What every call reserves, if that depends on nothing.
     reserves: Option<u64>,
     model: Option<ValuePath>,
@@ -62,7 +62,7 @@ struct OneCost {
 
 /// A call that tells what it costs.
 pub(crate) struct MeteredCall {
-    costs: Arc<ToldCosts>,
+    costs: Arc<RouteCosts>,
     /// In the order of the costs.
     reserved: SmallVec<[ReservedCost; 1]>,
     pub(crate) held: HeldCosts,
@@ -85,23 +85,23 @@ struct SeenAnswer {
     /// None if nothing of its body matters.
     scanner: Option<Box<AnswerScanner>>,
     is_error: bool,
-    /// What headers and trailers tell, by the places of [`ToldCosts::of_head`].
+    /// What headers and trailers tell, by the places of [`RouteCosts::of_head`].
     fields: SmallVec<[(usize, Decimal); 1]>,
 }
 
-impl ToldCosts {
+impl RouteCosts {
     /// None if all costs are fixed numbers. `enforced` are the limits of the route that refuse.
     pub(crate) fn of<'l>(cost: &Cost, enforced: impl Iterator<Item = &'l Name>) -> Option<Arc<Self>> {
         if cost.told().is_empty() {
             return None;
         }
         let is_number = |quantity: &Quantity| matches!(quantity, Quantity::Number(_));
-        let is_fixed = |told: &ToldCost| told.prices.is_none() && told.reserve.quantities().all(is_number);
+        let is_fixed = |told: &MeteredCost| told.prices.is_none() && told.reserve.quantities().all(is_number);
         let one = |(place, name): (usize, &Name)| {
             let told = cost.of(name)?.clone();
-            let model = told.prices.is_some().then(|| told.model.clone().or_else(|| ToldCost::MODEL.parse().ok()));
+            let model = told.prices.is_some().then(|| told.model.clone().or_else(|| MeteredCost::MODEL.parse().ok()));
             let of = || name.to_string();
-            Some(OneCost {
+            Some(LimitCost {
                 place,
                 // The name of a limit needs no escape.
                 label: format!("\"{name}\":"),
@@ -113,7 +113,7 @@ impl ToldCosts {
                 owed: counter!("quorate_cost_owed_total", "limit" => of()),
             })
         };
-        let costs: Vec<OneCost> = enforced.enumerate().filter_map(one).collect();
+        let costs: Vec<LimitCost> = enforced.enumerate().filter_map(one).collect();
         let of_request: Vec<ValuePath> =
             costs.iter().flat_map(|cost| cost.told.reserve.fields().chain(&cost.model)).cloned().collect();
         let of_answer: Vec<ValuePath> = costs.iter().flat_map(|cost| cost.told.settle.fields()).cloned().collect();
@@ -139,7 +139,7 @@ impl ToldCosts {
 
     /// What reads the body of an answer with these fields.
     #[inline(never)]
-    fn scanner<'f, I: Iterator<Item = Field<'f>>>(&self, fields: impl Fn() -> I) -> Box<AnswerScanner> {
+    fn scanner<'f, I: Iterator<Item = RawField<'f>>>(&self, fields: impl Fn() -> I) -> Box<AnswerScanner> {
         let media = values_of(fields(), "content-type").next().and_then(|media| str::from_utf8(media).ok());
         let is_readable = values_of(fields(), "content-encoding").next().is_none_or(|coding| coding == b"identity");
         Box::new(AnswerScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable))
@@ -160,7 +160,7 @@ impl ToldCosts {
 /// If the request does not tell, or its body cannot be held.
 pub(crate) async fn assess(
     context: &mut RequestContext,
-    costs: &Arc<ToldCosts>,
+    costs: &Arc<RouteCosts>,
     routed: &RoutedRequest<'_>,
     headers: &HeaderMap,
     incoming: &mut Option<ClientBody>,
@@ -175,7 +175,7 @@ pub(crate) async fn assess(
 
 async fn assess_body(
     context: &mut RequestContext,
-    costs: &Arc<ToldCosts>,
+    costs: &Arc<RouteCosts>,
     routed: &RoutedRequest<'_>,
     headers: &HeaderMap,
     incoming: &mut Option<ClientBody>,
@@ -197,7 +197,7 @@ async fn assess_body(
 /// Notes what a request may cost at the most. `scanner` has seen its body, if that was read, and `length` is how long that is.
 fn note(
     context: &mut RequestContext,
-    costs: &Arc<ToldCosts>,
+    costs: &Arc<RouteCosts>,
     headers: &HeaderMap,
     scanner: Option<&ValueScanner>,
     length: u64,
@@ -229,7 +229,7 @@ fn note(
     Ok(())
 }
 
-impl OneCost {
+impl LimitCost {
     /// The prices of the model that the request names, if there are prices.
     fn prices(&self, scanner: Option<&ValueScanner>) -> Result<Option<Box<[Decimal]>>, Rejection> {
         let Some(table) = &self.told.prices else { return Ok(None) };
@@ -263,20 +263,20 @@ async fn read(
 }
 
 /// The name and the value of a header or trailer.
-type Field<'f> = (&'f [u8], &'f [u8]);
+type RawField<'f> = (&'f [u8], &'f [u8]);
 
 /// The fields of a map, as a call reads them.
-pub(crate) fn fields_of(headers: &HeaderMap) -> impl Iterator<Item = Field<'_>> {
+pub(crate) fn fields_of(headers: &HeaderMap) -> impl Iterator<Item = RawField<'_>> {
     headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()))
 }
 
 /// The values of the fields of this name.
-fn values_of<'f>(fields: impl Iterator<Item = Field<'f>>, name: &str) -> impl Iterator<Item = &'f [u8]> {
+fn values_of<'f>(fields: impl Iterator<Item = RawField<'f>>, name: &str) -> impl Iterator<Item = &'f [u8]> {
     fields.filter(move |(other, _)| other.eq_ignore_ascii_case(name.as_bytes())).map(|(_, value)| value)
 }
 
 /// The largest number in the fields of this name.
-fn number_of<'f>(fields: impl Iterator<Item = Field<'f>>, name: &HeaderName) -> Option<Decimal> {
+fn number_of<'f>(fields: impl Iterator<Item = RawField<'f>>, name: &HeaderName) -> Option<Decimal> {
     values_of(fields, name.as_str()).filter_map(|value| Decimal::read(value.trim_ascii())).max()
 }
 
@@ -311,7 +311,11 @@ impl MeteredCall {
     }
 
     /// The upstream has begun to answer, with these fields.
-    pub(crate) fn answered<'f, I: Iterator<Item = Field<'f>>>(&mut self, status: StatusCode, fields: impl Fn() -> I) {
+    pub(crate) fn answered<'f, I: Iterator<Item = RawField<'f>>>(
+        &mut self,
+        status: StatusCode,
+        fields: impl Fn() -> I,
+    ) {
         // What follows is another protocol, of which nothing is known.
         if status == StatusCode::SWITCHING_PROTOCOLS {
             return;
@@ -396,16 +400,16 @@ impl MeteredCall {
 
 impl SeenAnswer {
     #[inline]
-    fn known(&self, costs: &ToldCosts, quantity: &Quantity) -> Option<Decimal> {
+    fn known(&self, costs: &RouteCosts, quantity: &Quantity) -> Option<Decimal> {
         let is_it = |place: usize| costs.of_head.get(place) == Some(quantity);
         let field = || self.fields.iter().find(|(place, _)| is_it(*place)).map(|(_, number)| *number);
         self.scanner.as_ref().and_then(|scanner| scanner.known(quantity)).or_else(field)
     }
 
     /// Notes what headers or trailers tell.
-    fn note<'f, I: Iterator<Item = Field<'f>>>(
+    fn note<'f, I: Iterator<Item = RawField<'f>>>(
         &mut self,
-        costs: &ToldCosts,
+        costs: &RouteCosts,
         fields: impl Fn() -> I,
         are_trailers: bool,
     ) {

@@ -14,7 +14,7 @@ use tokio::sync::Notify;
 
 /// How far a node is on its way out.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) enum Stage {
+pub(crate) enum DrainStage {
     Serving,
     /// Load balancers look elsewhere. Connections that were there before are told to end with their next answer; a new
     /// one may be used again for a while, or clients without a balancer would make one for every request.
@@ -40,28 +40,28 @@ pub(crate) struct Draining {
 }
 
 impl Draining {
-    pub(crate) fn stage(&self) -> Stage {
+    pub(crate) fn stage(&self) -> DrainStage {
         match self.stage.load(Ordering::Relaxed) {
-            0 => Stage::Serving,
-            1 => Stage::Leaving,
-            2 => Stage::Parting,
-            _ => Stage::Closing,
+            0 => DrainStage::Serving,
+            1 => DrainStage::Leaving,
+            2 => DrainStage::Parting,
+            _ => DrainStage::Closing,
         }
     }
 
     pub(crate) fn is_closing(&self) -> bool {
-        self.stage() == Stage::Closing
+        self.stage() == DrainStage::Closing
     }
 
     /// Goes on to a stage; never back.
-    pub(crate) fn reach(&self, stage: Stage) {
+    pub(crate) fn reach(&self, stage: DrainStage) {
         self.stage.fetch_max(stage as u8, Ordering::SeqCst);
     }
 
     /// Begins the last stage, and wakes the tasks that wait in [`Self::closing`].
     pub(crate) fn close(&self, last_call: Duration) {
         self.last_call_ms.store(u64::try_from(last_call.as_millis()).unwrap_or(u64::MAX), Ordering::SeqCst);
-        self.reach(Stage::Closing);
+        self.reach(DrainStage::Closing);
         self.closes.notify_waiters();
     }
 

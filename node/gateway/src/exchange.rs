@@ -6,12 +6,12 @@
 
 use crate::{
     context::RequestContext,
-    forward::{Body, headers},
+    forward::{ResponseBody, headers},
     listen::client_body::ClientBody,
     worker::Shared,
 };
 use access::{
-    API_KEY, ASSERTION_SCHEME, Identity, TokenWish,
+    API_KEY, ASSERTION_SCHEME, ExchangeOptions, Identity,
     problem::{ProblemType, Rejection},
     traded_claims,
 };
@@ -71,7 +71,7 @@ pub(crate) async fn read(
     let patience = context.connection.worker.shared.settings.caps.header_read_timeout;
     let reading = timeout(patience, Limited::new(body, FORM_BYTES_MAX).collect()).await;
     let body = reading.ok().and_then(Result::ok).ok_or_else(|| malformed("the form is too long, or came too late"))?;
-    let form = Form::read(&Zeroizing::new(body.to_bytes().to_vec()))?;
+    let form = ExchangeForm::read(&Zeroizing::new(body.to_bytes().to_vec()))?;
 
     let route = context.route.and_then(|route| context.snapshot.plan.compiled.routes.get(route));
     let places = route.map(|route| Arc::clone(&route.key_headers)).unwrap_or_default();
@@ -102,7 +102,7 @@ pub(crate) fn answer(
     context: &RequestContext,
     route: &CompiledRoute,
     identity: Option<&Identity>,
-) -> Option<Result<Response<Body>, Rejection>> {
+) -> Option<Result<Response<ResponseBody>, Rejection>> {
     let issuer = |name: &Name| {
         let mut issuers = context.snapshot.plan.compiled.issuers.iter();
         let issuer = issuers.find(|issuer| issuer.settings.name == *name).filter(|issuer| !issuer.keys.is_empty());
@@ -113,7 +113,7 @@ pub(crate) fn answer(
             Some(issuer(&exchange.issuer).and_then(|issuer| give(context, exchange, issuer, identity)))
         }
         Destination::KeySet(name) => Some(issuer(name).map(|issuer| {
-            let mut response = Response::new(Body::text(Bytes::from(issuer.keys.to_json())));
+            let mut response = Response::new(ResponseBody::text(Bytes::from(issuer.keys.to_json())));
             let headers = response.headers_mut();
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/jwk-set+json"));
             headers.insert(header::CACHE_CONTROL, KEYS_KEPT);
@@ -129,7 +129,7 @@ fn give(
     exchange: &TokenExchange,
     issuer: &TrustedIssuer,
     identity: Option<&Identity>,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let missing = || malformed("subject_token is missing: it is not taken from a header");
     let (wish, identity) = context.exchange.as_deref().zip(identity).ok_or_else(missing)?;
     let worker = &context.connection.worker;
@@ -149,7 +149,7 @@ fn give(
     if let (Some(scope), Some(members)) = (claims.get("scope"), body.as_object_mut()) {
         members.insert("scope".to_owned(), scope.clone());
     }
-    let mut response = Response::new(Body::text(Bytes::from(body.to_string())));
+    let mut response = Response::new(ResponseBody::text(Bytes::from(body.to_string())));
     response.headers_mut().insert(header::CONTENT_TYPE, HeaderValue::from_static("application/json"));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     Ok(response)
@@ -170,10 +170,10 @@ pub(crate) fn find_keys(shared: &Shared, registry: &Registry) {
 }
 
 /// A request for an exchange.
-struct Form {
+struct ExchangeForm {
     subject: Zeroizing<String>,
     kind: SubjectKind,
-    wish: TokenWish,
+    wish: ExchangeOptions,
 }
 
 /// What is traded.
@@ -185,10 +185,10 @@ enum SubjectKind {
     Assertion,
 }
 
-impl Form {
+impl ExchangeForm {
     fn read(body: &[u8]) -> Result<Self, Rejection> {
         let text = str::from_utf8(body).map_err(|_| malformed("the body is no text"))?;
-        let (mut grant, mut subject, mut kind, mut wish) = (None, None, None, TokenWish::default());
+        let (mut grant, mut subject, mut kind, mut wish) = (None, None, None, ExchangeOptions::default());
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let value = value.replace('+', " ");
@@ -244,11 +244,14 @@ mod tests {
     fn a_form_says_what_is_traded_for_what() {
         let form = |more: &str| {
             let grant = "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Atoken-exchange";
-            Form::read(format!("{grant}&{more}").as_bytes()).map_err(|rejection| rejection.detail().to_owned())
+            ExchangeForm::read(format!("{grant}&{more}").as_bytes()).map_err(|rejection| rejection.detail().to_owned())
         };
         let key = form("subject_token=qk_a%2Bb&subject_token_type=urn:quorate:token-type:api-key&scope=read+write&audience=a&audience=b").unwrap();
         assert_eq!((key.subject.as_str(), key.kind), ("qk_a+b", SubjectKind::Key));
-        assert_eq!(key.wish, TokenWish { audiences: vec!["a".into(), "b".into()], scope: Some("read write".into()) });
+        assert_eq!(
+            key.wish,
+            ExchangeOptions { audiences: vec!["a".into(), "b".into()], scope: Some("read write".into()) }
+        );
         for (more, told) in [
             ("subject_token=a", "are needed"),
             ("subject_token=&subject_token_type=urn:ietf:params:oauth:token-type:jwt", "are needed"),
@@ -260,6 +263,6 @@ mod tests {
         ] {
             assert!(form(more).err().unwrap().contains(told), "{more}");
         }
-        assert!(Form::read(b"grant_type=password&subject_token=a").is_err());
+        assert!(ExchangeForm::read(b"grant_type=password&subject_token=a").is_err());
     }
 }

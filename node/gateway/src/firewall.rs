@@ -19,7 +19,7 @@ use access::{
 };
 use bytes::Bytes;
 use firewall::{
-    FirewallMode, FirewallProfile, FirewallRules, SearchBudget, SearchOutcome, SearchVerdict, SearchedRequest,
+    FirewallMode, FirewallProfile, FirewallRules, SearchBudget, SearchOutcome, SearchResult, SearchedRequest,
     SearchedResponse,
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, Version, header};
@@ -94,7 +94,7 @@ impl RouteFirewall {
         })))
     }
 
-    fn search(&self, request: &SentRequest, is_over: &dyn Fn() -> bool) -> SearchVerdict {
+    fn search(&self, request: &SentRequest, is_over: &dyn Fn() -> bool) -> SearchResult {
         let SentRequest { method, uri, version, host, headers, body, client } = request;
         let mut lines: Vec<(&[u8], &[u8])> = Vec::with_capacity(headers.len() + 1);
         if !headers.contains_key(header::HOST) {
@@ -222,8 +222,8 @@ async fn search(
     shared: &Arc<Shared>,
     firewall: &Arc<RouteFirewall>,
     length: usize,
-    look: impl FnOnce(&RouteFirewall, &dyn Fn() -> bool) -> SearchVerdict + Send + 'static,
-) -> Result<SearchVerdict, Rejection> {
+    look: impl FnOnce(&RouteFirewall, &dyn Fn() -> bool) -> SearchResult + Send + 'static,
+) -> Result<SearchResult, Rejection> {
     if length <= SHORT_BYTES_MAX {
         return Ok(look(firewall, &|| false));
     }
@@ -241,7 +241,7 @@ async fn search(
 }
 
 /// Notes what was found.
-fn judge(context: &mut RequestContext, verdict: &SearchVerdict, is_answer: bool) -> Result<(), Rejection> {
+fn judge(context: &mut RequestContext, verdict: &SearchResult, is_answer: bool) -> Result<(), Rejection> {
     if !verdict.hits.is_empty() {
         let rules = verdict.hits.iter().take(LOGGED_RULES_MAX);
         let rules = rules.map(|hit| match hit.variable.as_str() {

@@ -30,7 +30,7 @@ mod upstream_body;
 pub(crate) use background::ask;
 pub(crate) use balance::affinity;
 pub(crate) use begun::ContinuedBody;
-pub(crate) use body::{Body, Upload, UploadBody, WholeBody};
+pub(crate) use body::{ResponseBody, Upload, UploadBody, WholeBody};
 pub(crate) use deadline::Deadlines;
 pub(crate) use http1::UpgradedConnection;
 pub(crate) use mirror::{Mirror, MirroredRequest};
@@ -45,7 +45,7 @@ use begun::BegunBody;
 use connect::{ConnectError, ConnectOptions};
 use deadline::Watch;
 use http::{HeaderMap, Method, Response, Uri, header, request::Parts};
-use pool::{PooledConnection, SendFailure, Taken, TargetSet, Wanted};
+use pool::{PoolCheckout, PoolRequest, PooledConnection, SendFailure, TargetSet};
 use std::{sync::Arc, task::Poll, time::Duration};
 use strict_http::http1::answer::FieldLines;
 
@@ -172,16 +172,16 @@ pub(crate) async fn forward(
         let pinned = context.connection.pinned.take(pool);
         let is_pinned = logs_in || pinned.is_some();
         let taken = match pinned {
-            Some(pooled) => Taken::Idle(pooled),
+            Some(pooled) => PoolCheckout::Idle(pooled),
             None => {
                 let (fresh, client) = (attempt >= IDLE_ATTEMPTS_MAX, context.counted_client());
                 let tried = tried.as_deref().copied().unwrap_or_default();
-                pool.take(now_us, Wanted { client, fresh, may_share, affinity, tried })
+                pool.take(now_us, PoolRequest { client, fresh, may_share, affinity, tried })
             }
         };
         let mut pooled = match taken {
-            Taken::Idle(pooled) => pooled,
-            Taken::Connect(permit) => {
+            PoolCheckout::Idle(pooled) => pooled,
+            PoolCheckout::Connect(permit) => {
                 // Boxed: what a handshake needs would make every request's future several times as large, and it is
                 // moved.
                 let connecting = {
@@ -202,8 +202,8 @@ pub(crate) async fn forward(
                     }
                 }
             }
-            Taken::Full(reason) => return Err(Rejection::new(ProblemType::Overloaded, reason)),
-            Taken::NoTarget => break,
+            PoolCheckout::Full(reason) => return Err(Rejection::new(ProblemType::Overloaded, reason)),
+            PoolCheckout::NoTarget => break,
         };
         if is_pinned {
             pooled.pin_to(&context.connection);

@@ -15,9 +15,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 const GATHERED_BYTES_MAX: usize = 16 * 1024;
 
 /// The stream of an HTTP/2 connection. hyper has one handle to it, [`Gathering`] the other.
-pub(crate) struct GatheredWriter<S>(Arc<Mutex<Gathered<S>>>);
+pub(crate) struct GatheredWriter<S>(Arc<Mutex<GatherBuffer<S>>>);
 
-struct Gathered<S> {
+struct GatherBuffer<S> {
     stream: S,
     bytes: PooledBuffer,
     /// So many of these have been sent.
@@ -33,7 +33,7 @@ pub(crate) struct Gathering<'c, F, S> {
 
 impl<S> GatheredWriter<S> {
     pub(crate) fn new(stream: S) -> Self {
-        Self(Arc::new(Mutex::new(Gathered { stream, bytes: PooledBuffer::default(), sent: 0, is_flushed: true })))
+        Self(Arc::new(Mutex::new(GatherBuffer { stream, bytes: PooledBuffer::default(), sent: 0, is_flushed: true })))
     }
 
     /// Another handle to the same stream.
@@ -62,7 +62,7 @@ impl<F: Future, S: AsyncWrite + Unpin> Future for Gathering<'_, F, S> {
     }
 }
 
-impl<S: AsyncWrite + Unpin> Gathered<S> {
+impl<S: AsyncWrite + Unpin> GatherBuffer<S> {
     /// Takes these pieces together, or sends them at once if they are long.
     fn poll_gather(&mut self, cx: &mut Context<'_>, pieces: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let length = pieces.iter().map(|piece| piece.len()).fold(0, usize::saturating_add);

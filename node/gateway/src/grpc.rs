@@ -1,6 +1,6 @@
 //! What gRPC wants beside HTTP/2: refusals in its own words, and the deadline of a call.
 
-use crate::forward::Body;
+use crate::forward::ResponseBody;
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, Version, header, request::Parts};
@@ -40,13 +40,13 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// A refusal as callers read it: without a body, and with the status of gRPC in place of that of HTTP.
-pub(crate) fn refusal(rejection: Rejection, request_id: &str) -> Response<Body> {
+pub(crate) fn refusal(rejection: Rejection, request_id: &str) -> Response<ResponseBody> {
     let problem = rejection.problem;
     let message = match rejection.detail() {
         "" => problem.title().to_owned(),
         detail => format!("{}: {detail}", problem.title()),
     };
-    let mut response = rejection.response(request_id).map(|_| Body::text(Bytes::new()));
+    let mut response = rejection.response(request_id).map(|_| ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::OK;
     let headers = response.headers_mut();
     headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"));

@@ -1,7 +1,7 @@
 //! What callers usually do, and when one suddenly does something else: a new network, or ten times the traffic. That is
 //! reported, in the node's log and metrics, and never refused. Only where the defaults ask for it.
 //!
-//! Each worker notes who called from where in the last second ([`Seen`]), and hands that to what the node knows
+//! Each worker notes who called from where in the last second ([`SeenCallers`]), and hands that to what the node knows
 //! ([`Habits`]). A node learns by itself, and learns again after a restart.
 
 use crate::{context::RequestContext, worker::Worker};
@@ -26,7 +26,7 @@ const REQUESTS_MIN: u64 = 600;
 
 /// Who called one worker since it was last asked.
 #[derive(Default)]
-pub(crate) struct Seen(HashMap<Suspended, SeenCaller>);
+pub(crate) struct SeenCallers(HashMap<Suspended, SeenCaller>);
 
 #[derive(Default)]
 struct SeenCaller {
@@ -53,14 +53,14 @@ struct Habit {
 
 /// Something that a caller does not usually do.
 #[derive(Debug, PartialEq, Eq)]
-enum Unusual {
+enum Anomaly {
     /// It calls from a network from which it never did.
     Network(IpAddr),
     /// Requests in a minute, and in the busiest one before.
     Traffic(u64, u64),
 }
 
-impl Seen {
+impl SeenCallers {
     /// Notes a request.
     pub(crate) fn note(&mut self, caller: Suspended, client: IpAddr) {
         let seen = self.0.entry(caller).or_default();
@@ -75,7 +75,7 @@ impl Seen {
 impl Habits {
     /// Learns what a worker has seen; says what is unusual.
     /// A habit is one after `after_us`.
-    fn learn(&mut self, seen: Seen, now_us: u64, after_us: u64) -> Vec<(Suspended, Unusual)> {
+    fn learn(&mut self, seen: SeenCallers, now_us: u64, after_us: u64) -> Vec<(Suspended, Anomaly)> {
         let mut unusual = Vec::new();
         if self.0.len() >= CALLERS_MAX {
             self.0.retain(|_, habit| now_us.saturating_sub(habit.seen_us) < 2 * DAY_US);
@@ -105,7 +105,7 @@ impl Habit {
         }
     }
 
-    fn learn(&mut self, seen: &SeenCaller, now_us: u64, after_us: u64) -> Vec<Unusual> {
+    fn learn(&mut self, seen: &SeenCaller, now_us: u64, after_us: u64) -> Vec<Anomaly> {
         let mut unusual = Vec::new();
         let is_known = now_us.saturating_sub(self.since_us) >= after_us;
         self.seen_us = now_us;
@@ -115,7 +115,7 @@ impl Habit {
             }
             self.networks.push(*network);
             if is_known {
-                unusual.push(Unusual::Network(*network));
+                unusual.push(Anomaly::Network(*network));
             }
         }
         if now_us.saturating_sub(self.minute_us) >= MINUTE_US {
@@ -133,7 +133,7 @@ impl Habit {
         let is_many = self.requests >= REQUESTS_MIN && self.requests >= usual.saturating_mul(TIMES_MORE);
         if is_known && is_many && !self.is_told {
             self.is_told = true;
-            unusual.push(Unusual::Traffic(self.requests, usual));
+            unusual.push(Anomaly::Traffic(self.requests, usual));
         }
         unusual
     }
@@ -157,11 +157,11 @@ pub(crate) fn look(worker: &Worker) {
     let unusual = worker.shared.habits.lock().learn(seen, worker.shared.clock.boot_us(), after_us);
     for (caller, what) in unusual {
         let kind = match what {
-            Unusual::Network(network) => {
+            Anomaly::Network(network) => {
                 tracing::warn!(%caller, %network, "a caller calls from a new network");
                 "network"
             }
-            Unusual::Traffic(requests, usual) => {
+            Anomaly::Traffic(requests, usual) => {
                 tracing::warn!(%caller, requests, usual, "a caller sends ten times as many requests a minute as ever");
                 "traffic"
             }
@@ -182,9 +182,9 @@ fn network(address: IpAddr) -> IpAddr {
 mod tests {
     use super::*;
 
-    fn learn(habits: &mut Habits, client: &str, requests: u64, now_us: u64) -> Vec<Unusual> {
+    fn learn(habits: &mut Habits, client: &str, requests: u64, now_us: u64) -> Vec<Anomaly> {
         let caller = Suspended::Subject("corp/alice".into());
-        let mut seen = Seen::default();
+        let mut seen = SeenCallers::default();
         seen.note(caller.clone(), client.parse().unwrap());
         if let Some(seen) = seen.0.get_mut(&caller) {
             seen.requests = requests;
@@ -198,7 +198,7 @@ mod tests {
         assert_eq!(learn(&mut habits, "192.0.2.1", 1, 0), []);
         assert_eq!(learn(&mut habits, "198.51.100.1", 1, DAY_US - 1), [], "a habit takes a day");
         assert_eq!(learn(&mut habits, "192.0.2.200", 1, DAY_US), [], "the same network");
-        let new = || Unusual::Network("203.0.113.0".parse().unwrap());
+        let new = || Anomaly::Network("203.0.113.0".parse().unwrap());
         assert_eq!(learn(&mut habits, "203.0.113.9", 1, DAY_US), [new()]);
         assert_eq!(learn(&mut habits, "203.0.113.9", 1, DAY_US), []);
         assert_eq!(network("2001:db8:1:2::3".parse().unwrap()), "2001:db8:1::".parse::<IpAddr>().unwrap());
@@ -222,7 +222,7 @@ mod tests {
         assert_eq!(learn(&mut habits, client, 100, 4 * DAY_US), [], "what was two days ago is forgotten");
         let minute = 4 * DAY_US + MINUTE_US;
         assert_eq!(learn(&mut habits, client, 999, minute), []);
-        assert_eq!(learn(&mut habits, client, 9_990, minute + 2 * MINUTE_US), [Unusual::Traffic(9_990, 999)]);
+        assert_eq!(learn(&mut habits, client, 9_990, minute + 2 * MINUTE_US), [Anomaly::Traffic(9_990, 999)]);
         assert_eq!(learn(&mut habits, client, 10, minute + 2 * MINUTE_US + 1), [], "once in a minute");
         assert_eq!(learn(&mut habits, client, 99_999, minute + 4 * MINUTE_US), [], "it is usual now");
     }

@@ -25,14 +25,14 @@ const PARTS: usize = 128;
 
 /// The table of a node.
 pub(crate) struct KeyUses {
-    parts: Vec<OnceLock<Box<[Line]>>>,
+    parts: Vec<OnceLock<Box<[LastUseMinutes]>>>,
     since_us: u64,
 }
 
 /// Minutes of the boot clock, counted from 1; 0 for never.
 #[repr(align(64))]
 #[derive(Default)]
-struct Line([AtomicU32; PLACES]);
+struct LastUseMinutes([AtomicU32; PLACES]);
 
 /// What a node knows of the use of some secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -81,7 +81,7 @@ impl KeyUses {
         let [a, b, c, d, e, f, ..] = secret.0;
         let part = self.parts.get(usize::from(a) % PARTS);
         let lines = part.and_then(|part| match wanted {
-            true => Some(part.get_or_init(|| (0..LINES).map(|_| Line::default()).collect())),
+            true => Some(part.get_or_init(|| (0..LINES).map(|_| LastUseMinutes::default()).collect())),
             false => part.get(),
         });
         let line = lines.and_then(|lines| lines.get((usize::from(b) << 8 | usize::from(c)) % LINES));

@@ -63,9 +63,9 @@ use worker::Worker;
 
 use crate::listen::client_body::ClientBody;
 use access::{PendingCredential, Stage, problem::Rejection};
-use caching::CacheVerdict;
+use caching::CacheDecision;
 use context::RequestContext;
-use forward::{Body, headers};
+use forward::{ResponseBody, headers};
 use futures::future::BoxFuture;
 use http::{Response, request::Parts};
 use routed::{Unauthorized, upload};
@@ -74,7 +74,11 @@ use std::{pin::pin, sync::Arc};
 
 /// Takes one request through all its stages. Whatever becomes of it is recorded, when its answer has been given or its
 /// client has gone: the context sees to that when it is dropped.
-pub(crate) async fn handle(mut context: Box<RequestContext>, parts: &mut Parts, body: ClientBody) -> Response<Body> {
+pub(crate) async fn handle(
+    mut context: Box<RequestContext>,
+    parts: &mut Parts,
+    body: ClientBody,
+) -> Response<ResponseBody> {
     let mut incoming = Some(body);
     let mut response = match pass(&mut context, parts, &mut incoming).await {
         Ok(response) => response,
@@ -95,7 +99,7 @@ async fn pass(
     context: &mut RequestContext,
     parts: &mut Parts,
     incoming: &mut Option<ClientBody>,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let connection = Arc::clone(&context.connection);
     let snapshot = Arc::clone(&context.snapshot);
 
@@ -151,8 +155,8 @@ async fn pass(
     if let Some(question) = routed.cache_question(pool, parts).filter(|_| body.is_empty() && !wants_websocket) {
         // Boxed for those whose route has no cache.
         match Box::pin(caching::find(context, question, routed.guard.as_ref())).await? {
-            CacheVerdict::Fetch(found) => fetch = Some(found),
-            CacheVerdict::Answer(stored) => {
+            CacheDecision::Fetch(found) => fetch = Some(found),
+            CacheDecision::Answer(stored) => {
                 context.guard = routed.guard.take();
                 return answer::stored(context, routed.route, *stored);
             }
@@ -186,7 +190,7 @@ fn pass_resolved<'r>(
     pending: PendingCredential,
     parts: &'r mut Parts,
     incoming: &'r mut Option<ClientBody>,
-) -> BoxFuture<'r, Result<Response<Body>, Rejection>> {
+) -> BoxFuture<'r, Result<Response<ResponseBody>, Rejection>> {
     Box::pin(async move {
         resolve::resolve(context, pending).await?;
         context.renew();
@@ -200,7 +204,7 @@ fn pass_exchanging<'r>(
     context: &'r mut RequestContext,
     parts: &'r mut Parts,
     incoming: &'r mut Option<ClientBody>,
-) -> BoxFuture<'r, Result<Response<Body>, Rejection>> {
+) -> BoxFuture<'r, Result<Response<ResponseBody>, Rejection>> {
     Box::pin(async move {
         exchange::read(context, parts, incoming).await?;
         context.renew();

@@ -34,18 +34,18 @@ use access::{
     Stage,
     problem::{ProblemType, Rejection},
 };
-use allowances::Verdict;
+use allowances::TokenResult;
 use kept::now;
 use machine::Name;
-use resources::{subject, subject::Traits};
-use slots::Part;
+use resources::{subject, subject::SubjectInputs};
+use slots::SlotCharge;
 use smallvec::SmallVec;
 use std::{cell::Cell, slice};
 use told::CallAttempt;
 
 /// What an exchange knows of its limits.
 #[derive(Default)]
-pub(crate) struct Limited {
+pub(crate) struct LimitState {
     /// Where it stands with each enforced limit of the route, once they were looked at.
     statuses: RateLimitStatuses,
     /// Which of them did not let it pass.
@@ -59,10 +59,10 @@ pub(crate) struct Limited {
 }
 
 type RateLimitStatuses = SmallVec<[RateLimitStatus; 2]>;
-type Parts = SmallVec<[Part; 4]>;
+type SlotCharges = SmallVec<[SlotCharge; 4]>;
 
 /// What became of an attempt.
-enum Spent {
+enum ChargeResult {
     Admitted,
     /// This limit is used up, for so many microseconds.
     UsedUp {
@@ -70,7 +70,7 @@ enum Spent {
         retry_us: u64,
     },
     /// Nothing is held of some limit.
-    Dry(Parts),
+    Dry(SlotCharges),
     /// The node keeps as many buckets as it may.
     Crowded {
         place: usize,
@@ -87,7 +87,7 @@ pub(crate) async fn limit(
     context: &mut RequestContext,
     worker: &Worker,
     limits: &RouteLimits,
-    traits: &Traits<'_>,
+    traits: &SubjectInputs<'_>,
     guard: Option<&RevocationGuard>,
 ) -> Result<(), Rejection> {
     context.stage = Stage::Limit;
@@ -101,7 +101,7 @@ pub(crate) async fn limit(
     let limited = &mut context.limited;
     let mut attempt = Attempt { worker, limits, traits, held: SmallVec::new(), admitted_us: Cell::new(0) };
     let spent = match attempt.spend(&mut limited.statuses) {
-        Spent::Dry(parts) => {
+        ChargeResult::Dry(parts) => {
             let began_us = worker.shared.clock.boot_us();
             // Boxed for those who need not wait.
             let mut waiting = Box::pin(worker.shared.settings.allowances.wait(&parts, limits.wait));
@@ -111,7 +111,7 @@ pub(crate) async fn limit(
         }
         spent => spent,
     };
-    if matches!(spent, Spent::Admitted) {
+    if matches!(spent, ChargeResult::Admitted) {
         attempt.settle(true);
         limited.admitted_us = attempt.admitted_us.get();
         limited.shadowed = attempt.count_shadows();
@@ -125,25 +125,25 @@ pub(crate) async fn limit(
 
 /// What the client is told if a limit does not let its request pass.
 #[cold]
-fn refuse(attempt: &mut Attempt<'_>, spent: Spent, limited: &mut Limited) -> Rejection {
+fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitState) -> Rejection {
     let (worker, limits) = (attempt.worker, attempt.limits);
-    let was_asked = !matches!(spent, Spent::Unfit { .. });
+    let was_asked = !matches!(spent, ChargeResult::Unfit { .. });
     let (place, refusal) = match spent {
-        Spent::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, "admitted")),
-        Spent::Unfit { place, cost } => {
+        ChargeResult::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, "admitted")),
+        ChargeResult::Unfit { place, cost } => {
             limits.meter(place, |meter| &meter.refused);
             (place, told::unfit(limits, place, cost))
         }
-        Spent::UsedUp { place, retry_us } => {
+        ChargeResult::UsedUp { place, retry_us } => {
             limits.meter(place, |meter| &meter.refused);
             (place, Rejection::new(ProblemType::RateLimited, "used-up").retrying_after(fields::seconds(retry_us)))
         }
-        Spent::Dry(parts) => {
+        ChargeResult::Dry(parts) => {
             let place = limits.dry(&parts, worker.shared.clock.boot_us());
             limits.meter(place, |meter| &meter.unavailable);
             (place, Rejection::new(ProblemType::LimitUnavailable, "no-allowance"))
         }
-        Spent::Crowded { place } => {
+        ChargeResult::Crowded { place } => {
             limits.meter(place, |meter| &meter.unavailable);
             (place, Rejection::new(ProblemType::LimitUnavailable, "too-many-buckets"))
         }
@@ -158,15 +158,15 @@ fn refuse(attempt: &mut Attempt<'_>, spent: Spent, limited: &mut Limited) -> Rej
 struct Attempt<'a> {
     worker: &'a Worker,
     limits: &'a RouteLimits,
-    traits: &'a Traits<'a>,
-    /// See [`Limited::admitted_us`].
+    traits: &'a SubjectInputs<'a>,
+    /// See [`LimitState::admitted_us`].
     admitted_us: Cell<u64>,
     /// Limits of this node, by their places, of which tokens are reserved, and whether in the bucket for all others.
     held: SmallVec<[(usize, bool); 2]>,
 }
 
 impl Attempt<'_> {
-    fn spend(&mut self, statuses: &mut RateLimitStatuses) -> Spent {
+    fn spend(&mut self, statuses: &mut RateLimitStatuses) -> ChargeResult {
         let limits = self.limits;
         statuses.resize(limits.enforced.len(), RateLimitStatus::default());
         let mut subject = self.worker.scratch.lock();
@@ -175,7 +175,7 @@ impl Attempt<'_> {
         {
             return used_up;
         }
-        let mut parts = Parts::new();
+        let mut parts = SlotCharges::new();
         for place in &limits.shared {
             let Some(limit) = limits.enforced.get(*place) else { continue };
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
@@ -186,17 +186,17 @@ impl Attempt<'_> {
             }
             match limit.slots.find(&subject).or_else(|| limit.fetch(self.worker, &subject)) {
                 Some(slot) => parts.push((slot, limits.cost)),
-                None => return Spent::Crowded { place: *place },
+                None => return ChargeResult::Crowded { place: *place },
             }
         }
         drop(subject);
         if parts.is_empty() {
-            return Spent::Admitted;
+            return ChargeResult::Admitted;
         }
         // Read now and not before: by an older reading, what has expired since could be spent.
         let now_us = self.worker.shared.clock.boot_us();
         let verdict = allowances::admit(&parts, now_us);
-        if matches!(verdict, Verdict::Admitted { .. }) {
+        if matches!(verdict, TokenResult::Admitted { .. }) {
             self.admitted_us.set(now_us);
         }
         self.judge(verdict, &parts, now_us, statuses)
@@ -204,45 +204,51 @@ impl Attempt<'_> {
 
     /// The way of nearly all requests: one limit of the cluster, whose slot is known. It counts no reference, because
     /// workers would fight over where that is counted.
-    fn admit_alone(&self, place: usize, part: &mut Part, statuses: &mut RateLimitStatuses) -> Spent {
+    fn admit_alone(&self, place: usize, part: &mut SlotCharge, statuses: &mut RateLimitStatuses) -> ChargeResult {
         part.1 = self.limits.cost;
         let now_us = self.worker.shared.clock.boot_us();
         match allowances::admit(slice::from_ref(part), now_us) {
-            Verdict::Admitted { .. } => {
+            TokenResult::Admitted { .. } => {
                 self.admitted_us.set(now_us);
                 if let Some(standing) = statuses.get_mut(place) {
                     *standing = RateLimitStatus::of_cluster(part.0.outlook(now_us));
                 }
-                Spent::Admitted
+                ChargeResult::Admitted
             }
             verdict => self.judge(verdict, slice::from_ref(part), now_us, statuses),
         }
     }
 
     /// Says what a verdict means that was given at `now_us`, and where the request stands with the limits of the cluster.
-    fn judge(&self, verdict: Verdict, parts: &[Part], now_us: u64, statuses: &mut RateLimitStatuses) -> Spent {
+    fn judge(
+        &self,
+        verdict: TokenResult,
+        parts: &[SlotCharge],
+        now_us: u64,
+        statuses: &mut RateLimitStatuses,
+    ) -> ChargeResult {
         for (place, (slot, _)) in self.limits.shared.iter().zip(parts) {
             if let Some(standing) = statuses.get_mut(*place) {
                 *standing = RateLimitStatus::of_cluster(slot.outlook(now_us));
             }
         }
         match verdict {
-            Verdict::Admitted { .. } => Spent::Admitted,
-            Verdict::Refused { retry_us } => {
+            TokenResult::Admitted { .. } => ChargeResult::Admitted,
+            TokenResult::Refused { retry_us } => {
                 let place = self.limits.dry(parts, now_us);
                 let limit = self.limits.enforced.get(place);
                 let retry_us = limit.map_or(retry_us, |limit| fields::wait_us(&limit.node.compiled.rule, retry_us));
                 if let Some(standing) = statuses.get_mut(place) {
                     standing.seconds = fields::seconds(retry_us).max(1);
                 }
-                Spent::UsedUp { place, retry_us }
+                ChargeResult::UsedUp { place, retry_us }
             }
-            Verdict::Dry => Spent::Dry(parts.into()),
+            TokenResult::Dry => ChargeResult::Dry(parts.into()),
         }
     }
 
     /// Takes tokens of the limits of this node: of all of them, or of none that stay taken.
-    fn reserve(&mut self, subject: &mut Vec<u8>, statuses: &mut RateLimitStatuses) -> Result<(), Spent> {
+    fn reserve(&mut self, subject: &mut Vec<u8>, statuses: &mut RateLimitStatuses) -> Result<(), ChargeResult> {
         let limits = self.limits;
         // Nothing else can refuse it: no need to come back.
         let for_good = limits.enforced.len() == 1;
@@ -267,7 +273,7 @@ impl Attempt<'_> {
                         self.held.push((*place, reserved.is_overflow));
                     }
                 }
-                Err(used_up) => return Err(Spent::UsedUp { place: *place, retry_us: used_up.retry_us }),
+                Err(used_up) => return Err(ChargeResult::UsedUp { place: *place, retry_us: used_up.retry_us }),
             }
         }
         Ok(())
@@ -339,7 +345,7 @@ impl Drop for Attempt<'_> {
     }
 }
 
-impl Limited {
+impl LimitState {
     /// Where the exchange stands with the enforced limits of its route; nothing if they were not looked at.
     pub(crate) fn statuses(&self) -> &[RateLimitStatus] {
         &self.statuses

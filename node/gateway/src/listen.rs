@@ -31,7 +31,7 @@ use std::{
     sync::Arc,
     time::Duration,
 };
-use tls::Tls;
+use tls::WorkerTls;
 pub use tls::{ClientAuthorities, Expiry, ServerCertificate, server_config};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -61,7 +61,7 @@ const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
 /// Where the listeners are.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Addresses {
+pub struct ListenerAddresses {
     /// Without TLS.
     pub plain: Option<SocketAddr>,
     /// With TLS.
@@ -101,7 +101,7 @@ pub enum CertificateError {
 pub(crate) struct Listener {
     pub(crate) socket: std::net::TcpListener,
     /// The certificates in force, if it speaks TLS.
-    pub(crate) tls: Option<Arc<ArcSwap<Tls>>>,
+    pub(crate) tls: Option<Arc<ArcSwap<WorkerTls>>>,
 }
 
 /// Opens one listener for each worker on the same address. With port 0 the first one chooses.
@@ -142,7 +142,7 @@ fn socket(address: SocketAddr, shares: bool) -> io::Result<std::net::TcpListener
 
 /// Accepts connections until the node closes, and then those that are in its queue.
 pub(crate) async fn accept(worker: Arc<Worker>, listener: Listener) {
-    let _accepting = Accepting(Arc::clone(&worker));
+    let _accepting = ActiveListener(Arc::clone(&worker));
     let Listener { socket, tls } = listener;
     let listener = match TcpListener::from_std(socket) {
         Ok(listener) => listener,
@@ -181,9 +181,9 @@ async fn close(admission: &Arc<ConnectionAdmission>, listener: TcpListener) {
 }
 
 /// A listener that accepts, or takes what is queued.
-struct Accepting(Arc<Worker>);
+struct ActiveListener(Arc<Worker>);
 
-impl Drop for Accepting {
+impl Drop for ActiveListener {
     fn drop(&mut self) {
         self.0.shared.draining.listener_closed();
     }
@@ -201,7 +201,7 @@ async fn encrypted(
     counted: ConnectionPermit,
     stream: TcpStream,
     peer: SocketAddr,
-    tls: Arc<Tls>,
+    tls: Arc<WorkerTls>,
 ) {
     if let Some(served) = Box::pin(secured(&place, counted, stream, peer, tls)).await {
         served.await;
@@ -258,7 +258,7 @@ async fn secured(
     _counted: ConnectionPermit,
     stream: TcpStream,
     peer: SocketAddr,
-    tls: Arc<Tls>,
+    tls: Arc<WorkerTls>,
 ) -> Option<BoxFuture<'static, ()>> {
     let shared = &place.worker().shared;
     let patience = shared.settings.caps.handshake_timeout;

@@ -47,15 +47,15 @@ const ROUNDS_MAX: u8 = 4;
 pub(crate) struct CredentialResolver {
     /// What is known.
     pub(crate) known: ResolvedCredentials,
-    passwords: Queue,
-    tokens: Queue,
+    passwords: ResolverQueue,
+    tokens: ResolverQueue,
     /// Issuers that did not answer when they were last asked.
     silent: Mutex<HashSet<Name>>,
 }
 
 /// What of one kind is under way.
-struct Queue {
-    under_way: Mutex<HashMap<[u8; 32], Settled>>,
+struct ResolverQueue {
+    under_way: Mutex<HashMap<[u8; 32], ResolverResult>>,
     under_way_max: usize,
     clients: ClientRequests,
     /// One permit for each that is worked on.
@@ -63,16 +63,16 @@ struct Queue {
 }
 
 /// Told when something was found out, or why it could not be.
-type Settled = watch::Receiver<Option<Result<(), Rejection>>>;
+type ResolverResult = watch::Receiver<Option<Result<(), Rejection>>>;
 
 /// Something's place among what is under way.
-struct PlaceUnderWay {
+struct ResolverPermit {
     shared: Arc<Shared>,
     pending: Arc<PendingCredential>,
     client: Option<IpAddr>,
 }
 
-impl Queue {
+impl ResolverQueue {
     fn new(under_way_max: usize, working_max: usize) -> Self {
         let working = Arc::new(Semaphore::new(working_max));
         Self { under_way: Mutex::default(), under_way_max, clients: ClientRequests::default(), working }
@@ -84,13 +84,13 @@ impl CredentialResolver {
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             known: ResolvedCredentials::default(),
-            passwords: Queue::new(PASSWORDS_MAX, (workers / 2).max(1)),
-            tokens: Queue::new(TOKENS_MAX, QUESTIONS_MAX),
+            passwords: ResolverQueue::new(PASSWORDS_MAX, (workers / 2).max(1)),
+            tokens: ResolverQueue::new(TOKENS_MAX, QUESTIONS_MAX),
             silent: Mutex::default(),
         }
     }
 
-    const fn queue(&self, pending: &PendingCredential) -> &Queue {
+    const fn queue(&self, pending: &PendingCredential) -> &ResolverQueue {
         match pending {
             PendingCredential::Password(_) => &self.passwords,
             PendingCredential::Token(_) => &self.tokens,
@@ -119,7 +119,11 @@ pub(crate) async fn resolve(context: &mut RequestContext, pending: PendingCreden
 }
 
 /// Begins to find something out, unless that is under way already.
-fn begin(shared: &Arc<Shared>, client: Option<IpAddr>, pending: PendingCredential) -> Result<Settled, Rejection> {
+fn begin(
+    shared: &Arc<Shared>,
+    client: Option<IpAddr>,
+    pending: PendingCredential,
+) -> Result<ResolverResult, Rejection> {
     let queue = shared.resolver.queue(&pending);
     let mut under_way = queue.under_way.lock();
     if let Some(settled) = under_way.get(pending.digest()) {
@@ -134,7 +138,7 @@ fn begin(shared: &Arc<Shared>, client: Option<IpAddr>, pending: PendingCredentia
     let (settle, settled) = watch::channel(None);
     under_way.insert(*pending.digest(), settled.clone());
     drop(under_way);
-    let place = PlaceUnderWay { shared: Arc::clone(shared), pending: Arc::new(pending), client };
+    let place = ResolverPermit { shared: Arc::clone(shared), pending: Arc::new(pending), client };
     tokio::spawn(async move {
         let outcome = place.find_out().await;
         // First it is known, then not under way any more, and then those are told who wait: none of them begins it again.
@@ -144,7 +148,7 @@ fn begin(shared: &Arc<Shared>, client: Option<IpAddr>, pending: PendingCredentia
     Ok(settled)
 }
 
-impl Drop for PlaceUnderWay {
+impl Drop for ResolverPermit {
     fn drop(&mut self) {
         let queue = self.shared.resolver.queue(&self.pending);
         queue.under_way.lock().remove(self.pending.digest());
@@ -154,7 +158,7 @@ impl Drop for PlaceUnderWay {
     }
 }
 
-impl PlaceUnderWay {
+impl ResolverPermit {
     async fn find_out(&self) -> Result<(), Rejection> {
         let queue = self.shared.resolver.queue(&self.pending);
         let stopping = |_| overloaded("stopping");

@@ -1,7 +1,7 @@
 //! Answers of routes that have no upstream: always the same, or that the client is to go elsewhere.
 
 use crate::{
-    forward::{Body, headers::FORWARDED_PROTO},
+    forward::{ResponseBody, headers::FORWARDED_PROTO},
     listen::connection::Connection,
 };
 use access::{
@@ -31,7 +31,7 @@ pub(crate) fn to_https(
     target: &RequestTarget<'_>,
     query: Option<&str>,
     port: NonZeroU16,
-) -> Result<Response<Body>, Rejection> {
+) -> Result<Response<ResponseBody>, Rejection> {
     let no_host = Rejection::new(ProblemType::BadRequest, "host");
     if target.host.is_empty() {
         return Err(no_host);
@@ -39,15 +39,15 @@ pub(crate) fn to_https(
     let port = if port.get() == 443 { String::new() } else { format!(":{port}") };
     let query = query.map(|query| format!("?{query}")).unwrap_or_default();
     let location = format!("https://{}{port}{}{query}", target.host, target.path);
-    let mut response = Response::new(Body::text(Bytes::new()));
+    let mut response = Response::new(ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::PERMANENT_REDIRECT;
     response.headers_mut().insert(header::LOCATION, HeaderValue::try_from(location).map_err(|_| no_host)?);
     Ok(response)
 }
 
 /// An answer without a body, to a request that was only to find out how far it gets.
-pub(crate) fn nothing() -> Response<Body> {
-    let mut response = Response::new(Body::text(Bytes::new()));
+pub(crate) fn nothing() -> Response<ResponseBody> {
+    let mut response = Response::new(ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::NO_CONTENT;
     response
 }
@@ -60,15 +60,15 @@ pub(crate) fn answer(
     route: &CompiledRoute,
     target: &RequestTarget<'_>,
     query: Option<&str>,
-) -> Result<Response<Body>, Rejection> {
-    let mut response = Response::new(Body::text(Bytes::new()));
+) -> Result<Response<ResponseBody>, Rejection> {
+    let mut response = Response::new(ResponseBody::text(Bytes::new()));
     match route.destination() {
         Destination::Respond(answer) => {
             *response.status_mut() = answer.status;
             response.headers_mut().extend(answer.headers.iter().cloned());
             if !answer.body.is_empty() {
                 response.headers_mut().entry(header::CONTENT_TYPE).or_insert(PLAIN_TEXT);
-                *response.body_mut() = Body::text(Bytes::copy_from_slice(answer.body.as_bytes()));
+                *response.body_mut() = ResponseBody::text(Bytes::copy_from_slice(answer.body.as_bytes()));
             }
         }
         Destination::Redirect(redirect) => {

@@ -24,7 +24,7 @@ use http_body::Body as _;
 use resources::{
     compile::CompiledRoute,
     document::{Balance, Per},
-    subject::{self, Traits},
+    subject::{self, SubjectInputs},
 };
 use std::sync::Arc;
 
@@ -157,9 +157,9 @@ pub(crate) fn authorize<'s>(
 
 impl RoutedRequest<'_> {
     /// What limits and targets can go by.
-    pub(crate) fn traits<'r>(&'r self, context: &RequestContext, headers: &'r HeaderMap) -> Traits<'r> {
+    pub(crate) fn traits<'r>(&'r self, context: &RequestContext, headers: &'r HeaderMap) -> SubjectInputs<'r> {
         let token = self.identity.as_ref().and_then(Identity::token);
-        Traits {
+        SubjectInputs {
             key: context.key,
             consumer: self.caller().and_then(Caller::consumer),
             subject: token.and_then(|known| known.subject()).map(|subject| &**subject),
@@ -249,7 +249,7 @@ impl RoutedRequest<'_> {
 }
 
 /// A number that requests share which have this in common; if they lack it, those of one address.
-fn hash(per: &[Per], traits: &Traits<'_>, worker: &Worker) -> u64 {
+fn hash(per: &[Per], traits: &SubjectInputs<'_>, worker: &Worker) -> u64 {
     let mut subject = worker.scratch.lock();
     subject::encode(per, traits, &mut subject);
     if subject.is_empty() {

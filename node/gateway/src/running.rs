@@ -4,7 +4,7 @@ use super::{
     GatewayClock, GatewayOptions, GatewayStartError, Worker,
     caching::{NodeCache, OutdatedUrl},
     challenges::AcmeChallenges,
-    draining::{Draining, Stage},
+    draining::{DrainStage, Draining},
     exchange, filter,
     forward::{
         UpstreamLoad,
@@ -26,7 +26,7 @@ use super::{
 use crate::{
     listen,
     listen::{
-        Addresses, CertificateError, Certificates, Expiry, Listener, admission::ClientConnections,
+        CertificateError, Certificates, Expiry, Listener, ListenerAddresses, admission::ClientConnections,
         connection::Connection, tls::ListenerCertificates,
     },
 };
@@ -57,11 +57,11 @@ const LAST_CALL: Duration = Duration::from_secs(2);
 
 /// The running data plane. Clones are the same one; when the last is dropped, it stops.
 #[derive(Clone)]
-pub struct GatewayHandle(Arc<Running>);
+pub struct GatewayHandle(Arc<RunningGateway>);
 
-struct Running {
+struct RunningGateway {
     shared: Arc<Shared>,
-    addresses: Addresses,
+    addresses: ListenerAddresses,
     certificates: Option<Arc<ListenerCertificates>>,
     workers: Vec<Arc<Worker>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
@@ -115,7 +115,7 @@ pub fn start(
     let certificates = settings.tls.as_ref().map(|(_, files)| ListenerCertificates::new(files.clone()).map(Arc::new));
     let certificates = certificates.transpose()?;
     let tls = certificates.as_ref().map(|certificates| Arc::clone(&certificates.tls));
-    let mut addresses = Addresses::default();
+    let mut addresses = ListenerAddresses::default();
     let mut listeners: Vec<Vec<Listener>> = Vec::new();
     listeners.resize_with(count, Vec::new);
     for (address, tls) in [(settings.plain, None), (settings.tls.as_ref().map(|(address, _)| *address), tls.clone())] {
@@ -185,7 +185,7 @@ pub fn start(
         let now = shared.clock.time().wall;
         certificates.find(&first.compiled.certificates, &first.view.registry, &*shared.settings.secrets, now);
     }
-    let mut running = Running {
+    let mut running = RunningGateway {
         shared: Arc::clone(&shared),
         addresses,
         certificates,
@@ -355,7 +355,7 @@ impl GatewayHandle {
 
     /// Where the listeners are, with the ports that the system chose.
     #[must_use]
-    pub fn addresses(&self) -> Addresses {
+    pub fn addresses(&self) -> ListenerAddresses {
         self.0.addresses
     }
 
@@ -363,9 +363,9 @@ impl GatewayHandle {
     pub fn leave(&self, delay: Duration) -> BoxFuture<'static, ()> {
         let running = Arc::clone(&self.0);
         Box::pin(async move {
-            running.shared.draining.reach(Stage::Leaving);
+            running.shared.draining.reach(DrainStage::Leaving);
             tokio::time::sleep(delay / 2).await;
-            running.shared.draining.reach(Stage::Parting);
+            running.shared.draining.reach(DrainStage::Parting);
             tokio::time::sleep(delay / 2).await;
         })
     }
@@ -376,7 +376,7 @@ impl GatewayHandle {
         let running = Arc::clone(&self.0);
         Box::pin(async move {
             let shared = &running.shared;
-            let announced = shared.draining.stage() > Stage::Serving;
+            let announced = shared.draining.stage() > DrainStage::Serving;
             shared.draining.close(if announced { LAST_CALL.min(at_most / 2) } else { Duration::ZERO });
             running.each_connection(Connection::wake);
             let emptied = shared.draining.emptied(&shared.connections);
@@ -459,7 +459,7 @@ impl GatewayHandle {
     }
 }
 
-impl Running {
+impl RunningGateway {
     /// Has every worker look through what it has in flight, and waits until nothing is left whose credential holds no
     /// more. A worker that has ended has nothing in flight.
     async fn cut(&self) {
@@ -521,7 +521,7 @@ impl Running {
     }
 }
 
-impl Drop for Running {
+impl Drop for RunningGateway {
     fn drop(&mut self) {
         self.signal_stop();
     }

@@ -1,8 +1,8 @@
 //! The first stage: what is asked for, and what is refused or answered before the caller is known.
 
 use crate::{
-    challenges, context::RequestContext, cors, forward::Body, listen::connection::Connection, loops, overload, respond,
-    suspension,
+    challenges, context::RequestContext, cors, forward::ResponseBody, listen::connection::Connection, loops, overload,
+    respond, suspension,
 };
 use access::{
     problem::{ProblemType, Rejection},
@@ -16,7 +16,7 @@ pub(crate) enum Screened<'r> {
     Target(RequestTarget<'r>),
     /// The gateway answers by itself: a redirect to HTTPS, what a browser asks before it sends a request, or what an
     /// authority asks before it issues a certificate.
-    Answered(Box<Response<Body>>),
+    Answered(Box<Response<ResponseBody>>),
 }
 
 /// Looks at the head of a request.

@@ -7,7 +7,7 @@
 
 mod counts;
 
-pub(crate) use counts::RefusalCounts;
+pub(crate) use counts::RejectionCounts;
 
 use crate::{context::RequestContext, in_flight::CANCELLED, listen::connection::is_trusted, worker::Worker};
 use access::{
@@ -15,8 +15,8 @@ use access::{
     problem::{ProblemType, Rejection},
     target::{self, RequestTarget},
 };
-use allowances::Verdict;
-use counts::Refused;
+use allowances::TokenResult;
+use counts::RejectedRequest;
 use http::{HeaderMap, request::Parts};
 use machine::{
     Registry, Wall,
@@ -28,7 +28,7 @@ use machine::{
 use metrics::{counter, gauge};
 use resources::{
     compile::{CompiledSuspension, suspended_address},
-    document::{RefusalKind, SuspendedBy},
+    document::{RejectionKind, SuspendedBy},
 };
 use std::{
     sync::{Arc, atomic::Ordering},
@@ -126,19 +126,19 @@ pub(crate) fn count_refusal(context: &RequestContext, headers: &HeaderMap, rejec
     }
     let kind = match rejection.problem {
         // One that was accepted and has ended since was not refused.
-        ProblemType::Unauthenticated if rejection.reason != CANCELLED => RefusalKind::Unauthenticated,
-        ProblemType::Forbidden if context.stage == Stage::Firewall => RefusalKind::Firewall,
-        ProblemType::Forbidden => RefusalKind::Forbidden,
+        ProblemType::Unauthenticated if rejection.reason != CANCELLED => RejectionKind::Unauthenticated,
+        ProblemType::Forbidden if context.stage == Stage::Firewall => RejectionKind::Firewall,
+        ProblemType::Forbidden => RejectionKind::Forbidden,
         _ => return,
     };
     count(context, headers, kind, rejection);
 }
 
 /// Counts a refusal of a kind. `headers` are those that came from the client.
-pub(crate) fn count(context: &RequestContext, headers: &HeaderMap, kind: RefusalKind, rejection: &Rejection) {
+pub(crate) fn count(context: &RequestContext, headers: &HeaderMap, kind: RejectionKind, rejection: &Rejection) {
     let compiled = &context.snapshot.plan.compiled;
     let route = context.route.and_then(|route| compiled.routes.get(route)).map(|route| &route.name);
-    let is_unknown = kind == RefusalKind::Unauthenticated;
+    let is_unknown = kind == RejectionKind::Unauthenticated;
     if is_unknown && !rejection.is_of_a_credential() {
         return;
     }
@@ -173,12 +173,12 @@ pub(crate) fn count(context: &RequestContext, headers: &HeaderMap, kind: Refusal
         let Some(who) = who else { continue };
         // One bad key that is sent again and again says nothing of those who share its address.
         let once_per = credential.filter(|_| rule.document.per == SuspendedBy::Ip);
-        tell(&context.connection.worker, rule, Refused { who, once_per });
+        tell(&context.connection.worker, rule, RejectedRequest { who, once_per });
     }
 }
 
 /// Counts a refusal on this node, and tells the cluster if there is enough to tell.
-fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: Refused) {
+fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: RejectedRequest) {
     let now_us = worker.shared.clock.boot_us();
     let subject = refused.who.bucket_subject();
     let cost = match worker.shared.refusals.lock().count(rule, refused, now_us) {
@@ -189,7 +189,7 @@ fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: Refused) {
     let id = BucketId { limit: rule.name.clone(), subject };
     let Some(slot) = worker.shared.settings.allowances.slot(&id, rule.document.after.0) else { return uncounted() };
     let parts = [(slot, cost)];
-    if !matches!(allowances::admit(&parts, now_us), Verdict::Dry) {
+    if !matches!(allowances::admit(&parts, now_us), TokenResult::Dry) {
         return;
     }
     let waiting = Arc::clone(&worker.shadows);
@@ -200,7 +200,7 @@ fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: Refused) {
     let allowances = Arc::clone(&worker.shared.settings.allowances);
     // It ends with its waiting, or with the worker's runtime.
     tokio::spawn(async move {
-        if matches!(allowances.wait(&parts, COUNT_WAIT).await, Verdict::Dry) {
+        if matches!(allowances.wait(&parts, COUNT_WAIT).await, TokenResult::Dry) {
             uncounted();
         }
         waiting.fetch_sub(1, Ordering::Relaxed);

@@ -53,7 +53,7 @@ pub(crate) fn write_upgrade(headers: &mut HeaderMap) {
 }
 
 /// What the upstream has agreed to.
-pub(crate) struct Agreed {
+pub(crate) struct NegotiatedUpgrade {
     pub(crate) upstream: UpgradedConnection,
     pub(crate) idle_timeout: Duration,
 }
@@ -62,8 +62,8 @@ pub(crate) struct Agreed {
 pub(crate) struct Tunnel {
     context: Box<RequestContext>,
     upstream: UpgradedConnection,
-    to_client: Direction,
-    to_upstream: Direction,
+    to_client: TunnelDirection,
+    to_upstream: TunnelDirection,
     idle_timeout: Duration,
     moved: u64,
     timer: Pin<Box<Sleep>>,
@@ -71,25 +71,25 @@ pub(crate) struct Tunnel {
 
 /// One of the two ways.
 #[derive(Default)]
-struct Direction {
+struct TunnelDirection {
     /// What the receiver has not taken yet.
     left: Bytes,
     /// Messages that begin in it, while it is not decided whether they may pass.
     undecided: u64,
     /// Whether a limit has refused one.
     is_refused: bool,
-    frames: Frames,
+    frames: WebSocketFrames,
     bytes: u64,
 }
 
 impl Tunnel {
-    pub(crate) fn new(context: Box<RequestContext>, agreed: Agreed) -> Self {
-        let Agreed { upstream, idle_timeout } = agreed;
+    pub(crate) fn new(context: Box<RequestContext>, agreed: NegotiatedUpgrade) -> Self {
+        let NegotiatedUpgrade { upstream, idle_timeout } = agreed;
         Self {
             context,
             upstream,
-            to_client: Direction::default(),
-            to_upstream: Direction::default(),
+            to_client: TunnelDirection::default(),
+            to_upstream: TunnelDirection::default(),
             idle_timeout,
             moved: 0,
             timer: Box::pin(sleep(idle_timeout)),
@@ -154,7 +154,7 @@ impl Tunnel {
     }
 }
 
-impl Direction {
+impl TunnelDirection {
     fn is_between_frames(&self) -> bool {
         self.left.is_empty() && self.frames.is_between()
     }
@@ -163,7 +163,7 @@ impl Direction {
 /// Passes on what has come, as far as `limits` admit its messages. Ready when the sender has ended and everything was taken, or a message
 /// was refused.
 fn poll_pass<R: AsyncRead, W: AsyncWrite>(
-    direction: &mut Direction,
+    direction: &mut TunnelDirection,
     mut from: Pin<&mut R>,
     mut to: Pin<&mut W>,
     mut limits: Option<(&mut MessageLimits, &Worker)>,
@@ -210,7 +210,7 @@ fn poll_pass<R: AsyncRead, W: AsyncWrite>(
 
 /// Where one frame ends and the next begins (RFC 6455, section 5.2).
 #[derive(Default)]
-struct Frames {
+struct WebSocketFrames {
     /// The beginning of a frame, as far as it has come.
     head: [u8; 10],
     head_bytes: usize,
@@ -218,7 +218,7 @@ struct Frames {
     left: u64,
 }
 
-impl Frames {
+impl WebSocketFrames {
     const fn is_between(&self) -> bool {
         self.head_bytes == 0 && self.left == 0
     }
@@ -297,7 +297,7 @@ mod tests {
                 *end += frame(*length, *is_masked).len();
                 Some(*end)
             }).collect();
-            let (mut frames, mut passed) = (Frames::default(), 0);
+            let (mut frames, mut passed) = (WebSocketFrames::default(), 0);
             let mut messages = 0;
             for bytes in all.chunks(piece) {
                 messages += frames.pass(bytes);

@@ -20,7 +20,7 @@ use super::{
     record::{CacheMeter, LogBuffer, RouteMeter, StageMeters},
     resolve::CredentialResolver,
     splits::SplitMeter,
-    suspension::RefusalCounts,
+    suspension::RejectionCounts,
     validate::HeldBodies,
 };
 use crate::listen::{admission::ClientConnections, connection::Connection, http1::DateField};
@@ -69,7 +69,7 @@ pub(crate) struct Shared {
     /// What authorities may ask for that issue certificates.
     pub(crate) challenges: ArcSwap<AcmeChallenges>,
     /// Refusals of which the cluster does not know yet.
-    pub(crate) refusals: Mutex<RefusalCounts>,
+    pub(crate) refusals: Mutex<RejectionCounts>,
     /// When the secrets of keys were last shown.
     pub(crate) key_uses: KeyUses,
     /// What callers usually do.
@@ -124,7 +124,7 @@ pub(crate) struct Worker {
     pub(crate) date: DateField,
     pub(crate) random: Random,
     /// Who called lately, if that is watched.
-    pub(crate) seen: Mutex<habits::Seen>,
+    pub(crate) seen: Mutex<habits::SeenCallers>,
     /// Tokens that were verified here.
     pub(crate) tokens: Mutex<TokenCache>,
     /// Those that tell upstreams who calls.

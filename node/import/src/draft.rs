@@ -38,7 +38,7 @@ const OPENING: &str = "// These routes let nothing through. To open one, say on 
 
 /// What a resource holds.
 #[derive(Clone, Debug, PartialEq)]
-pub enum Body {
+pub enum DraftBody {
     Fields(Map<String, Value>),
     Policy(String),
     /// Nothing: only remarks stand where it would.
@@ -49,7 +49,7 @@ pub enum Body {
 #[derive(Clone, Debug)]
 pub struct DraftEntry {
     pub name: String,
-    pub body: Body,
+    pub body: DraftBody,
     /// They become comments above it.
     pub remarks: Vec<Remark>,
 }
@@ -77,7 +77,7 @@ pub struct Draft {
     roles: BTreeMap<String, String>,
     role_names: TakenNames,
     /// Who takes a host and a shape of path, and for which methods.
-    taken: BTreeMap<(String, String), Vec<Taking>>,
+    taken: BTreeMap<(String, String), Vec<PathClaim>>,
     closed: Vec<String>,
     /// Protected routes that are left out.
     lost: Vec<LostRoute>,
@@ -90,7 +90,7 @@ type TakenNames = BTreeMap<String, u32>;
 
 /// A route that takes a path.
 #[derive(Debug)]
-struct Taking {
+struct PathClaim {
     /// None for all.
     methods: Vec<String>,
     route: String,
@@ -210,12 +210,12 @@ impl Draft {
     /// Adds a resource under a name that [`Self::name`] gave.
     pub fn put(&mut self, section: Section, name: String, fields: Value, remarks: Vec<Remark>) {
         let Value::Object(fields) = fields else { return };
-        self.entries.entry(section).or_default().push(DraftEntry { name, body: Body::Fields(fields), remarks });
+        self.entries.entry(section).or_default().push(DraftEntry { name, body: DraftBody::Fields(fields), remarks });
     }
 
     /// Says why something is not there, in the section where it would be.
     pub fn leave_out(&mut self, section: Section, name: &str, remarks: Vec<Remark>) {
-        let entry = DraftEntry { name: name.to_owned(), body: Body::LeftOut, remarks };
+        let entry = DraftEntry { name: name.to_owned(), body: DraftBody::LeftOut, remarks };
         self.entries.entry(section).or_default().push(entry);
     }
 
@@ -234,7 +234,7 @@ impl Draft {
     /// Lets an upstream be silent for at least so long.
     pub fn keep_idle(&mut self, upstream: &str, least: Span) {
         let mut entries = self.entries.get_mut(&Section::Upstreams).into_iter().flatten();
-        let Some(Body::Fields(fields)) = entries.find(|entry| entry.name == upstream).map(|entry| &mut entry.body)
+        let Some(DraftBody::Fields(fields)) = entries.find(|entry| entry.name == upstream).map(|entry| &mut entry.body)
         else {
             return;
         };
@@ -257,7 +257,7 @@ impl Draft {
             .get(&Section::Routes)
             .into_iter()
             .flatten()
-            .filter(|route| route.body != Body::LeftOut)
+            .filter(|route| route.body != DraftBody::LeftOut)
             .map(|route| route.name.as_str())
             .collect();
         let mut text = OPENING.to_owned();
@@ -269,7 +269,7 @@ impl Draft {
         let policies = self.entries.entry(Section::Policies).or_default();
         policies.retain(|policy| policy.name != CLOSED);
         if text.len() > empty {
-            policies.push(DraftEntry { name: CLOSED.to_owned(), body: Body::Policy(text), remarks: Vec::new() });
+            policies.push(DraftEntry { name: CLOSED.to_owned(), body: DraftBody::Policy(text), remarks: Vec::new() });
         }
         if policies.is_empty() {
             self.entries.remove(&Section::Policies);

@@ -6,14 +6,14 @@
 
 /// Something that other gateways do, and that has to be written by hand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum NotYet {
+pub enum UnsupportedFeature {
     /// Keeping answers.
     Cache,
     /// User names and passwords.
     BasicAuthentication,
 }
 
-impl NotYet {
+impl UnsupportedFeature {
     /// What is said of it.
     pub const fn as_str(self) -> &'static str {
         match self {

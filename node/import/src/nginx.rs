@@ -22,7 +22,7 @@ use std::{collections::BTreeMap, sync::Arc};
 use syntax::Directive;
 
 /// What all servers share.
-struct Shared<'a> {
+struct NginxGlobals<'a> {
     upstreams: BTreeMap<&'a str, &'a Directive>,
     /// Zones of `limit_req`.
     zones: BTreeMap<&'a str, &'a Directive>,
@@ -37,13 +37,13 @@ const BLOCKS: [&str; 3] = ["location", "server", "upstream"];
 
 /// The blocks around a directive, the outermost first.
 #[derive(Clone)]
-struct Scope<'a> {
+struct BlockScope<'a> {
     /// What each says itself: its locations and servers are left out, of which there can be thousands.
     levels: Vec<Arc<[&'a Directive]>>,
     innermost: &'a [Directive],
 }
 
-impl<'a> Scope<'a> {
+impl<'a> BlockScope<'a> {
     fn new(block: &'a [Directive]) -> Self {
         Self { levels: Vec::new(), innermost: &[] }.with(block)
     }
@@ -91,9 +91,9 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
     let http = root.iter().filter(|one| one.name == "http").map(Directive::inside);
     let contexts: Vec<&[Directive]> = std::iter::once(root.as_slice()).chain(http).collect();
     let everything = || contexts.iter().copied().flatten();
-    let mut servers: Vec<(Scope<'_>, &Directive)> = Vec::new();
+    let mut servers: Vec<(BlockScope<'_>, &Directive)> = Vec::new();
     for context in &contexts {
-        let scope = Scope::new(context);
+        let scope = BlockScope::new(context);
         servers.extend(context.iter().filter(|one| one.name == "server").map(|server| (scope.clone(), server)));
         directives::remark_unknown(draft, context);
     }
@@ -113,7 +113,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         let name = zone.words.iter().find_map(|word| word.strip_prefix("zone="))?;
         Some((name.split(':').next().unwrap_or(name), zone))
     });
-    let shared = Shared {
+    let shared = NginxGlobals {
         upstreams: named("upstream").map(|upstream| (upstream.word(0), upstream)).collect(),
         zones: zones.collect(),
         has_web_port: servers.iter().any(|(_, server)| reach(server) == Reach::Web),
@@ -158,7 +158,7 @@ fn reach(server: &Directive) -> Reach {
     if is_web { Reach::Web } else { Reach::OtherPort }
 }
 
-fn read_server(draft: &mut Draft, shared: &Shared<'_>, scope: &Scope<'_>, server: &Directive) {
+fn read_server(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, server: &Directive) {
     let names: Vec<&str> = scope.here("server_name").flat_map(|names| names.words.iter().map(String::as_str)).collect();
     let label = names.iter().find(|name| **name != "_").copied().unwrap_or("default").to_owned();
     let mut remarks = Vec::new();
@@ -222,12 +222,12 @@ fn read_server(draft: &mut Draft, shared: &Shared<'_>, scope: &Scope<'_>, server
         );
         remarks.push(remark(RemarkKind::Exposed, server, message));
     }
-    let server = location::Server { label, hosts, remarks, is_local: reach == Reach::Machine };
+    let server = location::NginxServer { label, hosts, remarks, is_local: reach == Reach::Machine };
     location::read_all(draft, shared, scope, server);
 }
 
 /// The hosts of a server: none for any. `None` if no name of it has a counterpart.
-fn hosts(scope: &Scope<'_>, names: &[&str], server: &Directive, remarks: &mut Vec<Remark>) -> Option<Vec<String>> {
+fn hosts(scope: &BlockScope<'_>, names: &[&str], server: &Directive, remarks: &mut Vec<Remark>) -> Option<Vec<String>> {
     let is_default = scope
         .here("listen")
         .any(|listen| listen.words.iter().any(|word| word == "default_server" || word == "default"));

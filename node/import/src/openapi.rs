@@ -21,7 +21,7 @@ const HOPS_MAX: usize = 8;
 const MISTAKES_MAX: usize = 5;
 
 /// A route, as far as it has been found: the same path, and the same callers.
-struct Group {
+struct OperationGroup {
     pattern: String,
     line: u32,
     methods: Vec<String>,
@@ -127,8 +127,8 @@ fn api(draft: &mut Draft, text: &str, title: &str) -> Option<String> {
 }
 
 /// The routes that the operations of the document are.
-fn groups(root: Lookup<'_>, base: &str) -> Vec<Group> {
-    let mut groups: Vec<Group> = Vec::new();
+fn groups(root: Lookup<'_>, base: &str) -> Vec<OperationGroup> {
+    let mut groups: Vec<OperationGroup> = Vec::new();
     let mut by_shape: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (text, item) in root.get("paths").entries().filter(|(text, _)| text.starts_with('/')) {
         let pattern = pattern(&format!("{base}{text}"));
@@ -146,7 +146,7 @@ fn groups(root: Lookup<'_>, base: &str) -> Vec<Group> {
                 None => {
                     alike.push(groups.len());
                     let line = operation.line();
-                    groups.push(Group { pattern: pattern.clone(), line, methods: vec![method], guard, said });
+                    groups.push(OperationGroup { pattern: pattern.clone(), line, methods: vec![method], guard, said });
                 }
             }
         }

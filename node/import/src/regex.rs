@@ -30,7 +30,7 @@ pub struct RegexPath {
 
 /// A part of an expression that is one thing for the translation.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum RegexPiece {
     Text(String),
     /// Something of one segment. The group, if it is one.
     Within(Option<usize>),
@@ -55,7 +55,7 @@ fn translate_with(expression: &str, is_narrow: bool) -> Option<RegexPaths> {
     let mut found = RegexPaths::default();
     for alternative in top_level_alternatives(expression) {
         let rest = alternative.strip_prefix('^').unwrap_or(alternative);
-        let mut reader = Reader { rest, groups: 0, depth: 0, is_wider: false };
+        let mut reader = RegexReader { rest, groups: 0, depth: 0, is_wider: false };
         let pieces = reader.pieces()?;
         found.is_wider |= reader.is_wider;
         for choice in choices(&pieces, reader.groups)? {
@@ -140,38 +140,38 @@ fn top_level_alternatives(expression: &str) -> Vec<&str> {
     found
 }
 
-struct Reader<'a> {
+struct RegexReader<'a> {
     rest: &'a str,
     groups: usize,
     depth: usize,
     is_wider: bool,
 }
 
-impl Reader<'_> {
-    fn pieces(&mut self) -> Option<Vec<Piece>> {
+impl RegexReader<'_> {
+    fn pieces(&mut self) -> Option<Vec<RegexPiece>> {
         if self.depth > DEPTH_MAX {
             return None;
         }
         let mut pieces = Vec::new();
         while let Some(letter) = self.next() {
             let piece = match letter {
-                '$' => Piece::End,
+                '$' => RegexPiece::End,
                 '^' | '*' | '+' | '?' | '{' | ')' => return None,
                 '[' => self.class()?,
                 '(' => self.group()?,
                 // A dot alone is nearly always meant as a dot.
-                '.' if !self.rest.starts_with(['*', '+', '{', '?']) => Piece::Text(".".to_owned()),
-                '.' => Piece::Across(None),
+                '.' if !self.rest.starts_with(['*', '+', '{', '?']) => RegexPiece::Text(".".to_owned()),
+                '.' => RegexPiece::Across(None),
                 '\\' => match self.next()? {
                     'd' | 'w' => {
                         self.is_wider = true;
-                        Piece::Within(None)
+                        RegexPiece::Within(None)
                     }
-                    'S' | 'D' | 'W' => Piece::Across(None),
-                    plain if !plain.is_ascii_alphanumeric() => Piece::Text(plain.to_string()),
+                    'S' | 'D' | 'W' => RegexPiece::Across(None),
+                    plain if !plain.is_ascii_alphanumeric() => RegexPiece::Text(plain.to_string()),
                     _ => return None,
                 },
-                plain => Piece::Text(plain.to_string()),
+                plain => RegexPiece::Text(plain.to_string()),
             };
             pieces.push(self.repeated(piece)?);
         }
@@ -186,7 +186,7 @@ impl Reader<'_> {
     }
 
     /// `[^/]`, `[0-9a-f-]`
-    fn class(&mut self) -> Option<Piece> {
+    fn class(&mut self) -> Option<RegexPiece> {
         let is_negated = self.rest.starts_with('^');
         let inside = self.rest.strip_prefix('^').unwrap_or(self.rest);
         let mut is_escaped = false;
@@ -200,11 +200,11 @@ impl Reader<'_> {
         self.rest = rest.get(1..)?;
         self.is_wider |= !is_negated || class != "/";
         let holds_slash = class.contains('/') || class.contains("+-") || class.contains("!-");
-        Some(if holds_slash == is_negated { Piece::Within(None) } else { Piece::Across(None) })
+        Some(if holds_slash == is_negated { RegexPiece::Within(None) } else { RegexPiece::Across(None) })
     }
 
     /// `(…)`, with what is special behind the bracket.
-    fn group(&mut self) -> Option<Piece> {
+    fn group(&mut self) -> Option<RegexPiece> {
         let mut depth = 1_u32;
         let (mut is_escaped, mut in_class) = (false, false);
         let end = self.rest.char_indices().find_map(|(at, letter)| {
@@ -243,41 +243,41 @@ impl Reader<'_> {
         let mut options = Vec::new();
         for option in top_level_alternatives(inside) {
             // Groups inside groups are counted, and cannot be named in a rewrite.
-            let mut reader = Reader { rest: option, groups: self.groups, depth: self.depth + 1, is_wider: false };
+            let mut reader = RegexReader { rest: option, groups: self.groups, depth: self.depth + 1, is_wider: false };
             let pieces = reader.pieces()?;
             self.groups = reader.groups;
             self.is_wider |= reader.is_wider;
             match pieces.as_slice() {
-                [Piece::End] => options.push(None),
-                pieces if pieces.iter().all(|piece| matches!(piece, Piece::Text(_))) => {
-                    let texts = pieces
-                        .iter()
-                        .filter_map(|piece| if let Piece::Text(text) = piece { Some(text.as_str()) } else { None });
+                [RegexPiece::End] => options.push(None),
+                pieces if pieces.iter().all(|piece| matches!(piece, RegexPiece::Text(_))) => {
+                    let texts = pieces.iter().filter_map(|piece| {
+                        if let RegexPiece::Text(text) = piece { Some(text.as_str()) } else { None }
+                    });
                     options.push(Some(texts.collect()));
                 }
-                [Piece::Within(_)] => return (!inside.contains('|')).then_some(Piece::Within(number)),
-                [Piece::Across(_)] => return (!inside.contains('|')).then_some(Piece::Across(number)),
+                [RegexPiece::Within(_)] => return (!inside.contains('|')).then_some(RegexPiece::Within(number)),
+                [RegexPiece::Across(_)] => return (!inside.contains('|')).then_some(RegexPiece::Across(number)),
                 // `(/.*)?`: everything below.
-                [Piece::Text(slash), Piece::Across(_)] if slash == "/" && self.rest.starts_with('?') => {
-                    return Some(Piece::Across(number));
+                [RegexPiece::Text(slash), RegexPiece::Across(_)] if slash == "/" && self.rest.starts_with('?') => {
+                    return Some(RegexPiece::Across(number));
                 }
                 pieces
                     if pieces.iter().all(|piece| match piece {
-                        Piece::Text(text) => !text.contains('/'),
-                        piece => matches!(piece, Piece::Within(_)),
+                        RegexPiece::Text(text) => !text.contains('/'),
+                        piece => matches!(piece, RegexPiece::Within(_)),
                     }) =>
                 {
                     self.is_wider = true;
-                    return Some(Piece::Within(number));
+                    return Some(RegexPiece::Within(number));
                 }
                 _ => return None,
             }
         }
-        Some(Piece::OneOf(number, options))
+        Some(RegexPiece::OneOf(number, options))
     }
 
     /// What a quantifier behind a piece makes of it.
-    fn repeated(&mut self, piece: Piece) -> Option<Piece> {
+    fn repeated(&mut self, piece: RegexPiece) -> Option<RegexPiece> {
         let quantifier = match self.rest.chars().next() {
             Some(sign @ ('*' | '+' | '?')) => {
                 self.next();
@@ -293,15 +293,15 @@ impl Reader<'_> {
         // Lazy and possessive ones take the same paths.
         self.rest = self.rest.strip_prefix(['?', '+']).unwrap_or(self.rest);
         match (piece, quantifier) {
-            (Piece::Text(text), '?') => Some(Piece::OneOf(None, vec![Some(text), Some(String::new())])),
-            (Piece::OneOf(group, mut options), '?') => {
+            (RegexPiece::Text(text), '?') => Some(RegexPiece::OneOf(None, vec![Some(text), Some(String::new())])),
+            (RegexPiece::OneOf(group, mut options), '?') => {
                 options.push(Some(String::new()));
-                Some(Piece::OneOf(group, options))
+                Some(RegexPiece::OneOf(group, options))
             }
-            (piece @ (Piece::Within(_) | Piece::Across(_)), _) => Some(piece),
-            (Piece::Text(text), _) if text != "/" => {
+            (piece @ (RegexPiece::Within(_) | RegexPiece::Across(_)), _) => Some(piece),
+            (RegexPiece::Text(text), _) if text != "/" => {
                 self.is_wider = true;
-                Some(Piece::Within(None))
+                Some(RegexPiece::Within(None))
             }
             _ => None,
         }
@@ -309,16 +309,16 @@ impl Reader<'_> {
 }
 
 /// An expression in which nothing is left to choose.
-struct Choice {
-    pieces: Vec<Piece>,
+struct RegexBranch {
+    pieces: Vec<RegexPiece>,
     groups: Vec<String>,
 }
 
 /// Every combination of what may stand in the places where one of several does.
-fn choices(pieces: &[Piece], groups: usize) -> Option<Vec<Choice>> {
-    let mut found = vec![Choice { pieces: Vec::new(), groups: vec![String::new(); groups] }];
+fn choices(pieces: &[RegexPiece], groups: usize) -> Option<Vec<RegexBranch>> {
+    let mut found = vec![RegexBranch { pieces: Vec::new(), groups: vec![String::new(); groups] }];
     for piece in pieces {
-        let Piece::OneOf(group, options) = piece else {
+        let RegexPiece::OneOf(group, options) = piece else {
             found.iter_mut().for_each(|choice| choice.pieces.push(piece.clone()));
             continue;
         };
@@ -326,11 +326,11 @@ fn choices(pieces: &[Piece], groups: usize) -> Option<Vec<Choice>> {
         for choice in &found {
             for option in options {
                 let (mut pieces, mut groups) = (choice.pieces.clone(), choice.groups.clone());
-                pieces.push(option.clone().map_or(Piece::End, Piece::Text));
+                pieces.push(option.clone().map_or(RegexPiece::End, RegexPiece::Text));
                 if let Some(value) = group.and_then(|group| groups.get_mut(group)) {
                     *value = option.clone().unwrap_or_default();
                 }
-                next.push(Choice { pieces, groups });
+                next.push(RegexBranch { pieces, groups });
             }
         }
         if next.len() > PATTERNS_MAX {
@@ -341,12 +341,12 @@ fn choices(pieces: &[Piece], groups: usize) -> Option<Vec<Choice>> {
     Some(found)
 }
 
-impl Choice {
+impl RegexBranch {
     fn narrowed(mut self) -> Self {
-        let last = self.pieces.iter().rposition(|piece| *piece != Piece::End).unwrap_or_default();
+        let last = self.pieces.iter().rposition(|piece| *piece != RegexPiece::End).unwrap_or_default();
         for piece in self.pieces.iter_mut().take(last) {
-            if let Piece::Across(group) = piece {
-                *piece = Piece::Within(*group);
+            if let RegexPiece::Across(group) = piece {
+                *piece = RegexPiece::Within(*group);
             }
         }
         self
@@ -354,16 +354,16 @@ impl Choice {
 
     /// One pattern, or two where the path may go on: the path and what is below it.
     fn patterns(mut self, is_wider: &mut bool) -> Option<Vec<RegexPath>> {
-        let end = self.pieces.iter().position(|piece| *piece == Piece::End);
+        let end = self.pieces.iter().position(|piece| *piece == RegexPiece::End);
         let mut is_open = end.is_none();
         self.pieces.truncate(end.unwrap_or(self.pieces.len()));
         // What reaches over slashes can only be the rest of the path.
         let mut rest = None;
-        if let Some(at) = self.pieces.iter().position(|piece| matches!(piece, Piece::Across(_))) {
+        if let Some(at) = self.pieces.iter().position(|piece| matches!(piece, RegexPiece::Across(_))) {
             if at + 1 < self.pieces.len() {
                 return None;
             }
-            if let Some(Piece::Across(group)) = self.pieces.pop() {
+            if let Some(RegexPiece::Across(group)) = self.pieces.pop() {
                 rest = group;
             }
             is_open = true;
@@ -372,8 +372,8 @@ impl Choice {
         for piece in self.pieces {
             let segment = segments.last_mut()?;
             match piece {
-                Piece::Within(group) => segment.1.push(group),
-                Piece::Text(text) => {
+                RegexPiece::Within(group) => segment.1.push(group),
+                RegexPiece::Text(text) => {
                     for (index, part) in text.split('/').enumerate() {
                         if index > 0 {
                             segments.push((String::new(), Vec::new()));
@@ -381,7 +381,7 @@ impl Choice {
                         segments.last_mut()?.0.push_str(part);
                     }
                 }
-                Piece::Across(_) | Piece::End | Piece::OneOf(..) => return None,
+                RegexPiece::Across(_) | RegexPiece::End | RegexPiece::OneOf(..) => return None,
             }
         }
         // The first is what stands before the first slash.

@@ -3,7 +3,7 @@
 
 use crate::{
     Translation,
-    draft::{Body, Draft, DraftEntry, Section},
+    draft::{Draft, DraftBody, DraftEntry, Section},
     mistake,
     remark::{self, Remark, RemarkKind},
     yaml,
@@ -34,7 +34,7 @@ struct Rendered {
 /// There is nothing that could be written, or what was written is refused as a whole.
 pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
     draft.find_exposed();
-    if draft.entries.values().flatten().all(|entry| entry.body == Body::LeftOut) {
+    if draft.entries.values().flatten().all(|entry| entry.body == DraftBody::LeftOut) {
         let reasons = draft.all_remarks().into_iter().map(|one| mistake(&one.file, one.line, one.message));
         let nothing = format!("holds nothing of {} that a resource file can say", draft.source);
         return Err(std::iter::once(mistake(&draft.file, 0, nothing)).chain(reasons).collect());
@@ -88,14 +88,14 @@ fn take_out(draft: &mut Draft, section: Section, index: usize, place: &Diagnosti
     let path = if matches!(first, "cors" | "validate") { first.to_owned() } else { path.clone() };
     if one_field
         && OPTIONAL.contains(&first)
-        && let Body::Fields(fields) = &mut entry.body
+        && let DraftBody::Fields(fields) = &mut entry.body
         && remove(fields, &path)
     {
         let what = format!("{} {path}", entry.name);
         remark(RemarkKind::Missing, &what, entry);
         return;
     }
-    entry.body = Body::LeftOut;
+    entry.body = DraftBody::LeftOut;
     // A route that goes leaves its paths to others.
     let kind = if section == Section::Routes { RemarkKind::Exposed } else { RemarkKind::Missing };
     let what = format!("{} {}", section.as_str().trim_end_matches('s'), entry.name);
@@ -130,11 +130,11 @@ fn remove(fields: &mut serde_json::Map<String, Value>, path: &str) -> bool {
 }
 
 fn translation(draft: &Draft, resources: String) -> Translation {
-    let count = |entries: &Vec<DraftEntry>| entries.iter().filter(|entry| entry.body != Body::LeftOut).count();
+    let count = |entries: &Vec<DraftEntry>| entries.iter().filter(|entry| entry.body != DraftBody::LeftOut).count();
     let counts = draft.entries.iter().map(|(section, entries)| (section.as_str(), count(entries)));
     let consumers = draft.entries.get(&Section::Consumers).into_iter().flatten();
     let consumers: BTreeSet<&str> =
-        consumers.filter(|one| one.body != Body::LeftOut).map(|one| one.name.as_str()).collect();
+        consumers.filter(|one| one.body != DraftBody::LeftOut).map(|one| one.name.as_str()).collect();
     let mut keys = String::from("sha256,consumer\n");
     let mut key_count = 0;
     for key in draft.keys.iter().filter(|key| consumers.contains(key.consumer.as_str())) {
@@ -177,21 +177,21 @@ fn render(draft: &Draft) -> Rendered {
             }
             let first = lines.count(&out) + 1;
             match &entry.body {
-                Body::LeftOut => {
+                DraftBody::LeftOut => {
                     // Apart from what is said of the next one.
                     out.push('\n');
                     continue;
                 }
-                Body::Fields(fields) if fields.is_empty() => {
+                DraftBody::Fields(fields) if fields.is_empty() => {
                     let _ = writeln!(out, "  {}: {{}}", yaml::scalar(&entry.name));
                 }
-                Body::Fields(fields) => {
+                DraftBody::Fields(fields) => {
                     let _ = writeln!(out, "  {}:", yaml::scalar(&entry.name));
                     for (key, value) in fields {
                         let _ = writeln!(out, "    {}: {}", yaml::scalar(key), yaml::flow(value));
                     }
                 }
-                Body::Policy(text) => {
+                DraftBody::Policy(text) => {
                     let _ = writeln!(out, "  {}: |", yaml::scalar(&entry.name));
                     for line in text.lines() {
                         let _ = writeln!(out, "    {line}");

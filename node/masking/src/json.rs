@@ -16,8 +16,8 @@ pub struct JsonMasker {
     rules: Arc<MaskRules>,
     active: u64,
     finds: bool,
-    levels: Vec<Level>,
-    expected: Expected,
+    levels: Vec<JsonLevel>,
+    expected: ExpectedToken,
     /// Where the name before the next value has led to, and the rule that masks it.
     next: (Positions, Option<usize>),
     /// While a masked array or object is swallowed: its level and its rule.
@@ -30,14 +30,14 @@ pub struct JsonMasker {
 }
 
 #[derive(Debug)]
-struct Level {
+struct JsonLevel {
     is_object: bool,
     positions: Positions,
 }
 
 /// What comes next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Expected {
+enum ExpectedToken {
     Value,
     /// The first of an array, or its end.
     ValueOrEnd,
@@ -62,7 +62,7 @@ impl JsonMasker {
             rules,
             active,
             levels: Vec::new(),
-            expected: Expected::Value,
+            expected: ExpectedToken::Value,
             next: (Positions::new(), None),
             muted: None,
             held: Vec::new(),
@@ -89,8 +89,8 @@ impl JsonMasker {
         let mut rest = piece;
         while let Some((byte, behind)) = rest.split_first() {
             rest = match self.expected {
-                Expected::NameText | Expected::Text => self.text(rest, out)?,
-                Expected::Scalar => self.scalar(rest, out)?,
+                ExpectedToken::NameText | ExpectedToken::Text => self.text(rest, out)?,
+                ExpectedToken::Scalar => self.scalar(rest, out)?,
                 _ if byte.is_ascii_whitespace() => {
                     self.pass(&[*byte], out);
                     behind
@@ -112,10 +112,10 @@ impl JsonMasker {
     /// # Errors
     /// If it ended too early.
     pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), MaskError> {
-        if self.expected == Expected::Scalar && self.levels.is_empty() {
+        if self.expected == ExpectedToken::Scalar && self.levels.is_empty() {
             self.end_scalar(out)?;
         }
-        let is_whole = self.levels.is_empty() && matches!(self.expected, Expected::Value | Expected::Comma);
+        let is_whole = self.levels.is_empty() && matches!(self.expected, ExpectedToken::Value | ExpectedToken::Comma);
         if is_whole { Ok(()) } else { Err(MaskError::Truncated) }
     }
 
@@ -124,34 +124,38 @@ impl JsonMasker {
     fn begin(&mut self, byte: u8, out: &mut Vec<u8>) -> Result<bool, MaskError> {
         let is_in_object = self.levels.last().map(|level| level.is_object);
         match (self.expected, byte) {
-            (Expected::Name | Expected::NameOrEnd, b'"') => {
-                self.expected = Expected::NameText;
+            (ExpectedToken::Name | ExpectedToken::NameOrEnd, b'"') => {
+                self.expected = ExpectedToken::NameText;
             }
-            (Expected::Colon, b':') => {
+            (ExpectedToken::Colon, b':') => {
                 self.pass(b":", out);
-                self.expected = Expected::Value;
+                self.expected = ExpectedToken::Value;
             }
-            (Expected::Comma, b',') if is_in_object.is_some() => {
+            (ExpectedToken::Comma, b',') if is_in_object.is_some() => {
                 self.pass(b",", out);
-                self.expected = if is_in_object == Some(true) { Expected::Name } else { Expected::Value };
+                self.expected = if is_in_object == Some(true) { ExpectedToken::Name } else { ExpectedToken::Value };
             }
-            (Expected::Comma | Expected::NameOrEnd, b'}') if is_in_object == Some(true) => self.close(b"}", out),
-            (Expected::Comma | Expected::ValueOrEnd, b']') if is_in_object == Some(false) => self.close(b"]", out),
+            (ExpectedToken::Comma | ExpectedToken::NameOrEnd, b'}') if is_in_object == Some(true) => {
+                self.close(b"}", out)
+            }
+            (ExpectedToken::Comma | ExpectedToken::ValueOrEnd, b']') if is_in_object == Some(false) => {
+                self.close(b"]", out)
+            }
             // The next of several values.
-            (Expected::Comma, _) if is_in_object.is_none() => {
-                self.expected = Expected::Value;
+            (ExpectedToken::Comma, _) if is_in_object.is_none() => {
+                self.expected = ExpectedToken::Value;
                 return Ok(false);
             }
-            (Expected::Value | Expected::ValueOrEnd, b'{') => self.open(true, out)?,
-            (Expected::Value | Expected::ValueOrEnd, b'[') => self.open(false, out)?,
-            (Expected::Value | Expected::ValueOrEnd, b'"') => {
-                self.expected = Expected::Text;
+            (ExpectedToken::Value | ExpectedToken::ValueOrEnd, b'{') => self.open(true, out)?,
+            (ExpectedToken::Value | ExpectedToken::ValueOrEnd, b'[') => self.open(false, out)?,
+            (ExpectedToken::Value | ExpectedToken::ValueOrEnd, b'"') => {
+                self.expected = ExpectedToken::Text;
                 if !self.holds() {
                     self.pass(b"\"", out);
                 }
             }
-            (Expected::Value | Expected::ValueOrEnd, b'-' | b'0'..=b'9' | b't' | b'f' | b'n') => {
-                self.expected = Expected::Scalar;
+            (ExpectedToken::Value | ExpectedToken::ValueOrEnd, b'-' | b'0'..=b'9' | b't' | b'f' | b'n') => {
+                self.expected = ExpectedToken::Scalar;
                 return Ok(false);
             }
             _ => return Err(MaskError::NotJson),
@@ -174,15 +178,15 @@ impl JsonMasker {
             Some(level) => level.positions.clone(),
         };
         self.pass(if is_object { b"{" } else { b"[" }, out);
-        self.levels.push(Level { is_object, positions });
-        self.expected = if is_object { Expected::NameOrEnd } else { Expected::ValueOrEnd };
+        self.levels.push(JsonLevel { is_object, positions });
+        self.expected = if is_object { ExpectedToken::NameOrEnd } else { ExpectedToken::ValueOrEnd };
         Ok(())
     }
 
     fn close(&mut self, byte: &[u8], out: &mut Vec<u8>) {
         self.pass(byte, out);
         self.levels.pop();
-        self.expected = Expected::Comma;
+        self.expected = ExpectedToken::Comma;
         if let Some((level, rule)) = self.muted
             && level == self.levels.len()
         {
@@ -194,7 +198,7 @@ impl JsonMasker {
 
     /// Whether the present text is looked into when it is whole.
     fn holds(&self) -> bool {
-        self.muted.is_none() && (self.expected == Expected::NameText || self.finds || self.next.1.is_some())
+        self.muted.is_none() && (self.expected == ExpectedToken::NameText || self.finds || self.next.1.is_some())
     }
 
     fn pass(&self, bytes: &[u8], out: &mut Vec<u8>) {
@@ -235,7 +239,7 @@ impl JsonMasker {
         if !self.holds() {
             self.pass(content, out);
         } else if self.is_over || self.held.len() + content.len() > HELD_BYTES_MAX {
-            if self.expected == Expected::NameText {
+            if self.expected == ExpectedToken::NameText {
                 return Err(MaskError::TooLarge);
             }
             self.is_over = true;
@@ -250,8 +254,9 @@ impl JsonMasker {
         } else {
             self.pass(b"\"", out);
         }
-        self.expected = if self.expected == Expected::NameText { Expected::Colon } else { Expected::Comma };
-        self.next.1 = self.next.1.filter(|_| self.expected == Expected::Colon);
+        self.expected =
+            if self.expected == ExpectedToken::NameText { ExpectedToken::Colon } else { ExpectedToken::Comma };
+        self.next.1 = self.next.1.filter(|_| self.expected == ExpectedToken::Colon);
         Ok(behind.get(1..).unwrap_or_default())
     }
 
@@ -259,7 +264,7 @@ impl JsonMasker {
     fn end_text(&mut self, out: &mut Vec<u8>) {
         let held = std::mem::take(&mut self.held);
         let text = unescaped(&held);
-        if self.expected == Expected::NameText {
+        if self.expected == ExpectedToken::NameText {
             let level = self.levels.last();
             self.next = level.map(|level| self.rules.step(&level.positions, &text)).unwrap_or_default();
         } else if let Some((index, rule)) = self.next.1.and_then(|rule| Some((rule, self.rules.get(rule)?))) {
@@ -323,7 +328,7 @@ impl JsonMasker {
             },
         }
         self.forget(held);
-        self.expected = Expected::Comma;
+        self.expected = ExpectedToken::Comma;
         Ok(())
     }
 }

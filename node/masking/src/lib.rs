@@ -39,10 +39,10 @@ pub struct MaskRule {
 /// Where a value stands: `customer.card`. `*` is any one name, `**` any number of them, none included. Elements of an array
 /// are where the array is.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FieldPath(Vec<Segment>);
+pub struct FieldPath(Vec<PathSegment>);
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Segment {
+enum PathSegment {
     Name(String),
     Any,
     Deep,
@@ -216,7 +216,7 @@ impl MaskRules {
             while let Some(segment) = path.get(usize::from(next)) {
                 match segment {
                     // It may stand for this name too, or be over.
-                    Segment::Deep => {
+                    PathSegment::Deep => {
                         add(*pattern, next, path.len());
                         next += 1;
                         if usize::from(next) == path.len() {
@@ -224,9 +224,9 @@ impl MaskRules {
                         }
                         continue;
                     }
-                    Segment::Any => add(*pattern, next + 1, path.len()),
-                    Segment::Name(wanted) if wanted == name => add(*pattern, next + 1, path.len()),
-                    Segment::Name(_) => {}
+                    PathSegment::Any => add(*pattern, next + 1, path.len()),
+                    PathSegment::Name(wanted) if wanted == name => add(*pattern, next + 1, path.len()),
+                    PathSegment::Name(_) => {}
                 }
                 break;
             }
@@ -290,19 +290,19 @@ impl FromStr for FieldPath {
     fn from_str(text: &str) -> Result<Self, String> {
         const NAMES_MAX: usize = 32;
         const NAME_BYTES_MAX: usize = 256;
-        let segments: Vec<Segment> = text
+        let segments: Vec<PathSegment> = text
             .split('.')
             .map(|name| match name {
-                "*" => Segment::Any,
-                "**" => Segment::Deep,
-                name => Segment::Name(name.to_owned()),
+                "*" => PathSegment::Any,
+                "**" => PathSegment::Deep,
+                name => PathSegment::Name(name.to_owned()),
             })
             .collect();
-        let is_name = |segment: &Segment| match segment {
-            Segment::Name(name) => !name.is_empty() && name.len() <= NAME_BYTES_MAX && !name.contains('*'),
-            Segment::Any | Segment::Deep => true,
+        let is_name = |segment: &PathSegment| match segment {
+            PathSegment::Name(name) => !name.is_empty() && name.len() <= NAME_BYTES_MAX && !name.contains('*'),
+            PathSegment::Any | PathSegment::Deep => true,
         };
-        let is_some = segments.iter().any(|segment| *segment != Segment::Deep) || text == "**";
+        let is_some = segments.iter().any(|segment| *segment != PathSegment::Deep) || text == "**";
         if segments.len() > NAMES_MAX || !segments.iter().all(is_name) || !is_some {
             return Err(format!("{text:?} is not the path of a field: write customer.card, *.card or **.card"));
         }
@@ -315,9 +315,9 @@ impl fmt::Display for FieldPath {
         for (index, segment) in self.0.iter().enumerate() {
             let dot = if index == 0 { "" } else { "." };
             match segment {
-                Segment::Name(name) => write!(f, "{dot}{name}")?,
-                Segment::Any => write!(f, "{dot}*")?,
-                Segment::Deep => write!(f, "{dot}**")?,
+                PathSegment::Name(name) => write!(f, "{dot}{name}")?,
+                PathSegment::Any => write!(f, "{dot}*")?,
+                PathSegment::Deep => write!(f, "{dot}**")?,
             }
         }
         Ok(())

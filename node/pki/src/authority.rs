@@ -335,7 +335,7 @@ pub(super) fn set_validity(params: &mut CertificateParams, from_ms: u64, to_ms: 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::certificate::{Speaker, has_fixed_end, speaker};
+    use crate::certificate::{CertificateSubject, has_fixed_end, speaker};
 
     const NOW: u64 = 1_800_000_000_000;
 
@@ -359,7 +359,7 @@ mod tests {
         let (_, request) = request().unwrap();
         let node = authority.sign_node(&request, [7; 16], 3, NOW).unwrap();
         let der = CertificateDer::from_pem_slice(node.pem.as_bytes()).unwrap();
-        assert_eq!(speaker(&der), Some(Speaker::Node { cluster: [7; 16], id: 3 }));
+        assert_eq!(speaker(&der), Some(CertificateSubject::Node { cluster: [7; 16], id: 3 }));
         assert_eq!(node.sha256, sha256(&der));
         assert_eq!(node.not_after_ms, NOW + 30 * 24 * 60 * 60 * 1000);
 
@@ -368,7 +368,7 @@ mod tests {
         for (life, is_fixed) in [(OperatorLife::Renewable(minute), false), (OperatorLife::Fixed(minute), true)] {
             let operator = authority.sign_operator(&request, &name, life, NOW).unwrap();
             let der = CertificateDer::from_pem_slice(operator.pem.as_bytes()).unwrap();
-            assert_eq!(speaker(&der), Some(Speaker::Operator { name: name.clone() }));
+            assert_eq!(speaker(&der), Some(CertificateSubject::Operator { name: name.clone() }));
             assert_eq!(validity(&der).unwrap().life(), minute, "renewals do not make it longer");
             assert_eq!(has_fixed_end(&der), is_fixed);
         }

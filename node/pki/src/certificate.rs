@@ -10,7 +10,7 @@ use x509_parser::{certificate::X509Certificate, extensions::GeneralName, oid_reg
 
 /// Whom a certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Speaker {
+pub enum CertificateSubject {
     /// A node of a cluster.
     Node {
         /// Of this cluster.
@@ -44,19 +44,19 @@ impl Validity {
 
 /// The node or operator that a certificate names; `None` for any other certificate.
 #[must_use]
-pub fn speaker(der: &CertificateDer<'_>) -> Option<Speaker> {
+pub fn speaker(der: &CertificateDer<'_>) -> Option<CertificateSubject> {
     let (_, certificate) = x509_parser::parse_x509_certificate(der).ok()?;
     let subject = certificate.subject();
     let common_name = subject.iter_common_name().next()?.as_str().ok()?;
     let unit = subject.iter_organizational_unit().next().and_then(|unit| unit.as_str().ok());
     match unit {
-        Some("operator") => Some(Speaker::Operator { name: Name::new(common_name).ok()? }),
+        Some("operator") => Some(CertificateSubject::Operator { name: Name::new(common_name).ok()? }),
         Some(_) => None,
         None => {
             let id: NodeId = common_name.strip_prefix("node-")?.parse().ok()?;
             let organization = subject.iter_organization().next()?.as_str().ok()?;
             let cluster: [u8; 16] = hex::decode(organization).ok()?.try_into().ok()?;
-            has_name(&certificate, &node_server_name(id)).then_some(Speaker::Node { cluster, id })
+            has_name(&certificate, &node_server_name(id)).then_some(CertificateSubject::Node { cluster, id })
         }
     }
 }

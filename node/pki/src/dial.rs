@@ -3,7 +3,7 @@
 
 use crate::{
     ANY_NODE,
-    certificate::{Speaker, public_key, speaker},
+    certificate::{CertificateSubject, public_key, speaker},
     members::{KeyCheck, MemberKeys},
     node_server_name, pinned,
     token::JoinToken,
@@ -45,9 +45,9 @@ const LOOK: Duration = Duration::from_secs(1);
 #[must_use]
 pub fn dialer(trust: Trust, keys: MemberKeys, timeout: Duration) -> Dial {
     Arc::new(move |id, address| {
-        let member = Member { id, trust: trust.clone(), keys: keys.clone() };
+        let member = DialedMember { id, trust: trust.clone(), keys: keys.clone() };
         Box::pin(async move {
-            let credentials = move || Credentials {
+            let credentials = move || DialCredentials {
                 shown: Some(member.trust.certificate()),
                 config: Arc::clone(&member.trust.tls().client),
                 member: Some(member.clone()),
@@ -84,7 +84,7 @@ pub async fn dial_pinned(address: String, token: &JoinToken, timeout: Duration) 
 /// In words.
 pub async fn dial_with(address: String, config: ClientConfig, timeout: Duration) -> Result<Channel, String> {
     let config = Arc::new(config);
-    let credentials = move || Credentials { shown: None, config: Arc::clone(&config), member: None };
+    let credentials = move || DialCredentials { shown: None, config: Arc::clone(&config), member: None };
     channel(address, ANY_NODE.to_owned(), timeout, credentials).await
 }
 
@@ -93,20 +93,20 @@ pub async fn dial_with(address: String, config: ClientConfig, timeout: Duration)
 /// # Errors
 /// Nothing answers there in time, or it is not a member.
 pub async fn identify(address: &str, trust: &Trust, keys: &MemberKeys, timeout: Duration) -> io::Result<NodeId> {
-    let credentials = Credentials { shown: None, config: Arc::clone(&trust.tls().client), member: None };
-    let Connection { tls, .. } = connect(address, ANY_NODE.to_owned(), credentials, timeout).await?;
+    let credentials = DialCredentials { shown: None, config: Arc::clone(&trust.tls().client), member: None };
+    let PeerConnection { tls, .. } = connect(address, ANY_NODE.to_owned(), credentials, timeout).await?;
     let leaf = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
-    let Some(Speaker::Node { id, .. }) = leaf.and_then(speaker) else {
+    let Some(CertificateSubject::Node { id, .. }) = leaf.and_then(speaker) else {
         return Err(io::Error::other("shows no certificate of a node"));
     };
-    Member { id, trust: trust.clone(), keys: keys.clone() }.verify(&tls).map(|_| id)
+    DialedMember { id, trust: trust.clone(), keys: keys.clone() }.verify(&tls).map(|_| id)
 }
 
 async fn channel(
     address: String,
     server_name: String,
     timeout: Duration,
-    credentials: impl Fn() -> Credentials + Send + Sync + 'static,
+    credentials: impl Fn() -> DialCredentials + Send + Sync + 'static,
 ) -> Result<Channel, String> {
     // The scheme names what the channel speaks to our connector, which adds TLS itself.
     let endpoint = Endpoint::from_shared(format!("http://{server_name}"))
@@ -126,23 +126,23 @@ async fn channel(
 }
 
 /// What one connection is made with.
-struct Credentials {
+struct DialCredentials {
     /// Says when another certificate is shown; taken before the settings are.
     shown: Option<watch::Receiver<raft::ShownCertificate>>,
     config: Arc<ClientConfig>,
     /// Who is to be reached; `None` for any node.
-    member: Option<Member>,
+    member: Option<DialedMember>,
 }
 
 /// A member that is dialed.
 #[derive(Clone)]
-struct Member {
+struct DialedMember {
     id: NodeId,
     trust: Trust,
     keys: MemberKeys,
 }
 
-impl Member {
+impl DialedMember {
     /// What is known of the node at the other end.
     fn check(&self, public_key: &[u8]) -> KeyCheck {
         match self.trust.view() {
@@ -175,9 +175,9 @@ impl Member {
 async fn connect(
     address: &str,
     server_name: String,
-    credentials: Credentials,
+    credentials: DialCredentials,
     timeout: Duration,
-) -> io::Result<Connection> {
+) -> io::Result<PeerConnection> {
     let connecting = async {
         let stream = TcpStream::connect(address).await?;
         stream.set_nodelay(true)?;
@@ -197,7 +197,7 @@ async fn connect(
             std::future::pending().await
         };
         let outdated = futures::future::select(known, renewed.boxed()).map(drop).boxed();
-        Ok(Connection { tls, outdated })
+        Ok(PeerConnection { tls, outdated })
     };
     tokio::time::timeout(timeout, connecting)
         .await
@@ -205,12 +205,12 @@ async fn connect(
 }
 
 /// A connection that ends when it is to be made again: this node shows another certificate, or knows the other one better.
-struct Connection {
+struct PeerConnection {
     tls: TlsStream<TcpStream>,
     outdated: BoxFuture<'static, ()>,
 }
 
-impl AsyncRead for Connection {
+impl AsyncRead for PeerConnection {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
         if self.outdated.as_mut().poll(cx).is_ready() {
             self.outdated = Box::pin(std::future::ready(()));
@@ -223,7 +223,7 @@ impl AsyncRead for Connection {
     }
 }
 
-impl AsyncWrite for Connection {
+impl AsyncWrite for PeerConnection {
     fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &[u8]) -> Poll<io::Result<usize>> {
         Pin::new(&mut self.tls).poll_write(cx, buf)
     }

@@ -28,7 +28,7 @@ use futures::future::BoxFuture;
 use machine::{
     Name, View,
     authority::Phase,
-    member::{Member, NodeId, Standing},
+    member::{Member, MemberStanding, NodeId},
 };
 use parking_lot::Mutex;
 use proto::peer::{
@@ -399,5 +399,5 @@ pub fn others(view: &View, node: NodeId) -> impl Iterator<Item = &Arc<Member>> {
 /// Those of them that may vote, whether or not they do now.
 #[must_use]
 pub fn eligible(view: &View, node: NodeId) -> Vec<Arc<Member>> {
-    others(view, node).filter(|member| member.standing == Standing::Eligible).cloned().collect()
+    others(view, node).filter(|member| member.standing == MemberStanding::Eligible).cloned().collect()
 }

@@ -4,7 +4,7 @@
 use super::{endorsement::endorsed_at, identity::KnownPeer};
 use machine::{
     Registry,
-    member::{Member, NodeId, Standing},
+    member::{Member, MemberStanding, NodeId},
 };
 use rustls_pki_types::CertificateDer;
 use std::{collections::BTreeMap, sync::Arc};
@@ -48,7 +48,7 @@ impl MemberKeys {
         public_key: &[u8],
         chain: &[CertificateDer<'_>],
     ) -> Option<u64> {
-        let eligible = |member: &&Arc<Member>| member.standing == Standing::Eligible;
+        let eligible = |member: &&Arc<Member>| member.standing == MemberStanding::Eligible;
         let known = registry.members.values().filter(eligible).map(|member| (member.id, member.public_key.clone()));
         let mut known: BTreeMap<_, _> = known.collect();
         let mut told_at = None;

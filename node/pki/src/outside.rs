@@ -5,7 +5,9 @@
 use super::{
     ANY_NODE, PkiError,
     authority::{Signed, read_key},
-    certificate::{Speaker, Validity, dns_names, has_name, is_signed_by, parse, read_all, speaker, to_pem, validity},
+    certificate::{
+        CertificateSubject, Validity, dns_names, has_name, is_signed_by, parse, read_all, speaker, to_pem, validity,
+    },
     node_server_name, sha256,
     trust::{TrustedAuthority, authorities_from_pem, provider},
 };
@@ -83,9 +85,9 @@ impl Holder<'_> {
         let (_, parsed) = parse(leaf)?;
         let subject = parsed.subject().to_string();
         match (self, speaker(leaf)) {
-            (Self::Node { cluster, id }, Some(Speaker::Node { cluster: of, id: named }))
+            (Self::Node { cluster, id }, Some(CertificateSubject::Node { cluster: of, id: named }))
                 if of == **cluster && named == *id => {}
-            (Self::Operator(name), Some(Speaker::Operator { name: named })) if named == **name => {}
+            (Self::Operator(name), Some(CertificateSubject::Operator { name: named })) if named == **name => {}
             _ => {
                 let names = dns_names(&parsed).join(" and ");
                 let names = if names.is_empty() { "without DNS names".to_owned() } else { format!("with {names}") };

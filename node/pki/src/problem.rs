@@ -1,7 +1,7 @@
 //! How an admin call is refused: a gRPC status whose details are an encoded `Problem`. The code says what a client may do
 //! about it, the type is stable for scripts, message and hint are for people.
 
-use machine::{Outcome, Refusal, Wall, outcome::ObjectKind, resource::Kind};
+use machine::{Outcome, ProposalRejection, Wall, outcome::ObjectKind, resource::Kind};
 use prost::Message as _;
 use proto::admin::{Place, Problem as Message};
 use raft::{ProposeError, ReadError, TransferError};
@@ -47,7 +47,7 @@ impl Problem {
     /// There is no such thing of this kind.
     #[must_use]
     pub fn not_found(object: ObjectKind, name: &str) -> Self {
-        Self::from(Refusal::NotFound { object, name: name.to_owned() })
+        Self::from(ProposalRejection::NotFound { object, name: name.to_owned() })
     }
 
     /// The cluster is in no state for it.
@@ -146,46 +146,46 @@ impl From<Problem> for Status {
     }
 }
 
-impl From<Refusal> for Problem {
-    fn from(refusal: Refusal) -> Self {
+impl From<ProposalRejection> for Problem {
+    fn from(refusal: ProposalRejection) -> Self {
         let (code, kind, hint) = match &refusal {
-            Refusal::NotFound { object, .. } => (Code::NotFound, "not_found", where_to_look(*object)),
-            Refusal::AlreadyExists { object: ObjectKind::Member, .. } => (
+            ProposalRejection::NotFound { object, .. } => (Code::NotFound, "not_found", where_to_look(*object)),
+            ProposalRejection::AlreadyExists { object: ObjectKind::Member, .. } => (
                 Code::AlreadyExists,
                 "already_exists",
                 "if that node is gone for good, make room for its successor with `quoratectl members remove`",
             ),
-            Refusal::AlreadyExists { .. } => (Code::AlreadyExists, "already_exists", ""),
-            Refusal::Conflict { .. } => {
+            ProposalRejection::AlreadyExists { .. } => (Code::AlreadyExists, "already_exists", ""),
+            ProposalRejection::Conflict { .. } => {
                 (Code::Aborted, "conflict", "read it again, and repeat the change on what you find")
             }
-            Refusal::CapReached { .. } => (Code::ResourceExhausted, "cap_reached", ""),
-            Refusal::OutOfBounds { .. } => (Code::InvalidArgument, "out_of_bounds", ""),
-            Refusal::KeyRevoked => (Code::FailedPrecondition, "key_revoked", ""),
-            Refusal::TokenUnknown => (Code::FailedPrecondition, "token_unknown", ""),
-            Refusal::TokenUsed { .. } => (Code::FailedPrecondition, "token_used", ""),
-            Refusal::TokenExpired => (Code::FailedPrecondition, "token_expired", ""),
-            Refusal::NotPermitted { .. } => (
+            ProposalRejection::CapReached { .. } => (Code::ResourceExhausted, "cap_reached", ""),
+            ProposalRejection::OutOfBounds { .. } => (Code::InvalidArgument, "out_of_bounds", ""),
+            ProposalRejection::KeyRevoked => (Code::FailedPrecondition, "key_revoked", ""),
+            ProposalRejection::TokenUnknown => (Code::FailedPrecondition, "token_unknown", ""),
+            ProposalRejection::TokenUsed { .. } => (Code::FailedPrecondition, "token_used", ""),
+            ProposalRejection::TokenExpired => (Code::FailedPrecondition, "token_expired", ""),
+            ProposalRejection::NotPermitted { .. } => (
                 Code::PermissionDenied,
                 "not_permitted",
                 "an admin can give you an operator certificate with that role",
             ),
-            Refusal::LastAdmin { .. } => (Code::FailedPrecondition, "last_admin", ""),
-            Refusal::MemberLeaving { .. } => (Code::FailedPrecondition, "member_leaving", ""),
-            Refusal::MemberNotLeaving { .. } => (Code::FailedPrecondition, "member_not_leaving", ""),
-            Refusal::LastEligible { .. } => (Code::FailedPrecondition, "last_eligible", ""),
-            Refusal::RequestOutdated => (Code::FailedPrecondition, "outdated_request", ""),
-            Refusal::AlreadyInitialized => (Code::FailedPrecondition, "already_initialized", ""),
-            Refusal::NotInitialized => (Code::FailedPrecondition, "not_initialized", ""),
-            Refusal::FeatureLevel { .. } => {
+            ProposalRejection::LastAdmin { .. } => (Code::FailedPrecondition, "last_admin", ""),
+            ProposalRejection::MemberLeaving { .. } => (Code::FailedPrecondition, "member_leaving", ""),
+            ProposalRejection::MemberNotLeaving { .. } => (Code::FailedPrecondition, "member_not_leaving", ""),
+            ProposalRejection::LastEligible { .. } => (Code::FailedPrecondition, "last_eligible", ""),
+            ProposalRejection::RequestOutdated => (Code::FailedPrecondition, "outdated_request", ""),
+            ProposalRejection::AlreadyInitialized => (Code::FailedPrecondition, "already_initialized", ""),
+            ProposalRejection::NotInitialized => (Code::FailedPrecondition, "not_initialized", ""),
+            ProposalRejection::FeatureLevel { .. } => {
                 (Code::FailedPrecondition, "feature_level", "upgrade that node, or remove it, and try again")
             }
-            Refusal::NeedsFeatureLevel { .. } => (Code::FailedPrecondition, "feature_level", ""),
-            Refusal::PoolFull { .. } => {
+            ProposalRejection::NeedsFeatureLevel { .. } => (Code::FailedPrecondition, "feature_level", ""),
+            ProposalRejection::PoolFull { .. } => {
                 (Code::FailedPrecondition, "pool_full", "remove those that are gone, or make another token")
             }
-            Refusal::LimitWithoutRule { .. } => (Code::InvalidArgument, "limit_without_rule", ""),
-            Refusal::AuthorityPhase => {
+            ProposalRejection::LimitWithoutRule { .. } => (Code::InvalidArgument, "limit_without_rule", ""),
+            ProposalRejection::AuthorityPhase => {
                 (Code::FailedPrecondition, "authority_phase", "`quoratectl ca status` shows where the rotation stands")
             }
         };
@@ -268,8 +268,8 @@ pub fn done(outcome: Outcome, wall: Wall) -> Result<u64, Problem> {
 
 /// A refusal. That of an outdated request carries the cluster's time.
 #[must_use]
-pub fn refused(refusal: Refusal, wall: Wall) -> Problem {
-    let outdated = refusal == Refusal::RequestOutdated;
+pub fn refused(refusal: ProposalRejection, wall: Wall) -> Problem {
+    let outdated = refusal == ProposalRejection::RequestOutdated;
     let problem = Problem::from(refusal);
     if outdated { problem.at(wall) } else { problem }
 }
@@ -289,7 +289,7 @@ mod tests {
 
     #[test]
     fn a_status_carries_the_problem() {
-        let status = Status::from(refused(Refusal::RequestOutdated, Wall(77)));
+        let status = Status::from(refused(ProposalRejection::RequestOutdated, Wall(77)));
         assert_eq!(status.code(), Code::FailedPrecondition);
         let problem = Message::decode(status.details()).unwrap();
         assert_eq!(problem.r#type, "outdated_request");

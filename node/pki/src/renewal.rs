@@ -7,9 +7,9 @@
 //! If certificates are signed outside, no node can renew them and there is no key to keep. Then this task only logs a
 //! reminder when the certificate is due.
 
-use super::{authority, certificate::Validity, outside::time, trust::Shown};
+use super::{authority, certificate::Validity, outside::time, trust::ActiveCertificate};
 use crate::enrol::{Registrar, SignError, active_sha256};
-use machine::{View, authority::Phase, member::Standing};
+use machine::{View, authority::Phase, member::MemberStanding};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinHandle};
 
@@ -66,12 +66,12 @@ async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
 /// Whether this node may vote and does not yet.
 fn is_candidate(registrar: &Registrar, view: &View) -> bool {
     let member = view.registry.members.get(&registrar.node);
-    let may_vote = member.is_some_and(|member| member.standing == Standing::Eligible);
+    let may_vote = member.is_some_and(|member| member.standing == MemberStanding::Eligible);
     may_vote && !registrar.signed_outside && !registrar.raft().local().voter
 }
 
 /// What of a View this task cares about.
-fn concerns(registrar: &Registrar, view: &View) -> (Option<Standing>, Vec<([u8; 32], Phase)>) {
+fn concerns(registrar: &Registrar, view: &View) -> (Option<MemberStanding>, Vec<([u8; 32], Phase)>) {
     let standing = view.registry.members.get(&registrar.node).map(|member| member.standing);
     let authorities = view.registry.authorities.values().map(|authority| (authority.sha256, authority.phase)).collect();
     (standing, authorities)
@@ -103,7 +103,7 @@ async fn look(registrar: &Registrar, view: &View, known: &mut BTreeSet<[u8; 32]>
     }
 
     let shown = registrar.trust().shown()?;
-    if member.standing != Standing::Leaving && is_due(&shown, active_sha256(view), registrar.now_ms()) {
+    if member.standing != MemberStanding::Leaving && is_due(&shown, active_sha256(view), registrar.now_ms()) {
         let key_pem = registrar.trust().store().node_key_pem()?;
         let certificate_pem = registrar.renew(&authority::request_again(&key_pem)?).await?;
         registrar.trust().show(&key_pem, &certificate_pem)?;
@@ -139,7 +139,7 @@ async fn give_up_if_others_hold(registrar: &Registrar, view: &View, sha256: &[u8
 
 /// Whether a certificate is to be renewed now. Also one that is not valid yet: it was signed by a wrong date (at a start, when no other
 /// was known), and without another one the node would stay alone until that date comes.
-fn is_due(shown: &Shown, active: Option<[u8; 32]>, now_ms: u64) -> bool {
+fn is_due(shown: &ActiveCertificate, active: Option<[u8; 32]>, now_ms: u64) -> bool {
     let validity = Validity { not_before_ms: shown.not_before_ms, not_after_ms: shown.not_after_ms };
     let life = validity.not_after_ms.saturating_sub(validity.not_before_ms);
     let due_ms = validity.not_before_ms.saturating_add(life / 3 * 2);
@@ -152,7 +152,8 @@ mod tests {
 
     #[test]
     fn a_certificate_is_renewed_after_two_thirds_or_when_the_authority_changes() {
-        let shown = Shown { authority_sha256: [1; 32], not_before_ms: 1_000, not_after_ms: 4_000, endorsed_at: 0 };
+        let shown =
+            ActiveCertificate { authority_sha256: [1; 32], not_before_ms: 1_000, not_after_ms: 4_000, endorsed_at: 0 };
         assert!(!is_due(&shown, Some([1; 32]), 2_999));
         assert!(is_due(&shown, Some([1; 32]), 3_000));
         assert!(is_due(&shown, Some([2; 32]), 1_000));

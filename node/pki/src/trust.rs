@@ -33,19 +33,19 @@ use tokio::sync::watch;
 /// The TLS settings of the cluster port. Clones are the same.
 #[derive(Clone)]
 pub struct Trust {
-    shared: Arc<Shared>,
+    shared: Arc<TrustState>,
 }
 
-struct Shared {
+struct TrustState {
     store: Store,
     tls: ArcSwap<Tls>,
     /// What the node shows and trusts, as the settings in `tls` were made from.
-    made_from: Mutex<MadeFrom>,
+    made_from: Mutex<TrustInputs>,
     view: Arc<ArcSwapOption<View>>,
     certificate: watch::Sender<raft::ShownCertificate>,
 }
 
-struct MadeFrom {
+struct TrustInputs {
     node: NodeCertificate,
     authorities: Vec<TrustedAuthority>,
     /// The authorities of the registry that these are, with the revisions of their last changes; empty until then.
@@ -75,7 +75,7 @@ pub struct TrustedAuthority {
 
 /// The certificate that the node shows.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct Shown {
+pub struct ActiveCertificate {
     /// SHA-256 of the authority that signed it; all zero if that is trusted no more.
     pub authority_sha256: [u8; 32],
     /// When it began.
@@ -125,9 +125,10 @@ impl Trust {
         // The authorities are sound.
         let tls = make(&node, &authorities, &view).map_err(|error| store.unusable_node(&error))?;
         let certificate = watch::Sender::new(raft::ShownCertificate::default());
-        let made_from = Mutex::new(MadeFrom { node, authorities, revisions: BTreeMap::new() });
-        let trust =
-            Self { shared: Arc::new(Shared { store, tls: ArcSwap::from_pointee(tls), made_from, view, certificate }) };
+        let made_from = Mutex::new(TrustInputs { node, authorities, revisions: BTreeMap::new() });
+        let trust = Self {
+            shared: Arc::new(TrustState { store, tls: ArcSwap::from_pointee(tls), made_from, view, certificate }),
+        };
         trust.tell_certificate();
         Ok(trust)
     }
@@ -160,14 +161,14 @@ impl Trust {
     ///
     /// # Errors
     /// It cannot be read.
-    pub fn shown(&self) -> Result<Shown, PkiError> {
+    pub fn shown(&self) -> Result<ActiveCertificate, PkiError> {
         let made_from = self.shared.made_from.lock();
         let validity = validity(&made_from.node.leaf)?;
         let signer = signer(&made_from.node.leaf, &made_from.authorities);
         let public_key = public_key(&made_from.node.leaf)?;
         let endorsements = made_from.node.endorsements.iter().filter_map(endorsement::read);
         let own = endorsements.filter(|endorsement| endorsement.public_key == public_key);
-        Ok(Shown {
+        Ok(ActiveCertificate {
             authority_sha256: signer.map_or([0; 32], |authority| authority.sha256),
             not_before_ms: validity.not_before_ms,
             not_after_ms: validity.not_after_ms,

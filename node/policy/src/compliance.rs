@@ -47,7 +47,7 @@ pub struct AuditedResource {
 
 /// What rules say of a resource.
 #[derive(Debug, Default)]
-pub struct ComplianceVerdict<'r> {
+pub struct ComplianceResult<'r> {
     /// The rules that it breaks, by id.
     pub broken: Vec<&'r ComplianceRule>,
     /// Rules that could not be evaluated, and why: an attribute that it does not have, mostly.
@@ -107,19 +107,15 @@ impl ComplianceRules {
 
     /// Holds resources against the rules, one verdict for each in their order, until `is_over` says that there is no one to hear
     /// more.
-    pub fn judge<'r>(
-        &'r self,
-        resources: &[AuditedResource],
-        is_over: impl Fn() -> bool,
-    ) -> Vec<ComplianceVerdict<'r>> {
+    pub fn judge<'r>(&'r self, resources: &[AuditedResource], is_over: impl Fn() -> bool) -> Vec<ComplianceResult<'r>> {
         // If Cedar runs out of stack it skips the rule.
         stacker::grow(STACK_BYTES, || {
             resources.iter().take_while(|_| !is_over()).map(|resource| self.judge_one(resource)).collect()
         })
     }
 
-    fn judge_one(&self, resource: &AuditedResource) -> ComplianceVerdict<'_> {
-        let failed = |message: String| ComplianceVerdict { broken: Vec::new(), errors: vec![message] };
+    fn judge_one(&self, resource: &AuditedResource) -> ComplianceResult<'_> {
+        let failed = |message: String| ComplianceResult { broken: Vec::new(), errors: vec![message] };
         let Some((entities, request)) = question(resource) else {
             return failed("its attributes cannot be said in Cedar".to_owned());
         };
@@ -128,7 +124,7 @@ impl ComplianceRules {
         let mut broken: Vec<&ComplianceRule> =
             diagnostics.reason().filter_map(|id| self.rules.get(&id.to_string())).collect();
         broken.sort_by(|one, other| one.id.cmp(&other.id));
-        ComplianceVerdict { broken, errors: diagnostics.errors().map(ToString::to_string).collect() }
+        ComplianceResult { broken, errors: diagnostics.errors().map(ToString::to_string).collect() }
     }
 }
 

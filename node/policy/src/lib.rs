@@ -13,7 +13,7 @@ mod nesting;
 mod outlook;
 mod schema;
 
-pub use compliance::{AuditedResource, ComplianceRule, ComplianceRules, ComplianceVerdict};
+pub use compliance::{AuditedResource, ComplianceResult, ComplianceRule, ComplianceRules};
 pub use evaluate::{
     ENVIRONMENT, FROM_ENVIRONMENTS, PolicyDecision, Principal, PrincipalId, RequestAttributes, RoutePolicies,
     STACK_BYTES,
@@ -347,7 +347,7 @@ fn mention(uid: &EntityUid) -> PolicyReference {
     }
 }
 
-struct Types {
+struct EntityTypes {
     consumer: EntityTypeName,
     subject: EntityTypeName,
     role: EntityTypeName,
@@ -356,9 +356,9 @@ struct Types {
 }
 
 #[expect(clippy::expect_used, reason = "five fixed words, which a test reads")]
-static TYPES: LazyLock<Types> = LazyLock::new(|| {
+static TYPES: LazyLock<EntityTypes> = LazyLock::new(|| {
     let name = |text: &str| EntityTypeName::from_str(text).expect("an identifier");
-    Types {
+    EntityTypes {
         consumer: name("Consumer"),
         subject: name("Subject"),
         role: name("Role"),

@@ -9,7 +9,7 @@ pub(super) const LEVELS_MAX: usize = 64;
 
 /// A bracket that is open, or the statement itself.
 #[derive(Clone, Copy, Debug, Default)]
-struct Frame {
+struct NestingFrame {
     /// Operators since the last comma.
     operators: usize,
     /// How deep the operand is that is being read: what lies in its brackets, and its accesses (`a.b.c`) on top of that.
@@ -20,7 +20,7 @@ struct Frame {
     before: usize,
 }
 
-impl Frame {
+impl NestingFrame {
     const fn levels(self) -> usize {
         self.operators.saturating_add(self.within)
     }
@@ -38,34 +38,36 @@ impl Frame {
 
 /// Where the text gets deeper than [`LEVELS_MAX`], in bytes from its beginning.
 pub(super) fn too_deep(text: &str) -> Option<usize> {
-    let mut outer: Vec<Frame> = Vec::new();
+    let mut outer: Vec<NestingFrame> = Vec::new();
     // Of the frames in `outer`.
     let mut around = 0_usize;
-    let mut frame = Frame::default();
+    let mut frame = NestingFrame::default();
     let mut rest = text;
     while let Some((token, behind)) = next(rest) {
         let place = text.len() - rest.len();
         rest = behind;
         match token {
-            Token::Open => {
+            CedarToken::Open => {
                 // Of an index or of arguments, perhaps: `a[b][c]`.
                 frame.access();
                 around = around.saturating_add(frame.operators).saturating_add(1);
                 outer.push(std::mem::take(&mut frame));
             }
-            Token::Close => {
+            CedarToken::Close => {
                 let levels = frame.levels().max(frame.before).saturating_add(1);
                 // One too many is the parser's matter.
                 frame = outer.pop().unwrap_or_default();
                 around = around.saturating_sub(frame.operators.saturating_add(1));
                 frame.operand_is(levels);
             }
-            Token::Operator => (frame.operators, frame.operand) = (frame.operators.saturating_add(1), 0),
-            Token::Access => frame.access(),
-            Token::Comparison => frame.operand = 0,
-            Token::Comma => frame = Frame { before: frame.levels().max(frame.before), ..Frame::default() },
-            Token::End => (outer, around, frame) = (Vec::new(), 0, Frame::default()),
-            Token::Other => {}
+            CedarToken::Operator => (frame.operators, frame.operand) = (frame.operators.saturating_add(1), 0),
+            CedarToken::Access => frame.access(),
+            CedarToken::Comparison => frame.operand = 0,
+            CedarToken::Comma => {
+                frame = NestingFrame { before: frame.levels().max(frame.before), ..NestingFrame::default() }
+            }
+            CedarToken::End => (outer, around, frame) = (Vec::new(), 0, NestingFrame::default()),
+            CedarToken::Other => {}
         }
         if around.saturating_add(frame.levels()) > LEVELS_MAX {
             return Some(place);
@@ -75,7 +77,7 @@ pub(super) fn too_deep(text: &str) -> Option<usize> {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Token {
+enum CedarToken {
     Open,
     Close,
     /// One whose operand can be of its own kind, or another such.
@@ -92,34 +94,36 @@ enum Token {
 }
 
 /// The first token of a text that is not empty, and what is behind it.
-fn next(text: &str) -> Option<(Token, &str)> {
+fn next(text: &str) -> Option<(CedarToken, &str)> {
     let first = text.chars().next()?;
     let after = |bytes: usize| text.get(bytes..).unwrap_or_default();
     let single = |token| Some((token, after(first.len_utf8())));
     match first {
-        '"' => Some((Token::Other, after(string_bytes(text)))),
-        '/' if text.starts_with("//") => Some((Token::Other, after(text.find(['\n', '\r']).unwrap_or(text.len())))),
-        '(' | '[' | '{' => single(Token::Open),
-        ')' | ']' | '}' => single(Token::Close),
-        ',' => single(Token::Comma),
-        ';' => single(Token::End),
-        '.' => single(Token::Access),
-        '&' if text.starts_with("&&") => Some((Token::Operator, after(2))),
-        '|' if text.starts_with("||") => Some((Token::Operator, after(2))),
-        '!' if !text.starts_with("!=") => single(Token::Operator),
-        '+' | '-' | '*' | '/' | '%' => single(Token::Operator),
-        '=' | '<' | '>' | '!' => single(Token::Comparison),
+        '"' => Some((CedarToken::Other, after(string_bytes(text)))),
+        '/' if text.starts_with("//") => {
+            Some((CedarToken::Other, after(text.find(['\n', '\r']).unwrap_or(text.len()))))
+        }
+        '(' | '[' | '{' => single(CedarToken::Open),
+        ')' | ']' | '}' => single(CedarToken::Close),
+        ',' => single(CedarToken::Comma),
+        ';' => single(CedarToken::End),
+        '.' => single(CedarToken::Access),
+        '&' if text.starts_with("&&") => Some((CedarToken::Operator, after(2))),
+        '|' if text.starts_with("||") => Some((CedarToken::Operator, after(2))),
+        '!' if !text.starts_with("!=") => single(CedarToken::Operator),
+        '+' | '-' | '*' | '/' | '%' => single(CedarToken::Operator),
+        '=' | '<' | '>' | '!' => single(CedarToken::Comparison),
         _ if is_of_a_word(first) => {
             let bytes = text.find(|other| !is_of_a_word(other)).unwrap_or(text.len());
             let token = match text.get(..bytes) {
                 // Each clause of a statement is one more conjunct.
-                Some("if" | "when" | "unless") => Token::Operator,
-                Some("then" | "else" | "in" | "has" | "like" | "is") => Token::Comparison,
-                _ => Token::Other,
+                Some("if" | "when" | "unless") => CedarToken::Operator,
+                Some("then" | "else" | "in" | "has" | "like" | "is") => CedarToken::Comparison,
+                _ => CedarToken::Other,
             };
             Some((token, after(bytes)))
         }
-        _ => single(Token::Other),
+        _ => single(CedarToken::Other),
     }
 }
 

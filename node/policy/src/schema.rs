@@ -100,23 +100,23 @@ impl PolicyChecker {
         let result = validator.validate(&set, ValidationMode::Strict);
         for error in result.validation_errors() {
             let forbids = set.policy(error.policy_id()).is_some_and(|policy| policy.effect() == Effect::Forbid);
-            let found = Found::new(&DetailedError::from(error), policy.start, text);
+            let found = SchemaFault::new(&DetailedError::from(error), policy.start, text);
             match self.judge(error, &found) {
-                Judgement::Wrong(message) => report.errors.push(found.saying(message)),
-                Judgement::MayBeMissing if forbids => {
+                FaultSeverity::Wrong(message) => report.errors.push(found.saying(message)),
+                FaultSeverity::MayBeMissing if forbids => {
                     let message = format!(
                         "{} may be missing, and then this forbid does not apply: ask first whether it is there, with `has`",
                         found.code
                     );
                     report.warnings.push(found.saying(message));
                 }
-                Judgement::MayBeMissing | Judgement::Fine => {}
+                FaultSeverity::MayBeMissing | FaultSeverity::Fine => {}
             }
         }
         // That a misspelt condition never holds says nothing more.
         let is_sound = report.errors.is_empty();
         for warning in result.validation_warnings().filter(|_| is_sound) {
-            let found = Found::new(&DetailedError::from(warning), policy.start, text);
+            let found = SchemaFault::new(&DetailedError::from(warning), policy.start, text);
             let message = if found.message.starts_with("policy is impossible") {
                 "applies to no request as things are: it asks with `has` for what there is not, or its conditions exclude each other"
                     .to_owned()
@@ -133,27 +133,27 @@ impl PolicyChecker {
         report
     }
 
-    fn judge(&self, error: &ValidationError, found: &Found) -> Judgement {
+    fn judge(&self, error: &ValidationError, found: &SchemaFault) -> FaultSeverity {
         match error {
             // Both are evaluated without trouble: `ip(principal.network)`, `[].contains(…)`.
-            ValidationError::NonLitExtConstructor(_) | ValidationError::EmptySetForbidden(_) => Judgement::Fine,
+            ValidationError::NonLitExtConstructor(_) | ValidationError::EmptySetForbidden(_) => FaultSeverity::Fine,
             // Methods are compared above: a route without a list takes any.
-            ValidationError::UnrecognizedActionId(_) => Judgement::Fine,
-            ValidationError::UnsafeOptionalAttributeAccess(_) => Judgement::MayBeMissing,
+            ValidationError::UnrecognizedActionId(_) => FaultSeverity::Fine,
+            ValidationError::UnsafeOptionalAttributeAccess(_) => FaultSeverity::MayBeMissing,
             // Its place goes on behind the attribute, so only its beginning counts.
             ValidationError::UnsafeAttributeAccess(_)
                 if !matches!(first_attribute(&found.code), ("context", "claims")) =>
             {
-                Judgement::Wrong(self.vocabulary.no_attribute(&found.code))
+                FaultSeverity::Wrong(self.vocabulary.no_attribute(&found.code))
             }
-            _ if found.reads_claims() => Judgement::Fine,
+            _ if found.reads_claims() => FaultSeverity::Fine,
             // `[Consumer::"a", Subject::"corp/b"].contains(principal)` is wrong for half of the callers, and means what it says.
-            ValidationError::IncompatibleTypes(_) if found.message.contains(ENTITY_TYPES_DIFFER) => Judgement::Fine,
+            ValidationError::IncompatibleTypes(_) if found.message.contains(ENTITY_TYPES_DIFFER) => FaultSeverity::Fine,
             ValidationError::UnrecognizedEntityType(_) => {
                 let named = found.message.split('`').nth(1).unwrap_or_default();
-                Judgement::Wrong(format!("there is no type {named}{}", instead(named, ENTITY_TYPES)))
+                FaultSeverity::Wrong(format!("there is no type {named}{}", instead(named, ENTITY_TYPES)))
             }
-            _ => Judgement::Wrong(found.message.clone()),
+            _ => FaultSeverity::Wrong(found.message.clone()),
         }
     }
 }
@@ -162,20 +162,20 @@ impl PolicyChecker {
 const ENTITY_TYPES_DIFFER: &str = "Different entity types are never compatible";
 
 /// What a fault of the validator means here.
-enum Judgement {
+enum FaultSeverity {
     Wrong(String),
     MayBeMissing,
     Fine,
 }
 
 /// A fault with the expression that it is about.
-struct Found {
+struct SchemaFault {
     offset: Option<usize>,
     code: String,
     message: String,
 }
 
-impl Found {
+impl SchemaFault {
     fn new(error: &DetailedError, start: usize, text: &str) -> Self {
         let place = error.source_locations.first().map(|label| (label.loc.start, label.loc.end));
         // The source can hold several documents.

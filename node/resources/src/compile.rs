@@ -41,7 +41,7 @@ use super::{
     pattern::PathPattern,
     read::{DocumentReader, Path},
     resource_set,
-    table::{RouteMatch, Table},
+    table::{RouteMatch, RouteTable},
     tree,
     tree::Value,
 };
@@ -67,7 +67,7 @@ use tokens::TrustedIssuer;
 pub struct Compiled {
     /// The resources revision that this was compiled from.
     pub revision: u64,
-    table: Table,
+    table: RouteTable,
     /// By name.
     pub routes: Vec<Arc<CompiledRoute>>,
     /// By name.
@@ -150,13 +150,13 @@ pub struct CompiledRoute {
     /// What its requests must look like; none if that is not checked.
     pub validation: Option<Arc<RouteValidation>>,
     /// What it was compiled from, and the revision of that.
-    source: Source,
+    source: RouteSource,
 }
 
 /// The upstream of a route, if it has one, or why it cannot be used.
 type RouteUpstream = Result<Option<Arc<CompiledUpstream>>, Arc<str>>;
 /// The revision of a route's document, and what it says.
-type Source = (u64, Arc<Route>);
+type RouteSource = (u64, Arc<Route>);
 
 impl CompiledRoute {
     /// What decides to which part of a split a request belongs; chance without it.
@@ -258,7 +258,7 @@ impl Compiled {
                 let revision = |(name, (revision, _)): (&Name, &(u64, _))| (name.clone(), *revision);
                 policies.iter().map(revision).eq(before.policies.iter().map(revision))
             });
-        let mut documents: Vec<(Name, Source, Option<Arc<str>>)> = Vec::new();
+        let mut documents: Vec<(Name, RouteSource, Option<Arc<str>>)> = Vec::new();
         let mut closed = 0;
         for (name, document) in registry.documents_of(Kind::Route) {
             if let Some(there) = known.get(name).filter(|there| there.source.0 == document.revision) {
@@ -282,7 +282,7 @@ impl Compiled {
             }
         }
 
-        let (table, _) = Table::build(documents.iter().map(|(_, (_, route), _)| &**route));
+        let (table, _) = RouteTable::build(documents.iter().map(|(_, (_, route), _)| &**route));
         let routes: Vec<Arc<CompiledRoute>> = documents
             .iter()
             .enumerate()
@@ -459,7 +459,7 @@ fn is_judged(route: &Route) -> bool {
 fn compile_route<'p>(
     index: usize,
     name: &Name,
-    source: &Source,
+    source: &RouteSource,
     defaults: &Defaults,
     mut upstream: RouteUpstream,
     (statements, environment): (impl Iterator<Item = &'p Statement> + Clone, Option<&String>),

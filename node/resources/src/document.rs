@@ -24,7 +24,7 @@ pub use cache::RouteCache;
 pub use certificate::{AcmeChallenge, CertificateDocument, CertificateOrder};
 pub use cors::{Cors, OriginPattern};
 pub(crate) use cost::is_of_request;
-pub use cost::{Cost, OnOverrun, ToldCost};
+pub use cost::{Cost, MeteredCost, OnOverrun};
 pub use credential::{Credentials, SecretReference};
 pub use deprecated::{Deprecated, Moment};
 pub use firewall::{FirewallExclusion, RequestFirewall};
@@ -34,7 +34,7 @@ pub use forwarding::{
 pub use introspection::Introspection;
 pub use mask::Mask;
 pub use priority::Priority;
-pub use suspension::{RefusalKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers};
+pub use suspension::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers};
 pub use upstream::{
     Balance, HealthCheck, HealthProbe, HostHeader, ProxyProtocol, RequestsMax, Target, TargetLookup, Upstream,
     UpstreamProtocol, UpstreamTarget,

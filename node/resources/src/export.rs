@@ -123,10 +123,10 @@ mod tests {
         document::{
             AcmeChallenge, Authenticate, Balance, BodyForm, CertificateOrder, Cors, Cost, Credentials, Deprecated,
             Destination, FirewallExclusion, FixedAnswer, HeaderChanges, HeaderRules, HealthCheck, HealthProbe,
-            HostHeader, LimitMode, Mask, Method, MirrorTo, Moment, OWN_KEYS, OnOverrun, OnRevoke, OriginPattern,
-            PathTemplate, Per, PolicyMode, Priority, ProxyProtocol, Redirect, RedirectTarget, RefusalKind,
-            RequestDescription, RequestFirewall, RequestShare, RequestValidation, RequestsMax, Rewrite, RouteCache,
-            Scope, SecretReference, SplitBy, SplitReturn, SuspendedBy, SuspensionExceptions, Target, ToldCost,
+            HostHeader, LimitMode, Mask, MeteredCost, Method, MirrorTo, Moment, OWN_KEYS, OnOverrun, OnRevoke,
+            OriginPattern, PathTemplate, Per, PolicyMode, Priority, ProxyProtocol, Redirect, RedirectTarget,
+            RejectionKind, RequestDescription, RequestFirewall, RequestShare, RequestValidation, RequestsMax, Rewrite,
+            RouteCache, Scope, SecretReference, SplitBy, SplitReturn, SuspendedBy, SuspensionExceptions, Target,
             UpstreamProtocol, UpstreamTarget, ValidationMode, WhenIsolated,
         },
         key_header::KeyHeader,
@@ -411,7 +411,7 @@ mod tests {
 
     fn cost(number: u64, limits: &[Name]) -> Cost {
         let amount = |terms: &[&str]| Amount(terms.iter().map(|term| term.parse().unwrap()).collect());
-        let told = |(place, limit): (usize, &Name)| ToldCost {
+        let told = |(place, limit): (usize, &Name)| MeteredCost {
             limit: (limits.len() > 1).then(|| limit.clone()),
             reserve: if place == 0 { amount(&["max_tokens or 4096", "bytes/4", "5"]) } else { amount(&["5"]) },
             settle: if number.is_multiple_of(2) {
@@ -496,7 +496,7 @@ mod tests {
     }
 
     fn suspension() -> impl Strategy<Value = SuspensionDocument> {
-        let kinds = RefusalKind::ALL.map(|(_, kind)| kind).to_vec();
+        let kinds = RejectionKind::ALL.map(|(_, kind)| kind).to_vec();
         let periods = vec![1_000_000, 60_000_000, 86_400_000_000_u64];
         let lasts = (1_000..2_000_000_000_u64).prop_map(Span::from_ms);
         let after = (1..1_000_000_u64, prop::sample::select(periods));

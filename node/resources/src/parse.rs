@@ -19,12 +19,12 @@ use std::{
 pub struct ResourceFile {
     /// By kind and name.
     pub resources: BTreeMap<(ResourceKind, Name), Resource>,
-    sources: Vec<Source>,
+    sources: Vec<SourceFile>,
 }
 
 /// One of the files.
 #[derive(Clone)]
-struct Source {
+struct SourceFile {
     /// As the client named it.
     name: String,
     text: Arc<str>,
@@ -73,7 +73,7 @@ pub fn parse_all<'a>(
         let resources = reader.file(&root);
         reader.places.sort_by_key(|place| (place.line, place.column));
         wrong.append(&mut reader.places);
-        let source = Source { name: name.to_owned(), text: Arc::from(text), spots: reader.spots };
+        let source = SourceFile { name: name.to_owned(), text: Arc::from(text), spots: reader.spots };
         for (resource_kind, name, resource) in resources {
             let path = path_of(resource_kind, &name, "");
             let first = match resource_set.resources.contains_key(&(resource_kind, name.clone())) {
@@ -139,7 +139,7 @@ impl ResourceFile {
     }
 }
 
-impl Source {
+impl SourceFile {
     /// The place of a field, or of what encloses it.
     fn place(&self, field: String, spot: Option<Position>, message: String) -> Diagnostic {
         let spot = spot.or_else(|| {

@@ -62,7 +62,7 @@ pub fn plan_removing(
     removal: &Removal,
 ) -> Result<ChangePlan, Vec<Diagnostic>> {
     let mut resource_set = ResourceSet::of(registry);
-    let mut draft = Draft::default();
+    let mut draft = PlanBuilder::default();
     for ((resource_kind, name), resource) in &file.resources {
         match (resource_kind, resource) {
             (ResourceKind::Consumer, Resource::Consumer(spec)) => draft.put_consumer(registry, name, spec),
@@ -86,7 +86,7 @@ pub fn plan_removing(
             }
         }
     }
-    let callers = After { registry, file, removal };
+    let callers = PlannedCallers { registry, file, removal };
     let mut findings = resource_set.check(&callers);
     resource_set.check_secrets(registry, &mut findings);
     let Findings { mut errors, warnings: suspicions } = findings;
@@ -178,7 +178,7 @@ pub fn secrets_in_use(registry: &Registry) -> Vec<(Name, String)> {
 }
 
 #[derive(Default)]
-struct Draft {
+struct PlanBuilder {
     changes: Vec<Change>,
     listing: Vec<Listing>,
     oversized: Vec<(Kind, Name)>,
@@ -186,7 +186,7 @@ struct Draft {
     recounted: Vec<(Name, &'static str)>,
 }
 
-impl Draft {
+impl PlanBuilder {
     fn put_consumer(&mut self, registry: &Registry, name: &Name, spec: &ConsumerSpec) {
         let before = registry.consumers.get(name).map(|consumer| consumer.spec());
         if before.as_ref() == Some(spec) {
@@ -302,13 +302,13 @@ impl ChangePlan {
 }
 
 /// Callers as they will be.
-struct After<'a> {
+struct PlannedCallers<'a> {
     registry: &'a Registry,
     file: &'a ResourceFile,
     removal: &'a Removal,
 }
 
-impl After<'_> {
+impl PlannedCallers<'_> {
     /// Whether a consumer of the registry is there afterwards, as it is.
     fn stays(&self, name: &Name) -> bool {
         !self.removal.removes(self.file, ResourceKind::Consumer, name)
@@ -347,7 +347,7 @@ impl After<'_> {
     }
 }
 
-impl Callers for After<'_> {
+impl Callers for PlannedCallers<'_> {
     fn attributes(&self) -> Option<BTreeSet<&Name>> {
         let written = self.file.resources.values().filter_map(|resource| match resource {
             Resource::Consumer(spec) => Some(&spec.attributes),

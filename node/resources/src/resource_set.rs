@@ -15,7 +15,7 @@ use super::{
     },
     is_clusters_own,
     read::{DocumentReader, Path},
-    table::Table,
+    table::RouteTable,
     tree,
 };
 use machine::{
@@ -363,7 +363,7 @@ impl ResourceSet {
 
     fn check_overlaps(&self, findings: &mut Findings) {
         let routes: Vec<(&Name, &Route)> = self.routes().collect();
-        let (_, overlaps) = Table::build(routes.iter().map(|(_, route)| *route));
+        let (_, overlaps) = RouteTable::build(routes.iter().map(|(_, route)| *route));
         for overlap in overlaps {
             let (Some((name, route)), Some((other_name, other))) =
                 (routes.get(overlap.one.0), routes.get(overlap.other.0))

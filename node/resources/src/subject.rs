@@ -31,7 +31,7 @@ const HASH_BYTES: usize = 16;
 
 /// What a request brings to be counted by.
 #[derive(Clone, Copy, Debug)]
-pub struct Traits<'a> {
+pub struct SubjectInputs<'a> {
     /// Of a caller who is identified.
     pub key: Option<KeyId>,
     /// Of a caller who is identified.
@@ -67,7 +67,7 @@ pub enum SubjectPart<'a> {
     Claim(&'a Value),
 }
 
-impl<'a> Traits<'a> {
+impl<'a> SubjectInputs<'a> {
     fn part(&self, per: &Per) -> SubjectPart<'a> {
         match per {
             Per::Key => self.key.map_or_else(|| self.subject(), SubjectPart::Key),
@@ -92,7 +92,7 @@ fn header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> SubjectPart<'a> {
 }
 
 /// Writes whom a limit counts for a request. The buffer's old content goes; nothing is allocated once it is large enough.
-pub fn encode(per: &[Per], traits: &Traits<'_>, buffer: &mut Vec<u8>) {
+pub fn encode(per: &[Per], traits: &SubjectInputs<'_>, buffer: &mut Vec<u8>) {
     encode_parts(per.iter().map(|per| traits.part(per)), buffer);
 }
 
@@ -174,7 +174,7 @@ mod tests {
         let (consumer, route) = (name("acme"), name("orders"));
         let mut headers = HeaderMap::new();
         headers.extend(tenant.map(|value| (HeaderName::from_static("x-tenant"), HeaderValue::from_static(value))));
-        let traits = Traits {
+        let traits = SubjectInputs {
             key: Some(KeyId([0xff; 10])),
             consumer: Some(&consumer),
             subject: None,
@@ -230,7 +230,7 @@ mod tests {
     #[test]
     fn the_longest_names_fit_as_a_hash() {
         let (consumer, route) = (name(&"c".repeat(Name::BYTES_MAX)), name(&"r".repeat(Name::BYTES_MAX)));
-        let traits = Traits {
+        let traits = SubjectInputs {
             key: None,
             consumer: Some(&consumer),
             subject: None,

@@ -16,7 +16,7 @@ use std::collections::HashMap;
 
 /// All routes of a node.
 #[derive(Debug, Default)]
-pub struct Table {
+pub struct RouteTable {
     exact: HashMap<String, HostTable>,
     /// By domain.
     below: HashMap<String, HostTable>,
@@ -27,11 +27,11 @@ pub struct Table {
 /// The routes that share a host and a shape of path.
 #[derive(Debug, Default)]
 pub struct MethodTable {
-    choices: Vec<Choice>,
+    choices: Vec<RouteCandidate>,
 }
 
 #[derive(Debug)]
-struct Choice {
+struct RouteCandidate {
     /// None for any.
     methods: Vec<Method>,
     route: usize,
@@ -68,14 +68,14 @@ pub struct Overlap {
     pub other: (usize, usize),
 }
 
-impl Table {
+impl RouteTable {
     /// Builds the table. Routes are known by their place in the list; of two that overlap, the first stays.
     pub fn build<'r>(routes: impl Iterator<Item = &'r Route>) -> (Self, Vec<Overlap>) {
         let mut table = Self::default();
         let mut overlaps = Vec::new();
         for (index, route) in routes.enumerate() {
             for (place, path) in route.paths.iter().enumerate() {
-                let choice = || Choice { methods: route.methods.clone(), route: index, path: place };
+                let choice = || RouteCandidate { methods: route.methods.clone(), route: index, path: place };
                 if route.hosts.is_empty() {
                     overlaps.extend(table.any.insert(path, choice(), &mut table.slots));
                 }
@@ -129,7 +129,7 @@ impl MethodTable {
 }
 
 impl HostTable {
-    fn insert(&mut self, path: &PathPattern, choice: Choice, slots: &mut Vec<MethodTable>) -> Option<Overlap> {
+    fn insert(&mut self, path: &PathPattern, choice: RouteCandidate, slots: &mut Vec<MethodTable>) -> Option<Overlap> {
         if let Some(slot) = self.by_shape.get(path.shape()).and_then(|slot| slots.get_mut(*slot)) {
             let taken = slot.choices.iter().find(|there| {
                 there.methods.is_empty()
@@ -218,7 +218,7 @@ mod tests {
         }
     }
 
-    fn found(table: &Table, host: &str, path: &str, method: &str) -> String {
+    fn found(table: &RouteTable, host: &str, path: &str, method: &str) -> String {
         match table.find(host, path, &method.parse().unwrap()) {
             RouteMatch::Route(index) => index.to_string(),
             RouteMatch::OtherMethods(slot) => {
@@ -239,7 +239,7 @@ mod tests {
             route(&[], &["/orders/new"], &["POST"]),
             route(&[], &["/{tenant}/items/{*rest}"], &[]),
         ];
-        let (table, overlaps) = Table::build(routes.iter());
+        let (table, overlaps) = RouteTable::build(routes.iter());
         assert_eq!(overlaps, []);
         for (method, path, expected) in [
             ("GET", "/", "0"),
@@ -268,7 +268,7 @@ mod tests {
             route(&["*.eu.example.com"], &["/b"], &[]),
             route(&[], &["/{*rest}"], &[]),
         ];
-        let (table, overlaps) = Table::build(routes.iter());
+        let (table, overlaps) = RouteTable::build(routes.iter());
         assert_eq!(overlaps, []);
         for (host, path, expected) in [
             ("api.example.com", "/a", "0"),
@@ -299,7 +299,7 @@ mod tests {
             (vec![route(&["h", "i"], &["/a"], &[]), route(&["i", "j"], &["/a"], &[])], vec![overlap((1, 0), (0, 0))]),
             (vec![route(&[], &["/a", "/a"], &[])], vec![overlap((0, 1), (0, 0))]),
         ] {
-            assert_eq!(Table::build(routes.iter()).1, expected);
+            assert_eq!(RouteTable::build(routes.iter()).1, expected);
         }
     }
 
@@ -328,7 +328,7 @@ mod tests {
         for turn in 0..texts.len() {
             let mut turned = routes.clone();
             turned.rotate_left(turn);
-            let (table, overlaps) = Table::build(turned.iter());
+            let (table, overlaps) = RouteTable::build(turned.iter());
             assert_eq!(overlaps, []);
             for (path, text) in [
                 ("/", "/"),

@@ -4,7 +4,7 @@
 //! certificate and its registered key, never by its address.
 
 use futures::future::join_all;
-use machine::member::{Member, NodeId, Standing};
+use machine::member::{Member, MemberStanding, NodeId};
 use pki::{dial::identify, members::MemberKeys, trust::Trust};
 use std::{
     collections::{BTreeMap, BTreeSet},
@@ -39,7 +39,7 @@ pub(super) async fn find(named: Vec<String>, raft: raft::Handle, trust: Trust, k
             .registry
             .members
             .values()
-            .filter(|member| member.standing == Standing::Eligible && member.id != own)
+            .filter(|member| member.standing == MemberStanding::Eligible && member.id != own)
             .collect();
         let known = voters.iter().map(|member| member.address.clone());
         let addresses: BTreeSet<String> = named.iter().cloned().chain(known).take(ADDRESSES_MAX).collect();

@@ -11,12 +11,12 @@ use std::sync::Arc;
 #[derive(Clone)]
 pub(super) struct Publishing {
     trust: Trust,
-    slot: Arc<Mutex<Slot>>,
+    slot: Arc<Mutex<GatewaySlot>>,
 }
 
 /// The gateway, once it runs, and the View that it must begin with.
 #[derive(Default)]
-struct Slot {
+struct GatewaySlot {
     latest: Option<Arc<View>>,
     gateway: Option<gateway::GatewayHandle>,
 }

@@ -13,7 +13,7 @@ use tokio::{
 
 /// Why a node ends.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(super) enum Ending {
+pub(super) enum ShutdownReason {
     /// It was told to, by a signal or by the end of standard input.
     Told {
         /// Without waiting for load balancers.
@@ -42,14 +42,14 @@ impl Signals {
     }
 
     /// Resolves when the node is to end.
-    pub(super) async fn ending(&mut self, raft: &raft::Handle) -> Ending {
+    pub(super) async fn ending(&mut self, raft: &raft::Handle) -> ShutdownReason {
         let stop_with_stdin = self.stop_with_stdin;
         tokio::select! {
-            _ = self.terminate.recv() => Ending::Told { in_a_hurry: false },
-            _ = self.interrupt.recv() => Ending::Told { in_a_hurry: false },
-            () = end_of_stdin(), if stop_with_stdin => Ending::Told { in_a_hurry: true },
-            reason = raft.failed() => Ending::Failed(reason),
-            () = removal(raft) => Ending::Removed,
+            _ = self.terminate.recv() => ShutdownReason::Told { in_a_hurry: false },
+            _ = self.interrupt.recv() => ShutdownReason::Told { in_a_hurry: false },
+            () = end_of_stdin(), if stop_with_stdin => ShutdownReason::Told { in_a_hurry: true },
+            reason = raft.failed() => ShutdownReason::Failed(reason),
+            () = removal(raft) => ShutdownReason::Removed,
         }
     }
 

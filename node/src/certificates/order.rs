@@ -46,14 +46,14 @@ pub(super) struct OrderError {
 
 /// An authority, as an order names it.
 #[derive(Clone)]
-pub(super) struct Authority {
+pub(super) struct AcmeDirectory {
     fetcher: Fetcher,
     ca: Option<Arc<str>>,
     /// For how many seconds it does not want to be asked again; 0 if it has not said so.
     pause_s: Arc<AtomicU64>,
 }
 
-impl Authority {
+impl AcmeDirectory {
     pub(super) fn new(fetcher: Fetcher, order: &CertificateOrder) -> Self {
         Self { fetcher, ca: order.ca.as_deref().map(Into::into), pause_s: Arc::default() }
     }
@@ -98,7 +98,7 @@ impl Authority {
     }
 }
 
-impl HttpClient for Authority {
+impl HttpClient for AcmeDirectory {
     fn request(
         &self,
         request: Request<BodyWrapper<Bytes>>,
@@ -275,7 +275,7 @@ mod tests {
 
         let key = URL_SAFE_NO_PAD.encode(KeyPair::generate().unwrap().serialize_der());
         let credentials = format!(r#"{{"id":"{address}/a/1","key_pkcs8":"{key}","directory":"{address}/dir"}}"#);
-        let authority = Authority { fetcher: Fetcher::new(false), ca: None, pause_s: Arc::default() };
+        let authority = AcmeDirectory { fetcher: Fetcher::new(false), ca: None, pause_s: Arc::default() };
         let account = authority.account(credentials.as_bytes()).await.unwrap();
         let (window, holds_for) = suggested_window(&account, leaf.der()).await.unwrap();
         assert_eq!(window, RenewalWindow { start_ms: 1_798_934_400_000, end_ms: 1_799_107_200_000 });

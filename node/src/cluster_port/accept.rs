@@ -4,7 +4,8 @@
 
 use super::{ConnectedPeer, PeerCertificate};
 use connections::{
-    Client, ConnectionLimiter, ConnectionPermit, ConnectionPhase, ConnectionState, FIRST_BYTES_TIMEOUT, LimitMeter,
+    ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPermit, ConnectionPhase, ConnectionState,
+    FIRST_BYTES_TIMEOUT,
 };
 use futures::future::BoxFuture;
 use parking_lot::Mutex;
@@ -57,7 +58,7 @@ const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Where connections go once they have shaken hands.
 #[derive(Clone)]
-pub(super) struct Ready {
+pub(super) struct AcceptedSender {
     /// Those of nodes and of `quoratectl`, which wait for the server's first bytes.
     pub http2: mpsc::Sender<Accepted>,
     /// All others. Which version of HTTP they speak is known by what they send first.
@@ -65,7 +66,12 @@ pub(super) struct Ready {
 }
 
 /// Accepts connections and hands them on once they have shaken hands.
-pub(super) async fn accept(listener: TcpListener, trust: Trust, ready: Ready, mut stopped: watch::Receiver<bool>) {
+pub(super) async fn accept(
+    listener: TcpListener,
+    trust: Trust,
+    ready: AcceptedSender,
+    mut stopped: watch::Receiver<bool>,
+) {
     let admission = Arc::new(Admission::new());
     let mut handshakes = JoinSet::new();
     loop {
@@ -140,7 +146,7 @@ struct Admission {
     strangers: Pool,
     /// Handshakes from all other addresses. Strangers, however many, cannot take room in this pool.
     acquaintances: Pool,
-    known: Mutex<HashMap<Client, Instant>>,
+    known: Mutex<HashMap<ClientKey, Instant>>,
     certified: Pool,
     anonymous: Pool,
     logged: Mutex<Option<Instant>>,
@@ -148,15 +154,15 @@ struct Admission {
 
 struct Pool {
     limiter: Arc<ConnectionLimiter>,
-    meter: LimitMeter,
+    meter: ConnectionMeter,
 }
 
 impl Pool {
     fn new(max: usize, per_client_max: usize, reason: &'static str) -> Self {
-        Self { limiter: ConnectionLimiter::new(max, per_client_max), meter: LimitMeter::new("cluster", reason) }
+        Self { limiter: ConnectionLimiter::new(max, per_client_max), meter: ConnectionMeter::new("cluster", reason) }
     }
 
-    fn admit(&self, client: Client, state: &Arc<ConnectionState>) -> Option<ConnectionPermit> {
+    fn admit(&self, client: ClientKey, state: &Arc<ConnectionState>) -> Option<ConnectionPermit> {
         self.limiter.admit(Some(client), state, &self.meter)
     }
 }
@@ -175,18 +181,18 @@ impl Admission {
 
     /// Counts a connection that begins.
     fn handshake(&self, address: SocketAddr, state: &Arc<ConnectionState>) -> Option<ConnectionPermit> {
-        let client = Client::at(address.ip());
+        let client = ClientKey::at(address.ip());
         let is_known = self.known.lock().contains_key(&client);
         if is_known { &self.acquaintances } else { &self.strangers }.admit(client, state)
     }
 
     /// Counts a connection that has shaken hands.
     fn admit(&self, io: TlsStream<TcpStream>, peer: ConnectedPeer) -> Option<Accepted> {
-        let address = Client::at(peer.address.ip());
+        let address = ClientKey::at(peer.address.ip());
         let state = Arc::clone(&peer.state);
         let (permit, end): (_, BoxFuture<'static, ()>) = if let Some(certificate) = &peer.certificate {
             self.remember(address);
-            let permit = self.certified.admit(Client::with_certificate(&certificate.sha256), &state)?;
+            let permit = self.certified.admit(ClientKey::with_certificate(&certificate.sha256), &state)?;
             (permit, Box::pin(async move { state.ended().await }))
         } else {
             let permit = self.anonymous.admit(address, &state)?;
@@ -196,7 +202,7 @@ impl Admission {
     }
 
     /// Remembers an address from which a client has shown a certificate.
-    fn remember(&self, address: Client) {
+    fn remember(&self, address: ClientKey) {
         let mut known = self.known.lock();
         if known.len() >= KNOWN_ADDRESSES_MAX && !known.contains_key(&address) {
             let oldest = known.iter().min_by_key(|(_, seen)| **seen).map(|(address, _)| *address);

@@ -12,12 +12,12 @@ use admin;
 use console::GatedService;
 use machine::{
     Name, Registry, View, Wall,
-    member::{NodeId, Standing},
+    member::{MemberStanding, NodeId},
     operator::{Operator, Role},
 };
 use pki::{
     OperatorLife,
-    certificate::{Speaker, Validity, has_fixed_end, validity},
+    certificate::{CertificateSubject, Validity, has_fixed_end, validity},
     enrol::eligible,
     identity::NodeIdentity,
     members::{KeyCheck, MemberKeys},
@@ -25,7 +25,7 @@ use pki::{
     trust::{authorities_from_pem, sponsors},
 };
 use proto::Method;
-use revocable::{Check, Revocable};
+use revocable::{AccessCheck, Revocable};
 use std::{
     convert::Infallible,
     future::{Ready, ready},
@@ -41,12 +41,12 @@ use tower::{Layer, Service, util::BoxCloneSyncService};
 #[derive(Clone, Debug)]
 pub struct Gate {
     raft: raft::Handle,
-    this: This,
+    this: CalledNode,
 }
 
 /// The node that is called.
 #[derive(Clone, Debug)]
-struct This {
+struct CalledNode {
     cluster: [u8; 16],
     node: NodeId,
     keys: MemberKeys,
@@ -64,7 +64,7 @@ impl Gate {
     /// The gate of this node.
     #[must_use]
     pub const fn new(raft: raft::Handle, identity: &NodeIdentity, keys: MemberKeys) -> Self {
-        Self { raft, this: This { cluster: identity.cluster, node: identity.node, keys } }
+        Self { raft, this: CalledNode { cluster: identity.cluster, node: identity.node, keys } }
     }
 
     /// The admin API as JSON, which is to stand before the gate.
@@ -121,7 +121,7 @@ impl Gate {
     }
 
     /// Lets a request in, or not. Where the answer is a stream to an operator, also says how to ask again.
-    fn admit(&self, request: &mut http::Request<Body>) -> Result<Option<Check>, Status> {
+    fn admit(&self, request: &mut http::Request<Body>) -> Result<Option<AccessCheck>, Status> {
         let method = Method::of(request.uri().path());
         let peer = request.extensions().get::<ConnectedPeer>();
         let view = self.view_for(peer)?;
@@ -157,7 +157,7 @@ impl Gate {
                 request.extensions_mut().insert(caller.clone());
                 let raft = self.raft.clone();
                 let check = move || Ok(caller.check(&raft.view().registry, raft.time().wall, role)?);
-                Ok(method.is_some_and(Method::is_answered_by_stream).then(|| Box::new(check) as Check))
+                Ok(method.is_some_and(Method::is_answered_by_stream).then(|| Box::new(check) as AccessCheck))
             }
         }
     }
@@ -166,7 +166,7 @@ impl Gate {
 fn decide(
     method: Option<Method>,
     peer: Option<&ConnectedPeer>,
-    this: &This,
+    this: &CalledNode,
     view: &View,
     now: Wall,
 ) -> Result<Admitted, Problem> {
@@ -185,11 +185,11 @@ fn decide(
         .any(|authority| !view.registry.is_initialized() || view.registry.authorities.contains_key(authority))
         || is_sponsored_by_now(certificate, &view.registry);
     match &certificate.speaker {
-        Some(Speaker::Node { cluster, id }) if *cluster == this.cluster && is_trusted => {
+        Some(CertificateSubject::Node { cluster, id }) if *cluster == this.cluster && is_trusted => {
             check_node(access, *id, this.keys.check(&view.registry, *id, &certificate.public_key), &view.registry)?;
             Ok(Admitted::Node(*id))
         }
-        Some(Speaker::Operator { name }) => {
+        Some(CertificateSubject::Operator { name }) => {
             let (Some(MethodAccess::Read(role)) | Some(MethodAccess::Write(role))) = access else {
                 return Err(not_permitted("an operator's certificate calls the admin services alone"));
             };
@@ -219,7 +219,7 @@ fn holder<'r>(name: &Name, certificate: &PeerCertificate, registry: &'r Registry
 fn knows(peer: Option<&ConnectedPeer>, registry: &Registry) -> bool {
     let certificate = peer.and_then(|peer| peer.certificate.as_ref());
     certificate.is_none_or(|certificate| match &certificate.speaker {
-        Some(Speaker::Operator { name }) => holder(name, certificate, registry).is_some(),
+        Some(CertificateSubject::Operator { name }) => holder(name, certificate, registry).is_some(),
         _ => true,
     })
 }
@@ -229,7 +229,7 @@ fn check_node(access: Option<MethodAccess>, id: NodeId, key: KeyCheck, registry:
     // By this code the node learns that it is to stop.
     let removed = || Err(Problem::new(Code::NotFound, "removed", format!("node {id} has been removed")));
     // Members that are only known from the answer to this node's join may vote.
-    let told = (key == KeyCheck::Member).then_some(Standing::Eligible);
+    let told = (key == KeyCheck::Member).then_some(MemberStanding::Eligible);
     let standing = registry.members.get(&id).map(|member| member.standing).or(told);
     if key == KeyCheck::OtherKey {
         return Err(not_permitted(format!(
@@ -248,15 +248,17 @@ fn check_node(access: Option<MethodAccess>, id: NodeId, key: KeyCheck, registry:
             Err(Problem::refused("not_yet_known", format!("node {id} is not known here yet: try again shortly")))
         }
         (Some(MethodAccess::Session), Some(_)) => Ok(()),
-        (_, Some(Standing::Leaving)) => removed(),
-        (Some(MethodAccess::Voter), Some(Standing::Learner)) => Err(not_permitted(format!("node {id} has no vote"))),
+        (_, Some(MemberStanding::Leaving)) => removed(),
+        (Some(MethodAccess::Voter), Some(MemberStanding::Learner)) => {
+            Err(not_permitted(format!("node {id} has no vote")))
+        }
         (Some(MethodAccess::Member | MethodAccess::Voter), Some(_)) => Ok(()),
     }
 }
 
 /// A learner is not believed when it proposes something in an operator's name, so it does not take commands that change something.
 fn refuse_at_learner(view: &View, node: NodeId) -> Result<(), Problem> {
-    if view.registry.members.get(&node).is_some_and(|member| member.standing == Standing::Eligible) {
+    if view.registry.members.get(&node).is_some_and(|member| member.standing == MemberStanding::Eligible) {
         return Ok(());
     }
     Err(ask_voters(view, node))
@@ -313,7 +315,7 @@ where
 {
     type Response = http::Response<Body>;
     type Error = Infallible;
-    type Future = Answer<S::Future>;
+    type Future = GateFuture<S::Future>;
 
     fn poll_ready(&mut self, cx: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
         self.inner.poll_ready(cx)
@@ -327,25 +329,25 @@ where
         match admitted {
             Ok((check, progress)) => {
                 let again = check.map(|check| (check, self.gate.raft.watch()));
-                Answer::Served { future: Box::pin(self.inner.call(request)), again, _progress: progress }
+                GateFuture::Served { future: Box::pin(self.inner.call(request)), again, _progress: progress }
             }
-            Err(status) => Answer::Refused(ready(Ok(status.into_http()))),
+            Err(status) => GateFuture::Refused(ready(Ok(status.into_http()))),
         }
     }
 }
 
 /// The service's answer, or the gate's.
-pub(super) enum Answer<F> {
+pub(super) enum GateFuture<F> {
     Served {
         future: Pin<Box<F>>,
         /// How to ask whether the caller may still have it, where that can change while it lasts.
-        again: Option<(Check, watch::Receiver<Arc<View>>)>,
+        again: Option<(AccessCheck, watch::Receiver<Arc<View>>)>,
         _progress: Option<AnonymousRequest>,
     },
     Refused(Ready<Result<http::Response<Body>, Infallible>>),
 }
 
-impl<F: Future<Output = Result<http::Response<Body>, Infallible>>> Future for Answer<F> {
+impl<F: Future<Output = Result<http::Response<Body>, Infallible>>> Future for GateFuture<F> {
     type Output = F::Output;
     fn poll(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Self::Output> {
         match self.get_mut() {

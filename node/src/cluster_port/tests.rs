@@ -14,7 +14,7 @@ use futures::{FutureExt, StreamExt, future::BoxFuture, stream};
 use machine::{
     Actor, Command, Name, Outcome, RequestId, Wall,
     command::Initialize,
-    member::{MemberSpec, NodeId, Standing},
+    member::{MemberSpec, MemberStanding, NodeId},
     operator::Role,
     settings::Settings,
     token::TokenSpec,
@@ -252,7 +252,7 @@ impl Port {
     }
 
     async fn remove(&self, kind: Kind) {
-        self.write(Command::SetStanding { id: self.ids[&kind], standing: Standing::Leaving }).await;
+        self.write(Command::SetStanding { id: self.ids[&kind], standing: MemberStanding::Leaving }).await;
     }
 
     /// A connection as this kind of caller.
@@ -375,7 +375,7 @@ async fn a_node_proposes_only_what_it_may_and_only_as_itself() {
         certificate_sha256: [9; 32],
         not_after: Wall(u64::MAX / 2),
     };
-    let promote = |id| Command::SetStanding { id, standing: Standing::Eligible };
+    let promote = |id| Command::SetStanding { id, standing: MemberStanding::Eligible };
     let admin = || Actor::Operator(name("admin"));
     assert_eq!(propose(&port, Kind::Learner, admin(), create()).await, Code::PermissionDenied);
     assert_eq!(propose(&port, Kind::Learner, Actor::Node(learner), promote(learner)).await, Code::PermissionDenied);
@@ -384,7 +384,7 @@ async fn a_node_proposes_only_what_it_may_and_only_as_itself() {
     assert_eq!(propose(&port, Kind::Voter, Actor::Bootstrap, Command::Nothing).await, Code::PermissionDenied);
     let registry = &port.raft.view().registry;
     assert!(!registry.operators.contains_key(&name("mallory")));
-    assert_eq!(registry.members[&learner].standing, Standing::Learner);
+    assert_eq!(registry.members[&learner].standing, MemberStanding::Learner);
     // A voter holds the authority's key, and writes in the name of the operators that call it. This one does not run, so it does not vote yet.
     assert_eq!(propose(&port, Kind::Voter, admin(), create()).await, Code::PermissionDenied);
 }

@@ -3,7 +3,7 @@
 
 use super::{
     DevError,
-    home::{Home, Layout},
+    home::{DevDirectory, Layout},
 };
 use std::{collections::BTreeMap, path::PathBuf, process::Stdio, time::Duration};
 use tokio::{
@@ -28,9 +28,9 @@ const LOG_BYTES_SHOWN: usize = 16 * 1024;
 pub(super) struct Children {
     program: PathBuf,
     folders: BTreeMap<u64, Folder>,
-    running: BTreeMap<u64, Running>,
-    ends: mpsc::Receiver<Event>,
-    tell_end: mpsc::Sender<Event>,
+    running: BTreeMap<u64, RunningChild>,
+    ends: mpsc::Receiver<ChildExit>,
+    tell_end: mpsc::Sender<ChildExit>,
 }
 
 struct Folder {
@@ -38,7 +38,7 @@ struct Folder {
     log: PathBuf,
 }
 
-struct Running {
+struct RunningChild {
     pid: u32,
     /// Closed when it is dropped, which ends the node.
     _stdin: Option<ChildStdin>,
@@ -47,14 +47,14 @@ struct Running {
 }
 
 /// A node's process has ended.
-pub(super) struct Event {
+pub(super) struct ChildExit {
     pub node: u64,
     /// How, in words.
     pub status: String,
 }
 
 impl Children {
-    pub(super) fn new(home: &Home) -> Result<Self, DevError> {
+    pub(super) fn new(home: &DevDirectory) -> Result<Self, DevError> {
         let program = std::env::current_exe()
             .map_err(|source| DevError::System { what: "finding this program's own file", source })?;
         let (tell_end, ends) = mpsc::channel(16);
@@ -108,12 +108,12 @@ impl Children {
         let pid = child.id().unwrap_or_default();
         let (kill, killed) = tokio::sync::oneshot::channel();
         let waiting = tokio::spawn(wait(node, child, killed, self.tell_end.clone()));
-        self.running.insert(node, Running { pid, _stdin: stdin, kill, waiting });
+        self.running.insert(node, RunningChild { pid, _stdin: stdin, kill, waiting });
         Ok(())
     }
 
     /// Waits until some node's process has ended.
-    pub(super) async fn next_end(&mut self) -> Event {
+    pub(super) async fn next_end(&mut self) -> ChildExit {
         match self.ends.recv().await {
             Some(event) => {
                 self.running.remove(&event.node);
@@ -141,8 +141,8 @@ impl Children {
                 return Err(DevError::Node { node: event.node, message });
             }
             match tokio::time::timeout(ANSWER_TIMEOUT, ask_ready(ops)).await {
-                Ok(Ok(Answer::Ready)) => return Ok(()),
-                Ok(Ok(Answer::NotReady(why))) => last = why,
+                Ok(Ok(Readiness::Ready)) => return Ok(()),
+                Ok(Ok(Readiness::NotReady(why))) => last = why,
                 Ok(Err(_)) | Err(_) => {}
             }
             tokio::time::sleep(LOOK_PAUSE).await;
@@ -199,7 +199,12 @@ impl Children {
 }
 
 /// Waits for a process to end, or ends it.
-async fn wait(node: u64, mut child: Child, killed: tokio::sync::oneshot::Receiver<()>, tell_end: mpsc::Sender<Event>) {
+async fn wait(
+    node: u64,
+    mut child: Child,
+    killed: tokio::sync::oneshot::Receiver<()>,
+    tell_end: mpsc::Sender<ChildExit>,
+) {
     let ended = tokio::select! {
         ended = child.wait() => ended,
         Ok(()) = killed => {
@@ -208,16 +213,16 @@ async fn wait(node: u64, mut child: Child, killed: tokio::sync::oneshot::Receive
         }
     };
     let status = ended.map_or_else(|error| error.to_string(), |status| status.to_string());
-    let _ = tell_end.send(Event { node, status }).await;
+    let _ = tell_end.send(ChildExit { node, status }).await;
 }
 
-enum Answer {
+enum Readiness {
     Ready,
     NotReady(String),
 }
 
 /// Asks `/readyz`, in the least HTTP that does it.
-async fn ask_ready(ops: std::net::SocketAddr) -> std::io::Result<Answer> {
+async fn ask_ready(ops: std::net::SocketAddr) -> std::io::Result<Readiness> {
     const ANSWER_BYTES_MAX: u64 = 4096;
     let mut stream = TcpStream::connect(ops).await?;
     stream.write_all(b"GET /readyz HTTP/1.0\r\n\r\n").await?;
@@ -225,5 +230,5 @@ async fn ask_ready(ops: std::net::SocketAddr) -> std::io::Result<Answer> {
     stream.take(ANSWER_BYTES_MAX).read_to_string(&mut answer).await?;
     let status = answer.split_whitespace().nth(1);
     let body = answer.split_once("\r\n\r\n").map_or("", |(_, body)| body).trim();
-    Ok(if status == Some("200") { Answer::Ready } else { Answer::NotReady(body.to_owned()) })
+    Ok(if status == Some("200") { Readiness::Ready } else { Readiness::NotReady(body.to_owned()) })
 }

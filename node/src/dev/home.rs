@@ -33,7 +33,7 @@ use std::{
 };
 
 /// The data directory, owned by this process.
-pub(super) struct Home {
+pub(super) struct DevDirectory {
     path: PathBuf,
     /// Removed at the end.
     temporary: bool,
@@ -76,7 +76,7 @@ const TOKEN: &str = "join-token";
 const PORT_PATIENCE: Duration = Duration::from_secs(10);
 const PORT_PAUSE: Duration = Duration::from_millis(100);
 
-impl Home {
+impl DevDirectory {
     /// Opens the data directory, or makes a temporary one; and the cluster that it holds, if it does.
     pub(super) fn open(options: &command_line::Dev) -> Result<(Self, Option<Layout>), DevError> {
         let (path, temporary) = match &options.data_dir {
@@ -324,7 +324,7 @@ impl Layout {
 
     /// The same nodes with the same ports. The nodes know each other by them, so they must be had again; processes of a
     /// dev that was killed may take a moment to end.
-    pub(super) async fn with_free_ports(self, home: &Home) -> Result<Self, DevError> {
+    pub(super) async fn with_free_ports(self, home: &DevDirectory) -> Result<Self, DevError> {
         let deadline = tokio::time::Instant::now() + PORT_PATIENCE;
         loop {
             let mut wanted: Vec<(SocketAddr, String)> = self

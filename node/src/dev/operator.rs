@@ -2,7 +2,7 @@
 
 use super::{
     DevError, example,
-    home::{Home, Layout},
+    home::{DevDirectory, Layout},
 };
 use crate::attached;
 use clock::SystemClock;
@@ -30,14 +30,14 @@ const PATIENCE: Duration = Duration::from_secs(30);
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The first operator, with the addresses of all nodes.
-pub(super) struct Operator {
+pub(super) struct DevOperator {
     addresses: Vec<String>,
     config: ClientConfig,
 }
 
-impl Operator {
+impl DevOperator {
     /// With the context that `init` wrote.
-    pub(super) fn of(home: &Home, layout: &Layout) -> Result<Self, DevError> {
+    pub(super) fn of(home: &DevDirectory, layout: &Layout) -> Result<Self, DevError> {
         let folder = home.context_folder();
         let read = |file: PathBuf| std::fs::read_to_string(&file).map_err(|source| PkiError::File { file, source });
         let authorities = read_all(&read(folder.join("ca.pem"))?)?;

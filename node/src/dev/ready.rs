@@ -4,7 +4,7 @@ use super::{
     DevError,
     children::Children,
     example::{CONSUMER, GUARDED_PATH, OPEN_PATH, SPLIT_PATH},
-    home::{Home, Layout},
+    home::{DevDirectory, Layout},
 };
 use proto::admin::StatusReply;
 use serde::Serialize;
@@ -16,8 +16,8 @@ use std::{
 
 /// The ready file.
 #[derive(Clone, Debug, Serialize)]
-pub(super) struct Ready {
-    nodes: Vec<Node>,
+pub(super) struct ReadyFile {
+    nodes: Vec<ReadyNode>,
     ca: PathBuf,
     context: PathBuf,
     api_key: String,
@@ -29,7 +29,7 @@ pub(super) struct Ready {
 }
 
 #[derive(Clone, Debug, Serialize)]
-struct Node {
+struct ReadyNode {
     id: u64,
     pid: u32,
     gateway: SocketAddr,
@@ -40,12 +40,18 @@ struct Node {
     data_dir: PathBuf,
 }
 
-impl Ready {
-    pub(super) fn new(home: &Home, layout: &Layout, children: &Children, api_key: &str, has_example: bool) -> Self {
+impl ReadyFile {
+    pub(super) fn new(
+        home: &DevDirectory,
+        layout: &Layout,
+        children: &Children,
+        api_key: &str,
+        has_example: bool,
+    ) -> Self {
         let nodes = layout
             .nodes
             .iter()
-            .map(|node| Node {
+            .map(|node| ReadyNode {
                 id: node.id,
                 pid: children.pid(node.id).unwrap_or_default(),
                 gateway: node.gateway,
@@ -78,7 +84,7 @@ impl Ready {
     }
 
     /// For people.
-    pub(super) fn text(&self, home: &Home, status: &StatusReply) -> String {
+    pub(super) fn text(&self, home: &DevDirectory, status: &StatusReply) -> String {
         let mut text = String::from("\nThe cluster is ready.\n\n");
         for node in &self.nodes {
             let leads = if status.leader == node.id { "  leads" } else { "" };

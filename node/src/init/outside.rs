@@ -1,7 +1,7 @@
 //! `init` of a cluster whose certificates are signed outside, in two steps: first keys and the requests to sign them are
 //! made, and once the certificates are there, the directory is made whole. Each step can be repeated.
 
-use super::{Beginning, FIRST_NODE, InitError, NewCluster, Prepared, already, establish, token_life_ms};
+use super::{FIRST_NODE, InitError, InitialState, NewCluster, Prepared, already, establish, token_life_ms};
 use crate::{command_line::Output, config::NodeConfig, directory::Directory, join::config_flag};
 use clock::SystemClock;
 use machine::Name;
@@ -19,7 +19,7 @@ use std::path::{Path, PathBuf};
 
 /// What the first step came to.
 #[derive(Debug)]
-pub enum Begun {
+pub enum PendingInit {
     /// These wait to be signed.
     Requested(Requested),
     /// The directory was whole before.
@@ -46,10 +46,10 @@ pub fn request(
     authority: &Path,
     folder: &Path,
     clock: SystemClock,
-) -> Result<Begun, InitError> {
+) -> Result<PendingInit, InitError> {
     let directory = Directory::open(settings)?;
     if let Some(identity) = &directory.identity {
-        return Ok(Begun::Already(already(&directory, identity)?));
+        return Ok(PendingInit::Already(already(&directory, identity)?));
     }
     token_life_ms(new)?;
     let authorities_pem = to_pem(&authority_file(authority, clock.utc_ms())?.certificate);
@@ -83,7 +83,7 @@ pub fn request(
         operator.write_request(&operator_request)?;
     }
     let (identity, operator) = (pending.identity.clone(), new.operator.clone());
-    Ok(Begun::Requested(Requested { identity, operator, node_request, operator_request }))
+    Ok(PendingInit::Requested(Requested { identity, operator, node_request, operator_request }))
 }
 
 /// Makes the directory whole with the certificates of its node and of the first operator.
@@ -134,7 +134,7 @@ pub fn finish(
         &directory,
         settings,
         new,
-        &Beginning {
+        &InitialState {
             identity: pending.identity.clone(),
             authority_sha256: authority.sha256,
             authorities_pem,
@@ -151,7 +151,7 @@ pub fn finish(
     Ok(prepared)
 }
 
-impl Begun {
+impl PendingInit {
     /// What is printed.
     #[must_use]
     pub fn report(&self, settings: &NodeConfig, config: Option<&Path>, output: Output) -> String {
@@ -232,7 +232,7 @@ mod tests {
             self.folder.path().join(name)
         }
 
-        fn request(&self) -> Result<Begun, InitError> {
+        fn request(&self) -> Result<PendingInit, InitError> {
             request(&self.settings, &self.new, &self.file("ca.pem"), &self.file("csr"), SystemClock)
         }
 
@@ -261,7 +261,7 @@ mod tests {
     fn two_steps_make_a_directory_without_the_authoritys_key() {
         let corner = Corner::new();
         assert!(corner.finish().unwrap_err().to_string().contains("no certificate was requested here yet"));
-        assert!(matches!(corner.request().unwrap(), Begun::Requested(_)));
+        assert!(matches!(corner.request().unwrap(), PendingInit::Requested(_)));
         let cluster = corner.cluster();
         corner.request().unwrap();
         assert_eq!(corner.cluster(), cluster, "done again, it is the same cluster");
@@ -279,7 +279,7 @@ mod tests {
         pki::trust::Trust::load(directory.store.clone()).unwrap();
         drop(directory);
         assert!(corner.finish().unwrap().token.is_none(), "done again, nothing changes");
-        assert!(matches!(corner.request().unwrap(), Begun::Already(_)));
+        assert!(matches!(corner.request().unwrap(), PendingInit::Already(_)));
     }
 
     #[test]

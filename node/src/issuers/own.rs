@@ -2,7 +2,9 @@
 //! are a sealed secret in the replicated state, their public ones the key set of each issuer with `jwks_url: cluster`.
 
 use super::IssuerKeys;
-use machine::{Actor, Command, Name, Outcome, Refusal, RequestId, SIGNING_LEVEL, View, Wall, command::Precondition};
+use machine::{
+    Actor, Command, Name, Outcome, ProposalRejection, RequestId, SIGNING_LEVEL, View, Wall, command::Precondition,
+};
 use raft::Fence;
 use resources::SIGNING_SECRET;
 use std::sync::Arc;
@@ -12,7 +14,7 @@ impl IssuerKeys {
     /// The cluster's own keys, as an issuer would publish them now.
     pub(super) async fn own_keys(&self, view: &Arc<View>) -> Result<Import, String> {
         if view.registry.feature_level < SIGNING_LEVEL {
-            return Err(Refusal::NeedsFeatureLevel { needed: SIGNING_LEVEL }.to_string());
+            return Err(ProposalRejection::NeedsFeatureLevel { needed: SIGNING_LEVEL }.to_string());
         }
         let name = Name::new(SIGNING_SECRET).map_err(|error| error.to_string())?;
         let sealing = self.registrar.key_to_seal_with(view).await.map_err(|error| error.to_string())?;

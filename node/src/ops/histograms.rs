@@ -38,10 +38,10 @@ pub(super) struct Recording {
 #[derive(Clone, Default)]
 pub(super) struct Histograms(Arc<Mutex<BTreeMap<String, Series>>>);
 
-type Series = BTreeMap<String, Arc<Buckets>>;
+type Series = BTreeMap<String, Arc<HistogramBuckets>>;
 
 /// One histogram.
-struct Buckets {
+struct HistogramBuckets {
     bounds: &'static [f64],
     /// Values up to the bound of the same place, and those beyond all.
     counts: Box<[AtomicU64]>,
@@ -81,7 +81,7 @@ impl Recorder for Recording {
 }
 
 impl Histograms {
-    fn get(&self, key: &Key) -> Arc<Buckets> {
+    fn get(&self, key: &Key) -> Arc<HistogramBuckets> {
         let mut labels = String::new();
         for label in key.labels() {
             let comma = if labels.is_empty() { "" } else { "," };
@@ -90,7 +90,7 @@ impl Histograms {
         }
         let mut all = self.0.lock();
         let series = all.entry(key.name().to_owned()).or_default();
-        Arc::clone(series.entry(labels).or_insert_with(|| Arc::new(Buckets::new(key.name()))))
+        Arc::clone(series.entry(labels).or_insert_with(|| Arc::new(HistogramBuckets::new(key.name()))))
     }
 
     /// Writes all of them in the text format.
@@ -106,7 +106,7 @@ impl Histograms {
     }
 }
 
-impl Buckets {
+impl HistogramBuckets {
     fn new(name: &str) -> Self {
         let bounds: &[f64] = if name.ends_with("_seconds") { &SECONDS } else { &COUNTS };
         Self { bounds, counts: (0..=bounds.len()).map(|_| AtomicU64::new(0)).collect(), sum: AtomicU64::new(0) }
@@ -128,7 +128,7 @@ impl Buckets {
     }
 }
 
-impl HistogramFn for Buckets {
+impl HistogramFn for HistogramBuckets {
     fn record(&self, value: f64) {
         let place = self.bounds.partition_point(|bound| *bound < value);
         if let Some(count) = self.counts.get(place) {

@@ -11,7 +11,7 @@ const FAILED_MIN: u64 = 5;
 
 /// What has become of requests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(super) struct Counts {
+pub(super) struct OutcomeCounts {
     pub(super) requests: u64,
     pub(super) failed: u64,
     pub(super) late: u64,
@@ -19,28 +19,28 @@ pub(super) struct Counts {
 
 /// The last minute of one part of a split, over all nodes.
 #[derive(Debug, Default)]
-pub(super) struct Window {
+pub(super) struct SplitWindow {
     /// What each node has counted so far.
-    totals: HashMap<u64, Counts>,
-    current: Counts,
-    past: VecDeque<Counts>,
+    totals: HashMap<u64, OutcomeCounts>,
+    current: OutcomeCounts,
+    past: VecDeque<OutcomeCounts>,
 }
 
-impl Counts {
+impl OutcomeCounts {
     fn plus(self, other: Self) -> Self {
         let Self { requests, failed, late } = other;
         Self { requests: self.requests + requests, failed: self.failed + failed, late: self.late + late }
     }
 }
 
-impl Window {
+impl SplitWindow {
     /// Notes what a node has counted since it started. What it knew when it was first asked may be old.
-    pub(super) fn note(&mut self, node: u64, total: Counts) {
+    pub(super) fn note(&mut self, node: u64, total: OutcomeCounts) {
         let Some(before) = self.totals.insert(node, total) else { return };
         // A node that has started again begins with nothing.
-        let before = if total.requests < before.requests { Counts::default() } else { before };
+        let before = if total.requests < before.requests { OutcomeCounts::default() } else { before };
         let since = |total: u64, before: u64| total.saturating_sub(before);
-        self.current = self.current.plus(Counts {
+        self.current = self.current.plus(OutcomeCounts {
             requests: since(total.requests, before.requests),
             failed: since(total.failed, before.failed),
             late: since(total.late, before.late),
@@ -55,15 +55,15 @@ impl Window {
         }
     }
 
-    pub(super) fn sum(&self) -> Counts {
+    pub(super) fn sum(&self) -> OutcomeCounts {
         self.past.iter().fold(self.current, |sum, counts| sum.plus(*counts))
     }
 }
 
 /// Whether the new part does worse than it may, and that is not chance. Not if the part before does no better: then the fault lies behind
 /// both, and going back would help no one. `errors` is the share that may fail, in thousandths.
-pub(super) fn must_go_back(new: Counts, before: Counts, errors: Option<u32>, has_latency: bool) -> bool {
-    let is_over = |count: fn(&Counts) -> u64, allowed: u32| {
+pub(super) fn must_go_back(new: OutcomeCounts, before: OutcomeCounts, errors: Option<u32>, has_latency: bool) -> bool {
+    let is_over = |count: fn(&OutcomeCounts) -> u64, allowed: u32| {
         exceeds(count(&new), new.requests, allowed) && !exceeds(count(&before), before.requests, allowed)
     };
     errors.is_some_and(|allowed| is_over(|counts| counts.failed, allowed))
@@ -80,29 +80,29 @@ fn exceeds(bad: u64, requests: u64, allowed: u32) -> bool {
 mod tests {
     use super::*;
 
-    fn counts(requests: u64, failed: u64, late: u64) -> Counts {
-        Counts { requests, failed, late }
+    fn counts(requests: u64, failed: u64, late: u64) -> OutcomeCounts {
+        OutcomeCounts { requests, failed, late }
     }
 
     #[test]
     fn a_part_that_fails_goes_back_and_chance_does_not_decide() {
         let good = counts(10_000, 20, 20);
-        let back = |new: Counts, before: Counts| must_go_back(new, before, Some(50), true);
+        let back = |new: OutcomeCounts, before: OutcomeCounts| must_go_back(new, before, Some(50), true);
         assert!(back(counts(1_000, 100, 0), good), "10 % of many");
         assert!(back(counts(20, 20, 0), good), "all of a few");
         assert!(back(counts(200, 0, 40), good), "late answers");
         assert!(!back(counts(3, 3, 0), good), "three may be chance");
         assert!(!back(counts(1_000, 55, 0), good), "5.5 % may be chance");
         assert!(!back(counts(1_000, 300, 0), counts(10_000, 3_000, 0)), "the fault lies behind both");
-        assert!(!back(Counts::default(), good) && !back(good, good));
+        assert!(!back(OutcomeCounts::default(), good) && !back(good, good));
         assert!(!must_go_back(counts(100, 100, 100), good, None, false));
     }
 
     #[test]
     fn a_minute_counts_and_a_node_that_starts_again_begins_with_nothing() {
-        let mut window = Window::default();
+        let mut window = SplitWindow::default();
         window.note(1, counts(1_000, 900, 0));
-        assert_eq!(window.sum(), Counts::default(), "what was before may be old");
+        assert_eq!(window.sum(), OutcomeCounts::default(), "what was before may be old");
         window.note(1, counts(1_010, 905, 1));
         window.note(2, counts(0, 0, 0));
         window.advance();
@@ -112,6 +112,6 @@ mod tests {
         (0..INTERVALS).for_each(|_| window.advance());
         assert_eq!(window.sum(), counts(10, 4, 0), "the first interval is over");
         window.advance();
-        assert_eq!(window.sum(), Counts::default());
+        assert_eq!(window.sum(), OutcomeCounts::default());
     }
 }

@@ -56,7 +56,7 @@ impl<S: Subscriber> Layer<S> for LogLayer {
             metrics::counter!("quorate_telemetry_dropped_total", "signal" => "logs").increment(1);
             return;
         };
-        let mut told = Told::default();
+        let mut told = EventFields::default();
         event.record(&mut told);
         told.attributes.push(attribute("code.namespace", text(event.metadata().target())));
         let now = nanoseconds(SystemClock.utc_ms());
@@ -74,12 +74,12 @@ impl<S: Subscriber> Layer<S> for LogLayer {
 
 /// The fields of an event.
 #[derive(Default)]
-struct Told {
+struct EventFields {
     message: Option<AnyValue>,
     attributes: Vec<KeyValue>,
 }
 
-impl Told {
+impl EventFields {
     fn add(&mut self, field: &Field, value: Value) {
         let value = AnyValue { value: Some(value) };
         match field.name() {
@@ -89,7 +89,7 @@ impl Told {
     }
 }
 
-impl Visit for Told {
+impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
         self.add(field, Value::StringValue(format!("{value:?}")));
     }

@@ -27,7 +27,7 @@ pub enum Algorithm {
 
 /// What an algorithm needs of a key.
 #[derive(Clone, Copy)]
-pub(crate) enum Needs {
+pub(crate) enum KeyRequirement {
     Rsa(&'static RsaParameters),
     Ec(Curve, &'static EcdsaVerificationAlgorithm),
     Ed25519(&'static dyn VerificationAlgorithm),
@@ -82,18 +82,18 @@ impl Algorithm {
         }
     }
 
-    pub(crate) const fn needs(self) -> Needs {
+    pub(crate) const fn needs(self) -> KeyRequirement {
         match self {
-            Self::Rs256 => Needs::Rsa(&RSA_PKCS1_2048_8192_SHA256),
-            Self::Rs384 => Needs::Rsa(&RSA_PKCS1_2048_8192_SHA384),
-            Self::Rs512 => Needs::Rsa(&RSA_PKCS1_2048_8192_SHA512),
-            Self::Ps256 => Needs::Rsa(&RSA_PSS_2048_8192_SHA256),
-            Self::Ps384 => Needs::Rsa(&RSA_PSS_2048_8192_SHA384),
-            Self::Ps512 => Needs::Rsa(&RSA_PSS_2048_8192_SHA512),
-            Self::Es256 => Needs::Ec(Curve::P256, &ECDSA_P256_SHA256_FIXED),
-            Self::Es384 => Needs::Ec(Curve::P384, &ECDSA_P384_SHA384_FIXED),
-            Self::Es512 => Needs::Ec(Curve::P521, &ECDSA_P521_SHA512_FIXED),
-            Self::EdDsa => Needs::Ed25519(&ED25519),
+            Self::Rs256 => KeyRequirement::Rsa(&RSA_PKCS1_2048_8192_SHA256),
+            Self::Rs384 => KeyRequirement::Rsa(&RSA_PKCS1_2048_8192_SHA384),
+            Self::Rs512 => KeyRequirement::Rsa(&RSA_PKCS1_2048_8192_SHA512),
+            Self::Ps256 => KeyRequirement::Rsa(&RSA_PSS_2048_8192_SHA256),
+            Self::Ps384 => KeyRequirement::Rsa(&RSA_PSS_2048_8192_SHA384),
+            Self::Ps512 => KeyRequirement::Rsa(&RSA_PSS_2048_8192_SHA512),
+            Self::Es256 => KeyRequirement::Ec(Curve::P256, &ECDSA_P256_SHA256_FIXED),
+            Self::Es384 => KeyRequirement::Ec(Curve::P384, &ECDSA_P384_SHA384_FIXED),
+            Self::Es512 => KeyRequirement::Ec(Curve::P521, &ECDSA_P521_SHA512_FIXED),
+            Self::EdDsa => KeyRequirement::Ed25519(&ED25519),
         }
     }
 }

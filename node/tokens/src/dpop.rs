@@ -4,7 +4,7 @@
 use crate::{
     Algorithm, Confirmation, TokenError, claims,
     jws::{EmbeddedKey, Jws},
-    key::Key,
+    key::VerifyingKey,
 };
 use aws_lc_rs::digest::{SHA256, digest};
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
@@ -71,7 +71,7 @@ pub fn check(proof: &str, request: &Request<'_>, bound_to: &Confirmation, now: W
         return Err(ProofError::OtherType);
     }
     let members = jws.key.as_ref().and_then(serde_json::Value::as_object);
-    let key = members.ok_or("it is no object").and_then(Key::read).map_err(ProofError::Key)?;
+    let key = members.ok_or("it is no object").and_then(VerifyingKey::read).map_err(ProofError::Key)?;
     let thumbprint = key.thumbprint();
     if *bound_to != Confirmation::Key(thumbprint) {
         return Err(ProofError::OtherKey);
@@ -100,7 +100,7 @@ pub fn check(proof: &str, request: &Request<'_>, bound_to: &Confirmation, now: W
     Ok(Proof { id: digested })
 }
 
-fn verify(jws: &Jws<'_>, key: &Key, algorithm: Algorithm) -> Result<(), TokenError> {
+fn verify(jws: &Jws<'_>, key: &VerifyingKey, algorithm: Algorithm) -> Result<(), TokenError> {
     let verifier = key.verifier(algorithm).ok_or(TokenError::KeyAlgorithm)?;
     verifier.verify_sig(jws.message, &jws.signature).map_err(|_| TokenError::Signature)
 }

@@ -2,7 +2,7 @@
 
 use crate::{
     Algorithm,
-    algorithm::{Curve, Needs},
+    algorithm::{Curve, KeyRequirement},
 };
 use aws_lc_rs::{
     digest::{SHA256, digest},
@@ -28,7 +28,7 @@ enum Material {
 
 /// A public key that can verify signatures.
 #[derive(Clone, Debug)]
-pub(crate) struct Key {
+pub(crate) struct VerifyingKey {
     /// Compared byte by byte and never interpreted.
     pub(crate) id: Option<Box<str>>,
     /// The one algorithm that the issuer uses it for, if it says so.
@@ -38,7 +38,7 @@ pub(crate) struct Key {
     verifiers: Vec<(Algorithm, ParsedPublicKey)>,
 }
 
-impl Key {
+impl VerifyingKey {
     /// Reads a JSON Web Key.
     ///
     /// # Errors
@@ -150,14 +150,14 @@ impl Material {
     /// A key for the algorithm, if it is of the kind that the algorithm needs.
     fn verifier(&self, algorithm: Algorithm) -> Option<ParsedPublicKey> {
         match (self, algorithm.needs()) {
-            (Self::Rsa { n, e }, Needs::Rsa(parameters)) => {
+            (Self::Rsa { n, e }, KeyRequirement::Rsa(parameters)) => {
                 RsaPublicKeyComponents { n, e }.to_parsed_public_key(parameters).ok()
             }
-            (Self::Ec { curve, x, y }, Needs::Ec(needed, parameters)) if *curve == needed => {
+            (Self::Ec { curve, x, y }, KeyRequirement::Ec(needed, parameters)) if *curve == needed => {
                 let point = [&[4], x.as_slice(), y.as_slice()].concat();
                 ParsedPublicKey::new(parameters, point).ok()
             }
-            (Self::Ed25519 { x }, Needs::Ed25519(parameters)) => ParsedPublicKey::new(parameters, x).ok(),
+            (Self::Ed25519 { x }, KeyRequirement::Ed25519(parameters)) => ParsedPublicKey::new(parameters, x).ok(),
             _ => None,
         }
     }

@@ -4,7 +4,7 @@
 use crate::{
     Algorithm, TokenError,
     json::{self, InvalidJson},
-    key::Key,
+    key::VerifyingKey,
 };
 use aws_lc_rs::signature::ParsedPublicKey;
 use machine::cap::KEY_SET_BYTES_MAX;
@@ -20,7 +20,7 @@ const KEYS_TRIED_MAX: usize = 4;
 /// The keys of one issuer.
 #[derive(Clone, Debug, Default)]
 pub struct KeySet {
-    keys: Vec<Key>,
+    keys: Vec<VerifyingKey>,
 }
 
 /// What came of reading a published key set.
@@ -80,7 +80,7 @@ impl KeySet {
         }
         let (mut keys, mut skipped) = (Vec::new(), Vec::new());
         for (index, key) in published.iter().enumerate() {
-            match key.as_object().ok_or("it is no object").and_then(Key::read) {
+            match key.as_object().ok_or("it is no object").and_then(VerifyingKey::read) {
                 Ok(key) => keys.push((key.json().to_string(), key)),
                 Err(reason) => skipped.push(Skipped { index, reason }),
             }
@@ -101,7 +101,7 @@ impl KeySet {
     /// One text for one set of keys, whatever else the issuer publishes with them and in whatever order.
     #[must_use]
     pub fn to_json(&self) -> String {
-        json!({ "keys": self.keys.iter().map(Key::json).collect::<Vec<_>>() }).to_string()
+        json!({ "keys": self.keys.iter().map(VerifyingKey::json).collect::<Vec<_>>() }).to_string()
     }
 
     /// How many keys there are.
@@ -127,7 +127,7 @@ impl KeySet {
         id: Option<&str>,
         algorithm: Algorithm,
     ) -> Result<impl Iterator<Item = &ParsedPublicKey>, TokenError> {
-        let is_named = move |key: &&Key| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
+        let is_named = move |key: &&VerifyingKey| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
         if !self.keys.iter().any(|key| is_named(&key)) {
             return Err(TokenError::UnknownKey);
         }

@@ -47,7 +47,7 @@ struct StoredKey {
 }
 
 #[derive(Serialize, Deserialize)]
-struct Stored {
+struct StoredSigningKeys {
     keys: Vec<StoredKey>,
 }
 
@@ -68,7 +68,7 @@ impl SigningKeys {
     /// # Errors
     /// [`SigningError::Malformed`].
     pub fn read(secret: &[u8]) -> Result<Self, SigningError> {
-        let Stored { keys } = serde_json::from_slice(secret).map_err(|_| SigningError::Malformed)?;
+        let StoredSigningKeys { keys } = serde_json::from_slice(secret).map_err(|_| SigningError::Malformed)?;
         if keys.is_empty() || keys.len() > KEYS_MAX {
             return Err(SigningError::Malformed);
         }
@@ -79,7 +79,7 @@ impl SigningKeys {
     /// Their private halves, to be sealed.
     #[must_use]
     pub fn to_secret(&self) -> Zeroizing<Vec<u8>> {
-        let stored = Stored { keys: self.keys.iter().map(|key| key.stored.clone()).collect() };
+        let stored = StoredSigningKeys { keys: self.keys.iter().map(|key| key.stored.clone()).collect() };
         // Text and numbers always can be written.
         Zeroizing::new(serde_json::to_vec(&stored).unwrap_or_default())
     }

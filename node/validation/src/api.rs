@@ -16,11 +16,11 @@ pub use answer::{ApiAnswers, UnknownAnswer};
 pub use body::BodyRule;
 
 use crate::{SchemaError, Violation};
-use body::RequestBody;
+use body::OperationBody;
 use parameter::{ParameterSource, Parameters};
-use path::{PathTable, PathTemplate};
-use place::Place;
-use schema::{SchemaCompiler, Sender};
+use path::{ApiPathTemplate, PathTable};
+use place::DocumentNode;
+use schema::{MessageSide, SchemaCompiler};
 use serde_json::Value;
 
 /// Stack for compiling: enough for the deepest document.
@@ -55,7 +55,7 @@ struct ApiOperation {
     index: usize,
     method: &'static str,
     parameters: Parameters,
-    body: Option<RequestBody>,
+    body: Option<OperationBody>,
 }
 
 /// A request that the document describes, with what stands in its path.
@@ -82,21 +82,21 @@ impl ApiRules {
     /// The first place that is wrong, or that says something which cannot be checked. References that lead out of the document are:
     /// nothing is ever fetched.
     pub fn compile(document: &Value) -> Result<Self, SchemaError> {
-        stacker::grow(COMPILE_STACK_BYTES, || Self::read(&Place::root(document)))
+        stacker::grow(COMPILE_STACK_BYTES, || Self::read(&DocumentNode::root(document)))
     }
 
-    fn read(document: &Place<'_>) -> Result<Self, SchemaError> {
-        let mut schemas = SchemaCompiler::new(is_3_0(document)?, Sender::Client);
+    fn read(document: &DocumentNode<'_>) -> Result<Self, SchemaError> {
+        let mut schemas = SchemaCompiler::new(is_3_0(document)?, MessageSide::Client);
         let mut paths = PathTable::default();
         let mut count = 0;
         for (text, item) in path_items(document)? {
-            let template = PathTemplate::new(text).map_err(|message| item.wrong(message))?;
+            let template = ApiPathTemplate::new(text).map_err(|message| item.wrong(message))?;
             let described = item.clone().resolved()?;
             let mut operations = Vec::new();
             for (method, operation) in methods(&described)? {
                 let parameters = Parameters::read(&[&described, &operation], &template, &mut schemas)?;
                 let body = operation.member("requestBody")?;
-                let body = body.map(|body| RequestBody::read(&body, &mut schemas)).transpose()?;
+                let body = body.map(|body| OperationBody::read(&body, &mut schemas)).transpose()?;
                 operations.push(ApiOperation { index: count, method, parameters, body });
                 count += 1;
             }
@@ -175,7 +175,7 @@ impl DescribedRequest<'_> {
 }
 
 /// Whether a document is of OpenAPI 3.0, and not of 3.1.
-fn is_3_0(document: &Place<'_>) -> Result<bool, SchemaError> {
+fn is_3_0(document: &DocumentNode<'_>) -> Result<bool, SchemaError> {
     match document.text("openapi").unwrap_or_default() {
         version if version.starts_with("3.0.") => Ok(true),
         version if version.starts_with("3.1.") => Ok(false),
@@ -184,8 +184,8 @@ fn is_3_0(document: &Place<'_>) -> Result<bool, SchemaError> {
 }
 
 /// The paths of a document, as they are written.
-fn path_items<'d>(document: &Place<'d>) -> Result<Vec<(&'d String, Place<'d>)>, SchemaError> {
-    let paths = document.member("paths")?.into_iter().flat_map(Place::members);
+fn path_items<'d>(document: &DocumentNode<'d>) -> Result<Vec<(&'d String, DocumentNode<'d>)>, SchemaError> {
+    let paths = document.member("paths")?.into_iter().flat_map(DocumentNode::members);
     let items: Vec<_> = paths.filter(|(text, _)| !text.starts_with("x-")).take(PATHS_MAX + 1).collect();
     match items.get(PATHS_MAX) {
         Some((_, item)) => Err(item.wrong(format!("more than {PATHS_MAX} paths are too many"))),
@@ -194,7 +194,7 @@ fn path_items<'d>(document: &Place<'d>) -> Result<Vec<(&'d String, Place<'d>)>, 
 }
 
 /// The operations of a path, by their methods.
-fn methods<'d>(item: &Place<'d>) -> Result<Vec<(&'static str, Place<'d>)>, SchemaError> {
+fn methods<'d>(item: &DocumentNode<'d>) -> Result<Vec<(&'static str, DocumentNode<'d>)>, SchemaError> {
     const METHODS: [(&str, &str); 8] = [
         ("get", "GET"),
         ("put", "PUT"),
@@ -211,7 +211,7 @@ fn methods<'d>(item: &Place<'d>) -> Result<Vec<(&'static str, Place<'d>)>, Schem
 }
 
 /// The paths of the servers' addresses. Where a request may really go the gateway decides, not the document.
-fn bases(document: &Place<'_>) -> Result<Vec<String>, SchemaError> {
+fn bases(document: &DocumentNode<'_>) -> Result<Vec<String>, SchemaError> {
     let mut bases = Vec::new();
     let servers = document.items("servers")?;
     if let Some(server) = servers.get(SERVERS_MAX) {

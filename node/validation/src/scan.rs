@@ -35,7 +35,7 @@ pub(crate) enum Flaw {
 pub(crate) fn scan(body: &[u8]) -> Result<Extent, Violation> {
     let mut scanner = Scanner::default();
     let mut text = serde_json::Deserializer::from_slice(body);
-    let read = text.deserialize_any(Level { scanner: &mut scanner, depth: 0 }).and_then(|()| text.end());
+    let read = text.deserialize_any(ScanLevel { scanner: &mut scanner, depth: 0 }).and_then(|()| text.end());
     match (read, scanner.flaw) {
         (Ok(()), _) => Ok(scanner.extent),
         (Err(error), Some(flaw)) => Err(Violation::flaw(flaw, &error)),
@@ -64,16 +64,16 @@ impl Scanner<'_> {
 }
 
 /// A value, at its depth.
-struct Level<'s, 'b> {
+struct ScanLevel<'s, 'b> {
     scanner: &'s mut Scanner<'b>,
     depth: usize,
 }
 
-impl<'b> Level<'_, 'b> {
+impl<'b> ScanLevel<'_, 'b> {
     /// What lies in this one.
-    fn inner<E: Error>(&mut self) -> Result<Level<'_, 'b>, E> {
+    fn inner<E: Error>(&mut self) -> Result<ScanLevel<'_, 'b>, E> {
         self.scanner.count()?;
-        Ok(Level { depth: self.depth + 1, scanner: self.scanner })
+        Ok(ScanLevel { depth: self.depth + 1, scanner: self.scanner })
     }
 
     fn enter<E: Error>(&mut self) -> Result<(), E> {
@@ -83,7 +83,7 @@ impl<'b> Level<'_, 'b> {
     }
 }
 
-impl<'b> DeserializeSeed<'b> for Level<'_, 'b> {
+impl<'b> DeserializeSeed<'b> for ScanLevel<'_, 'b> {
     type Value = ();
 
     fn deserialize<D: Deserializer<'b>>(self, deserializer: D) -> Result<(), D::Error> {
@@ -91,7 +91,7 @@ impl<'b> DeserializeSeed<'b> for Level<'_, 'b> {
     }
 }
 
-impl<'b> Visitor<'b> for Level<'_, 'b> {
+impl<'b> Visitor<'b> for ScanLevel<'_, 'b> {
     type Value = ();
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
@@ -125,7 +125,7 @@ impl<'b> Visitor<'b> for Level<'_, 'b> {
     fn visit_map<A: MapAccess<'b>>(mut self, mut members: A) -> Result<(), A::Error> {
         self.enter()?;
         let first = self.scanner.names.len();
-        while let Some(name) = members.next_key_seed(Name)? {
+        while let Some(name) = members.next_key_seed(UnescapedName)? {
             self.scanner.count()?;
             self.scanner.names.push(name);
             members.next_value_seed(self.inner()?)?;
@@ -154,9 +154,9 @@ fn has_double(names: &mut [Cow<'_, str>]) -> bool {
 }
 
 /// A name without its escapes; a part of the body where it has none.
-struct Name;
+struct UnescapedName;
 
-impl<'b> DeserializeSeed<'b> for Name {
+impl<'b> DeserializeSeed<'b> for UnescapedName {
     type Value = Cow<'b, str>;
 
     fn deserialize<D: Deserializer<'b>>(self, deserializer: D) -> Result<Cow<'b, str>, D::Error> {
@@ -164,7 +164,7 @@ impl<'b> DeserializeSeed<'b> for Name {
     }
 }
 
-impl<'b> Visitor<'b> for Name {
+impl<'b> Visitor<'b> for UnescapedName {
     type Value = Cow<'b, str>;
 
     fn expecting(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {

@@ -11,14 +11,14 @@ pub mod mutation;
 pub use clock::Clock;
 pub use session::{
     lease::Lease,
-    ledger::{Pace, Reservation, Reservations, Slot, Verdict, admit, reserve},
+    ledger::{RefreshSettings, Reservation, Reservations, Slot, TokenResult, admit, reserve},
     with_drift,
 };
 
 use imbl::OrdMap;
 use machine::{
     HOLDS_LEVEL, Name, SHARES_LEVEL, State,
-    allowance::{Acquire, Answer, BucketId, Recall},
+    allowance::{Acquire, AcquireReply, BucketId, Recall},
     bucket::{Incarnation, Limit},
     member::NodeId,
 };
@@ -62,14 +62,14 @@ type Combination = (bool, Vec<(usize, u64)>);
 pub struct Allowances {
     clock: Arc<dyn Clock>,
     caps: AllowanceCaps,
-    inner: Mutex<Inner>,
+    inner: Mutex<AllowancesState>,
     /// Something should be asked before the next cycle.
     wanted: Notify,
 }
 
-struct Inner {
+struct AllowancesState {
     ledger: Ledger,
-    queues: BTreeMap<Combination, Queue>,
+    queues: BTreeMap<Combination, WaitQueue>,
     waiting: usize,
     next_waiter: u64,
     /// The node gives back what it holds, and asks for nothing more.
@@ -77,24 +77,24 @@ struct Inner {
 }
 
 /// Requests that wait for one combination, the first first.
-struct Queue {
+struct WaitQueue {
     parts: Vec<(Arc<Slot>, u64)>,
     /// Their cost is not known yet.
     reserves: bool,
-    waiters: VecDeque<Waiter>,
+    waiters: VecDeque<TokenWaiter>,
 }
 
 /// What became of a request that waited: what it has reserved, or the verdict on one that does not reserve.
-type Waited = Result<Reservations, Verdict>;
+type WaitResult = Result<Reservations, TokenResult>;
 
-struct Waiter {
+struct TokenWaiter {
     number: u64,
-    verdict: oneshot::Sender<Waited>,
+    verdict: oneshot::Sender<WaitResult>,
 }
 
 /// What an [`Allowances`] holds, for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub struct Holds {
+pub struct AllowanceStats {
     /// Buckets in use.
     pub slots: usize,
     /// Requests that wait for tokens.
@@ -125,7 +125,13 @@ impl fmt::Debug for Allowances {
 impl Allowances {
     /// Nothing is held: a process that starts is a new `incarnation`, a random number.
     #[must_use]
-    pub fn new(node: NodeId, incarnation: Incarnation, pace: Pace, caps: AllowanceCaps, clock: Arc<dyn Clock>) -> Self {
+    pub fn new(
+        node: NodeId,
+        incarnation: Incarnation,
+        pace: RefreshSettings,
+        caps: AllowanceCaps,
+        clock: Arc<dyn Clock>,
+    ) -> Self {
         // Alerts see the first of each only if it was counted before.
         for result in ["admitted", "refused", "dry"] {
             metrics::counter!("quorate_limit_waits_total", "result" => result).increment(0);
@@ -135,7 +141,7 @@ impl Allowances {
         metrics::counter!("quorate_limit_granted_tokens_total").increment(0);
         metrics::counter!("quorate_limit_shares_granted_total").increment(0);
         metrics::counter!("quorate_limit_shares_recalled_total").increment(0);
-        let inner = Inner {
+        let inner = AllowancesState {
             ledger: Ledger::new(node, incarnation, pace),
             queues: BTreeMap::new(),
             waiting: 0,
@@ -149,7 +155,7 @@ impl Allowances {
     #[must_use]
     pub fn with_lease(self, lease: Arc<Lease>) -> Self {
         let inner = self.inner.into_inner().unwrap_or_else(PoisonError::into_inner);
-        Self { inner: Mutex::new(Inner { ledger: inner.ledger.with_lease(lease), ..inner }), ..self }
+        Self { inner: Mutex::new(AllowancesState { ledger: inner.ledger.with_lease(lease), ..inner }), ..self }
     }
 
     /// The slot of a bucket, made when first asked for; `None` when the node's cap of slots is reached. `burst` is the
@@ -176,34 +182,38 @@ impl Allowances {
         Some(slot)
     }
 
-    /// Waits for tokens of all parts: until they were spent for the caller ([`Verdict::Admitted`]), refused, or the time
-    /// is over or too many wait already ([`Verdict::Dry`]). First come, first served, for each combination of limits.
-    pub async fn wait(&self, parts: &[(Arc<Slot>, u64)], within: Duration) -> Verdict {
+    /// Waits for tokens of all parts: until they were spent for the caller ([`TokenResult::Admitted`]), refused, or the time
+    /// is over or too many wait already ([`TokenResult::Dry`]). First come, first served, for each combination of limits.
+    pub async fn wait(&self, parts: &[(Arc<Slot>, u64)], within: Duration) -> TokenResult {
         match self.wait_for(parts, within, false).await {
             Err(verdict) => verdict,
             // Only who asks for reservations gets any.
-            Ok(_) => Verdict::Dry,
+            Ok(_) => TokenResult::Dry,
         }
     }
 
     /// The same for a call whose cost is not known yet: its tokens are reserved until it settles.
     ///
     /// # Errors
-    /// Why there are none: refused, or the time is over ([`Verdict::Dry`]).
-    pub async fn wait_reserving(&self, parts: &[(Arc<Slot>, u64)], within: Duration) -> Result<Reservations, Verdict> {
+    /// Why there are none: refused, or the time is over ([`TokenResult::Dry`]).
+    pub async fn wait_reserving(
+        &self,
+        parts: &[(Arc<Slot>, u64)],
+        within: Duration,
+    ) -> Result<Reservations, TokenResult> {
         self.wait_for(parts, within, true).await
     }
 
-    async fn wait_for(&self, parts: &[(Arc<Slot>, u64)], within: Duration, reserves: bool) -> Waited {
+    async fn wait_for(&self, parts: &[(Arc<Slot>, u64)], within: Duration, reserves: bool) -> WaitResult {
         let began = Instant::now();
         let waited = match self.join(parts, reserves) {
             Ok(place) => place.served(began + within).await,
             Err(waited) => waited,
         };
         let result = match &waited {
-            Ok(_) | Err(Verdict::Admitted { .. }) => "admitted",
-            Err(Verdict::Refused { .. }) => "refused",
-            Err(Verdict::Dry) => "dry",
+            Ok(_) | Err(TokenResult::Admitted { .. }) => "admitted",
+            Err(TokenResult::Refused { .. }) => "refused",
+            Err(TokenResult::Dry) => "dry",
         };
         metrics::counter!("quorate_limit_waits_total", "result" => result).increment(1);
         metrics::histogram!("quorate_limit_wait_seconds").record(began.elapsed().as_secs_f64());
@@ -211,33 +221,33 @@ impl Allowances {
     }
 
     /// Takes a place in the queue, or says at once what becomes of the request.
-    fn join(&self, parts: &[(Arc<Slot>, u64)], reserves: bool) -> Result<Place<'_>, Waited> {
+    fn join(&self, parts: &[(Arc<Slot>, u64)], reserves: bool) -> Result<QueueTicket<'_>, WaitResult> {
         let places = parts.iter().map(|(slot, cost)| (Arc::as_ptr(slot).addr(), *cost)).collect();
         let combination: Combination = (reserves, places);
         let mut inner = lock(&self.inner);
         // Tokens may have arrived since the caller looked.
         if !inner.queues.contains_key(&combination) {
             match take(parts, reserves, self.clock.boot_us()) {
-                Err(Verdict::Dry) => {}
+                Err(TokenResult::Dry) => {}
                 taken => return Err(taken),
             }
         }
         let share = self.caps.waiting.div_ceil(WAITING_SHARE);
         let has_its_share = inner.queues.get(&combination).is_some_and(|queue| queue.waiters.len() >= share);
         if inner.closed || inner.waiting >= self.caps.waiting || has_its_share {
-            return Err(Err(Verdict::Dry));
+            return Err(Err(TokenResult::Dry));
         }
         let number = inner.next_waiter;
         let (verdict, answer) = oneshot::channel();
         inner.next_waiter = inner.next_waiter.wrapping_add(1);
         inner.waiting = inner.waiting.saturating_add(1);
         inner.ledger.wait(parts);
-        let new = || Queue { parts: parts.to_vec(), reserves, waiters: VecDeque::new() };
+        let new = || WaitQueue { parts: parts.to_vec(), reserves, waiters: VecDeque::new() };
         let queue = inner.queues.entry(combination.clone()).or_insert_with(new);
-        queue.waiters.push_back(Waiter { number, verdict });
+        queue.waiters.push_back(TokenWaiter { number, verdict });
         drop(inner);
         self.wanted.notify_one();
-        Ok(Place { allowances: self, combination, number, answer })
+        Ok(QueueTicket { allowances: self, combination, number, answer })
     }
 
     /// What to send to the leader now, if anything. The allowances that it brings count from `now_us`, so nothing may be
@@ -255,7 +265,7 @@ impl Allowances {
 
     /// Takes the answer to the request under way, and serves who waits for it. Any other answer is ignored, a second one
     /// to the same request included. Returns whether it was taken.
-    pub fn accept(&self, request: u64, answer: &Answer, now_us: u64) -> bool {
+    pub fn accept(&self, request: u64, answer: &AcquireReply, now_us: u64) -> bool {
         let mut inner = lock(&self.inner);
         let taken = inner.ledger.accept(request, answer, now_us);
         if !taken {
@@ -294,7 +304,7 @@ impl Allowances {
             for waiter in queue.waiters {
                 inner.left(&queue.parts);
                 // One that has gone meanwhile needs no answer.
-                let _: Result<_, _> = waiter.verdict.send(Err(Verdict::Dry));
+                let _: Result<_, _> = waiter.verdict.send(Err(TokenResult::Dry));
             }
         }
         inner.ledger.close_all(now_us)
@@ -355,23 +365,23 @@ impl Allowances {
 
     /// What is held, for metrics: it walks all slots.
     #[must_use]
-    pub fn holds(&self) -> Holds {
+    pub fn holds(&self) -> AllowanceStats {
         let now_us = self.clock.boot_us();
         let inner = lock(&self.inner);
         let tokens = inner.ledger.slots().map(|slot| slot.remaining(now_us)).fold(0, u64::saturating_add);
         let shares = inner.ledger.slots().filter(|slot| slot.held_share(now_us).is_some()).count();
-        Holds { slots: inner.ledger.len(), waiting: inner.waiting, tokens, shares }
+        AllowanceStats { slots: inner.ledger.len(), waiting: inner.waiting, tokens, shares }
     }
 }
 
-impl Inner {
+impl AllowancesState {
     /// Serves who waits, as far as the tokens go.
     fn serve(&mut self, now_us: u64) {
         let Self { ledger, queues, waiting, .. } = self;
         queues.retain(|_, queue| {
             while !queue.waiters.is_empty() {
                 let taken = take(&queue.parts, queue.reserves, now_us);
-                if matches!(taken, Err(Verdict::Dry)) {
+                if matches!(taken, Err(TokenResult::Dry)) {
                     break;
                 }
                 let Some(waiter) = queue.waiters.pop_front() else { break };
@@ -408,27 +418,27 @@ impl Inner {
 }
 
 /// A place in a queue. Given up when it is dropped, as when the client goes away.
-struct Place<'a> {
+struct QueueTicket<'a> {
     allowances: &'a Allowances,
     combination: Combination,
     number: u64,
-    answer: oneshot::Receiver<Waited>,
+    answer: oneshot::Receiver<WaitResult>,
 }
 
-impl Place<'_> {
-    async fn served(mut self, until: Instant) -> Waited {
+impl QueueTicket<'_> {
+    async fn served(mut self, until: Instant) -> WaitResult {
         if let Ok(waited) = tokio::time::timeout_at(until, &mut self.answer).await {
-            return waited.unwrap_or(Err(Verdict::Dry));
+            return waited.unwrap_or(Err(TokenResult::Dry));
         }
         if lock(&self.allowances.inner).leave(&self.combination, self.number) {
-            return Err(Verdict::Dry);
+            return Err(TokenResult::Dry);
         }
         // Answered in this very moment: tokens may have been spent for it.
-        self.answer.try_recv().unwrap_or(Err(Verdict::Dry))
+        self.answer.try_recv().unwrap_or(Err(TokenResult::Dry))
     }
 }
 
-impl Drop for Place<'_> {
+impl Drop for QueueTicket<'_> {
     fn drop(&mut self) {
         lock(&self.allowances.inner).leave(&self.combination, self.number);
         if let Ok(Ok(reservations)) = self.answer.try_recv() {
@@ -438,7 +448,7 @@ impl Drop for Place<'_> {
 }
 
 /// Spends tokens of all parts, or reserves them.
-fn take(parts: &[(Arc<Slot>, u64)], reserves: bool, now_us: u64) -> Waited {
+fn take(parts: &[(Arc<Slot>, u64)], reserves: bool, now_us: u64) -> WaitResult {
     if reserves { reserve(parts, now_us) } else { Err(admit(parts, now_us)) }
 }
 
@@ -450,7 +460,7 @@ fn give_back(reservations: Reservations, now_us: u64) {
 }
 
 /// Locks, also after a panic of another holder: the ledger and the queues stay sound at every step.
-fn lock(inner: &Mutex<Inner>) -> MutexGuard<'_, Inner> {
+fn lock(inner: &Mutex<AllowancesState>) -> MutexGuard<'_, AllowancesState> {
     inner.lock().unwrap_or_else(PoisonError::into_inner)
 }
 

@@ -8,7 +8,7 @@ use machine::{
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 
-const PACE: Pace = Pace {
+const PACE: RefreshSettings = RefreshSettings {
     cycle_us: 5_000,
     renew_us: 1_000_000,
     election_us: 500_000,
@@ -47,13 +47,17 @@ fn one(allowances: &Allowances, limit: &str) -> Vec<(Arc<Slot>, u64)> {
     vec![(allowances.slot(&id(limit), 100).unwrap(), 1)]
 }
 
-fn granted(limit: &str, allowance: u64, amount: u64) -> Answer {
+fn granted(limit: &str, allowance: u64, amount: u64) -> AcquireReply {
     let grant = Grant { bucket: id(limit), allowance, amount, ttl_us: 2_000_000, left: 0 };
-    Answer { grants: vec![grant], ..Answer::default() }
+    AcquireReply { grants: vec![grant], ..AcquireReply::default() }
 }
 
-fn denied(limit: &str, due_us: u64) -> Answer {
-    Answer { grants: Vec::new(), denied: vec![DeniedBucket { bucket: id(limit), due_us }], ..Answer::default() }
+fn denied(limit: &str, due_us: u64) -> AcquireReply {
+    AcquireReply {
+        grants: Vec::new(),
+        denied: vec![DeniedBucket { bucket: id(limit), due_us }],
+        ..AcquireReply::default()
+    }
 }
 
 fn waiting(acquire: &Acquire) -> u64 {
@@ -79,9 +83,9 @@ async fn who_came_first_is_served_first_and_the_rest_is_refused_at_once() {
     assert!(allowances.accept(asked.request, &answer, 3_000));
     assert!(!allowances.accept(asked.request, &answer, 3_000), "once");
     let verdicts: Vec<_> = waits.iter_mut().map(|wait| wait.now_or_never().unwrap()).collect();
-    let (yes, no) = (Verdict::Admitted { at_us: 3_000 }, Verdict::Refused { retry_us: 700 });
+    let (yes, no) = (TokenResult::Admitted { at_us: 3_000 }, TokenResult::Refused { retry_us: 700 });
     assert_eq!(verdicts, [yes, yes, no, no]);
-    assert_eq!(allowances.holds(), Holds { slots: 1, ..Holds::default() });
+    assert_eq!(allowances.holds(), AllowanceStats { slots: 1, ..AllowanceStats::default() });
     assert_eq!(allowances.wait(&parts, LONG).now_or_never(), Some(no), "from memory");
 }
 
@@ -93,13 +97,13 @@ async fn a_wait_ends_with_its_time_or_its_client_and_is_counted_no_more() {
     assert!((&mut gone).now_or_never().is_none());
     let mut stays = allowances.wait(&parts, LONG).boxed();
     assert!((&mut stays).now_or_never().is_none());
-    assert_eq!(allowances.wait(&parts, Duration::from_millis(1)).await, Verdict::Dry);
+    assert_eq!(allowances.wait(&parts, Duration::from_millis(1)).await, TokenResult::Dry);
     assert_eq!(allowances.holds().waiting, 2);
     drop(gone);
     assert_eq!(waiting(&allowances.collect(0).unwrap()), 1);
     clock.0.store(10, Ordering::Relaxed);
     assert!(allowances.accept(1, &granted("l", 5, 1), 10));
-    assert_eq!(stays.await, Verdict::Admitted { at_us: 10 });
+    assert_eq!(stays.await, TokenResult::Admitted { at_us: 10 });
 }
 
 #[tokio::test]
@@ -111,7 +115,7 @@ async fn too_many_do_not_wait_and_too_many_buckets_have_no_slot() {
     assert!(allowances.slot(&id("b"), 100).is_some(), "it has one");
     let mut first = allowances.wait(&parts, LONG).boxed();
     assert!((&mut first).now_or_never().is_none());
-    assert_eq!(allowances.wait(&parts, LONG).now_or_never(), Some(Verdict::Dry));
+    assert_eq!(allowances.wait(&parts, LONG).now_or_never(), Some(TokenResult::Dry));
     drop(first);
     assert!(allowances.wait(&parts, LONG).now_or_never().is_none(), "there is room again");
 }
@@ -156,14 +160,14 @@ async fn a_changed_limit_is_asked_again() {
     }
     let refuses = |due_us| {
         let denied = [denied("l", due_us).denied, denied("other", due_us).denied].concat();
-        Answer { grants: Vec::new(), denied, ..Answer::default() }
+        AcquireReply { grants: Vec::new(), denied, ..AcquireReply::default() }
     };
     let asked = allowances.collect(0).unwrap();
     assert!(allowances.accept(asked.request, &refuses(9_000_000), 10));
     drop(waits);
     allowances.limits_changed(&limits(1), &limits(2));
-    assert_eq!(admit(&parts, 10), Verdict::Dry, "the refusal is forgotten");
-    assert!(matches!(admit(&other, 10), Verdict::Refused { .. }), "of this limit alone");
+    assert_eq!(admit(&parts, 10), TokenResult::Dry, "the refusal is forgotten");
+    assert!(matches!(admit(&other, 10), TokenResult::Refused { .. }), "of this limit alone");
 
     // An answer that was made before the change says nothing of what is now.
     let mut wait = allowances.wait(&parts, LONG).boxed();
@@ -171,7 +175,7 @@ async fn a_changed_limit_is_asked_again() {
     let asked = allowances.collect(10_000).unwrap();
     allowances.limits_changed(&limits(2), &OrdMap::new());
     assert!(allowances.accept(asked.request, &refuses(9_000_000), 10_010));
-    assert_eq!(admit(&parts, 10_010), Verdict::Dry);
+    assert_eq!(admit(&parts, 10_010), TokenResult::Dry);
     drop(wait);
 }
 
@@ -184,14 +188,14 @@ async fn closing_gives_everything_back_and_turns_the_waiting_away() {
     let asked = allowances.collect(0).unwrap();
     clock.0.store(10, Ordering::Relaxed);
     allowances.accept(asked.request, &granted("l", 5, 9), 10);
-    assert!(matches!(wait.await, Verdict::Admitted { .. }));
+    assert!(matches!(wait.await, TokenResult::Admitted { .. }));
     let mut waits = allowances.wait(&other, LONG).boxed();
     assert!((&mut waits).now_or_never().is_none());
     let closing = allowances.close_all(20).unwrap();
     let [(bucket, spent)] = &closing.reports[..] else { panic!("{closing:?}") };
     assert_eq!((bucket, spent.spent, spent.close), (&id("l"), 1, true));
-    assert_eq!(waits.await, Verdict::Dry);
+    assert_eq!(waits.await, TokenResult::Dry);
     assert!(allowances.is_asking());
-    assert_eq!(allowances.wait(&parts, LONG).await, Verdict::Dry);
+    assert_eq!(allowances.wait(&parts, LONG).await, TokenResult::Dry);
     assert_eq!(allowances.collect(9_000_000), None);
 }

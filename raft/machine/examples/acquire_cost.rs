@@ -17,7 +17,7 @@
 
 use machine::{
     Actor, Command, Effects, Entry, Name, Outcome, Proposal, RequestId, State,
-    allowance::{Acquire, Answer, BucketId, Part, Want},
+    allowance::{Acquire, AcquireReply, BucketId, Part, Want},
     bucket::{Bucket, Spent, Terms},
     command::Initialize,
     limit::{Rate, Rule},
@@ -141,12 +141,12 @@ impl Spending {
 struct Node {
     id: NodeId,
     request: u64,
-    answer: Answer,
+    answer: AcquireReply,
 }
 
 impl Node {
     const fn new(id: NodeId) -> Self {
-        Self { id, request: 0, answer: Answer { grants: Vec::new(), denied: Vec::new(), shares: Vec::new() } }
+        Self { id, request: 0, answer: AcquireReply { grants: Vec::new(), denied: Vec::new(), shares: Vec::new() } }
     }
 
     fn acquire(&mut self, wants: Vec<Want>) -> Acquire {

@@ -12,7 +12,7 @@ mod allocator;
 mod buckets;
 mod tenancy;
 
-pub use buckets::{Buckets, Served, Session};
+pub use buckets::{AcquireSession, Buckets, Served};
 pub use tenancy::{Tenancies, Tenancy};
 
 use crate::{
@@ -71,7 +71,7 @@ pub struct Part {
 
 /// The answer to one [`Acquire`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Answer {
+pub struct AcquireReply {
     /// New allowances.
     pub grants: Vec<Grant>,
     /// Buckets that could not give all that was waited for.

@@ -18,7 +18,7 @@ use crate::{
     member::{self, NodeId},
     note,
     operator::{self, OperatorCertificate},
-    outcome::{Applied, Outcome, Refusal},
+    outcome::{Applied, Outcome, ProposalRejection},
     purge,
     registry::Registry,
     resource, revocation, secret, settings, split_return, stage,
@@ -67,19 +67,19 @@ pub(crate) fn apply(state: &mut State, index: u64, at: At, proposal: &Proposal) 
 }
 
 /// Whether the proposal may be looked at: its request id is in time, there is a cluster, and who asks may ask.
-fn admit(state: &mut State, proposal: &Proposal) -> Result<(), Refusal> {
+fn admit(state: &mut State, proposal: &Proposal) -> Result<(), ProposalRejection> {
     state.check_request(proposal)?;
     match (&proposal.command, state.registry.is_initialized()) {
-        (Command::Initialize(_), true) => return Err(Refusal::AlreadyInitialized),
+        (Command::Initialize(_), true) => return Err(ProposalRejection::AlreadyInitialized),
         (Command::Initialize(_), false) | (_, true) => {}
-        (_, false) => return Err(Refusal::NotInitialized),
+        (_, false) => return Err(ProposalRejection::NotInitialized),
     }
     operator::permit(&state.registry, state.at.wall, &proposal.actor, &proposal.command)
 }
 
 /// Carries out a command on a copy of the registry, which takes the place of the old one only if all went well: all or
 /// nothing, whatever the command does. The copy shares everything that is not touched.
-fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Refusal> {
+fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, ProposalRejection> {
     if let Command::StageChanges { stage, part, changes } = &proposal.command {
         state.stage(*stage, *part, changes)?;
         return Ok(Outcome::Done { revision: state.registry.revision });
@@ -122,7 +122,7 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Refusal>
 }
 
 /// One line a command. `registry.revision` is already the one that the change makes.
-fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, Refusal> {
+fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, ProposalRejection> {
     let now = at.wall;
     match command {
         Command::Initialize(first) => cluster::initialize(registry, now, first),

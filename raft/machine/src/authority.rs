@@ -3,7 +3,7 @@
 use crate::{
     apply::Effect,
     cap::{AUTHORITIES_MAX, CERTIFICATE_BYTES_MAX},
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
     text::Hex,
     time::Wall,
@@ -43,7 +43,7 @@ pub(crate) fn add(
     now: Wall,
     sha256: [u8; 32],
     certificate_pem: &str,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     insert(registry, now, sha256, certificate_pem, Phase::Incoming)?;
     Ok(Effect::changed(Hex(&sha256), None))
 }
@@ -55,12 +55,12 @@ pub(crate) fn insert(
     sha256: [u8; 32],
     certificate_pem: &str,
     phase: Phase,
-) -> Result<(), Refusal> {
-    Refusal::if_beyond(Field::CertificateBytes, certificate_pem.len(), CERTIFICATE_BYTES_MAX)?;
+) -> Result<(), ProposalRejection> {
+    ProposalRejection::if_beyond(Field::CertificateBytes, certificate_pem.len(), CERTIFICATE_BYTES_MAX)?;
     if registry.authorities.contains_key(&sha256) {
-        return Err(Refusal::already_exists(ObjectKind::Authority, &Hex(&sha256)));
+        return Err(ProposalRejection::already_exists(ObjectKind::Authority, &Hex(&sha256)));
     }
-    Refusal::if_full(ObjectKind::Authority, registry.authorities.len(), AUTHORITIES_MAX)?;
+    ProposalRejection::if_full(ObjectKind::Authority, registry.authorities.len(), AUTHORITIES_MAX)?;
     let certificate_pem = certificate_pem.to_owned();
     let authority = Authority { sha256, certificate_pem, phase, added_at: now, revision: registry.revision };
     registry.authorities.insert(sha256, Arc::new(authority));
@@ -68,7 +68,7 @@ pub(crate) fn insert(
 }
 
 /// Lets an incoming authority sign; the one that signed before is retiring. No other step can be asked for.
-pub(crate) fn set_phase(registry: &mut Registry, sha256: &[u8; 32], phase: Phase) -> Result<Effect, Refusal> {
+pub(crate) fn set_phase(registry: &mut Registry, sha256: &[u8; 32], phase: Phase) -> Result<Effect, ProposalRejection> {
     let authority = find(registry, sha256)?;
     let former = registry.active_authority().cloned();
     match (authority.phase, phase) {
@@ -80,22 +80,26 @@ pub(crate) fn set_phase(registry: &mut Registry, sha256: &[u8; 32], phase: Phase
             move_on(registry, &authority, Phase::Active);
             Ok(Effect::changed(Hex(sha256), Some(authority.revision)))
         }
-        (_, _) => Err(Refusal::AuthorityPhase),
+        (_, _) => Err(ProposalRejection::AuthorityPhase),
     }
 }
 
 /// Trusts an authority no more.
-pub(crate) fn remove(registry: &mut Registry, sha256: &[u8; 32]) -> Result<Effect, Refusal> {
+pub(crate) fn remove(registry: &mut Registry, sha256: &[u8; 32]) -> Result<Effect, ProposalRejection> {
     let authority = find(registry, sha256)?;
     if authority.phase == Phase::Active {
-        return Err(Refusal::AuthorityPhase);
+        return Err(ProposalRejection::AuthorityPhase);
     }
     registry.authorities.remove(sha256);
     Ok(Effect::changed(Hex(sha256), Some(authority.revision)))
 }
 
-fn find(registry: &Registry, sha256: &[u8; 32]) -> Result<Arc<Authority>, Refusal> {
-    registry.authorities.get(sha256).cloned().ok_or_else(|| Refusal::not_found(ObjectKind::Authority, &Hex(sha256)))
+fn find(registry: &Registry, sha256: &[u8; 32]) -> Result<Arc<Authority>, ProposalRejection> {
+    registry
+        .authorities
+        .get(sha256)
+        .cloned()
+        .ok_or_else(|| ProposalRejection::not_found(ObjectKind::Authority, &Hex(sha256)))
 }
 
 fn move_on(registry: &mut Registry, authority: &Authority, phase: Phase) {

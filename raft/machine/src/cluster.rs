@@ -4,9 +4,9 @@ use crate::{
     apply::Effect,
     authority::{self, Phase},
     command::{Initialize, Restore},
-    member::{self, Standing},
+    member::{self, MemberStanding},
     operator::{self, Role},
-    outcome::Refusal,
+    outcome::ProposalRejection,
     registry::Registry,
     text::Hex,
     time::Wall,
@@ -14,7 +14,7 @@ use crate::{
 };
 
 /// The first entry: a cluster with one member, one admin, one authority and one join token.
-pub(crate) fn initialize(registry: &mut Registry, now: Wall, first: &Initialize) -> Result<Effect, Refusal> {
+pub(crate) fn initialize(registry: &mut Registry, now: Wall, first: &Initialize) -> Result<Effect, ProposalRejection> {
     first.settings.check()?;
     registry.cluster = first.cluster;
     registry.settings = first.settings.clone();
@@ -25,7 +25,7 @@ pub(crate) fn initialize(registry: &mut Registry, now: Wall, first: &Initialize)
 }
 
 /// Makes a new cluster of the state that an old one had.
-pub(crate) fn restore(registry: &mut Registry, now: Wall, restore: &Restore) -> Result<Effect, Refusal> {
+pub(crate) fn restore(registry: &mut Registry, now: Wall, restore: &Restore) -> Result<Effect, ProposalRejection> {
     let first = &restore.first;
     first.settings.check()?;
     (registry.members, registry.authorities, registry.join_tokens) = Default::default();
@@ -45,9 +45,9 @@ pub(crate) fn restore(registry: &mut Registry, now: Wall, restore: &Restore) -> 
 }
 
 /// The first member, admin, authority and join token.
-fn begin(registry: &mut Registry, now: Wall, first: &Initialize) -> Result<Effect, Refusal> {
+fn begin(registry: &mut Registry, now: Wall, first: &Initialize) -> Result<Effect, ProposalRejection> {
     let id = registry.next_member;
-    member::add(registry, now, &first.member, &first.public_key, Standing::Eligible, None)?;
+    member::add(registry, now, &first.member, &first.public_key, MemberStanding::Eligible, None)?;
     authority::insert(registry, now, first.authority_sha256, &first.authority_pem, Phase::Active)?;
     let (certificate, end) = (first.operator_certificate_sha256, first.operator_not_after);
     operator::create(registry, now, &first.operator, Role::Admin, certificate, end)?;
@@ -57,7 +57,7 @@ fn begin(registry: &mut Registry, now: Wall, first: &Initialize) -> Result<Effec
 
 /// Raises the behaviour of `apply`, never lowers it. What counts is what the members say of themselves: this release's own
 /// limit would be a different one on each side of an upgrade.
-pub(crate) fn raise_feature_level(registry: &mut Registry, level: u32) -> Result<Effect, Refusal> {
+pub(crate) fn raise_feature_level(registry: &mut Registry, level: u32) -> Result<Effect, ProposalRejection> {
     let present = registry.feature_level;
     if level == present {
         return Ok(Effect::Unchanged);
@@ -66,7 +66,7 @@ pub(crate) fn raise_feature_level(registry: &mut Registry, level: u32) -> Result
     if let Some(least) = members.min_by_key(|member| (member.feature_level_max, member.id))
         && (level < present || least.feature_level_max < level)
     {
-        return Err(Refusal::FeatureLevel { level, node: least.id, supported: least.feature_level_max });
+        return Err(ProposalRejection::FeatureLevel { level, node: least.id, supported: least.feature_level_max });
     }
     registry.feature_level = level;
     Ok(Effect::changed(format_args!("feature level {level}"), None))

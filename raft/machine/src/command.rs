@@ -6,10 +6,10 @@ use crate::{
     authority::Phase,
     bucket::Terms,
     key::{ImportedKey, KeyId, SecretHash},
-    member::{MemberSpec, NodeId, Standing},
+    member::{MemberSpec, MemberStanding, NodeId},
     name::Name,
     operator::Role,
-    outcome::{ObjectKind, Refusal},
+    outcome::{ObjectKind, ProposalRejection},
     request::RequestId,
     resource::Change,
     revocation::Revoked,
@@ -175,8 +175,8 @@ pub enum Command {
     SetStanding {
         /// Which.
         id: NodeId,
-        /// What is wanted. [`Standing::Leaving`] is final.
-        standing: Standing,
+        /// What is wanted. [`MemberStanding::Leaving`] is final.
+        standing: MemberStanding,
     },
     /// Forgets a member that was leaving and can hold no authority any more.
     ForgetMember {
@@ -408,9 +408,11 @@ pub struct Restore {
 
 impl Precondition {
     /// Refuses an edit of a thing that is not at the revision that the client expects.
-    pub(crate) fn check(self, object: ObjectKind, actual: u64) -> Result<(), Refusal> {
+    pub(crate) fn check(self, object: ObjectKind, actual: u64) -> Result<(), ProposalRejection> {
         match self {
-            Self::Revision(expected) if expected != actual => Err(Refusal::Conflict { object, expected, actual }),
+            Self::Revision(expected) if expected != actual => {
+                Err(ProposalRejection::Conflict { object, expected, actual })
+            }
             Self::Any | Self::Revision(_) => Ok(()),
         }
     }
@@ -519,9 +521,9 @@ impl Command {
             Self::RevokeJoinToken { .. } => "join_token.revoke",
             Self::AdmitMember { .. } => "member.admit",
             Self::UpdateMember { .. } => "member.update",
-            Self::SetStanding { standing: Standing::Eligible, .. } => "member.promote",
-            Self::SetStanding { standing: Standing::Learner, .. } => "member.demote",
-            Self::SetStanding { standing: Standing::Leaving, .. } => "member.remove",
+            Self::SetStanding { standing: MemberStanding::Eligible, .. } => "member.promote",
+            Self::SetStanding { standing: MemberStanding::Learner, .. } => "member.demote",
+            Self::SetStanding { standing: MemberStanding::Leaving, .. } => "member.remove",
             Self::ForgetMember { .. } => "member.forget",
             Self::PutSettings { .. } => "settings.put",
             Self::RaiseFeatureLevel { .. } => "cluster.finalize_upgrade",

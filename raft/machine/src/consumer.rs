@@ -6,7 +6,7 @@ use crate::{
     command::Precondition,
     key::lifecycle,
     name::Name,
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
 };
 use serde::{Deserialize, Serialize};
@@ -53,12 +53,12 @@ impl Consumer {
 }
 
 impl ConsumerSpec {
-    fn check(&self) -> Result<(), Refusal> {
-        Refusal::if_beyond(Field::Labels, self.roles.len(), LABELS_MAX)?;
-        Refusal::if_beyond(Field::Labels, self.attributes.len(), LABELS_MAX)?;
-        Refusal::if_beyond(Field::Labels, self.certificates.len(), LABELS_MAX)?;
+    fn check(&self) -> Result<(), ProposalRejection> {
+        ProposalRejection::if_beyond(Field::Labels, self.roles.len(), LABELS_MAX)?;
+        ProposalRejection::if_beyond(Field::Labels, self.attributes.len(), LABELS_MAX)?;
+        ProposalRejection::if_beyond(Field::Labels, self.certificates.len(), LABELS_MAX)?;
         let longest = self.attributes.values().chain(&self.certificates).map(String::len).max().unwrap_or(0);
-        Refusal::if_beyond(Field::LabelBytes, longest, LABEL_BYTES_MAX)
+        ProposalRejection::if_beyond(Field::LabelBytes, longest, LABEL_BYTES_MAX)
     }
 
     /// Bytes of the texts of it.
@@ -71,13 +71,13 @@ impl ConsumerSpec {
 }
 
 /// Creates a consumer or replaces what a file says of it. `false` if it says so already.
-pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> Result<bool, Refusal> {
+pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> Result<bool, ProposalRejection> {
     spec.check()?;
     let (name, enabled) = match registry.consumers.get(name) {
         Some(consumer) if consumer.spec() == *spec => return Ok(false),
         Some(consumer) => (consumer.name.clone(), consumer.enabled),
         None => {
-            Refusal::if_full(ObjectKind::Consumer, registry.consumers.len(), CONSUMERS_MAX)?;
+            ProposalRejection::if_full(ObjectKind::Consumer, registry.consumers.len(), CONSUMERS_MAX)?;
             (name.clone(), true)
         }
     };
@@ -89,8 +89,8 @@ pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> 
 }
 
 /// Deletes a consumer and every key of it.
-pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), Refusal> {
-    registry.consumers.remove(name).ok_or_else(|| Refusal::not_found(ObjectKind::Consumer, name))?;
+pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), ProposalRejection> {
+    registry.consumers.remove(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
     lifecycle::delete_all(registry, name);
     Ok(())
 }
@@ -101,8 +101,9 @@ pub(crate) fn set_enabled(
     name: &Name,
     enabled: bool,
     precondition: Precondition,
-) -> Result<Effect, Refusal> {
-    let consumer = registry.consumers.get(name).ok_or_else(|| Refusal::not_found(ObjectKind::Consumer, name))?;
+) -> Result<Effect, ProposalRejection> {
+    let consumer =
+        registry.consumers.get(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
     precondition.check(ObjectKind::Consumer, consumer.revision)?;
     if consumer.enabled == enabled {
         return Ok(Effect::Unchanged);

@@ -13,9 +13,9 @@ use crate::{
         SEALED_BYTES_MAX, SECRETS_MAX, SHARES_MAX, STAGED_PARTS_MAX, SUBJECT_BYTES_MAX, SUSPENSIONS_MAX,
     },
     key::KeyOrigin,
-    member::Standing,
+    member::MemberStanding,
     operator::Role,
-    registry::{Filed, Registry},
+    registry::{KeyIndexEntry, Registry},
     resource::Kind,
     state::State,
 };
@@ -27,19 +27,19 @@ use std::{collections::BTreeSet, fmt::Debug, sync::Arc};
 /// The first thing that does not hold, in words.
 pub fn check(state: &State) -> Result<(), String> {
     find_broken(state)
-        .map_err(|Broken { rule, of }| if of.is_empty() { rule.to_owned() } else { format!("{rule}: {of}") })
+        .map_err(|BrokenInvariant { rule, of }| if of.is_empty() { rule.to_owned() } else { format!("{rule}: {of}") })
 }
 
 /// A rule that does not hold.
 #[derive(Debug)]
-pub(crate) struct Broken {
+pub(crate) struct BrokenInvariant {
     pub(crate) rule: &'static str,
     /// What it does not hold for.
     pub(crate) of: String,
 }
 
 /// The first rule that does not hold.
-fn find_broken(state: &State) -> Result<(), Broken> {
+fn find_broken(state: &State) -> Result<(), BrokenInvariant> {
     find_broken_record(state)?;
     audit_chain(state)?;
     key_indexes(&state.registry)
@@ -47,7 +47,7 @@ fn find_broken(state: &State) -> Result<(), Broken> {
 
 /// The first rule that records break. What is derived from them is not checked: the caller that builds a state from
 /// records derives it.
-pub(crate) fn find_broken_record(state: &State) -> Result<(), Broken> {
+pub(crate) fn find_broken_record(state: &State) -> Result<(), BrokenInvariant> {
     let registry = &state.registry;
     if !registry.is_initialized() {
         let untouched = State { at: state.at, ..State::default() };
@@ -77,7 +77,7 @@ pub(crate) fn find_broken_record(state: &State) -> Result<(), Broken> {
     buckets(state)
 }
 
-fn staged(state: &State) -> Result<(), Broken> {
+fn staged(state: &State) -> Result<(), BrokenInvariant> {
     cap("there are not too many staged parts", state.staged.len(), STAGED_PARTS_MAX)?;
     let first = state.staged.values().next().map(|part| part.stage);
     (0..).zip(&state.staged).try_for_each(|(number, (filed, part))| {
@@ -85,25 +85,25 @@ fn staged(state: &State) -> Result<(), Broken> {
     })
 }
 
-fn rule(rule: &'static str, holds: bool, of: &dyn Debug) -> Result<(), Broken> {
-    if holds { Ok(()) } else { Err(Broken { rule, of: format!("{of:?}") }) }
+fn rule(rule: &'static str, holds: bool, of: &dyn Debug) -> Result<(), BrokenInvariant> {
+    if holds { Ok(()) } else { Err(BrokenInvariant { rule, of: format!("{of:?}") }) }
 }
 
-fn revision(registry: &Registry, revision: u64, of: &dyn Debug) -> Result<(), Broken> {
+fn revision(registry: &Registry, revision: u64, of: &dyn Debug) -> Result<(), BrokenInvariant> {
     rule("nothing is newer than the cluster, or older than it", (1..=registry.revision).contains(&revision), of)
 }
 
-fn cap(what: &'static str, count: usize, cap: usize) -> Result<(), Broken> {
+fn cap(what: &'static str, count: usize, cap: usize) -> Result<(), BrokenInvariant> {
     rule(what, count <= cap, &count)
 }
 
-fn cluster(registry: &Registry) -> Result<(), Broken> {
+fn cluster(registry: &Registry) -> Result<(), BrokenInvariant> {
     rule("the settings are valid", registry.settings.check().is_ok(), &registry.settings)?;
     revision(registry, registry.settings_revision, &"settings")?;
     rule("the resources are not newer than the cluster", registry.resources_revision <= registry.revision, &"")
 }
 
-fn consumers(registry: &Registry) -> Result<(), Broken> {
+fn consumers(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many consumers", registry.consumers.len(), CONSUMERS_MAX)?;
     registry.consumers.iter().try_for_each(|(name, consumer)| {
         rule("a consumer is filed under its name", consumer.name == *name, name)?;
@@ -116,7 +116,7 @@ fn consumers(registry: &Registry) -> Result<(), Broken> {
 }
 
 /// What keys have in common is looked at once for those that share it and follow one another.
-fn keys(registry: &Registry) -> Result<(), Broken> {
+fn keys(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many keys", registry.keys.len(), KEYS_MAX)?;
     let mut seen = BTreeSet::new();
     registry.keys.iter().try_for_each(|key| {
@@ -137,10 +137,10 @@ fn keys(registry: &Registry) -> Result<(), Broken> {
 }
 
 /// Every key is in the indexes it belongs to, and the indexes hold nothing else.
-fn key_indexes(registry: &Registry) -> Result<(), Broken> {
+fn key_indexes(registry: &Registry) -> Result<(), BrokenInvariant> {
     let (mut hashes, mut users) = (0, 0);
     registry.keys.iter().try_for_each(|key| {
-        let listed = registry.keys_by_consumer.contains_key(&Filed::under(key.consumer(), key.id));
+        let listed = registry.keys_by_consumer.contains_key(&KeyIndexEntry::under(key.consumer(), key.id));
         rule("a key is listed under its consumer", listed, &key.id)?;
         if let Some(user) = key.user() {
             users += 1;
@@ -162,7 +162,7 @@ fn key_indexes(registry: &Registry) -> Result<(), Broken> {
     rule("no hash finds a key that is not its own", registry.keys_by_hash.len() == hashes, &hashes)
 }
 
-fn documents(registry: &Registry) -> Result<(), Broken> {
+fn documents(registry: &Registry) -> Result<(), BrokenInvariant> {
     for kind in Kind::ALL {
         cap("there are not too many documents", registry.documents_of(kind).count(), DOCUMENTS_PER_KIND_MAX)?;
     }
@@ -174,7 +174,7 @@ fn documents(registry: &Registry) -> Result<(), Broken> {
     })
 }
 
-fn operators(registry: &Registry) -> Result<(), Broken> {
+fn operators(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many operators", registry.operators.len(), OPERATORS_MAX)?;
     registry.operators.iter().try_for_each(|(name, operator)| {
         rule("an operator is filed under its name", operator.name == *name, name)?;
@@ -192,7 +192,7 @@ fn operators(registry: &Registry) -> Result<(), Broken> {
     rule("there is an admin", present.any(|operator| operator.role == Role::Admin), &"")
 }
 
-fn members(registry: &Registry) -> Result<(), Broken> {
+fn members(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many members", registry.members.len(), MEMBERS_MAX)?;
     let mut names = BTreeSet::new();
     registry.members.iter().try_for_each(|(id, member)| {
@@ -207,13 +207,13 @@ fn members(registry: &Registry) -> Result<(), Broken> {
         let mut texts = texts.map(String::as_str).into_iter().chain([zone, member.version.as_str()]);
         rule("a member's texts are not too long", texts.all(|text| text.len() <= MEMBER_TEXT_BYTES_MAX), id)?;
         rule("a member's public key is not too long", member.public_key.len() <= PUBLIC_KEY_BYTES_MAX, id)?;
-        rule("no member of a pool may vote", member.pool.is_none() || member.standing != Standing::Eligible, id)
+        rule("no member of a pool may vote", member.pool.is_none() || member.standing != MemberStanding::Eligible, id)
     })?;
     let mut members = registry.members.values();
-    rule("there is a member that may vote", members.any(|member| member.standing == Standing::Eligible), &"")
+    rule("there is a member that may vote", members.any(|member| member.standing == MemberStanding::Eligible), &"")
 }
 
-fn authorities_and_tokens(registry: &Registry) -> Result<(), Broken> {
+fn authorities_and_tokens(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many authorities", registry.authorities.len(), AUTHORITIES_MAX)?;
     registry.authorities.iter().try_for_each(|(sha256, authority)| {
         rule("an authority is filed under its hash", authority.sha256 == *sha256, sha256)?;
@@ -231,7 +231,7 @@ fn authorities_and_tokens(registry: &Registry) -> Result<(), Broken> {
     })
 }
 
-fn audit(state: &State) -> Result<(), Broken> {
+fn audit(state: &State) -> Result<(), BrokenInvariant> {
     let most = usize::try_from(AUDIT_ENTRIES_MAX).unwrap_or(usize::MAX);
     cap("the audit log is not too long", state.audit.len(), most)?;
     let first = state.next_audit.checked_sub(state.audit.len() as u64);
@@ -249,7 +249,7 @@ fn audit(state: &State) -> Result<(), Broken> {
     Ok(())
 }
 
-fn history(state: &State) -> Result<(), Broken> {
+fn history(state: &State) -> Result<(), BrokenInvariant> {
     let history = &state.history;
     cap("not too many changes are kept", history.changes.len(), HISTORY_MAX)?;
     let bytes = history.changes.values().map(|change| change.bytes()).fold(0, usize::saturating_add);
@@ -262,7 +262,7 @@ fn history(state: &State) -> Result<(), Broken> {
 }
 
 /// Looks at the last link alone: the state is checked after each command, so every link was the last one once.
-fn audit_chain(state: &State) -> Result<(), Broken> {
+fn audit_chain(state: &State) -> Result<(), BrokenInvariant> {
     let mut newest = state.audit.iter().rev().map(|(number, entry)| (*number, entry));
     let Some((number, last)) = newest.next() else { return Ok(()) };
     let is_chained = last.previous.is_some() == (state.registry.feature_level >= AUDIT_CHAIN_LEVEL);
@@ -271,7 +271,7 @@ fn audit_chain(state: &State) -> Result<(), Broken> {
     rule("an audit entry carries the digest of the one before it", is_linked, &number)
 }
 
-fn requests(state: &State) -> Result<(), Broken> {
+fn requests(state: &State) -> Result<(), BrokenInvariant> {
     cap("not too many requests are remembered", state.requests.len(), REQUESTS_MAX)?;
     let latest = state.at.wall.plus_ms(REQUEST_AHEAD_MAX_MS);
     let is_ahead = state.requests.get_max().is_some_and(|(request, _)| request.issued > latest);
@@ -279,7 +279,7 @@ fn requests(state: &State) -> Result<(), Broken> {
 }
 
 /// Every limit has its document and its rule.
-fn limits(registry: &Registry) -> Result<(), Broken> {
+fn limits(registry: &Registry) -> Result<(), BrokenInvariant> {
     let suspensions = registry.documents_of(Kind::Suspension);
     let documents: BTreeSet<_> = registry.documents_of(Kind::Limit).chain(suspensions).map(|(name, _)| name).collect();
     rule("every limit has a document and a rule", registry.limits.keys().eq(documents), &"")?;
@@ -291,7 +291,7 @@ fn limits(registry: &Registry) -> Result<(), Broken> {
 }
 
 /// Every issuer has at most one set of keys, and none outlives its issuer.
-fn key_sets(registry: &Registry) -> Result<(), Broken> {
+fn key_sets(registry: &Registry) -> Result<(), BrokenInvariant> {
     registry.key_sets.iter().try_for_each(|(name, keys)| {
         let has_document = registry.document(Kind::Issuer, name).is_some();
         rule("keys belong to an issuer that is there", has_document, name)?;
@@ -301,7 +301,7 @@ fn key_sets(registry: &Registry) -> Result<(), Broken> {
     })
 }
 
-fn revocations(registry: &Registry) -> Result<(), Broken> {
+fn revocations(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many revocations", registry.revocations.len(), REVOCATIONS_MAX)?;
     registry.revocations.iter().try_for_each(|(what, revocation)| {
         revision(registry, revocation.revision, what)?;
@@ -313,7 +313,7 @@ fn revocations(registry: &Registry) -> Result<(), Broken> {
     rule("nothing else is filed under an end", filed == registry.revocations.len(), &filed)
 }
 
-fn secrets(registry: &Registry) -> Result<(), Broken> {
+fn secrets(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many secrets", registry.secrets.len(), SECRETS_MAX)?;
     registry.secrets.iter().try_for_each(|(name, secret)| {
         revision(registry, secret.revision, name)?;
@@ -321,7 +321,7 @@ fn secrets(registry: &Registry) -> Result<(), Broken> {
     })
 }
 
-fn purges(registry: &Registry) -> Result<(), Broken> {
+fn purges(registry: &Registry) -> Result<(), BrokenInvariant> {
     registry.purges.iter().try_for_each(|(route, purges)| {
         let is_route = registry.document(Kind::Route, route).is_some();
         rule("only routes that exist have purges", is_route, route)?;
@@ -331,14 +331,14 @@ fn purges(registry: &Registry) -> Result<(), Broken> {
     })
 }
 
-fn split_returns(registry: &Registry) -> Result<(), Broken> {
+fn split_returns(registry: &Registry) -> Result<(), BrokenInvariant> {
     registry.split_returns.iter().try_for_each(|(route, revision)| {
         let is_its_own = registry.document(Kind::Route, route).is_some_and(|document| document.revision == *revision);
         rule("only a route that has not changed since has a split that went back", is_its_own, route)
     })
 }
 
-fn suspensions(registry: &Registry) -> Result<(), Broken> {
+fn suspensions(registry: &Registry) -> Result<(), BrokenInvariant> {
     let documents = registry.documents_of(Kind::Suspension).map(|(name, _)| name);
     rule("every suspension's document has a rule", registry.suspension_rules.keys().eq(documents), &"")?;
     cap("there are not too many suspensions", registry.suspensions.len(), SUSPENSIONS_MAX)?;
@@ -353,7 +353,7 @@ fn suspensions(registry: &Registry) -> Result<(), Broken> {
     rule("nothing else is filed under the end of a suspension", filed == registry.suspensions.len(), &filed)
 }
 
-fn notes(registry: &Registry) -> Result<(), Broken> {
+fn notes(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many notes", registry.notes.len(), NOTES_MAX)?;
     registry.notes.iter().try_for_each(|(name, note)| {
         revision(registry, note.revision, name)?;
@@ -362,7 +362,7 @@ fn notes(registry: &Registry) -> Result<(), Broken> {
 }
 
 /// A bucket whose limit is gone is swept away some entries later; until then it is sound by itself.
-fn buckets(state: &State) -> Result<(), Broken> {
+fn buckets(state: &State) -> Result<(), BrokenInvariant> {
     let buckets = &state.buckets;
     cap("there are not too many buckets", buckets.buckets.len(), BUCKETS_MAX)?;
     rule("no allowance number is near its end", buckets.next_allowance < u64::MAX / 2, &buckets.next_allowance)?;

@@ -4,7 +4,7 @@ pub(crate) mod lifecycle;
 mod stored;
 
 pub use stored::Key;
-pub(crate) use stored::Owner;
+pub(crate) use stored::KeyOwner;
 
 use crate::{name::Name, time::Wall};
 use serde::{Deserialize, Serialize};

@@ -7,7 +7,7 @@ use crate::{
     apply::Effect,
     cap::{KEY_SET_BYTES_MAX, KEY_SET_SOURCE_BYTES_MAX},
     name::Name,
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
     resource::Kind,
     time::Wall,
@@ -37,11 +37,11 @@ pub(crate) fn put(
     issuer: &Name,
     source: &Arc<str>,
     keys: &Arc<[u8]>,
-) -> Result<Effect, Refusal> {
-    Refusal::if_beyond(Field::KeySetSourceBytes, source.len(), KEY_SET_SOURCE_BYTES_MAX)?;
-    Refusal::if_beyond(Field::KeySetBytes, keys.len(), KEY_SET_BYTES_MAX)?;
+) -> Result<Effect, ProposalRejection> {
+    ProposalRejection::if_beyond(Field::KeySetSourceBytes, source.len(), KEY_SET_SOURCE_BYTES_MAX)?;
+    ProposalRejection::if_beyond(Field::KeySetBytes, keys.len(), KEY_SET_BYTES_MAX)?;
     if registry.document(Kind::Issuer, issuer).is_none() {
-        return Err(Refusal::not_found(ObjectKind::Document(Kind::Issuer), issuer));
+        return Err(ProposalRejection::not_found(ObjectKind::Document(Kind::Issuer), issuer));
     }
     let before = registry.key_sets.get(issuer);
     if before.is_some_and(|before| before.source == *source && before.keys == *keys) {

@@ -48,7 +48,7 @@ pub mod view;
 
 pub use command::{Actor, Command, Entry, Proposal};
 pub use name::Name;
-pub use outcome::{Applied, Outcome, Refusal};
+pub use outcome::{Applied, Outcome, ProposalRejection};
 pub use record::{Record, RecordKey};
 pub use registry::Registry;
 pub use request::RequestId;

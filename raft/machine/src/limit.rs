@@ -3,7 +3,7 @@
 
 use crate::{
     cap::{LIMIT_PERIOD_MAX_US, LIMIT_TOKENS_MAX},
-    outcome::{Field, Refusal},
+    outcome::{Field, ProposalRejection},
     time::Wall,
 };
 use serde::{Deserialize, Serialize};
@@ -28,9 +28,9 @@ impl Rule {
     }
 
     /// Refuses numbers that are none of a limit, or so large that the arithmetic of a bucket could overflow.
-    pub(crate) fn check(&self) -> Result<(), Refusal> {
+    pub(crate) fn check(&self) -> Result<(), ProposalRejection> {
         let within = |what: Field, value: u64, max: u64| {
-            if (1..=max).contains(&value) { Ok(()) } else { Err(Refusal::OutOfBounds { what, max }) }
+            if (1..=max).contains(&value) { Ok(()) } else { Err(ProposalRejection::OutOfBounds { what, max }) }
         };
         match self {
             Self::Rate(Rate { tokens, period_us, burst }) => {

@@ -5,7 +5,7 @@ use crate::{
     apply::Effect,
     cap::{MEMBER_TEXT_BYTES_MAX, MEMBERS_MAX, PUBLIC_KEY_BYTES_MAX},
     name::Name,
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
     time::Wall,
     token,
@@ -38,7 +38,7 @@ pub struct Member {
     /// The newest behaviour of `apply` that the node's release knows.
     pub feature_level_max: u32,
     /// What the operator wants of it.
-    pub standing: Standing,
+    pub standing: MemberStanding,
     /// The DER of its public key (SubjectPublicKeyInfo, RFC 5280), for life. Its certificates are renewed for the same
     /// key, so a certificate for another key is not this member's, no matter which authority signed it.
     pub public_key: Vec<u8>,
@@ -54,7 +54,7 @@ pub struct Member {
 
 /// What the operator wants of a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub enum Standing {
+pub enum MemberStanding {
     /// Becomes a voter by itself while there are fewer than the cluster wants.
     Eligible,
     /// Never votes unless promoted.
@@ -86,19 +86,19 @@ pub struct MemberSpec {
 
 impl MemberSpec {
     /// Refuses a newcomer (or a changed member) that cannot be one; `id` is the number that it has or would get.
-    pub(crate) fn check(&self, registry: &Registry, id: NodeId) -> Result<(), Refusal> {
+    pub(crate) fn check(&self, registry: &Registry, id: NodeId) -> Result<(), ProposalRejection> {
         let zone = self.zone.as_deref().unwrap_or_default();
         let listeners = [&self.gateway_address, &self.gateway_tls_address, &self.ops_address];
         for text in listeners.map(String::as_str).into_iter().chain([self.address.as_str(), zone, &self.version]) {
-            Refusal::if_beyond(Field::MemberText, text.len(), MEMBER_TEXT_BYTES_MAX)?;
+            ProposalRejection::if_beyond(Field::MemberText, text.len(), MEMBER_TEXT_BYTES_MAX)?;
         }
         let (level, supported) = (registry.feature_level, self.feature_level_max);
         if supported < level {
-            return Err(Refusal::FeatureLevel { level, node: id, supported });
+            return Err(ProposalRejection::FeatureLevel { level, node: id, supported });
         }
         let mut others = registry.members.values().filter(|member| member.id != id && !member.is_leaving());
         if others.any(|member| member.name == self.name) {
-            return Err(Refusal::already_exists(ObjectKind::Member, &self.name));
+            return Err(ProposalRejection::already_exists(ObjectKind::Member, &self.name));
         }
         Ok(())
     }
@@ -106,7 +106,7 @@ impl MemberSpec {
     fn into_member(
         self,
         id: NodeId,
-        standing: Standing,
+        standing: MemberStanding,
         public_key: Vec<u8>,
         joined_at: Wall,
         revision: u64,
@@ -137,7 +137,7 @@ impl Member {
     /// Whether it is on its way out.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
-        self.standing == Standing::Leaving
+        self.standing == MemberStanding::Leaving
     }
 }
 
@@ -149,10 +149,10 @@ pub(crate) fn admit(
     spec: &MemberSpec,
     public_key: &[u8],
     learner: bool,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     let id = registry.next_member;
     let used = token::consume(registry, now, token, id)?;
-    let standing = if used.spec.learner || learner { Standing::Learner } else { Standing::Eligible };
+    let standing = if used.spec.learner || learner { MemberStanding::Learner } else { MemberStanding::Eligible };
     add(registry, now, spec, public_key, standing, used.pool_max.map(|_| *token))?;
     Ok(Effect::Changed { subject: format!("{id} {}", spec.name), from_revision: None, admitted: Some(id) })
 }
@@ -163,12 +163,12 @@ pub(crate) fn add(
     now: Wall,
     spec: &MemberSpec,
     public_key: &[u8],
-    standing: Standing,
+    standing: MemberStanding,
     pool: Option<[u8; 32]>,
-) -> Result<(), Refusal> {
+) -> Result<(), ProposalRejection> {
     let id = registry.next_member;
-    Refusal::if_full(ObjectKind::Member, registry.members.len(), MEMBERS_MAX)?;
-    Refusal::if_beyond(Field::PublicKeyBytes, public_key.len(), PUBLIC_KEY_BYTES_MAX)?;
+    ProposalRejection::if_full(ObjectKind::Member, registry.members.len(), MEMBERS_MAX)?;
+    ProposalRejection::if_beyond(Field::PublicKeyBytes, public_key.len(), PUBLIC_KEY_BYTES_MAX)?;
     spec.check(registry, id)?;
     let member = spec.clone().into_member(id, standing, public_key.to_vec(), now, registry.revision, pool);
     registry.next_member = id.saturating_add(1);
@@ -177,10 +177,10 @@ pub(crate) fn add(
 }
 
 /// Takes in what a member tells of itself.
-pub(crate) fn update(registry: &mut Registry, id: NodeId, spec: &MemberSpec) -> Result<Effect, Refusal> {
+pub(crate) fn update(registry: &mut Registry, id: NodeId, spec: &MemberSpec) -> Result<Effect, ProposalRejection> {
     let member = find(registry, id)?;
     if member.is_leaving() {
-        return Err(Refusal::MemberLeaving { id });
+        return Err(ProposalRejection::MemberLeaving { id });
     }
     spec.check(registry, id)?;
     let Member { standing, joined_at, revision, pool, .. } = *member;
@@ -193,36 +193,40 @@ pub(crate) fn update(registry: &mut Registry, id: NodeId, spec: &MemberSpec) -> 
 }
 
 /// Changes what the operator wants of a member.
-pub(crate) fn set_standing(registry: &mut Registry, id: NodeId, standing: Standing) -> Result<Effect, Refusal> {
+pub(crate) fn set_standing(
+    registry: &mut Registry,
+    id: NodeId,
+    standing: MemberStanding,
+) -> Result<Effect, ProposalRejection> {
     let member = find(registry, id)?;
     match (member.standing, standing) {
         (present, asked) if present == asked => return Ok(Effect::Unchanged),
-        (Standing::Leaving, _) => return Err(Refusal::MemberLeaving { id }),
-        (_, Standing::Eligible) => {}
-        (_, Standing::Learner | Standing::Leaving) => {
+        (MemberStanding::Leaving, _) => return Err(ProposalRejection::MemberLeaving { id }),
+        (_, MemberStanding::Eligible) => {}
+        (_, MemberStanding::Learner | MemberStanding::Leaving) => {
             let mut others = registry.members.values().filter(|other| other.id != id);
-            if !others.any(|other| other.standing == Standing::Eligible) {
-                return Err(Refusal::LastEligible { id });
+            if !others.any(|other| other.standing == MemberStanding::Eligible) {
+                return Err(ProposalRejection::LastEligible { id });
             }
         }
     }
     // Who may vote stays, whatever it came by.
-    let pool = member.pool.filter(|_| standing != Standing::Eligible);
+    let pool = member.pool.filter(|_| standing != MemberStanding::Eligible);
     let changed = Member { standing, pool, revision: registry.revision, ..Member::clone(&member) };
     registry.members.insert(id, Arc::new(changed));
     Ok(Effect::changed(id, Some(member.revision)))
 }
 
 /// Forgets a member that was leaving.
-pub(crate) fn forget(registry: &mut Registry, id: NodeId) -> Result<Effect, Refusal> {
+pub(crate) fn forget(registry: &mut Registry, id: NodeId) -> Result<Effect, ProposalRejection> {
     let member = find(registry, id)?;
     if !member.is_leaving() {
-        return Err(Refusal::MemberNotLeaving { id });
+        return Err(ProposalRejection::MemberNotLeaving { id });
     }
     registry.members.remove(&id);
     Ok(Effect::changed(id, Some(member.revision)))
 }
 
-fn find(registry: &Registry, id: NodeId) -> Result<Arc<Member>, Refusal> {
-    registry.members.get(&id).cloned().ok_or_else(|| Refusal::not_found(ObjectKind::Member, &id))
+fn find(registry: &Registry, id: NodeId) -> Result<Arc<Member>, ProposalRejection> {
+    registry.members.get(&id).cloned().ok_or_else(|| ProposalRejection::not_found(ObjectKind::Member, &id))
 }

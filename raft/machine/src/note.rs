@@ -7,7 +7,7 @@ use crate::{
     cap::{NOTE_BYTES_MAX, NOTES_MAX},
     command::Precondition,
     name::Name,
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
 };
 use serde::{Deserialize, Serialize};
@@ -29,18 +29,18 @@ pub(crate) fn put(
     name: &Name,
     bytes: &Arc<[u8]>,
     precondition: Precondition,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     if registry.feature_level < NOTES_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: NOTES_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: NOTES_LEVEL });
     }
-    Refusal::if_beyond(Field::NoteBytes, bytes.len(), NOTE_BYTES_MAX)?;
+    ProposalRejection::if_beyond(Field::NoteBytes, bytes.len(), NOTE_BYTES_MAX)?;
     let before = registry.notes.get(name);
     precondition.check(ObjectKind::Note, before.map_or(0, |note| note.revision))?;
     let from = match before {
         Some(note) if note.bytes == *bytes => return Ok(Effect::Unchanged),
         Some(note) => Some(note.revision),
         None => {
-            Refusal::if_full(ObjectKind::Note, registry.notes.len(), NOTES_MAX)?;
+            ProposalRejection::if_full(ObjectKind::Note, registry.notes.len(), NOTES_MAX)?;
             None
         }
     };

@@ -5,9 +5,9 @@ use crate::{
     apply::Effect,
     cap::{CERTIFICATES_PER_OPERATOR_MAX, OPERATORS_MAX},
     command::{Actor, Command},
-    member::Standing,
+    member::MemberStanding,
     name::Name,
-    outcome::{ObjectKind, Refusal},
+    outcome::{ObjectKind, ProposalRejection},
     registry::Registry,
     time::Wall,
 };
@@ -123,7 +123,12 @@ impl Operator {
 }
 
 /// Whether this actor may ask for this command now.
-pub(crate) fn permit(registry: &Registry, now: Wall, actor: &Actor, command: &Command) -> Result<(), Refusal> {
+pub(crate) fn permit(
+    registry: &Registry,
+    now: Wall,
+    actor: &Actor,
+    command: &Command,
+) -> Result<(), ProposalRejection> {
     let needed = command.role_needed();
     let may = match actor {
         Actor::Operator(name) => {
@@ -134,7 +139,7 @@ pub(crate) fn permit(registry: &Registry, now: Wall, actor: &Actor, command: &Co
         }
         Actor::Node(id) => registry.members.get(id).is_some_and(|member| {
             // For the day on which no admin is left. A node that may vote is worth one.
-            let may_vote = member.standing == Standing::Eligible;
+            let may_vote = member.standing == MemberStanding::Eligible;
             match command {
                 Command::CreateOperator { .. } | Command::PutNote { .. } | Command::LogInOperator { .. } => may_vote,
                 // The keys with which the cluster signs tokens.
@@ -144,7 +149,7 @@ pub(crate) fn permit(registry: &Registry, now: Wall, actor: &Actor, command: &Co
         }),
         Actor::Bootstrap => matches!(command, Command::Initialize(_) | Command::Restore(_)),
     };
-    if may { Ok(()) } else { Err(Refusal::NotPermitted { needed }) }
+    if may { Ok(()) } else { Err(ProposalRejection::NotPermitted { needed }) }
 }
 
 /// Names a new operator.
@@ -155,16 +160,16 @@ pub(crate) fn create(
     role: Role,
     certificate_sha256: [u8; 32],
     not_after: Wall,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     if role == Role::Security && registry.feature_level < LOGINS_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: LOGINS_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: LOGINS_LEVEL });
     }
     if registry.operators.contains_key(name) {
-        return Err(Refusal::already_exists(ObjectKind::Operator, name));
+        return Err(ProposalRejection::already_exists(ObjectKind::Operator, name));
     }
-    Refusal::if_full(ObjectKind::Operator, registry.operators.len(), OPERATORS_MAX)?;
+    ProposalRejection::if_full(ObjectKind::Operator, registry.operators.len(), OPERATORS_MAX)?;
     if let Some(holder) = registry.operators_by_certificate.insert(certificate_sha256, name.clone()) {
-        return Err(Refusal::already_exists(ObjectKind::Operator, &holder));
+        return Err(ProposalRejection::already_exists(ObjectKind::Operator, &holder));
     }
     let revision = registry.revision;
     let operator = Operator {
@@ -189,16 +194,17 @@ pub(crate) fn renew(
     name: &Name,
     used: &[u8; 32],
     new: OperatorCertificate,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     if registry.feature_level < RENEWAL_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: RENEWAL_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: RENEWAL_LEVEL });
     }
-    let operator = registry.operators.get(name).ok_or_else(|| Refusal::not_found(ObjectKind::Operator, name))?;
+    let operator =
+        registry.operators.get(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Operator, name))?;
     if operator.end_of(used).is_none_or(|end| now >= end) {
-        return Err(Refusal::NotPermitted { needed: operator.role });
+        return Err(ProposalRejection::NotPermitted { needed: operator.role });
     }
     if let Some(holder) = registry.operators_by_certificate.get(&new.sha256) {
-        return Err(Refusal::already_exists(ObjectKind::Operator, holder));
+        return Err(ProposalRejection::already_exists(ObjectKind::Operator, holder));
     }
     let mut replaced: Vec<_> = operator.certificates().filter(|certificate| now < certificate.not_after).collect();
     if replaced.len() >= CERTIFICATES_PER_OPERATOR_MAX
@@ -232,17 +238,17 @@ pub(crate) fn log_in(
     name: &Name,
     role: Role,
     new: OperatorCertificate,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     if registry.feature_level < LOGINS_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: LOGINS_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: LOGINS_LEVEL });
     }
     if let Some(holder) = registry.operators_by_certificate.get(&new.sha256) {
-        return Err(Refusal::already_exists(ObjectKind::Operator, holder));
+        return Err(ProposalRejection::already_exists(ObjectKind::Operator, holder));
     }
     let (created_at, mut replaced, from) = match registry.operators.get(name) {
         // Who was revoked stays out, whatever the provider says. A name that an admin gave is another one's.
         Some(operator) if operator.revoked_at.is_some() || !operator.logs_in => {
-            return Err(Refusal::already_exists(ObjectKind::Operator, name));
+            return Err(ProposalRejection::already_exists(ObjectKind::Operator, name));
         }
         Some(operator) => {
             let good = operator.certificates().filter(|certificate| now < certificate.not_after);
@@ -250,7 +256,7 @@ pub(crate) fn log_in(
         }
         None => {
             make_room(registry, now);
-            Refusal::if_full(ObjectKind::Operator, registry.operators.len(), OPERATORS_MAX)?;
+            ProposalRejection::if_full(ObjectKind::Operator, registry.operators.len(), OPERATORS_MAX)?;
             (now, Vec::new(), None)
         }
     };
@@ -295,8 +301,9 @@ fn remove(registry: &mut Registry, name: &Name) {
 }
 
 /// Takes an operator's access.
-pub(crate) fn revoke(registry: &mut Registry, now: Wall, name: &Name) -> Result<Effect, Refusal> {
-    let operator = registry.operators.get(name).ok_or_else(|| Refusal::not_found(ObjectKind::Operator, name))?;
+pub(crate) fn revoke(registry: &mut Registry, now: Wall, name: &Name) -> Result<Effect, ProposalRejection> {
+    let operator =
+        registry.operators.get(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Operator, name))?;
     if operator.revoked_at.is_some() {
         return Ok(Effect::Unchanged);
     }
@@ -307,7 +314,7 @@ pub(crate) fn revoke(registry: &mut Registry, now: Wall, name: &Name) -> Result<
         && !operator.logs_in
         && !registry.operators.values().any(|other| is_other_admin(other))
     {
-        return Err(Refusal::LastAdmin { name: name.clone() });
+        return Err(ProposalRejection::LastAdmin { name: name.clone() });
     }
     let from = operator.revision;
     let revoked = Operator { revoked_at: Some(now), revision: registry.revision, ..Operator::clone(operator) };

@@ -19,7 +19,7 @@ pub enum Outcome {
         id: NodeId,
     },
     /// Refused; nothing has changed.
-    Refused(Refusal),
+    Refused(ProposalRejection),
 }
 
 /// An outcome, and where in the log it was made.
@@ -33,7 +33,7 @@ pub struct Applied {
 
 /// Why a proposal was refused. A variant, once released, never changes its shape; new ones are added at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
-pub enum Refusal {
+pub enum ProposalRejection {
     /// The thing does not exist.
     #[error("there is no {object} {name:?}")]
     NotFound {
@@ -165,7 +165,7 @@ pub enum Refusal {
     },
 }
 
-impl Refusal {
+impl ProposalRejection {
     pub(crate) fn not_found(object: ObjectKind, name: &impl ToString) -> Self {
         Self::NotFound { object, name: name.to_string() }
     }

@@ -7,7 +7,7 @@ use crate::{
     apply::Effect,
     cap::{LABEL_BYTES_MAX, PURGED_PATHS_MAX},
     name::Name,
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
     resource::Kind,
 };
@@ -35,15 +35,19 @@ impl RoutePurges {
 }
 
 /// Purges a route, or one path of it and what lies below.
-pub(crate) fn purge(registry: &mut Registry, route: &Name, path: Option<&Arc<str>>) -> Result<Effect, Refusal> {
+pub(crate) fn purge(
+    registry: &mut Registry,
+    route: &Name,
+    path: Option<&Arc<str>>,
+) -> Result<Effect, ProposalRejection> {
     if registry.feature_level < PURGES_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: PURGES_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: PURGES_LEVEL });
     }
     if registry.document(Kind::Route, route).is_none() {
-        return Err(Refusal::not_found(ObjectKind::Document(Kind::Route), route));
+        return Err(ProposalRejection::not_found(ObjectKind::Document(Kind::Route), route));
     }
     let path = path.map(|path| path.trim_end_matches('/')).filter(|path| !path.is_empty());
-    Refusal::if_beyond(Field::LabelBytes, path.map_or(0, str::len), LABEL_BYTES_MAX)?;
+    ProposalRejection::if_beyond(Field::LabelBytes, path.map_or(0, str::len), LABEL_BYTES_MAX)?;
     let mut purges = registry.purges.get(route).map(|purges| RoutePurges::clone(purges)).unwrap_or_default();
     match path {
         Some(path) if purges.paths.len() < PURGED_PATHS_MAX || purges.paths.contains_key(path) => {

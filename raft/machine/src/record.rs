@@ -2,21 +2,21 @@
 //! a million keys is written record by record, and a checkpoint writes only the records that changed.
 
 use crate::{
-    allowance::{BucketId, Session, Tenancy},
+    allowance::{AcquireSession, BucketId, Tenancy},
     audit::AuditEntry,
     authority::Authority,
     bucket::{AllowanceId, Bucket, Limit, Shares},
     consumer::Consumer,
     history::ReplacedResources,
     invariant,
-    key::{Key, KeyId, KeyOrigin, Owner},
+    key::{Key, KeyId, KeyOrigin, KeyOwner},
     key_set::StoredKeySet,
     member::{Member, NodeId},
     name::Name,
     note::StoredNote,
     operator::{Operator, OperatorCertificate},
     purge::RoutePurges,
-    registry::{Filed, Registry},
+    registry::{KeyIndexEntry, Registry},
     request::{Remembered, RequestId},
     resource::{Document, Kind},
     revocation::{Revocation, Revoked},
@@ -27,7 +27,7 @@ use crate::{
     suspension::{Suspended, Suspension, SuspensionRule},
     time::At,
     token::StoredJoinToken,
-    tree::{self, Builder, Difference, Tree},
+    tree::{self, Difference, Tree, TreeBuilder},
 };
 use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
@@ -116,7 +116,7 @@ pub enum Record {
     /// A bucket.
     Bucket(Arc<Bucket>),
     /// The last request of a node for allowances.
-    NodeSession(Session),
+    NodeSession(AcquireSession),
     /// The scalars of the buckets: they change with each grant, the cluster's do not.
     Ledger(LedgerRecord),
     /// A part of what is staged.
@@ -432,9 +432,9 @@ impl State {
 /// The keys of a state in the making: a million of them are the better part of what it takes to start.
 #[derive(Default)]
 struct Keys {
-    keys: Builder<Key>,
+    keys: TreeBuilder<Key>,
     /// What some of them have in common: written, each has copies of its own.
-    owners: BTreeSet<Arc<Owner>>,
+    owners: BTreeSet<Arc<KeyOwner>>,
 }
 
 impl Keys {
@@ -452,32 +452,32 @@ impl Keys {
         registry.keys = self.keys.finish();
         let mut by_consumer = Vec::with_capacity(registry.keys.len());
         let (mut by_hash, mut by_user) = (Vec::new(), Vec::new());
-        let mut digested: Option<(&Arc<Owner>, Filed)> = None;
+        let mut digested: Option<(&Arc<KeyOwner>, KeyIndexEntry)> = None;
         for key in &registry.keys {
             // Most have the owner of the one before.
             let filed = match digested {
                 Some((owner, filed)) if Arc::ptr_eq(owner, key.owner()) => filed.with(key.id),
-                _ => Filed::under(key.consumer(), key.id),
+                _ => KeyIndexEntry::under(key.consumer(), key.id),
             };
             digested = Some((key.owner(), filed));
             by_consumer.push(filed);
             if key.origin == KeyOrigin::Imported {
-                by_hash.extend(key.secrets().map(|secret| Filed::under(&secret.hash, key.id)));
+                by_hash.extend(key.secrets().map(|secret| KeyIndexEntry::under(&secret.hash, key.id)));
             }
-            by_user.extend(key.user().map(|user| Filed::under(user, key.id)));
+            by_user.extend(key.user().map(|user| KeyIndexEntry::under(user, key.id)));
         }
         by_consumer.sort_unstable();
         by_hash.sort_unstable();
         by_user.sort_unstable();
-        for alike in by_hash.chunk_by(Filed::is_under_the_same).filter(|alike| alike.len() > 1) {
-            let ids: BTreeSet<KeyId> = alike.iter().map(Filed::id).collect();
+        for alike in by_hash.chunk_by(KeyIndexEntry::is_under_the_same).filter(|alike| alike.len() > 1) {
+            let ids: BTreeSet<KeyId> = alike.iter().map(KeyIndexEntry::id).collect();
             let mut hashes = BTreeSet::new();
             let mut secrets = ids.iter().filter_map(|id| registry.keys.get(id)).flat_map(Key::secrets);
             if !secrets.all(|secret| hashes.insert(secret.hash)) {
                 return Err(InvalidRecords { what: "two imported keys have one hash" });
             }
         }
-        for alike in by_user.chunk_by(Filed::is_under_the_same).filter(|alike| alike.len() > 1) {
+        for alike in by_user.chunk_by(KeyIndexEntry::is_under_the_same).filter(|alike| alike.len() > 1) {
             let mut users = BTreeSet::new();
             if !alike.iter().filter_map(|filed| registry.keys.get(&filed.id())?.user()).all(|user| users.insert(user)) {
                 return Err(InvalidRecords { what: "two keys have one user name" });
@@ -609,6 +609,6 @@ fn replaced((revision, change): (&u64, &Arc<ReplacedResources>)) -> (RecordKey, 
     (RecordKey::Replaced(*revision), Record::Replaced(Arc::clone(change)))
 }
 
-fn session((id, session): (&NodeId, &Session)) -> (RecordKey, Record) {
+fn session((id, session): (&NodeId, &AcquireSession)) -> (RecordKey, Record) {
     (RecordKey::NodeSession(*id), Record::NodeSession(*session))
 }

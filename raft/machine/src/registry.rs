@@ -48,11 +48,11 @@ pub struct Registry {
     /// API keys.
     pub keys: Tree<Key>,
     /// The keys of each consumer: see [`Registry::keys_of`].
-    pub keys_by_consumer: Tree<Filed>,
+    pub keys_by_consumer: Tree<KeyIndexEntry>,
     /// Imported keys, which are found by the hash of the whole credential: see [`Registry::key_of_hash`].
-    pub keys_by_hash: Tree<Filed>,
+    pub keys_by_hash: Tree<KeyIndexEntry>,
     /// Keys with a password that are not revoked, which are found by their user names: see [`Registry::key_of_user`].
-    pub keys_by_user: Tree<Filed>,
+    pub keys_by_user: Tree<KeyIndexEntry>,
     /// Documents.
     pub documents: OrdMap<(Kind, Name), Document>,
     /// The rules of the limits, one for each document of a limit or suspension: these have no name in common.
@@ -94,12 +94,12 @@ pub struct Registry {
 /// An index entry of a key. It holds a digest of what the key is found by. Digests can collide, so the caller that
 /// finds a key must check that it is the right one. An entry takes 18 bytes; a name and an id would take twice that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Filed {
+pub struct KeyIndexEntry {
     digest: [u8; 8],
     id: KeyId,
 }
 
-impl Ord for Filed {
+impl Ord for KeyIndexEntry {
     /// The order of the bytes, as numbers.
     fn cmp(&self, other: &Self) -> Ordering {
         let digest = u64::from_be_bytes(self.digest).cmp(&u64::from_be_bytes(other.digest));
@@ -107,13 +107,13 @@ impl Ord for Filed {
     }
 }
 
-impl PartialOrd for Filed {
+impl PartialOrd for KeyIndexEntry {
     fn partial_cmp(&self, other: &Self) -> Option<Ordering> {
         Some(self.cmp(other))
     }
 }
 
-impl Filed {
+impl KeyIndexEntry {
     pub(crate) fn under(what: &(impl Hash + ?Sized), id: KeyId) -> Self {
         // Without a seed: the same in every process. What it is never leaves the process, and only finding depends on it.
         let mut hasher = DefaultHasher::new();
@@ -140,7 +140,7 @@ impl Filed {
     }
 }
 
-impl Keyed for Filed {
+impl Keyed for KeyIndexEntry {
     type Key = Self;
     fn key(&self) -> Self {
         *self
@@ -172,34 +172,34 @@ impl Registry {
 
     /// Adds a key, and files it under what it is found by.
     pub fn add_key(&mut self, key: Key) {
-        self.keys_by_consumer.insert(Filed::under(key.consumer(), key.id));
+        self.keys_by_consumer.insert(KeyIndexEntry::under(key.consumer(), key.id));
         if key.origin == KeyOrigin::Imported {
             for secret in key.secrets() {
-                self.keys_by_hash.insert(Filed::under(&secret.hash, key.id));
+                self.keys_by_hash.insert(KeyIndexEntry::under(&secret.hash, key.id));
             }
         }
         if let Some(user) = key.user() {
-            self.keys_by_user.insert(Filed::under(user, key.id));
+            self.keys_by_user.insert(KeyIndexEntry::under(user, key.id));
         }
         self.keys.insert(key);
     }
 
     /// The keys of a consumer, by id.
     pub fn keys_of<'a>(&'a self, consumer: &'a Name) -> impl Iterator<Item = &'a Key> {
-        Filed::all_under(&self.keys_by_consumer, consumer)
+        KeyIndexEntry::all_under(&self.keys_by_consumer, consumer)
             .filter_map(|id| self.keys.get(&id))
             .filter(move |key| key.consumer() == consumer)
     }
 
     /// The ids of the keys of a consumer, in order, and maybe a few of others.
     pub(crate) fn ids_filed_under(&self, consumer: &Name) -> Vec<KeyId> {
-        Filed::all_under(&self.keys_by_consumer, consumer).collect()
+        KeyIndexEntry::all_under(&self.keys_by_consumer, consumer).collect()
     }
 
     /// The imported key whose whole credential has this hash. It may be revoked or ended, as may any key.
     #[must_use]
     pub fn key_of_hash(&self, hash: &SecretHash) -> Option<&Key> {
-        Filed::all_under(&self.keys_by_hash, hash)
+        KeyIndexEntry::all_under(&self.keys_by_hash, hash)
             .filter_map(|id| self.keys.get(&id))
             .find(|key| key.secrets().any(|secret| secret.hash == *hash))
     }
@@ -207,7 +207,7 @@ impl Registry {
     /// The key with a password that is shown with this user name. It may have ended, but is not revoked.
     #[must_use]
     pub fn key_of_user(&self, user: &str) -> Option<&Key> {
-        Filed::all_under(&self.keys_by_user, user)
+        KeyIndexEntry::all_under(&self.keys_by_user, user)
             .filter_map(|id| self.keys.get(&id))
             .find(|key| key.user() == Some(user))
     }

@@ -3,7 +3,7 @@
 use crate::{
     cap::{PUSHED_OUT_MAX, REQUEST_AGE_MAX_MS, REQUEST_AHEAD_MAX_MS, REQUESTS_MAX, REQUESTS_RESERVED},
     command::{Actor, Command, Proposal},
-    outcome::{ObjectKind, Outcome, Refusal},
+    outcome::{ObjectKind, Outcome, ProposalRejection},
     state::State,
     time::Wall,
 };
@@ -32,10 +32,10 @@ pub struct Remembered {
 impl State {
     /// Refuses a request id that may have been forgotten already or that would be remembered for too long, and a request
     /// for which there is no room.
-    pub(crate) fn check_request(&mut self, proposal: &Proposal) -> Result<(), Refusal> {
+    pub(crate) fn check_request(&mut self, proposal: &Proposal) -> Result<(), ProposalRejection> {
         let (issued, now) = (proposal.request.issued, self.at.wall);
         if issued.plus_ms(REQUEST_AGE_MAX_MS) < now || issued > now.plus_ms(REQUEST_AHEAD_MAX_MS) {
-            return Err(Refusal::RequestOutdated);
+            return Err(ProposalRejection::RequestOutdated);
         }
         self.forget_requests(PUSHED_OUT_MAX);
         let cap = match proposal.actor {
@@ -46,7 +46,7 @@ impl State {
         if proposal.command.is_final() {
             Ok(())
         } else {
-            Refusal::if_full(ObjectKind::Request, self.requests.len(), cap)
+            ProposalRejection::if_full(ObjectKind::Request, self.requests.len(), cap)
         }
     }
 

@@ -12,7 +12,7 @@ use crate::{
     consumer,
     limit::Rule,
     name::Name,
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
     secret, suspension,
     time::{Tick, Wall},
@@ -184,9 +184,9 @@ pub(crate) fn apply(
     now: Tick,
     validated_against: u64,
     changes: &[Change],
-) -> Result<Effect, Refusal> {
-    Refusal::if_beyond(Field::Changes, changes.len(), CHANGES_PER_APPLY_MAX)?;
-    Refusal::if_beyond(Field::ApplyBytes, bytes_of(changes), APPLY_BYTES_MAX)?;
+) -> Result<Effect, ProposalRejection> {
+    ProposalRejection::if_beyond(Field::Changes, changes.len(), CHANGES_PER_APPLY_MAX)?;
+    ProposalRejection::if_beyond(Field::ApplyBytes, bytes_of(changes), APPLY_BYTES_MAX)?;
     apply_all(registry, now, validated_against, changes)
 }
 
@@ -196,10 +196,10 @@ pub(crate) fn apply_all<'a>(
     now: Tick,
     validated_against: u64,
     changes: impl IntoIterator<Item = &'a Change>,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     let actual = registry.resources_revision;
     if validated_against != actual {
-        return Err(Refusal::Conflict { object: ObjectKind::Resources, expected: validated_against, actual });
+        return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected: validated_against, actual });
     }
     let mut done = Vec::new();
     for change in changes {
@@ -223,7 +223,7 @@ impl Registry {
     ///
     /// # Errors
     /// What the change would be refused for.
-    pub fn preview(&self, changes: &[Change], now: Tick) -> Result<Self, Refusal> {
+    pub fn preview(&self, changes: &[Change], now: Tick) -> Result<Self, ProposalRejection> {
         let mut after = self.clone();
         after.revision = after.revision.saturating_add(1);
         apply_all(&mut after, now, self.resources_revision, changes)?;
@@ -232,13 +232,13 @@ impl Registry {
 }
 
 /// Refuses too many documents of a kind. They are counted only when there are so many that it could be.
-fn check_counts(registry: &Registry) -> Result<(), Refusal> {
+fn check_counts(registry: &Registry) -> Result<(), ProposalRejection> {
     if registry.documents.len() <= DOCUMENTS_PER_KIND_MAX {
         return Ok(());
     }
     Kind::ALL.into_iter().try_for_each(|kind| {
         let others = registry.documents_of(kind).count().saturating_sub(1);
-        Refusal::if_full(ObjectKind::Document(kind), others, DOCUMENTS_PER_KIND_MAX)
+        ProposalRejection::if_full(ObjectKind::Document(kind), others, DOCUMENTS_PER_KIND_MAX)
     })
 }
 
@@ -259,10 +259,10 @@ fn subject(done: &[(&Change, Option<u64>)]) -> String {
 
 impl Change {
     /// Makes the edit. `false` if there is nothing to change.
-    fn make(&self, registry: &mut Registry, now: Tick) -> Result<bool, Refusal> {
+    fn make(&self, registry: &mut Registry, now: Tick) -> Result<bool, ProposalRejection> {
         match self {
             Self::PutDocument { kind: Kind::Limit | Kind::Suspension, name, .. } => {
-                Err(Refusal::LimitWithoutRule { name: name.clone() })
+                Err(ProposalRejection::LimitWithoutRule { name: name.clone() })
             }
             Self::PutDocument { kind, name, bytes } => put(registry, *kind, name, bytes),
             Self::DeleteDocument { kind, name } => delete(registry, *kind, name).map(|()| true),
@@ -317,10 +317,10 @@ impl fmt::Display for Change {
     }
 }
 
-fn put(registry: &mut Registry, kind: Kind, name: &Name, bytes: &Arc<[u8]>) -> Result<bool, Refusal> {
-    Refusal::if_beyond(Field::DocumentBytes, bytes.len(), kind.bytes_max())?;
+fn put(registry: &mut Registry, kind: Kind, name: &Name, bytes: &Arc<[u8]>) -> Result<bool, ProposalRejection> {
+    ProposalRejection::if_beyond(Field::DocumentBytes, bytes.len(), kind.bytes_max())?;
     if registry.feature_level < kind.feature_level() {
-        return Err(Refusal::NeedsFeatureLevel { needed: kind.feature_level() });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: kind.feature_level() });
     }
     match registry.document(kind, name) {
         Some(document) if document.bytes == *bytes => return Ok(false),
@@ -334,8 +334,8 @@ fn put(registry: &mut Registry, kind: Kind, name: &Name, bytes: &Arc<[u8]>) -> R
     Ok(true)
 }
 
-fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), Refusal> {
-    let missing = || Refusal::not_found(ObjectKind::Document(kind), name);
+fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), ProposalRejection> {
+    let missing = || ProposalRejection::not_found(ObjectKind::Document(kind), name);
     registry.documents.remove(&(kind, name.clone())).ok_or_else(missing)?;
     match kind {
         Kind::Limit => drop(registry.limits.remove(name)),
@@ -364,12 +364,12 @@ pub(crate) fn put_counter(
     name: &Name,
     bytes: &Arc<[u8]>,
     rule: &Rule,
-) -> Result<bool, Refusal> {
+) -> Result<bool, ProposalRejection> {
     rule.check()?;
     // Buckets are named by the limit alone.
     let other = if kind == Kind::Limit { Kind::Suspension } else { Kind::Limit };
     if registry.document(other, name).is_some() {
-        return Err(Refusal::already_exists(ObjectKind::Document(other), name));
+        return Err(ProposalRejection::already_exists(ObjectKind::Document(other), name));
     }
     let is_new_text = put(registry, kind, name, bytes)?;
     let spent_until = registry.limits.get(name).map_or(Wall(0), |limit| limit.spent_until);

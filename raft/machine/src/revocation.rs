@@ -7,7 +7,7 @@
 use crate::{
     apply::Effect,
     cap::{CLOCK_SKEW_MAX_MS, REVOCATIONS_MAX, REVOCATIONS_RESERVED, REVOKED_TEXT_BYTES_MAX, TOKEN_LIFE_MAX_MS},
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
     text::Hex,
     time::Wall,
@@ -85,14 +85,14 @@ pub(crate) fn revoke(
     what: &Revoked,
     issued_before: Option<Wall>,
     ends: Option<Wall>,
-) -> Result<Effect, Refusal> {
-    Refusal::if_beyond(Field::RevokedTextBytes, what.longest_text(), REVOKED_TEXT_BYTES_MAX)?;
+) -> Result<Effect, ProposalRejection> {
+    ProposalRejection::if_beyond(Field::RevokedTextBytes, what.longest_text(), REVOKED_TEXT_BYTES_MAX)?;
     let latest = now.plus_ms(TOKEN_LIFE_MAX_MS);
     let (issued_before, kept_until) = match what {
         Revoked::Issuer { .. } | Revoked::Subject { .. } => {
             let issued_before = issued_before.unwrap_or(now);
             if issued_before > latest {
-                return Err(Refusal::OutOfBounds { what: Field::IssuedBefore, max: latest.0 });
+                return Err(ProposalRejection::OutOfBounds { what: Field::IssuedBefore, max: latest.0 });
             }
             (issued_before, issued_before.plus_ms(TOKEN_LIFE_MAX_MS))
         }
@@ -110,7 +110,7 @@ pub(crate) fn revoke(
         // A flood of revocations of single tokens must not keep an operator from revoking all tokens of an issuer.
         let is_broad = matches!(what, Revoked::Issuer { .. });
         let cap = if is_broad { REVOCATIONS_MAX } else { REVOCATIONS_MAX - REVOCATIONS_RESERVED };
-        Refusal::if_full(ObjectKind::Revocation, registry.revocations.len(), cap)?;
+        ProposalRejection::if_full(ObjectKind::Revocation, registry.revocations.len(), cap)?;
     }
     let revocation = Revocation {
         issued_before: before.map_or(issued_before, |before| before.issued_before.max(issued_before)),

@@ -7,7 +7,7 @@ use crate::{
     cap::{SEALED_BYTES_MAX, SECRETS_MAX},
     command::Precondition,
     name::Name,
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
     time::Wall,
 };
@@ -46,15 +46,15 @@ pub(crate) fn set(
     key: SealingKeyId,
     sealed: &Arc<[u8]>,
     precondition: Precondition,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     if registry.feature_level < SECRETS_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: SECRETS_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: SECRETS_LEVEL });
     }
-    Refusal::if_beyond(Field::SecretBytes, sealed.len(), SEALED_BYTES_MAX)?;
+    ProposalRejection::if_beyond(Field::SecretBytes, sealed.len(), SEALED_BYTES_MAX)?;
     let before = registry.secrets.get(name).map(|secret| secret.revision);
     precondition.check(ObjectKind::Secret, before.unwrap_or(0))?;
     if before.is_none() {
-        Refusal::if_full(ObjectKind::Secret, registry.secrets.len(), SECRETS_MAX)?;
+        ProposalRejection::if_full(ObjectKind::Secret, registry.secrets.len(), SECRETS_MAX)?;
     }
     let secret = StoredSecret { key, sealed: Arc::clone(sealed), set_at: now, revision: registry.revision };
     registry.secrets.insert(name.clone(), Arc::new(secret));
@@ -68,13 +68,13 @@ pub(crate) fn delete(
     name: &Name,
     validated_against: u64,
     precondition: Precondition,
-) -> Result<Effect, Refusal> {
-    let secret = registry.secrets.get(name).ok_or_else(|| Refusal::not_found(ObjectKind::Secret, name))?;
+) -> Result<Effect, ProposalRejection> {
+    let secret = registry.secrets.get(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Secret, name))?;
     let before = secret.revision;
     precondition.check(ObjectKind::Secret, before)?;
     let actual = registry.resources_revision;
     if validated_against != actual {
-        return Err(Refusal::Conflict { object: ObjectKind::Resources, expected: validated_against, actual });
+        return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected: validated_against, actual });
     }
     registry.secrets.remove(name);
     registry.resources_revision = registry.revision;

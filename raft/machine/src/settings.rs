@@ -4,7 +4,7 @@ use crate::{
     apply::Effect,
     cap::AUDIT_ENTRIES_MAX,
     command::Precondition,
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
 };
 use serde::{Deserialize, Serialize};
@@ -28,19 +28,23 @@ impl Default for Settings {
 
 impl Settings {
     /// Refuses values that a cluster cannot run with.
-    pub(crate) fn check(&self) -> Result<(), Refusal> {
+    pub(crate) fn check(&self) -> Result<(), ProposalRejection> {
         if !matches!(self.voters, 1 | 3 | 5 | 7) {
-            return Err(Refusal::OutOfBounds { what: Field::Voters, max: 7 });
+            return Err(ProposalRejection::OutOfBounds { what: Field::Voters, max: 7 });
         }
         if self.audit_entries_max > AUDIT_ENTRIES_MAX {
-            return Err(Refusal::OutOfBounds { what: Field::AuditEntries, max: AUDIT_ENTRIES_MAX });
+            return Err(ProposalRejection::OutOfBounds { what: Field::AuditEntries, max: AUDIT_ENTRIES_MAX });
         }
         Ok(())
     }
 }
 
 /// Changes the settings, as a whole.
-pub(crate) fn put(registry: &mut Registry, settings: &Settings, precondition: Precondition) -> Result<Effect, Refusal> {
+pub(crate) fn put(
+    registry: &mut Registry,
+    settings: &Settings,
+    precondition: Precondition,
+) -> Result<Effect, ProposalRejection> {
     settings.check()?;
     let from = registry.settings_revision;
     precondition.check(ObjectKind::Settings, from)?;

@@ -7,7 +7,7 @@ use crate::{
     apply::Effect,
     command::Precondition,
     name::Name,
-    outcome::{ObjectKind, Refusal},
+    outcome::{ObjectKind, ProposalRejection},
     registry::Registry,
     resource::Kind,
 };
@@ -32,12 +32,12 @@ pub(crate) fn return_split(
     route: &Name,
     revision: u64,
     evidence: &SplitEvidence,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     if registry.feature_level < SPLIT_RETURNS_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: SPLIT_RETURNS_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: SPLIT_RETURNS_LEVEL });
     }
     let object = ObjectKind::Document(Kind::Route);
-    let document = registry.document(Kind::Route, route).ok_or_else(|| Refusal::not_found(object, route))?;
+    let document = registry.document(Kind::Route, route).ok_or_else(|| ProposalRejection::not_found(object, route))?;
     Precondition::Revision(revision).check(object, document.revision)?;
     if registry.split_returns.insert(route.clone(), revision).is_some() {
         return Ok(Effect::Unchanged);

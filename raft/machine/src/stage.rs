@@ -6,7 +6,7 @@
 
 use crate::{
     cap::{APPLY_BYTES_MAX, CHANGES_PER_APPLY_MAX, STAGED_KEPT_MS, STAGED_PARTS_MAX},
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     resource::{Change, bytes_of},
     state::State,
     time::Wall,
@@ -31,15 +31,15 @@ pub struct StagedPart {
 
 impl State {
     /// Takes in a part. The first begins a stage, each other one must follow the one before.
-    pub(crate) fn stage(&mut self, stage: u128, number: u32, changes: &[Change]) -> Result<(), Refusal> {
-        Refusal::if_beyond(Field::Changes, changes.len(), CHANGES_PER_APPLY_MAX)?;
-        Refusal::if_beyond(Field::ApplyBytes, bytes_of(changes), APPLY_BYTES_MAX)?;
+    pub(crate) fn stage(&mut self, stage: u128, number: u32, changes: &[Change]) -> Result<(), ProposalRejection> {
+        ProposalRejection::if_beyond(Field::Changes, changes.len(), CHANGES_PER_APPLY_MAX)?;
+        ProposalRejection::if_beyond(Field::ApplyBytes, bytes_of(changes), APPLY_BYTES_MAX)?;
         if number == 0 {
             self.staged = StagedParts::new();
         } else {
             check(&self.staged, stage, number)?;
         }
-        Refusal::if_beyond(Field::ApplyBytes, self.staged.len() + 1, STAGED_PARTS_MAX)?;
+        ProposalRejection::if_beyond(Field::ApplyBytes, self.staged.len() + 1, STAGED_PARTS_MAX)?;
         self.staged.insert(number, Arc::new(StagedPart { stage, at: self.at.wall, changes: changes.to_vec() }));
         Ok(())
     }
@@ -53,7 +53,7 @@ impl State {
 }
 
 /// Refuses unless these are the parts of this stage, and so many.
-pub(crate) fn check(staged: &StagedParts, stage: u128, parts: u32) -> Result<(), Refusal> {
+pub(crate) fn check(staged: &StagedParts, stage: u128, parts: u32) -> Result<(), ProposalRejection> {
     let actual = match staged.get_max() {
         Some((last, part)) if part.stage == stage => last.saturating_add(1),
         _ => 0,
@@ -62,6 +62,6 @@ pub(crate) fn check(staged: &StagedParts, stage: u128, parts: u32) -> Result<(),
     if actual == parts {
         Ok(())
     } else {
-        Err(Refusal::Conflict { object: ObjectKind::Resources, expected, actual: found })
+        Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected, actual: found })
     }
 }

@@ -1,7 +1,7 @@
 //! The whole replicated state: the registry, and what only `apply` needs.
 
 use crate::{
-    allowance::{Answer, BucketId, Buckets, Recall, Served},
+    allowance::{AcquireReply, BucketId, Buckets, Recall, Served},
     audit::AuditEntry,
     command::{Entry, Proposal},
     history::ResourceHistory,
@@ -43,7 +43,7 @@ pub struct Effects {
     /// Of each proposal, in their order.
     pub applied: Vec<Applied>,
     /// To each acquire, in their order.
-    pub answers: Vec<Answer>,
+    pub answers: Vec<AcquireReply>,
     /// Standing shares that are wanted back: for the leader to pass on.
     pub recalls: Vec<Recall>,
 }

@@ -5,7 +5,7 @@
 //! suspends the caller. So no refusal has a log entry of its own, and neither has the suspension.
 
 use crate::{
-    allowance::{Acquire, Answer, DeniedBucket},
+    allowance::{Acquire, AcquireReply, DeniedBucket},
     apply::Effect,
     audit::AuditEntry,
     bucket::Bucket,
@@ -15,7 +15,7 @@ use crate::{
     limit::Rule,
     member::NodeId,
     name::Name,
-    outcome::{Field, ObjectKind, Refusal},
+    outcome::{Field, ObjectKind, ProposalRejection},
     registry::Registry,
     resource::{self, Kind},
     state::State,
@@ -170,9 +170,9 @@ pub(crate) fn put_rule(
     bytes: &Arc<[u8]>,
     rule: &Rule,
     lasts_ms: u64,
-) -> Result<bool, Refusal> {
+) -> Result<bool, ProposalRejection> {
     if !(1..=SUSPENSION_MS_MAX).contains(&lasts_ms) {
-        return Err(Refusal::OutOfBounds { what: Field::SuspensionMs, max: SUSPENSION_MS_MAX });
+        return Err(ProposalRejection::OutOfBounds { what: Field::SuspensionMs, max: SUSPENSION_MS_MAX });
     }
     let is_new = resource::put_counter(registry, now, Kind::Suspension, name, bytes, rule)?;
     let before = registry.suspension_rules.insert(name.clone(), SuspensionRule { lasts_ms });
@@ -190,9 +190,9 @@ pub(crate) fn forget_rule(registry: &mut Registry, name: &Name) {
 }
 
 /// Lifts a suspension before its end.
-pub(crate) fn lift(registry: &mut Registry, id: u64) -> Result<Effect, Refusal> {
+pub(crate) fn lift(registry: &mut Registry, id: u64) -> Result<Effect, ProposalRejection> {
     let found = registry.suspensions.iter().find(|(_, one)| one.id == id).map(|(who, _)| who.clone());
-    let who = found.ok_or_else(|| Refusal::not_found(ObjectKind::Suspension, &id))?;
+    let who = found.ok_or_else(|| ProposalRejection::not_found(ObjectKind::Suspension, &id))?;
     registry.end_suspension(&who);
     Ok(Effect::changed(format_args!("{} {who}", who.kind()), Some(id)))
 }
@@ -211,7 +211,7 @@ pub(crate) fn forget_ended(registry: &mut Registry, now: Wall, most: usize) {
 impl State {
     /// Suspends the callers of whom a node has seen a refusal that their bucket had no token for. Called when the requests of an
     /// entry have been served: `answers` are those to `acquires`, in their order.
-    pub(crate) fn suspend(&mut self, acquires: &[Acquire], answers: &[Answer]) {
+    pub(crate) fn suspend(&mut self, acquires: &[Acquire], answers: &[AcquireReply]) {
         if self.registry.suspension_rules.is_empty() {
             return;
         }

@@ -6,7 +6,7 @@ use crate::{
     apply::Effect,
     cap::{JOIN_TOKEN_KEPT_MS, JOIN_TOKENS_MAX},
     member::NodeId,
-    outcome::{ObjectKind, Refusal},
+    outcome::{ObjectKind, ProposalRejection},
     registry::Registry,
     text::Hex,
     time::Wall,
@@ -45,9 +45,9 @@ pub(crate) fn create_pool(
     now: Wall,
     spec: &TokenSpec,
     nodes_max: u32,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     if registry.feature_level < POOLS_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: POOLS_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: POOLS_LEVEL });
     }
     create(registry, now, &TokenSpec { learner: true, ..spec.clone() }, Some(nodes_max))
 }
@@ -58,27 +58,27 @@ pub(crate) fn create(
     now: Wall,
     spec: &TokenSpec,
     pool_max: Option<u32>,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     let key = spec.public_key;
     if registry.join_tokens.contains_key(&key) {
-        return Err(Refusal::already_exists(ObjectKind::JoinToken, &token_id(&key)));
+        return Err(ProposalRejection::already_exists(ObjectKind::JoinToken, &token_id(&key)));
     }
     if registry.join_tokens.len() >= JOIN_TOKENS_MAX {
         make_room(registry, now);
     }
-    Refusal::if_full(ObjectKind::JoinToken, registry.join_tokens.len(), JOIN_TOKENS_MAX)?;
+    ProposalRejection::if_full(ObjectKind::JoinToken, registry.join_tokens.len(), JOIN_TOKENS_MAX)?;
     registry.join_tokens.insert(key, StoredJoinToken { spec: spec.clone(), used_by: None, pool_max });
     Ok(Effect::changed(token_id(&key), None))
 }
 
 /// Takes a token back: no node joins with it any more. Those that have stay.
-pub(crate) fn revoke(registry: &mut Registry, key: &[u8; 32]) -> Result<Effect, Refusal> {
+pub(crate) fn revoke(registry: &mut Registry, key: &[u8; 32]) -> Result<Effect, ProposalRejection> {
     if registry.feature_level < POOLS_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: POOLS_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: POOLS_LEVEL });
     }
     match registry.join_tokens.remove(key) {
         Some(_) => Ok(Effect::changed(token_id(key), None)),
-        None => Err(Refusal::not_found(ObjectKind::JoinToken, &token_id(key))),
+        None => Err(ProposalRejection::not_found(ObjectKind::JoinToken, &token_id(key))),
     }
 }
 
@@ -88,18 +88,18 @@ pub(crate) fn consume(
     now: Wall,
     key: &[u8; 32],
     id: NodeId,
-) -> Result<StoredJoinToken, Refusal> {
-    let token = registry.join_tokens.get(key).cloned().ok_or(Refusal::TokenUnknown)?;
+) -> Result<StoredJoinToken, ProposalRejection> {
+    let token = registry.join_tokens.get(key).cloned().ok_or(ProposalRejection::TokenUnknown)?;
     if let Some(by) = token.used_by {
-        return Err(Refusal::TokenUsed { by });
+        return Err(ProposalRejection::TokenUsed { by });
     }
     if now >= token.spec.not_after {
-        return Err(Refusal::TokenExpired);
+        return Err(ProposalRejection::TokenExpired);
     }
     if let Some(nodes_max) = token.pool_max {
         let present = registry.members.values().filter(|member| member.pool == Some(*key) && !member.is_leaving());
         if present.count() >= usize::try_from(nodes_max).unwrap_or(usize::MAX) {
-            return Err(Refusal::PoolFull { nodes_max });
+            return Err(ProposalRejection::PoolFull { nodes_max });
         }
     } else {
         registry.join_tokens.insert(*key, StoredJoinToken { used_by: Some(id), ..token.clone() });

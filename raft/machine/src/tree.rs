@@ -11,7 +11,7 @@ mod difference;
 mod iter;
 mod removal;
 
-pub(crate) use builder::Builder;
+pub(crate) use builder::TreeBuilder;
 pub(crate) use difference::{Difference, differences};
 pub use iter::Iter;
 
@@ -32,12 +32,12 @@ pub trait Keyed: Clone {
 
 /// Records by their keys, each key once.
 pub struct Tree<T: Keyed> {
-    root: Node<T>,
+    root: TreeNode<T>,
     len: usize,
 }
 
 /// A part of the tree. All leaves are equally deep.
-enum Node<T: Keyed> {
+enum TreeNode<T: Keyed> {
     Leaf(Arc<[T]>),
     Branch(Arc<[Child<T>]>),
 }
@@ -45,7 +45,7 @@ enum Node<T: Keyed> {
 /// A part of the tree in its branch. No record in it is less than `least`, and none before it is as large.
 struct Child<T: Keyed> {
     least: T::Key,
-    node: Node<T>,
+    node: TreeNode<T>,
 }
 
 /// What came of putting a record into a node.
@@ -81,11 +81,11 @@ impl<T: Keyed> Tree<T> {
         let mut node = &self.root;
         loop {
             match node {
-                Node::Leaf(records) => {
+                TreeNode::Leaf(records) => {
                     let place = records.binary_search_by(|record| record.key().cmp(key)).ok()?;
                     return records.get(place);
                 }
-                Node::Branch(children) => node = &children.get(place_of(children, key))?.node,
+                TreeNode::Branch(children) => node = &children.get(place_of(children, key))?.node,
             }
         }
     }
@@ -102,9 +102,9 @@ impl<T: Keyed> Tree<T> {
             Put::Replaced(before) => return Some(before),
             Put::Added => {}
             Put::Split(right) => {
-                let left = std::mem::replace(&mut self.root, Node::Leaf(Arc::default()));
+                let left = std::mem::replace(&mut self.root, TreeNode::Leaf(Arc::default()));
                 if let Some(least) = left.least() {
-                    self.root = Node::Branch(Arc::new([Child { least, node: left }, right]));
+                    self.root = TreeNode::Branch(Arc::new([Child { least, node: left }, right]));
                 }
             }
         }
@@ -136,7 +136,7 @@ impl<T: Keyed> Tree<T> {
 
     /// Branches above all others with one child are of no use.
     fn lower_root(&mut self) {
-        while let Node::Branch(children) = &self.root
+        while let TreeNode::Branch(children) = &self.root
             && let [only] = &**children
         {
             self.root = only.node.clone();
@@ -144,7 +144,7 @@ impl<T: Keyed> Tree<T> {
     }
 }
 
-impl<T: Keyed> Node<T> {
+impl<T: Keyed> TreeNode<T> {
     fn is(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Leaf(one), Self::Leaf(other)) => Arc::ptr_eq(one, other),
@@ -282,7 +282,7 @@ impl<T: Keyed> Clone for Tree<T> {
     }
 }
 
-impl<T: Keyed> Clone for Node<T> {
+impl<T: Keyed> Clone for TreeNode<T> {
     fn clone(&self) -> Self {
         match self {
             Self::Leaf(records) => Self::Leaf(Arc::clone(records)),
@@ -299,13 +299,13 @@ impl<T: Keyed> Clone for Child<T> {
 
 impl<T: Keyed> Default for Tree<T> {
     fn default() -> Self {
-        Self { root: Node::Leaf(Arc::default()), len: 0 }
+        Self { root: TreeNode::Leaf(Arc::default()), len: 0 }
     }
 }
 
 impl<T: Keyed> FromIterator<T> for Tree<T> {
     fn from_iter<I: IntoIterator<Item = T>>(records: I) -> Self {
-        let mut builder = Builder::default();
+        let mut builder = TreeBuilder::default();
         for record in records {
             builder.push(record);
         }

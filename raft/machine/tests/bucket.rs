@@ -5,7 +5,7 @@
 use imbl::OrdMap;
 use machine::{
     At, Name, Tick, Wall,
-    allowance::{Acquire, Answer, BucketId, Buckets, Part, Want},
+    allowance::{Acquire, AcquireReply, BucketId, Buckets, Part, Want},
     bucket::{Limit, Spent, Terms},
     cap,
     limit::{Quota, Rate, Rule, Window},
@@ -51,7 +51,7 @@ fn report(acquire: Acquire, limit: &str, allowance: u64, spent: u64, close: bool
     acquire
 }
 
-fn granted(answer: &Answer) -> u64 {
+fn granted(answer: &AcquireReply) -> u64 {
     answer.grants.iter().map(|grant| grant.amount).sum()
 }
 

@@ -5,7 +5,7 @@
 use imbl::OrdMap;
 use machine::{
     At, Name, Tick, Wall,
-    allowance::{Acquire, Answer, BucketId, Buckets, Part, Want},
+    allowance::{Acquire, AcquireReply, BucketId, Buckets, Part, Want},
     bucket::{Bucket, Limit, Spent, Terms},
     cap,
     limit::{Quota, Rate, Rule, Window},
@@ -42,7 +42,7 @@ fn ask(node: u64, request: u64, wants: Vec<Want>) -> Acquire {
     Acquire { node, incarnation: node, request, reports: Vec::new(), wants }
 }
 
-fn tokens(answers: &[Answer]) -> u64 {
+fn tokens(answers: &[AcquireReply]) -> u64 {
     answers.iter().flat_map(|answer| &answer.grants).map(|grant| grant.amount).sum()
 }
 
@@ -73,7 +73,7 @@ fn requests_of_an_entry() {
     let answers = buckets.acquire(&limits(), at(0), TERMS, &acquires);
     assert_eq!(answers.len(), count, "each is answered");
     assert_eq!(tokens(&answers), cap::ACQUIRES_PER_ENTRY_MAX as u64);
-    assert_eq!(answers[count - 1], Answer::default());
+    assert_eq!(answers[count - 1], AcquireReply::default());
     // It was not looked at: sent again, it is served.
     assert_eq!(tokens(&buckets.acquire(&limits(), at(1), TERMS, &acquires[count - 1..])), 1);
 }
@@ -84,8 +84,8 @@ fn limits_of_a_want() {
     let parts = |count| (0..count).map(|subject| Part { bucket: id("rate", subject), cost: 1 }).collect();
     let with = |count| Want { parts: parts(count), waiting: 1, ahead: 0 };
     let answers = buckets.acquire(&limits(), at(0), TERMS, &[ask(1, 1, vec![with(cap::PARTS_PER_WANT_MAX + 1)])]);
-    assert_eq!(answers[0], Answer::default());
-    assert_eq!(buckets.acquire(&limits(), at(0), TERMS, &[ask(1, 2, vec![with(0)])])[0], Answer::default());
+    assert_eq!(answers[0], AcquireReply::default());
+    assert_eq!(buckets.acquire(&limits(), at(0), TERMS, &[ask(1, 2, vec![with(0)])])[0], AcquireReply::default());
     let answers = buckets.acquire(&limits(), at(0), TERMS, &[ask(1, 3, vec![with(cap::PARTS_PER_WANT_MAX)])]);
     assert_eq!(answers[0].grants.len(), cap::PARTS_PER_WANT_MAX);
 }

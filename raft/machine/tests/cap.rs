@@ -5,14 +5,14 @@
 
 use crate::property::first::{START, first};
 use machine::{
-    Actor, Command, Entry, Name, Outcome, Proposal, Refusal, RequestId, State,
+    Actor, Command, Entry, Name, Outcome, Proposal, ProposalRejection, RequestId, State,
     bucket::Terms,
     cap,
     command::Precondition,
     consumer::ConsumerSpec,
     invariant,
     key::{ImportedKey, KeyId, SecretHash},
-    member::{MemberSpec, Standing},
+    member::{MemberSpec, MemberStanding},
     operator::Role,
     outcome::{Field, ObjectKind},
     request::Remembered,
@@ -47,7 +47,7 @@ impl Cluster {
         self.state.apply(self.index, at, &Proposal { request, actor, command }).outcome
     }
 
-    fn ask(&mut self, command: Command) -> Result<(), Refusal> {
+    fn ask(&mut self, command: Command) -> Result<(), ProposalRejection> {
         match self.propose(Actor::Operator(name("root")), command) {
             Outcome::Refused(refusal) => Err(refusal),
             Outcome::Done { .. } | Outcome::Admitted { .. } => Ok(()),
@@ -59,7 +59,7 @@ impl Cluster {
         assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
     }
 
-    fn apply(&mut self, changes: Vec<Change>) -> Result<(), Refusal> {
+    fn apply(&mut self, changes: Vec<Change>) -> Result<(), ProposalRejection> {
         let validated_against = self.state.registry.resources_revision;
         self.ask(Command::ApplyResources { validated_against, changes })
     }
@@ -79,12 +79,12 @@ fn hash(number: usize) -> [u8; 32] {
     hash
 }
 
-fn full<T>(object: ObjectKind, cap: usize) -> Result<T, Refusal> {
-    Err(Refusal::CapReached { object, cap: cap as u64 })
+fn full<T>(object: ObjectKind, cap: usize) -> Result<T, ProposalRejection> {
+    Err(ProposalRejection::CapReached { object, cap: cap as u64 })
 }
 
-fn too_much<T>(what: Field, max: usize) -> Result<T, Refusal> {
-    Err(Refusal::OutOfBounds { what, max: max as u64 })
+fn too_much<T>(what: Field, max: usize) -> Result<T, ProposalRejection> {
+    Err(ProposalRejection::OutOfBounds { what, max: max as u64 })
 }
 
 fn route(number: usize) -> Change {
@@ -122,7 +122,8 @@ fn staged_changes_are_applied_in_one_revision() {
     let mut cluster = Cluster::new();
     let stage = |stage, part, changes| Command::StageChanges { stage, part, changes };
     let apply = |validated_against, stage, parts| Command::ApplyStaged { validated_against, stage, parts };
-    let conflict = |expected, actual| Err(Refusal::Conflict { object: ObjectKind::Resources, expected, actual });
+    let conflict =
+        |expected, actual| Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected, actual });
     let before = cluster.state.registry.clone();
     let against = before.resources_revision;
 
@@ -151,7 +152,7 @@ fn staged_changes_are_applied_in_one_revision() {
     assert_eq!(cluster.ask(stage(3, 0, vec![route(7)])), Ok(()));
     let gone = Change::DeleteDocument { kind: Kind::Route, name: name("r9") };
     assert_eq!(cluster.ask(stage(3, 1, vec![gone])), Ok(()));
-    assert!(matches!(cluster.ask(apply(against, 3, 2)), Err(Refusal::NotFound { .. })));
+    assert!(matches!(cluster.ask(apply(against, 3, 2)), Err(ProposalRejection::NotFound { .. })));
     assert_eq!(cluster.state.registry, before);
 
     // A stage does not overwrite what others changed meanwhile, and a stage that is not applied in time is forgotten.
@@ -231,7 +232,7 @@ fn members() {
     }
     assert_eq!(admit(&mut cluster, 1000), full(ObjectKind::Member, cap::MEMBERS_MAX));
     // One that is leaving still counts, until it is forgotten.
-    assert_eq!(cluster.ask(Command::SetStanding { id: 50, standing: Standing::Leaving }), Ok(()));
+    assert_eq!(cluster.ask(Command::SetStanding { id: 50, standing: MemberStanding::Leaving }), Ok(()));
     assert_eq!(admit(&mut cluster, 1001), full(ObjectKind::Member, cap::MEMBERS_MAX));
     assert_eq!(cluster.ask(Command::ForgetMember { id: 50 }), Ok(()));
     assert_eq!(admit(&mut cluster, 1002), Ok(()));

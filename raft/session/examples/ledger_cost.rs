@@ -7,12 +7,12 @@
 
 use machine::{
     Name,
-    allowance::{Acquire, Answer, BucketId, Grant},
+    allowance::{Acquire, AcquireReply, BucketId, Grant},
 };
-use session::ledger::{Ledger, Pace, Slot, Verdict, admit};
+use session::ledger::{Ledger, RefreshSettings, Slot, TokenResult, admit};
 use std::{hint::black_box, sync::Arc, time::Instant};
 
-const PACE: Pace = Pace {
+const PACE: RefreshSettings = RefreshSettings {
     cycle_us: 5_000,
     renew_us: 1_000_000,
     election_us: 500_000,
@@ -39,7 +39,7 @@ fn cost_of_admit(limits: usize) {
     ledger.accept(asked.request, &grant(&asked, 0, 1 << 40, u64::MAX / 2), 0);
     let start = Instant::now();
     for now_us in 0..TIMES {
-        assert!(matches!(admit(black_box(&parts), u64::from(now_us)), Verdict::Admitted { .. }));
+        assert!(matches!(admit(black_box(&parts), u64::from(now_us)), TokenResult::Admitted { .. }));
     }
     println!("an admit under {limits} limits: {:?}", start.elapsed() / TIMES);
 }
@@ -56,7 +56,7 @@ fn cost_of_cycles(slots: usize, active: usize) {
         for _ in 0..count {
             now_us += PACE.cycle_us;
             for part in parts.iter().take(active) {
-                if admit(part, now_us) == Verdict::Dry {
+                if admit(part, now_us) == TokenResult::Dry {
                     dry += 1;
                     ledger.wait(part);
                     ledger.done_waiting(part);
@@ -86,7 +86,7 @@ fn cost_of_cycles(slots: usize, active: usize) {
 }
 
 /// All that is wanted, or so much.
-fn grant(asked: &Acquire, first: u64, amount: u64, ttl_us: u64) -> Answer {
+fn grant(asked: &Acquire, first: u64, amount: u64, ttl_us: u64) -> AcquireReply {
     let parts = asked.wants.iter().flat_map(|want| want.parts.iter().map(move |part| (part, want)));
     let grants = parts.zip(first..).map(|((part, want), allowance)| Grant {
         bucket: part.bucket.clone(),
@@ -95,7 +95,7 @@ fn grant(asked: &Acquire, first: u64, amount: u64, ttl_us: u64) -> Answer {
         ttl_us,
         left: 0,
     });
-    Answer { grants: grants.collect(), ..Answer::default() }
+    AcquireReply { grants: grants.collect(), ..AcquireReply::default() }
 }
 
 fn id(number: usize) -> BucketId {

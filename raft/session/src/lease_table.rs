@@ -15,14 +15,14 @@ pub struct LeaseTable {
     ttl_us: u64,
     /// How long a fence waits for it, by the leader's clock.
     wait_us: u64,
-    members: BTreeMap<NodeId, Member>,
+    members: BTreeMap<NodeId, MemberLease>,
     /// When a lease was last recorded for a process of a node. A node that has restarted must not keep alive what the
     /// process before it held.
     processes: BTreeMap<(NodeId, Incarnation), u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Member {
+struct MemberLease {
     /// When a grant was last recorded; `None` for one that was never granted any.
     granted_us: Option<u64>,
     /// The log index that all workers of the node enforce.
@@ -35,11 +35,11 @@ struct Member {
 #[derive(Clone, Debug)]
 pub struct PendingFence {
     index: u64,
-    waits: Vec<Wait>,
+    waits: Vec<FenceWait>,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Wait {
+struct FenceWait {
     node: NodeId,
     /// When its lease from before the write is surely over, by the leader's clock.
     over_us: u64,
@@ -64,7 +64,7 @@ impl LeaseTable {
 
     /// The same with another wait: for simulations that show why the margin is needed.
     pub fn with_wait(ttl_us: u64, wait_us: u64, now_us: u64, members: impl IntoIterator<Item = NodeId>) -> Self {
-        let granted = Member { granted_us: Some(now_us), enforced: 0, assumed_us: Some(now_us) };
+        let granted = MemberLease { granted_us: Some(now_us), enforced: 0, assumed_us: Some(now_us) };
         let members = members.into_iter().map(|id| (id, granted)).collect();
         Self { ttl_us, wait_us, members, processes: BTreeMap::new() }
     }
@@ -142,7 +142,7 @@ impl LeaseTable {
     /// What counts is the table as it stands now: a later grant carries a `read_index` that includes the write, and must
     /// not extend the wait, or a node that renews but is stuck in applying would hold every fence.
     pub fn fence(&self, index: u64, members: impl IntoIterator<Item = NodeId>) -> PendingFence {
-        let wait = |node| Wait { node, over_us: self.over_us(node).unwrap_or(0), state: None };
+        let wait = |node| FenceWait { node, over_us: self.over_us(node).unwrap_or(0), state: None };
         PendingFence { index, waits: members.into_iter().map(wait).collect() }
     }
 }

@@ -29,18 +29,18 @@ mod share;
 mod slot;
 
 pub use reservation::{Reservation, Reservations, reserve};
-pub use slot::{Held, HeldShare, Slot, Taken, Verdict, admit, admit_arrived};
+pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, admit_arrived};
 
 use crate::lease::Lease;
 use account::{Account, least_costs};
 use machine::{
     Name,
-    allowance::{Acquire, Answer, BucketId, Part, Recall, ShareGrant, Want},
+    allowance::{Acquire, AcquireReply, BucketId, Part, Recall, ShareGrant, Want},
     bucket::{AllowanceId, Incarnation, Limit, Spent},
     cap::{REPORTS_PER_ACQUIRE_MAX, WANTS_PER_ACQUIRE_MAX},
     member::NodeId,
 };
-use share::Share;
+use share::LocalShare;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
@@ -65,7 +65,7 @@ const EARLY_RECALLS_MAX: usize = 1_024;
 
 /// How the refresher behaves. Times are in microseconds.
 #[derive(Clone, Copy, Debug)]
-pub struct Pace {
+pub struct RefreshSettings {
     /// The least time between two requests, but for a bucket that nothing is known of: what arrives within it travels
     /// together.
     pub cycle_us: u64,
@@ -88,16 +88,16 @@ pub struct Pace {
 pub struct Ledger {
     node: NodeId,
     incarnation: Incarnation,
-    pace: Pace,
+    pace: RefreshSettings,
     numbers: BTreeMap<BucketId, u64>,
     accounts: BTreeMap<u64, Account>,
     next_number: u64,
     /// Which account is to be looked at when: each once.
     due: BTreeSet<(u64, u64)>,
     /// Combinations under which requests wait, as numbers of accounts with what a request costs there.
-    waiting: BTreeMap<Vec<(u64, u64)>, Waiting>,
+    waiting: BTreeMap<Vec<(u64, u64)>, WaitingDemand>,
     requests: u64,
-    under_way: Option<UnderWay>,
+    under_way: Option<PendingAcquire>,
     /// Requests that were not answered in time: what an answer grants after all goes back at once.
     given_up: Vec<u64>,
     last_sent_us: Option<u64>,
@@ -113,7 +113,7 @@ pub struct Ledger {
 }
 
 #[derive(Clone, Copy, Debug, Default)]
-struct Waiting {
+struct WaitingDemand {
     requests: u64,
     /// The request that asked for it last; 0 if none has. Who was not asked for the longest comes first.
     asked: u64,
@@ -123,7 +123,7 @@ struct Waiting {
 
 /// A request that is not answered yet.
 #[derive(Debug)]
-struct UnderWay {
+struct PendingAcquire {
     acquire: Acquire,
     /// When it was first sent.
     sent_us: u64,
@@ -133,7 +133,7 @@ struct UnderWay {
 
 /// What is about to be sent.
 #[derive(Default)]
-struct Draft {
+struct AcquireBuilder {
     reports: Vec<(BucketId, Spent)>,
     wants: Vec<Want>,
     asked: Vec<u64>,
@@ -149,7 +149,7 @@ fn bytes_of(bucket: &BucketId) -> usize {
 impl Ledger {
     /// An empty ledger: a process that starts holds nothing. `incarnation` is random.
     #[must_use]
-    pub fn new(node: NodeId, incarnation: Incarnation, pace: Pace) -> Self {
+    pub fn new(node: NodeId, incarnation: Incarnation, pace: RefreshSettings) -> Self {
         Self {
             node,
             incarnation,
@@ -284,7 +284,7 @@ impl Ledger {
             return;
         }
         for account in self.accounts.values_mut() {
-            let is_over = |share: &Share| share.tenancy < number;
+            let is_over = |share: &LocalShare| share.tenancy < number;
             if account.slot.share.load().as_ref().is_some_and(|share| is_over(share)) {
                 account.drop_share(now_us);
             }
@@ -374,14 +374,14 @@ impl Ledger {
         if self.next_us().is_none_or(|next_us| next_us > now_us) {
             return None;
         }
-        let mut draft = Draft::default();
+        let mut draft = AcquireBuilder::default();
         self.ask_for_waiting(now_us, &mut draft);
         self.look_at_due(now_us, &mut draft);
         self.send(draft, now_us)
     }
 
     /// Asks for what requests wait for, and says what was spent of the same buckets.
-    fn ask_for_waiting(&mut self, now_us: u64, draft: &mut Draft) {
+    fn ask_for_waiting(&mut self, now_us: u64, draft: &mut AcquireBuilder) {
         for (number, cost) in self.waiting.keys().flatten() {
             if let Some(account) = self.accounts.get_mut(number) {
                 account.close_if_too_small(*cost, now_us);
@@ -465,7 +465,7 @@ impl Ledger {
         (!parts.is_empty()).then_some(Want { parts, waiting, ahead: 0 })
     }
 
-    fn look_at_due(&mut self, now_us: u64, draft: &mut Draft) {
+    fn look_at_due(&mut self, now_us: u64, draft: &mut AcquireBuilder) {
         let due: Vec<u64> =
             self.due.range(..=(now_us, u64::MAX)).map(|(_, number)| *number).take(REPORTS_PER_ACQUIRE_MAX).collect();
         for number in due {
@@ -475,7 +475,7 @@ impl Ledger {
 
     /// Looks at an account: adds to the draft what is to be said and asked, as far as there is room, and says when to
     /// look again. One that is over is forgotten.
-    fn look(&mut self, number: u64, now_us: u64, is_waited_for: bool, reports_max: usize, draft: &mut Draft) {
+    fn look(&mut self, number: u64, now_us: u64, is_waited_for: bool, reports_max: usize, draft: &mut AcquireBuilder) {
         let Some(account) = self.accounts.get_mut(&number) else { return };
         account.look(now_us, self.pace);
         if account.is_over(now_us, self.pace) {
@@ -523,7 +523,7 @@ impl Ledger {
         }
     }
 
-    fn send(&mut self, mut draft: Draft, now_us: u64) -> Option<Acquire> {
+    fn send(&mut self, mut draft: AcquireBuilder, now_us: u64) -> Option<Acquire> {
         if draft.reports.is_empty() && draft.wants.is_empty() {
             return None;
         }
@@ -539,7 +539,7 @@ impl Ledger {
             reports: draft.reports,
             wants: draft.wants,
         };
-        self.under_way = Some(UnderWay { acquire: acquire.clone(), sent_us: now_us, asked: draft.asked });
+        self.under_way = Some(PendingAcquire { acquire: acquire.clone(), sent_us: now_us, asked: draft.asked });
         self.last_sent_us = Some(now_us);
         Some(acquire)
     }
@@ -569,7 +569,7 @@ impl Ledger {
     ///
     /// What a request that was given up is granted after all goes back unspent: of a quota it would be lost for the
     /// rest of the window.
-    pub fn accept(&mut self, request: u64, answer: &Answer, now_us: u64) -> bool {
+    pub fn accept(&mut self, request: u64, answer: &AcquireReply, now_us: u64) -> bool {
         let Some(under_way) = self.under_way.take_if(|under_way| under_way.acquire.request == request) else {
             if let Some(place) = self.given_up.iter().position(|given_up| *given_up == request) {
                 self.given_up.remove(place);
@@ -636,13 +636,13 @@ impl Ledger {
         // There is none, for the node asks only then; if there were, it would be lost here, and never spent twice.
         account.close_share(now_us);
         account.slot.left.store(grant.left, Ordering::Relaxed);
-        account.hold_share(Share::new(grant, sent_us, now_us), now_us);
+        account.hold_share(LocalShare::new(grant, sent_us, now_us), now_us);
         if is_outdated {
             account.close_share(now_us);
         }
     }
 
-    fn give_back(&mut self, answer: &Answer, now_us: u64) {
+    fn give_back(&mut self, answer: &AcquireReply, now_us: u64) {
         let allowances = answer.grants.iter().map(|grant| (&grant.bucket, grant.allowance, 0));
         let unspent = |grant: &ShareGrant| grant.burst.saturating_sub(grant.level);
         let shares = answer.shares.iter().map(|grant| (&grant.bucket, grant.share, unspent(grant)));
@@ -673,7 +673,7 @@ impl Ledger {
     pub fn close_all(&mut self, now_us: u64) -> Option<Acquire> {
         self.give_up();
         self.waiting.clear();
-        let mut draft = Draft::default();
+        let mut draft = AcquireBuilder::default();
         for account in self.accounts.values_mut() {
             account.may_hold = false;
             account.close(|_| true);

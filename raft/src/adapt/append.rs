@@ -46,7 +46,7 @@ const BYTES_PER_SECOND_MIN: u32 = 128 * 1024;
 
 /// Why a stream has ended early.
 #[derive(Debug)]
-pub(super) enum End {
+pub(super) enum StreamFailure {
     /// The call has failed.
     Failed(Status),
     /// Nothing was heard for too long, although something is unanswered.
@@ -61,12 +61,12 @@ pub(super) enum End {
 
 /// Notices requests that carry nothing although there is something to carry.
 #[derive(Default)]
-struct Hollowness {
+struct EmptyAppendDetector {
     before: Option<LogId>,
     repeats: u32,
 }
 
-impl Hollowness {
+impl EmptyAppendDetector {
     /// Whether the requests are hollow, `request` included.
     fn see(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         if !request.entries.is_empty() || request.leader_commit <= request.prev_log_id {
@@ -80,24 +80,24 @@ impl Hollowness {
 }
 
 /// What both directions of the stream know.
-struct Shared<S> {
+struct AppendState<S> {
     /// `None` once the requests have ended, or once the stream of answers is dropped.
     requests: Mutex<Option<S>>,
     /// The requests that are not answered, in their order.
-    unanswered: Mutex<VecDeque<Unanswered>>,
+    unanswered: Mutex<VecDeque<SentAppend>>,
     /// Why no more requests are sent, if it is not that there are none.
-    stopped: Mutex<Option<End>>,
+    stopped: Mutex<Option<StreamFailure>>,
 }
 
 /// A request that was sent.
-struct Unanswered {
+struct SentAppend {
     asked_at: Instant,
     bytes: u32,
 }
 
 /// The stream, seen from the answers. Its end is the end of the requests as well.
 pub(super) struct Appends<S> {
-    shared: Arc<Shared<S>>,
+    shared: Arc<AppendState<S>>,
     stall: Duration,
     peer: NodeId,
     followers: Followers,
@@ -123,9 +123,9 @@ where
         followers: Followers,
     ) -> (Self, impl Stream<Item = Message> + Send + 'static) {
         let requests = Mutex::new(Some(requests));
-        let shared = Arc::new(Shared { requests, unanswered: Mutex::default(), stopped: Mutex::new(None) });
+        let shared = Arc::new(AppendState { requests, unanswered: Mutex::default(), stopped: Mutex::new(None) });
         let appends = Self { shared: Arc::clone(&shared), stall, peer, followers };
-        let mut hollowness = Hollowness::default();
+        let mut hollowness = EmptyAppendDetector::default();
         let messages = stream::poll_fn(move |context| {
             let mut requests = lock(&shared.requests);
             let Some(open) = requests.as_mut() else { return Poll::Ready(None) };
@@ -136,14 +136,14 @@ where
                 return Poll::Ready(None);
             };
             let message = if hollowness.see(&request) {
-                Err(End::Hollow)
+                Err(StreamFailure::Hollow)
             } else {
-                codec::encode(&AppendForm::from(&request)).map_err(End::Garbled)
+                codec::encode(&AppendForm::from(&request)).map_err(StreamFailure::Garbled)
             };
             Poll::Ready(match message {
                 Ok(body) => {
                     let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
-                    lock(&shared.unanswered).push_back(Unanswered { asked_at, bytes });
+                    lock(&shared.unanswered).push_back(SentAppend { asked_at, bytes });
                     Some(Message { body })
                 }
                 Err(end) => {
@@ -160,7 +160,7 @@ where
     pub(super) fn results<'a, A, E>(
         self,
         answers: A,
-        error: impl Fn(End) -> E + Send + 'a,
+        error: impl Fn(StreamFailure) -> E + Send + 'a,
     ) -> impl Stream<Item = Result<StreamAppendResult<TypeConfig>, E>> + Send + 'a
     where
         A: Stream<Item = Result<Message, Status>> + Send + Unpin + 'a,
@@ -175,7 +175,7 @@ where
         })
     }
 
-    async fn next<A>(&self, answers: &mut A) -> Option<Result<StreamAppendResult<TypeConfig>, End>>
+    async fn next<A>(&self, answers: &mut A) -> Option<Result<StreamAppendResult<TypeConfig>, StreamFailure>>
     where
         A: Stream<Item = Result<Message, Status>> + Unpin,
     {
@@ -186,7 +186,7 @@ where
                     let asked_at = lock(&self.shared.unanswered).pop_front().map(|request| request.asked_at);
                     let form: AppendedForm = match codec::decode(&answer.body) {
                         Ok(form) => form,
-                        Err(error) => return Some(Err(End::Garbled(error))),
+                        Err(error) => return Some(Err(StreamFailure::Garbled(error))),
                     };
                     if let (Some(asked_at), false) = (asked_at, matches!(form, AppendedForm::HigherVote(_))) {
                         self.followers.followed(self.peer, asked_at);
@@ -194,14 +194,14 @@ where
                     Some(Ok(form.into()))
                 }
                 Ok(None) => self.end().map(Err),
-                Ok(Some(Err(status))) => Some(Err(End::Failed(status))),
+                Ok(Some(Err(status))) => Some(Err(StreamFailure::Failed(status))),
                 // Nothing to answer, or perhaps something that was only just sent.
                 Err(_) if self.unanswered() == 0 => continue,
                 Err(_) if silence <= self.receiving() => {
                     silence += self.stall;
                     continue;
                 }
-                Err(_) => Some(Err(End::Silent)),
+                Err(_) => Some(Err(StreamFailure::Silent)),
             };
         }
     }
@@ -217,11 +217,11 @@ where
     }
 
     /// What is wrong with a stream that the peer has ended in order.
-    fn end(&self) -> Option<End> {
+    fn end(&self) -> Option<StreamFailure> {
         let stopped = lock(&self.shared.stopped).take();
         stopped.or_else(|| match self.unanswered() {
             0 => None,
-            count => Some(End::Unanswered(count)),
+            count => Some(StreamFailure::Unanswered(count)),
         })
     }
 }

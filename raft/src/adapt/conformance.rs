@@ -1,7 +1,7 @@
 //! openraft's own conformance suite over our log and state machine, on real files.
 
 use crate::{
-    adapt::{log::Log, machine::Machine},
+    adapt::{log::RaftLog, machine::Machine},
     digest::Marks,
     start::Folders,
     state_store::StateStore,
@@ -16,13 +16,13 @@ use tempfile::TempDir;
 
 struct OnDisk;
 
-impl StoreBuilder<TypeConfig, Log, Machine, TempDir> for OnDisk {
-    async fn build(&self) -> Result<(TempDir, Log, Machine), StorageError<TypeConfig>> {
+impl StoreBuilder<TypeConfig, RaftLog, Machine, TempDir> for OnDisk {
+    async fn build(&self) -> Result<(TempDir, RaftLog, Machine), StorageError<TypeConfig>> {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path();
         let folders =
             Folders { log: path.join("log"), checkpoint: path.join("checkpoint"), snapshots: path.join("snapshots") };
-        let log = Log::new(storage::Log::open(&folders.log, storage::LogSettings::default()).unwrap());
+        let log = RaftLog::new(storage::Log::open(&folders.log, storage::LogSettings::default()).unwrap());
         let (state_store, applied) = StateStore::open(&folders, &crate::Environment::System).unwrap();
         Ok((dir, log, Machine::new(&applied, Arc::new(state_store), Arc::new(Marks::new(0)))))
     }

@@ -1,7 +1,7 @@
 //! What the rest of the crate asks of openraft, in this cluster's words: who leads, propose, confirm, change members.
 
 use crate::{
-    adapt::{followers::Followers, log::Log, machine::Machine, network::Network},
+    adapt::{followers::Followers, log::RaftLog, machine::Machine, network::Network},
     codec::form::LogIdForm,
     start::StartError,
     status::RaftRole,
@@ -120,7 +120,7 @@ pub(crate) enum WriteError {
 }
 
 /// What became of an entry.
-pub(crate) type Wrote = Result<EntryResult, WriteError>;
+pub(crate) type WriteOutcome = Result<EntryResult, WriteError>;
 
 /// Why a change of members did not happen, for the log.
 #[derive(Clone, Debug, thiserror::Error)]
@@ -146,7 +146,7 @@ impl Engine {
         timing: &Timing,
         maintenance: &Maintenance,
         network: Network,
-        log: Log,
+        log: RaftLog,
         machine: Machine,
     ) -> Result<Self, StartError> {
         let config = config(timing, maintenance)?;
@@ -190,7 +190,11 @@ impl Engine {
     }
 
     /// Appends an entry, if this term still lasts. Returns once openraft has it in order; the outcome comes later.
-    pub(crate) async fn write(&self, leader_term: LeaderTerm, entry: machine::Entry) -> BoxFuture<'static, Wrote> {
+    pub(crate) async fn write(
+        &self,
+        leader_term: LeaderTerm,
+        entry: machine::Entry,
+    ) -> BoxFuture<'static, WriteOutcome> {
         let (responder, answer) = ProgressResponder::complete_only();
         let leader = LeaderId { term: leader_term.term, node_id: leader_term.node };
         let request = self.raft.write(EntryBatch(Arc::new(entry))).with_leader(leader.to_committed());

@@ -53,20 +53,20 @@ const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 
 /// The log, and every reader of it: clones are the same log.
 #[derive(Clone)]
-pub(crate) struct Log {
+pub(crate) struct RaftLog {
     store: storage::Log,
-    recent: Arc<Mutex<Recent>>,
+    recent: Arc<Mutex<RecentEntries>>,
     appended_bytes: Arc<AtomicU64>,
     blocking: Blocking,
     /// Whom to tell that something is queued, if the store has no thread of its own.
-    work: Option<Arc<Work>>,
+    work: Option<Arc<WriteSignal>>,
 }
 
 /// There is something to write; and when this is dropped, nothing more will come.
 #[derive(Default)]
-struct Work(Arc<Notify>);
+struct WriteSignal(Arc<Notify>);
 
-impl Drop for Work {
+impl Drop for WriteSignal {
     fn drop(&mut self) {
         self.0.notify_one();
     }
@@ -74,12 +74,12 @@ impl Drop for Work {
 
 /// The newest entries, decoded; consecutive, ending with the last of the log.
 #[derive(Default)]
-struct Recent {
+struct RecentEntries {
     entries: VecDeque<(LogEntry, usize)>,
     bytes: usize,
 }
 
-impl Recent {
+impl RecentEntries {
     fn first(&self) -> Option<u64> {
         self.entries.front().map(|(entry, _)| entry.log_id.index())
     }
@@ -130,7 +130,7 @@ impl Recent {
     }
 }
 
-impl Log {
+impl RaftLog {
     pub(crate) fn new(store: storage::Log) -> Self {
         let blocking = Blocking::Threads;
         Self { store, recent: Arc::default(), appended_bytes: Arc::default(), blocking, work: None }
@@ -142,7 +142,7 @@ impl Log {
         mut stepper: Stepper,
         pause: DiskPause,
     ) -> (Self, impl Future<Output = ()>) {
-        let work = Arc::new(Work::default());
+        let work = Arc::new(WriteSignal::default());
         let (news, held) = (Arc::clone(&work.0), Arc::downgrade(&work));
         let step = async move {
             while held.strong_count() > 0 {
@@ -195,7 +195,7 @@ impl Log {
         self.store.vote().is_some()
     }
 
-    fn recent(&self) -> MutexGuard<'_, Recent> {
+    fn recent(&self) -> MutexGuard<'_, RecentEntries> {
         self.recent.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
@@ -288,7 +288,7 @@ fn completion() -> (impl FnOnce(Result<(), storage::Error>) + Send + 'static, im
     (complete, wait)
 }
 
-impl RaftLogReader<TypeConfig> for Log {
+impl RaftLogReader<TypeConfig> for RaftLog {
     async fn try_get_log_entries<RB: RangeBounds<u64> + Clone + Debug + OptionalSend>(
         &mut self,
         range: RB,
@@ -322,7 +322,7 @@ impl RaftLogReader<TypeConfig> for Log {
     }
 }
 
-impl RaftLogStorage<TypeConfig> for Log {
+impl RaftLogStorage<TypeConfig> for RaftLog {
     type LogReader = Self;
 
     async fn get_log_state(&mut self) -> io::Result<LogState<TypeConfig>> {

@@ -2,10 +2,10 @@
 //! the state after each batch. The disk is the state store's.
 
 use crate::{
-    applied::Applied,
+    applied::AppliedState,
     codec::form::{LogIdForm, MembershipForm, StoredMembershipForm},
     digest::Marks,
-    state_store::{Held, Offered, StateStore},
+    state_store::{CurrentSnapshot, IncomingSnapshot, StateStore},
     types::{EntryResult, Payload, SnapshotMeta, StoredMembership, TypeConfig},
 };
 use allowances::mutation::{self, Mutation};
@@ -27,7 +27,7 @@ pub(crate) struct Machine {
     last: Option<LogIdForm>,
     membership: StoredMembershipForm,
     news: u64,
-    applied: watch::Sender<Arc<Applied>>,
+    applied: watch::Sender<Arc<AppliedState>>,
     views: watch::Sender<Arc<View>>,
     state_store: Arc<StateStore>,
     marks: Arc<Marks>,
@@ -37,7 +37,7 @@ pub(crate) struct Machine {
 }
 
 impl Machine {
-    pub(crate) fn new(applied: &Applied, state_store: Arc<StateStore>, marks: Arc<Marks>) -> Self {
+    pub(crate) fn new(applied: &AppliedState, state_store: Arc<StateStore>, marks: Arc<Marks>) -> Self {
         Self {
             state: applied.state.clone(),
             last: applied.last,
@@ -53,7 +53,7 @@ impl Machine {
     }
 
     /// The state after each batch, and what readers get of it; some are skipped when they come fast.
-    pub(crate) fn watch(&self) -> (watch::Receiver<Arc<Applied>>, watch::Receiver<Arc<View>>) {
+    pub(crate) fn watch(&self) -> (watch::Receiver<Arc<AppliedState>>, watch::Receiver<Arc<View>>) {
         (self.applied.subscribe(), self.views.subscribe())
     }
 
@@ -95,8 +95,8 @@ impl Machine {
     }
 
     fn hand_out(&self) {
-        let applied = Applied::new(self.state.clone(), self.last, self.membership.clone());
-        let applied = Applied { news: self.news, ..applied };
+        let applied = AppliedState::new(self.state.clone(), self.last, self.membership.clone());
+        let applied = AppliedState { news: self.news, ..applied };
         let view = Arc::clone(&applied.view);
         self.applied.send_replace(Arc::new(applied));
         self.views.send_replace(view);
@@ -104,8 +104,8 @@ impl Machine {
 }
 
 impl RaftStateMachine<TypeConfig> for Machine {
-    type SnapshotData = Offered;
-    type SnapshotBuilder = Builder;
+    type SnapshotData = IncomingSnapshot;
+    type SnapshotBuilder = SnapshotBuilder;
 
     async fn applied_state(&mut self) -> io::Result<(Option<crate::types::LogId>, StoredMembership)> {
         Ok((self.last.map(Into::into), self.membership.clone().try_into()?))
@@ -147,12 +147,12 @@ impl RaftStateMachine<TypeConfig> for Machine {
         }
     }
 
-    async fn get_snapshot_builder(&mut self) -> Builder {
+    async fn get_snapshot_builder(&mut self) -> SnapshotBuilder {
         let applied = Arc::clone(&self.applied.borrow());
-        Builder { applied, state_store: Arc::clone(&self.state_store) }
+        SnapshotBuilder { applied, state_store: Arc::clone(&self.state_store) }
     }
 
-    async fn install_snapshot(&mut self, meta: &SnapshotMeta, offered: Offered) -> io::Result<()> {
+    async fn install_snapshot(&mut self, meta: &SnapshotMeta, offered: IncomingSnapshot) -> io::Result<()> {
         let last = meta.last_log_id.as_ref().map(LogIdForm::from);
         let state_store = Arc::clone(&self.state_store);
         let applied = state_store.blocking().run(move || state_store.install(offered, last)).await??;
@@ -167,27 +167,29 @@ impl RaftStateMachine<TypeConfig> for Machine {
 
     async fn get_current_snapshot(
         &mut self,
-    ) -> io::Result<Option<openraft::type_config::alias::SnapshotOf<TypeConfig, Offered>>> {
+    ) -> io::Result<Option<openraft::type_config::alias::SnapshotOf<TypeConfig, IncomingSnapshot>>> {
         self.state_store.newest().map(offer).transpose()
     }
 }
 
 /// Writes a snapshot of the state as it was when it was asked for.
-pub(crate) struct Builder {
-    applied: Arc<Applied>,
+pub(crate) struct SnapshotBuilder {
+    applied: Arc<AppliedState>,
     state_store: Arc<StateStore>,
 }
 
-impl RaftSnapshotBuilder<TypeConfig> for Builder {
-    type SnapshotData = Offered;
+impl RaftSnapshotBuilder<TypeConfig> for SnapshotBuilder {
+    type SnapshotData = IncomingSnapshot;
 
-    async fn build_snapshot(&mut self) -> io::Result<openraft::type_config::alias::SnapshotOf<TypeConfig, Offered>> {
+    async fn build_snapshot(
+        &mut self,
+    ) -> io::Result<openraft::type_config::alias::SnapshotOf<TypeConfig, IncomingSnapshot>> {
         let (applied, state_store) = (Arc::clone(&self.applied), Arc::clone(&self.state_store));
         let held = state_store.blocking().run(move || state_store.deliver(&applied)).await??;
         offer(held)
     }
 }
 
-fn offer(held: Held) -> io::Result<openraft::type_config::alias::SnapshotOf<TypeConfig, Offered>> {
-    Ok(Snapshot { meta: held.place.clone().try_into()?, snapshot: Offered::Held(held) })
+fn offer(held: CurrentSnapshot) -> io::Result<openraft::type_config::alias::SnapshotOf<TypeConfig, IncomingSnapshot>> {
+    Ok(Snapshot { meta: held.place.clone().try_into()?, snapshot: IncomingSnapshot::Held(held) })
 }

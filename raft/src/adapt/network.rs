@@ -2,18 +2,18 @@
 //! given up if entries are on the way and the peer is silent for an election's time: so a hung peer is dialed again.
 
 use super::{
-    append::{Appends, End},
+    append::{Appends, StreamFailure},
     followers::Followers,
 };
 use crate::{
-    applied::Applied,
+    applied::AppliedState,
     codec::{
         self, CodecError,
         form::{SnapshotHeadForm, TransferForm, TransferredForm, VoteForm, VoteReplyForm, VoteRequestForm},
     },
     electorate::Electorate,
     peers::{Link, Peers},
-    state_store::{Held, Offered, StateStore},
+    state_store::{CurrentSnapshot, IncomingSnapshot, StateStore},
     types::{LeaderId, Peer, TypeConfig, Vote},
 };
 use bytes::Bytes;
@@ -63,7 +63,7 @@ pub(crate) struct Network {
     pub(crate) node: NodeId,
     pub(crate) peers: Arc<Peers>,
     pub(crate) state_store: Arc<StateStore>,
-    pub(crate) applied: watch::Receiver<Arc<Applied>>,
+    pub(crate) applied: watch::Receiver<Arc<AppliedState>>,
     /// Whose answers may end this node's lead.
     pub(crate) electorate: Arc<Electorate>,
     /// Who does as this node asks.
@@ -73,10 +73,10 @@ pub(crate) struct Network {
 }
 
 impl RaftNetworkFactory<TypeConfig> for Network {
-    type Network = Client;
+    type Network = PeerClient;
 
-    async fn new_client(&mut self, target: NodeId, _: &Peer) -> Client {
-        Client {
+    async fn new_client(&mut self, target: NodeId, _: &Peer) -> PeerClient {
+        PeerClient {
             node: self.node,
             target,
             peers: Arc::clone(&self.peers),
@@ -90,21 +90,21 @@ impl RaftNetworkFactory<TypeConfig> for Network {
 }
 
 /// The client to one peer.
-pub(crate) struct Client {
+pub(crate) struct PeerClient {
     node: NodeId,
     target: NodeId,
     peers: Arc<Peers>,
     state_store: Arc<StateStore>,
-    applied: watch::Receiver<Arc<Applied>>,
+    applied: watch::Receiver<Arc<AppliedState>>,
     electorate: Arc<Electorate>,
     followers: Followers,
     stall: Duration,
 }
 
-type Failure = RPCError<TypeConfig>;
+type RpcFailure = RPCError<TypeConfig>;
 
-impl Client {
-    async fn link(&self) -> Result<(RaftClient<Channel>, Link), Failure> {
+impl PeerClient {
+    async fn link(&self) -> Result<(RaftClient<Channel>, Link), RpcFailure> {
         let link = self.peers.link(self.target).await.map_err(|error| Unreachable::new(&error))?;
         let client = RaftClient::new(link.channel.clone())
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
@@ -112,7 +112,7 @@ impl Client {
         Ok((client, link))
     }
 
-    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> Failure {
+    fn timed_out(&self, action: RPCTypes, timeout: Duration) -> RpcFailure {
         RPCError::Timeout(Timeout { action, id: self.node, target: self.target, timeout })
     }
 
@@ -122,7 +122,7 @@ impl Client {
         action: RPCTypes,
         option: &RPCOption,
         call: impl FnOnce(RaftClient<Channel>) -> F,
-    ) -> Result<Bytes, Failure>
+    ) -> Result<Bytes, RpcFailure>
     where
         F: Future<Output = Result<tonic::Response<Message>, Status>>,
     {
@@ -142,7 +142,7 @@ impl Client {
         request: &VoteRequest<TypeConfig>,
         preliminary: bool,
         option: &RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
         let body = codec::encode(&VoteRequestForm::new(request, preliminary)).map_err(garbled)?;
         let answer = self.ask(RPCTypes::Vote, option, |mut client| async move { client.vote(Message { body }).await });
         let form: VoteReplyForm = codec::decode(&answer.await?).map_err(garbled)?;
@@ -151,14 +151,14 @@ impl Client {
     }
 
     /// Refuses an answer that would end this node's lead and may not.
-    fn check_answer(&self, vote: VoteForm) -> Result<(), Failure> {
+    fn check_answer(&self, vote: VoteForm) -> Result<(), RpcFailure> {
         self.electorate.check_answer(self.target, vote).map_err(|why| {
             tracing::warn!(why, "the answer of a peer is not believed");
             Unreachable::from_string(why).into()
         })
     }
 
-    async fn send_snapshot(&self, vote: Vote, held: &Held) -> Result<Vote, Failure> {
+    async fn send_snapshot(&self, vote: Vote, held: &CurrentSnapshot) -> Result<Vote, RpcFailure> {
         self.verify(held).await?;
         let head = SnapshotHeadForm { vote: (&vote).into(), place: held.place.clone(), bytes: held.stored.bytes };
         let head = codec::encode(&head).map_err(garbled)?;
@@ -193,7 +193,7 @@ impl Client {
 
     /// Reads the whole file before a byte is sent, so that damage on this disk does not stop a new node. A damaged file
     /// is replaced, and the next attempt sends the new one.
-    async fn verify(&self, held: &Held) -> Result<(), Failure> {
+    async fn verify(&self, held: &CurrentSnapshot) -> Result<(), RpcFailure> {
         let (state_store, held, applied) =
             (Arc::clone(&self.state_store), held.clone(), Arc::clone(&self.applied.borrow()));
         let verified = self.state_store.blocking().run(move || state_store.renew_if_damaged(&held, &applied)).await;
@@ -210,7 +210,7 @@ impl Client {
 fn pieces(
     head: Bytes,
     state_store: Arc<StateStore>,
-    held: Held,
+    held: CurrentSnapshot,
     moved: Arc<AtomicU64>,
 ) -> impl Stream<Item = SnapshotPiece> + Send + 'static {
     let (send, receive) = mpsc::channel(PIECES_AHEAD);
@@ -227,7 +227,7 @@ fn pieces(
 async fn send_pieces(
     mut head: Bytes,
     state_store: &Arc<StateStore>,
-    held: Held,
+    held: CurrentSnapshot,
     moved: Arc<AtomicU64>,
     send: &mpsc::Sender<SnapshotPiece>,
 ) -> io::Result<()> {
@@ -257,7 +257,7 @@ async fn send_pieces(
 }
 
 /// What a failed call means for openraft. It waits a little longer before the next call to an unreachable peer.
-fn failure(peers: &Peers, link: &Link, status: &Status) -> Failure {
+fn failure(peers: &Peers, link: &Link, status: &Status) -> RpcFailure {
     peers.blame(link, status);
     if status.code() == Code::NotFound {
         peers.says_removed(link, status);
@@ -265,16 +265,16 @@ fn failure(peers: &Peers, link: &Link, status: &Status) -> Failure {
     RPCError::Unreachable(Unreachable::from_string(format!("{:?}: {}", status.code(), status.message())))
 }
 
-fn garbled(error: CodecError) -> Failure {
+fn garbled(error: CodecError) -> RpcFailure {
     RPCError::Network(NetworkError::new(&error))
 }
 
-impl NetStreamAppend<TypeConfig> for Client {
+impl NetStreamAppend<TypeConfig> for PeerClient {
     fn stream_append<'s, S>(
         &'s mut self,
         input: S,
         _: RPCOption,
-    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, Failure>>, Failure>>
+    ) -> BoxFuture<'s, Result<BoxStream<'s, Result<StreamAppendResult<TypeConfig>, RpcFailure>>, RpcFailure>>
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
@@ -298,17 +298,17 @@ impl NetStreamAppend<TypeConfig> for Client {
             };
             let this: &Self = self;
             let results = appends.results(answers, move |end| match end {
-                End::Failed(status) => failure(&this.peers, &link, &status),
-                End::Silent => {
+                StreamFailure::Failed(status) => failure(&this.peers, &link, &status),
+                StreamFailure::Silent => {
                     this.peers.complain(&link);
                     this.timed_out(RPCTypes::AppendEntries, this.stall)
                 }
-                End::Garbled(error) => garbled(error),
-                End::Unanswered(count) => {
+                StreamFailure::Garbled(error) => garbled(error),
+                StreamFailure::Unanswered(count) => {
                     let what = format!("the peer has ended the stream with {count} appends unanswered");
                     Unreachable::from_string(what).into()
                 }
-                End::Hollow => RPCError::Network(NetworkError::from_string(
+                StreamFailure::Hollow => RPCError::Network(NetworkError::from_string(
                     "the entries for this peer are no longer in the log; its progress is read again",
                 )),
             });
@@ -323,12 +323,12 @@ impl NetStreamAppend<TypeConfig> for Client {
     }
 }
 
-impl NetVote<TypeConfig> for Client {
+impl NetVote<TypeConfig> for PeerClient {
     async fn vote(
         &mut self,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
         self.request_vote(&request, false, &option).await
     }
 
@@ -336,22 +336,22 @@ impl NetVote<TypeConfig> for Client {
         &mut self,
         request: VoteRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<VoteResponse<TypeConfig>, Failure> {
+    ) -> Result<VoteResponse<TypeConfig>, RpcFailure> {
         self.request_vote(&request, true, &option).await
     }
 }
 
-impl NetSnapshot<TypeConfig> for Client {
-    type SnapshotData = Offered;
+impl NetSnapshot<TypeConfig> for PeerClient {
+    type SnapshotData = IncomingSnapshot;
 
     async fn full_snapshot(
         &mut self,
         vote: Vote,
-        snapshot: Snapshot<LeaderId, NodeId, Peer, Offered>,
+        snapshot: Snapshot<LeaderId, NodeId, Peer, IncomingSnapshot>,
         cancel: impl Future<Output = ReplicationClosed> + OptionalSend + 'static,
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
-        let Offered::Held(held) = snapshot.snapshot else {
+        let IncomingSnapshot::Held(held) = snapshot.snapshot else {
             let unreachable = Unreachable::from_string("the snapshot is still on its way in");
             return Err(StreamingError::Unreachable(unreachable));
         };
@@ -368,12 +368,12 @@ impl NetSnapshot<TypeConfig> for Client {
     }
 }
 
-impl NetTransferLeader<TypeConfig> for Client {
+impl NetTransferLeader<TypeConfig> for PeerClient {
     async fn transfer_leader(
         &mut self,
         request: TransferLeaderRequest<TypeConfig>,
         option: RPCOption,
-    ) -> Result<TransferLeaderResponse<TypeConfig>, Failure> {
+    ) -> Result<TransferLeaderResponse<TypeConfig>, RpcFailure> {
         let body = codec::encode(&TransferForm::from(&request)).map_err(garbled)?;
         let answer = self.ask(RPCTypes::TransferLeader, &option, |mut client| async move {
             client.transfer_leader(Message { body }).await
@@ -383,7 +383,7 @@ impl NetTransferLeader<TypeConfig> for Client {
     }
 }
 
-impl NetBackoff<TypeConfig> for Client {
+impl NetBackoff<TypeConfig> for PeerClient {
     fn backoff(&self) -> Option<Backoff> {
         let pauses = [50_u64, 100, 200, 400].map(Duration::from_millis).into_iter();
         Some(Backoff::new(pauses.chain(std::iter::repeat(Duration::from_millis(500)))))

@@ -10,9 +10,9 @@ use crate::{
         },
     },
     disk::Disk,
-    electorate::{Electorate, Proved},
+    electorate::{AuthenticatedNode, Electorate},
     environment::Blocking,
-    state_store::{Offered, StateStore},
+    state_store::{IncomingSnapshot, StateStore},
     types::{Raft, Vote},
 };
 use futures::{
@@ -67,7 +67,7 @@ fn message(form: &impl serde::Serialize) -> Result<Message, Status> {
 
 fn append_request(
     electorate: &Electorate,
-    caller: Proved,
+    caller: AuthenticatedNode,
     message: &Message,
 ) -> Result<AppendEntriesRequest<crate::types::TypeConfig>, Status> {
     let form: AppendForm = codec::decode(&message.body).map_err(garbled)?;
@@ -80,7 +80,7 @@ impl raft_server::Raft for RaftService {
     type AppendStream = BoxStream<'static, Result<Message, Status>>;
 
     async fn append(&self, request: Request<Streaming<Message>>) -> Result<Response<Self::AppendStream>, Status> {
-        let caller = Proved::of(&request)?;
+        let caller = AuthenticatedNode::of(&request)?;
         self.electorate.check_caller(caller)?;
         let refused = Arc::new(Mutex::new(None));
         let (noted, room, electorate) = (Arc::clone(&refused), Arc::clone(&self.disk), Arc::clone(&self.electorate));
@@ -104,7 +104,7 @@ impl raft_server::Raft for RaftService {
     }
 
     async fn vote(&self, request: Request<Message>) -> Result<Response<Message>, Status> {
-        let caller = Proved::of(&request)?;
+        let caller = AuthenticatedNode::of(&request)?;
         let form: VoteRequestForm = codec::decode(&request.into_inner().body).map_err(garbled)?;
         self.electorate.check_call(caller, form.vote)?;
         let preliminary = form.preliminary;
@@ -114,7 +114,7 @@ impl raft_server::Raft for RaftService {
     }
 
     async fn transfer_leader(&self, request: Request<Message>) -> Result<Response<Message>, Status> {
-        let caller = Proved::of(&request)?;
+        let caller = AuthenticatedNode::of(&request)?;
         let form: TransferForm = codec::decode(&request.into_inner().body).map_err(garbled)?;
         self.electorate.check_call(caller, form.from)?;
         let request: TransferLeaderRequest<_> = form.into();
@@ -123,7 +123,7 @@ impl raft_server::Raft for RaftService {
     }
 
     async fn snapshot(&self, request: Request<Streaming<SnapshotPiece>>) -> Result<Response<Message>, Status> {
-        let caller = Proved::of(&request)?;
+        let caller = AuthenticatedNode::of(&request)?;
         self.electorate.check_caller(caller)?;
         let mut pieces = request.into_inner();
         let first = pieces.message().await?.ok_or_else(|| Status::invalid_argument("an empty snapshot"))?;
@@ -152,8 +152,10 @@ impl raft_server::Raft for RaftService {
         tracing::info!(leader = head.vote.node, last, "a snapshot has arrived");
         let vote: Vote = head.vote.into();
         let meta = head.place.try_into().map_err(invalid)?;
-        let answer =
-            self.raft.install_full_snapshot(vote, Snapshot { meta, snapshot: Offered::Incoming(incoming) }).await;
+        let answer = self
+            .raft
+            .install_full_snapshot(vote, Snapshot { meta, snapshot: IncomingSnapshot::Incoming(incoming) })
+            .await;
         Ok(Response::new(message(&VoteForm::from(&answer.map_err(stopped)?.vote))?))
     }
 }

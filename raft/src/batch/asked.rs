@@ -1,10 +1,10 @@
 //! What nodes ask of the limits, until a log entry takes it. One request for each node: a newer one replaces one that
 //! still waits, because the node has given that one up.
 
-use super::Declined;
+use super::BatchError;
 use crate::types::lock;
 use machine::{
-    allowance::{Acquire, Answer},
+    allowance::{Acquire, AcquireReply},
     cap::ACQUIRES_PER_ENTRY_MAX,
     member::NodeId,
 };
@@ -16,24 +16,24 @@ use tokio::sync::{Notify, oneshot};
 pub(crate) const ACQUIRE_BYTES_MAX: usize = 15 * 1024 * 1024;
 
 /// A request that waits.
-pub(super) struct Asking {
+pub(super) struct QueuedAcquire {
     pub(super) acquire: Acquire,
     bytes: usize,
-    pub(super) answer: oneshot::Sender<Result<Answer, Declined>>,
+    pub(super) answer: oneshot::Sender<Result<AcquireReply, BatchError>>,
 }
 
 /// What nodes ask of the limits.
 #[derive(Default)]
-pub(super) struct Asked {
-    waiting: Mutex<BTreeMap<NodeId, Asking>>,
+pub(super) struct AcquireQueue {
+    waiting: Mutex<BTreeMap<NodeId, QueuedAcquire>>,
     arrived: Notify,
 }
 
-impl Asked {
+impl AcquireQueue {
     /// Puts a request in, for the next entry.
-    pub(super) fn put(&self, acquire: Acquire, bytes: usize) -> oneshot::Receiver<Result<Answer, Declined>> {
+    pub(super) fn put(&self, acquire: Acquire, bytes: usize) -> oneshot::Receiver<Result<AcquireReply, BatchError>> {
         let (answer, wait) = oneshot::channel();
-        lock(&self.waiting).insert(acquire.node, Asking { acquire, bytes, answer });
+        lock(&self.waiting).insert(acquire.node, QueuedAcquire { acquire, bytes, answer });
         self.arrived.notify_one();
         wait
     }
@@ -46,11 +46,11 @@ impl Asked {
     }
 
     /// Takes what waits, as far as an entry may carry it: the rest is for the next.
-    pub(super) fn take(&self) -> Vec<Asking> {
+    pub(super) fn take(&self) -> Vec<QueuedAcquire> {
         let mut waiting = lock(&self.waiting);
         waiting.retain(|_, asking| !asking.answer.is_closed());
         let mut bytes = 0_usize;
-        let mut fits = |asking: &Asking| {
+        let mut fits = |asking: &QueuedAcquire| {
             bytes = bytes.saturating_add(asking.bytes);
             bytes <= ACQUIRE_BYTES_MAX
         };
@@ -71,7 +71,7 @@ mod tests {
 
     #[test]
     fn a_newer_request_takes_the_place_of_one_that_waits() {
-        let asked = Asked::default();
+        let asked = AcquireQueue::default();
         assert!(asked.arrived().now_or_never().is_none());
         let mut old = asked.put(request(1, 7), 10);
         let _new = asked.put(request(1, 8), 10);
@@ -86,7 +86,7 @@ mod tests {
 
     #[test]
     fn an_entry_carries_so_many_bytes_and_the_rest_comes_next() {
-        let asked = Asked::default();
+        let asked = AcquireQueue::default();
         let _waits: Vec<_> = (1..=4).map(|node| asked.put(request(node, 1), ACQUIRE_BYTES_MAX / 2)).collect();
         let nodes = || asked.take().into_iter().map(|asking| asking.acquire.node).collect::<Vec<_>>();
         assert_eq!([nodes(), nodes(), nodes()], [vec![1, 2], vec![3, 4], vec![]]);

@@ -4,13 +4,13 @@
 use super::{decode, encode, form::*};
 use machine::{
     Actor, At, Command, Entry, Name, Outcome, Proposal, RequestId, Tick, Wall,
-    allowance::{Acquire, Answer, BucketId, DeniedBucket, Grant, Part, Recall, Refill, ShareGrant, Want},
+    allowance::{Acquire, AcquireReply, BucketId, DeniedBucket, Grant, Part, Recall, Refill, ShareGrant, Want},
     bucket::{Spent, Terms},
     command::{Initialize, Precondition},
     key::{KeyId, SecretHash},
-    member::{MemberSpec, Standing},
+    member::{MemberSpec, MemberStanding},
     operator::Role,
-    outcome::{ObjectKind, Refusal},
+    outcome::{ObjectKind, ProposalRejection},
     resource::{Change, Kind},
     settings::Settings,
 };
@@ -108,7 +108,7 @@ fn commands() -> Vec<(Actor, Command)> {
             Actor::Node(2),
             Command::AdmitMember { token: [8; 32], spec: spec(), public_key: vec![0x30, 3, 4], learner: true },
         ),
-        (root(), Command::SetStanding { id: 2, standing: Standing::Leaving }),
+        (root(), Command::SetStanding { id: 2, standing: MemberStanding::Leaving }),
         (Actor::Node(1), Command::ForgetMember { id: 2 }),
         (Actor::Node(1), Command::Nothing),
     ]
@@ -126,10 +126,14 @@ fn acquire() -> Acquire {
     Acquire { node: 2, incarnation: u64::MAX, request: 600, reports, wants }
 }
 
-fn granted() -> Answer {
+fn granted() -> AcquireReply {
     let bucket = BucketId { limit: name("plan"), subject: b"acme".as_slice().into() };
     let grant = Grant { bucket: bucket.clone(), allowance: 70_002, amount: 504, ttl_us: 2_000_000, left: 70_004 };
-    Answer { grants: vec![grant], denied: vec![DeniedBucket { bucket, due_us: 300_000 }], ..Answer::default() }
+    AcquireReply {
+        grants: vec![grant],
+        denied: vec![DeniedBucket { bucket, due_us: 300_000 }],
+        ..AcquireReply::default()
+    }
 }
 
 fn share() -> ShareGrant {
@@ -200,6 +204,6 @@ fn what_peers_say_stays_readable() {
     check("answer-1", &granted());
     check("shares-1", &vec![share()]);
     check("recalls-1", &vec![Recall { node: 2, bucket: share().bucket, share: 70_005 }]);
-    let refused = Outcome::Refused(Refusal::Conflict { object: ObjectKind::Key, expected: 3, actual: 4 });
+    let refused = Outcome::Refused(ProposalRejection::Conflict { object: ObjectKind::Key, expected: 3, actual: 4 });
     check("outcome-1", &[Outcome::Done { revision: 8 }, Outcome::Admitted { revision: 9, id: 3 }, refused]);
 }

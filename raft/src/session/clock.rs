@@ -4,12 +4,12 @@ use machine::{At, Tick};
 
 /// The cluster's time as a follower reckons it: what the leader said last, plus what has passed here since.
 #[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct HeardTime {
+pub(crate) struct FollowerClock {
     at: At,
     heard_us: u64,
 }
 
-impl HeardTime {
+impl FollowerClock {
     /// The leader has said this just now. Time never goes back, not even under another leader.
     pub(crate) fn hear(&mut self, at: At, now_us: u64) {
         *self = Self { at: at.max(self.now(now_us)), heard_us: now_us };
@@ -42,7 +42,7 @@ mod tests {
 
     #[test]
     fn a_follower_carries_on_what_it_heard() {
-        let mut time = HeardTime::default();
+        let mut time = FollowerClock::default();
         assert!(!time.is_heard());
         assert_eq!(time.now(9_000_000), At::default());
         time.hear(at(1_000, 50_000), 1_000_000);

@@ -4,8 +4,8 @@
 
 use crate::{
     adapt::engine::{LeaderTerm, RaftStatus},
-    applied::Applied,
-    session::table::{LastReport, MemberReport, Table},
+    applied::AppliedState,
+    session::table::{LastReport, MemberReport, MemberTable},
     status::FenceState,
     timing::Timing,
     types::lock,
@@ -55,15 +55,15 @@ pub(crate) struct LeaderState {
     /// The first entry of the leader's term: everything that was committed before is at or before it.
     pub(crate) began_at: u64,
     clock: Arc<dyn Clock>,
-    inner: Mutex<Inner>,
+    inner: Mutex<LeaderTables>,
     news: watch::Sender<()>,
     requests: AtomicU64,
     sessions: AtomicU64,
     recalls: broadcast::Sender<Arc<[Recall]>>,
 }
 
-struct Inner {
-    table: Table,
+struct LeaderTables {
+    table: MemberTable,
     book: LeaseTable,
     /// The session in which each member was granted authority last.
     granted_in: BTreeMap<NodeId, SessionId>,
@@ -79,7 +79,7 @@ impl LeaderState {
     /// Begins, on this state; `heard` is what the leader before said, carried on to now.
     fn begin(
         leader_term: LeaderTerm,
-        applied: &Applied,
+        applied: &AppliedState,
         heard: Option<Wall>,
         timing: &Timing,
         clock: Arc<dyn Clock>,
@@ -91,8 +91,8 @@ impl LeaderState {
         let members = applied.state.registry.members.keys().copied();
         // Only the wall: a tick that jumped forward would expire what is still being spent.
         let wall = heard.map_or(last.wall, |heard| heard.max(last.wall));
-        let inner = Inner {
-            table: Table::open(now_us, timing.silence),
+        let inner = LeaderTables {
+            table: MemberTable::open(now_us, timing.silence),
             book: LeaseTable::elected(timing.lease_us(), now_us, members),
             granted_in: BTreeMap::new(),
             clock: ClusterClock::anchor(At { tick: last.tick, wall }, now_us),
@@ -171,7 +171,7 @@ impl LeaderState {
     }
 
     /// Looks into the table.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&Table, u64) -> T) -> T {
+    pub(crate) fn look<T>(&self, look: impl FnOnce(&MemberTable, u64) -> T) -> T {
         let now_us = self.clock.boot_us();
         look(&lock(&self.inner).table, now_us)
     }
@@ -214,7 +214,7 @@ impl LeaderState {
     pub(crate) fn tenancies_over(&self, tenancies: &Tenancies) -> Vec<(NodeId, u32)> {
         let mut inner = lock(&self.inner);
         let now_us = self.clock.boot_us();
-        let Inner { ending, book, .. } = &mut *inner;
+        let LeaderTables { ending, book, .. } = &mut *inner;
         ending.retain(|node, number| tenancies.get(node).is_some_and(|tenancy| tenancy.number == *number));
         for (node, tenancy) in tenancies {
             if tenancy.process.is_some_and(|process| book.is_process_over(*node, process, now_us)) {
@@ -332,7 +332,7 @@ impl From<Option<Fenced>> for FenceState {
 pub(crate) async fn keep(
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
     mut standing: watch::Receiver<Arc<RaftStatus>>,
-    mut applied: watch::Receiver<Arc<Applied>>,
+    mut applied: watch::Receiver<Arc<AppliedState>>,
     heard: impl Fn() -> Option<Wall>,
     timing: Timing,
     clock: Arc<dyn Clock>,

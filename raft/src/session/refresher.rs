@@ -7,7 +7,7 @@
 use crate::{codec, node::Node};
 use allowances::{Allowances, Clock};
 use bytes::Bytes;
-use machine::allowance::{Acquire, Answer};
+use machine::allowance::{Acquire, AcquireReply};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
@@ -68,7 +68,7 @@ impl RequestQueue {
     }
 
     /// The leader has answered.
-    pub(crate) fn answered(&self, allowances: &Allowances, clock: &dyn Clock, request: u64, answer: &Answer) {
+    pub(crate) fn answered(&self, allowances: &Allowances, clock: &dyn Clock, request: u64, answer: &AcquireReply) {
         let taken = allowances.accept(request, answer, clock.boot_us());
         // An answer that comes too late has something to give back.
         self.answered.notify_one();

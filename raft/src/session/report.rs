@@ -8,7 +8,7 @@
 use crate::{
     adapt::{engine::LeaderTerm, network::MESSAGE_BYTES_MAX},
     codec::{self, CodecError},
-    lead::Grant,
+    lead::LeaseGrant,
     node::Node,
     session::{
         leader_state::{LeaderState, SessionId, recalled},
@@ -21,7 +21,7 @@ use crate::{
 use allowances::mutation::{self, Mutation};
 use machine::{
     At, Tick, Wall,
-    allowance::{Answer, Recall},
+    allowance::{AcquireReply, Recall},
     member::NodeId,
 };
 use proto::peer::{Advice, Report, leader_client::LeaderClient};
@@ -38,7 +38,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 const UPWARDS_MAX: usize = 8;
 
 /// Why a session ended.
-enum Ended {
+enum SessionEnd {
     /// The leader has changed or is unknown, or this node stops.
     Moved,
     /// The leader did not answer.
@@ -69,8 +69,8 @@ pub(crate) async fn report(node: Arc<Node>) {
                 PAUSE
             }
             Some(leader) => match there(&node, leader).await {
-                Ended::Moved => Duration::ZERO,
-                Ended::Broken(why) => {
+                SessionEnd::Moved => Duration::ZERO,
+                SessionEnd::Broken(why) => {
                     if why != said_why {
                         tracing::debug!(leader, why, "no session with the leader");
                         said_why = why;
@@ -78,7 +78,7 @@ pub(crate) async fn report(node: Arc<Node>) {
                     node.session_is(status::SessionStatus::Seeking);
                     if mutation::is(Mutation::StaysAlone) { Duration::from_secs(3_600) } else { PAUSE }
                 }
-                Ended::Removed => {
+                SessionEnd::Removed => {
                     node.session_is(status::SessionStatus::Removed);
                     node.timing.report
                 }
@@ -188,10 +188,10 @@ async fn recall_here(node: &Arc<Node>) {
 }
 
 /// Reports to another node while it leads.
-async fn there(node: &Arc<Node>, leader: NodeId) -> Ended {
+async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
     let link = match node.peers.link(leader).await {
         Ok(link) => link,
-        Err(error) => return Ended::Broken(error.to_string()),
+        Err(error) => return SessionEnd::Broken(error.to_string()),
     };
     let (send, reports) = mpsc::channel(UPWARDS_MAX);
     let mut enforced = node.watch_enforced();
@@ -208,7 +208,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> Ended {
     let mut sent_us = node.clock.boot_us();
     let mut sequence = 1;
     if send.try_send(message(node, sequence, true)).is_err() {
-        return Ended::Moved;
+        return SessionEnd::Moved;
     }
     let open = tokio::time::timeout(node.timing.silence, client.session(ReceiverStream::new(reports)));
     let mut advice = match open.await {
@@ -219,7 +219,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> Ended {
         }
         Err(_) => {
             node.peers.complain(&link);
-            return Ended::Broken("the leader did not answer".to_owned());
+            return SessionEnd::Broken("the leader did not answer".to_owned());
         }
     };
     let (mut answered, mut news, mut moved) = (false, false, false);
@@ -235,7 +235,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> Ended {
             sent_us = node.clock.boot_us();
             sequence += 1;
             if send.try_send(message(node, sequence, moved)).is_err() {
-                return Ended::Broken("the session has ended".to_owned());
+                return SessionEnd::Broken("the session has ended".to_owned());
             }
             (answered, news, moved) = (false, false, false);
             deadline = Instant::now() + node.timing.silence;
@@ -245,17 +245,17 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> Ended {
             said = advice.message() => match said {
                 Ok(Some(said)) if !said.answer.is_empty() => match answer_of(&said) {
                     Ok(answer) => node.answered(said.request, &answer),
-                    Err(error) => return Ended::Broken(format!("the leader's answer: {error}")),
+                    Err(error) => return SessionEnd::Broken(format!("the leader's answer: {error}")),
                 },
                 Ok(Some(said)) if !said.recalls.is_empty() => match codec::decode::<Vec<Recall>>(&said.recalls) {
                     Ok(recalls) => node.recalled(&recalls),
-                    Err(error) => return Ended::Broken(format!("what the leader recalls: {error}")),
+                    Err(error) => return SessionEnd::Broken(format!("what the leader recalls: {error}")),
                 },
                 // It answers the one report that is on the way, and its lease counts from when that was sent.
                 Ok(Some(said)) if said.sequence == sequence => {
                     let Advice { tick_us, wall_ms, committed, lease_ttl_us: ttl_us, read_index, .. } = said;
                     if ttl_us > 0 {
-                        node.granted(sent_us, Grant { ttl_us, read_index });
+                        node.granted(sent_us, LeaseGrant { ttl_us, read_index });
                     }
                     let committed = *began_at.get_or_insert(committed);
                     node.hear(At { tick: Tick(tick_us), wall: Wall(wall_ms) }, sent_us, committed);
@@ -263,7 +263,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> Ended {
                     answered = true;
                 }
                 Ok(Some(_)) => {}
-                Ok(None) => return Ended::Broken("the leader has ended the session".to_owned()),
+                Ok(None) => return SessionEnd::Broken("the leader has ended the session".to_owned()),
                 Err(status) => {
                     node.peers.blame(&link, &status);
                     return ended(&status);
@@ -274,7 +274,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> Ended {
                 if let Some(pending) = pending
                     && send.try_send(asking(node.id, &pending)).is_err()
                 {
-                    return Ended::Broken("the session takes nothing more".to_owned());
+                    return SessionEnd::Broken("the session takes nothing more".to_owned());
                 }
             }
             _ = enforced.changed() => news = true,
@@ -282,7 +282,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> Ended {
             Ok(()) = certificate.changed() => news = true,
             changed = leaders.changed() => {
                 if changed.is_err() || *leaders.borrow_and_update() != Some(leader) {
-                    return Ended::Moved;
+                    return SessionEnd::Moved;
                 }
             }
             _ = stopping.changed() => {
@@ -292,28 +292,28 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> Ended {
                         while let Ok(Some(_)) = advice.message().await {}
                     }).await;
                 }
-                return Ended::Moved;
+                return SessionEnd::Moved;
             }
             () = tokio::time::sleep_until(if answered { next } else { deadline }) => {
                 if !answered {
                     node.peers.complain(&link);
-                    return Ended::Broken("the leader did not answer".to_owned());
+                    return SessionEnd::Broken("the leader did not answer".to_owned());
                 }
             }
         }
     }
 }
 
-fn answer_of(said: &Advice) -> Result<Answer, CodecError> {
-    let answer: Answer = codec::decode(&said.answer)?;
+fn answer_of(said: &Advice) -> Result<AcquireReply, CodecError> {
+    let answer: AcquireReply = codec::decode(&said.answer)?;
     let shares = if said.shares.is_empty() { Vec::new() } else { codec::decode(&said.shares)? };
-    Ok(Answer { shares, ..answer })
+    Ok(AcquireReply { shares, ..answer })
 }
 
-fn ended(status: &tonic::Status) -> Ended {
+fn ended(status: &tonic::Status) -> SessionEnd {
     match status.code() {
-        Code::NotFound => Ended::Removed,
-        code => Ended::Broken(format!("{code:?}: {}", status.message())),
+        Code::NotFound => SessionEnd::Removed,
+        code => SessionEnd::Broken(format!("{code:?}: {}", status.message())),
     }
 }
 

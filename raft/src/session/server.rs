@@ -5,9 +5,9 @@ use crate::{
     adapt::network::MESSAGE_BYTES_MAX,
     batch::ACQUIRE_BYTES_MAX,
     codec,
-    electorate::Proved,
+    electorate::AuthenticatedNode,
     forward::needs_vote,
-    lead::{Committed, Kept, Refused},
+    lead::{Committed, LeaderError, LeadershipKept},
     node::Node,
     session::{
         leader_state::{LeaderState, SessionId, recalled},
@@ -77,7 +77,7 @@ fn encode<T: serde::Serialize>(value: &T) -> Result<Bytes, Status> {
 /// Refuses a proposal that its caller may not make. The actor in the log is who the caller has proved to be, or an operator whom a voter
 /// has authenticated: a voter holds the key of the cluster's authority and is worth an admin. A member that may vote and does not yet is
 /// worth a learner. Everything else that nodes propose is proposed by the leader itself.
-fn permit(node: &Node, caller: Proved, proposal: &Proposal) -> Result<(), Status> {
+fn permit(node: &Node, caller: AuthenticatedNode, proposal: &Proposal) -> Result<(), Status> {
     if !node.is_eligible(caller.node) {
         return Err(Status::permission_denied(format!("node {} has no vote and proposes nothing", caller.node)));
     }
@@ -101,7 +101,7 @@ impl leader_server::Leader for LeaderService {
 
     async fn propose(&self, request: Request<ProposeRequest>) -> Result<Response<ProposeReply>, Status> {
         let node = self.node()?;
-        let caller = Proved::of(&request)?;
+        let caller = AuthenticatedNode::of(&request)?;
         let ProposeRequest { proposal, fence_timeout_ms, timeout_ms } = request.into_inner();
         let bytes = proposal.len();
         let proposal: Proposal = decode(&proposal)?;
@@ -114,21 +114,21 @@ impl leader_server::Leader for LeaderService {
                 let fence = fence.into_iter().map(|(node, state)| Fenced { node, state: state.into() }).collect();
                 reply = ProposeReply { outcome, index, fence, fence_lost, ..reply };
             }
-            Err(Refused::NotLeader) => {
+            Err(LeaderError::NotLeader) => {
                 let (leader, leader_address) = node.leader_hint();
                 reply = ProposeReply { not_leader: true, leader, leader_address, ..reply };
             }
-            Err(Refused::Overloaded) => reply.set_declined(peer::Declined::Overloaded),
-            Err(Refused::DiskFull) => reply.set_declined(peer::Declined::DiskFull),
-            Err(Refused::TooLarge) => reply.set_declined(peer::Declined::TooLarge),
-            Err(Refused::Unknown) => reply.set_declined(peer::Declined::Unknown),
+            Err(LeaderError::Overloaded) => reply.set_declined(peer::Declined::Overloaded),
+            Err(LeaderError::DiskFull) => reply.set_declined(peer::Declined::DiskFull),
+            Err(LeaderError::TooLarge) => reply.set_declined(peer::Declined::TooLarge),
+            Err(LeaderError::Unknown) => reply.set_declined(peer::Declined::Unknown),
         }
         Ok(Response::new(reply))
     }
 
     async fn read_index(&self, request: Request<ReadIndexRequest>) -> Result<Response<ReadIndexReply>, Status> {
         let node = self.node()?;
-        Proved::of(&request)?;
+        AuthenticatedNode::of(&request)?;
         let mut reply = ReadIndexReply::default();
         if let Some(index) = node.lead_read_index().await {
             reply.index = index;
@@ -141,9 +141,9 @@ impl leader_server::Leader for LeaderService {
 
     async fn session(&self, request: Request<Streaming<Report>>) -> Result<Response<Self::SessionStream>, Status> {
         let node = self.node()?;
-        let proved = Proved::of(&request)?;
+        let proved = AuthenticatedNode::of(&request)?;
         let leader_state = node.leader_state().ok_or_else(|| Status::failed_precondition("this node does not lead"))?;
-        let session = Session {
+        let session = MemberSession {
             node: Arc::downgrade(&node),
             proved,
             id: leader_state.session(),
@@ -163,7 +163,7 @@ impl leader_server::Leader for LeaderService {
 
     async fn observe(&self, request: Request<ObserveRequest>) -> Result<Response<ObserveReply>, Status> {
         let node = self.node()?;
-        Proved::of(&request)?;
+        AuthenticatedNode::of(&request)?;
         let Some(observation) = node.lead_observe() else {
             let (leader, leader_address) = node.leader_hint();
             return Ok(Response::new(ObserveReply { not_leader: true, leader, leader_address, ..Default::default() }));
@@ -183,27 +183,27 @@ impl leader_server::Leader for LeaderService {
 
     async fn transfer_to(&self, request: Request<TransferToRequest>) -> Result<Response<TransferToReply>, Status> {
         let node = self.node()?;
-        Proved::of(&request)?;
+        AuthenticatedNode::of(&request)?;
         let to = Some(request.into_inner().to).filter(|to| *to != 0);
         let mut reply = TransferToReply::default();
         match node.lead_transfer(to).await {
             Ok(to) => reply.leader = to,
-            Err(Kept::NotLeader) => {
+            Err(LeadershipKept::NotLeader) => {
                 let (leader, leader_address) = node.leader_hint();
                 reply = TransferToReply { not_leader: true, leader, leader_address, ..reply };
             }
-            Err(Kept::Refused(why)) => reply.refused = why,
-            Err(Kept::TimedOut) => reply.timed_out = true,
+            Err(LeadershipKept::Refused(why)) => reply.refused = why,
+            Err(LeadershipKept::TimedOut) => reply.timed_out = true,
         }
         Ok(Response::new(reply))
     }
 
     async fn depart(&self, request: Request<DepartRequest>) -> Result<Response<DepartReply>, Status> {
         let node = self.node()?;
-        let caller = Proved::of(&request)?;
+        let caller = AuthenticatedNode::of(&request)?;
         match node.lead_depart(caller.node).await {
             Ok(removed) => Ok(Response::new(DepartReply { removed, ..DepartReply::default() })),
-            Err(Refused::NotLeader) => {
+            Err(LeaderError::NotLeader) => {
                 let (leader, leader_address) = node.leader_hint();
                 Ok(Response::new(DepartReply { not_leader: true, leader, leader_address, ..DepartReply::default() }))
             }
@@ -213,26 +213,26 @@ impl leader_server::Leader for LeaderService {
 }
 
 /// What is said to a member once it is known.
-type Saying = BoxFuture<'static, Result<Advice, Status>>;
+type PendingReply = BoxFuture<'static, Result<Advice, Status>>;
 
 /// One member's session, on the leader. A lease waits for a majority and an answer for an entry of the log: each goes out
 /// when it is there.
-struct Session {
+struct MemberSession {
     node: Weak<Node>,
     leader_state: Arc<LeaderState>,
-    proved: Proved,
+    proved: AuthenticatedNode,
     id: SessionId,
     renewals: Renewals,
     reports: Streaming<Report>,
     /// What answers the last report.
-    advice: Option<Saying>,
+    advice: Option<PendingReply>,
     /// What answers the last request for allowances.
-    answer: Option<Saying>,
+    answer: Option<PendingReply>,
     /// Standing shares that are wanted back, of any node.
     recalls: broadcast::Receiver<Arc<[Recall]>>,
 }
 
-impl Session {
+impl MemberSession {
     /// What to say next, while this leader leads; `None` when the member has ended the session.
     async fn next(&mut self) -> Result<Option<Advice>, Status> {
         let Some(mut leader_state) = self.node.upgrade().map(|node| node.watch_leader_state()) else {
@@ -285,7 +285,7 @@ impl Session {
         Ok(())
     }
 
-    fn advise(&mut self, node: &Arc<Node>, report: Report) -> Result<Saying, Status> {
+    fn advise(&mut self, node: &Arc<Node>, report: Report) -> Result<PendingReply, Status> {
         let (member, process, sequence) = (report.node, report.process, report.sequence);
         let spec: Option<MemberSpec> = (!report.spec.is_empty()).then(|| decode(&report.spec)).transpose()?;
         let said = MemberReport {
@@ -320,7 +320,7 @@ impl Session {
 }
 
 /// Serves a member's request for allowances, which it may make for itself alone.
-fn serve(node: &Arc<Node>, member: NodeId, record: &[u8]) -> Result<Saying, Status> {
+fn serve(node: &Arc<Node>, member: NodeId, record: &[u8]) -> Result<PendingReply, Status> {
     if record.len() > ACQUIRE_BYTES_MAX {
         return Err(Status::resource_exhausted(format!("a request for allowances of {} bytes", record.len())));
     }
@@ -338,7 +338,7 @@ fn serve(node: &Arc<Node>, member: NodeId, record: &[u8]) -> Result<Saying, Stat
     }))
 }
 
-async fn said(saying: &mut Option<Saying>) -> Result<Advice, Status> {
+async fn said(saying: &mut Option<PendingReply>) -> Result<Advice, Status> {
     match saying {
         Some(saying) => saying.await,
         None => std::future::pending().await,

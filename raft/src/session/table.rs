@@ -41,7 +41,7 @@ pub(crate) struct LastReport {
 
 /// The leader's table of members.
 #[derive(Clone, Debug)]
-pub(crate) struct Table {
+pub(crate) struct MemberTable {
     opened_us: u64,
     silence_us: u64,
     members: BTreeMap<NodeId, LastReport>,
@@ -49,7 +49,7 @@ pub(crate) struct Table {
     known_us: BTreeMap<NodeId, u64>,
 }
 
-impl Table {
+impl MemberTable {
     /// An empty table, opened now. Who is silent for longer than `silence` is unreachable.
     pub(crate) fn open(now_us: u64, silence: Duration) -> Self {
         let silence_us = u64::try_from(silence.as_micros()).unwrap_or(u64::MAX);
@@ -121,8 +121,8 @@ mod tests {
         MemberReport { enforced, utc_ms: 1_000_000, ..MemberReport::default() }
     }
 
-    fn open() -> Table {
-        Table::open(100 * SECOND, Duration::from_secs(2))
+    fn open() -> MemberTable {
+        MemberTable::open(100 * SECOND, Duration::from_secs(2))
     }
 
     #[test]

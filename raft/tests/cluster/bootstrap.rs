@@ -1,7 +1,7 @@
 //! How a cluster begins, and how nodes come to vote.
 
 use crate::harness::{CLUSTER, Cluster, done, operator, request, token};
-use machine::{Outcome, Refusal};
+use machine::{Outcome, ProposalRejection};
 use raft::{Fence, FenceState, RaftRole, SessionStatus};
 
 #[tokio::test]
@@ -13,7 +13,7 @@ async fn one_node_makes_a_cluster_once() {
     assert!(matches!(again, Outcome::Done { .. }));
     let mut other = cluster.initialize();
     other.cluster = [9; 16];
-    assert_eq!(node.bootstrap(other).await.unwrap(), Outcome::Refused(Refusal::AlreadyInitialized));
+    assert_eq!(node.bootstrap(other).await.unwrap(), Outcome::Refused(ProposalRejection::AlreadyInitialized));
 
     let written = cluster.write(1).await;
     assert_eq!(written.fence, [(1, FenceState::Applied)]);

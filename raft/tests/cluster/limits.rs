@@ -1,7 +1,7 @@
 //! Limits over real nodes: what all of them admit together, and what that costs in log entries.
 
 use crate::harness::{Cluster, PATIENCE, Real, done, name, operator, request, until};
-use allowances::{Allowances, Clock, Slot, Verdict, admit};
+use allowances::{Allowances, Clock, Slot, TokenResult, admit};
 use futures::future::join_all;
 use machine::{
     Command,
@@ -68,9 +68,9 @@ impl Worker {
         Self { allowances, parts }
     }
 
-    async fn request(&self) -> Verdict {
+    async fn request(&self) -> TokenResult {
         match admit(&self.parts, Real.boot_us()) {
-            Verdict::Dry => self.allowances.wait(&self.parts, WAIT).await,
+            TokenResult::Dry => self.allowances.wait(&self.parts, WAIT).await,
             verdict => verdict,
         }
     }
@@ -85,10 +85,10 @@ impl Worker {
         tokio::time::timeout(PATIENCE, async {
             loop {
                 match self.request().await {
-                    Verdict::Admitted { .. } => admitted += 1,
-                    Verdict::Refused { retry_us } if retry_us > long_us => return,
-                    Verdict::Refused { retry_us } => tokio::time::sleep(Duration::from_micros(retry_us)).await,
-                    Verdict::Dry => {}
+                    TokenResult::Admitted { .. } => admitted += 1,
+                    TokenResult::Refused { retry_us } if retry_us > long_us => return,
+                    TokenResult::Refused { retry_us } => tokio::time::sleep(Duration::from_micros(retry_us)).await,
+                    TokenResult::Dry => {}
                 }
             }
         })
@@ -130,7 +130,7 @@ async fn exactly_a_quota_is_admitted_by_all_nodes_together_and_then_refused_from
     let index = quiet_for(&cluster, Duration::from_millis(1_500)).await;
     for worker in &workers {
         for _ in 0..100 {
-            assert!(matches!(worker.request().await, Verdict::Refused { retry_us } if retry_us > FOR_GOOD_US));
+            assert!(matches!(worker.request().await, TokenResult::Refused { retry_us } if retry_us > FOR_GOOD_US));
         }
     }
     assert_eq!(quiet_for(&cluster, Duration::from_millis(1_500)).await, index, "a used up limit costs no entry");
@@ -178,7 +178,7 @@ async fn what_was_asked_without_a_session_is_asked_again_when_there_is_one() {
         cluster.links.isolate(node, false);
     };
     let (verdict, ()) = tokio::join!(waits, heals);
-    assert!(matches!(verdict, Verdict::Admitted { .. }), "{verdict:?}");
+    assert!(matches!(verdict, TokenResult::Admitted { .. }), "{verdict:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -189,7 +189,7 @@ async fn what_was_spent_stays_spent_when_every_node_crashes() {
     for node in 1..=3 {
         let worker = Worker::of(&cluster, node, "plan", 60);
         for _ in 0..10 {
-            admitted += u64::from(matches!(worker.request().await, Verdict::Admitted { .. }));
+            admitted += u64::from(matches!(worker.request().await, TokenResult::Admitted { .. }));
         }
     }
     for node in 1..=3 {
@@ -214,11 +214,11 @@ async fn saturate(cluster: &Cluster, limit: &str, burst: u64, over: &Arc<AtomicB
         tokio::spawn(async move {
             while !over.load(Ordering::Relaxed) {
                 match worker.request().await {
-                    Verdict::Admitted { at_us } => admitted.lock().unwrap().push(at_us),
-                    Verdict::Refused { retry_us } => {
+                    TokenResult::Admitted { at_us } => admitted.lock().unwrap().push(at_us),
+                    TokenResult::Refused { retry_us } => {
                         tokio::time::sleep(Duration::from_micros(retry_us.min(20_000))).await;
                     }
-                    Verdict::Dry => tokio::time::sleep(Duration::from_millis(5)).await,
+                    TokenResult::Dry => tokio::time::sleep(Duration::from_millis(5)).await,
                 }
             }
         })
@@ -287,7 +287,7 @@ async fn what_a_stopping_node_holds_is_back_for_the_others() {
         // A steady demand gets an allowance ahead of it.
         until("an allowance", async || {
             for _ in 0..10 {
-                admitted += u64::from(matches!(worker.request().await, Verdict::Admitted { .. }));
+                admitted += u64::from(matches!(worker.request().await, TokenResult::Admitted { .. }));
             }
             let used = usage(&cluster, "plan").await;
             used.outstanding.iter().any(|(node, amount)| *node == stops && *amount > 20).then_some(())
@@ -316,7 +316,7 @@ async fn entries_do_not_grow_with_requests_and_an_idle_cluster_writes_none() {
             for _ in 0..300 {
                 for _ in 0..each {
                     let verdict = worker.request().await;
-                    admitted.fetch_add(u64::from(matches!(verdict, Verdict::Admitted { .. })), Ordering::Relaxed);
+                    admitted.fetch_add(u64::from(matches!(verdict, TokenResult::Admitted { .. })), Ordering::Relaxed);
                 }
                 tokio::time::sleep(Duration::from_millis(5)).await;
             }
@@ -353,5 +353,5 @@ async fn a_session_refuses_the_name_of_another_node_and_ends_at_garbage() {
         assert_eq!(advice.message().await.unwrap_err().code(), code);
     }
     // And goes on serving others.
-    assert!(matches!(Worker::of(&cluster, 1, "plan", 10).request().await, Verdict::Admitted { .. }));
+    assert!(matches!(Worker::of(&cluster, 1, "plan", 10).request().await, TokenResult::Admitted { .. }));
 }

@@ -4,12 +4,12 @@ use crate::harness::{Cluster, done, operator, request, until};
 use machine::{
     Command,
     command::Precondition,
-    member::{NodeId, Standing},
+    member::{MemberStanding, NodeId},
     settings::Settings,
 };
 use raft::{Fence, ProposeError, SessionStatus};
 
-async fn set_standing(cluster: &Cluster, through: NodeId, id: NodeId, standing: Standing) {
+async fn set_standing(cluster: &Cluster, through: NodeId, id: NodeId, standing: MemberStanding) {
     let command = Command::SetStanding { id, standing };
     done(cluster.node(through).propose(request(), operator(), command, Fence::None).await.unwrap());
 }
@@ -41,7 +41,7 @@ async fn a_removed_leader_hands_over_leaves_and_is_forgotten() {
     let leader = cluster.leader().await;
     // The fourth has no vote yet, and so writes for no operator.
     let voter = (1..=3).find(|id| *id != leader).unwrap();
-    set_standing(&cluster, voter, leader, Standing::Leaving).await;
+    set_standing(&cluster, voter, leader, MemberStanding::Leaving).await;
     let mut stay: Vec<_> = (1..=4).filter(|id| *id != leader).collect();
     stay.sort_unstable();
     voters(&cluster, fourth, &stay).await;
@@ -63,7 +63,7 @@ async fn a_removal_that_would_leave_no_majority_waits() {
     let leader = cluster.leader().await;
     let [gone, removed] = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else { panic!() };
     isolate(&cluster, leader, gone).await;
-    set_standing(&cluster, leader, removed, Standing::Leaving).await;
+    set_standing(&cluster, leader, removed, MemberStanding::Leaving).await;
     until("the reason to be told", async || {
         let observed = cluster.node(removed).observe().await.ok()?;
         observed.held.contains("too few").then_some(())
@@ -92,10 +92,10 @@ async fn a_learner_serves_without_a_vote_until_it_is_promoted() {
     };
     assert_eq!(propose().await, Err(ProposeError::Learner));
     voters(&cluster, learner, &[1]).await;
-    set_standing(&cluster, 1, learner, Standing::Eligible).await;
+    set_standing(&cluster, 1, learner, MemberStanding::Eligible).await;
     voters(&cluster, learner, &[1, 2]).await;
     propose().await.unwrap();
-    set_standing(&cluster, 1, learner, Standing::Learner).await;
+    set_standing(&cluster, 1, learner, MemberStanding::Learner).await;
     voters(&cluster, learner, &[1]).await;
     assert_eq!(propose().await, Err(ProposeError::Learner));
 }
@@ -144,7 +144,7 @@ async fn a_voter_that_lags_follows_a_leader_that_it_does_not_know() {
     let mut cluster = Cluster::of(3).await;
     cluster.node(1).transfer_leader(Some(1)).await.unwrap();
     isolate(&cluster, 1, 2).await;
-    set_standing(&cluster, 1, 3, Standing::Leaving).await;
+    set_standing(&cluster, 1, 3, MemberStanding::Leaving).await;
     let fourth = cluster.join().await;
     voters(&cluster, 1, &[1, 2, fourth]).await;
     cluster.crash(1).await;

@@ -7,7 +7,7 @@ use crate::{
 use allowances::Clock;
 use machine::{
     Actor, Command, Outcome, RequestId, Wall,
-    member::{NodeId, Standing},
+    member::{MemberStanding, NodeId},
 };
 use raft::{Fence, Maintenance, Recovered};
 
@@ -17,7 +17,7 @@ fn recover(cluster: &Cluster, id: NodeId) -> u64 {
     let mut recovered = Recovered::read(&folders).unwrap();
     let others: Vec<NodeId> = recovered.state.registry.members.keys().copied().filter(|member| *member != id).collect();
     for (number, other) in others.into_iter().enumerate() {
-        let leave = Command::SetStanding { id: other, standing: Standing::Leaving };
+        let leave = Command::SetStanding { id: other, standing: MemberStanding::Leaving };
         for (step, command) in [leave, Command::ForgetMember { id: other }].into_iter().enumerate() {
             let request = RequestId { issued: Wall(Real.utc_ms()), random: (number * 2 + step) as u128 };
             let outcome = recovered.apply(request, Actor::Node(id), command);

@@ -2,7 +2,7 @@
 
 use crate::harness::{Cluster, PATIENCE, done, operator, request, token, until};
 use futures::future::join_all;
-use machine::{Command, Outcome, Refusal};
+use machine::{Command, Outcome, ProposalRejection};
 use raft::{Fence, Maintenance, ProposeError};
 use std::time::Duration;
 
@@ -17,7 +17,7 @@ async fn a_retry_is_answered_like_the_first_and_changes_nothing() {
     }
     // The same wish under another id is another request, and finds the name taken.
     let other = cluster.node(2).propose(request(), operator(), command, Fence::None).await.unwrap();
-    assert!(matches!(other.outcome, Outcome::Refused(Refusal::AlreadyExists { .. })), "{other:?}");
+    assert!(matches!(other.outcome, Outcome::Refused(ProposalRejection::AlreadyExists { .. })), "{other:?}");
     let view = cluster.node(3).read().await.unwrap();
     assert!(view.registry.join_tokens.contains_key(&hash));
 }

@@ -26,13 +26,13 @@ pub(super) struct Total {
 }
 
 impl Total {
-    pub(super) fn add(&mut self, stamp: Stamp) {
+    pub(super) fn add(&mut self, stamp: RecordChecksum) {
         self.count = self.count.wrapping_add(1);
         self.sum = self.sum.wrapping_add(stamp.mixed());
         self.bytes = self.bytes.wrapping_add(stamp.bytes());
     }
 
-    pub(super) fn remove(&mut self, stamp: Stamp) {
+    pub(super) fn remove(&mut self, stamp: RecordChecksum) {
         self.count = self.count.wrapping_sub(1);
         self.sum = self.sum.wrapping_sub(stamp.mixed());
         self.bytes = self.bytes.wrapping_sub(stamp.bytes());
@@ -47,24 +47,24 @@ impl fmt::Display for Total {
 
 /// What a record contributes to the total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) struct Stamp {
+pub(super) struct RecordChecksum {
     crc: u32,
     key: u32,
     value: u32,
 }
 
-impl Stamp {
-    pub(super) fn of(key: &[u8], value: &[u8]) -> Stamp {
+impl RecordChecksum {
+    pub(super) fn of(key: &[u8], value: &[u8]) -> RecordChecksum {
         let mut crc = Hasher::new();
         crc.update(&(key.len() as u32).to_le_bytes());
         crc.update(key);
         crc.update(value);
-        Stamp { crc: crc.finalize(), key: key.len() as u32, value: value.len() as u32 }
+        RecordChecksum { crc: crc.finalize(), key: key.len() as u32, value: value.len() as u32 }
     }
 
     /// The stamp in front of a stored record's value.
-    pub(super) fn stored(key: &[u8], head: &[u8]) -> Option<Stamp> {
-        Some(Stamp { crc: u32_at(head, 0)?, key: key.len() as u32, value: u32_at(head, 4)? })
+    pub(super) fn stored(key: &[u8], head: &[u8]) -> Option<RecordChecksum> {
+        Some(RecordChecksum { crc: u32_at(head, 0)?, key: key.len() as u32, value: u32_at(head, 4)? })
     }
 
     /// How many parts follow the first one.
@@ -106,7 +106,7 @@ pub(super) fn part_key(key: &[u8], part: u32) -> Vec<u8> {
 }
 
 /// The record's own value in sled, and the parts after it.
-pub(super) fn split<'a>(stamp: &Stamp, value: &'a [u8]) -> (Vec<u8>, impl Iterator<Item = &'a [u8]>) {
+pub(super) fn split<'a>(stamp: &RecordChecksum, value: &'a [u8]) -> (Vec<u8>, impl Iterator<Item = &'a [u8]>) {
     let (first, rest) = value.split_at_checked(PART_BYTES).unwrap_or((value, &[]));
     let mut head = Vec::with_capacity(RECORD_HEADER + first.len());
     head.extend_from_slice(&stamp.crc.to_le_bytes());
@@ -155,7 +155,7 @@ impl Records {
     }
 
     /// The next record with its stamp, or why it cannot be had.
-    fn step(&mut self) -> Option<Result<(Stamp, KeyValue), String>> {
+    fn step(&mut self) -> Option<Result<(RecordChecksum, KeyValue), String>> {
         let (db, iter) = (&self.db, &mut self.iter);
         match guarded(|| iter.next().transpose()) {
             Ok(None) => None,
@@ -165,14 +165,14 @@ impl Records {
     }
 }
 
-fn read(db: &sled::Db, key: &[u8], head: &[u8]) -> Result<(Stamp, KeyValue), String> {
-    let stamp = Stamp::stored(key, head).ok_or("a record is too short for its header")?;
+fn read(db: &sled::Db, key: &[u8], head: &[u8]) -> Result<(RecordChecksum, KeyValue), String> {
+    let stamp = RecordChecksum::stored(key, head).ok_or("a record is too short for its header")?;
     let mut value = head.get(RECORD_HEADER..).unwrap_or_default().to_vec();
     for part in 1..=stamp.parts() {
         let stored = guarded(|| db.get(part_key(key, part))).map_err(|error| error.to_string())?;
         value.extend_from_slice(&stored.ok_or("a part of a value is missing")?);
     }
-    if Stamp::of(key, &value) == stamp {
+    if RecordChecksum::of(key, &value) == stamp {
         Ok((stamp, (key.to_vec(), value)))
     } else {
         Err("a record does not match its checksum".to_owned())

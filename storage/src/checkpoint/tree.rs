@@ -10,7 +10,7 @@ use bytes::Bytes;
 use rustix::fs::{FlockOperation, flock};
 use sled::Batch;
 
-use super::records::{self, Records, Stamp, Total};
+use super::records::{self, RecordChecksum, Records, Total};
 use crate::Error;
 use crate::fs::before_sync;
 
@@ -24,7 +24,7 @@ const BATCH_BYTES: usize = 16 << 20;
 const LOCK_WAIT: Duration = Duration::from_secs(10);
 
 /// sled's files in use.
-pub(super) struct Tree {
+pub(super) struct SledTree {
     dir: PathBuf,
     db: sled::Db,
 }
@@ -63,7 +63,7 @@ impl Writes {
 
 /// Why sled did not do as asked.
 #[derive(Debug, thiserror::Error)]
-pub(super) enum Fault {
+pub(super) enum SledError {
     #[error("{0}")]
     Sled(sled::Error),
     #[error("sled panicked: {0}")]
@@ -90,15 +90,15 @@ pub(super) fn delete(dir: &Path) -> Result<(), Error> {
     }
 }
 
-impl Tree {
+impl SledTree {
     /// Opens or makes it. The outer error is this machine's, the inner one says what is wrong with the files.
-    pub(super) fn open(dir: &Path) -> Result<Result<Tree, String>, Error> {
+    pub(super) fn open(dir: &Path) -> Result<Result<SledTree, String>, Error> {
         crate::fs::Fs::create_dir(&crate::fs::Real, dir).map_err(|error| Error::io(dir, "create", error))?;
         remove_leftovers(dir)?;
         wait_for_lock(dir)?;
         // Not flushed behind our back: commits do it, and sync afterwards.
         let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
-        Ok(guarded(|| config.open()).map(|db| Tree { dir: dir.to_owned(), db }).map_err(|fault| fault.to_string()))
+        Ok(guarded(|| config.open()).map(|db| SledTree { dir: dir.to_owned(), db }).map_err(|fault| fault.to_string()))
     }
 
     /// The marker, and the total that it promises.
@@ -126,7 +126,7 @@ impl Tree {
         let before = guarded(|| self.db.get(&stored)).map_err(|fault| self.error("read", fault))?;
         if let Some(head) = before {
             let damaged = || Error::corrupt(&self.dir, 0, "a record is too short for its header");
-            let stamp = Stamp::stored(key, &head).ok_or_else(damaged)?;
+            let stamp = RecordChecksum::stored(key, &head).ok_or_else(damaged)?;
             total.remove(stamp);
             writes.remove(stored);
             for part in 1..=stamp.parts() {
@@ -139,7 +139,7 @@ impl Tree {
         }
     }
 
-    /// From here to [`Tree::finish`] a crash leaves something that is not taken for a checkpoint.
+    /// From here to [`SledTree::finish`] a crash leaves something that is not taken for a checkpoint.
     pub(super) fn begin(&self, writes: &mut Writes) {
         writes.remove(records::marker_key().to_vec());
     }
@@ -169,9 +169,9 @@ impl Tree {
         drop(catch_unwind(AssertUnwindSafe(move || drop(self.db))));
     }
 
-    fn error(&self, action: &'static str, fault: Fault) -> Error {
+    fn error(&self, action: &'static str, fault: SledError) -> Error {
         match fault {
-            Fault::Sled(sled::Error::Io(error)) => Error::io(&self.dir, action, error),
+            SledError::Sled(sled::Error::Io(error)) => Error::io(&self.dir, action, error),
             other => Error::corrupt(&self.dir, 0, other.to_string()),
         }
     }
@@ -182,7 +182,7 @@ pub(super) fn add(writes: &mut Writes, total: &mut Total, key: &[u8], value: &[u
     if key.len().saturating_add(value.len()) > u32::MAX as usize {
         return Err(Error::refused(format!("a record of {} bytes", value.len())));
     }
-    let stamp = Stamp::of(key, value);
+    let stamp = RecordChecksum::of(key, value);
     let (head, parts) = records::split(&stamp, value);
     writes.insert(records::record_key(key), head);
     for (number, part) in (1..).zip(parts) {
@@ -202,13 +202,13 @@ fn collect_garbage(writes: usize) {
 }
 
 /// Calls sled; a panic is an error like others.
-pub(super) fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, Fault> {
+pub(super) fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, SledError> {
     match catch_unwind(AssertUnwindSafe(call)) {
-        Ok(result) => result.map_err(Fault::Sled),
+        Ok(result) => result.map_err(SledError::Sled),
         Err(panic) => {
             let text = panic.downcast_ref::<String>().cloned();
             let text = text.or_else(|| panic.downcast_ref::<&str>().map(|text| (*text).to_owned()));
-            Err(Fault::Panic(text.unwrap_or_default()))
+            Err(SledError::Panic(text.unwrap_or_default()))
         }
     }
 }

@@ -16,7 +16,7 @@ const SECTOR_BYTES: usize = 512;
 /// The simulated disk. Clones are the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct SimulatedDisk {
-    disk: Arc<Mutex<Disk>>,
+    disk: Arc<Mutex<DiskState>>,
 }
 
 /// What a power cut does to what was not synced.
@@ -31,13 +31,13 @@ pub enum Loss {
 }
 
 #[derive(Debug, Default)]
-struct Disk {
+struct DiskState {
     /// Names as running programs see them.
     names: BTreeMap<PathBuf, usize>,
     /// Names that survive for certain.
     durable_names: BTreeMap<PathBuf, usize>,
     pending_names: Vec<NameChange>,
-    contents: Vec<Contents>,
+    contents: Vec<FileContents>,
     steps: u64,
     power_ends_at: Option<u64>,
     sync_fails_at: Option<u64>,
@@ -52,7 +52,7 @@ enum NameChange {
 }
 
 #[derive(Debug, Clone, Default)]
-struct Contents {
+struct FileContents {
     now: Vec<u8>,
     durable: Vec<u8>,
     /// Writes since the last sync.
@@ -116,9 +116,9 @@ impl SimulatedDisk {
         for change in disk.pending_names.iter().filter(|_| chance.survives()) {
             change.apply(&mut names);
         }
-        let contents: Vec<Contents> = disk.contents.iter().map(|file| file.after_cut(&mut chance)).collect();
+        let contents: Vec<FileContents> = disk.contents.iter().map(|file| file.after_cut(&mut chance)).collect();
         drop(disk);
-        let survivor = Disk { durable_names: names.clone(), names, contents, ..Disk::default() };
+        let survivor = DiskState { durable_names: names.clone(), names, contents, ..DiskState::default() };
         SimulatedDisk { disk: Arc::new(Mutex::new(survivor)) }
     }
 
@@ -137,20 +137,20 @@ impl SimulatedDisk {
         self.disk().copy()
     }
 
-    fn disk(&self) -> MutexGuard<'_, Disk> {
+    fn disk(&self) -> MutexGuard<'_, DiskState> {
         self.disk.lock().unwrap_or_else(PoisonError::into_inner)
     }
 }
 
-impl Disk {
+impl DiskState {
     fn copy(&self) -> SimulatedDisk {
-        let copy = Disk {
+        let copy = DiskState {
             names: self.names.clone(),
             durable_names: self.durable_names.clone(),
             pending_names: self.pending_names.clone(),
             contents: self.contents.clone(),
             capacity: self.capacity,
-            ..Disk::default()
+            ..DiskState::default()
         };
         SimulatedDisk { disk: Arc::new(Mutex::new(copy)) }
     }
@@ -172,12 +172,12 @@ impl Disk {
         self.names.get(path).copied().ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))
     }
 
-    fn contents(&mut self, id: usize) -> io::Result<&mut Contents> {
+    fn contents(&mut self, id: usize) -> io::Result<&mut FileContents> {
         self.contents.get_mut(id).ok_or_else(|| io::Error::from(io::ErrorKind::NotFound))
     }
 
     fn used(&self) -> u64 {
-        self.names.values().filter_map(|id| self.contents.get(*id)).map(Contents::takes).sum()
+        self.names.values().filter_map(|id| self.contents.get(*id)).map(FileContents::takes).sum()
     }
 
     fn change_name(&mut self, change: NameChange) {
@@ -218,7 +218,7 @@ impl NameChange {
     }
 }
 
-impl Contents {
+impl FileContents {
     /// What it takes of the disk.
     fn takes(&self) -> u64 {
         (self.now.len() as u64).max(self.reserved)
@@ -234,7 +234,7 @@ impl Contents {
         }
     }
 
-    fn after_cut(&self, chance: &mut Chance) -> Contents {
+    fn after_cut(&self, chance: &mut Chance) -> FileContents {
         let mut bytes = self.durable.clone();
         for (offset, written) in &self.pending {
             let mut at = *offset;
@@ -244,13 +244,13 @@ impl Contents {
                 let piece = (SECTOR_BYTES - at % SECTOR_BYTES).min(rest.len());
                 let (head, tail) = rest.split_at(piece);
                 if chance.survives() {
-                    Contents::write(&mut bytes, at, head);
+                    FileContents::write(&mut bytes, at, head);
                 }
                 at += piece;
                 rest = tail;
             }
         }
-        Contents { now: bytes.clone(), durable: bytes, ..Contents::default() }
+        FileContents { now: bytes.clone(), durable: bytes, ..FileContents::default() }
     }
 }
 
@@ -270,7 +270,7 @@ impl Fs for SimulatedDisk {
         let mut disk = self.disk();
         disk.step()?;
         let id = disk.contents.len();
-        disk.contents.push(Contents::default());
+        disk.contents.push(FileContents::default());
         disk.change_name(NameChange::Link(path.to_owned(), id));
         Ok(Box::new(SimulatedFile { disk: self.clone(), id }))
     }
@@ -341,7 +341,7 @@ impl File for SimulatedFile {
         let inside = contents.takes().saturating_sub(offset);
         let fits = bytes.len().min(inside.saturating_add(space).min(usize::MAX as u64) as usize);
         let written = bytes.get(..fits).unwrap_or_default();
-        Contents::write(&mut contents.now, offset as usize, written);
+        FileContents::write(&mut contents.now, offset as usize, written);
         contents.pending.push((offset as usize, written.to_vec()));
         if fits < bytes.len() { Err(io::Error::from(io::ErrorKind::StorageFull)) } else { Ok(()) }
     }
@@ -356,7 +356,7 @@ impl File for SimulatedFile {
             return Err(io::Error::other("sync failed (injected)"));
         }
         for (offset, written) in pending {
-            Contents::write(&mut contents.durable, offset, &written);
+            FileContents::write(&mut contents.durable, offset, &written);
         }
         Ok(())
     }

@@ -8,7 +8,7 @@ use bytes::Bytes;
 
 /// Where an entry lies.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Place {
+pub(crate) enum EntryLocation {
     /// In a segment. The segment's number modulo 2³² is enough: more segments than that never live at once.
     Stored { segment: u32, len: u32, offset: u64 },
     /// Not written yet; the ticket tells it from an earlier entry of the same index that was truncated in the queue.
@@ -24,19 +24,19 @@ pub(crate) struct Markers {
 }
 
 #[derive(Debug, Default)]
-pub(crate) struct Contents {
+pub(crate) struct LogContents {
     pub(crate) markers: Markers,
     first: u64,
     /// How many entries, from the first on, are in segments before the oldest one found. Counted, not listed: a segment says how many
     /// there were, and that may be anything.
     unfound: u64,
-    places: VecDeque<Place>,
+    places: VecDeque<EntryLocation>,
     /// The last entries; everything that is still queued is among them.
     recent: VecDeque<Bytes>,
     recent_bytes: usize,
 }
 
-impl Contents {
+impl LogContents {
     pub(crate) fn first(&self) -> Option<u64> {
         (self.unfound > 0 || !self.places.is_empty()).then_some(self.first)
     }
@@ -59,7 +59,7 @@ impl Contents {
     }
 
     /// Adds an entry. The caller has checked that it is the next one.
-    pub(crate) fn push(&mut self, index: u64, place: Place, bytes: Option<Bytes>) {
+    pub(crate) fn push(&mut self, index: u64, place: EntryLocation, bytes: Option<Bytes>) {
         if self.first().is_none() {
             self.first = index;
         }
@@ -106,9 +106,9 @@ impl Contents {
     }
 
     /// Notes where a queued entry was written, if it is still the one.
-    pub(crate) fn stored(&mut self, index: u64, ticket: u64, stored: Place) {
+    pub(crate) fn stored(&mut self, index: u64, ticket: u64, stored: EntryLocation) {
         if let Some(place) = self.slot(index).and_then(|slot| self.places.get_mut(slot))
-            && *place == (Place::Queued { ticket })
+            && *place == (EntryLocation::Queued { ticket })
         {
             *place = stored;
         }
@@ -118,14 +118,14 @@ impl Contents {
     pub(crate) fn shrink_recent(&mut self, bytes_max: usize) {
         while self.recent_bytes > bytes_max && self.recent.len() > 1 {
             let oldest = self.places.len() - self.recent.len();
-            if let Some(Place::Queued { .. }) = self.places.get(oldest) {
+            if let Some(EntryLocation::Queued { .. }) = self.places.get(oldest) {
                 break;
             }
             self.recent_bytes -= self.recent.pop_front().map_or(0, |bytes| bytes.len());
         }
     }
 
-    pub(crate) fn place(&self, index: u64) -> Option<Place> {
+    pub(crate) fn place(&self, index: u64) -> Option<EntryLocation> {
         self.places.get(self.slot(index)?).copied()
     }
 
@@ -160,23 +160,23 @@ mod tests {
 
     #[test]
     fn an_entry_written_after_it_was_truncated_does_not_stand_in_for_its_successor() {
-        let stored = Place::Stored { segment: 1, len: 3, offset: 64 };
-        let mut contents = Contents::default();
-        contents.push(5, Place::Queued { ticket: 0 }, bytes("old"));
+        let stored = EntryLocation::Stored { segment: 1, len: 3, offset: 64 };
+        let mut contents = LogContents::default();
+        contents.push(5, EntryLocation::Queued { ticket: 0 }, bytes("old"));
         contents.truncate_from(5);
-        contents.push(5, Place::Queued { ticket: 1 }, bytes("new"));
+        contents.push(5, EntryLocation::Queued { ticket: 1 }, bytes("new"));
         contents.stored(5, 0, stored);
         contents.shrink_recent(0);
-        assert_eq!((contents.place(5), contents.recent(5)), (Some(Place::Queued { ticket: 1 }), bytes("new")));
+        assert_eq!((contents.place(5), contents.recent(5)), (Some(EntryLocation::Queued { ticket: 1 }), bytes("new")));
         contents.stored(5, 1, stored);
         assert_eq!(contents.place(5), Some(stored));
     }
 
     #[test]
     fn entries_that_were_not_found_go_with_the_others() {
-        let stored = Place::Stored { segment: 1, len: 3, offset: 64 };
+        let stored = EntryLocation::Stored { segment: 1, len: 3, offset: 64 };
         let most = u64::MAX - 1;
-        let mut contents = Contents::default();
+        let mut contents = LogContents::default();
         contents.begin_unfound(5, most - 1);
         contents.push(most, stored, None);
         assert_eq!((contents.first(), contents.last(), contents.missing()), (Some(5), Some(most), Some((5, most - 1))));
@@ -194,12 +194,12 @@ mod tests {
 
     #[test]
     fn what_is_queued_is_never_forgotten() {
-        let mut contents = Contents::default();
+        let mut contents = LogContents::default();
         for index in 1..=4 {
-            contents.push(index, Place::Queued { ticket: index }, bytes("12345"));
+            contents.push(index, EntryLocation::Queued { ticket: index }, bytes("12345"));
         }
         for index in 1..=2 {
-            contents.stored(index, index, Place::Stored { segment: 1, len: 5, offset: 64 * index });
+            contents.stored(index, index, EntryLocation::Stored { segment: 1, len: 5, offset: 64 * index });
         }
         contents.shrink_recent(0);
         let recent: Vec<bool> = (1..=4).map(|index| contents.recent(index).is_some()).collect();

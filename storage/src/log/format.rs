@@ -27,7 +27,7 @@ pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 
 /// What a record says.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) enum Kind {
+pub(crate) enum RecordKind {
     /// An entry of the log, at `index`.
     Entry,
     /// The vote; replaces the one before.
@@ -44,23 +44,31 @@ pub(crate) enum Kind {
     Mark,
 }
 
-impl Kind {
+impl RecordKind {
     fn code(self) -> u8 {
         match self {
-            Kind::Entry => 1,
-            Kind::Vote => 2,
-            Kind::Committed => 3,
-            Kind::Truncate => 4,
-            Kind::Purge => 5,
-            Kind::Held => 6,
-            Kind::Mark => 7,
+            RecordKind::Entry => 1,
+            RecordKind::Vote => 2,
+            RecordKind::Committed => 3,
+            RecordKind::Truncate => 4,
+            RecordKind::Purge => 5,
+            RecordKind::Held => 6,
+            RecordKind::Mark => 7,
         }
     }
 
-    fn from_code(code: u8) -> Option<Kind> {
-        [Kind::Entry, Kind::Vote, Kind::Committed, Kind::Truncate, Kind::Purge, Kind::Held, Kind::Mark]
-            .into_iter()
-            .find(|kind| kind.code() == code)
+    fn from_code(code: u8) -> Option<RecordKind> {
+        [
+            RecordKind::Entry,
+            RecordKind::Vote,
+            RecordKind::Committed,
+            RecordKind::Truncate,
+            RecordKind::Purge,
+            RecordKind::Held,
+            RecordKind::Mark,
+        ]
+        .into_iter()
+        .find(|kind| kind.code() == code)
     }
 }
 
@@ -118,18 +126,18 @@ impl SegmentHeader {
 
 /// A record's header once it has checked.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Heading {
+pub(crate) struct RecordHeader {
     /// None: written by a later release.
-    pub(crate) kind: Option<Kind>,
+    pub(crate) kind: Option<RecordKind>,
     pub(crate) index: u64,
     pub(crate) len: u32,
     pub(crate) synced: u64,
     body_crc: u32,
 }
 
-impl Heading {
+impl RecordHeader {
     /// Reads the header of the record that starts with these bytes; `None` if it does not check.
-    pub(crate) fn decode(bytes: &[u8], salt: u64, offset: u64) -> Option<Heading> {
+    pub(crate) fn decode(bytes: &[u8], salt: u64, offset: u64) -> Option<RecordHeader> {
         let header = bytes.get(..RECORD_HEADER as usize)?;
         if u32_at(header, 0)? != header_crc(header, salt, offset)? {
             return None;
@@ -138,8 +146,8 @@ impl Heading {
         if len as usize > BODY_BYTES_MAX {
             return None;
         }
-        Some(Heading {
-            kind: header.get(12).copied().and_then(Kind::from_code),
+        Some(RecordHeader {
+            kind: header.get(12).copied().and_then(RecordKind::from_code),
             index: u64_at(header, 16)?,
             len,
             synced: u64_at(header, 24)?,
@@ -169,7 +177,7 @@ pub(crate) struct Stamp {
 }
 
 /// Appends a record to the buffer that will be written at its place.
-pub(crate) fn encode(out: &mut Vec<u8>, stamp: Stamp, kind: Kind, index: u64, body: &[u8]) {
+pub(crate) fn encode(out: &mut Vec<u8>, stamp: Stamp, kind: RecordKind, index: u64, body: &[u8]) {
     let mut padding = [0; ALIGNMENT as usize].as_slice();
     padding = padding.get(..body.len().next_multiple_of(ALIGNMENT as usize) - body.len()).unwrap_or_default();
     let mut body_crc = Hasher::new();
@@ -197,7 +205,8 @@ pub(crate) fn was_durable(bytes: &[u8], salt: u64, damaged: u64) -> bool {
         let Some(rest) = bytes.get(offset as usize..).filter(|rest| rest.len() >= RECORD_HEADER as usize) else {
             return false;
         };
-        if Heading::decode(rest, salt, offset).is_some_and(|found| found.synced > damaged && found.body(rest).is_some())
+        if RecordHeader::decode(rest, salt, offset)
+            .is_some_and(|found| found.synced > damaged && found.body(rest).is_some())
         {
             return true;
         }
@@ -230,24 +239,24 @@ mod tests {
     fn a_record_reads_back_at_its_place_only() {
         for body in [b"".as_slice(), b"1", b"12345678", b"123456789"] {
             let mut bytes = Vec::new();
-            encode(&mut bytes, STAMP, Kind::Entry, 42, body);
+            encode(&mut bytes, STAMP, RecordKind::Entry, 42, body);
             assert_eq!(bytes.len() as u64, footprint(body.len()));
-            let heading = Heading::decode(&bytes, 7, 640).unwrap();
-            assert_eq!((heading.kind, heading.index, heading.synced), (Some(Kind::Entry), 42, 320));
+            let heading = RecordHeader::decode(&bytes, 7, 640).unwrap();
+            assert_eq!((heading.kind, heading.index, heading.synced), (Some(RecordKind::Entry), 42, 320));
             assert_eq!(heading.body(&bytes), Some(body));
-            assert_eq!(Heading::decode(&bytes, 8, 640), None, "another segment");
-            assert_eq!(Heading::decode(&bytes, 7, 648), None, "another place");
+            assert_eq!(RecordHeader::decode(&bytes, 8, 640), None, "another segment");
+            assert_eq!(RecordHeader::decode(&bytes, 7, 648), None, "another place");
         }
     }
 
     #[test]
     fn any_flipped_bit_is_noticed() {
         let mut bytes = Vec::new();
-        encode(&mut bytes, STAMP, Kind::Entry, 42, b"body");
+        encode(&mut bytes, STAMP, RecordKind::Entry, 42, b"body");
         for bit in 0..bytes.len() * 8 {
             let mut damaged = bytes.clone();
             damaged[bit / 8] ^= 1 << (bit % 8);
-            let body = Heading::decode(&damaged, 7, 640).and_then(|heading| heading.body(&damaged));
+            let body = RecordHeader::decode(&damaged, 7, 640).and_then(|heading| heading.body(&damaged));
             assert_eq!(body, None, "bit {bit}");
         }
     }
@@ -255,7 +264,7 @@ mod tests {
     #[test]
     fn only_a_later_record_written_after_a_sync_proves_damage() {
         let mut bytes = vec![0xff; 64];
-        encode(&mut bytes, Stamp { salt: 7, offset: 64, synced: 16 }, Kind::Entry, 1, b"same batch");
+        encode(&mut bytes, Stamp { salt: 7, offset: 64, synced: 16 }, RecordKind::Entry, 1, b"same batch");
         assert!(was_durable(&bytes, 7, 8));
         assert!(!was_durable(&bytes, 7, 16));
         assert!(!was_durable(&bytes, 9, 8));

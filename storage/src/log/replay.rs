@@ -7,8 +7,8 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::INDEX_MAX;
-use super::contents::{Contents, Place};
-use super::format::{self, HeaderFault, Heading, Kind, SEGMENT_HEADER, SegmentHeader, footprint};
+use super::contents::{EntryLocation, LogContents};
+use super::format::{self, HeaderFault, RecordHeader, RecordKind, SEGMENT_HEADER, SegmentHeader, footprint};
 use super::segment::{self, Segment, UNFINISHED};
 use crate::Error;
 use crate::fs::Fs;
@@ -16,9 +16,9 @@ use crate::fs::Fs;
 /// The log as found on disk, with everything in it durable.
 #[derive(Debug)]
 pub(crate) struct Replayed {
-    pub(crate) contents: Contents,
+    pub(crate) contents: LogContents,
     /// In order; the last one is written on.
-    pub(crate) segments: Vec<Found>,
+    pub(crate) segments: Vec<ReplayedSegment>,
     /// The length of the last segment.
     pub(crate) end: u64,
     /// Bytes of an unacknowledged batch that a crash had left behind and that were cut off.
@@ -26,7 +26,7 @@ pub(crate) struct Replayed {
 }
 
 #[derive(Debug)]
-pub(crate) struct Found {
+pub(crate) struct ReplayedSegment {
     pub(crate) segment: Arc<Segment>,
     pub(crate) bytes: u64,
     /// The highest index of any entry in it: purged to there, it can go.
@@ -35,7 +35,7 @@ pub(crate) struct Found {
 
 pub(crate) fn replay(fs: &dyn Fs, dir: &Path) -> Result<Replayed, Error> {
     let numbers = tidy(fs, dir)?;
-    let mut contents = Contents::default();
+    let mut contents = LogContents::default();
     let mut segments = Vec::with_capacity(numbers.len());
     let (mut end, mut torn_bytes) = (0, 0);
     for (at, number) in numbers.iter().enumerate() {
@@ -66,14 +66,14 @@ pub(crate) fn replay(fs: &dyn Fs, dir: &Path) -> Result<Replayed, Error> {
         }
         let segment = Arc::new(Segment { number: *number, path, salt: header.salt, file });
         let mut reading =
-            Reading { segment: &segment, header, contents: &mut contents, oldest: at == 0, highest: None };
+            SegmentReplay { segment: &segment, header, contents: &mut contents, oldest: at == 0, highest: None };
         end = reading.read(&bytes, newest)?;
         let highest = reading.highest;
         if end < bytes.len() as u64 {
             torn_bytes = bytes.len() as u64 - end;
             segment.file.cut(end).map_err(|error| Error::io(&segment.path, "cut the torn tail of", error))?;
         }
-        segments.push(Found { segment, bytes: end, highest });
+        segments.push(ReplayedSegment { segment, bytes: end, highest });
     }
     if let (Some((first, last)), Some(oldest)) = (contents.missing(), segments.first()) {
         let what = format!("entries {first} to {last} should be in an earlier segment, which is missing");
@@ -100,21 +100,21 @@ fn tidy(fs: &dyn Fs, dir: &Path) -> Result<Vec<u64>, Error> {
     Ok(numbers.into_keys().collect())
 }
 
-struct Reading<'a> {
+struct SegmentReplay<'a> {
     segment: &'a Segment,
     header: SegmentHeader,
-    contents: &'a mut Contents,
+    contents: &'a mut LogContents,
     oldest: bool,
     highest: Option<u64>,
 }
 
-impl Reading<'_> {
+impl SegmentReplay<'_> {
     /// Applies the records of the segment, and returns where they end.
     fn read(&mut self, bytes: &[u8], newest: bool) -> Result<u64, Error> {
         let mut offset = SEGMENT_HEADER;
         while offset < bytes.len() as u64 {
             let record = bytes.get(offset as usize..).unwrap_or_default();
-            let heading = Heading::decode(record, self.header.salt, offset);
+            let heading = RecordHeader::decode(record, self.header.salt, offset);
             let (Some(heading), Some(body)) = (heading, heading.and_then(|heading| heading.body(record))) else {
                 let durable = offset < self.header.durable || format::was_durable(bytes, self.header.salt, offset);
                 if newest && !durable {
@@ -131,7 +131,7 @@ impl Reading<'_> {
         Ok(offset)
     }
 
-    fn apply(&mut self, offset: u64, heading: &Heading, body: &[u8]) -> Result<(), Error> {
+    fn apply(&mut self, offset: u64, heading: &RecordHeader, body: &[u8]) -> Result<(), Error> {
         let index = heading.index;
         let Some(kind) = heading.kind else {
             return Err(self.corrupt(offset, "a record of a kind that this release does not know"));
@@ -140,21 +140,21 @@ impl Reading<'_> {
             return Err(self.corrupt(offset, format!("an impossible index: {index}")));
         }
         match kind {
-            Kind::Entry => {
+            RecordKind::Entry => {
                 if self.contents.next().is_some_and(|next| next != index) {
                     let next = self.contents.next().unwrap_or_default();
                     return Err(self.corrupt(offset, format!("entry {index} where entry {next} should be")));
                 }
-                let place = Place::Stored { segment: self.segment.number as u32, len: heading.len, offset };
+                let place = EntryLocation::Stored { segment: self.segment.number as u32, len: heading.len, offset };
                 self.contents.push(index, place, None);
                 self.highest = self.highest.max(Some(index));
             }
-            Kind::Vote => self.contents.markers.vote = Some(Bytes::copy_from_slice(body)),
-            Kind::Committed => self.contents.markers.committed = Some(Bytes::copy_from_slice(body)),
-            Kind::Truncate => self.contents.truncate_from(index),
-            Kind::Purge => self.contents.purge_to(index, Bytes::copy_from_slice(body)),
-            Kind::Held => self.held(offset, index, body)?,
-            Kind::Mark => {}
+            RecordKind::Vote => self.contents.markers.vote = Some(Bytes::copy_from_slice(body)),
+            RecordKind::Committed => self.contents.markers.committed = Some(Bytes::copy_from_slice(body)),
+            RecordKind::Truncate => self.contents.truncate_from(index),
+            RecordKind::Purge => self.contents.purge_to(index, Bytes::copy_from_slice(body)),
+            RecordKind::Held => self.held(offset, index, body)?,
+            RecordKind::Mark => {}
         }
         Ok(())
     }

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use bytes::Bytes;
 
 use super::contents::Markers;
-use super::format::{self, Heading, Kind, RECORD_HEADER, SEGMENT_HEADER, SegmentHeader, Stamp, footprint};
+use super::format::{self, RECORD_HEADER, RecordHeader, RecordKind, SEGMENT_HEADER, SegmentHeader, Stamp, footprint};
 use crate::Error;
 use crate::fs::{File, Fs};
 
@@ -54,17 +54,17 @@ impl Segment {
             format::encode(&mut records, Stamp { salt, offset, synced: 0 }, kind, index, body);
         };
         match held {
-            Some((first, last)) => put(Kind::Held, first, &last.to_le_bytes()),
-            None => put(Kind::Held, 0, &[]),
+            Some((first, last)) => put(RecordKind::Held, first, &last.to_le_bytes()),
+            None => put(RecordKind::Held, 0, &[]),
         }
         if let Some((index, marker)) = &markers.purged {
-            put(Kind::Purge, *index, marker);
+            put(RecordKind::Purge, *index, marker);
         }
         if let Some(vote) = &markers.vote {
-            put(Kind::Vote, 0, vote);
+            put(RecordKind::Vote, 0, vote);
         }
         if let Some(committed) = &markers.committed {
-            put(Kind::Committed, 0, committed);
+            put(RecordKind::Committed, 0, committed);
         }
         let durable = SEGMENT_HEADER + records.len() as u64;
         let mut bytes = SegmentHeader { number, salt, durable }.encode();
@@ -114,8 +114,8 @@ impl Segment {
         let mut entries = Vec::with_capacity(run.len());
         for (index, offset, _) in run {
             let record = bytes.get((offset - start) as usize..).unwrap_or_default();
-            let heading = Heading::decode(record, self.salt, *offset)
-                .filter(|heading| heading.kind == Some(Kind::Entry) && heading.index == *index);
+            let heading = RecordHeader::decode(record, self.salt, *offset)
+                .filter(|heading| heading.kind == Some(RecordKind::Entry) && heading.index == *index);
             let Some(body) = heading.and_then(|heading| heading.body(record)) else {
                 return Err(Error::corrupt(&self.path, *offset, format!("entry {index} does not match its checksum")));
             };
@@ -131,12 +131,12 @@ const RUN_BYTES_MAX: u64 = 1 << 20;
 
 /// Collects neighbouring entries for [`Segment::read_run`].
 #[derive(Debug, Default)]
-pub(crate) struct Run {
+pub(crate) struct EntryRun {
     segment: Option<Arc<Segment>>,
     entries: Vec<(u64, u64, u32)>,
 }
 
-impl Run {
+impl EntryRun {
     pub(crate) fn takes(&self, segment: &Arc<Segment>, offset: u64) -> bool {
         match (&self.segment, self.entries.first(), self.entries.last()) {
             (Some(own), Some((_, start, _)), Some((_, last, len))) => {

@@ -1,17 +1,17 @@
 //! The log's writer without a thread of its own. When to write is the caller's; what, and in which order, is as ever.
 
-use super::writer::{End, Writer};
+use super::writer::{IoThread, WriterExitGuard};
 use std::fmt;
 
 /// Writes what is queued when it is told to. Once it is dropped, it writes nothing more, and callers that wait are told
 /// that the log is closed. What is queued is lost, as in a crash; closing the log would write it.
 pub struct Stepper {
-    writer: Writer,
-    _end: End,
+    writer: IoThread,
+    _end: WriterExitGuard,
 }
 
 impl Stepper {
-    pub(super) fn new(writer: Writer) -> Stepper {
+    pub(super) fn new(writer: IoThread) -> Stepper {
         let end = writer.end();
         Stepper { writer, _end: end }
     }

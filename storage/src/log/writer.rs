@@ -5,11 +5,11 @@ use std::path::{Path, PathBuf};
 use std::sync::{Arc, Condvar, Mutex, PoisonError};
 use std::time::Duration;
 
-use super::contents::{Markers, Place};
-use super::format::{self, Kind, Stamp};
-use super::replay::{Found, Replayed};
+use super::contents::{EntryLocation, Markers};
+use super::format::{self, RecordKind, Stamp};
+use super::replay::{Replayed, ReplayedSegment};
 use super::segment::Segment;
-use super::{Completion, Inner, Job, LogSettings, Shared, Shortage};
+use super::{Completion, Job, LogSettings, LogState, SharedLog, Shortage};
 use crate::Error;
 use crate::fs::Fs;
 
@@ -22,10 +22,10 @@ const SHORT_LOOK: Duration = Duration::from_millis(500);
 /// The reserve is filled up in steps of this part of it, not with each write.
 const RESERVE_STEPS: u64 = 4;
 
-pub(super) struct Writer {
+pub(super) struct IoThread {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
-    shared: Arc<Shared>,
+    shared: Arc<SharedLog>,
     segment_bytes: u64,
     cache_bytes: usize,
     idle_mark: Duration,
@@ -46,23 +46,23 @@ pub(super) struct Writer {
     /// The highest entry in the current segment.
     highest: Option<u64>,
     /// Complete segments, oldest first.
-    complete: VecDeque<Found>,
+    complete: VecDeque<ReplayedSegment>,
     /// What has been written, as opposed to queued.
     held: Option<(u64, u64)>,
     markers: Markers,
     buffer: Vec<u8>,
     /// Entries in the buffer: index, ticket, place.
-    placed: Vec<(u64, u64, Place)>,
+    placed: Vec<(u64, u64, EntryLocation)>,
 }
 
-impl Writer {
+impl IoThread {
     pub(super) fn new(
         fs: Arc<dyn Fs>,
         dir: &Path,
         settings: &LogSettings,
         replayed: Replayed,
         shortage: Shortage,
-    ) -> Result<(Writer, Arc<Shared>), Error> {
+    ) -> Result<(IoThread, Arc<SharedLog>), Error> {
         let Replayed { contents, mut segments, end, .. } = replayed;
         let held = contents.first().zip(contents.last());
         let markers = contents.markers.clone();
@@ -70,7 +70,7 @@ impl Writer {
             Some(found) => (found, end, false),
             None => {
                 let (segment, end) = Segment::begin(fs.as_ref(), dir, 1, held, &markers, None)?;
-                (Found { segment: Arc::new(segment), bytes: end, highest: None }, end, true)
+                (ReplayedSegment { segment: Arc::new(segment), bytes: end, highest: None }, end, true)
             }
         };
         let complete = VecDeque::from(segments);
@@ -80,9 +80,9 @@ impl Writer {
             .map(|found| (found.segment.number as u32, found.segment.clone()))
             .collect();
         let bytes = complete.iter().map(|found| found.bytes).sum::<u64>() + end;
-        let inner = Inner { contents, segments: open, bytes, ..Inner::default() };
-        let shared = Arc::new(Shared { inner: Mutex::new(inner), work: Condvar::new(), room: Condvar::new() });
-        let mut writer = Writer {
+        let inner = LogState { contents, segments: open, bytes, ..LogState::default() };
+        let shared = Arc::new(SharedLog { inner: Mutex::new(inner), work: Condvar::new(), room: Condvar::new() });
+        let mut writer = IoThread {
             fs,
             dir: dir.to_owned(),
             shared: shared.clone(),
@@ -117,8 +117,8 @@ impl Writer {
     }
 
     /// The guard that answers the callers that still wait when this writer ends, for whatever reason.
-    pub(super) fn end(&self) -> End {
-        End { shared: self.shared.clone() }
+    pub(super) fn end(&self) -> WriterExitGuard {
+        WriterExitGuard { shared: self.shared.clone() }
     }
 
     /// Writes one batch of what is queued now, and completes it. `false` if nothing is.
@@ -219,28 +219,29 @@ impl Writer {
             Job::Append { first, ticket, entries, .. } => {
                 for (at, entry) in (0u64..).zip(entries) {
                     let index = first + at;
-                    let offset = self.record(Kind::Entry, index, entry)?;
-                    let place = Place::Stored { segment: self.segment.number as u32, len: entry.len() as u32, offset };
+                    let offset = self.record(RecordKind::Entry, index, entry)?;
+                    let place =
+                        EntryLocation::Stored { segment: self.segment.number as u32, len: entry.len() as u32, offset };
                     self.placed.push((index, ticket + at, place));
                     self.highest = self.highest.max(Some(index));
                     self.held = Some((self.held.map_or(index, |(first, _)| first), index));
                 }
             }
             Job::Vote { vote, .. } => {
-                self.record(Kind::Vote, 0, vote)?;
+                self.record(RecordKind::Vote, 0, vote)?;
                 self.markers.vote = Some(vote.clone());
             }
             Job::Committed { committed } => {
-                self.record(Kind::Committed, 0, committed)?;
+                self.record(RecordKind::Committed, 0, committed)?;
                 self.markers.committed = Some(committed.clone());
             }
             Job::Truncate { index, .. } => {
-                self.record(Kind::Truncate, *index, &[])?;
+                self.record(RecordKind::Truncate, *index, &[])?;
                 self.held =
                     self.held.filter(|(first, _)| first < index).map(|(first, last)| (first, last.min(index - 1)));
             }
             Job::Purge { index, marker, .. } => {
-                self.record(Kind::Purge, *index, marker)?;
+                self.record(RecordKind::Purge, *index, marker)?;
                 self.held =
                     self.held.filter(|(_, last)| last > index).map(|(first, last)| (first.max(index + 1), last));
                 self.markers.purged = Some((*index, marker.clone()));
@@ -251,7 +252,7 @@ impl Writer {
     }
 
     /// Adds one record to the buffer, beginning a new segment first if this one is full. Returns where it will lie.
-    fn record(&mut self, kind: Kind, index: u64, body: &[u8]) -> Result<u64, Error> {
+    fn record(&mut self, kind: RecordKind, index: u64, body: &[u8]) -> Result<u64, Error> {
         let mut offset = self.end + self.buffer.len() as u64;
         // However small the limit, a segment holds something besides its head: else one would follow another without end.
         if self.is_full(offset) && !self.shortage.is_now() {
@@ -349,7 +350,7 @@ impl Writer {
         // What it held beyond its end; if that fails, the space comes back when the segment is purged.
         drop(self.segment.file.release());
         let before = std::mem::replace(&mut self.segment, segment.clone());
-        self.complete.push_back(Found { segment: before, bytes: self.end, highest: self.highest.take() });
+        self.complete.push_back(ReplayedSegment { segment: before, bytes: self.end, highest: self.highest.take() });
         (self.begun_at, self.end, self.synced, self.marked) = (end, end, end, true);
         let mut inner = self.shared.lock();
         inner.bytes += end;
@@ -383,7 +384,7 @@ impl Writer {
         self.marked = true;
         let stamp = Stamp { salt: self.segment.salt, offset: self.end, synced: self.synced };
         let mut record = Vec::new();
-        format::encode(&mut record, stamp, Kind::Mark, 0, &[]);
+        format::encode(&mut record, stamp, RecordKind::Mark, 0, &[]);
         match self.segment.write(&record, self.end) {
             Ok(()) => {
                 self.end += record.len() as u64;
@@ -414,7 +415,7 @@ impl Writer {
 }
 
 /// Takes what is queued, as much as one write should have.
-fn take_batch(inner: &mut Inner) -> Option<Vec<Job>> {
+fn take_batch(inner: &mut LogState) -> Option<Vec<Job>> {
     let mut weight = 0;
     let mut jobs = Vec::new();
     while weight < BATCH_BYTES
@@ -428,11 +429,11 @@ fn take_batch(inner: &mut Inner) -> Option<Vec<Job>> {
 }
 
 /// Answers the callers that still wait when the I/O thread ends, also after a panic in a completion.
-pub(super) struct End {
-    shared: Arc<Shared>,
+pub(super) struct WriterExitGuard {
+    shared: Arc<SharedLog>,
 }
 
-impl Drop for End {
+impl Drop for WriterExitGuard {
     fn drop(&mut self) {
         let mut inner = self.shared.lock();
         let closed = Error::refused("the log is closed");

@@ -3,13 +3,13 @@
 use bytes::Bytes;
 use crc32fast::Hasher;
 
-use super::{Aside, BLOCK_BYTES, BLOCK_HEADER, FORMAT, MAGIC, RECORD_BYTES_MAX, Reader, Stored};
+use super::{BLOCK_BYTES, BLOCK_HEADER, FORMAT, MAGIC, RECORD_BYTES_MAX, Reader, Stored, TemporaryFile};
 use crate::Error;
 
 /// Writes records into a new snapshot. It exists once [`Writer::finish`] has returned; dropped before, nothing remains.
 #[derive(Debug)]
 pub struct Writer {
-    aside: Aside,
+    aside: TemporaryFile,
     index: u64,
     block: Vec<u8>,
     block_records: u32,
@@ -18,7 +18,7 @@ pub struct Writer {
 }
 
 impl Writer {
-    pub(super) fn begin(aside: Aside, index: u64, head: &Bytes) -> Result<Writer, Error> {
+    pub(super) fn begin(aside: TemporaryFile, index: u64, head: &Bytes) -> Result<Writer, Error> {
         if head.len() > RECORD_BYTES_MAX {
             return Err(Error::refused(format!("a snapshot's head of {} bytes", head.len())));
         }
@@ -93,11 +93,11 @@ pub(super) fn block_crc(position: u64, length: &[u8], count: &[u8], payload: &[u
 /// Takes in the bytes of a snapshot file in order. It exists once [`Incoming::finish`] has verified it.
 #[derive(Debug)]
 pub struct Incoming {
-    aside: Aside,
+    aside: TemporaryFile,
 }
 
 impl Incoming {
-    pub(super) fn begin(aside: Aside) -> Incoming {
+    pub(super) fn begin(aside: TemporaryFile) -> Incoming {
         Incoming { aside }
     }
 

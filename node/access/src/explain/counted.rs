@@ -4,7 +4,7 @@
 use crate::identify::Identity;
 use machine::{Name, Registry, resource::Kind};
 use resources::{
-    document::{LimitDocument, Per, Resource, Route, ToldCost},
+    document::{LimitDocument, MeteredCost, Per, Resource, Route},
     resource_set,
     subject::SubjectPart,
 };
@@ -39,7 +39,7 @@ pub(super) fn counted(registry: &Registry, route_name: &Name, caller: Option<&Id
             subject: parts.join(","),
             per: limit.per_text(),
             rule: limit.rule_text(),
-            cost: route.cost.of(name).map_or(route.cost.fixed(), ToldCost::least),
+            cost: route.cost.of(name).map_or(route.cost.fixed(), MeteredCost::least),
             mode: limit.mode.as_str(),
             scope: limit.scope.as_str(),
         })

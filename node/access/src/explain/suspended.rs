@@ -7,7 +7,7 @@ use resources::compile::{Suspensions, suspended_address};
 use std::net::IpAddr;
 
 /// What is known of a caller.
-pub(super) struct Caller<'c> {
+pub(super) struct ExplainedCaller<'c> {
     /// None if nothing was said of it.
     pub(super) client: Option<IpAddr>,
     pub(super) identity: Option<&'c Identity>,
@@ -15,7 +15,7 @@ pub(super) struct Caller<'c> {
     pub(super) route: Option<&'c Name>,
 }
 
-impl Caller<'_> {
+impl ExplainedCaller<'_> {
     /// The explanation, or that the caller is suspended: then nothing else is asked.
     pub(super) fn unless_suspended(
         &self,

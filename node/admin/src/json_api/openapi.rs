@@ -64,12 +64,12 @@ fn operation(method: &MethodDescription, role: Option<Role>, schemas: &mut BTree
         let parameters = method.request.fields.iter().map(|field| {
             json!({
                 "name": field.name, "in": "query", "description": field.comment,
-                "schema": schema(field, Direction::Request, &mut BTreeMap::new())
+                "schema": schema(field, SchemaDirection::Request, &mut BTreeMap::new())
             })
         });
         put(&mut operation, "parameters", parameters.collect::<Value>());
     } else {
-        let schema = reference(method.request, Direction::Request, schemas);
+        let schema = reference(method.request, SchemaDirection::Request, schemas);
         let body = json!({ "required": true, "content": { "application/json": { "schema": schema } } });
         put(&mut operation, "requestBody", body);
     }
@@ -101,33 +101,33 @@ pub(super) fn is_octets(message: &MessageDescription) -> bool {
 
 fn content(method: &MethodDescription, schemas: &mut BTreeMap<String, Value>) -> Value {
     if !method.method.is_answered_by_stream() {
-        return json!({ "application/json": { "schema": reference(method.response, Direction::Response, schemas) } });
+        return json!({ "application/json": { "schema": reference(method.response, SchemaDirection::Response, schemas) } });
     }
     if is_octets(method.response) {
         return json!({ "application/octet-stream": {} });
     }
-    reference(method.response, Direction::Response, schemas);
+    reference(method.response, SchemaDirection::Response, schemas);
     let each = format!("Each line is one {}.", method.response.name);
     json!({ "application/x-ndjson": { "schema": { "type": "string", "description": each } } })
 }
 
 /// Requests name no unknown field; answers hold every field that has a default, and may hold more.
 #[derive(Clone, Copy, PartialEq, Eq)]
-enum Direction {
+enum SchemaDirection {
     Request,
     Response,
 }
 
 /// Refers to the schema of a message, and adds it to the others. No message is in requests and in answers.
-fn reference(message: &MessageDescription, direction: Direction, schemas: &mut BTreeMap<String, Value>) -> Value {
+fn reference(message: &MessageDescription, direction: SchemaDirection, schemas: &mut BTreeMap<String, Value>) -> Value {
     if !schemas.contains_key(message.name) {
         schemas.insert(message.name.to_owned(), Value::Null);
         let properties: Map<String, Value> =
             message.fields.iter().map(|field| (field.name.to_owned(), schema(field, direction, schemas))).collect();
         let mut object = json!({ "type": "object", "description": message.comment, "properties": properties });
         match direction {
-            Direction::Request => put(&mut object, "additionalProperties", false),
-            Direction::Response => {
+            SchemaDirection::Request => put(&mut object, "additionalProperties", false),
+            SchemaDirection::Response => {
                 let is_message = |field: &FieldDescription| matches!(field.kind, FieldKind::Message(_));
                 let always = message
                     .fields
@@ -141,7 +141,7 @@ fn reference(message: &MessageDescription, direction: Direction, schemas: &mut B
     json!({ "$ref": format!("#/components/schemas/{}", message.name) })
 }
 
-fn schema(field: &FieldDescription, direction: Direction, schemas: &mut BTreeMap<String, Value>) -> Value {
+fn schema(field: &FieldDescription, direction: SchemaDirection, schemas: &mut BTreeMap<String, Value>) -> Value {
     let one = match field.kind {
         FieldKind::Text => json!({ "type": "string" }),
         FieldKind::Bytes => json!({

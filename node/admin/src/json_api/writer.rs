@@ -18,10 +18,10 @@ pub(super) fn to_json(description: &MessageDescription, mut message: &[u8]) -> O
         // Fields of a later release are not for this one.
         let Some(field) = description.fields.iter().find(|field| field.number == number) else { continue };
         match (object.get_mut(field.name), wire) {
-            (Some(Value::Array(values)), Wire::Bytes(packed)) if is_number(field.kind) => {
+            (Some(Value::Array(values)), WireValue::Bytes(packed)) if is_number(field.kind) => {
                 let mut packed = packed;
                 while !packed.is_empty() {
-                    values.push(value(field.kind, &Wire::Number(varint(&mut packed)?))?);
+                    values.push(value(field.kind, &WireValue::Number(varint(&mut packed)?))?);
                 }
             }
             (Some(Value::Array(values)), wire) => values.push(value(field.kind, &wire)?),
@@ -37,7 +37,7 @@ pub(super) fn to_json(description: &MessageDescription, mut message: &[u8]) -> O
 pub(super) fn field(mut message: &[u8], wanted: u32) -> Option<&[u8]> {
     let mut found = None;
     while !message.is_empty() {
-        if let (number, Wire::Bytes(bytes)) = next(&mut message)?
+        if let (number, WireValue::Bytes(bytes)) = next(&mut message)?
             && number == wanted
         {
             found = Some(bytes);
@@ -47,21 +47,21 @@ pub(super) fn field(mut message: &[u8], wanted: u32) -> Option<&[u8]> {
 }
 
 /// What a field holds on the wire.
-enum Wire<'a> {
+enum WireValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
 }
 
-fn next<'a>(message: &mut &'a [u8]) -> Option<(u32, Wire<'a>)> {
+fn next<'a>(message: &mut &'a [u8]) -> Option<(u32, WireValue<'a>)> {
     let key = varint(message)?;
     let number = u32::try_from(key >> 3).ok()?;
     match key & 7 {
-        0 => Some((number, Wire::Number(varint(message)?))),
+        0 => Some((number, WireValue::Number(varint(message)?))),
         2 => {
             let length = usize::try_from(varint(message)?).ok()?;
             let (bytes, rest) = message.split_at_checked(length)?;
             *message = rest;
-            Some((number, Wire::Bytes(bytes)))
+            Some((number, WireValue::Bytes(bytes)))
         }
         // Fixed numbers and groups: no message of ours has any.
         _ => None,
@@ -100,15 +100,15 @@ fn default(field: &FieldDescription) -> Option<Value> {
     }
 }
 
-fn value(kind: FieldKind, wire: &Wire<'_>) -> Option<Value> {
+fn value(kind: FieldKind, wire: &WireValue<'_>) -> Option<Value> {
     Some(match (kind, wire) {
-        (FieldKind::Text, Wire::Bytes(bytes)) => str::from_utf8(bytes).ok()?.into(),
-        (FieldKind::Bytes, Wire::Bytes(bytes)) => BASE64.encode(bytes).into(),
-        (FieldKind::Message(description), Wire::Bytes(bytes)) => to_json(description, bytes)?,
-        (FieldKind::Bool, Wire::Number(number)) => (*number != 0).into(),
-        (FieldKind::U32 | FieldKind::U64, Wire::Number(number)) => (*number).into(),
+        (FieldKind::Text, WireValue::Bytes(bytes)) => str::from_utf8(bytes).ok()?.into(),
+        (FieldKind::Bytes, WireValue::Bytes(bytes)) => BASE64.encode(bytes).into(),
+        (FieldKind::Message(description), WireValue::Bytes(bytes)) => to_json(description, bytes)?,
+        (FieldKind::Bool, WireValue::Number(number)) => (*number != 0).into(),
+        (FieldKind::U32 | FieldKind::U64, WireValue::Number(number)) => (*number).into(),
         // Two's complement.
-        (FieldKind::I64, Wire::Number(number)) => number.cast_signed().into(),
+        (FieldKind::I64, WireValue::Number(number)) => number.cast_signed().into(),
         _ => return None,
     })
 }

@@ -1,8 +1,8 @@
 //! Who changed what, and when: the audit log, by time, operator and thing.
 
-use super::{Shown, Visit};
+use super::{PageContent, Visit};
 use crate::{
-    api::{ReadAt, Trouble, read},
+    api::{ApiFailure, ReadAt, read},
     html::{Html, html},
     parts::{ago, choice, code, empty, input, moment, section, still, table},
 };
@@ -25,17 +25,17 @@ const SINCE: [(&str, &str, u64); 5] = [
 
 /// Which entries are of interest.
 #[derive(Clone, Debug, Default)]
-pub(super) struct Wanted {
+pub(super) struct AuditFilter {
     pub since_ms: u64,
     pub actor: String,
     /// Words in what was done and to what, in lower case.
     pub about: String,
 }
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let chosen = SINCE.iter().find(|(name, ..)| *name == visit.fields.get("since")).unwrap_or(&SINCE[2]);
     let (name, text, hours) = *chosen;
-    let wanted = Wanted {
+    let wanted = AuditFilter {
         since_ms: visit.here.now_ms.saturating_sub(hours.saturating_mul(HOUR_MS)),
         actor: visit.fields.get("actor").to_owned(),
         about: visit.fields.get("about").to_lowercase(),
@@ -57,7 +57,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
 }
 
 /// The newest entries that match, the newest first.
-pub(super) async fn newest(visit: &Visit, wanted: &Wanted, most: usize) -> Result<Vec<AuditEntry>, Trouble> {
+pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> Result<Vec<AuditEntry>, ApiFailure> {
     let mut client = visit.admin.audit(ReadAt::Here);
     let request =
         ReadAuditRequest { since_ms: wanted.since_ms, actor: wanted.actor.clone(), ..ReadAuditRequest::default() };
@@ -71,7 +71,7 @@ pub(super) async fn newest(visit: &Visit, wanted: &Wanted, most: usize) -> Resul
                 found.truncate(most);
             }
         }
-        Ok::<_, Trouble>(())
+        Ok::<_, ApiFailure>(())
     };
     // What was found in time is shown: the log can be long.
     if let Ok(searched) = tokio::time::timeout(SEARCH_TIMEOUT, search).await {

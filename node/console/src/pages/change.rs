@@ -1,9 +1,9 @@
 //! Changes of one thing by a button: a consumer, a key, a suspension. What would change is shown first, and the change is
 //! made only if the thing is still at the revision that was seen.
 
-use super::{Shown, Visit, resource};
+use super::{PageContent, Visit, resource};
 use crate::{
-    api::{ReadAt, Trouble, read, write, write_options},
+    api::{ApiFailure, ReadAt, read, write, write_options},
     html::{Html, html},
     outlook::list,
     parts::{diff, hidden, link, notice, still, table},
@@ -29,7 +29,7 @@ struct Proposed {
     query: (&'static str, String),
 }
 
-pub(super) async fn review(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let proposed = propose(visit).await?;
     let random = request_random()?;
     let (field, subject) = &proposed.query;
@@ -46,10 +46,10 @@ pub(super) async fn review(visit: &Visit) -> Result<Shown, Trouble> {
         proposed.title,
         link(proposed.path, &[(field, subject)], "Leave it as it is"),
     );
-    Ok(Shown::titled(format!("{}?", proposed.title), still("change", "What changes", &form)))
+    Ok(PageContent::titled(format!("{}?", proposed.title), still("change", "What changes", &form)))
 }
 
-async fn propose(visit: &Visit) -> Result<Proposed, Trouble> {
+async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
     let (id, name) = (visit.fields.get("id").to_owned(), visit.fields.get("name").to_owned());
     Ok(match visit.fields.get("do") {
         what @ ("enable" | "disable") => {
@@ -84,7 +84,7 @@ async fn propose(visit: &Visit) -> Result<Proposed, Trouble> {
         "lift" => {
             let all = read(visit.admin.suspensions(ReadAt::Cluster).list(ListSuspensionsRequest {})).await?;
             let found = all.suspensions.iter().find(|one| one.id.to_string() == id);
-            let one = found.ok_or_else(|| Trouble::not_found("such suspension any more"))?;
+            let one = found.ok_or_else(|| ApiFailure::not_found("such suspension any more"))?;
             Proposed {
                 title: format!("Lift the suspension of {}", one.caller),
                 diff: format!(" {}: {}\n-suspended by: {}\n+let in again\n", one.kind, one.caller, one.rule),
@@ -94,11 +94,11 @@ async fn propose(visit: &Visit) -> Result<Proposed, Trouble> {
                 query: ("id", String::new()),
             }
         }
-        _ => return Err(Trouble::not_found("such change")),
+        _ => return Err(ApiFailure::not_found("such change")),
     })
 }
 
-pub(super) async fn make(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let fields = &visit.fields;
     let options = Some(write_options(
         fields.get("request"),
@@ -126,11 +126,11 @@ pub(super) async fn make(visit: &Visit) -> Result<Shown, Trouble> {
             let made = write(visit.admin.suspensions(ReadAt::Cluster).lift(request)).await;
             ("The suspension is lifted".to_owned(), link("/suspensions", &[], "Back to the suspensions"), made)
         }
-        _ => return Err(Trouble::not_found("such change")),
+        _ => return Err(ApiFailure::not_found("such change")),
     };
     match made {
-        Ok(result) => Ok(Shown::titled(title, html!("{}<p>{}</p>", done(visit, &result).await, back))),
-        Err(trouble) if trouble.is_conflict => Err(Trouble {
+        Ok(result) => Ok(PageContent::titled(title, html!("{}<p>{}</p>", done(visit, &result).await, back))),
+        Err(trouble) if trouble.is_conflict => Err(ApiFailure {
             hint: "It has changed since you looked, so nothing was done. Go back, look again, and decide.".to_owned(),
             ..trouble
         }),
@@ -178,9 +178,9 @@ fn fence_state(state: &str) -> &str {
 }
 
 /// The id of a request that changes something, made with its form.
-pub(super) fn request_random() -> Result<String, Trouble> {
+pub(super) fn request_random() -> Result<String, ApiFailure> {
     let mut random = [0; 16];
     aws_lc_rs::rand::fill(&mut random)
-        .map_err(|_| Trouble::new(StatusCode::INTERNAL_SERVER_ERROR, "The system gives no random bytes", ""))?;
+        .map_err(|_| ApiFailure::new(StatusCode::INTERNAL_SERVER_ERROR, "The system gives no random bytes", ""))?;
     Ok(hex::encode(random))
 }

@@ -1,13 +1,13 @@
 //! Who calls: whether they are let in, their keys, and what is left of their limits.
 
-use super::{Shown, Visit, limits, resource};
+use super::{PageContent, Visit, limits, resource};
 use crate::{
-    api::{ReadAt, Trouble},
+    api::{ApiFailure, ReadAt},
     html::{Html, html},
     parts::{badge, button, count, facts, link, section},
 };
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
     if name.is_empty() {
         return Ok(resource::list(visit, "consumer").await?.into());
@@ -26,5 +26,8 @@ pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
     let about = html!("{}<p class=\"actions\">{}</p>", facts(&[("State", state), ("Keys", keys)]), change);
     let (text, left) =
         futures::join!(resource::one(visit, "consumer", name), limits::left_for(visit, "consumer", name));
-    Ok(Shown::titled(format!("Consumer {name}"), html!("{}{}{}", section("about", "Access", &about), left, text?)))
+    Ok(PageContent::titled(
+        format!("Consumer {name}"),
+        html!("{}{}{}", section("about", "Access", &about), left, text?),
+    ))
 }

@@ -2,12 +2,12 @@
 //! the resources are still those of the comparison.
 
 use super::{
-    Shown, Visit,
+    PageContent, Visit,
     change::{done, request_random},
     resource,
 };
 use crate::{
-    api::{ReadAt, Trouble, read, write, write_options},
+    api::{ApiFailure, ReadAt, read, write, write_options},
     html::{Html, html},
     parts::{diff, hidden, link, notice, still, told_table},
 };
@@ -17,11 +17,11 @@ use proto::admin::{AccessChange, ApplyReply, ApplyRequest, Place, ResourceFile};
 const FILE: &str = "the text";
 const EXAMPLE: &str = "routes:\n  orders: { paths: [\"/orders/{*rest}\"], upstream: orders }\n";
 
-pub(super) async fn edit(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn edit(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let (kind, name) = (visit.fields.get("kind"), visit.fields.get("name"));
     if name.is_empty() {
         let intro = "What the file names is made or changed. What it does not name stays as it is.";
-        return Ok(Shown::titled(
+        return Ok(PageContent::titled(
             "Apply a resource file",
             editor(visit, EXAMPLE, "", &html!("<p class=\"lead\">{}</p>", intro)),
         ));
@@ -29,7 +29,10 @@ pub(super) async fn edit(visit: &Visit) -> Result<Shown, Trouble> {
     // From the cluster, because what is edited here replaces what is there.
     let info = resource::get(visit, ReadAt::Cluster, kind, name).await?;
     let text = resource::text(resource::view(kind)?, &info);
-    Ok(Shown::titled(format!("Edit {kind} {name}"), editor(visit, &text, &info.revision.to_string(), &Html::default())))
+    Ok(PageContent::titled(
+        format!("Edit {kind} {name}"),
+        editor(visit, &text, &info.revision.to_string(), &Html::default()),
+    ))
 }
 
 fn editor(visit: &Visit, text: &str, seen: &str, before: &Html) -> Html {
@@ -56,7 +59,7 @@ fn files(visit: &Visit) -> Vec<ResourceFile> {
     vec![ResourceFile { name: FILE.to_owned(), text, attached: Vec::new() }]
 }
 
-pub(super) async fn review(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let files = files(visit);
     let text = files.first().map(|file| file.text.clone()).unwrap_or_default();
     let request = ApplyRequest { files, dry_run: true, compare_access: true, ..ApplyRequest::default() };
@@ -64,7 +67,7 @@ pub(super) async fn review(visit: &Visit) -> Result<Shown, Trouble> {
         Ok(reply) => reply,
         // The text must not be lost.
         Err(trouble) => {
-            return Ok(Shown::titled(
+            return Ok(PageContent::titled(
                 "Not applied",
                 editor(visit, &text, visit.fields.get("seen"), &trouble.to_html()),
             ));
@@ -145,7 +148,7 @@ fn changes(reply: &ApplyReply) -> Html {
     )
 }
 
-pub(super) async fn apply(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn apply(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let fields = &visit.fields;
     let options =
         write_options(fields.get("request"), fields.number("issued").unwrap_or_default(), fields.number("revision"));
@@ -153,14 +156,14 @@ pub(super) async fn apply(visit: &Visit) -> Result<Shown, Trouble> {
     match write(visit.admin.resources(ReadAt::Cluster).apply(request)).await {
         Ok(reply) => {
             let result = reply.result.clone().unwrap_or_default();
-            Ok(Shown::titled(
+            Ok(PageContent::titled(
                 "Applied",
                 html!("{}{}", done(visit, &result).await, still("changes", "What has changed", &changes(&reply))),
             ))
         }
         Err(trouble) => {
             let trouble = match trouble.is_conflict {
-                true => Trouble {
+                true => ApiFailure {
                     hint: "Other resources were changed since the comparison, so nothing was done. Review it again."
                         .to_owned(),
                     ..trouble
@@ -168,7 +171,7 @@ pub(super) async fn apply(visit: &Visit) -> Result<Shown, Trouble> {
                 false => trouble,
             };
             let text = fields.raw("text").replace("\r\n", "\n");
-            Ok(Shown::titled("Not applied", editor(visit, &text, "", &trouble.to_html())))
+            Ok(PageContent::titled("Not applied", editor(visit, &text, "", &trouble.to_html())))
         }
     }
 }

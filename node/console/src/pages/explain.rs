@@ -1,8 +1,8 @@
 //! Why a request is refused, or what becomes of it: by the same rules that decide about real ones, without sending any.
 
-use super::{Shown, Visit, resource};
+use super::{PageContent, Visit, resource};
 use crate::{
-    api::{ReadAt, Trouble, read},
+    api::{ApiFailure, ReadAt, read},
     html::{Html, html},
     parts::{badge, choice, code, facts, input, link, notice, section, still, told_table},
 };
@@ -18,7 +18,7 @@ const METHODS: [(&str, &str); 7] = [
     ("OPTIONS", "OPTIONS"),
 ];
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let answer = match visit.fields.get("url") {
         "" => html!(
             "<p class=\"lead\">Nothing is sent. Name a key or a token and a request, and see what the cluster decides, and why.</p>"
@@ -31,7 +31,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
 /// The form, filled in with what was asked before. A credential is sent in the body, and not shown again.
 pub(super) fn form(visit: &Visit) -> Html {
     let id = visit.fields.get("credential");
-    let id = if kind(id) == Credential::KeyId { id } else { "" };
+    let id = if kind(id) == CredentialKind::KeyId { id } else { "" };
     html!(
         "<form class=\"filter\" method=\"post\" action=\"/explain\">{}{}{}{}<button class=\"primary\">Explain</button></form>",
         input("Key or token", "credential", id, "the id of a key, a whole key, or a token"),
@@ -42,7 +42,7 @@ pub(super) fn form(visit: &Visit) -> Html {
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Credential {
+enum CredentialKind {
     None,
     KeyId,
     Key,
@@ -50,23 +50,23 @@ enum Credential {
 }
 
 /// What people paste: three parts with dots are a token, `qk_` begins a key, a short word is the id of one.
-fn kind(text: &str) -> Credential {
+fn kind(text: &str) -> CredentialKind {
     match text {
-        "" => Credential::None,
-        _ if text.matches('.').count() == 2 => Credential::Token,
-        _ if text.len() <= 26 && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) => Credential::KeyId,
-        _ => Credential::Key,
+        "" => CredentialKind::None,
+        _ if text.matches('.').count() == 2 => CredentialKind::Token,
+        _ if text.len() <= 26 && text.bytes().all(|byte| byte.is_ascii_alphanumeric()) => CredentialKind::KeyId,
+        _ => CredentialKind::Key,
     }
 }
 
-async fn answer(visit: &Visit, url: &str) -> Result<Html, Trouble> {
+async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
     let credential = visit.fields.get("credential");
-    let of = |wanted: Credential| if kind(credential) == wanted { credential.to_owned() } else { String::new() };
+    let of = |wanted: CredentialKind| if kind(credential) == wanted { credential.to_owned() } else { String::new() };
     let method = Some(visit.fields.get("method")).filter(|method| !method.is_empty()).unwrap_or("GET");
     let request = ExplainRequest {
-        key: of(Credential::Key),
-        key_id: of(Credential::KeyId),
-        token: of(Credential::Token),
+        key: of(CredentialKind::Key),
+        key_id: of(CredentialKind::KeyId),
+        token: of(CredentialKind::Token),
         method: method.to_owned(),
         url: url.to_owned(),
         client: visit.fields.get("client").to_owned(),
@@ -145,10 +145,10 @@ mod tests {
     #[test]
     fn a_credential_is_known_by_its_form() {
         for (text, expected) in [
-            ("", Credential::None),
-            ("ds5yiz4nyccdevat", Credential::KeyId),
-            ("qk_ds5yiz4nyccdevat_0123456789", Credential::Key),
-            ("eyJhbGciOi.eyJzdWIi.c2ln", Credential::Token),
+            ("", CredentialKind::None),
+            ("ds5yiz4nyccdevat", CredentialKind::KeyId),
+            ("qk_ds5yiz4nyccdevat_0123456789", CredentialKind::Key),
+            ("eyJhbGciOi.eyJzdWIi.c2ln", CredentialKind::Token),
         ] {
             assert_eq!(kind(text), expected, "{text}");
         }

@@ -1,8 +1,8 @@
 //! API keys: whose they are, whether they are good, and why one is refused.
 
-use super::{Shown, Visit, limits};
+use super::{PageContent, Visit, limits};
 use crate::{
-    api::{ReadAt, Trouble, read},
+    api::{ApiFailure, ReadAt, read},
     html::{Html, html},
     parts::{ago, badge, button, choice, code, empty, facts, input, link, section, still, table, url},
 };
@@ -13,14 +13,14 @@ const PAGE: u32 = 100;
 const STATES: [(&str, &str); 5] =
     [("", "any"), ("active", "active"), ("rotating", "rotating"), ("expired", "expired"), ("revoked", "revoked")];
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match visit.fields.get("id") {
         "" => Ok(list(visit).await?.into()),
         id => one(visit, id).await,
     }
 }
 
-async fn list(visit: &Visit) -> Result<Html, Trouble> {
+async fn list(visit: &Visit) -> Result<Html, ApiFailure> {
     let (consumer, state) = (visit.fields.get("consumer"), visit.fields.get("state"));
     let request = ListKeysRequest {
         consumer: consumer.to_owned(),
@@ -75,7 +75,7 @@ fn state(state: &str) -> Html {
     }
 }
 
-async fn one(visit: &Visit, id: &str) -> Result<Shown, Trouble> {
+async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
     let key = read(visit.admin.keys(ReadAt::Here).show(ShowKeyRequest { id: id.to_owned() })).await?;
     let now = visit.here.now_ms;
     let scopes: Html = key.scopes.iter().map(|scope| html!("{} ", code(scope))).collect();
@@ -114,7 +114,7 @@ async fn one(visit: &Visit, id: &str) -> Result<Shown, Trouble> {
         input("URL or path", "url", "", "/orders/42"),
     );
     let left = limits::left_for(visit, "key", &key.id).await;
-    Ok(Shown::titled(
+    Ok(PageContent::titled(
         format!("Key {}", key.id),
         html!(
             "{}{}{}",

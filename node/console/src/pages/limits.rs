@@ -1,8 +1,8 @@
 //! Limits: the rules, and for one caller what is left, what nodes hold of it, what calls have reserved, and what is owed.
 
-use super::{Shown, Visit, resource};
+use super::{PageContent, Visit, resource};
 use crate::{
-    api::{ReadAt, Trouble, read},
+    api::{ApiFailure, ReadAt, read},
     graph::bar,
     html::{Html, html},
     parts::{badge, code, facts, input, link, section, span, still, told_table},
@@ -14,7 +14,7 @@ use serde_json::Value;
 /// Limits that are shown of one caller.
 const OF_ONE_MAX: usize = 8;
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
     if name.is_empty() {
         return Ok(resource::list(visit, "limit").await?.into());
@@ -45,7 +45,10 @@ pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
     // A limit that all callers share needs no form.
     let form = if per.is_empty() { Html::default() } else { still("whom", "For whom", &form) };
     let rest = resource::one(visit, "limit", name).await?;
-    Ok(Shown::titled(format!("Limit {name}"), html!("{}{}{}", form, section("left", "What is left", &usage), rest)))
+    Ok(PageContent::titled(
+        format!("Limit {name}"),
+        html!("{}{}{}", form, section("left", "What is left", &usage), rest),
+    ))
 }
 
 /// By what a limit counts.
@@ -58,7 +61,7 @@ fn per(json: &str) -> Vec<String> {
     }
 }
 
-async fn usage(visit: &Visit, name: &str, subject: &str) -> Result<LimitUsageReply, Trouble> {
+async fn usage(visit: &Visit, name: &str, subject: &str) -> Result<LimitUsageReply, ApiFailure> {
     let subject = subject.split(',').map(|part| part.trim().to_owned()).filter(|part| !part.is_empty()).collect();
     let request = LimitUsageRequest { name: name.to_owned(), subject, overflow: false };
     read(visit.admin.resources(ReadAt::Here).limit_usage(request)).await

@@ -1,8 +1,8 @@
 //! The first page: what needs attention, the nodes and what holds a write up, and the ways to an answer.
 
-use super::{Shown, Visit, audit, explain, traffic, upstreams};
+use super::{PageContent, Visit, audit, explain, traffic, upstreams};
 use crate::{
-    api::{ReadAt, Trouble, read},
+    api::{ApiFailure, ReadAt, read},
     html::{Html, html},
     outlook::{LAG_USUAL, WriteOutlook},
     parts::{ago, badge, count, link, notice, section, span, still, told_table},
@@ -19,10 +19,11 @@ const OLD: Duration = Duration::from_secs(3);
 const CHANGES: usize = 5;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let recent = &visit.console.recent;
     let mut suspensions = visit.admin.suspensions(ReadAt::Here);
-    let wanted = audit::Wanted { since_ms: visit.here.now_ms.saturating_sub(DAY_MS), ..audit::Wanted::default() };
+    let wanted =
+        audit::AuditFilter { since_ms: visit.here.now_ms.saturating_sub(DAY_MS), ..audit::AuditFilter::default() };
     let (status, targets, suspended, changes) = futures::join!(
         recent.status(&visit.admin),
         recent.targets(&visit.admin),

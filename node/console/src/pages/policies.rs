@@ -1,11 +1,11 @@
 //! Who may what, in Cedar.
 
-use super::{Shown, Visit, resource};
-use crate::api::Trouble;
+use super::{PageContent, Visit, resource};
+use crate::api::ApiFailure;
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match visit.fields.get("name") {
         "" => Ok(resource::list(visit, "policy").await?.into()),
-        name => Ok(Shown::titled(format!("Policy {name}"), resource::one(visit, "policy", name).await?)),
+        name => Ok(PageContent::titled(format!("Policy {name}"), resource::one(visit, "policy", name).await?)),
     }
 }

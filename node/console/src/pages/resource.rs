@@ -3,7 +3,7 @@
 
 use super::Visit;
 use crate::{
-    api::{ReadAt, Trouble, read},
+    api::{ApiFailure, ReadAt, read},
     html::{Html, html},
     parts::{badge, button, empty, input, link, section, still, told_table, url},
 };
@@ -93,24 +93,27 @@ const VIEWS: [ResourceView; 6] = [
     },
 ];
 
-pub(super) fn view(kind: &str) -> Result<&'static ResourceView, Trouble> {
-    VIEWS.iter().find(|view| view.kind == kind).ok_or_else(|| Trouble::not_found(&format!("kind of resource {kind:?}")))
+pub(super) fn view(kind: &str) -> Result<&'static ResourceView, ApiFailure> {
+    VIEWS
+        .iter()
+        .find(|view| view.kind == kind)
+        .ok_or_else(|| ApiFailure::not_found(&format!("kind of resource {kind:?}")))
 }
 
 /// All resources of a kind.
-pub(super) async fn all(visit: &Visit, kind: &str) -> Result<Vec<ResourceInfo>, Trouble> {
+pub(super) async fn all(visit: &Visit, kind: &str) -> Result<Vec<ResourceInfo>, ApiFailure> {
     let request = ListResourcesRequest { kind: kind.to_owned() };
     Ok(read(visit.admin.resources(ReadAt::Here).list(request)).await?.resources)
 }
 
 /// One resource, where this is read.
-pub(super) async fn get(visit: &Visit, at: ReadAt, kind: &str, name: &str) -> Result<ResourceInfo, Trouble> {
+pub(super) async fn get(visit: &Visit, at: ReadAt, kind: &str, name: &str) -> Result<ResourceInfo, ApiFailure> {
     let request = GetResourceRequest { kind: kind.to_owned(), name: name.to_owned() };
     read(visit.admin.resources(at).get(request)).await
 }
 
 /// The list of a kind, as far as it matches what is searched for.
-pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, Trouble> {
+pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, ApiFailure> {
     let view = view(kind)?;
     let search = visit.fields.get("search");
     let all = all(visit, kind).await?;
@@ -193,7 +196,7 @@ fn cell(value: Option<&Value>) -> String {
 }
 
 /// One resource: its text, its revision, and the ways to change it and to see who did.
-pub(super) async fn one(visit: &Visit, kind: &'static str, name: &str) -> Result<Html, Trouble> {
+pub(super) async fn one(visit: &Visit, kind: &'static str, name: &str) -> Result<Html, ApiFailure> {
     let view = view(kind)?;
     let info = get(visit, ReadAt::Here, kind, name).await?;
     let edit = if visit.operator.may_write {

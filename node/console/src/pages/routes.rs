@@ -1,11 +1,11 @@
 //! Which requests go where.
 
-use super::{Shown, Visit, resource};
-use crate::api::Trouble;
+use super::{PageContent, Visit, resource};
+use crate::api::ApiFailure;
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match visit.fields.get("name") {
         "" => Ok(resource::list(visit, "route").await?.into()),
-        name => Ok(Shown::titled(format!("Route {name}"), resource::one(visit, "route", name).await?)),
+        name => Ok(PageContent::titled(format!("Route {name}"), resource::one(visit, "route", name).await?)),
     }
 }

@@ -1,17 +1,20 @@
 //! Who is refused for a while, by which rule, and how to let them in again.
 
-use super::{Shown, Visit, resource};
+use super::{PageContent, Visit, resource};
 use crate::{
-    api::{ReadAt, Trouble, read},
+    api::{ApiFailure, ReadAt, read},
     html::{Html, html},
     parts::{ago, button, code, empty, link, section, table},
 };
 use proto::admin::{ListSuspensionsRequest, Suspension};
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     if !visit.fields.get("name").is_empty() {
         let name = visit.fields.get("name");
-        return Ok(Shown::titled(format!("Suspension rule {name}"), resource::one(visit, "suspension", name).await?));
+        return Ok(PageContent::titled(
+            format!("Suspension rule {name}"),
+            resource::one(visit, "suspension", name).await?,
+        ));
     }
     let mut client = visit.admin.suspensions(ReadAt::Here);
     let reply = read(client.list(ListSuspensionsRequest {})).await?;

@@ -1,10 +1,10 @@
 //! Requests and refusals of this node: graphs of a quarter of an hour, and which routes and reasons they were.
 
-use super::{Shown, Visit};
+use super::{PageContent, Visit};
 use crate::{
-    api::Trouble,
+    api::ApiFailure,
     graph::graph,
-    history::{Lately, Sample},
+    history::{RecentCounts, Sample},
     html::{Html, html},
     parts::{badge, empty, link, section, span, table},
 };
@@ -15,7 +15,7 @@ const ROWS_MAX: usize = 50;
 /// Points of a full graph.
 const POINTS: usize = 180;
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let lately = visit.console.history.lately(Instant::now());
     let since = span(u64::try_from(lately.since.as_millis()).unwrap_or(u64::MAX));
     let intro = html!("<p class=\"lead\">What {} has served. Every node counts its own requests.</p>", visit.here.name);
@@ -41,7 +41,7 @@ pub(super) fn graphs(visit: &Visit) -> Html {
     )
 }
 
-fn refusals(lately: &Lately) -> Html {
+fn refusals(lately: &RecentCounts) -> Html {
     let mut refusals: Vec<_> = lately.refusals.iter().collect();
     refusals.sort_by_key(|(_, count)| std::cmp::Reverse(**count));
     let rows: Vec<Vec<Html>> = refusals
@@ -58,7 +58,7 @@ fn refusals(lately: &Lately) -> Html {
     html!("{}{}", table("Refusals by reason", &["Problem", "Reason", "Requests"], &rows, &none), more)
 }
 
-fn routes(lately: &Lately) -> Html {
+fn routes(lately: &RecentCounts) -> Html {
     let mut routes: Vec<_> = lately.routes.iter().collect();
     routes.sort_by_key(|(_, sample)| std::cmp::Reverse(sample.requests()));
     let rows: Vec<Vec<Html>> = routes

@@ -1,8 +1,8 @@
 //! The servers behind the gateway: which are well, as every node sees them, and why the others get no requests.
 
-use super::{Shown, Visit, resource};
+use super::{PageContent, Visit, resource};
 use crate::{
-    api::Trouble,
+    api::ApiFailure,
     html::{Html, html},
     outlook::list,
     parts::{badge, code, empty, link, notice, section, span, table},
@@ -12,13 +12,13 @@ use std::collections::BTreeMap;
 
 /// How a target is seen by the nodes.
 #[derive(Default)]
-struct Seen {
+struct TargetReports {
     well: Vec<String>,
     /// Node, reason, and for how long.
     away: Vec<(String, String, u64)>,
 }
 
-pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
+pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
     let targets = visit.console.recent.targets(&visit.admin).await;
     let health = match &targets {
@@ -27,7 +27,7 @@ pub(super) async fn show(visit: &Visit) -> Result<Shown, Trouble> {
     };
     if !name.is_empty() {
         let rest = resource::one(visit, "upstream", name).await?;
-        return Ok(Shown::titled(
+        return Ok(PageContent::titled(
             format!("Upstream {name}"),
             html!("{}{}", section("health", "Targets", &health), rest),
         ));
@@ -51,8 +51,8 @@ pub(super) fn concerns(reply: &UpstreamHealthReply) -> Vec<Html> {
     sick.collect()
 }
 
-fn seen(reply: &UpstreamHealthReply) -> BTreeMap<(&str, &str), Seen> {
-    let mut targets: BTreeMap<(&str, &str), Seen> = BTreeMap::new();
+fn seen(reply: &UpstreamHealthReply) -> BTreeMap<(&str, &str), TargetReports> {
+    let mut targets: BTreeMap<(&str, &str), TargetReports> = BTreeMap::new();
     for node in &reply.nodes {
         for target in &node.targets {
             let seen = targets.entry((&target.upstream, &target.target)).or_default();
@@ -92,7 +92,7 @@ fn health(reply: &UpstreamHealthReply, name: &str) -> Html {
 }
 
 /// `n1 and n2 cannot connect to it (connect-refused), for 12 s`
-fn reasons(seen: &Seen) -> String {
+fn reasons(seen: &TargetReports) -> String {
     let mut by_reason: BTreeMap<&str, (Vec<String>, u64)> = BTreeMap::new();
     for (node, reason, away_ms) in &seen.away {
         let (nodes, longest) = by_reason.entry(reason).or_default();

@@ -21,13 +21,13 @@ pub(crate) fn read<'a>(
     argument: &mut dyn FnMut(Cow<'a, [u8]>, Cow<'a, [u8]>) -> bool,
 ) -> Result<(), &'static str> {
     let text = std::str::from_utf8(body).map_err(|_| "the body is not UTF-8")?;
-    let mut reader = Reader { text, at: 0, path: b"json".to_vec(), named: HashMap::new(), told: 0, argument };
+    let mut reader = JsonBodyReader { text, at: 0, path: b"json".to_vec(), named: HashMap::new(), told: 0, argument };
     reader.value(0)?;
     reader.space();
     if reader.at < text.len() { Err("there is more after the value") } else { Ok(()) }
 }
 
-struct Reader<'a, 'r> {
+struct JsonBodyReader<'a, 'r> {
     text: &'a str,
     at: usize,
     path: Vec<u8>,
@@ -40,7 +40,7 @@ struct Reader<'a, 'r> {
 
 const MALFORMED: &str = "the body is no JSON";
 
-impl<'a> Reader<'a, '_> {
+impl<'a> JsonBodyReader<'a, '_> {
     fn peek(&self) -> Option<u8> {
         self.text.as_bytes().get(self.at).copied()
     }

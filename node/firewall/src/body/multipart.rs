@@ -7,7 +7,7 @@ const HEADERS_MAX: usize = 16;
 
 /// A field or a file.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Part<'a> {
+pub(crate) struct FormPart<'a> {
     pub(crate) name: Vec<u8>,
     /// Of a file.
     pub(crate) file_name: Option<Vec<u8>>,
@@ -33,8 +33,8 @@ pub(crate) fn boundary(content_type: &[u8]) -> Option<&[u8]> {
 
 /// All parts of a body.
 #[derive(Debug, Default, PartialEq)]
-pub(crate) struct Parts<'a> {
-    pub(crate) parts: Vec<Part<'a>>,
+pub(crate) struct FormParts<'a> {
+    pub(crate) parts: Vec<FormPart<'a>>,
     /// Whether lines end as they must. Some readers take a lone line feed for a line end, and others do not.
     pub(crate) is_strict: bool,
 }
@@ -43,11 +43,11 @@ pub(crate) struct Parts<'a> {
 ///
 /// # Errors
 /// If it is not exactly what the boundary says, but for line ends.
-pub(crate) fn read<'a>(body: &'a [u8], boundary: &[u8]) -> Result<Parts<'a>, &'static str> {
+pub(crate) fn read<'a>(body: &'a [u8], boundary: &[u8]) -> Result<FormParts<'a>, &'static str> {
     let delimiter = [b"--", boundary].concat();
     let line = [b"\n", delimiter.as_slice()].concat();
     let finder = memchr::memmem::Finder::new(&line);
-    let mut all = Parts { parts: Vec::new(), is_strict: true };
+    let mut all = FormParts { parts: Vec::new(), is_strict: true };
     let mut rest = body.strip_prefix(b"\r\n").unwrap_or(body).strip_prefix(delimiter.as_slice());
     loop {
         let after = rest.ok_or("the body does not begin with its boundary")?;
@@ -89,8 +89,8 @@ fn take_line<'a>(text: &'a [u8], is_strict: &mut bool) -> Option<(&'a [u8], &'a 
 }
 
 /// The headers of a part, and what follows them.
-fn part<'a>(text: &'a [u8], is_strict: &mut bool) -> Result<(Part<'a>, &'a [u8]), &'static str> {
-    let mut part = Part::default();
+fn part<'a>(text: &'a [u8], is_strict: &mut bool) -> Result<(FormPart<'a>, &'a [u8]), &'static str> {
+    let mut part = FormPart::default();
     let mut rest = text;
     let mut has_name = false;
     loop {
@@ -118,7 +118,7 @@ fn part<'a>(text: &'a [u8], is_strict: &mut bool) -> Result<(Part<'a>, &'a [u8])
 }
 
 /// Reads `form-data; name="a"; filename="b"`. Whether there is a name.
-fn disposition(value: &[u8], part: &mut Part<'_>) -> Result<bool, &'static str> {
+fn disposition(value: &[u8], part: &mut FormPart<'_>) -> Result<bool, &'static str> {
     const MALFORMED: &str = "the name of a part is malformed";
     let is_form = value.get(..9).is_some_and(|start| start.eq_ignore_ascii_case(b"form-data"));
     let mut rest = value.get(9..).filter(|_| is_form).ok_or(MALFORMED)?.trim_ascii_start();

@@ -1,13 +1,11 @@
 //! What hostile requests cost, by the count that the budget is made of: the same on every machine.
 
 use super::fixture::rules_and_tests;
-use crate::{
-    FirewallMode, FirewallProfile, FirewallRules, SearchBudget, SearchOutcome, SearchVerdict, SearchedRequest,
-};
+use crate::{FirewallMode, FirewallProfile, FirewallRules, SearchBudget, SearchOutcome, SearchResult, SearchedRequest};
 
 const FORM: &str = "application/x-www-form-urlencoded";
 
-fn inspect(rules: &FirewallRules, media: &str, body: &str, cost_max: u64) -> SearchVerdict {
+fn inspect(rules: &FirewallRules, media: &str, body: &str, cost_max: u64) -> SearchResult {
     let length = body.len().to_string();
     let headers: [(&[u8], &[u8]); 5] = [
         (b"host", b"api.example.com"),

@@ -32,11 +32,11 @@ struct Pipe {
 pub(crate) struct FillingBody(Arc<Mutex<Pipe>>);
 
 /// The upstream's end. A task can end before its answer does, when its worker stops: then the answer has broken off.
-struct Inlet(Arc<Mutex<Pipe>>);
+struct FillSender(Arc<Mutex<Pipe>>);
 
 /// An answer that is read and handed on.
-pub(super) struct Source {
-    pipe: Inlet,
+pub(super) struct FillSource {
+    pipe: FillSender,
     incoming: UpstreamBody,
     /// Room for what is kept.
     held: HeldBytes,
@@ -44,12 +44,12 @@ pub(super) struct Source {
 }
 
 /// A body on its way to a client and into the store.
-pub(super) fn pipe(incoming: UpstreamBody, held: HeldBytes, bytes_max: usize) -> (FillingBody, Source) {
+pub(super) fn pipe(incoming: UpstreamBody, held: HeldBytes, bytes_max: usize) -> (FillingBody, FillSource) {
     let pipe = Arc::<Mutex<Pipe>>::default();
-    (FillingBody(Arc::clone(&pipe)), Source { pipe: Inlet(pipe), incoming, held, bytes_max })
+    (FillingBody(Arc::clone(&pipe)), FillSource { pipe: FillSender(pipe), incoming, held, bytes_max })
 }
 
-impl Source {
+impl FillSource {
     /// Reads the answer to its end. The whole body, if it can be stored; `too_long` is called as soon as it cannot.
     pub(super) async fn read(mut self, too_long: impl FnOnce()) -> Option<Bytes> {
         let mut kept = Some(Vec::new());
@@ -87,7 +87,7 @@ impl Source {
     }
 }
 
-impl Inlet {
+impl FillSender {
     /// Hands a piece on. False if no one needs the rest.
     async fn push(&self, frame: Frame<Bytes>, is_kept: bool) -> bool {
         {
@@ -120,7 +120,7 @@ impl Inlet {
     }
 }
 
-impl Drop for Inlet {
+impl Drop for FillSender {
     fn drop(&mut self) {
         if self.0.lock().end.is_none() {
             self.end(Err(FilterError::Upstream));

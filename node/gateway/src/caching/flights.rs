@@ -42,7 +42,7 @@ struct Flight {
 }
 
 /// Who fetches. When it is dropped, those who wait go on.
-pub(super) struct Fetching {
+pub(super) struct FetchGuard {
     flights: Arc<super::NodeCache>,
     key: CacheKey,
     progress: watch::Sender<FetchProgress>,
@@ -50,26 +50,26 @@ pub(super) struct Fetching {
 }
 
 /// What a request does that finds no answer.
-pub(super) enum Turn {
-    Fetch(Fetching),
+pub(super) enum FlightRole {
+    Fetch(FetchGuard),
     Wait(watch::Receiver<FetchProgress>),
 }
 
 impl super::NodeCache {
     /// Lets a request fetch, or wait for one that does. `revision` is what it saw of the cluster, `since` the oldest that it may
     /// use an answer of.
-    pub(super) fn turn(self: &Arc<Self>, key: CacheKey, revision: u64, since: u64) -> Turn {
+    pub(super) fn turn(self: &Arc<Self>, key: CacheKey, revision: u64, since: u64) -> FlightRole {
         let mut flights = self.flights.0.lock();
         if let Some(flight) = flights.get(&key)
             && flight.revision >= since
             && !flight.is_outdated.load(Ordering::Relaxed)
         {
-            return Turn::Wait(flight.progress.clone());
+            return FlightRole::Wait(flight.progress.clone());
         }
         let (progress, receiver) = watch::channel(FetchProgress::Asking);
         let is_outdated = Arc::<AtomicBool>::default();
         flights.insert(key, Flight { progress: receiver, revision, is_outdated: Arc::clone(&is_outdated) });
-        Turn::Fetch(Fetching { flights: Arc::clone(self), key, progress, is_outdated })
+        FlightRole::Fetch(FetchGuard { flights: Arc::clone(self), key, progress, is_outdated })
     }
 
     /// Has the answers that are on their way for a target not stored: it was changed after they were asked for.
@@ -80,7 +80,7 @@ impl super::NodeCache {
     }
 }
 
-impl Fetching {
+impl FetchGuard {
     pub(super) fn tell(&self, progress: FetchProgress) {
         self.progress.send_replace(progress);
     }
@@ -91,7 +91,7 @@ impl Fetching {
     }
 }
 
-impl Drop for Fetching {
+impl Drop for FetchGuard {
     fn drop(&mut self) {
         let mut flights = self.flights.flights.0.lock();
         if flights.get(&self.key).is_some_and(|flight| Arc::ptr_eq(&flight.is_outdated, &self.is_outdated)) {
@@ -102,7 +102,7 @@ impl Drop for Fetching {
 
 /// What came of waiting for a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Waited {
+pub(super) enum FlightResult {
     /// The answer is stored.
     Stored,
     /// The answer is of no use to others, or takes too long to end.
@@ -114,7 +114,7 @@ pub(super) enum Waited {
 }
 
 /// Waits until a fetch has ended.
-pub(super) async fn ended(mut progress: watch::Receiver<FetchProgress>) -> Waited {
+pub(super) async fn ended(mut progress: watch::Receiver<FetchProgress>) -> FlightResult {
     loop {
         let now = *progress.borrow_and_update();
         let changed = match now {
@@ -122,14 +122,14 @@ pub(super) async fn ended(mut progress: watch::Receiver<FetchProgress>) -> Waite
             FetchProgress::Asking => progress.changed().await,
             FetchProgress::Answering => match timeout(BODY_WAIT, progress.changed()).await {
                 Ok(changed) => changed,
-                Err(_) => return Waited::Alone,
+                Err(_) => return FlightResult::Alone,
             },
-            FetchProgress::Stored => return Waited::Stored,
-            FetchProgress::NotStored => return Waited::Alone,
-            FetchProgress::Failed(problem, reason) => return Waited::Failed(problem, reason),
+            FetchProgress::Stored => return FlightResult::Stored,
+            FetchProgress::NotStored => return FlightResult::Alone,
+            FetchProgress::Failed(problem, reason) => return FlightResult::Failed(problem, reason),
         };
         if changed.is_err() {
-            return Waited::GivenUp;
+            return FlightResult::GivenUp;
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Renews a stored answer while clients still get it (RFC 5861, section 3).
 
-use super::{CacheFetch, Kept};
+use super::{CacheFetch, StoreResult};
 use crate::{
     forward::{self, UploadBody, UpstreamPool, headers},
     worker::Worker,
@@ -33,7 +33,7 @@ pub(super) fn refresh(
         }
         let now_ms = worker.shared.clock.time().wall.0;
         // Without a client, the body is read to its end and stored, or dropped.
-        if let Kept::Stored(_, body) = fetch.keep(&worker, None, answer, now_ms) {
+        if let StoreResult::Stored(_, body) = fetch.keep(&worker, None, answer, now_ms) {
             drop(body);
         }
     });

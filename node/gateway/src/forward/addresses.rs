@@ -23,14 +23,14 @@ const ADDRESSES_MAX: usize = 16;
 
 /// What a worker remembers of a target's addresses.
 #[derive(Default)]
-pub(super) struct Addresses {
+pub(super) struct ResolvedAddresses {
     /// What the last lookup found, and when.
     found: tokio::sync::Mutex<Option<(Instant, Vec<SocketAddr>)>>,
     /// Those that did not answer while another one did, and when that was.
     silent: Mutex<Vec<(SocketAddr, Instant)>>,
 }
 
-impl Addresses {
+impl ResolvedAddresses {
     /// Connects to the first of these addresses that answers.
     pub(super) async fn connect(&self, found: Vec<SocketAddr>) -> io::Result<TcpStream> {
         let found = self.in_order(found);
@@ -121,7 +121,7 @@ mod tests {
         let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let answering = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let answers = answering.local_addr().unwrap();
-        let addresses = Addresses::default();
+        let addresses = ResolvedAddresses::default();
         let stream = addresses.connect(vec![silent, refusing, answers]).await.unwrap();
         assert_eq!(stream.peer_addr().unwrap(), answers);
         // It is remembered who answered.
@@ -133,7 +133,7 @@ mod tests {
     #[tokio::test]
     async fn without_an_address_that_answers_there_is_an_error() {
         let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
-        let addresses = Addresses::default();
+        let addresses = ResolvedAddresses::default();
         assert_eq!(addresses.connect(vec![refusing; 2]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);
         assert!(addresses.connect(Vec::new()).await.is_err());
     }

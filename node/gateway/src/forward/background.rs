@@ -5,7 +5,7 @@ use super::{
     UpstreamBody, UpstreamResponse,
     body::UploadBody,
     connect::{self, ConnectOptions},
-    pool::{SendFailure, Taken, UpstreamPool, Wanted},
+    pool::{PoolCheckout, PoolRequest, SendFailure, UpstreamPool},
     wait_for_answer,
 };
 use crate::Worker;
@@ -13,7 +13,7 @@ use http::{Request, header};
 use std::{net::IpAddr, sync::Arc};
 
 /// Why a request has no answer.
-pub(crate) enum Unanswered {
+pub(crate) enum BackgroundError {
     /// It was not sent: there is no room for it.
     LeftOut,
     Failed,
@@ -28,26 +28,26 @@ pub(crate) async fn ask(
     pool: &Arc<UpstreamPool>,
     mut request: Request<UploadBody>,
     client: IpAddr,
-) -> Result<UpstreamResponse, Unanswered> {
+) -> Result<UpstreamResponse, BackgroundError> {
     let upstream = Arc::clone(pool.upstream());
     let place = match pool.targets().throttle() {
-        Some(throttle) => Some(throttle.enter_if_free(&worker.shared).ok_or(Unanswered::LeftOut)?),
+        Some(throttle) => Some(throttle.enter_if_free(&worker.shared).ok_or(BackgroundError::LeftOut)?),
         None => None,
     };
     let now_us = worker.shared.clock.boot_us();
     let may_share = pool.can_share() && upstream.proxy_protocol.is_none();
-    let mut pooled = match pool.take(now_us, Wanted { may_share, ..Wanted::default() }) {
-        Taken::Idle(pooled) => pooled,
-        Taken::Connect(permit) => {
+    let mut pooled = match pool.take(now_us, PoolRequest { may_share, ..PoolRequest::default() }) {
+        PoolCheckout::Idle(pooled) => pooled,
+        PoolCheckout::Connect(permit) => {
             let ends_us = now_us.saturating_add(upstream.connection_age_us(worker.random.next()));
             let may_be_link_local = worker.shared.settings.link_local_upstreams;
             let options = ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client };
-            connect::connect(permit, upstream.connect_timeout, options).await.map_err(|_| Unanswered::Failed)?
+            connect::connect(permit, upstream.connect_timeout, options).await.map_err(|_| BackgroundError::Failed)?
         }
-        Taken::Full(_) => return Err(Unanswered::LeftOut),
-        Taken::NoTarget => return Err(Unanswered::Failed),
+        PoolCheckout::Full(_) => return Err(BackgroundError::LeftOut),
+        PoolCheckout::NoTarget => return Err(BackgroundError::Failed),
     };
-    let target = upstream.targets.get(pooled.target()).ok_or(Unanswered::Failed)?;
+    let target = upstream.targets.get(pooled.target()).ok_or(BackgroundError::Failed)?;
     if !upstream.keeps_host || !request.headers().contains_key(header::HOST) {
         request.headers_mut().insert(header::HOST, target.authority.clone());
     }
@@ -67,7 +67,7 @@ pub(crate) async fn ask(
     if let Some(place) = place.filter(|_| tells) {
         place.answered(&worker.shared);
     }
-    let head = sent.map_err(|_| Unanswered::Failed)?;
+    let head = sent.map_err(|_| BackgroundError::Failed)?;
     let body = UpstreamBody::new(pooled, watch, upstream.idle_timeout, worker.shared.clock.boot_us());
     let mut answer = UpstreamResponse::new(head, body);
     answer.read_fields();

@@ -14,7 +14,7 @@ pub(super) const COST: u64 = 64_000;
 const SLOW_US: u64 = 1_000;
 
 /// What the cost of a request depends on.
-pub(super) struct Load {
+pub(super) struct TargetLoad {
     /// Requests that the target has from this worker.
     pub(super) busy: usize,
     /// How long its answers take to begin, on average; 0 if that is not known.
@@ -24,7 +24,7 @@ pub(super) struct Load {
     pub(super) spared_tenths: u64,
 }
 
-impl Load {
+impl TargetLoad {
     /// By how much a request moves the target's turn on.
     pub(super) fn cost(&self, balance: &Balance) -> u64 {
         let base = match balance {
@@ -80,7 +80,7 @@ mod tests {
             let next = (0..targets.len()).min_by_key(|index| turns[*index]).unwrap();
             let (weight, latency_us) = targets[next];
             ends[next].retain(|end| *end > now);
-            let load = Load { busy: ends[next].len(), latency_us, weight, spared_tenths: 0 };
+            let load = TargetLoad { busy: ends[next].len(), latency_us, weight, spared_tenths: 0 };
             turns[next] += load.cost(balance);
             ends[next].push(now + usize::try_from(latency_us / 100).unwrap());
             counts[next] += 1;

@@ -72,9 +72,9 @@ impl Upload {
 /// The body of a request, on its way to the upstream.
 ///
 /// Boxed: most requests have none, and hyper moves them two dozen times.
-pub(crate) struct UploadBody(Option<Box<Moving>>);
+pub(crate) struct UploadBody(Option<Box<StreamingUpload>>);
 
-struct Moving {
+struct StreamingUpload {
     /// None of a copy, which is in the buffer as a whole.
     incoming: Option<ClientBody>,
     /// What has come and was not handed on.
@@ -134,7 +134,16 @@ impl UploadBody {
     ) -> Self {
         let buffer = BodyBuffer::default();
         let incoming = Some(incoming);
-        Self(Some(Box::new(Moving { incoming, buffer, upload, bytes_max, client, guard, waits: false, held: None })))
+        Self(Some(Box::new(StreamingUpload {
+            incoming,
+            buffer,
+            upload,
+            bytes_max,
+            client,
+            guard,
+            waits: false,
+            held: None,
+        })))
     }
 
     /// The same body for another request, without its trailers. None if it has not come as a whole.
@@ -145,7 +154,7 @@ impl UploadBody {
         }
         let upload = Upload::default();
         upload.state.store(RECEIVED, Ordering::Relaxed);
-        Some(Self(Some(Box::new(Moving {
+        Some(Self(Some(Box::new(StreamingUpload {
             incoming: None,
             buffer: moving.buffer.copy(&moving.client.0.worker.buffered_bytes),
             upload: Arc::new(upload),
@@ -256,7 +265,7 @@ impl HttpBody for UploadBody {
     }
 }
 
-impl Moving {
+impl StreamingUpload {
     /// What the client sends next.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(incoming) = &mut self.incoming else { return Poll::Ready(None) };
@@ -314,7 +323,7 @@ impl Moving {
     }
 }
 
-impl Drop for Moving {
+impl Drop for StreamingUpload {
     fn drop(&mut self) {
         self.set_waits(false);
         self.buffer.clear(&self.client.0.worker.buffered_bytes);
@@ -323,35 +332,35 @@ impl Drop for Moving {
 }
 
 /// The body of a response, on its way to the client. It carries the exchange, which ends with it.
-pub(crate) struct Body {
+pub(crate) struct ResponseBody {
     context: Option<Box<RequestContext>>,
     /// Of HTTP/2: told what the client has been handed, also after the exchange has ended.
     stream: Option<Arc<Stream>>,
     /// Fields of the head that are written already, `Date` among them; none if all fields are in the response's map.
     pub(crate) lines: Option<PooledBuffer>,
-    content: Content,
+    content: BodySource,
 }
 
-enum Content {
+enum BodySource {
     Nothing,
     Text(Bytes),
     /// Of an upstream or the cache.
     Answer(FilteredBody),
 }
 
-impl Body {
+impl ResponseBody {
     /// An answer of the gateway itself.
     pub(crate) const fn text(bytes: Bytes) -> Self {
-        Self::new(Content::Text(bytes))
+        Self::new(BodySource::Text(bytes))
     }
 
-    const fn new(content: Content) -> Self {
+    const fn new(content: BodySource) -> Self {
         Self { context: None, stream: None, lines: None, content }
     }
 
     /// An answer of an upstream or of the cache.
     pub(crate) const fn answer(body: FilteredBody) -> Self {
-        Self::new(Content::Answer(body))
+        Self::new(BodySource::Answer(body))
     }
 
     /// Makes the exchange end when the body does.
@@ -364,7 +373,7 @@ impl Body {
     fn finish(&mut self) {
         if let Some(mut context) = self.context.take() {
             context.finished = true;
-            self.content = Content::Nothing;
+            self.content = BodySource::Nothing;
         }
     }
 
@@ -384,7 +393,7 @@ impl Body {
 
 impl UpstreamResponse {
     /// The answer as the client gets it, but for its headers.
-    pub(crate) fn into_response(self, filters: AnswerFilters) -> http::Response<Body> {
+    pub(crate) fn into_response(self, filters: AnswerFilters) -> http::Response<ResponseBody> {
         let Self { response, begun, .. } = self;
         response.map(|incoming| {
             let body = match begun {
@@ -392,13 +401,14 @@ impl UpstreamResponse {
                 None => AnswerBody::Upstream(incoming),
             };
             let is_over = body.is_end_stream();
-            let content = if is_over { Content::Nothing } else { Content::Answer(FilteredBody::new(body, filters)) };
-            Body::new(content)
+            let content =
+                if is_over { BodySource::Nothing } else { BodySource::Answer(FilteredBody::new(body, filters)) };
+            ResponseBody::new(content)
         })
     }
 }
 
-impl HttpBody for Body {
+impl HttpBody for ResponseBody {
     type Data = Bytes;
     type Error = BodyError;
 
@@ -413,22 +423,22 @@ impl HttpBody for Body {
 
     fn is_end_stream(&self) -> bool {
         match &self.content {
-            Content::Nothing => true,
-            Content::Text(bytes) => bytes.is_empty(),
-            Content::Answer(body) => body.is_end_stream(),
+            BodySource::Nothing => true,
+            BodySource::Text(bytes) => bytes.is_empty(),
+            BodySource::Answer(body) => body.is_end_stream(),
         }
     }
 
     fn size_hint(&self) -> SizeHint {
         match &self.content {
-            Content::Nothing => SizeHint::with_exact(0),
-            Content::Text(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            Content::Answer(body) => body.size_hint(),
+            BodySource::Nothing => SizeHint::with_exact(0),
+            BodySource::Text(bytes) => SizeHint::with_exact(bytes.len() as u64),
+            BodySource::Answer(body) => body.size_hint(),
         }
     }
 }
 
-impl Body {
+impl ResponseBody {
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let this = self;
         if this.context.as_ref().is_some_and(|context| context.is_cancelled()) {
@@ -436,20 +446,20 @@ impl Body {
         }
         let call = this.context.as_mut().and_then(|context| context.call.as_deref_mut());
         match &mut this.content {
-            Content::Nothing => {
+            BodySource::Nothing => {
                 this.finish();
                 Poll::Ready(None)
             }
-            Content::Text(bytes) => {
+            BodySource::Text(bytes) => {
                 let bytes = std::mem::take(bytes);
-                this.content = Content::Nothing;
+                this.content = BodySource::Nothing;
                 if let Some(context) = &mut this.context {
                     context.bytes_out = bytes.len() as u64;
                 }
                 this.finish();
                 if bytes.is_empty() { Poll::Ready(None) } else { Poll::Ready(Some(Ok(Frame::data(bytes)))) }
             }
-            Content::Answer(body) => {
+            BodySource::Answer(body) => {
                 let polled = body.poll_frame(cx, call);
                 let is_last = polled.is_ready() && body.is_end_stream();
                 this.pass(polled, is_last, cx)

@@ -1,7 +1,7 @@
 //! Making a connection to a target: TCP (to which address is decided in `addresses`), TLS if it speaks that, and HTTP.
 
 use super::{
-    addresses::Addresses,
+    addresses::ResolvedAddresses,
     http1::{Http1Connection, UpstreamStream},
     http2,
     pool::{Permit, PooledConnection},
@@ -118,7 +118,7 @@ fn alone(permit: Permit, stream: UpstreamStream, ends_us: u64) -> PooledConnecti
 /// A TCP connection to a target.
 pub(super) async fn reach(
     target: &CompiledTarget,
-    addresses: &Addresses,
+    addresses: &ResolvedAddresses,
     may_be_link_local: bool,
 ) -> Result<CoalescedWriter<TcpStream>, &'static str> {
     let refused = |error: io::Error| {

@@ -43,13 +43,13 @@ const TARGETS_MAX: usize = 256;
 const WEIGHT_MAX: u32 = 100;
 
 /// A name that is looked for, and how.
-type Question = (TargetLookup, String);
+type DnsQuery = (TargetLookup, String);
 
 /// What names stand for, as this node knows it.
 #[derive(Default)]
 pub(crate) struct Discovery {
     /// None while there was no good answer yet.
-    answers: Mutex<HashMap<Question, Option<Arc<[Server]>>>>,
+    answers: Mutex<HashMap<DnsQuery, Option<Arc<[DiscoveredServer]>>>>,
     /// Told when other names may be in use.
     names: Notify,
     /// Told when upstreams have other targets.
@@ -58,7 +58,7 @@ pub(crate) struct Discovery {
 
 /// Where a name has led to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
-struct Server {
+struct DiscoveredServer {
     address: IpAddr,
     /// What its records call it.
     host: String,
@@ -89,11 +89,14 @@ impl Discovery {
     }
 }
 
-fn question(name: &CompiledName) -> Question {
+fn question(name: &CompiledName) -> DnsQuery {
     (name.lookup, name.name.clone())
 }
 
-fn target(name: &CompiledName, Server { address, host, port, weight }: &Server) -> Option<CompiledTarget> {
+fn target(
+    name: &CompiledName,
+    DiscoveredServer { address, host, port, weight }: &DiscoveredServer,
+) -> Option<CompiledTarget> {
     let weight = (name.weight * weight).clamp(1, WEIGHT_MAX);
     name.server(*address, host, port.unwrap_or(name.port), weight).ok()
 }
@@ -125,13 +128,13 @@ pub(crate) async fn run(shared: Arc<Shared>) {
     }
 }
 
-fn names(shared: &Shared) -> Vec<Question> {
+fn names(shared: &Shared) -> Vec<DnsQuery> {
     let published = shared.published.load();
     published.compiled.upstreams.iter().flat_map(|upstream| &upstream.names).map(question).collect()
 }
 
 /// Asks for one name again and again, as long as an upstream has it.
-async fn follow(shared: Arc<Shared>, resolver: Arc<TokioResolver>, question: Question) {
+async fn follow(shared: Arc<Shared>, resolver: Arc<TokioResolver>, question: DnsQuery) {
     let mut retry = RETRY_MIN;
     loop {
         let asked = timeout(TIMEOUT, ask(&resolver, &question)).await;
@@ -232,7 +235,7 @@ fn resolver(servers: &[SocketAddr]) -> Result<TokioResolver, NetError> {
 }
 
 /// The servers of a name, in an order that does not change, and how long that is good.
-async fn ask(resolver: &TokioResolver, (lookup, name): &Question) -> Result<(Vec<Server>, Duration), String> {
+async fn ask(resolver: &TokioResolver, (lookup, name): &DnsQuery) -> Result<(Vec<DiscoveredServer>, Duration), String> {
     let mut servers = Vec::new();
     let mut valid_until = None;
     let mut note_end = |end: std::time::Instant| {
@@ -242,7 +245,12 @@ async fn ask(resolver: &TokioResolver, (lookup, name): &Question) -> Result<(Vec
         TargetLookup::Addresses => {
             let found = resolver.lookup_ip(name.as_str()).await.map_err(|error| error.to_string())?;
             note_end(found.valid_until());
-            servers.extend(found.iter().map(|address| Server { address, host: name.clone(), port: None, weight: 1 }));
+            servers.extend(found.iter().map(|address| DiscoveredServer {
+                address,
+                host: name.clone(),
+                port: None,
+                weight: 1,
+            }));
         }
         TargetLookup::Services => {
             let found = resolver.lookup(name.as_str(), RecordType::SRV).await.map_err(|error| error.to_string())?;
@@ -263,7 +271,12 @@ async fn ask(resolver: &TokioResolver, (lookup, name): &Question) -> Result<(Vec
                 let host = record.target.to_utf8().trim_end_matches('.').to_owned();
                 let weight = (u32::from(record.weight) * WEIGHT_MAX / u32::from(most)).max(1);
                 let port = Some(record.port);
-                servers.extend(found.iter().map(|address| Server { address, host: host.clone(), port, weight }));
+                servers.extend(found.iter().map(|address| DiscoveredServer {
+                    address,
+                    host: host.clone(),
+                    port,
+                    weight,
+                }));
             }
         }
     }

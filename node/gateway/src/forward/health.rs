@@ -5,7 +5,7 @@
 //! first. If no target is well, requests try them all the same: the fault may be in the check.
 
 use super::{
-    addresses::Addresses,
+    addresses::ResolvedAddresses,
     connect,
     credential::{UpstreamCredential, find_certificate},
     discovery::Discovery,
@@ -91,7 +91,7 @@ pub(crate) struct UpstreamTargets {
 /// What the node knows of one target.
 #[derive(Default)]
 struct TargetHealth {
-    addresses: Addresses,
+    addresses: ResolvedAddresses,
     /// Whether the upstream's check fails.
     fails_checks: AtomicBool,
     /// Whether requests have failed, and nothing has shown since that it is back.
@@ -238,7 +238,7 @@ impl UpstreamTargets {
         self.throttle.as_ref()
     }
 
-    pub(super) fn addresses(&self, target: usize) -> Option<&Addresses> {
+    pub(super) fn addresses(&self, target: usize) -> Option<&ResolvedAddresses> {
         self.targets.get(target).map(|health| &health.addresses)
     }
 

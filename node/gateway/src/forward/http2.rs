@@ -55,11 +55,11 @@ pub(crate) struct StreamSender {
     requests: SendRequest<UploadBody>,
     users: Arc<()>,
     /// While the answer is waited for.
-    sending: Option<BoxFuture<'static, Sent>>,
+    sending: Option<BoxFuture<'static, SendResult>>,
     answer: Option<Incoming>,
 }
 
-type Sent = Result<Response<Incoming>, TrySendError<Request<UploadBody>>>;
+type SendResult = Result<Response<Incoming>, TrySendError<Request<UploadBody>>>;
 
 impl SharedConnections {
     /// The fullest connection that has room: the others may end.

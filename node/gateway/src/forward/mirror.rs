@@ -2,7 +2,7 @@
 //! sent once, never waited for, and not at all while many copies are on their way.
 
 use super::{
-    background::{self, Unanswered},
+    background::{self, BackgroundError},
     body::UploadBody,
     headers,
     pool::UpstreamPool,
@@ -43,9 +43,9 @@ pub(crate) struct MirroredRequest {
 }
 
 /// Counts a copy for as long as it is on its way.
-struct Counted(Arc<AtomicUsize>);
+struct MirrorPermit(Arc<AtomicUsize>);
 
-impl Drop for Counted {
+impl Drop for MirrorPermit {
     fn drop(&mut self) {
         self.0.fetch_sub(1, Relaxed);
     }
@@ -92,7 +92,7 @@ impl MirroredRequest {
     /// Sends the copy, if the whole body has come.
     pub(super) fn send(self, context: &RequestContext, method: &Method, uri: &Uri, body: &UploadBody) {
         let worker = Arc::clone(&context.connection.worker);
-        let counted = Counted(Arc::clone(&worker.mirrored));
+        let counted = MirrorPermit(Arc::clone(&worker.mirrored));
         let others = worker.mirrored.fetch_add(1, Relaxed);
         let body = if others < COPIES_MAX { body.copy() } else { None };
         let Some(body) = body else { return self.mirror.left_out.increment(1) };
@@ -111,8 +111,8 @@ impl MirroredRequest {
             let _counted = counted;
             let outcome = match exchange(&worker, &mirror.pool, request, client).await {
                 Ok(()) => &mirror.answered,
-                Err(Unanswered::LeftOut) => &mirror.left_out,
-                Err(Unanswered::Failed) => &mirror.failed,
+                Err(BackgroundError::LeftOut) => &mirror.left_out,
+                Err(BackgroundError::Failed) => &mirror.failed,
             };
             outcome.increment(1);
         });
@@ -125,11 +125,11 @@ async fn exchange(
     pool: &Arc<UpstreamPool>,
     request: Request<UploadBody>,
     client: IpAddr,
-) -> Result<(), Unanswered> {
+) -> Result<(), BackgroundError> {
     let mut answer = background::ask(worker, pool, request, client).await?.response.into_body();
     let mut left = ANSWER_BYTES_MAX;
     while let Some(frame) = answer.frame().await {
-        let length = frame.map_err(|_| Unanswered::Failed)?.data_ref().map_or(0, bytes::Bytes::len);
+        let length = frame.map_err(|_| BackgroundError::Failed)?.data_ref().map_or(0, bytes::Bytes::len);
         // What is longer costs more than another connection.
         let Some(rest) = left.checked_sub(length) else { return Ok(()) };
         left = rest;

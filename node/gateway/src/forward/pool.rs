@@ -6,7 +6,7 @@ mod connection;
 pub(crate) use connection::{Permit, PooledConnection, SendFailure};
 
 use super::{
-    balance::{self, Load},
+    balance::{self, TargetLoad},
     body::UploadBody,
     health::UpstreamTargets,
     http1::Http1Connection,
@@ -78,7 +78,7 @@ struct PooledTarget {
 
 /// What a request wants of the pool.
 #[derive(Clone, Copy, Default)]
-pub(crate) struct Wanted {
+pub(crate) struct PoolRequest {
     /// The client whose request it is; none for a proxy, which brings everybody's.
     pub(crate) client: Option<IpAddr>,
     /// Whether a new connection is better than an idle one.
@@ -116,7 +116,7 @@ struct Idle {
 }
 
 /// What the pool has to offer.
-pub(crate) enum Taken {
+pub(crate) enum PoolCheckout {
     Idle(PooledConnection),
     /// There is room for a new one.
     Connect(Permit),
@@ -197,8 +197,8 @@ impl UpstreamPool {
     }
 
     /// A connection for a request, or the right to make one; if a fresh one is wanted and there is room, the latter.
-    pub(crate) fn take(self: &Arc<Self>, now_us: u64, wanted: Wanted) -> Taken {
-        let Wanted { client, fresh, tried, may_share, .. } = wanted;
+    pub(crate) fn take(self: &Arc<Self>, now_us: u64, wanted: PoolRequest) -> PoolCheckout {
+        let PoolRequest { client, fresh, tried, may_share, .. } = wanted;
         let connections_max = self.upstream().connections_max;
         let mut state = self.state.lock();
         state.earned = (state.earned + 1).min(RETRIES_SAVED_MAX * REQUESTS_PER_RETRY);
@@ -231,20 +231,20 @@ impl UpstreamPool {
             let taken = match idle {
                 Some(Idle { connection, place, ends_us, .. }) => {
                     target.hold(place, client);
-                    Taken::Idle(PooledConnection::reusing(permit(place), connection, ends_us))
+                    PoolCheckout::Idle(PooledConnection::reusing(permit(place), connection, ends_us))
                 }
                 None => {
                     let permit = permit(target.hold_new(client));
                     match shared {
-                        Some(shared) => Taken::Idle(PooledConnection::sharing(permit, shared, true)),
-                        None => Taken::Connect(permit),
+                        Some(shared) => PoolCheckout::Idle(PooledConnection::sharing(permit, shared, true)),
+                        None => PoolCheckout::Connect(permit),
                     }
                 }
             };
             state.turn = turn;
             return taken;
         }
-        full.map_or(Taken::NoTarget, Taken::Full)
+        full.map_or(PoolCheckout::NoTarget, PoolCheckout::Full)
     }
 
     /// Closes idle connections that their upstreams have closed, or that are too old.
@@ -266,8 +266,8 @@ impl UpstreamPool {
         left.min_by_key(|(index, target)| (!self.targets.is_well(*index), rank(*index, target))).map(|(index, _)| index)
     }
 
-    fn load(&self, index: usize, target: &PooledTarget, now_us: u64) -> Load {
-        Load {
+    fn load(&self, index: usize, target: &PooledTarget, now_us: u64) -> TargetLoad {
+        TargetLoad {
             busy: target.busy(),
             latency_us: target.latency_us,
             weight: self.upstream().targets.get(index).map_or(1, |target| target.weight),

@@ -29,7 +29,7 @@ use std::{
     time::Duration,
 };
 use tokio::{sync::oneshot, time::timeout};
-use waiting::{Entered, WaitingRoom};
+use waiting::{EnqueueResult, WaitingRoom};
 
 /// A request waits for its turn as long as an answer takes when nothing waits, within these bounds. Where the number is fixed, that
 /// is not known, and it waits as it would for a connection.
@@ -56,10 +56,10 @@ struct ThrottleState {
     fixed: usize,
     room: WaitingRoom,
     /// By their tickets.
-    waiting: HashMap<u64, Waiter>,
+    waiting: HashMap<u64, ThrottleWaiter>,
 }
 
-struct Waiter {
+struct ThrottleWaiter {
     caller: u64,
     turn: oneshot::Sender<()>,
 }
@@ -142,16 +142,19 @@ impl Throttle {
             let mut state = self.state.lock();
             let limit = state.limit();
             match state.room.enter(limit, priority, caller) {
-                Entered::Now => (None, Duration::ZERO),
-                Entered::Waits { ticket, instead_of } => {
+                EnqueueResult::Now => (None, Duration::ZERO),
+                EnqueueResult::Waits { ticket, instead_of } => {
                     state.note_full();
                     // It hears of it by the end of its channel.
                     let _makes_way = instead_of.and_then(|ticket| state.waiting.remove(&ticket));
                     let (turn, answer) = oneshot::channel();
-                    state.waiting.insert(ticket, Waiter { caller, turn });
-                    (Some(Turn { throttle: self, ticket, caller, answer }), state.patience().unwrap_or(self.patience))
+                    state.waiting.insert(ticket, ThrottleWaiter { caller, turn });
+                    (
+                        Some(ThrottleTicket { throttle: self, ticket, caller, answer }),
+                        state.patience().unwrap_or(self.patience),
+                    )
                 }
-                Entered::Refused => {
+                EnqueueResult::Refused => {
                     state.note_full();
                     drop(state);
                     return Err(self.refuse(priority));
@@ -199,8 +202,8 @@ impl Throttle {
     }
 
     /// Tells requests that it is their turn. Without the lock: what is told may end at once.
-    fn call(&self, next: SmallVec<[Waiter; 1]>) {
-        for Waiter { caller, turn } in next {
+    fn call(&self, next: SmallVec<[ThrottleWaiter; 1]>) {
+        for ThrottleWaiter { caller, turn } in next {
             // Its client has gone in this very moment.
             if turn.send(()).is_err() {
                 self.leave(caller);
@@ -227,14 +230,14 @@ impl ThrottleState {
     }
 
     /// The requests whose turn it is.
-    fn next(&mut self) -> SmallVec<[Waiter; 1]> {
+    fn next(&mut self) -> SmallVec<[ThrottleWaiter; 1]> {
         let limit = self.limit();
         std::iter::from_fn(|| self.room.next(limit)).filter_map(|ticket| self.waiting.remove(&ticket)).collect()
     }
 }
 
 /// A request that waits for its turn. It leaves the queue when this is dropped.
-struct Turn<'t> {
+struct ThrottleTicket<'t> {
     throttle: &'t Throttle,
     /// 0 once it has its place.
     ticket: u64,
@@ -242,7 +245,7 @@ struct Turn<'t> {
     answer: oneshot::Receiver<()>,
 }
 
-impl Drop for Turn<'_> {
+impl Drop for ThrottleTicket<'_> {
     fn drop(&mut self) {
         if self.ticket == 0 {
             return;

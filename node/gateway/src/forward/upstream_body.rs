@@ -16,11 +16,11 @@ use std::{
 pub(crate) struct UpstreamBody {
     /// All of it, if it came with its head, as most do. The connection is free by then.
     whole: Bytes,
-    coming: Option<Box<Coming>>,
+    coming: Option<Box<StreamingBody>>,
 }
 
 /// A body that has not ended.
-struct Coming {
+struct StreamingBody {
     pooled: PooledConnection,
     watch: Watch,
     idle_timeout: Duration,
@@ -39,13 +39,13 @@ impl UpstreamBody {
             return Self { whole, coming: None };
         }
         watch.rearm(idle_timeout);
-        let coming = Coming { pooled, watch, idle_timeout, since_us: now_us, is_broken: false };
+        let coming = StreamingBody { pooled, watch, idle_timeout, since_us: now_us, is_broken: false };
         Self { whole: Bytes::new(), coming: Some(Box::new(coming)) }
     }
 
     /// The connection behind an answer that has changed its protocol, and how long that may stand still.
     pub(crate) fn into_upgraded(self) -> Option<(UpgradedConnection, Duration)> {
-        let Coming { pooled, idle_timeout, .. } = *self.coming?;
+        let StreamingBody { pooled, idle_timeout, .. } = *self.coming?;
         Some((pooled.into_upgraded()?, idle_timeout))
     }
 

@@ -40,13 +40,13 @@ pub(crate) struct RateLimitStatus {
 
 /// The fields of a route's limits, as far as they do not depend on a request.
 #[derive(Debug, Default)]
-pub(crate) struct Fields {
+pub(crate) struct RateLimitFields {
     policy: Option<HeaderValue>,
     /// `"burst";r=` for each limit.
     items: Vec<String>,
 }
 
-impl Fields {
+impl RateLimitFields {
     pub(crate) fn of<'l>(limits: impl Iterator<Item = &'l CompiledLimit>) -> Self {
         let mut fields = Self::default();
         let mut policy = String::new();
@@ -91,7 +91,7 @@ impl Fields {
     }
 }
 
-/// Whether [`Fields::write`] replaces an upstream's field of this name.
+/// Whether [`RateLimitFields::write`] replaces an upstream's field of this name.
 pub(crate) fn is_rate_limit_field(name: &[u8]) -> bool {
     name.split_first_chunk::<9>()
         .is_some_and(|(begin, rest)| matches!(rest, [] | [b'-', ..]) && is_named(begin, b"ratelimit"))
@@ -152,7 +152,7 @@ mod tests {
         let mut headers = http::HeaderMap::new();
         headers.insert("ratelimit", HeaderValue::from_static("\"theirs\";r=1"));
         headers.insert("ratelimit-remaining", HeaderValue::from_static("1"));
-        Fields::of(limits.iter()).write(&mut OwnFields::Map(&mut headers), statuses);
+        RateLimitFields::of(limits.iter()).write(&mut OwnFields::Map(&mut headers), statuses);
         headers.iter().map(|(name, value)| (name.to_string(), value.to_str().unwrap().to_owned())).collect()
     }
 
@@ -176,7 +176,7 @@ mod tests {
             (quota(7, Window::Month), "q=7;w=2678400"),
             (quota(u64::MAX, Window::Day), "q=999999999999999;w=86400"),
         ] {
-            let fields = Fields::of([limit("l.1", rule)].iter());
+            let fields = RateLimitFields::of([limit("l.1", rule)].iter());
             assert_eq!(fields.policy.unwrap(), format!("\"l.1\";{text}"));
         }
     }

@@ -2,14 +2,14 @@
 //! each route. What becomes of a request is decided in [`super`].
 
 use super::{
-    fields::Fields,
+    fields::RateLimitFields,
     local::Now,
     locals::LocalBuckets,
-    slots::{Entries, Part, Slots},
+    slots::{Entries, SlotCharge, Slots},
     subjects::Subjects,
 };
-use crate::{cost::ToldCosts, record::LimitMeter, worker::Worker};
-use allowances::{Slot, Verdict};
+use crate::{cost::RouteCosts, record::LimitMeter, worker::Worker};
+use allowances::{Slot, TokenResult};
 use machine::{Name, Wall, allowance::BucketId, limit::Rule};
 use resources::{
     compile::{CompiledLimit, CompiledRoute},
@@ -65,10 +65,10 @@ pub(crate) struct RouteLimits {
     pub(super) shared: Vec<usize>,
     /// Those that only count.
     pub(super) shadow: Vec<Arc<WorkerLimit>>,
-    fields: Fields,
+    fields: RateLimitFields,
     pub(super) cost: u64,
     /// What calls tell of their cost.
-    pub(crate) told: Option<Arc<ToldCosts>>,
+    pub(crate) told: Option<Arc<RouteCosts>>,
     pub(super) wait: Duration,
     /// Whether each message of a WebSocket counts like a request.
     pub(super) of_messages: bool,
@@ -109,15 +109,15 @@ impl WorkerLimit {
         };
         let parts = [(slot, limits.cost)];
         match allowances::admit(&parts, worker.shared.clock.boot_us()) {
-            Verdict::Admitted { .. } => {}
-            Verdict::Refused { .. } => return true,
-            Verdict::Dry => self.count_later(worker, parts, limits.wait),
+            TokenResult::Admitted { .. } => {}
+            TokenResult::Refused { .. } => return true,
+            TokenResult::Dry => self.count_later(worker, parts, limits.wait),
         }
         false
     }
 
     /// The request goes on; what it costs is spent when the cluster has answered.
-    fn count_later(self: &Arc<Self>, worker: &Worker, parts: [Part; 1], wait: Duration) {
+    fn count_later(self: &Arc<Self>, worker: &Worker, parts: [SlotCharge; 1], wait: Duration) {
         let under_way = Arc::clone(&worker.shadows);
         if under_way.fetch_add(1, Ordering::Relaxed) >= SHADOWS_MAX {
             under_way.fetch_sub(1, Ordering::Relaxed);
@@ -128,9 +128,9 @@ impl WorkerLimit {
         // It ends with its waiting, or with the worker's runtime.
         tokio::spawn(async move {
             match allowances.wait(&parts, wait).await {
-                Verdict::Admitted { .. } => {}
-                Verdict::Refused { .. } => limit.meter.refused.increment(1),
-                Verdict::Dry => limit.meter.unavailable.increment(1),
+                TokenResult::Admitted { .. } => {}
+                TokenResult::Refused { .. } => limit.meter.refused.increment(1),
+                TokenResult::Dry => limit.meter.unavailable.increment(1),
             }
             under_way.fetch_sub(1, Ordering::Relaxed);
         });
@@ -211,14 +211,14 @@ impl RouteLimits {
             .partition(|limit| limit.node.compiled.is_enforced);
         let (locals, shared) = (0..enforced.len())
             .partition(|place| enforced.get(*place).is_some_and(|limit| limit.node.locals.is_some()));
-        let fields = Fields::of(enforced.iter().map(|limit| &*limit.node.compiled));
-        let told = ToldCosts::of(route.told_costs(), enforced.iter().map(|limit| &limit.node.compiled.name));
+        let fields = RateLimitFields::of(enforced.iter().map(|limit| &*limit.node.compiled));
+        let told = RouteCosts::of(route.told_costs(), enforced.iter().map(|limit| &limit.node.compiled.name));
         let (cost, wait, of_messages) = (route.cost, route.allowance_wait, route.limits_messages());
         Self { enforced, locals, shared, shadow, fields, cost, told, wait, of_messages }
     }
 
     /// What the client is told.
-    pub(crate) const fn fields(&self) -> &Fields {
+    pub(crate) const fn fields(&self) -> &RateLimitFields {
         &self.fields
     }
 
@@ -234,8 +234,8 @@ impl RouteLimits {
     }
 
     /// The place of the limit of which too little is held.
-    pub(super) fn dry(&self, parts: &[Part], now_us: u64) -> usize {
-        let is_dry = |(slot, cost): &Part| slot.remaining(now_us) < *cost;
+    pub(super) fn dry(&self, parts: &[SlotCharge], now_us: u64) -> usize {
+        let is_dry = |(slot, cost): &SlotCharge| slot.remaining(now_us) < *cost;
         let part = parts.iter().position(is_dry).unwrap_or(0);
         self.shared.get(part).copied().unwrap_or(0)
     }

@@ -21,7 +21,7 @@ pub(crate) struct Now {
 /// What is counted for one subject.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalBucket {
-    level: Level,
+    level: BucketLevel,
     /// Tokens of requests that are not decided yet, or whose cost is not known yet.
     reserved: u64,
     /// Tokens that calls have cost beyond what they had reserved, and that nothing has paid yet.
@@ -29,7 +29,7 @@ pub(crate) struct LocalBucket {
 }
 
 #[derive(Clone, Debug)]
-enum Level {
+enum BucketLevel {
     /// `available` is in parts of a token, as many as the period has microseconds, so that nothing is rounded away.
     Rate { rate: Rate, available: u128, updated_us: u64 },
     /// `used` includes what is reserved.
@@ -38,7 +38,7 @@ enum Level {
 
 /// What is left, and in how many microseconds there is more.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct Left {
+pub(crate) struct RemainingTokens {
     pub(crate) tokens: u64,
     pub(crate) more_us: u64,
 }
@@ -46,7 +46,7 @@ pub(crate) struct Left {
 impl LocalBucket {
     /// A full one: what an absent bucket is.
     pub(crate) fn full(rule: Rule, now: Now) -> Self {
-        Self { level: Level::full(rule, 0, now), reserved: 0, owed: 0 }
+        Self { level: BucketLevel::full(rule, 0, now), reserved: 0, owed: 0 }
     }
 
     /// Takes tokens for a request that is not decided yet: [`Self::settle`] must follow. The rule may have changed since
@@ -57,7 +57,7 @@ impl LocalBucket {
     pub(crate) fn reserve(&mut self, rule: Rule, cost: u64, now: Now) -> Result<(), u64> {
         self.bring_up_to(rule, now);
         match &mut self.level {
-            Level::Rate { rate, available, .. } => {
+            BucketLevel::Rate { rate, available, .. } => {
                 let price = parts(cost, *rate);
                 match available.checked_sub(price) {
                     Some(rest) => *available = rest,
@@ -68,7 +68,7 @@ impl LocalBucket {
                     }
                 }
             }
-            Level::Quota { quota, used, ends } => {
+            BucketLevel::Quota { quota, used, ends } => {
                 let rest = quota.amount.saturating_sub(*used);
                 if cost > rest {
                     return Err(until(*ends, now).max(1));
@@ -92,25 +92,25 @@ impl LocalBucket {
         }
         let cost = reserved - spent;
         match &mut self.level {
-            Level::Rate { rate, available, .. } => {
+            BucketLevel::Rate { rate, available, .. } => {
                 let room = parts(rate.burst.saturating_sub(self.reserved), *rate);
                 *available = available.saturating_add(parts(cost, *rate)).min(room.max(*available));
             }
-            Level::Quota { used, .. } => *used = used.saturating_sub(cost),
+            BucketLevel::Quota { used, .. } => *used = used.saturating_sub(cost),
         }
     }
 
     /// What is left.
-    pub(crate) fn left(&mut self, now: Now) -> Left {
+    pub(crate) fn left(&mut self, now: Now) -> RemainingTokens {
         self.advance(now);
         match &self.level {
-            Level::Rate { rate, available, .. } => {
+            BucketLevel::Rate { rate, available, .. } => {
                 let period = u128::from(rate.period_us.max(1));
                 let tokens = u64::try_from(available / period).unwrap_or(u64::MAX);
-                Left { tokens, more_us: time_of(period - available % period, *rate) }
+                RemainingTokens { tokens, more_us: time_of(period - available % period, *rate) }
             }
-            Level::Quota { quota, used, ends } => {
-                Left { tokens: quota.amount.saturating_sub(*used), more_us: until(*ends, now) }
+            BucketLevel::Quota { quota, used, ends } => {
+                RemainingTokens { tokens: quota.amount.saturating_sub(*used), more_us: until(*ends, now) }
             }
         }
     }
@@ -121,8 +121,8 @@ impl LocalBucket {
         self.reserved == 0
             && self.owed == 0
             && match &self.level {
-                Level::Rate { rate, available, .. } => *available >= parts(rate.burst, *rate),
-                Level::Quota { used, .. } => *used == 0,
+                BucketLevel::Rate { rate, available, .. } => *available >= parts(rate.burst, *rate),
+                BucketLevel::Quota { used, .. } => *used == 0,
             }
     }
 
@@ -132,12 +132,12 @@ impl LocalBucket {
             return;
         }
         let paid = match &mut self.level {
-            Level::Rate { rate, available, .. } => {
+            BucketLevel::Rate { rate, available, .. } => {
                 let whole = u64::try_from(*available / parts(1, *rate)).unwrap_or(u64::MAX);
                 *available -= parts(whole.min(self.owed), *rate);
                 whole.min(self.owed)
             }
-            Level::Quota { quota, used, .. } => {
+            BucketLevel::Quota { quota, used, .. } => {
                 let paid = quota.amount.saturating_sub(*used).min(self.owed);
                 *used += paid;
                 paid
@@ -153,14 +153,14 @@ impl LocalBucket {
 
     fn pass_time(&mut self, now: Now) {
         match &mut self.level {
-            Level::Rate { rate, available, updated_us } => {
+            BucketLevel::Rate { rate, available, updated_us } => {
                 let elapsed_us = now.us.saturating_sub(*updated_us);
                 *updated_us = now.us.max(*updated_us);
                 let room = parts(rate.burst.saturating_sub(self.reserved), *rate);
                 let credit = u128::from(elapsed_us).saturating_mul(u128::from(rate.tokens));
                 *available = available.saturating_add(credit).min(room);
             }
-            Level::Quota { quota, used, ends } => {
+            BucketLevel::Quota { quota, used, ends } => {
                 if now.wall >= *ends {
                     // What is not decided yet will count in the window in which it is.
                     *used = self.reserved;
@@ -175,20 +175,20 @@ impl LocalBucket {
     fn bring_up_to(&mut self, rule: Rule, now: Now) {
         self.advance(now);
         match (&mut self.level, rule) {
-            (Level::Rate { rate, available, .. }, Rule::Rate(new)) => {
+            (BucketLevel::Rate { rate, available, .. }, Rule::Rate(new)) => {
                 if *rate != new {
                     let whole = u64::try_from(*available / u128::from(rate.period_us.max(1))).unwrap_or(u64::MAX);
                     *available = parts(whole.min(new.burst.saturating_sub(self.reserved)), new);
                     *rate = new;
                 }
             }
-            (Level::Quota { quota, .. }, Rule::Quota(new)) if quota.window == new.window => *quota = new,
-            (level, rule) => *level = Level::full(rule, self.reserved, now),
+            (BucketLevel::Quota { quota, .. }, Rule::Quota(new)) if quota.window == new.window => *quota = new,
+            (level, rule) => *level = BucketLevel::full(rule, self.reserved, now),
         }
     }
 }
 
-impl Level {
+impl BucketLevel {
     fn full(rule: Rule, reserved: u64, now: Now) -> Self {
         match rule {
             Rule::Rate(rate) => {
@@ -241,7 +241,7 @@ mod tests {
         let mut bucket = LocalBucket::full(rule, at(0));
         for left in [2, 1, 0] {
             assert_eq!(spend(&mut bucket, rule, 1, at(5)), Ok(()));
-            assert_eq!(bucket.left(at(5)), Left { tokens: left, more_us: 100_000 });
+            assert_eq!(bucket.left(at(5)), RemainingTokens { tokens: left, more_us: 100_000 });
         }
         assert_eq!(spend(&mut bucket, rule, 1, at(5)), Err(100_000));
         assert_eq!(spend(&mut bucket, rule, 1, at(100_004)), Err(1));
@@ -262,7 +262,7 @@ mod tests {
         assert_eq!(spend(&mut bucket, quota(3), 1, at(59_900_000)), Ok(()), "a larger one takes the count over");
         assert_eq!(spend(&mut bucket, quota(3), 1, at(59_900_000)), Err(100_000));
         assert_eq!(spend(&mut bucket, quota(3), 3, at(60_000_000)), Ok(()));
-        assert_eq!(bucket.left(at(60_000_000)), Left { tokens: 0, more_us: 60_000_000 });
+        assert_eq!(bucket.left(at(60_000_000)), RemainingTokens { tokens: 0, more_us: 60_000_000 });
         assert!(!bucket.is_absent(at(119_999_000)) && bucket.is_absent(at(120_000_000)));
     }
 

@@ -2,7 +2,7 @@
 //! cluster. How many there may be is bounded; what finds no room shares one bucket. One that is full again is forgotten,
 //! because an absent bucket is a full one.
 
-use super::local::{Left, LocalBucket, Now};
+use super::local::{LocalBucket, Now, RemainingTokens};
 use machine::limit::Rule;
 use parking_lot::Mutex;
 use std::{
@@ -30,14 +30,14 @@ pub(crate) struct LocalBuckets {
 pub(crate) struct Reserved {
     /// Of the bucket that is shared by those who found no room.
     pub(crate) is_overflow: bool,
-    pub(crate) left: Left,
+    pub(crate) left: RemainingTokens,
 }
 
 /// A request that this node cannot admit.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UsedUp {
     pub(crate) retry_us: u64,
-    pub(crate) left: Left,
+    pub(crate) left: RemainingTokens,
 }
 
 impl LocalBuckets {
@@ -97,7 +97,7 @@ impl LocalBuckets {
     }
 
     /// What is left for a subject.
-    pub(crate) fn left(&self, rule: Rule, subject: &[u8], now: Now) -> Left {
+    pub(crate) fn left(&self, rule: Rule, subject: &[u8], now: Now) -> RemainingTokens {
         let mut shard = self.shard(subject).lock();
         shard.get_mut(subject).map_or_else(|| LocalBucket::full(rule, now).left(now), |bucket| bucket.left(now))
     }

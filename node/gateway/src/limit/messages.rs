@@ -1,15 +1,15 @@
 //! Messages of WebSockets, where the route says that each counts like a request. One that its limits refuse cannot be answered with
 //! a 429, so it ends the WebSocket: the upstream gets no message that is too much.
 
-use super::{Parts, kept, kept::RouteLimits};
+use super::{SlotCharges, kept, kept::RouteLimits};
 use crate::worker::Worker;
-use allowances::Verdict;
+use allowances::TokenResult;
 use futures::future::BoxFuture;
 use machine::Name;
 use parking_lot::Mutex;
 use resources::{
     document::Per,
-    subject::{self, Traits},
+    subject::{self, SubjectInputs},
 };
 use smallvec::SmallVec;
 use std::{
@@ -20,15 +20,15 @@ use std::{
 
 /// The limits that count the messages of one WebSocket.
 pub(crate) struct MessageLimits {
-    limits: SmallVec<[Counted; 2]>,
+    limits: SmallVec<[MessageLimit; 2]>,
     cost: u64,
     wait: Duration,
     /// Tokens of the cluster that the node does not hold yet. The lock is never contended: it makes this `Sync`.
-    waiting: Option<Mutex<BoxFuture<'static, Verdict>>>,
+    waiting: Option<Mutex<BoxFuture<'static, TokenResult>>>,
 }
 
 /// A limit, and whom it counts.
-struct Counted {
+struct MessageLimit {
     limit: Name,
     per: Vec<Per>,
     subject: Box<[u8]>,
@@ -36,12 +36,12 @@ struct Counted {
 
 impl MessageLimits {
     /// `traits` are those of the request that opens the WebSocket.
-    pub(super) fn new(limits: &RouteLimits, traits: &Traits<'_>) -> Box<Self> {
+    pub(super) fn new(limits: &RouteLimits, traits: &SubjectInputs<'_>) -> Box<Self> {
         let counted = limits.enforced.iter().map(|limit| {
             let compiled = &limit.node.compiled;
             let mut subject = Vec::new();
             subject::encode(&compiled.per, traits, &mut subject);
-            Counted { limit: compiled.name.clone(), per: compiled.per.clone(), subject: subject.into() }
+            MessageLimit { limit: compiled.name.clone(), per: compiled.per.clone(), subject: subject.into() }
         });
         Box::new(Self { limits: counted.collect(), cost: limits.cost, wait: limits.wait, waiting: None })
     }
@@ -52,8 +52,8 @@ impl MessageLimits {
         let plan = Arc::clone(&worker.snapshot().plan);
         let cost = self.cost.saturating_mul(messages);
         if self.waiting.is_none() {
-            let mut parts = Parts::new();
-            for Counted { limit, per, subject } in &self.limits {
+            let mut parts = SlotCharges::new();
+            for MessageLimit { limit, per, subject } in &self.limits {
                 let Some(limit) = plan.limits.get(limit) else { continue };
                 let (rule, now) = (limit.node.compiled.rule, kept::now(worker, Some(limit.node.compiled.rule)));
                 let is_admitted = if limit.node.compiled.per != *per {
@@ -74,9 +74,9 @@ impl MessageLimits {
                 false => allowances::admit(&parts, worker.shared.clock.boot_us()),
             };
             match verdict {
-                Verdict::Admitted { .. } => return Poll::Ready(true),
-                Verdict::Refused { .. } => return Poll::Ready(self.refuse(worker)),
-                Verdict::Dry => {}
+                TokenResult::Admitted { .. } => return Poll::Ready(true),
+                TokenResult::Refused { .. } => return Poll::Ready(self.refuse(worker)),
+                TokenResult::Dry => {}
             }
             let (allowances, wait) = (Arc::clone(&worker.shared.settings.allowances), self.wait);
             self.waiting = Some(Mutex::new(Box::pin(async move { allowances.wait(&parts, wait).await })));
@@ -84,7 +84,7 @@ impl MessageLimits {
         let Some(waiting) = &mut self.waiting else { return Poll::Ready(false) };
         let verdict = ready!(waiting.get_mut().as_mut().poll(cx));
         self.waiting = None;
-        Poll::Ready(matches!(verdict, Verdict::Admitted { .. }) || self.refuse(worker))
+        Poll::Ready(matches!(verdict, TokenResult::Admitted { .. }) || self.refuse(worker))
     }
 
     /// Counts it. False, as the answer.

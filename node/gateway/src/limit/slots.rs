@@ -11,7 +11,7 @@ use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
 
 /// What one limit takes of a request: the form in which [`allowances::admit`] wants it.
-pub(crate) type Part = (Arc<Slot>, u64);
+pub(crate) type SlotCharge = (Arc<Slot>, u64);
 
 /// The slots of one limit, for one worker.
 #[derive(Default)]
@@ -26,11 +26,11 @@ struct Generations {
 }
 
 /// Entries by subject.
-pub(crate) type Entries = HashMap<Arc<[u8]>, Entry>;
+pub(crate) type Entries = HashMap<Arc<[u8]>, CachedSlot>;
 
 /// A slot that was used lately.
-pub(crate) struct Entry {
-    part: Part,
+pub(crate) struct CachedSlot {
+    part: SlotCharge,
     /// Its place among the subjects of this node, where those are counted.
     _seat: Option<SubjectPermit>,
 }
@@ -38,7 +38,7 @@ pub(crate) struct Entry {
 impl Slots {
     /// Calls `act` with the slot and cost of a subject, if it is known. No other task uses them during the call. The
     /// cost is still the one that the last call set.
-    pub(crate) fn with<R>(&self, subject: &[u8], act: impl FnOnce(&mut Part) -> R) -> Option<R> {
+    pub(crate) fn with<R>(&self, subject: &[u8], act: impl FnOnce(&mut SlotCharge) -> R) -> Option<R> {
         let mut generations = self.generations.lock();
         if let Some(entry) = generations.young.get_mut(subject) {
             return Some(act(&mut entry.part));
@@ -56,7 +56,7 @@ impl Slots {
 
     /// Remembers a slot.
     pub(crate) fn keep(&self, subject: Arc<[u8]>, slot: Arc<Slot>, seat: Option<SubjectPermit>) {
-        self.generations.lock().young.insert(subject, Entry { part: (slot, 1), _seat: seat });
+        self.generations.lock().young.insert(subject, CachedSlot { part: (slot, 1), _seat: seat });
     }
 
     /// Lets go of what was not used since the last time, and hands it out to be dropped.
@@ -91,7 +91,7 @@ mod tests {
     }
 
     fn slot(subject: &[u8]) -> Arc<Slot> {
-        let pace = allowances::Pace {
+        let pace = allowances::RefreshSettings {
             cycle_us: 1,
             renew_us: 1,
             election_us: 1,

@@ -2,10 +2,10 @@
 //! settles when it has ended ([`crate::cost`]). Limits of which it costs a fixed number are settled at once.
 
 use super::{
-    Attempt, Limited, Parts, Spent, fields, kept,
+    Attempt, ChargeResult, LimitState, SlotCharges, fields, kept,
     kept::{RouteLimits, WorkerLimit},
     refuse,
-    slots::Part,
+    slots::SlotCharge,
 };
 use crate::{
     context::RequestContext,
@@ -15,9 +15,9 @@ use crate::{
     worker::Worker,
 };
 use access::problem::{ProblemType, Rejection};
-use allowances::{Reservation, Reservations, Verdict};
+use allowances::{Reservation, Reservations, TokenResult};
 use machine::limit::Rule;
-use resources::{subject, subject::Traits};
+use resources::{subject, subject::SubjectInputs};
 use smallvec::SmallVec;
 use std::{cell::Cell, pin::pin, sync::Arc};
 
@@ -26,10 +26,10 @@ pub(crate) struct HeldCost {
     /// Among the enforced limits of the route.
     pub(crate) place: usize,
     pub(crate) tokens: u64,
-    origin: Origin,
+    origin: CostSource,
 }
 
-enum Origin {
+enum CostSource {
     Cluster(Reservation),
     /// A bucket of this node alone.
     Node {
@@ -43,10 +43,10 @@ impl HeldCost {
     /// The call has ended before `now_us`, and has cost so much of this limit.
     pub(crate) fn settle(self, cost: u64, worker: &Worker, now_us: u64) {
         match self.origin {
-            Origin::Cluster(reservation) => {
+            CostSource::Cluster(reservation) => {
                 reservation.settle(cost, now_us);
             }
-            Origin::Node { limit, subject, is_overflow } => {
+            CostSource::Node { limit, subject, is_overflow } => {
                 if let Some(locals) = &limit.node.locals {
                     let now = kept::now(worker, Some(limit.node.compiled.rule));
                     locals.settle(&subject, is_overflow, self.tokens, cost, now);
@@ -60,7 +60,7 @@ impl HeldCost {
 pub(super) enum CallAttempt {
     Decided(Result<(), Rejection>),
     /// Nothing is held of some of these limits of the cluster.
-    Waits(Parts),
+    Waits(SlotCharges),
 }
 
 /// What a call has reserved.
@@ -71,7 +71,7 @@ pub(super) fn reserve(
     context: &mut RequestContext,
     worker: &Worker,
     limits: &RouteLimits,
-    traits: &Traits<'_>,
+    traits: &SubjectInputs<'_>,
 ) -> CallAttempt {
     if reserve_alone(context, worker, limits, traits).is_some() {
         return CallAttempt::Decided(Ok(()));
@@ -85,7 +85,7 @@ fn reserve_alone(
     context: &mut RequestContext,
     worker: &Worker,
     limits: &RouteLimits,
-    traits: &Traits<'_>,
+    traits: &SubjectInputs<'_>,
 ) -> Option<()> {
     let ([limit], [place], []) = (limits.enforced.as_slice(), limits.shared.as_slice(), limits.shadow.as_slice())
     else {
@@ -101,7 +101,7 @@ fn reserve_alone(
         let reservation = Reservation::of(slot, tokens, now_us)?;
         Some((reservation, slot.outlook(now_us), now_us))
     })??;
-    call.held.push(HeldCost { place: *place, tokens, origin: Origin::Cluster(reservation) });
+    call.held.push(HeldCost { place: *place, tokens, origin: CostSource::Cluster(reservation) });
     limited.statuses.clear();
     limited.statuses.push(RateLimitStatus::of_cluster(left));
     limited.admitted_us = now_us;
@@ -113,22 +113,22 @@ fn reserve_each(
     context: &mut RequestContext,
     worker: &Worker,
     limits: &RouteLimits,
-    traits: &Traits<'_>,
+    traits: &SubjectInputs<'_>,
 ) -> CallAttempt {
     let Some(call) = context.call.as_mut() else { return CallAttempt::Decided(Ok(())) };
     let limited = &mut context.limited;
     let mut attempt = attempt(worker, limits, traits);
     let cost_at = |call: &MeteredCall, place: usize| call.reserved(place).unwrap_or(limits.cost);
     limited.statuses.resize(limits.enforced.len(), RateLimitStatus::default());
-    let mut refused = |spent, limited: &mut Limited| CallAttempt::Decided(Err(refuse(&mut attempt, spent, limited)));
+    let mut refused = |spent, limited: &mut LimitState| CallAttempt::Decided(Err(refuse(&mut attempt, spent, limited)));
 
     for (place, limit) in limits.enforced.iter().enumerate() {
         let cost = cost_at(call, place);
         if cost > limit.node.compiled.rule.burst() {
-            return refused(Spent::Unfit { place, cost }, limited);
+            return refused(ChargeResult::Unfit { place, cost }, limited);
         }
     }
-    let mut parts = Parts::new();
+    let mut parts = SlotCharges::new();
     let mut subject = worker.scratch.lock();
     for (place, limit) in limits.enforced.iter().enumerate() {
         subject::encode(&limit.node.compiled.per, traits, &mut subject);
@@ -139,7 +139,7 @@ fn reserve_each(
                 None => {
                     drop(subject);
                     give_back(&mut call.held, worker);
-                    return refused(Spent::Crowded { place }, limited);
+                    return refused(ChargeResult::Crowded { place }, limited);
                 }
             }
             continue;
@@ -156,9 +156,9 @@ fn reserve_each(
         let Some(is_overflow) = taken else {
             drop(subject);
             give_back(&mut call.held, worker);
-            return refused(Spent::UsedUp { place, retry_us: seconds }, limited);
+            return refused(ChargeResult::UsedUp { place, retry_us: seconds }, limited);
         };
-        let origin = Origin::Node { limit: Arc::clone(limit), subject: subject.as_slice().into(), is_overflow };
+        let origin = CostSource::Node { limit: Arc::clone(limit), subject: subject.as_slice().into(), is_overflow };
         // The call has it from here on: if the client goes away while it waits, it goes back.
         call.held.push(HeldCost { place, tokens, origin });
     }
@@ -166,7 +166,7 @@ fn reserve_each(
     // Read now and not before: by an older reading, what has expired since could be spent.
     let now_us = worker.shared.clock.boot_us();
     let reserved = if parts.is_empty() { Ok(Reservations::new()) } else { allowances::reserve(&parts, now_us) };
-    if matches!(reserved, Err(Verdict::Dry)) {
+    if matches!(reserved, Err(TokenResult::Dry)) {
         return CallAttempt::Waits(parts);
     }
     context.limited.admitted_us = if parts.is_empty() || reserved.is_err() { 0 } else { now_us };
@@ -178,8 +178,8 @@ pub(super) async fn wait(
     context: &mut RequestContext,
     worker: &Worker,
     limits: &RouteLimits,
-    traits: &Traits<'_>,
-    parts: Parts,
+    traits: &SubjectInputs<'_>,
+    parts: SlotCharges,
     guard: Option<&RevocationGuard>,
 ) -> Result<(), Rejection> {
     let began_us = worker.shared.clock.boot_us();
@@ -195,13 +195,13 @@ fn decide(
     context: &mut RequestContext,
     worker: &Worker,
     limits: &RouteLimits,
-    traits: &Traits<'_>,
-    parts: &[Part],
-    (reserved, now_us): (Result<Reservations, Verdict>, u64),
+    traits: &SubjectInputs<'_>,
+    parts: &[SlotCharge],
+    (reserved, now_us): (Result<Reservations, TokenResult>, u64),
 ) -> Result<(), Rejection> {
     let Some(call) = context.call.as_mut() else { return Ok(()) };
     let (limited, mut attempt) = (&mut context.limited, attempt(worker, limits, traits));
-    let verdict = reserved.as_ref().err().copied().unwrap_or(Verdict::Admitted { at_us: 0 });
+    let verdict = reserved.as_ref().err().copied().unwrap_or(TokenResult::Admitted { at_us: 0 });
     let spent = attempt.judge(verdict, parts, now_us, &mut limited.statuses);
     let reservations = match reserved {
         Ok(reservations) => reservations,
@@ -211,7 +211,7 @@ fn decide(
         }
     };
     for (place, reservation) in limits.shared.iter().zip(reservations) {
-        let (tokens, origin) = (reservation.tokens(), Origin::Cluster(reservation));
+        let (tokens, origin) = (reservation.tokens(), CostSource::Cluster(reservation));
         call.held.push(HeldCost { place: *place, tokens, origin });
     }
     limited.shadowed = attempt.count_shadows();
@@ -219,7 +219,7 @@ fn decide(
     Ok(())
 }
 
-fn attempt<'a>(worker: &'a Worker, limits: &'a RouteLimits, traits: &'a Traits<'a>) -> Attempt<'a> {
+fn attempt<'a>(worker: &'a Worker, limits: &'a RouteLimits, traits: &'a SubjectInputs<'a>) -> Attempt<'a> {
     Attempt { worker, limits, traits, held: SmallVec::new(), admitted_us: Cell::new(0) }
 }
 

@@ -2,11 +2,12 @@
 //! room for whom is decided by `connection_limit`.
 
 use super::{
-    connection::is_trusted, encrypted, patiently, plain, proxy_protocol, proxy_protocol::ProxyProtocolError, tls::Tls,
+    connection::is_trusted, encrypted, patiently, plain, proxy_protocol, proxy_protocol::ProxyProtocolError,
+    tls::WorkerTls,
 };
 use crate::{ClientCaps, Worker};
 use arc_swap::ArcSwap;
-use connections::{Client, ConnectionLimiter, ConnectionPermit, ConnectionState, LimitMeter, refused};
+use connections::{ClientKey, ConnectionLimiter, ConnectionMeter, ConnectionPermit, ConnectionState, refused};
 use metrics::{Counter, Gauge, gauge};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::{TcpListener, TcpStream};
@@ -39,9 +40,9 @@ impl ClientConnections {
 pub(super) struct ConnectionAdmission {
     pub(super) worker: Arc<Worker>,
     /// With what counts its handshakes.
-    tls: Option<(Arc<ArcSwap<Tls>>, LimitMeter)>,
+    tls: Option<(Arc<ArcSwap<WorkerTls>>, ConnectionMeter)>,
     open: Gauge,
-    connections: LimitMeter,
+    connections: ConnectionMeter,
     /// Refused for want of memory.
     memory: Counter,
     /// Of proxies that did not say whose they are.
@@ -53,25 +54,25 @@ pub(super) struct AdmittedConnection {
     pub(super) state: Arc<ConnectionState>,
     // Dropped before what tells others that it is gone.
     _permit: ConnectionPermit,
-    shown: Shown,
+    shown: ConnectionGauge,
 }
 
 /// A connection that is shown in the metrics.
-struct Shown {
+struct ConnectionGauge {
     worker: Arc<Worker>,
     open: Gauge,
 }
 
 impl ConnectionAdmission {
-    pub(super) fn new(worker: Arc<Worker>, tls: Option<Arc<ArcSwap<Tls>>>) -> Self {
+    pub(super) fn new(worker: Arc<Worker>, tls: Option<Arc<ArcSwap<WorkerTls>>>) -> Self {
         let listener = if tls.is_some() { "tls" } else { "plain" };
         Self {
             open: gauge!("quorate_connections", "listener" => listener),
-            connections: LimitMeter::new(listener, "connections"),
+            connections: ConnectionMeter::new(listener, "connections"),
             memory: refused(listener, "memory"),
             unproxied: refused(listener, "proxy-header"),
             worker,
-            tls: tls.map(|tls| (tls, LimitMeter::new(listener, "handshakes"))),
+            tls: tls.map(|tls| (tls, ConnectionMeter::new(listener, "handshakes"))),
         }
     }
 
@@ -133,20 +134,20 @@ impl ConnectionAdmission {
     }
 
     /// Whose connections one from this address counts among. None for a proxy: it brings everybody's.
-    fn client(&self, peer: SocketAddr) -> Option<Client> {
-        (!is_trusted(&self.worker, peer.ip().to_canonical())).then(|| Client::at(peer.ip()))
+    fn client(&self, peer: SocketAddr) -> Option<ClientKey> {
+        (!is_trusted(&self.worker, peer.ip().to_canonical())).then(|| ClientKey::at(peer.ip()))
     }
 
     /// Counts a connection, if there is room for it or can be made.
-    fn place(&self, client: Option<Client>) -> Option<AdmittedConnection> {
+    fn place(&self, client: Option<ClientKey>) -> Option<AdmittedConnection> {
         let state = Arc::<ConnectionState>::default();
         let permit = self.worker.shared.connections.open.admit(client, &state, &self.connections)?;
         self.open.increment(1);
-        let shown = Shown { worker: Arc::clone(&self.worker), open: self.open.clone() };
+        let shown = ConnectionGauge { worker: Arc::clone(&self.worker), open: self.open.clone() };
         Some(AdmittedConnection { state, _permit: permit, shown })
     }
 
-    fn serve(&self, place: AdmittedConnection, client: Option<Client>, stream: TcpStream, peer: SocketAddr) {
+    fn serve(&self, place: AdmittedConnection, client: Option<ClientKey>, stream: TcpStream, peer: SocketAddr) {
         match &self.tls {
             None => drop(tokio::spawn(plain(place, stream, peer))),
             Some((tls, meter)) => {
@@ -165,7 +166,7 @@ impl AdmittedConnection {
     }
 }
 
-impl Drop for Shown {
+impl Drop for ConnectionGauge {
     fn drop(&mut self) {
         self.open.decrement(1);
         let shared = &self.worker.shared;

@@ -1,8 +1,11 @@
 //! One client connection: what is known of the other side, and what is counted of it. Whether it keeps us waiting is told
 //! from that by `watch` (for the streams of HTTP/2 by `stream`); `serving` drives it.
 
-use super::{stream::Stream, tls::Shown};
-use crate::{PinnedConnections, Worker, context::RequestContext, draining::Stage, listen::headers_of, tunnel::Agreed};
+use super::{stream::Stream, tls::PresentedCertificate};
+use crate::{
+    PinnedConnections, Worker, context::RequestContext, draining::DrainStage, listen::headers_of,
+    tunnel::NegotiatedUpgrade,
+};
 use connections::{ConnectionPhase, ConnectionState};
 use http::HeaderValue;
 use metrics::counter;
@@ -27,7 +30,7 @@ pub(crate) struct Connection {
     /// Whether the peer may say where a request came from.
     pub(crate) is_trusted: bool,
     /// Which certificate it was shown.
-    pub(crate) tls: Option<Shown>,
+    pub(crate) tls: Option<PresentedCertificate>,
     moved: AtomicU64,
     requests: AtomicU64,
     in_flight: AtomicU32,
@@ -42,7 +45,7 @@ pub(crate) struct Connection {
     /// The stream that has begun last, until it runs.
     pub(super) newest: Mutex<Option<Arc<Stream>>>,
     /// A request that became a WebSocket, until its task takes it.
-    pub(crate) upgraded: Mutex<Option<(Box<RequestContext>, Agreed)>>,
+    pub(crate) upgraded: Mutex<Option<(Box<RequestContext>, NegotiatedUpgrade)>>,
     /// It is to end when nothing is in flight: for HTTP/1.
     is_leaving: AtomicBool,
     is_http_1_0: AtomicBool,
@@ -55,7 +58,7 @@ pub(crate) struct Connection {
     wrong: OnceLock<Fault>,
     protocol: Protocol,
     /// How far the node was on its way out when the connection was made.
-    born: Stage,
+    born: DrainStage,
 }
 
 impl Connection {
@@ -68,7 +71,7 @@ impl Connection {
         worker: Arc<Worker>,
         state: Arc<ConnectionState>,
         peer: SocketAddr,
-        tls: Option<Shown>,
+        tls: Option<PresentedCertificate>,
         protocol: Protocol,
     ) -> Self {
         let peer = peer.ip().to_canonical();
@@ -164,8 +167,8 @@ impl Connection {
     }
 
     /// What the watch goes by.
-    pub(super) fn counts(&self) -> Counts {
-        Counts {
+    pub(super) fn counts(&self) -> ConnectionActivity {
+        ConnectionActivity {
             moved: self.moved.load(Relaxed),
             requests: self.requests.load(Relaxed),
             in_flight: self.in_flight.load(Relaxed),
@@ -180,7 +183,7 @@ impl Connection {
     /// into a connection that closes. HTTP/2 has its own way of saying so.
     pub(crate) fn is_ending(&self) -> bool {
         let stage = self.worker.shared.draining.stage();
-        self.protocol == Protocol::Http1 && (stage >= Stage::Parting || stage > self.born)
+        self.protocol == Protocol::Http1 && (stage >= DrainStage::Parting || stage > self.born)
     }
 
     /// Ends the connection as soon as nothing is in flight on it.
@@ -234,7 +237,7 @@ impl Connection {
 }
 
 /// What is known of a connection at one moment.
-pub(super) struct Counts {
+pub(super) struct ConnectionActivity {
     /// How often bytes came or went.
     pub(super) moved: u64,
     pub(super) requests: u64,

@@ -20,8 +20,8 @@ use super::{
     wire::Wire,
 };
 use crate::{coalesced_writer::Abort, memory};
-use client::{Client, Gone};
-use exchange::{Outcome, exchange};
+use client::{ClientGone, Http1Client};
+use exchange::{ExchangeOutcome, exchange};
 use std::pin::pin;
 use tokio::io::{AsyncRead, AsyncWrite};
 
@@ -30,7 +30,7 @@ pub(super) fn serve<S>(known: KnownConnection, wire: Wire<S>) -> impl Future<Out
 where
     S: AsyncRead + AsyncWrite + Abort + Unpin + Send + 'static,
 {
-    let mut client = Client::new(wire, &known.0);
+    let mut client = Http1Client::new(wire, &known.0);
     async move {
         let connection = &known.0;
         {
@@ -44,7 +44,7 @@ where
 }
 
 /// Answers requests until the client or the gateway ends the connection.
-async fn answer_all<S: AsyncRead + AsyncWrite + Unpin + Send>(client: &mut Client<S>) {
+async fn answer_all<S: AsyncRead + AsyncWrite + Unpin + Send>(client: &mut Http1Client<S>) {
     loop {
         // Boxed, so that nothing of it is left while the connection rests; and no request is held beside its box.
         let exchange = match client.next_request().await {
@@ -52,13 +52,13 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin + Send>(client: &mut Clien
             None => break,
         };
         match exchange.await {
-            Ok(Outcome::Answered) => {}
-            Ok(Outcome::Last) => break,
-            Ok(Outcome::Upgraded(mut tunnel)) => {
+            Ok(ExchangeOutcome::Answered) => {}
+            Ok(ExchangeOutcome::Last) => break,
+            Ok(ExchangeOutcome::Upgraded(mut tunnel)) => {
                 std::future::poll_fn(|cx| tunnel.poll(&mut client.wire, cx)).await;
                 break;
             }
-            Err(Gone) => return,
+            Err(ClientGone) => return,
         }
     }
     // Boxed, so that a connection has no room for its end before that comes.

@@ -4,7 +4,7 @@ use super::{
     admission::AdmittedConnection,
     connection::{Connection, Protocol, end_stalled},
     http1, http2,
-    tls::Shown,
+    tls::PresentedCertificate,
     watch::{ConnectionHealth, ConnectionWatch},
     wire::Wire,
 };
@@ -30,7 +30,7 @@ pub(super) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 pub(super) fn serve<S>(
     place: &AdmittedConnection,
     peer: SocketAddr,
-    tls: Option<Shown>,
+    tls: Option<PresentedCertificate>,
     protocol: Protocol,
     stream: S,
     prefix: &[u8],

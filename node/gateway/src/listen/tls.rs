@@ -12,7 +12,7 @@ pub use certificate::ServerCertificate;
 pub(crate) use certificates::ListenerCertificates;
 pub use client::ClientAuthorities;
 pub(super) use failure::reason as failure_reason;
-pub(crate) use shown::Shown;
+pub(crate) use shown::PresentedCertificate;
 
 use super::{CertificateError, Certificates};
 use access::ClientCertificate;
@@ -24,7 +24,7 @@ use rustls::{
     server::{ProducesTickets, ResolvesServerCert},
     version,
 };
-use shown::Chosen;
+use shown::CertificatesByName;
 use std::{fmt, sync::Arc};
 use verifier::{ClientVerifier, ConstrainedAuthorities};
 
@@ -33,9 +33,9 @@ use verifier::{ClientVerifier, ConstrainedAuthorities};
 const TICKETS: usize = 1;
 
 /// What a worker needs to take TLS connections.
-pub(crate) struct Tls {
+pub(crate) struct WorkerTls {
     pub(super) config: Arc<ServerConfig>,
-    chosen: Arc<Chosen>,
+    chosen: Arc<CertificatesByName>,
     clients: Option<ClientAuthorities>,
     constrained: ConstrainedAuthorities,
 }
@@ -49,11 +49,11 @@ pub struct Expiry {
     pub not_after_ms: u64,
 }
 
-impl Tls {
+impl WorkerTls {
     /// `before` is what was in force: sessions that were made by it are resumed, if clients are still judged the same. Where there is no
     /// certificate yet, every handshake fails.
     fn new(
-        chosen: Chosen,
+        chosen: CertificatesByName,
         clients: Option<&ClientAuthorities>,
         before: Option<&Self>,
     ) -> Result<Self, CertificateError> {
@@ -83,13 +83,13 @@ impl Tls {
     }
 
     /// Whether it shows these certificates.
-    fn shows(&self, chosen: &Chosen) -> bool {
+    fn shows(&self, chosen: &CertificatesByName) -> bool {
         self.chosen.is_same(chosen)
     }
 
     /// Notes what a client that asked for this name was shown, and who it is.
-    pub(super) fn shown(&self, name: Option<&str>, identity: Option<ClientCertificate>) -> Shown {
-        Shown::new(&self.chosen, name, identity)
+    pub(super) fn shown(&self, name: Option<&str>, identity: Option<ClientCertificate>) -> PresentedCertificate {
+        PresentedCertificate::new(&self.chosen, name, identity)
     }
 
     /// Who the client is, if it has shown a certificate. Rustls has judged that; where a session is resumed it did so then,
@@ -141,7 +141,7 @@ pub fn server_config(certificates: &Certificates) -> Result<Arc<ServerConfig>, C
     let builder = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&version::TLS13, &version::TLS12])
         .map_err(|error| unusable(&error))?;
-    let chosen = Arc::new(Chosen::new(certificates.shown.clone(), 0));
+    let chosen = Arc::new(CertificatesByName::new(certificates.shown.clone(), 0));
     let mut config = builder.with_no_client_auth().with_cert_resolver(chosen);
     config.alpn_protocols = vec![b"http/1.1".to_vec()];
     Ok(Arc::new(config))
@@ -165,7 +165,7 @@ mod tests {
         let key = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();
         let private = rustls_pki_types::PrivatePkcs8KeyDer::from(key.signing_key.serialize_der());
         let certificate = ServerCertificate::new(vec![key.cert.der().clone()], private.into()).unwrap();
-        let tls = Tls::new(Chosen::new(vec![Arc::new(certificate)], 0), None, None).unwrap();
+        let tls = WorkerTls::new(CertificatesByName::new(vec![Arc::new(certificate)], 0), None, None).unwrap();
         let mut suites: Vec<String> = tls
             .config
             .crypto_provider()

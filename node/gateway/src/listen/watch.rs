@@ -21,14 +21,14 @@ pub(super) struct ConnectionWatch {
     rate_min: u64,
     /// The same for a connection that could be idle or new, when the node closes.
     last_call: Option<Duration>,
-    seen: Option<(Wait, u64, Instant)>,
+    seen: Option<(ConnectionWait, u64, Instant)>,
     /// The request whose body was fast enough, by its number, and how often.
     fast_enough: (u64, u64),
 }
 
 /// What a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Wait {
+enum ConnectionWait {
     /// The rest of a header, or the first request.
     Header,
     /// The next request.
@@ -90,22 +90,22 @@ impl ConnectionWatch {
         // What tells that it has not moved: for a header, the number of requests, so that a byte now and then is no way
         // out. Bodies over HTTP/2 are watched stream by stream.
         let (wait, mark) = if counts.write_waits {
-            (Wait::Taking, counts.moved)
+            (ConnectionWait::Taking, counts.moved)
         } else if is_busy && counts.body_waits {
-            (Wait::Body, 0)
+            (ConnectionWait::Body, 0)
         } else if is_busy {
-            (Wait::Nothing, 0)
+            (ConnectionWait::Nothing, 0)
         } else if counts.requests == 0 || (is_http1 && counts.is_partial) {
-            (Wait::Header, counts.requests)
+            (ConnectionWait::Header, counts.requests)
         } else {
-            (Wait::Request, counts.requests)
+            (ConnectionWait::Request, counts.requests)
         };
         let (since, at_first) = match self.seen {
-            Some((seen, seen_mark, since)) if seen == wait && (seen_mark == mark || wait == Wait::Body) => {
+            Some((seen, seen_mark, since)) if seen == wait && (seen_mark == mark || wait == ConnectionWait::Body) => {
                 (since, seen_mark)
             }
             _ => {
-                let at_first = if wait == Wait::Body { counts.body_bytes } else { mark };
+                let at_first = if wait == ConnectionWait::Body { counts.body_bytes } else { mark };
                 self.seen = Some((wait, at_first, now));
                 (now, at_first)
             }
@@ -113,15 +113,17 @@ impl ConnectionWatch {
         let waited = now.saturating_duration_since(since) + self.interval;
         let is_silent = !counts.is_partial;
         match wait {
-            Wait::Header | Wait::Request if is_silent && self.last_call.is_some_and(|last| waited > last) => {
+            ConnectionWait::Header | ConnectionWait::Request
+                if is_silent && self.last_call.is_some_and(|last| waited > last) =>
+            {
                 ConnectionHealth::Idle
             }
-            Wait::Header if waited > self.header_read_timeout => ConnectionHealth::Stalled("head"),
-            Wait::Request if waited > self.idle_timeout => ConnectionHealth::Idle,
+            ConnectionWait::Header if waited > self.header_read_timeout => ConnectionHealth::Stalled("head"),
+            ConnectionWait::Request if waited > self.idle_timeout => ConnectionHealth::Idle,
             // Frames of HTTP/2 that ask for nothing come at any time.
-            Wait::Request if (is_silent || !is_http1) && since < now => ConnectionHealth::Silent,
-            Wait::Taking if waited > self.idle_timeout => ConnectionHealth::Stalled("answer"),
-            Wait::Body if waited > self.idle_timeout => {
+            ConnectionWait::Request if (is_silent || !is_http1) && since < now => ConnectionHealth::Silent,
+            ConnectionWait::Taking if waited > self.idle_timeout => ConnectionHealth::Stalled("answer"),
+            ConnectionWait::Body if waited > self.idle_timeout => {
                 let times = if self.fast_enough.0 == counts.requests { self.fast_enough.1 } else { 0 };
                 if is_too_slow(counts.body_bytes.wrapping_sub(at_first), self.idle_timeout, self.rate_min, times) {
                     return ConnectionHealth::Stalled("body");

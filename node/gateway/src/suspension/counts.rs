@@ -21,19 +21,19 @@ const MINUTE_US: u64 = 60 * 1_000_000;
 
 /// Refusals of callers, by rule.
 #[derive(Default)]
-pub(crate) struct RefusalCounts {
-    young: Callers,
-    old: Callers,
+pub(crate) struct RejectionCounts {
+    young: CountsByCaller,
+    old: CountsByCaller,
     /// When the young generation began.
     since_us: u64,
     minute_us: u64,
     new_in_minute: u32,
 }
 
-type Callers = HashMap<(Name, Suspended), Refusals>;
+type CountsByCaller = HashMap<(Name, Suspended), CallerRejections>;
 
 /// A request that was refused.
-pub(super) struct Refused {
+pub(super) struct RejectedRequest {
     /// Whose.
     pub(super) who: Suspended,
     /// The credential that it showed, if each counts only once.
@@ -41,7 +41,7 @@ pub(super) struct Refused {
 }
 
 #[derive(Default)]
-struct Refusals {
+struct CallerRejections {
     /// Not told yet.
     untold: u64,
     is_known: bool,
@@ -50,11 +50,16 @@ struct Refusals {
 
 /// The cluster is told of too many callers already.
 #[derive(Debug, PartialEq, Eq)]
-pub(super) struct Crowded;
+pub(super) struct TooManyCallers;
 
-impl RefusalCounts {
+impl RejectionCounts {
     /// Counts a refusal. How many to tell the cluster of now; 0 for none.
-    pub(super) fn count(&mut self, rule: &CompiledSuspension, refused: Refused, now_us: u64) -> Result<u64, Crowded> {
+    pub(super) fn count(
+        &mut self,
+        rule: &CompiledSuspension,
+        refused: RejectedRequest,
+        now_us: u64,
+    ) -> Result<u64, TooManyCallers> {
         let age_us = now_us.saturating_sub(self.since_us);
         if age_us > GENERATION_US || self.young.len() >= CALLERS_MAX {
             self.old = std::mem::take(&mut self.young);
@@ -85,7 +90,7 @@ impl RefusalCounts {
                 (self.minute_us, self.new_in_minute) = (now_us, 0);
             }
             if self.new_in_minute >= NEW_PER_MINUTE_MAX {
-                return Err(Crowded);
+                return Err(TooManyCallers);
             }
             self.new_in_minute += 1;
             refusals.is_known = true;
@@ -97,13 +102,13 @@ impl RefusalCounts {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use resources::document::{RefusalKind, SuspendedBy, SuspensionDocument, SuspensionExceptions};
+    use resources::document::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions};
     use units::Span;
 
     fn rule(lot: u64) -> CompiledSuspension {
         let document = SuspensionDocument {
             after: (20, MINUTE_US),
-            of: vec![RefusalKind::Unauthenticated],
+            of: vec![RejectionKind::Unauthenticated],
             per: SuspendedBy::Ip,
             lasts: Span::from_ms(1),
             except: SuspensionExceptions::default(),
@@ -111,13 +116,13 @@ mod tests {
         CompiledSuspension { name: Name::new("r").unwrap(), revision: 1, document, lot }
     }
 
-    fn refused(caller: u32, credential: Option<u8>) -> Refused {
-        Refused { who: Suspended::Ipv4(caller.to_be_bytes()), once_per: credential.map(|byte| [byte; 16]) }
+    fn refused(caller: u32, credential: Option<u8>) -> RejectedRequest {
+        RejectedRequest { who: Suspended::Ipv4(caller.to_be_bytes()), once_per: credential.map(|byte| [byte; 16]) }
     }
 
     #[test]
     fn the_cluster_is_told_in_lots() {
-        let (mut counts, rule) = (RefusalCounts::default(), rule(3));
+        let (mut counts, rule) = (RejectionCounts::default(), rule(3));
         let told: Vec<_> = (0..7).map(|_| counts.count(&rule, refused(1, None), 0).unwrap()).collect();
         assert_eq!(told, [0, 0, 3, 0, 0, 3, 0]);
         assert_eq!(counts.count(&rule, refused(2, None), 0), Ok(0), "each caller is counted by itself");
@@ -125,14 +130,14 @@ mod tests {
 
     #[test]
     fn a_credential_counts_once_for_an_address() {
-        let (mut counts, rule) = (RefusalCounts::default(), rule(1));
+        let (mut counts, rule) = (RejectionCounts::default(), rule(1));
         let mut told = |credential| counts.count(&rule, refused(1, Some(credential)), 0).unwrap();
         assert_eq!([told(1), told(1), told(2), told(1)], [1, 0, 1, 0]);
     }
 
     #[test]
     fn who_is_not_refused_for_long_is_forgotten() {
-        let (mut counts, rule) = (RefusalCounts::default(), rule(2));
+        let (mut counts, rule) = (RejectionCounts::default(), rule(2));
         let mut told = |now_us| counts.count(&rule, refused(1, None), now_us).unwrap();
         assert_eq!([told(0), told(GENERATION_US), told(GENERATION_US + 1)], [0, 2, 0]);
         assert_eq!([told(3 * GENERATION_US), told(5 * GENERATION_US + 9), told(8 * GENERATION_US)], [2, 0, 0]);
@@ -141,7 +146,7 @@ mod tests {
     /// A flood of addresses forgets the oldest, and tells the cluster of a bounded number.
     #[test]
     fn many_callers_are_bounded() {
-        let (mut counts, rule) = (RefusalCounts::default(), rule(1));
+        let (mut counts, rule) = (RejectionCounts::default(), rule(1));
         let told = (0..100_000).filter(|caller| counts.count(&rule, refused(*caller, None), 1) == Ok(1)).count();
         assert_eq!(told, NEW_PER_MINUTE_MAX as usize);
         assert!(counts.young.len() + counts.old.len() <= 2 * CALLERS_MAX);

@@ -1,7 +1,7 @@
 //! WebSockets over one stream of HTTP/2 (RFC 8441). The client asks by `CONNECT` and shows no key, so the gateway makes the request of
 //! HTTP/1.1 that this stands for, which passes the same stages, and checks the upstream's answer to its own key.
 
-use super::{Agreed, GOODBYE_TIMEOUT, Tunnel, write_upgrade};
+use super::{GOODBYE_TIMEOUT, NegotiatedUpgrade, Tunnel, write_upgrade};
 use crate::{context::RequestContext, random::Random};
 use access::problem::{ProblemType, Rejection};
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -52,7 +52,7 @@ impl StreamUpgrade {
     }
 
     /// Carries the WebSocket to its end, in a task of its own: other streams of the connection go on.
-    pub(crate) fn carry(self: Box<Self>, context: Box<RequestContext>, agreed: Agreed) {
+    pub(crate) fn carry(self: Box<Self>, context: Box<RequestContext>, agreed: NegotiatedUpgrade) {
         tokio::spawn(async move {
             let worker = Arc::clone(&context.connection.worker);
             let Ok(Ok(client)) = timeout(UPGRADE_TIMEOUT, self.client).await else { return };

@@ -15,7 +15,7 @@ use validation::{BodyRule, BodySchema, InvalidBody};
 const TOLD_INTERVAL_US: u64 = 1_000_000;
 
 /// What the description says of an answer by its head.
-enum Expected {
+enum ExpectedResponse {
     /// Nothing, or nothing that could be checked.
     Anything,
     /// Its body must be this.
@@ -58,12 +58,12 @@ pub(crate) fn observe<B: Body>(
     }
     let (place, expected) = expected(context, route, validation, answer)?;
     match expected {
-        Expected::Anything => None,
-        Expected::Nothing(reason) => {
+        ExpectedResponse::Anything => None,
+        ExpectedResponse::Nothing(reason) => {
             place.tell(reason, None);
             None
         }
-        Expected::Json(schema) => {
+        ExpectedResponse::Json(schema) => {
             let held = HeldBytes::new(&place.shared.held_bodies, context.counted_client());
             let length = answer.headers().get(header::CONTENT_LENGTH);
             let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
@@ -86,9 +86,9 @@ pub(crate) async fn check_answer(
     let Some(validation) = route.validation.as_ref().filter(blocks) else { return Ok(()) };
     let Some((place, expected)) = expected(context, route, validation, &answer.response) else { return Ok(()) };
     let schema = match expected {
-        Expected::Anything => return Ok(()),
-        Expected::Json(schema) => schema,
-        Expected::Nothing(reason) => {
+        ExpectedResponse::Anything => return Ok(()),
+        ExpectedResponse::Json(schema) => schema,
+        ExpectedResponse::Nothing(reason) => {
             place.tell(reason, None);
             return Err("answer-not-in-api");
         }
@@ -117,7 +117,7 @@ fn expected<B: Body>(
     route: &CompiledRoute,
     validation: &RouteValidation,
     answer: &Response<B>,
-) -> Option<(AnswerPlace, Expected)> {
+) -> Option<(AnswerPlace, ExpectedResponse)> {
     let (Some(answers), RequestRules::Api(api)) = (&validation.answers, &validation.schema.rules) else { return None };
     let described = api.find(validation.base_path.as_deref(), context.method.as_str(), context.path()).ok()?;
     let status = answer.status();
@@ -131,20 +131,20 @@ fn expected<B: Body>(
     };
     // It says of an answer that the client has already what that was.
     if status == StatusCode::NOT_MODIFIED {
-        return Some((place, Expected::Anything));
+        return Some((place, ExpectedResponse::Anything));
     }
     let (media, _) = media_type(answer.headers());
     let has_body = !answer.body().is_end_stream();
     let expected = match described.answer(&answers.rules, status.as_u16(), &media) {
-        Err(_) => Expected::Nothing("status"),
-        Ok(_) if context.method == Method::HEAD => Expected::Anything,
-        Ok(BodyRule::Json(_) | BodyRule::Other(_)) if !has_body => Expected::Nothing("no-body"),
+        Err(_) => ExpectedResponse::Nothing("status"),
+        Ok(_) if context.method == Method::HEAD => ExpectedResponse::Anything,
+        Ok(BodyRule::Json(_) | BodyRule::Other(_)) if !has_body => ExpectedResponse::Nothing("no-body"),
         Ok(BodyRule::Json(schema)) => match check_json(answer.headers()) {
-            Ok(()) => Expected::Json(Arc::clone(schema)),
-            Err(rejection) => Expected::Nothing(rejection.reason),
+            Ok(()) => ExpectedResponse::Json(Arc::clone(schema)),
+            Err(rejection) => ExpectedResponse::Nothing(rejection.reason),
         },
-        Ok(BodyRule::Other(_)) => Expected::Nothing("media-type"),
-        Ok(BodyRule::None | BodyRule::Unchecked) => Expected::Anything,
+        Ok(BodyRule::Other(_)) => ExpectedResponse::Nothing("media-type"),
+        Ok(BodyRule::None | BodyRule::Unchecked) => ExpectedResponse::Anything,
     };
     Some((place, expected))
 }

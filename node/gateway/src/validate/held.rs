@@ -14,11 +14,11 @@ const CLIENT_PART: usize = 4;
 /// What is held on this node.
 pub(crate) struct HeldBodies {
     bytes_max: usize,
-    held: Mutex<Held>,
+    held: Mutex<BufferUsage>,
 }
 
 #[derive(Default)]
-struct Held {
+struct BufferUsage {
     bytes: usize,
     clients: HashMap<IpAddr, usize>,
 }

@@ -1,7 +1,7 @@
 //! What the tests share: a cluster of one that applies commands, upstreams, and small clients.
 
 use access::credential::Credential;
-use allowances::{AllowanceCaps, Allowances, Lease, Pace};
+use allowances::{AllowanceCaps, Allowances, Lease, RefreshSettings};
 use bytes::Bytes;
 use clock::SystemClock;
 use futures::future::BoxFuture;
@@ -136,7 +136,7 @@ impl gateway::TokenIntrospector for NoIssuer {
 
 /// The ledger of a node. The node gets answers only if a [`crate::bank::Bank`] serves the ledger.
 pub fn allowances(node: NodeId, caps: AllowanceCaps) -> Arc<Allowances> {
-    let pace = Pace {
+    let pace = RefreshSettings {
         cycle_us: 1_000,
         renew_us: 200_000,
         election_us: 100_000,

@@ -5,7 +5,7 @@ use crate::{
     cors::{self, CorsDraft},
     draft::{Draft, RouteDraft},
     header,
-    later::NotYet,
+    later::UnsupportedFeature,
     limit::{self, Allowed},
     lookup::Lookup,
     path,
@@ -70,7 +70,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, name: &str, config: Looku
                 "tokens are verified by the keys that their issuer publishes: name it under issuers (docs/tokens.md)";
             plugin.close(draft, route, text);
         }
-        "basic-auth" => plugin.close(draft, route, NotYet::BasicAuthentication.as_str()),
+        "basic-auth" => plugin.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str()),
         // Any of several, as a list of methods here.
         "multi-auth" => {
             for (name, config) in
@@ -116,7 +116,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         }
         "redirect" | "mocking" | "fault-injection" => answers::apply(draft, plugin, route),
         "cors" => cors(draft, plugin, route),
-        "proxy-cache" => say(RemarkKind::Changed, NotYet::Cache.as_str()),
+        "proxy-cache" => say(RemarkKind::Changed, UnsupportedFeature::Cache.as_str()),
         "prometheus" | "datadog" | "node-status" => say(RemarkKind::Changed, METRICS),
         "zipkin" | "opentelemetry" | "skywalking" => say(RemarkKind::Missing, TRACE),
         "request-id" => say(RemarkKind::Changed, "each request has an X-Request-Id"),

@@ -1,6 +1,6 @@
 //! Protected routes that have no counterpart: whether an open route takes their requests instead.
 
-use super::{Draft, Taking};
+use super::{Draft, PathClaim};
 use crate::{path, remark::RemarkKind};
 
 /// Routes that are looked at: each is compared with all that there are.
@@ -31,7 +31,7 @@ impl Draft {
             self.remarks.push(self.remark(RemarkKind::Exposed, 0, message));
         }
         for lost in lost.into_iter().take(LOST_MAX) {
-            let fits = |((host, shape), _): &(&(String, String), &Vec<Taking>)| {
+            let fits = |((host, shape), _): &(&(String, String), &Vec<PathClaim>)| {
                 let same_host = host.is_empty() || lost.hosts.iter().any(|lost| path::is_within(lost, host));
                 let covers = |pattern: &String| path::covers(shape, &path::shape(pattern));
                 (same_host || lost.hosts.is_empty()) && (lost.patterns.is_empty() || lost.patterns.iter().any(covers))

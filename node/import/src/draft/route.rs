@@ -1,7 +1,7 @@
 //! Routes of the draft: one of another gateway can become several, because a rewrite names parameters of all paths that
 //! share it.
 
-use super::{Body, Draft, DraftEntry, Guard, LostRoute, Section, Taking};
+use super::{Draft, DraftBody, DraftEntry, Guard, LostRoute, PathClaim, Section};
 use crate::{
     answer::AnswerDraft,
     path::{self, PathRule},
@@ -107,14 +107,17 @@ impl Draft {
         for (index, (rewrite, patterns)) in parts.into_iter().enumerate() {
             let name = if index == 0 { name.clone() } else { self.name(Section::Routes, &format!("{name}-root")) };
             let fields = route.fields(&patterns, rewrite);
-            let entry =
-                DraftEntry { name: name.clone(), body: Body::Fields(fields), remarks: std::mem::take(&mut remarks) };
+            let entry = DraftEntry {
+                name: name.clone(),
+                body: DraftBody::Fields(fields),
+                remarks: std::mem::take(&mut remarks),
+            };
             self.entries.entry(Section::Routes).or_default().push(entry);
             if route.guard.is_closed {
                 self.closed.push(name);
             } else if let Some(text) = route.guard.policy(&name) {
                 let policy = self.name(Section::Policies, &name);
-                let entry = DraftEntry { name: policy, body: Body::Policy(text), remarks: Vec::new() };
+                let entry = DraftEntry { name: policy, body: DraftBody::Policy(text), remarks: Vec::new() };
                 self.entries.entry(Section::Policies).or_default().push(entry);
             }
         }
@@ -128,7 +131,7 @@ impl Draft {
         route.paths.retain(|rule| {
             let shape = path::shape(&rule.pattern);
             let key = |host: &String| (host.to_ascii_lowercase(), shape.clone());
-            let same_methods = |other: &&Taking| {
+            let same_methods = |other: &&PathClaim| {
                 let both_any = other.methods.is_empty() && route.methods.is_empty();
                 both_any || other.methods.iter().any(|method| route.methods.contains(method))
             };
@@ -140,7 +143,7 @@ impl Draft {
                 return false;
             }
             for host in &hosts {
-                let taking = Taking { methods: route.methods.clone(), route: name.to_owned(), is_open };
+                let taking = PathClaim { methods: route.methods.clone(), route: name.to_owned(), is_open };
                 self.taken.entry(key(host)).or_default().push(taking);
             }
             true

@@ -10,7 +10,7 @@ use super::config::{Config, KongRoute};
 use crate::{
     cors::CorsDraft,
     draft::{Draft, RouteDraft},
-    later::NotYet,
+    later::UnsupportedFeature,
     plugin::PluginUse,
     remark::RemarkKind,
 };
@@ -34,8 +34,8 @@ const HARMLESS: [(&str, RemarkKind, &str); 19] = [
     ("grpc-web", RemarkKind::Missing, "has no counterpart"),
     ("grpc-gateway", RemarkKind::Missing, "has no counterpart"),
     ("response-ratelimiting", RemarkKind::Missing, "limits count requests, not what their answers say"),
-    ("proxy-cache", RemarkKind::Changed, NotYet::Cache.as_str()),
-    ("proxy-cache-advanced", RemarkKind::Changed, NotYet::Cache.as_str()),
+    ("proxy-cache", RemarkKind::Changed, UnsupportedFeature::Cache.as_str()),
+    ("proxy-cache-advanced", RemarkKind::Changed, UnsupportedFeature::Cache.as_str()),
 ];
 const LOG: &str = "the access log is one JSON line a request, on standard output or in a file: ship that";
 const TRACE: &str = "the nodes send traces: name the collector in their setting telemetry.endpoint";

@@ -51,7 +51,7 @@ pub struct ServiceAddress {
     pub path: String,
 }
 
-struct Server {
+struct KongServer {
     is_tls: bool,
     speaks_grpc: bool,
     host: String,
@@ -129,7 +129,7 @@ pub fn read(
 }
 
 /// Reads the address of a service, in one piece or in several.
-fn server(node: Lookup<'_>) -> Result<Server, &'static str> {
+fn server(node: Lookup<'_>) -> Result<KongServer, &'static str> {
     let of_protocol = |protocol: &str| match protocol {
         "http" | "ws" => Ok((false, false)),
         "https" | "wss" => Ok((true, false)),
@@ -143,11 +143,11 @@ fn server(node: Lookup<'_>) -> Result<Server, &'static str> {
         let (is_tls, speaks_grpc) = of_protocol(url.scheme())?;
         let host = url.host_str().ok_or("its url names no host")?.to_owned();
         let port = url.port().map(u64::from);
-        return Ok(Server { is_tls, speaks_grpc, host, port, path: url.path().to_owned() });
+        return Ok(KongServer { is_tls, speaks_grpc, host, port, path: url.path().to_owned() });
     }
     let (is_tls, speaks_grpc) = of_protocol(node.get("protocol").text().as_deref().unwrap_or("http"))?;
     let port = node.get("port").number().unwrap_or(80);
-    Ok(Server {
+    Ok(KongServer {
         is_tls,
         speaks_grpc,
         host: node.get("host").text().ok_or("it names no host")?,

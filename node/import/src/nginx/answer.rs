@@ -1,6 +1,6 @@
 //! `return`, and `rewrite` that answers with a redirect.
 
-use super::{Scope, remark, syntax::Directive};
+use super::{BlockScope, remark, syntax::Directive};
 use crate::{
     answer::{self, AnswerDraft},
     draft::{Draft, RouteDraft},
@@ -15,7 +15,7 @@ use std::sync::Arc;
 /// Why it has no counterpart.
 pub fn apply(
     draft: &mut Draft,
-    scope: &Scope<'_>,
+    scope: &BlockScope<'_>,
     answer: &Directive,
     server: &str,
     route: &mut RouteDraft,

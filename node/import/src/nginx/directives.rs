@@ -1,7 +1,7 @@
 //! What is said of directives that are not read anywhere: most say how nginx works inside and mean nothing elsewhere.
 
 use super::{remark, syntax::Directive};
-use crate::{draft::Draft, later::NotYet, remark::RemarkKind};
+use crate::{draft::Draft, later::UnsupportedFeature, remark::RemarkKind};
 
 /// Directives that are read, or that have no meaning outside of nginx. A `*` stands for any end.
 const KNOWN: [&str; 84] = [
@@ -135,7 +135,9 @@ pub fn remark_unknown(draft: &mut Draft, level: &[Directive]) {
                 (RemarkKind::Changed, message.to_owned())
             }
             "error_page" => (RemarkKind::Missing, "error_page: refusals are problem+json (docs/http.md)".to_owned()),
-            _ if name.starts_with("proxy_cache") => (RemarkKind::Changed, NotYet::Cache.as_str().to_owned()),
+            _ if name.starts_with("proxy_cache") => {
+                (RemarkKind::Changed, UnsupportedFeature::Cache.as_str().to_owned())
+            }
             _ => (RemarkKind::Missing, format!("{name} has no counterpart")),
         };
         if draft.is_news(&message) {

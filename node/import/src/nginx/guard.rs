@@ -1,6 +1,6 @@
 //! Whom a location lets in. Nothing in nginx identifies callers as Quorate does, so nearly everything here closes the route.
 
-use super::{Scope, is_redirect, remark, syntax::Directive};
+use super::{BlockScope, is_redirect, remark, syntax::Directive};
 use crate::{
     draft::{Draft, RouteDraft},
     remark::RemarkKind,
@@ -23,7 +23,7 @@ const CHOSEN: [&str; 12] = [
 ];
 
 /// Reads what protects a location.
-pub fn apply(draft: &mut Draft, scope: &Scope<'_>, route: &mut RouteDraft) {
+pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     conditions(draft, scope, route);
     let mut close = |directive: &Directive, message: &str| {
         route.guard.is_closed = true;
@@ -59,7 +59,7 @@ pub fn apply(draft: &mut Draft, scope: &Scope<'_>, route: &mut RouteDraft) {
 }
 
 /// `if` of the server and of the location itself.
-fn conditions(draft: &mut Draft, scope: &Scope<'_>, route: &mut RouteDraft) {
+fn conditions(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     let levels = [scope.levels.get(1), scope.levels.last().filter(|_| scope.levels.len() > 2)];
     for condition in levels.into_iter().flatten().flat_map(|level| level.iter().copied()).filter(|one| one.name == "if")
     {
@@ -79,7 +79,7 @@ fn conditions(draft: &mut Draft, scope: &Scope<'_>, route: &mut RouteDraft) {
 }
 
 /// `allow` and `deny`, of which the first that fits decides.
-fn addresses(scope: &Scope<'_>, route: &mut RouteDraft) {
+fn addresses(scope: &BlockScope<'_>, route: &mut RouteDraft) {
     let rules = scope.nearest(&["allow", "deny"]);
     let Some(last) = rules.last() else { return };
     let words = |name: &str| -> Vec<String> {

@@ -1,6 +1,6 @@
 //! `limit_req`: a leaky bucket for each value of a variable, on each machine.
 
-use super::{Scope, Shared, remark};
+use super::{BlockScope, NginxGlobals, remark};
 use crate::{
     draft::{Draft, RouteDraft, Section},
     remark::RemarkKind,
@@ -8,7 +8,7 @@ use crate::{
 use serde_json::{Map, Value, json};
 
 /// Adds the limits that hold for a location.
-pub fn apply(draft: &mut Draft, shared: &Shared<'_>, scope: &Scope<'_>, route: &mut RouteDraft) {
+pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     for limit in scope.nearest(&["limit_req"]) {
         let name = limit.words.iter().find_map(|word| word.strip_prefix("zone=")).unwrap_or_default();
         let Some(zone) = shared.zones.get(name) else {

@@ -1,7 +1,7 @@
 //! Locations as routes.
 
 use super::{
-    Scope, Shared, answer, guard, limit, remark,
+    BlockScope, NginxGlobals, answer, guard, limit, remark,
     syntax::Directive,
     target::{self, PassAddress},
 };
@@ -22,7 +22,7 @@ const CORS: &str = "add_header: CORS by hand is not taken over: write cors on th
 pub const LOCAL: &str = "only nginx's own machine could reach it: say who may";
 
 /// The server that locations are in.
-pub struct Server {
+pub struct NginxServer {
     /// The first of its names.
     pub label: String,
     pub hosts: Vec<String>,
@@ -33,15 +33,15 @@ pub struct Server {
 }
 
 /// What a location says about paths.
-enum Kind {
+enum LocationKind {
     Exact,
     Prefix,
     Expression,
 }
 
 /// Reads the locations of a server, also those inside others.
-pub fn read_all(draft: &mut Draft, shared: &Shared<'_>, scope: &Scope<'_>, mut server: Server) {
-    let mut waiting: Vec<(Scope<'_>, &Directive)> =
+pub fn read_all(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, mut server: NginxServer) {
+    let mut waiting: Vec<(BlockScope<'_>, &Directive)> =
         scope.locations().map(|location| (scope.with(location.inside()), location)).collect();
     waiting.reverse();
     let named: Vec<&Directive> = scope.locations().filter(|location| location.word(0).starts_with('@')).collect();
@@ -61,17 +61,17 @@ pub fn read_all(draft: &mut Draft, shared: &Shared<'_>, scope: &Scope<'_>, mut s
 
 fn read<'a>(
     draft: &mut Draft,
-    shared: &Shared<'_>,
-    scope: &Scope<'a>,
+    shared: &NginxGlobals<'_>,
+    scope: &BlockScope<'a>,
     location: &Directive,
-    server: &mut Server,
+    server: &mut NginxServer,
     named: &[&'a Directive],
 ) {
     let (kind, text) = match (location.word(0), location.word(1)) {
-        ("=", path) => (Kind::Exact, path),
-        ("^~", path) => (Kind::Prefix, path),
-        ("~" | "~*", expression) => (Kind::Expression, expression),
-        (path, _) => (Kind::Prefix, path),
+        ("=", path) => (LocationKind::Exact, path),
+        ("^~", path) => (LocationKind::Prefix, path),
+        ("~" | "~*", expression) => (LocationKind::Expression, expression),
+        (path, _) => (LocationKind::Prefix, path),
     };
     let mut route = RouteDraft {
         name: name(shared, server, text),
@@ -134,7 +134,7 @@ fn read<'a>(
 }
 
 /// `orders` for `/orders/`; with the server's name where there are several.
-fn name(shared: &Shared<'_>, server: &Server, path: &str) -> String {
+fn name(shared: &NginxGlobals<'_>, server: &NginxServer, path: &str) -> String {
     let words: Vec<&str> = path
         .split(|letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter))
         .filter(|word| !word.is_empty())
@@ -146,15 +146,15 @@ fn name(shared: &Shared<'_>, server: &Server, path: &str) -> String {
     }
 }
 
-fn passes<'a>(scope: &Scope<'a>) -> Option<&'a Directive> {
+fn passes<'a>(scope: &BlockScope<'a>) -> Option<&'a Directive> {
     scope.here("proxy_pass").next().or_else(|| scope.here("grpc_pass").next())
 }
 
 /// Where the requests go. None if the location answers itself, or closes the route because it has no counterpart.
 fn upstream(
     draft: &mut Draft,
-    shared: &Shared<'_>,
-    scope: &Scope<'_>,
+    shared: &NginxGlobals<'_>,
+    scope: &BlockScope<'_>,
     location: &Directive,
     route: &mut RouteDraft,
 ) -> Option<PassAddress> {
@@ -187,7 +187,7 @@ fn upstream(
 
 /// The paths of a location. None if an expression has no counterpart.
 fn paths(
-    kind: &Kind,
+    kind: &LocationKind,
     text: &str,
     location: &Directive,
     address: Option<&PassAddress>,
@@ -196,15 +196,15 @@ fn paths(
 ) -> Option<Vec<PathRule>> {
     let onto = address.and_then(|address| address.path.as_deref());
     match kind {
-        Kind::Exact => return Some(vec![path::exact(text, onto)]),
-        Kind::Prefix => {
+        LocationKind::Exact => return Some(vec![path::exact(text, onto)]),
+        LocationKind::Prefix => {
             if onto.is_some_and(|onto| text.ends_with('/') && !onto.ends_with('/')) {
                 let message = "nginx joins this location and the path of proxy_pass without a slash; here there is one";
                 remarks.push(remark(RemarkKind::Changed, location, message));
             }
             return Some(path::below(text, onto));
         }
-        Kind::Expression => {}
+        LocationKind::Expression => {}
     }
     let Some(found) = regex::translate(text).filter(|_| text.starts_with('^')) else {
         let (kind, message) = if is_guarded {
@@ -237,7 +237,7 @@ fn paths(
 }
 
 /// Makes a route of each `rewrite` that redirects, and takes its paths from those of the location.
-fn redirects(draft: &mut Draft, scope: &Scope<'_>, paths: &mut Vec<PathRule>, route: &mut RouteDraft) {
+fn redirects(draft: &mut Draft, scope: &BlockScope<'_>, paths: &mut Vec<PathRule>, route: &mut RouteDraft) {
     for rewrite in scope.here("rewrite").filter(|rewrite| answer::redirects(rewrite)) {
         match answer::redirect_route(rewrite, &route.hosts) {
             Ok(mut moved) => {
@@ -254,7 +254,7 @@ fn redirects(draft: &mut Draft, scope: &Scope<'_>, paths: &mut Vec<PathRule>, ro
 }
 
 /// `rewrite` inside a location changes the path that the upstream sees.
-fn rewrites(scope: &Scope<'_>, paths: &mut Vec<PathRule>, remarks: &mut Vec<Remark>) {
+fn rewrites(scope: &BlockScope<'_>, paths: &mut Vec<PathRule>, remarks: &mut Vec<Remark>) {
     for rewrite in scope.here("rewrite").filter(|rewrite| !answer::redirects(rewrite)) {
         let (expression, replacement) = (rewrite.word(0), rewrite.word(1));
         if !regex::rewrite(paths, expression, replacement) {
@@ -266,7 +266,7 @@ fn rewrites(scope: &Scope<'_>, paths: &mut Vec<PathRule>, remarks: &mut Vec<Rema
 }
 
 /// `limit_except GET { deny all; }` leaves these methods.
-fn methods(scope: &Scope<'_>, route: &mut RouteDraft) {
+fn methods(scope: &BlockScope<'_>, route: &mut RouteDraft) {
     let Some(limit) = scope.here("limit_except").next() else { return };
     if limit.inside().iter().any(|one| one.name == "deny" && one.word(0) == "all") {
         route.methods = limit.words.iter().map(|method| method.to_ascii_uppercase()).collect();
@@ -280,7 +280,7 @@ fn methods(scope: &Scope<'_>, route: &mut RouteDraft) {
     }
 }
 
-fn headers(draft: &mut Draft, scope: &Scope<'_>, route: &mut RouteDraft) {
+fn headers(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     for header in scope.nearest(&["proxy_set_header", "grpc_set_header"]) {
         let (name, value) = (header.word(0), header.word(1));
         let lower = name.to_ascii_lowercase();

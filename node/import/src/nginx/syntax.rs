@@ -37,7 +37,7 @@ impl Directive {
 }
 
 #[derive(Debug, PartialEq)]
-enum Token {
+enum NginxToken {
     Word(String),
     Open,
     Close,
@@ -113,7 +113,7 @@ struct Budget<'a> {
 impl Budget<'_> {
     fn file(&mut self, name: &str, text: &str, depth: usize) -> Result<Vec<Directive>, Diagnostic> {
         let file: Arc<str> = Arc::from(name);
-        let mut reader = Reader { file: &file, text, line: 1 };
+        let mut reader = NginxReader { file: &file, text, line: 1 };
         // Directives whose blocks are open, and what was read of each.
         let mut open: Vec<(Directive, Vec<Directive>)> = Vec::new();
         let mut read: Vec<Directive> = Vec::new();
@@ -125,8 +125,8 @@ impl Budget<'_> {
             }
             let wrong = |line: u32, message: &str| Err(mistake(name, line, message));
             match token {
-                Token::Word(word) => words.push(word),
-                Token::Close => {
+                NginxToken::Word(word) => words.push(word),
+                NginxToken::Close => {
                     if let Some(last) = words.last() {
                         return wrong(
                             reader.line,
@@ -139,7 +139,7 @@ impl Budget<'_> {
                     directive.block = Some(std::mem::replace(&mut read, before));
                     read.push(directive);
                 }
-                Token::Semicolon | Token::Open => {
+                NginxToken::Semicolon | NginxToken::Open => {
                     let mut taken = std::mem::take(&mut words).into_iter();
                     let Some(directive_name) = taken.next() else {
                         return wrong(reader.line, "a directive has no name before ';' or '{'");
@@ -155,7 +155,7 @@ impl Budget<'_> {
                         file: Arc::clone(&file),
                         line: first_line,
                     };
-                    if token == Token::Open {
+                    if token == NginxToken::Open {
                         if depth + open.len() >= DEPTH_MAX {
                             return wrong(reader.line, "blocks are nested too deeply");
                         }
@@ -218,13 +218,13 @@ impl Budget<'_> {
     }
 }
 
-struct Reader<'a> {
+struct NginxReader<'a> {
     file: &'a str,
     text: &'a str,
     line: u32,
 }
 
-impl Reader<'_> {
+impl NginxReader<'_> {
     fn next(&mut self) -> Option<char> {
         let mut letters = self.text.chars();
         let letter = letters.next()?;
@@ -233,7 +233,7 @@ impl Reader<'_> {
         Some(letter)
     }
 
-    fn token(&mut self) -> Result<Option<Token>, Diagnostic> {
+    fn token(&mut self) -> Result<Option<NginxToken>, Diagnostic> {
         loop {
             let Some(letter) = self.next() else { return Ok(None) };
             return Ok(Some(match letter {
@@ -243,12 +243,12 @@ impl Reader<'_> {
                     }
                     continue;
                 }
-                '{' => Token::Open,
-                '}' => Token::Close,
-                ';' => Token::Semicolon,
-                '"' | '\'' => Token::Word(self.quoted(letter)?),
+                '{' => NginxToken::Open,
+                '}' => NginxToken::Close,
+                ';' => NginxToken::Semicolon,
+                '"' | '\'' => NginxToken::Word(self.quoted(letter)?),
                 letter if letter.is_whitespace() || letter == '\u{feff}' => continue,
-                letter => Token::Word(self.plain(letter)),
+                letter => NginxToken::Word(self.plain(letter)),
             }));
         }
     }

@@ -1,6 +1,6 @@
 //! Where `proxy_pass` leads, and the upstream for it.
 
-use super::{Scope, Shared, remark, syntax::Directive};
+use super::{BlockScope, NginxGlobals, remark, syntax::Directive};
 use crate::{
     draft::{Draft, Section},
     remark::{Remark, RemarkKind},
@@ -28,7 +28,7 @@ pub struct PassAddress {
 ///
 /// # Errors
 /// Why it leads to no upstream.
-pub fn address(scope: &Scope<'_>, pass: &Directive) -> Result<PassAddress, &'static str> {
+pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, &'static str> {
     let text = with_variables(scope, pass.word(0));
     let (scheme, rest) = match text.split_once("://") {
         Some(found) => found,
@@ -55,7 +55,7 @@ pub fn address(scope: &Scope<'_>, pass: &Directive) -> Result<PassAddress, &'sta
 }
 
 /// A text in which variables that `set` gives a value are filled in; others stay.
-fn with_variables(scope: &Scope<'_>, text: &str) -> String {
+fn with_variables(scope: &BlockScope<'_>, text: &str) -> String {
     let mut filled = String::new();
     let mut parts = text.split('$');
     filled.push_str(parts.next().unwrap_or_default());
@@ -79,8 +79,8 @@ fn with_variables(scope: &Scope<'_>, text: &str) -> String {
 /// The name of the upstream for an address.
 pub fn upstream(
     draft: &mut Draft,
-    shared: &Shared<'_>,
-    scope: &Scope<'_>,
+    shared: &NginxGlobals<'_>,
+    scope: &BlockScope<'_>,
     pass: &Directive,
     address: &PassAddress,
 ) -> String {

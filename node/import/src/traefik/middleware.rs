@@ -7,7 +7,7 @@ use crate::{
     cors::CorsDraft,
     draft::{Draft, RouteDraft},
     header,
-    later::NotYet,
+    later::UnsupportedFeature,
     limit,
     lookup::Lookup,
     path, regex,
@@ -103,7 +103,12 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteD
             route.body_bytes_max = size.map(|size| format!("{size}B"));
         }
         "basicAuth" | "digestAuth" => {
-            close(draft, route, line, format!("middleware {name}: {}", NotYet::BasicAuthentication.as_str()));
+            close(
+                draft,
+                route,
+                line,
+                format!("middleware {name}: {}", UnsupportedFeature::BasicAuthentication.as_str()),
+            );
         }
         "forwardAuth" => {
             let message =

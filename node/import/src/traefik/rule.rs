@@ -31,7 +31,7 @@ pub fn read(text: &str) -> Result<Vec<Alternative>, String> {
     if text.len() > LENGTH_MAX {
         return Err("its rule is too long".to_owned());
     }
-    let mut reader = Reader { rest: text.trim(), depth: 0 };
+    let mut reader = TraefikRuleReader { rest: text.trim(), depth: 0 };
     let mut alternatives = reader.either()?;
     if !reader.rest.is_empty() {
         return Err(format!("its rule cannot be read from {:?} on", reader.rest));
@@ -62,12 +62,12 @@ pub fn hosts(text: &str) -> Vec<String> {
     arguments.flat_map(|list| list.split('`').skip(1).step_by(2)).map(str::to_owned).collect()
 }
 
-struct Reader<'a> {
+struct TraefikRuleReader<'a> {
     rest: &'a str,
     depth: usize,
 }
 
-impl Reader<'_> {
+impl TraefikRuleReader<'_> {
     fn takes(&mut self, sign: &str) -> bool {
         let Some(rest) = self.rest.strip_prefix(sign) else { return false };
         self.rest = rest.trim_start();

@@ -6,7 +6,7 @@
 use super::MESSAGE_BYTES_MAX;
 use crate::{
     PkiError, authority,
-    certificate::{Speaker, is_signed_by, read_all, speaker},
+    certificate::{CertificateSubject, is_signed_by, read_all, speaker},
     dial::{PinnedError, dial_pinned},
     identity::{KnownPeer, NodeIdentity, Origin},
     pending::Pending,
@@ -66,7 +66,7 @@ pub enum JoinError {
 
 /// A join that was begun: kept, so that a second try is the same request.
 #[derive(Serialize, Deserialize)]
-struct Begun {
+struct PendingJoin {
     /// The token's public key.
     token: String,
     name: Name,
@@ -75,7 +75,7 @@ struct Begun {
     key_pem: String,
 }
 
-impl Drop for Begun {
+impl Drop for PendingJoin {
     fn drop(&mut self) {
         self.key_pem.zeroize();
     }
@@ -123,7 +123,7 @@ async fn admission(
     join: &Join,
     signed_outside: bool,
     clock: SystemClock,
-) -> Result<(Begun, JoinAnswer), JoinError> {
+) -> Result<(PendingJoin, JoinAnswer), JoinError> {
     let mut begun = begin(spec, store, join, clock, None)?;
     let mut pause = tokio::time::interval(PAUSE);
     pause.set_missed_tick_behavior(tokio::time::MissedTickBehavior::Delay);
@@ -137,13 +137,13 @@ async fn admission(
             let request = request(spec, join, signed_outside, &begun)?;
             match ask(peer, &join.token, request).await {
                 Ok(reply) => return Ok((begun, reply)),
-                Err(Asked::Again(error)) => why = format!("{peer}: {error}"),
-                Err(Asked::Outdated(cluster_ms)) if cluster_ms > 0 => {
+                Err(JoinAttempt::Again(error)) => why = format!("{peer}: {error}"),
+                Err(JoinAttempt::Outdated(cluster_ms)) if cluster_ms > 0 => {
                     begun = begin(spec, store, join, clock, Some(cluster_ms))?;
                     "this machine's clock differs from the cluster's".clone_into(&mut why);
                 }
-                Err(Asked::Outdated(_)) => refusal = Some("the request is outdated".to_owned()),
-                Err(Asked::Refused(error)) => refusal = refusal.or(Some(error)),
+                Err(JoinAttempt::Outdated(_)) => refusal = Some("the request is outdated".to_owned()),
+                Err(JoinAttempt::Refused(error)) => refusal = refusal.or(Some(error)),
             }
         }
         if let Some(refusal) = refusal {
@@ -163,11 +163,11 @@ fn begin(
     join: &Join,
     clock: SystemClock,
     issued_ms: Option<u64>,
-) -> Result<Begun, JoinError> {
+) -> Result<PendingJoin, JoinError> {
     let token = hex::encode(join.token.public_key());
     if issued_ms.is_none()
         && let Some(text) = store.joining()?
-        && let Ok(begun) = serde_json::from_str::<Begun>(&text)
+        && let Ok(begun) = serde_json::from_str::<PendingJoin>(&text)
         && begun.token == token
         && begun.name == spec.name
     {
@@ -175,7 +175,7 @@ fn begin(
     }
     let (key_pem, _) = authority::request()?;
     let random: [u8; 16] = random()?;
-    let begun = Begun {
+    let begun = PendingJoin {
         token,
         name: spec.name.clone(),
         random: hex::encode(random),
@@ -188,7 +188,12 @@ fn begin(
     Ok(begun)
 }
 
-fn request(spec: &MemberSpec, join: &Join, signed_outside: bool, begun: &Begun) -> Result<JoinRequest, JoinError> {
+fn request(
+    spec: &MemberSpec,
+    join: &Join,
+    signed_outside: bool,
+    begun: &PendingJoin,
+) -> Result<JoinRequest, JoinError> {
     let encoded = serde_json::to_vec(spec).map_err(|error| JoinError::Answer(error.to_string()))?;
     let statement = JoinStatement {
         authority: join.token.authority_bytes().to_vec().into(),
@@ -205,7 +210,7 @@ fn request(spec: &MemberSpec, join: &Join, signed_outside: bool, begun: &Begun) 
 }
 
 /// What came of asking one peer.
-enum Asked {
+enum JoinAttempt {
     /// Nothing: ask another one, or again.
     Again(String),
     /// The request is too old or too new for the cluster's clock, which this is.
@@ -214,52 +219,52 @@ enum Asked {
     Refused(String),
 }
 
-async fn ask(peer: &str, token: &JoinToken, request: JoinRequest) -> Result<JoinAnswer, Asked> {
+async fn ask(peer: &str, token: &JoinToken, request: JoinRequest) -> Result<JoinAnswer, JoinAttempt> {
     let channel = dial_pinned(peer.to_owned(), token, DIAL_TIMEOUT).await.map_err(|error| match error {
-        PinnedError::OtherCluster => Asked::Refused(format!(
+        PinnedError::OtherCluster => JoinAttempt::Refused(format!(
             "the certificate of the node at {peer} does not lead to the authority that the join token names ({}): the \
              token was mistyped, or is of another cluster",
             token.authority()
         )),
-        PinnedError::Failed(error) => Asked::Again(error),
+        PinnedError::Failed(error) => JoinAttempt::Again(error),
     })?;
     let mut client = EnrolClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
     let statement = request.statement.clone();
     let reply = match tokio::time::timeout(ANSWER_TIMEOUT, client.join(request)).await {
         Ok(Ok(reply)) => reply.into_inner(),
         Ok(Err(status)) => return Err(judge(&status)),
-        Err(_) => return Err(Asked::Again("did not answer in time".to_owned())),
+        Err(_) => return Err(JoinAttempt::Again("did not answer in time".to_owned())),
     };
     if !token.proves(&statement, &reply.answer, &reply.proof) {
-        return Err(Asked::Refused(format!(
+        return Err(JoinAttempt::Refused(format!(
             "the node at {peer} is not a member of the cluster any more, or does not say what the cluster said: give --peer the \
              address of another one"
         )));
     }
     JoinAnswer::decode(reply.answer)
-        .map_err(|error| Asked::Refused(format!("{peer}: the answer cannot be read: {error}")))
+        .map_err(|error| JoinAttempt::Refused(format!("{peer}: the answer cannot be read: {error}")))
 }
 
-fn judge(status: &Status) -> Asked {
+fn judge(status: &Status) -> JoinAttempt {
     let problem = Problem::decode(status.details()).ok().filter(|problem| !problem.r#type.is_empty());
     match (status.code(), problem) {
-        (_, Some(problem)) if problem.r#type == "outdated_request" => Asked::Outdated(problem.cluster_wall_ms),
+        (_, Some(problem)) if problem.r#type == "outdated_request" => JoinAttempt::Outdated(problem.cluster_wall_ms),
         (_, None) | (Code::Unavailable | Code::DeadlineExceeded | Code::ResourceExhausted | Code::Internal, _) => {
-            Asked::Again(status.message().to_owned())
+            JoinAttempt::Again(status.message().to_owned())
         }
-        (_, Some(problem)) if problem.hint.is_empty() => Asked::Refused(problem.message),
-        (_, Some(problem)) => Asked::Refused(format!("{} ({})", problem.message, problem.hint)),
+        (_, Some(problem)) if problem.hint.is_empty() => JoinAttempt::Refused(problem.message),
+        (_, Some(problem)) => JoinAttempt::Refused(format!("{} ({})", problem.message, problem.hint)),
     }
 }
 
 /// Checks that the answer makes this node a member, and writes it down.
-fn accept(spec: &MemberSpec, store: &Store, begun: &Begun, reply: JoinAnswer) -> Result<NodeIdentity, JoinError> {
+fn accept(spec: &MemberSpec, store: &Store, begun: &PendingJoin, reply: JoinAnswer) -> Result<NodeIdentity, JoinError> {
     let wrong = |what: &str| JoinError::Answer(what.to_owned());
     let identity = identity(spec, &reply)?;
     let authorities = authorities_from_pem(&reply.authorities_pem)?;
     let certificates = read_all(&reply.certificate_pem)?;
     let leaf = certificates.first().ok_or_else(|| wrong("there is no certificate"))?;
-    if speaker(leaf) != Some(Speaker::Node { cluster: identity.cluster, id: identity.node }) {
+    if speaker(leaf) != Some(CertificateSubject::Node { cluster: identity.cluster, id: identity.node }) {
         return Err(wrong("the certificate is not that of the node"));
     }
     if !authorities.iter().any(|authority| is_signed_by(leaf, &authority.certificate)) {

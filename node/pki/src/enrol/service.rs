@@ -9,8 +9,8 @@ use crate::{
     token::{is_signed, prove},
 };
 use machine::{
-    Actor, Command, Name, Outcome, Refusal, RequestId, Wall,
-    member::{Member, MemberSpec, NodeId, Standing},
+    Actor, Command, Name, Outcome, ProposalRejection, RequestId, Wall,
+    member::{Member, MemberSpec, MemberStanding, NodeId},
     secret::SealingKeyId,
     token::TokenSpec,
 };
@@ -60,11 +60,11 @@ impl EnrolService {
         let view = self.registrar.raft().view();
         let standing = view.registry.members.get(&id).map(|member| member.standing);
         match standing {
-            None | Some(Standing::Leaving) => Err(refused("this is for members")),
+            None | Some(MemberStanding::Leaving) => Err(refused("this is for members")),
             Some(_) if voter && !self.registrar.raft().voters().contains(&id) => {
                 Err(refused("this is for members that vote"))
             }
-            Some(Standing::Eligible | Standing::Learner) => Ok(id),
+            Some(MemberStanding::Eligible | MemberStanding::Learner) => Ok(id),
         }
     }
 
@@ -141,7 +141,7 @@ impl EnrolService {
         let member = view.registry.members.get(&id).filter(|member| member.public_key == public_key);
         let came_by_it = |member: &Arc<Member>| used_by == Some(id) || member.pool == Some(token);
         if !member.is_some_and(came_by_it) {
-            return Err(refused(Refusal::TokenUsed { by: used_by.unwrap_or(id) }, view.at.wall));
+            return Err(refused(ProposalRejection::TokenUsed { by: used_by.unwrap_or(id) }, view.at.wall));
         }
         let certificate_pem = match authority.filter(|_| !self.registrar.signed_outside) {
             Some(authority) => authority
@@ -183,9 +183,9 @@ impl EnrolService {
         let is_named =
             |authority: &[u8; 32]| authority.first_chunk::<16>().is_some_and(|half| half[..] == join.authority);
         match view.registry.join_tokens.get(key).filter(|_| view.registry.authorities.keys().any(is_named)) {
-            None => refuse(Refusal::TokenUnknown),
+            None => refuse(ProposalRejection::TokenUnknown),
             Some(known) if known.used_by.is_none() && self.registrar.raft().time().wall >= known.spec.not_after => {
-                refuse(Refusal::TokenExpired)
+                refuse(ProposalRejection::TokenExpired)
             }
             Some(_) if !is_signed(key, &request.statement, &request.signature) => {
                 Err(Problem::new(Code::PermissionDenied, "token_invalid", "the join token did not sign this request"))

@@ -7,7 +7,7 @@ use crate::{PkiError, authority, problem::Problem, sha256};
 use futures::{StreamExt, stream::FuturesUnordered};
 use machine::{
     View,
-    member::{Member, NodeId, Standing},
+    member::{Member, MemberStanding, NodeId},
 };
 use prost::Message;
 use proto::{
@@ -82,7 +82,7 @@ impl Registrar {
         let members = &view.registry.members;
         // A member that has not run yet has no vote, and cannot answer either.
         let voting = self.raft().voters();
-        let votes = |member: &&Arc<Member>| member.standing == Standing::Eligible && voting.contains(&member.id);
+        let votes = |member: &&Arc<Member>| member.standing == MemberStanding::Eligible && voting.contains(&member.id);
         let Some(member) = members.get(&node).filter(votes) else { return Ok(None) };
         let voters = members.values().filter(votes).map(|member| fingerprint(&member.public_key)).collect();
         let statement =

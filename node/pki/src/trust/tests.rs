@@ -4,7 +4,7 @@ use super::*;
 use crate::{
     NODE_LIFE, OPERATOR_LIFE,
     authority::{self, SigningAuthority},
-    certificate::{Speaker, speaker},
+    certificate::{CertificateSubject, speaker},
     node_server_name, pinned,
     token::JoinToken,
 };
@@ -100,7 +100,7 @@ async fn members_prove_who_they_are() {
     let one = trust(folder.path(), 1, &authority, &[&authority]);
     let two = trust(folder.path(), 2, &authority, &[&authority]);
     let chain = reach(&one, &two, 2).await.unwrap();
-    assert_eq!(speaker(&chain[0]), Some(Speaker::Node { cluster: CLUSTER, id: 1 }));
+    assert_eq!(speaker(&chain[0]), Some(CertificateSubject::Node { cluster: CLUSTER, id: 1 }));
     assert_eq!(sponsors(&chain[0], &chain[1..], &two.tls().authorities)[0], authority.sha256());
     // Another node than the one that was asked for.
     assert!(reach(&one, &two, 3).await.unwrap_err().contains("not valid for name"));
@@ -211,7 +211,7 @@ async fn an_operator_is_known_by_its_very_certificate() {
     node.follow(&view(&[(&after, Phase::Active)], vec![operator])).unwrap();
     // Her context knows only the authority before, and trusts the node by the bridge certificate.
     let chain = shake(alice(), &node, crate::ANY_NODE.to_owned()).await.unwrap();
-    assert_eq!(speaker(&chain[0]), Some(Speaker::Operator { name }));
+    assert_eq!(speaker(&chain[0]), Some(CertificateSubject::Operator { name }));
 }
 
 #[tokio::test]

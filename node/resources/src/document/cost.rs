@@ -11,12 +11,12 @@ pub enum Cost {
     /// So much of each.
     Fixed(u64),
     /// Of some limits as much as the calls themselves tell; of each other one 1.
-    Told(Vec<ToldCost>),
+    Told(Vec<MeteredCost>),
 }
 
 /// What calls take of one limit, told by them.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct ToldCost {
+pub struct MeteredCost {
     /// Of which limit; without it, of the only one of the route.
     pub limit: Option<Name>,
     /// The most that a call is expected to cost: it begins only if there is as much.
@@ -60,7 +60,7 @@ impl Cost {
 
     /// What calls tell.
     #[must_use]
-    pub fn told(&self) -> &[ToldCost] {
+    pub fn told(&self) -> &[MeteredCost] {
         match self {
             Self::Fixed(_) => &[],
             Self::Told(told) => told,
@@ -69,7 +69,7 @@ impl Cost {
 
     /// What calls tell of a limit.
     #[must_use]
-    pub fn of(&self, limit: &Name) -> Option<&ToldCost> {
+    pub fn of(&self, limit: &Name) -> Option<&MeteredCost> {
         self.told().iter().find(|told| told.limit.as_ref().is_none_or(|named| named == limit))
     }
 
@@ -80,7 +80,7 @@ impl Cost {
     }
 }
 
-impl ToldCost {
+impl MeteredCost {
     /// Where the model of a request stands if nothing is said.
     pub const MODEL: &str = "model";
 
@@ -106,13 +106,13 @@ impl Serialize for Cost {
 /// A number or a text, as a file has it.
 #[derive(Serialize)]
 #[serde(untagged)]
-enum Written {
+enum WrittenAmount {
     Whole(u64),
     Number(f64),
     Text(String),
 }
 
-impl Written {
+impl WrittenAmount {
     fn of(text: String) -> Self {
         // Beyond these bounds a number is written with an exponent, or loses digits.
         const DIGITS_MAX: usize = 15;
@@ -124,14 +124,15 @@ impl Written {
     }
 }
 
-impl Serialize for ToldCost {
+impl Serialize for MeteredCost {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         if let Some(limit) = &self.limit {
             map.serialize_entry("limit", limit)?;
         }
         for (key, amount) in [("reserve", &self.reserve), ("settle", &self.settle)] {
-            let mut terms: Vec<Written> = amount.0.iter().map(|term| Written::of(term.to_string())).collect();
+            let mut terms: Vec<WrittenAmount> =
+                amount.0.iter().map(|term| WrittenAmount::of(term.to_string())).collect();
             match terms.len() {
                 0 => {}
                 1 => map.serialize_entry(key, &terms.pop())?,
@@ -155,7 +156,7 @@ struct Prices<'p>(&'p PriceTable);
 
 impl Serialize for Prices<'_> {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let written = |price: &Decimal| Written::of(price.to_string());
+        let written = |price: &Decimal| WrittenAmount::of(price.to_string());
         let mut map = serializer.serialize_map(None)?;
         for (model, prices) in self.0.iter() {
             match prices {

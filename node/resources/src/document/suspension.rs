@@ -17,7 +17,7 @@ pub struct SuspensionDocument {
     /// How many refusals are let pass, and in how many microseconds as many more.
     pub after: (u64, u64),
     /// Which refusals count; at least one kind.
-    pub of: Vec<RefusalKind>,
+    pub of: Vec<RejectionKind>,
     /// Who is suspended.
     pub per: SuspendedBy,
     /// For how long.
@@ -28,7 +28,7 @@ pub struct SuspensionDocument {
 
 /// Refusals that a suspension can count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum RefusalKind {
+pub enum RejectionKind {
     /// A credential that is not accepted (401). A request without a credential does not count.
     Unauthenticated,
     /// What the caller may not do (403).
@@ -76,13 +76,13 @@ impl SuspensionDocument {
     }
 }
 
-impl RefusalKind {
+impl RejectionKind {
     /// All kinds, by the names in resource files.
     pub const ALL: [(&str, Self); 3] =
         [("unauthenticated", Self::Unauthenticated), ("forbidden", Self::Forbidden), ("firewall", Self::Firewall)];
 }
 
-impl fmt::Display for RefusalKind {
+impl fmt::Display for RejectionKind {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let name = Self::ALL.into_iter().find(|(_, kind)| kind == self).map_or("", |(name, _)| name);
         f.write_str(name)

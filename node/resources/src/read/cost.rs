@@ -2,7 +2,7 @@
 
 use super::{DocumentReader, Path};
 use crate::{
-    document::{Cost, OnOverrun, Route, ToldCost, is_of_request},
+    document::{Cost, MeteredCost, OnOverrun, Route, is_of_request},
     tree::{Value, YamlNode},
 };
 use costs::{Amount, Decimal, PriceTable, Term, ValuePath};
@@ -43,10 +43,10 @@ impl DocumentReader<'_> {
         cost
     }
 
-    fn told_cost(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<ToldCost> {
+    fn told_cost(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<MeteredCost> {
         let fields = self.fields(node, path, &["limit", "reserve", "settle", "prices", "model", "on_overrun"])?;
         let before = self.places.len();
-        let told = ToldCost {
+        let told = MeteredCost {
             limit: self.field(&fields, path, "limit", Self::name),
             reserve: self.required(&fields, node, path, "reserve", Self::amount).unwrap_or_default(),
             settle: self.field(&fields, path, "settle", Self::amount).unwrap_or_default(),

@@ -2,7 +2,7 @@
 
 use super::{DocumentReader, Path};
 use crate::{
-    document::{RefusalKind, SuspendedBy, SuspensionDocument, SuspensionExceptions},
+    document::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions},
     rule,
     tree::YamlNode,
 };
@@ -30,7 +30,7 @@ impl DocumentReader<'_> {
             })
         });
         let of = self.required(&fields, node, path, "of", |reader, node, path| {
-            let of = reader.list(node, path, |reader, node, path| reader.one_of(node, path, &RefusalKind::ALL))?;
+            let of = reader.list(node, path, |reader, node, path| reader.one_of(node, path, &RejectionKind::ALL))?;
             reader.without_doubles(node, path, &of, ToString::to_string);
             if of.is_empty() {
                 reader.wrong(node.spot, path, "counts nothing: name unauthenticated, forbidden or firewall");
@@ -47,7 +47,7 @@ impl DocumentReader<'_> {
             return None;
         }
         let (of, per) = (of?, per?);
-        if per == SuspendedBy::Consumer && of == [RefusalKind::Unauthenticated] {
+        if per == SuspendedBy::Consumer && of == [RejectionKind::Unauthenticated] {
             let message = "a caller whose credential is not accepted is no consumer yet: count by ip or key";
             self.wrong(fields.get("per").map_or(node.spot, |node| node.spot), &Path::Key(path, "per"), message);
             return None;

@@ -3,7 +3,7 @@
 use super::{Finding, Findings, ResourceSet, complaint};
 use crate::{
     ResourceKind,
-    document::{LimitDocument, Per, Resource, Route, Scope, ToldCost},
+    document::{LimitDocument, MeteredCost, Per, Resource, Route, Scope},
 };
 use machine::{
     Name,
@@ -64,7 +64,7 @@ impl ResourceSet {
                 ));
             }
             let most = limit.rule.burst();
-            let cost = route.cost.of(limit_name).map_or(route.cost.fixed(), ToldCost::least);
+            let cost = route.cost.of(limit_name).map_or(route.cost.fixed(), MeteredCost::least);
             if cost > most {
                 let what = if matches!(limit.rule, Rule::Rate(_)) { "burst" } else { "quota" };
                 wrong(format!(

@@ -49,7 +49,7 @@ pub fn read(limit: &LimitDocument, written: &[String], registry: &Registry) -> R
     }
     let named =
         limit.per.iter().zip(written).map(|(per, text)| known(per, text, registry)).collect::<Result<Vec<_>, _>>()?;
-    let parts = || named.iter().map(Known::part);
+    let parts = || named.iter().map(ParsedPart::part);
     let mut bytes = Vec::new();
     encode_parts(parts(), &mut bytes);
     let texts: Vec<String> = parts().map(|part| part.to_string()).collect();
@@ -57,7 +57,7 @@ pub fn read(limit: &LimitDocument, written: &[String], registry: &Registry) -> R
 }
 
 /// A part that has been read.
-enum Known<'a> {
+enum ParsedPart<'a> {
     Absent,
     Key(KeyId),
     Name(Name),
@@ -66,7 +66,7 @@ enum Known<'a> {
     Subject(&'a str),
 }
 
-impl Known<'_> {
+impl ParsedPart<'_> {
     fn part(&self) -> SubjectPart<'_> {
         match self {
             Self::Absent => SubjectPart::Absent,
@@ -79,11 +79,11 @@ impl Known<'_> {
     }
 }
 
-fn known<'a>(per: &Per, text: &'a str, registry: &Registry) -> Result<Known<'a>, WrongSubject> {
+fn known<'a>(per: &Per, text: &'a str, registry: &Registry) -> Result<ParsedPart<'a>, WrongSubject> {
     let named = |what: &'static str, is_there: &dyn Fn(&Name) -> bool| {
         let name = Name::new(text).map_err(|error| WrongSubject::Part(format!("the name of a {what}: {error}")))?;
         if is_there(&name) {
-            Ok(Known::Name(name))
+            Ok(ParsedPart::Name(name))
         } else {
             Err(WrongSubject::NotFound { what, name: name.to_string() })
         }
@@ -94,24 +94,24 @@ fn known<'a>(per: &Per, text: &'a str, registry: &Registry) -> Result<Known<'a>,
             let issuer = text.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
             let is_there = issuer.is_some_and(|issuer| registry.document(Kind::Issuer, &issuer).is_some());
             let wrong = "of a token it is the name of an issuer, / and the subject, and there is no such issuer";
-            is_there.then_some(Known::Subject(text)).ok_or_else(|| WrongSubject::Part(wrong.to_owned()))
+            is_there.then_some(ParsedPart::Subject(text)).ok_or_else(|| WrongSubject::Part(wrong.to_owned()))
         }
         Per::Key => {
             let id: KeyId =
                 text.parse().map_err(|error: machine::key::InvalidKeyId| WrongSubject::Part(error.to_string()))?;
             let not_found = || WrongSubject::NotFound { what: "key", name: id.to_string() };
-            registry.keys.contains_key(&id).then_some(Known::Key(id)).ok_or_else(not_found)
+            registry.keys.contains_key(&id).then_some(ParsedPart::Key(id)).ok_or_else(not_found)
         }
         Per::Consumer => named("consumer", &|name| registry.consumers.contains_key(name)),
         Per::Route => named("route", &|name| registry.document(Kind::Route, name).is_some()),
         Per::Ip => {
             let wrong = || WrongSubject::Part("an IP address is 192.0.2.1 or 2001:db8::1".to_owned());
             // Any address of a network names its bucket, and so does the network as it is shown.
-            text.strip_suffix("/64").unwrap_or(text).parse().map(Known::Ip).map_err(|_| wrong())
+            text.strip_suffix("/64").unwrap_or(text).parse().map(ParsedPart::Ip).map_err(|_| wrong())
         }
         // Empty text means requests without the header. An empty value is another subject, which clients do not send.
-        Per::Header(_) | Per::Claim(_) if text.is_empty() => Ok(Known::Absent),
-        Per::Header(_) | Per::Claim(_) => Ok(Known::Header(text)),
+        Per::Header(_) | Per::Claim(_) if text.is_empty() => Ok(ParsedPart::Absent),
+        Per::Header(_) | Per::Claim(_) => Ok(ParsedPart::Header(text)),
     }
 }
 
@@ -121,7 +121,7 @@ mod tests {
     use crate::{
         document::{Resource, Scope},
         resource_set,
-        subject::{Traits, encode},
+        subject::{SubjectInputs, encode},
     };
     use http::{HeaderMap, HeaderValue};
     use machine::{consumer::Consumer, resource::Document};
@@ -167,7 +167,7 @@ mod tests {
         headers.insert("x-tenant", HeaderValue::from_static("blue, and more"));
         let (acme, orders) = (Name::new("acme").unwrap(), Name::new("orders").unwrap());
         let client = IpAddr::from([192, 0, 2, 7]);
-        let traits = Traits {
+        let traits = SubjectInputs {
             key: None,
             consumer: Some(&acme),
             subject: None,

@@ -11,18 +11,18 @@ use tokio_stream::{Stream, wrappers::WatchStream};
 use tonic::{Status, body::Body};
 
 /// Says whether the caller may still have the answer.
-pub(super) type Check = Box<dyn Fn() -> Result<(), Status> + Send>;
+pub(super) type AccessCheck = Box<dyn Fn() -> Result<(), Status> + Send>;
 
 /// An answer that ends early when its caller loses access.
 pub(super) struct Revocable<T> {
     inner: Body,
-    check: Check,
+    check: AccessCheck,
     views: WatchStream<T>,
     ended: bool,
 }
 
 impl<T: Clone + Send + Sync + 'static> Revocable<T> {
-    pub(super) fn new(inner: Body, check: Check, views: tokio::sync::watch::Receiver<T>) -> Self {
+    pub(super) fn new(inner: Body, check: AccessCheck, views: tokio::sync::watch::Receiver<T>) -> Self {
         Self { inner, check, views: WatchStream::from_changes(views), ended: false }
     }
 }

@@ -4,7 +4,7 @@ use super::*;
 use crate::cluster_port::PeerCertificate;
 use machine::{
     authority::{Authority, Phase},
-    member::{Member, Standing},
+    member::{Member, MemberStanding},
 };
 use pki::identity;
 use prost::Message as _;
@@ -29,7 +29,7 @@ fn name(text: &str) -> Name {
 /// Members 1 (eligible), 2 (leaving) and 3 (learner); 4 was forgotten; the next one is 5. One operator of each role.
 fn view() -> View {
     let mut registry = Registry { cluster: CLUSTER, next_member: 5, ..Registry::default() };
-    for (id, standing) in [(1, Standing::Eligible), (2, Standing::Leaving), (3, Standing::Learner)] {
+    for (id, standing) in [(1, MemberStanding::Eligible), (2, MemberStanding::Leaving), (3, MemberStanding::Learner)] {
         let member = Member {
             id,
             name: name(&format!("n{id}")),
@@ -75,7 +75,7 @@ fn view() -> View {
     View { index: 5, at: machine::At::default(), registry }
 }
 
-fn peer(speaker: Option<Speaker>, sha256: [u8; 32], sponsor: Option<[u8; 32]>) -> ConnectedPeer {
+fn peer(speaker: Option<CertificateSubject>, sha256: [u8; 32], sponsor: Option<[u8; 32]>) -> ConnectedPeer {
     let certificate = Some(PeerCertificate {
         speaker,
         sha256,
@@ -87,18 +87,18 @@ fn peer(speaker: Option<Speaker>, sha256: [u8; 32], sponsor: Option<[u8; 32]>) -
 }
 
 fn node(id: NodeId) -> ConnectedPeer {
-    peer(Some(Speaker::Node { cluster: CLUSTER, id }), [id as u8; 32], Some(AUTHORITY))
+    peer(Some(CertificateSubject::Node { cluster: CLUSTER, id }), [id as u8; 32], Some(AUTHORITY))
 }
 
 fn operator(who: &str, fingerprint: u8) -> ConnectedPeer {
     // Who signed an operator does not matter: the registry names the very certificate.
-    peer(Some(Speaker::Operator { name: name(who) }), [fingerprint; 32], None)
+    peer(Some(CertificateSubject::Operator { name: name(who) }), [fingerprint; 32], None)
 }
 
 /// This node was told of members 2 and 6 when it joined.
-fn this(node: NodeId) -> This {
+fn this(node: NodeId) -> CalledNode {
     let peer = |node| identity::KnownPeer { node, address: String::new(), public_key: vec![node as u8] };
-    This { cluster: CLUSTER, node, keys: MemberKeys::told(&[peer(2), peer(6)], 9) }
+    CalledNode { cluster: CLUSTER, node, keys: MemberKeys::told(&[peer(2), peer(6)], 9) }
 }
 
 fn code(path: &str, peer: Option<&ConnectedPeer>, view: &View) -> Code {
@@ -144,10 +144,10 @@ fn who_may_call_what() {
 #[test]
 fn a_node_of_another_cluster_or_authority_is_refused() {
     let view = view();
-    let of_another = peer(Some(Speaker::Node { cluster: [8; 16], id: 1 }), [1; 32], Some(AUTHORITY));
+    let of_another = peer(Some(CertificateSubject::Node { cluster: [8; 16], id: 1 }), [1; 32], Some(AUTHORITY));
     assert_eq!(code(APPEND, Some(&of_another), &view), Code::Unauthenticated);
     for authority in [None, Some([2; 32])] {
-        let untrusted = peer(Some(Speaker::Node { cluster: CLUSTER, id: 1 }), [1; 32], authority);
+        let untrusted = peer(Some(CertificateSubject::Node { cluster: CLUSTER, id: 1 }), [1; 32], authority);
         assert_eq!(code(APPEND, Some(&untrusted), &view), Code::Unauthenticated);
     }
 }
@@ -157,7 +157,7 @@ fn a_node_of_another_cluster_or_authority_is_refused() {
 fn a_certificate_for_another_key_than_the_registered_one_opens_nothing() {
     let view = view();
     for id in [1, 2, 6] {
-        let forged = peer(Some(Speaker::Node { cluster: CLUSTER, id }), [99; 32], Some(AUTHORITY));
+        let forged = peer(Some(CertificateSubject::Node { cluster: CLUSTER, id }), [99; 32], Some(AUTHORITY));
         for path in [APPEND, AUTHORITY_KEY, PROPOSE] {
             assert_eq!(code(path, Some(&forged), &view), Code::PermissionDenied, "{path} as node {id}");
             if id != 1 {

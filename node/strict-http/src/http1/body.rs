@@ -9,10 +9,10 @@ use http::HeaderMap;
 
 /// What is still to come of a body.
 #[derive(Debug)]
-pub struct BodyReader(Frame);
+pub struct BodyReader(RequestBodyState);
 
 #[derive(Debug)]
-enum Frame {
+enum RequestBodyState {
     /// So many bytes.
     Length(u64),
     /// Boxed: readers are moved, and few bodies come in chunks.
@@ -33,28 +33,28 @@ pub enum BodyPiece {
 
 impl BodyReader {
     pub(super) const fn none() -> Self {
-        Self(Frame::Over)
+        Self(RequestBodyState::Over)
     }
 
     pub(super) const fn length(bytes: u64) -> Self {
-        Self(if bytes == 0 { Frame::Over } else { Frame::Length(bytes) })
+        Self(if bytes == 0 { RequestBodyState::Over } else { RequestBodyState::Length(bytes) })
     }
 
     pub(super) fn chunked() -> Self {
-        Self(Frame::Chunked(Box::new(Chunks::new(Strictness::Strict))))
+        Self(RequestBodyState::Chunked(Box::new(Chunks::new(Strictness::Strict))))
     }
 
     /// Whether all of it has been read.
     pub const fn is_over(&self) -> bool {
-        matches!(self.0, Frame::Over)
+        matches!(self.0, RequestBodyState::Over)
     }
 
     /// How many bytes are still to come, if that is known.
     pub const fn bytes_left(&self) -> Option<u64> {
         match self.0 {
-            Frame::Length(left) => Some(left),
-            Frame::Chunked(_) => None,
-            Frame::Over => Some(0),
+            RequestBodyState::Length(left) => Some(left),
+            RequestBodyState::Chunked(_) => None,
+            RequestBodyState::Over => Some(0),
         }
     }
 
@@ -64,17 +64,17 @@ impl BodyReader {
     /// The frame is broken there: the body has no end.
     pub fn read(&mut self, come: &mut BytesMut) -> Result<Option<BodyPiece>, Fault> {
         match &mut self.0 {
-            Frame::Over => Ok(Some(BodyPiece::End)),
-            Frame::Length(_) if come.is_empty() => Ok(None),
-            Frame::Length(left) => {
+            RequestBodyState::Over => Ok(Some(BodyPiece::End)),
+            RequestBodyState::Length(_) if come.is_empty() => Ok(None),
+            RequestBodyState::Length(left) => {
                 let taken = usize::try_from(*left).map_or(come.len(), |left| left.min(come.len()));
                 *left -= taken as u64;
                 if *left == 0 {
-                    self.0 = Frame::Over;
+                    self.0 = RequestBodyState::Over;
                 }
                 Ok(Some(BodyPiece::Data(take(come, taken))))
             }
-            Frame::Chunked(chunks) => {
+            RequestBodyState::Chunked(chunks) => {
                 let (framing, next) = chunks.pass(come);
                 come.advance(framing);
                 match next {
@@ -85,7 +85,7 @@ impl BodyReader {
                         Ok(Some(BodyPiece::Data(take(come, taken))))
                     }
                     Next::End(trailers) => {
-                        self.0 = Frame::Over;
+                        self.0 = RequestBodyState::Over;
                         Ok(Some(trailers.map_or(BodyPiece::End, |trailers| BodyPiece::Trailers(*trailers))))
                     }
                     Next::Malformed(fault) => Err(fault),

@@ -46,7 +46,7 @@ impl Strictness {
 #[derive(Debug)]
 pub(super) struct Chunks {
     strictness: Strictness,
-    state: State,
+    state: ChunkState,
     ignored_bytes: usize,
     /// The lines of the trailers, as far as they have come.
     trailer_lines: Vec<u8>,
@@ -54,7 +54,7 @@ pub(super) struct Chunks {
 }
 
 #[derive(Clone, Copy, Debug)]
-enum State {
+enum ChunkState {
     Size {
         digits: u8,
         size: u64,
@@ -99,25 +99,25 @@ pub(super) enum Next {
 
 impl Chunks {
     pub(super) const fn new(strictness: Strictness) -> Self {
-        let state = State::Size { digits: 0, size: 0 };
+        let state = ChunkState::Size { digits: 0, size: 0 };
         Self { strictness, state, ignored_bytes: 0, trailer_lines: Vec::new(), trailers: 0 }
     }
 
     /// Bytes of data up to the end of this chunk.
     pub(super) const fn data_left(&self) -> u64 {
-        if let State::Data { left } = self.state { left } else { 0 }
+        if let ChunkState::Data { left } = self.state { left } else { 0 }
     }
 
     /// So many of them were taken.
     pub(super) const fn take(&mut self, bytes: u64) {
         let left = self.data_left().saturating_sub(bytes);
-        self.state = if left > 0 { State::Data { left } } else { State::DataCr };
+        self.state = if left > 0 { ChunkState::Data { left } } else { ChunkState::DataCr };
     }
 
     /// Reads the frame up to the next data. How long that part of it is, and what is behind it.
     pub(super) fn pass(&mut self, bytes: &[u8]) -> (usize, Next) {
         for (at, byte) in bytes.iter().enumerate() {
-            if let State::Data { .. } = self.state {
+            if let ChunkState::Data { .. } = self.state {
                 return (at, Next::Data);
             }
             match self.step(*byte) {
@@ -140,47 +140,50 @@ impl Chunks {
     }
 
     /// The state after a byte, or none after the last one.
-    fn step(&mut self, byte: u8) -> Result<Option<State>, Fault> {
+    fn step(&mut self, byte: u8) -> Result<Option<ChunkState>, Fault> {
         let is_lenient = self.strictness == Strictness::Lenient;
         let next = match (self.state, byte) {
-            (State::Size { digits, size }, b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F')
+            (ChunkState::Size { digits, size }, b'0'..=b'9' | b'a'..=b'f' | b'A'..=b'F')
                 if digits < self.strictness.limits().size_digits =>
             {
                 let digit = char::from(byte).to_digit(16).unwrap_or(0);
-                State::Size { digits: digits + 1, size: size << 4 | u64::from(digit) }
+                ChunkState::Size { digits: digits + 1, size: size << 4 | u64::from(digit) }
             }
-            (State::Size { digits: 1.., size } | State::Padding { size } | State::Extension { size }, b'\r') => {
-                State::SizeLf { size }
+            (
+                ChunkState::Size { digits: 1.., size } | ChunkState::Padding { size } | ChunkState::Extension { size },
+                b'\r',
+            ) => ChunkState::SizeLf { size },
+            (ChunkState::Size { digits: 1.., size } | ChunkState::Padding { size }, b';') => {
+                ChunkState::Extension { size }
             }
-            (State::Size { digits: 1.., size } | State::Padding { size }, b';') => State::Extension { size },
-            (State::Size { digits: 1.., size } | State::Padding { size }, b' ' | b'\t') if is_lenient => {
+            (ChunkState::Size { digits: 1.., size } | ChunkState::Padding { size }, b' ' | b'\t') if is_lenient => {
                 self.ignore()?;
-                State::Padding { size }
+                ChunkState::Padding { size }
             }
-            (State::Size { .. } | State::Padding { .. }, _) => return Err(Fault::ChunkSize),
+            (ChunkState::Size { .. } | ChunkState::Padding { .. }, _) => return Err(Fault::ChunkSize),
 
-            (State::Extension { size }, b'\t' | b' '..=b'~') => {
+            (ChunkState::Extension { size }, b'\t' | b' '..=b'~') => {
                 self.ignore()?;
-                State::Extension { size }
+                ChunkState::Extension { size }
             }
-            (State::Extension { size }, 0x80..) if is_lenient => {
+            (ChunkState::Extension { size }, 0x80..) if is_lenient => {
                 self.ignore()?;
-                State::Extension { size }
+                ChunkState::Extension { size }
             }
-            (State::Extension { .. }, _) => return Err(Fault::ChunkExtension),
+            (ChunkState::Extension { .. }, _) => return Err(Fault::ChunkExtension),
 
-            (State::SizeLf { size: 0 }, b'\n') => State::Trailer,
-            (State::SizeLf { size }, b'\n') => State::Data { left: size },
-            (State::SizeLf { .. }, _) => return Err(Fault::LineEnd),
+            (ChunkState::SizeLf { size: 0 }, b'\n') => ChunkState::Trailer,
+            (ChunkState::SizeLf { size }, b'\n') => ChunkState::Data { left: size },
+            (ChunkState::SizeLf { .. }, _) => return Err(Fault::LineEnd),
 
-            (State::DataCr, b'\r') => State::DataLf,
-            (State::DataLf, b'\n') => State::Size { digits: 0, size: 0 },
+            (ChunkState::DataCr, b'\r') => ChunkState::DataLf,
+            (ChunkState::DataLf, b'\n') => ChunkState::Size { digits: 0, size: 0 },
             // Data is never looked at.
-            (State::Data { .. } | State::DataCr | State::DataLf, _) => return Err(Fault::ChunkEnd),
+            (ChunkState::Data { .. } | ChunkState::DataCr | ChunkState::DataLf, _) => return Err(Fault::ChunkEnd),
 
-            (State::Trailer, b'\r') => State::EndLf,
-            (State::EndLf, b'\n') => return Ok(None),
-            (State::EndLf | State::TrailerLf, byte) if byte != b'\n' => return Err(Fault::LineEnd),
+            (ChunkState::Trailer, b'\r') => ChunkState::EndLf,
+            (ChunkState::EndLf, b'\n') => return Ok(None),
+            (ChunkState::EndLf | ChunkState::TrailerLf, byte) if byte != b'\n' => return Err(Fault::LineEnd),
             (_, byte) => return self.trailer(byte).map(Some),
         };
         Ok(Some(next))
@@ -191,27 +194,27 @@ impl Chunks {
         if self.ignored_bytes > self.strictness.limits().ignored_bytes { Err(Fault::ChunkExtension) } else { Ok(()) }
     }
 
-    fn trailer(&mut self, byte: u8) -> Result<State, Fault> {
+    fn trailer(&mut self, byte: u8) -> Result<ChunkState, Fault> {
         let limits = self.strictness.limits();
         if self.trailer_lines.len() >= limits.trailer_bytes {
             return Err(Fault::Trailer);
         }
         self.trailer_lines.push(byte);
         match (self.state, byte) {
-            (State::Trailer, byte) if is_token(byte) => {
+            (ChunkState::Trailer, byte) if is_token(byte) => {
                 self.trailers += 1;
                 if self.trailers > limits.trailers {
                     return Err(Fault::Trailer);
                 }
-                Ok(State::TrailerName { bytes: 1 })
+                Ok(ChunkState::TrailerName { bytes: 1 })
             }
-            (State::TrailerName { bytes }, byte) if is_token(byte) && bytes < NAME_BYTES_MAX => {
-                Ok(State::TrailerName { bytes: bytes + 1 })
+            (ChunkState::TrailerName { bytes }, byte) if is_token(byte) && bytes < NAME_BYTES_MAX => {
+                Ok(ChunkState::TrailerName { bytes: bytes + 1 })
             }
-            (State::TrailerName { .. }, b':') => Ok(State::TrailerValue),
-            (State::TrailerValue, b'\r') => Ok(State::TrailerLf),
-            (State::TrailerValue, b'\t' | b' '..=b'~' | 0x80..) => Ok(State::TrailerValue),
-            (State::TrailerLf, b'\n') => Ok(State::Trailer),
+            (ChunkState::TrailerName { .. }, b':') => Ok(ChunkState::TrailerValue),
+            (ChunkState::TrailerValue, b'\r') => Ok(ChunkState::TrailerLf),
+            (ChunkState::TrailerValue, b'\t' | b' '..=b'~' | 0x80..) => Ok(ChunkState::TrailerValue),
+            (ChunkState::TrailerLf, b'\n') => Ok(ChunkState::Trailer),
             _ => Err(Fault::Trailer),
         }
     }

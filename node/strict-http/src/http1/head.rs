@@ -44,7 +44,7 @@ pub(super) struct FieldLine {
     end: usize,
 }
 
-pub(super) enum Progress {
+pub(super) enum HeadProgress {
     /// More is needed.
     Partial,
     /// It is so long, and this follows.
@@ -74,13 +74,13 @@ impl Head {
 
     /// Goes on with a head of which so much has come. Whatever the pieces in which it comes, the outcome is the same: a
     /// line is judged when it is whole, and what lies beyond the bound is not looked at.
-    pub(super) fn advance(&mut self, head: &[u8], bounds: &Bounds) -> Progress {
+    pub(super) fn advance(&mut self, head: &[u8], bounds: &Bounds) -> HeadProgress {
         let seen = head.get(..bounds.head_bytes_max).unwrap_or(head);
         let is_full = seen.len() >= bounds.head_bytes_max;
         let partial = |has_request_line: bool| match (is_full, has_request_line) {
-            (false, _) => Progress::Partial,
-            (true, false) => Progress::Malformed(Fault::TargetTooLong),
-            (true, true) => Progress::Malformed(Fault::HeadTooLong),
+            (false, _) => HeadProgress::Partial,
+            (true, false) => HeadProgress::Malformed(Fault::TargetTooLong),
+            (true, true) => HeadProgress::Malformed(Fault::HeadTooLong),
         };
         loop {
             let has_request_line = !self.request_line.target.is_empty();
@@ -92,8 +92,8 @@ impl Head {
             match (seen.get(end), seen.get(end + 1)) {
                 (Some(b'\r'), Some(b'\n')) => {}
                 (Some(b'\r'), None) => return partial(has_request_line),
-                (Some(b'\r' | b'\n'), _) => return Progress::Malformed(Fault::LineEnd),
-                _ => return Progress::Malformed(Fault::ControlByte),
+                (Some(b'\r' | b'\n'), _) => return HeadProgress::Malformed(Fault::LineEnd),
+                _ => return HeadProgress::Malformed(Fault::ControlByte),
             }
             let line = seen.get(self.line..end).unwrap_or_default();
             let next = end + 2;
@@ -109,21 +109,21 @@ impl Head {
                 self.request(line)
             };
             if let Err(fault) = judged {
-                return Progress::Malformed(fault);
+                return HeadProgress::Malformed(fault);
             }
             self.line = next;
             self.at = next;
         }
     }
 
-    fn whole(&self, bytes: usize) -> Progress {
+    fn whole(&self, bytes: usize) -> HeadProgress {
         let body = match (self.length, self.is_chunked) {
-            (Some(_), true) => return Progress::Malformed(Fault::TwoLengths),
+            (Some(_), true) => return HeadProgress::Malformed(Fault::TwoLengths),
             (None, true) => BodyReader::chunked(),
             (None, false) => BodyReader::none(),
             (Some(length), false) => BodyReader::length(length),
         };
-        Progress::Whole { bytes, body }
+        HeadProgress::Whole { bytes, body }
     }
 
     fn request(&mut self, line: &[u8]) -> Result<(), Fault> {

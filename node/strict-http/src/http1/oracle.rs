@@ -54,7 +54,7 @@ pub struct ReadBytes {
 /// and then the rest.
 pub fn read(bytes: &[u8], bounds: Bounds, pieces: &[usize]) -> ReadBytes {
     let mut reading =
-        Reading { reader: RequestReader::new(bounds), body: None, keeps_alive: true, requests: Vec::new() };
+        ReaderUnderTest { reader: RequestReader::new(bounds), body: None, keeps_alive: true, requests: Vec::new() };
     let (mut come, mut rest) = (BytesMut::new(), bytes);
     let mut lengths = pieces.iter().copied().chain(std::iter::once(usize::MAX));
     loop {
@@ -69,7 +69,7 @@ pub fn read(bytes: &[u8], bounds: Bounds, pieces: &[usize]) -> ReadBytes {
     }
 }
 
-struct Reading {
+struct ReaderUnderTest {
     reader: RequestReader,
     /// That of the last request, and what has come of it.
     body: Option<(BodyReader, Vec<u8>)>,
@@ -77,7 +77,7 @@ struct Reading {
     requests: Vec<Understood>,
 }
 
-impl Reading {
+impl ReaderUnderTest {
     const fn is_over(&self) -> bool {
         self.body.is_none() && !self.keeps_alive
     }
@@ -136,18 +136,18 @@ pub async fn understood(bytes: Vec<u8>, bounds: Bounds) -> Vec<Understood> {
     if bounds.fields_max >= 100 {
         builder.max_headers(bounds.fields_max * 2);
     }
-    let io = hyper_util::rt::TokioIo::new(Replay { bytes, at: 0 });
+    let io = hyper_util::rt::TokioIo::new(ReplayedRequest { bytes, at: 0 });
     let _ = builder.serve_connection(io, service).await;
     std::mem::take(&mut found.lock())
 }
 
 /// Gives some bytes to read, and takes what is written.
-struct Replay {
+struct ReplayedRequest {
     bytes: Vec<u8>,
     at: usize,
 }
 
-impl tokio::io::AsyncRead for Replay {
+impl tokio::io::AsyncRead for ReplayedRequest {
     fn poll_read(
         mut self: Pin<&mut Self>,
         _: &mut Context<'_>,
@@ -161,7 +161,7 @@ impl tokio::io::AsyncRead for Replay {
     }
 }
 
-impl tokio::io::AsyncWrite for Replay {
+impl tokio::io::AsyncWrite for ReplayedRequest {
     fn poll_write(self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         Poll::Ready(Ok(bytes.len()))
     }

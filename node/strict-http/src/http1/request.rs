@@ -3,7 +3,7 @@
 use super::{
     Bounds, Fault,
     body::{BodyReader, take},
-    head::{FieldLine, Head, Progress, RequestLine, trim},
+    head::{FieldLine, Head, HeadProgress, RequestLine, trim},
 };
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, Version, header};
@@ -55,8 +55,8 @@ impl RequestReader {
     /// It can be read in more than one way, or is over its bounds.
     pub fn read(&mut self, come: &mut BytesMut) -> Result<Option<ReadRequest>, Box<MalformedRequest>> {
         let fault = match self.head.advance(come, &self.bounds) {
-            Progress::Partial => return Ok(None),
-            Progress::Whole { bytes, body } => {
+            HeadProgress::Partial => return Ok(None),
+            HeadProgress::Whole { bytes, body } => {
                 let head = std::mem::replace(&mut self.head, Head::new());
                 match read_request(&head.request_line, &head.fields, &take(come, bytes), body) {
                     Some(request) => return Ok(Some(request)),
@@ -64,7 +64,7 @@ impl RequestReader {
                     None => Fault::Target,
                 }
             }
-            Progress::Malformed(fault) => fault,
+            HeadProgress::Malformed(fault) => fault,
         };
         let head = read_line(&self.head.request_line, &Bytes::copy_from_slice(come)).unwrap_or_else(|| {
             let mut unreadable = Request::new(());

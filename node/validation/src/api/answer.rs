@@ -3,17 +3,17 @@
 
 use super::{
     COMPILE_STACK_BYTES,
-    body::{BodyRule, Content},
+    body::{BodyRule, MediaSchemas},
     is_3_0, methods, path_items,
-    place::Place,
-    schema::{SchemaCompiler, Sender},
+    place::DocumentNode,
+    schema::{MessageSide, SchemaCompiler},
 };
 use crate::SchemaError;
 use serde_json::Value;
 
 /// What the answers of an API must look like.
 #[derive(Debug)]
-pub struct ApiAnswers(Vec<Vec<(StatusRange, Content)>>);
+pub struct ApiAnswers(Vec<Vec<(StatusRange, MediaSchemas)>>);
 
 /// An answer that a document does not know.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -34,22 +34,22 @@ impl ApiAnswers {
     /// # Errors
     /// The first place that is wrong, or that says something which cannot be checked.
     pub fn compile(document: &Value) -> Result<Self, SchemaError> {
-        stacker::grow(COMPILE_STACK_BYTES, || Self::read(&Place::root(document)))
+        stacker::grow(COMPILE_STACK_BYTES, || Self::read(&DocumentNode::root(document)))
     }
 
-    fn read(document: &Place<'_>) -> Result<Self, SchemaError> {
-        let mut schemas = SchemaCompiler::new(is_3_0(document)?, Sender::Server);
+    fn read(document: &DocumentNode<'_>) -> Result<Self, SchemaError> {
+        let mut schemas = SchemaCompiler::new(is_3_0(document)?, MessageSide::Server);
         let mut operations = Vec::new();
         for (_, item) in path_items(document)? {
             for (_, operation) in methods(&item.resolved()?)? {
                 let mut answers = Vec::new();
-                for (status, answer) in operation.member("responses")?.into_iter().flat_map(Place::members) {
+                for (status, answer) in operation.member("responses")?.into_iter().flat_map(DocumentNode::members) {
                     if status.starts_with("x-") {
                         continue;
                     }
                     let range =
                         StatusRange::new(status).ok_or_else(|| answer.wrong("must be a status, 2XX or default"))?;
-                    answers.push((range, Content::read(&answer.resolved()?, &mut schemas)?));
+                    answers.push((range, MediaSchemas::read(&answer.resolved()?, &mut schemas)?));
                 }
                 answers.sort_by_key(|(range, _)| *range);
                 operations.push(answers);

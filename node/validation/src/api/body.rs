@@ -1,19 +1,19 @@
 //! What an operation says of the bodies of its requests and answers, by their media types.
 
-use super::{place::Place, schema::SchemaCompiler};
+use super::{place::DocumentNode, schema::SchemaCompiler};
 use crate::{BodySchema, SchemaError, is_json};
 use std::sync::Arc;
 
 /// The body of an operation.
 #[derive(Debug)]
-pub(super) struct RequestBody {
+pub(super) struct OperationBody {
     pub(super) is_required: bool,
-    content: Content,
+    content: MediaSchemas,
 }
 
 /// What bodies must look like, by their media types; the most specific first.
 #[derive(Debug)]
-pub(super) struct Content(Vec<(MediaRange, Option<Arc<BodySchema>>)>);
+pub(super) struct MediaSchemas(Vec<(MediaRange, Option<Arc<BodySchema>>)>);
 
 /// `application/json`, `text/*`, `*/*`
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -32,9 +32,9 @@ pub enum BodyRule<'r> {
     Unchecked,
 }
 
-impl RequestBody {
-    pub(super) fn read<'d>(body: &Place<'d>, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
-        Ok(Self { is_required: body.flag("required") == Some(true), content: Content::read(body, schemas)? })
+impl OperationBody {
+    pub(super) fn read<'d>(body: &DocumentNode<'d>, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
+        Ok(Self { is_required: body.flag("required") == Some(true), content: MediaSchemas::read(body, schemas)? })
     }
 
     pub(super) fn rule(&self, media: &str) -> BodyRule<'_> {
@@ -46,11 +46,11 @@ impl RequestBody {
     }
 }
 
-impl Content {
+impl MediaSchemas {
     /// Reads the member `content` of what stands here.
-    pub(super) fn read<'d>(of: &Place<'d>, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
+    pub(super) fn read<'d>(of: &DocumentNode<'d>, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
         let mut content = Vec::new();
-        for (media, place) in of.member("content")?.into_iter().flat_map(Place::members) {
+        for (media, place) in of.member("content")?.into_iter().flat_map(DocumentNode::members) {
             let range = MediaRange(media.split(';').next().unwrap_or_default().trim().to_ascii_lowercase());
             let place = place.resolved()?;
             let schema = match place.written("schema") {

@@ -1,7 +1,7 @@
 //! Parameters in path, query and header fields. They come as text: each is read as what its schema wants, and then checked as
 //! JSON like a body.
 
-use super::{path::PathTemplate, place::Place, schema::SchemaCompiler};
+use super::{path::ApiPathTemplate, place::DocumentNode, schema::SchemaCompiler};
 use crate::{BodySchema, InvalidBody, SchemaError, VIOLATIONS_MAX, Violation, violation::ParameterPlace};
 use percent_encoding::percent_decode_str;
 use serde_json::Value;
@@ -31,17 +31,17 @@ struct Parameter {
     is_required: bool,
     /// An empty value means that there is none.
     may_be_empty: bool,
-    form: Form,
+    form: ParameterStyle,
     schema: Arc<BodySchema>,
 }
 
 /// How a parameter is written.
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Form {
+enum ParameterStyle {
     /// One text.
-    Scalar(Types),
+    Scalar(ParameterTypes),
     /// Several: each a parameter of its own, or with something between them.
-    List(Types, Option<char>),
+    List(ParameterTypes, Option<char>),
     /// Properties, each a parameter of its own: `page=1`, or `filter[page]=1` if it is deep.
     Object(Vec<(String, Self)>, bool),
     /// JSON.
@@ -50,7 +50,7 @@ enum Form {
 
 /// What a text may stand for beside itself.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-struct Types {
+struct ParameterTypes {
     number: bool,
     boolean: bool,
 }
@@ -64,7 +64,7 @@ pub(super) struct ParameterSource<'s, 'v, F> {
 }
 
 /// A value as it was sent, and the property that it belongs to.
-type Sent<'v> = (Option<usize>, Raw<'v>);
+type SentValue<'v> = (Option<usize>, Raw<'v>);
 
 #[derive(Clone, Copy)]
 struct Raw<'v> {
@@ -83,8 +83,8 @@ enum Coding {
 impl Parameters {
     /// Reads the parameters of an operation: those of its path, and its own, which replace them.
     pub(super) fn read<'d>(
-        levels: &[&Place<'d>],
-        template: &PathTemplate,
+        levels: &[&DocumentNode<'d>],
+        template: &ApiPathTemplate,
         schemas: &mut SchemaCompiler<'d>,
     ) -> Result<Self, SchemaError> {
         let mut read = Self::default();
@@ -101,7 +101,7 @@ impl Parameters {
         }
         for (index, parameter) in read.list.iter().enumerate().filter(|(_, one)| one.place == ParameterPlace::Query) {
             match &parameter.form {
-                Form::Object(properties, is_deep) => {
+                ParameterStyle::Object(properties, is_deep) => {
                     for (property, (name, _)) in properties.iter().enumerate() {
                         let name = if *is_deep { format!("{}[{name}]", parameter.name) } else { name.clone() };
                         read.query.entry(name).or_insert((index, Some(property)));
@@ -121,7 +121,7 @@ impl Parameters {
         if self.list.is_empty() {
             return Ok(());
         }
-        let mut sent: Vec<Vec<Sent<'v>>> = vec![Vec::new(); self.list.len()];
+        let mut sent: Vec<Vec<SentValue<'v>>> = vec![Vec::new(); self.list.len()];
         // Once through the query, however many parameters there are: both can be many.
         for pair in source.query.split('&').filter(|_| !self.query.is_empty()) {
             let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
@@ -162,8 +162,8 @@ impl Parameters {
 impl Parameter {
     /// None for what is not checked.
     fn read<'d>(
-        place: &Place<'d>,
-        template: &PathTemplate,
+        place: &DocumentNode<'d>,
+        template: &ApiPathTemplate,
         schemas: &mut SchemaCompiler<'d>,
     ) -> Result<Option<Self>, SchemaError> {
         let Some(name) = place.text("name") else { return Err(place.wrong("name: is missing")) };
@@ -184,22 +184,22 @@ impl Parameter {
         }
         let content = place.member("content")?.and_then(|content| content.members().next());
         let (schema, form) = match (content, place.written("schema")) {
-            (Some((_, media)), _) => (media.resolved()?.written("schema"), Form::Json),
+            (Some((_, media)), _) => (media.resolved()?.written("schema"), ParameterStyle::Json),
             (None, Some(schema)) => {
                 let style = place.text("style").unwrap_or(default_style);
                 let explodes = place.flag("explode").unwrap_or(style == "form");
-                let form = Form::of(&schema, 0, schemas)?;
+                let form = ParameterStyle::of(&schema, 0, schemas)?;
                 let form = form.written(within, style, explodes).ok_or_else(|| {
-                    let what = if matches!(form, Form::Object(..)) { "objects" } else { "values" };
+                    let what = if matches!(form, ParameterStyle::Object(..)) { "objects" } else { "values" };
                     place.wrong(format!("{what} of style {style:?}, with explode: {explodes}, cannot be checked here"))
                 })?;
                 (Some(schema), form)
             }
-            (None, None) => (None, Form::Json),
+            (None, None) => (None, ParameterStyle::Json),
         };
         let Some(schema) = schema else { return Err(place.wrong("schema: is missing")) };
         // The properties of an object that names none cannot be told from other parameters.
-        let is_found = !matches!(&form, Form::Object(properties, _) if properties.is_empty());
+        let is_found = !matches!(&form, ParameterStyle::Object(properties, _) if properties.is_empty());
         Ok(Some(Self {
             name,
             place: within,
@@ -210,14 +210,14 @@ impl Parameter {
         }))
     }
 
-    fn check(&self, sent: &[Sent<'_>]) -> Result<(), Vec<Violation>> {
+    fn check(&self, sent: &[SentValue<'_>]) -> Result<(), Vec<Violation>> {
         match sent {
             [] if self.is_required => return Err(vec![Violation::parameter("required", "is missing")]),
             [] => return Ok(()),
             [(None, raw)] if self.may_be_empty && raw.text.is_empty() => return Ok(()),
             _ => {}
         }
-        let is_list_of_fields = self.place == ParameterPlace::Header && matches!(self.form, Form::List(..));
+        let is_list_of_fields = self.place == ParameterPlace::Header && matches!(self.form, ParameterStyle::List(..));
         let json = |typed| self.form.json(sent, typed, is_list_of_fields).map_err(|violation| vec![violation]);
         let typed = json(true)?;
         let invalid = match self.schema.check(typed.as_bytes()) {
@@ -230,7 +230,7 @@ impl Parameter {
             return Ok(());
         }
         // `ids=` is a list of one empty text, and the only way to write a list of none.
-        if let ([(_, raw)], Form::List(_, Some(_))) = (sent, &self.form)
+        if let ([(_, raw)], ParameterStyle::List(_, Some(_))) = (sent, &self.form)
             && raw.text.is_empty()
             && self.schema.check(b"[]").is_ok()
         {
@@ -246,12 +246,12 @@ impl Parameter {
     }
 }
 
-impl Form {
+impl ParameterStyle {
     /// How values of a schema are written, by its type or that of its parts.
-    fn of<'d>(schema: &Place<'d>, level: usize, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
+    fn of<'d>(schema: &DocumentNode<'d>, level: usize, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
         schemas.count(schema)?;
         if level == LEVELS_MAX {
-            return Ok(Self::Scalar(Types::ANY));
+            return Ok(Self::Scalar(ParameterTypes::ANY));
         }
         let schema = schema.clone().resolved()?;
         let said = schema.value.get("type");
@@ -262,21 +262,21 @@ impl Form {
         };
         if is("array") {
             let items = schema.written("items").map(|items| Self::of(&items, level + 1, schemas)).transpose()?;
-            return Ok(Self::List(items.map_or(Types::ANY, |items| items.types()), None));
+            return Ok(Self::List(items.map_or(ParameterTypes::ANY, |items| items.types()), None));
         }
         let properties = schema.written("properties");
         if is("object") || (said.is_none() && properties.is_some()) {
             let mut forms = Vec::new();
-            for (name, property) in properties.into_iter().flat_map(Place::members) {
+            for (name, property) in properties.into_iter().flat_map(DocumentNode::members) {
                 let form = match Self::of(&property, level.max(LEVELS_MAX - PROPERTY_LEVELS_MAX - 1) + 1, schemas)? {
-                    Self::Object(..) => Self::Scalar(Types::default()),
+                    Self::Object(..) => Self::Scalar(ParameterTypes::default()),
                     form => form,
                 };
                 forms.push((name.clone(), form));
             }
             return Ok(Self::Object(forms, false));
         }
-        let mut types = Types { number: is("integer") || is("number"), boolean: is("boolean") };
+        let mut types = ParameterTypes { number: is("integer") || is("number"), boolean: is("boolean") };
         let mut says_nothing = said.is_none();
         let mut members: Option<Vec<(String, Self)>> = None;
         for list in ["allOf", "anyOf", "oneOf"] {
@@ -291,7 +291,7 @@ impl Form {
         }
         Ok(match members {
             Some(members) => Self::Object(members, false),
-            None => Self::Scalar(if says_nothing { Types::ANY } else { types }),
+            None => Self::Scalar(if says_nothing { ParameterTypes::ANY } else { types }),
         })
     }
 
@@ -318,15 +318,15 @@ impl Form {
         }
     }
 
-    const fn types(&self) -> Types {
+    const fn types(&self) -> ParameterTypes {
         match self {
             Self::Scalar(types) | Self::List(types, _) => *types,
-            Self::Object(..) | Self::Json => Types { number: false, boolean: false },
+            Self::Object(..) | Self::Json => ParameterTypes { number: false, boolean: false },
         }
     }
 
     /// What was sent, as JSON. If it is `typed`, what looks like a number or a truth value is one, where the schema has such.
-    fn json(&self, sent: &[Sent<'_>], typed: bool, is_list_of_fields: bool) -> Result<String, Violation> {
+    fn json(&self, sent: &[SentValue<'_>], typed: bool, is_list_of_fields: bool) -> Result<String, Violation> {
         let one = || match sent {
             [(_, raw)] => Ok(*raw),
             _ => Err(Violation::parameter("duplicate", "is there more than once")),
@@ -355,7 +355,7 @@ impl Form {
                 Ok(format!("[{}]", items.join(",")))
             }
             Self::Object(properties, _) => {
-                let mut of_properties: Vec<Vec<Sent<'_>>> = vec![Vec::new(); properties.len()];
+                let mut of_properties: Vec<Vec<SentValue<'_>>> = vec![Vec::new(); properties.len()];
                 for one in sent {
                     if let Some(of_property) = one.0.and_then(|property| of_properties.get_mut(property)) {
                         of_property.push(*one);
@@ -377,7 +377,7 @@ impl Form {
     }
 }
 
-impl Types {
+impl ParameterTypes {
     const ANY: Self = Self { number: true, boolean: true };
 
     const fn or(self, other: Self) -> Self {

@@ -7,13 +7,13 @@ const ALIKE_MAX: usize = 256;
 
 /// `/orders/{id}`
 #[derive(Clone, Debug)]
-pub(super) struct PathTemplate {
+pub(super) struct ApiPathTemplate {
     text: String,
-    segments: Vec<Vec<Piece>>,
+    segments: Vec<Vec<PathPiece>>,
 }
 
 #[derive(Clone, Debug, PartialEq, Eq)]
-enum Piece {
+enum PathPiece {
     Literal(String),
     /// A parameter.
     Name(String),
@@ -32,7 +32,7 @@ struct PathNode<T> {
     /// Below any segment that has something in it.
     any: Option<usize>,
     /// Templates that end here. They differ within segments alone; the most specific comes first.
-    templates: Vec<(PathTemplate, T)>,
+    templates: Vec<(ApiPathTemplate, T)>,
 }
 
 impl<T> Default for PathNode<T> {
@@ -47,7 +47,7 @@ impl<T> Default for PathTable<T> {
     }
 }
 
-impl PathTemplate {
+impl ApiPathTemplate {
     pub(super) fn new(text: &str) -> Result<Self, String> {
         let Some(inner) = text.strip_prefix('/') else { return Err("a path begins with '/'".to_owned()) };
         // What requests hold otherwise comes as an escape in upper case.
@@ -64,14 +64,14 @@ impl PathTemplate {
     /// The names of its parameters.
     pub(super) fn names(&self) -> impl Iterator<Item = &str> {
         self.segments.iter().flatten().filter_map(|piece| match piece {
-            Piece::Name(name) => Some(name.as_str()),
-            Piece::Literal(_) => None,
+            PathPiece::Name(name) => Some(name.as_str()),
+            PathPiece::Literal(_) => None,
         })
     }
 
     /// Bytes that are said literally: of two templates, the one with more is more specific.
     fn literal_bytes(&self) -> usize {
-        let bytes = |piece: &Piece| if let Piece::Literal(text) = piece { text.len() } else { 0 };
+        let bytes = |piece: &PathPiece| if let PathPiece::Literal(text) = piece { text.len() } else { 0 };
         self.segments.iter().flatten().map(bytes).sum()
     }
 
@@ -80,8 +80,8 @@ impl PathTemplate {
         let mut found = Vec::new();
         for (pieces, segment) in self.segments.iter().zip(path.split('/').skip(1)) {
             match pieces.as_slice() {
-                [] | [Piece::Literal(_)] => {}
-                [Piece::Name(name)] => found.push((name.as_str(), segment)),
+                [] | [PathPiece::Literal(_)] => {}
+                [PathPiece::Name(name)] => found.push((name.as_str(), segment)),
                 pieces => capture(pieces, segment, &mut found)?,
             }
         }
@@ -90,7 +90,7 @@ impl PathTemplate {
 }
 
 /// `{id}:cancel` as its pieces.
-fn pieces(segment: &str) -> Result<Vec<Piece>, String> {
+fn pieces(segment: &str) -> Result<Vec<PathPiece>, String> {
     let wrong = || format!("{segment:?}: a parameter is {{name}}, and something stands between two of them");
     let mut pieces = Vec::new();
     let mut rest = segment;
@@ -100,26 +100,28 @@ fn pieces(segment: &str) -> Result<Vec<Piece>, String> {
             return Err(wrong());
         }
         if !literal.is_empty() {
-            pieces.push(Piece::Literal(literal.to_owned()));
+            pieces.push(PathPiece::Literal(literal.to_owned()));
         }
         let Some(behind) = behind else { break };
         let (name, behind) = behind.split_once('}').filter(|(name, _)| !name.is_empty()).ok_or_else(wrong)?;
-        pieces.push(Piece::Name(name.to_owned()));
+        pieces.push(PathPiece::Name(name.to_owned()));
         rest = behind;
     }
     Ok(pieces)
 }
 
 /// Each parameter takes what comes before the next literal, and the last one the rest.
-fn capture<'r>(pieces: &'r [Piece], segment: &'r str, found: &mut Vec<(&'r str, &'r str)>) -> Option<()> {
+fn capture<'r>(pieces: &'r [PathPiece], segment: &'r str, found: &mut Vec<(&'r str, &'r str)>) -> Option<()> {
     let mut rest = segment;
     for (index, piece) in pieces.iter().enumerate() {
         match piece {
-            Piece::Literal(text) => rest = rest.strip_prefix(text.as_str())?,
-            Piece::Name(name) => {
+            PathPiece::Literal(text) => rest = rest.strip_prefix(text.as_str())?,
+            PathPiece::Name(name) => {
                 let end = match pieces.get(index + 1) {
-                    Some(Piece::Literal(text)) if index + 2 == pieces.len() => rest.strip_suffix(text.as_str())?.len(),
-                    Some(Piece::Literal(text)) => rest.find(text.as_str())?,
+                    Some(PathPiece::Literal(text)) if index + 2 == pieces.len() => {
+                        rest.strip_suffix(text.as_str())?.len()
+                    }
+                    Some(PathPiece::Literal(text)) => rest.find(text.as_str())?,
                     _ => rest.len(),
                 };
                 let (value, behind) = rest.split_at_checked(end).filter(|(value, _)| !value.is_empty())?;
@@ -133,7 +135,7 @@ fn capture<'r>(pieces: &'r [Piece], segment: &'r str, found: &mut Vec<(&'r str, 
 
 impl<T> PathTable<T> {
     /// Adds a path.
-    pub(super) fn insert(&mut self, template: PathTemplate, value: T) -> Result<(), String> {
+    pub(super) fn insert(&mut self, template: ApiPathTemplate, value: T) -> Result<(), String> {
         let mut at = 0;
         for segment in &template.segments {
             at = self.below(at, segment);
@@ -142,8 +144,9 @@ impl<T> PathTable<T> {
         if templates.len() == ALIKE_MAX {
             return Err(format!("more than {ALIKE_MAX} paths that differ within segments alone are too many"));
         }
-        let literals = |template: &PathTemplate| -> Vec<Vec<Option<String>>> {
-            let literal = |piece: &Piece| if let Piece::Literal(text) = piece { Some(text.clone()) } else { None };
+        let literals = |template: &ApiPathTemplate| -> Vec<Vec<Option<String>>> {
+            let literal =
+                |piece: &PathPiece| if let PathPiece::Literal(text) = piece { Some(text.clone()) } else { None };
             template.segments.iter().map(|pieces| pieces.iter().map(literal).collect()).collect()
         };
         if let Some((other, _)) = templates.iter().find(|(other, _)| literals(other) == literals(&template)) {
@@ -155,12 +158,12 @@ impl<T> PathTable<T> {
     }
 
     /// The node for a segment below another one. One with a parameter in it is found by any segment.
-    fn below(&mut self, at: usize, segment: &[Piece]) -> usize {
+    fn below(&mut self, at: usize, segment: &[PathPiece]) -> usize {
         let new = self.nodes.len();
         let Some(node) = self.nodes.get_mut(at) else { return at };
         let next = match segment {
             [] => *node.literals.entry(String::new()).or_insert(new),
-            [Piece::Literal(text)] => *node.literals.entry(text.clone()).or_insert(new),
+            [PathPiece::Literal(text)] => *node.literals.entry(text.clone()).or_insert(new),
             _ => *node.any.get_or_insert(new),
         };
         if next == new {
@@ -219,7 +222,7 @@ mod tests {
             "/{x}/{y}",
         ];
         for (value, text) in texts.iter().enumerate() {
-            table.insert(PathTemplate::new(text).unwrap(), value).unwrap();
+            table.insert(ApiPathTemplate::new(text).unwrap(), value).unwrap();
         }
         for (path, expected) in [
             ("/", "0"),
@@ -242,10 +245,10 @@ mod tests {
         ] {
             assert_eq!(found(&table, path), expected, "{path}");
         }
-        let twice = table.insert(PathTemplate::new("/a/{other}").unwrap(), 11).unwrap_err();
+        let twice = table.insert(ApiPathTemplate::new("/a/{other}").unwrap(), 11).unwrap_err();
         assert!(twice.contains("/a/{id}"), "{twice}");
         for text in ["a", "/{a}{b}", "/{a", "/a}", "/{}", "/é", "/a?b"] {
-            assert!(PathTemplate::new(text).is_err(), "{text}");
+            assert!(ApiPathTemplate::new(text).is_err(), "{text}");
         }
     }
 }

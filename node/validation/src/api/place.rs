@@ -8,14 +8,14 @@ pub(super) const HOPS_MAX: usize = 32;
 
 /// A value of a document, and where it stands.
 #[derive(Clone, Debug)]
-pub(super) struct Place<'d> {
+pub(super) struct DocumentNode<'d> {
     document: &'d Value,
     pub(super) value: &'d Value,
     /// As a JSON pointer.
     pub(super) pointer: String,
 }
 
-impl<'d> Place<'d> {
+impl<'d> DocumentNode<'d> {
     pub(super) const fn root(document: &'d Value) -> Self {
         Self { document, value: document, pointer: String::new() }
     }

@@ -1,7 +1,7 @@
 //! The schemas of an OpenAPI document as JSON Schema 2020-12, each with all that it refers to. What 3.0 says in words of its own
 //! (`nullable`, `exclusiveMinimum: true`) is translated.
 
-use super::place::{HOPS_MAX, Place};
+use super::place::{DocumentNode, HOPS_MAX};
 use crate::{APPLICATORS_MAX, BodySchema, SchemaError};
 use serde_json::{Map, Value, json};
 use std::{collections::HashMap, sync::Arc};
@@ -32,12 +32,12 @@ const NAMING: [&str; 7] =
 
 /// Who sends what a schema describes: some properties are for one side alone.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Sender {
+pub(super) enum MessageSide {
     Client,
     Server,
 }
 
-impl Sender {
+impl MessageSide {
     /// What marks properties that it does not send.
     const fn unsent(self) -> &'static str {
         match self {
@@ -51,22 +51,22 @@ impl Sender {
 #[derive(Debug)]
 pub(super) struct SchemaCompiler<'d> {
     is_3_0: bool,
-    sender: Sender,
+    sender: MessageSide,
     /// By the pointer of the schema.
     compiled: HashMap<String, Arc<BodySchema>>,
     /// How many more values may be compiled.
     left: usize,
     /// What the schema at hand refers to, itself first.
-    definitions: Vec<Place<'d>>,
+    definitions: Vec<DocumentNode<'d>>,
 }
 
 impl<'d> SchemaCompiler<'d> {
-    pub(super) fn new(is_3_0: bool, sender: Sender) -> Self {
+    pub(super) fn new(is_3_0: bool, sender: MessageSide) -> Self {
         Self { is_3_0, sender, compiled: HashMap::new(), left: VALUES_MAX, definitions: Vec::new() }
     }
 
     /// Compiles the schema that stands here.
-    pub(super) fn compile(&mut self, schema: &Place<'d>) -> Result<Arc<BodySchema>, SchemaError> {
+    pub(super) fn compile(&mut self, schema: &DocumentNode<'d>) -> Result<Arc<BodySchema>, SchemaError> {
         // Many bodies are one reference and nothing else, often the same one.
         let mut schema = schema.clone();
         for _ in 0..HOPS_MAX {
@@ -104,7 +104,7 @@ impl<'d> SchemaCompiler<'d> {
     }
 
     /// The definition to which a reference leads.
-    fn definition(&mut self, place: &Place<'d>, reference: &str) -> Result<Value, SchemaError> {
+    fn definition(&mut self, place: &DocumentNode<'d>, reference: &str) -> Result<Value, SchemaError> {
         let target = place.target(reference)?;
         let known = self.definitions.iter().position(|known| known.pointer == target.pointer);
         // Each has a reference that leads to it, and a schema with more of those does not compile.
@@ -120,7 +120,7 @@ impl<'d> SchemaCompiler<'d> {
         Ok(format!("#/$defs/{number}").into())
     }
 
-    fn translate(&mut self, schema: &Place<'d>) -> Result<Value, SchemaError> {
+    fn translate(&mut self, schema: &DocumentNode<'d>) -> Result<Value, SchemaError> {
         self.count(schema)?;
         let Some(fields) = schema.object() else {
             return if schema.value.is_boolean() {
@@ -176,7 +176,7 @@ impl<'d> SchemaCompiler<'d> {
     }
 
     /// Counts a value that is looked at.
-    pub(super) fn count(&mut self, place: &Place<'_>) -> Result<(), SchemaError> {
+    pub(super) fn count(&mut self, place: &DocumentNode<'_>) -> Result<(), SchemaError> {
         self.left = self.left.checked_sub(1).ok_or_else(|| {
             place.wrong(format!(
                 "the schemas of this document are too large: with what they refer to, the most is {VALUES_MAX} values"
@@ -185,12 +185,12 @@ impl<'d> SchemaCompiler<'d> {
         Ok(())
     }
 
-    fn each_member(&mut self, schemas: &Place<'d>) -> Result<Value, SchemaError> {
+    fn each_member(&mut self, schemas: &DocumentNode<'d>) -> Result<Value, SchemaError> {
         let members = schemas.clone().members().map(|(name, place)| Ok((name.clone(), self.translate(&place)?)));
         Ok(Value::Object(members.collect::<Result<_, _>>()?))
     }
 
-    fn each_item(&mut self, schemas: &Place<'d>) -> Result<Value, SchemaError> {
+    fn each_item(&mut self, schemas: &DocumentNode<'d>) -> Result<Value, SchemaError> {
         let Some(items) = schemas.value.as_array() else { return Err(schemas.wrong("must be a list of schemas")) };
         let items =
             items.iter().enumerate().map(|(index, item)| self.translate(&schemas.below(&index.to_string(), item)));
@@ -199,7 +199,7 @@ impl<'d> SchemaCompiler<'d> {
 }
 
 /// What `required` asks of one side: properties that are read-only are required in answers alone, write-only ones in requests.
-fn sent_by(sender: Sender, schema: &Place<'_>, required: &Value) -> Result<Value, SchemaError> {
+fn sent_by(sender: MessageSide, schema: &DocumentNode<'_>, required: &Value) -> Result<Value, SchemaError> {
     let Some(names) = required.as_array() else { return Ok(required.clone()) };
     let properties = schema.written("properties");
     let mut kept = Vec::with_capacity(names.len());

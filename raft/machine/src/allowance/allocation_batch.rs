@@ -4,7 +4,7 @@
 //! the nodes that wait for it, the one that was served least first, so that exactly the permitted number is admitted and
 //! no token sits idle on the wrong node. What is left after that is given ahead of demand, by demand, up to half of it.
 
-use super::allocator::{Allocator, Demand, Part};
+use super::allocator::{Allocator, Demand, DemandPart};
 use crate::{bucket::Terms, time::At};
 
 /// One division of tokens.
@@ -17,7 +17,7 @@ pub(super) struct AllocationBatch<'r, 'a> {
 }
 
 /// A node's demands on a bucket that cannot serve all.
-struct Queue {
+struct DemandQueue {
     demands: Vec<usize>,
 }
 
@@ -42,7 +42,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
 
     fn serve_waiting(&mut self) {
         let asked = self.sums(|demand| demand.unmet);
-        let is_short = |part: &Part| at(&asked, part.entry) > at(&self.left, part.entry);
+        let is_short = |part: &DemandPart| at(&asked, part.entry) > at(&self.left, part.entry);
         let mut served: Vec<(usize, u64)> = Vec::new();
         let mut contested: Vec<(usize, u64, usize)> = Vec::new();
         for (number, demand) in self.allocator.demands.iter().enumerate().filter(|(_, demand)| demand.unmet > 0) {
@@ -62,7 +62,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
 
     /// Divides one bucket among the demands that it holds up, given as bucket, node and demand.
     fn divide_one(&mut self, group: &[(usize, u64, usize)]) {
-        let mut queues: Vec<Queue> =
+        let mut queues: Vec<DemandQueue> =
             group.chunk_by(|(_, one, _), (_, other, _)| one == other).map(|of_node| self.queue(of_node)).collect();
         let Some((entry, ..)) = group.first() else { return };
         while let Some(turn) = self.least_served(*entry, &queues) {
@@ -88,17 +88,17 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
 
     /// A node's demands, last first. It begins with another one each time: or under a limit that all share, those whose
     /// names come late would never get anything.
-    fn queue(&self, of_node: &[(usize, u64, usize)]) -> Queue {
+    fn queue(&self, of_node: &[(usize, u64, usize)]) -> DemandQueue {
         let mut demands: Vec<usize> = of_node.iter().map(|(.., number)| *number).collect();
         let turn = self.turn % demands.len().max(1) as u64;
         demands.rotate_left(usize::try_from(turn).unwrap_or(0));
         demands.reverse();
-        Queue { demands }
+        DemandQueue { demands }
     }
 
     /// The queue whose node was served least of a bucket; the first of equals.
-    fn least_served(&self, entry: usize, queues: &[Queue]) -> Option<usize> {
-        let served = |queue: &Queue| {
+    fn least_served(&self, entry: usize, queues: &[DemandQueue]) -> Option<usize> {
+        let served = |queue: &DemandQueue| {
             let demand = self.allocator.demands.get(*queue.demands.last()?)?;
             let part = self.parts(demand).iter().find(|part| part.entry == entry)?;
             Some(self.allocator.allotments.get(part.allotment)?.served)
@@ -159,7 +159,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
         sums
     }
 
-    fn parts(&self, demand: &Demand) -> &[Part] {
+    fn parts(&self, demand: &Demand) -> &[DemandPart] {
         self.allocator.parts.get(demand.parts.clone()).unwrap_or_default()
     }
 

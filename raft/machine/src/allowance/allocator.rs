@@ -28,8 +28,8 @@ pub(super) struct Allocator<'a> {
     /// In the order in which they were made.
     pub(super) demands: Vec<Demand>,
     /// Of all demands.
-    pub(super) parts: Vec<Part>,
-    reports: Vec<Report>,
+    pub(super) parts: Vec<DemandPart>,
+    reports: Vec<SpendReport>,
 }
 
 /// A bucket, stored or absent.
@@ -73,14 +73,14 @@ pub(super) struct Demand {
 
 /// One bucket of a demand.
 #[derive(Clone, Copy)]
-pub(super) struct Part {
+pub(super) struct DemandPart {
     pub(super) allotment: usize,
     pub(super) entry: usize,
     /// Tokens for one request; 0 for a bucket that the demand names again.
     pub(super) cost: u64,
 }
 
-struct Report {
+struct SpendReport {
     entry: usize,
     acquire: usize,
     spent: Spent,
@@ -90,10 +90,10 @@ struct Report {
 struct Mention<'a> {
     id: &'a BucketId,
     acquire: usize,
-    place: Place,
+    place: MentionSource,
 }
 
-enum Place {
+enum MentionSource {
     Report(usize),
     Part(usize),
 }
@@ -130,14 +130,14 @@ impl<'a> Allocator<'a> {
         let mut mentions = Vec::new();
         for (acquire, asked) in self.acquires.iter().enumerate() {
             for (id, spent) in asked.reports.iter().take(REPORTS_PER_ACQUIRE_MAX) {
-                mentions.push(Mention { id, acquire, place: Place::Report(self.reports.len()) });
-                self.reports.push(Report { entry: 0, acquire, spent: *spent });
+                mentions.push(Mention { id, acquire, place: MentionSource::Report(self.reports.len()) });
+                self.reports.push(SpendReport { entry: 0, acquire, spent: *spent });
             }
             for want in asked.wants.iter().take(WANTS_PER_ACQUIRE_MAX).filter(|want| want.is_sound()) {
                 let first = self.parts.len();
                 for part in &want.parts {
-                    mentions.push(Mention { id: &part.bucket, acquire, place: Place::Part(self.parts.len()) });
-                    self.parts.push(Part { allotment: 0, entry: 0, cost: part.cost.max(1) });
+                    mentions.push(Mention { id: &part.bucket, acquire, place: MentionSource::Part(self.parts.len()) });
+                    self.parts.push(DemandPart { allotment: 0, entry: 0, cost: part.cost.max(1) });
                 }
                 self.demands.push(Demand {
                     acquire,
@@ -166,12 +166,12 @@ impl<'a> Allocator<'a> {
         }
         let entry = self.entries.len().saturating_sub(1);
         match mention.place {
-            Place::Report(place) => {
+            MentionSource::Report(place) => {
                 if let Some(report) = self.reports.get_mut(place) {
                     report.entry = entry;
                 }
             }
-            Place::Part(place) => {
+            MentionSource::Part(place) => {
                 if self.allotments.last().is_none_or(|last| (last.entry, last.acquire) != (entry, mention.acquire)) {
                     self.allotments.push(Allotment {
                         entry,
@@ -184,7 +184,7 @@ impl<'a> Allocator<'a> {
                 }
                 let allotment = self.allotments.len().saturating_sub(1);
                 if let Some(part) = self.parts.get_mut(place) {
-                    *part = Part { allotment, entry, ..*part };
+                    *part = DemandPart { allotment, entry, ..*part };
                 }
                 if let Some(entry) = self.entries.last_mut() {
                     entry.is_wanted = true;

@@ -1,7 +1,7 @@
 //! The buckets of all limits, and the one order in which an entry's requests are served.
 
 use super::{
-    Acquire, Answer, BucketId, DeniedBucket, Grant, Recall, Refill, ShareGrant, Tenancies,
+    Acquire, AcquireReply, BucketId, DeniedBucket, Grant, Recall, Refill, ShareGrant, Tenancies,
     allocation_batch::AllocationBatch,
     allocator::{Allocator, Allotment},
     tenancy::Tenant,
@@ -24,7 +24,7 @@ pub struct Buckets {
     /// By limit and subject. Absent means full.
     pub buckets: OrdMap<BucketId, Arc<Bucket>>,
     /// The last request of each node's process.
-    pub sessions: OrdMap<NodeId, Session>,
+    pub sessions: OrdMap<NodeId, AcquireSession>,
     /// Which process of each node may hold shares.
     pub tenancies: Tenancies,
     /// The number that the next allowance or share gets.
@@ -35,7 +35,7 @@ pub struct Buckets {
 
 /// What is remembered of a node's requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct Session {
+pub struct AcquireSession {
     /// The process that asked last.
     pub incarnation: Incarnation,
     /// Its last request that wanted something.
@@ -46,7 +46,7 @@ pub struct Session {
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Served {
     /// To each request, in their order.
-    pub answers: Vec<Answer>,
+    pub answers: Vec<AcquireReply>,
     /// Shares that are wanted back.
     pub recalls: Vec<Recall>,
 }
@@ -83,7 +83,13 @@ impl Buckets {
     }
 
     /// The same without shares.
-    pub fn acquire(&mut self, limits: &OrdMap<Name, Limit>, at: At, terms: Terms, acquires: &[Acquire]) -> Vec<Answer> {
+    pub fn acquire(
+        &mut self,
+        limits: &OrdMap<Name, Limit>,
+        at: At,
+        terms: Terms,
+        acquires: &[Acquire],
+    ) -> Vec<AcquireReply> {
         self.serve(limits, at, terms, 0, acquires).answers
     }
 
@@ -131,7 +137,8 @@ impl Buckets {
         let repeated = known
             .is_some_and(|session| session.incarnation == acquire.incarnation && acquire.request <= session.request);
         if !repeated {
-            self.sessions.insert(acquire.node, Session { incarnation: acquire.incarnation, request: acquire.request });
+            self.sessions
+                .insert(acquire.node, AcquireSession { incarnation: acquire.incarnation, request: acquire.request });
         }
         !repeated
     }
@@ -234,8 +241,8 @@ fn brought_up(bucket: &Bucket, limit: &Limit, at: At, tenancies: &Tenancies) -> 
 }
 
 /// What each request is told. What stands and what is due is known only once all have been served.
-fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) -> Vec<Answer> {
-    let mut answers = vec![Answer::default(); asked];
+fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) -> Vec<AcquireReply> {
+    let mut answers = vec![AcquireReply::default(); asked];
     for allotment in &allocator.allotments {
         let Some(answer) = answers.get_mut(allotment.acquire) else { continue };
         let Some(acquire) = allocator.acquires.get(allotment.acquire) else { continue };

@@ -1,15 +1,15 @@
 //! What happens to keys: they are made or imported, rotated, revoked, and go with their consumer. That one ends by its
 //! date changes nothing here: readers compare it with the time.
 
-use super::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, KeyState, Owner, Secret, SecretHash};
+use super::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, KeyOwner, KeyState, Secret, SecretHash};
 use crate::{
     PASSWORDS_LEVEL,
     apply::Effect,
     cap::{KEYS_MAX, KEYS_PER_IMPORT_MAX, LABEL_BYTES_MAX, LABELS_MAX},
     command::Precondition,
     name::Name,
-    outcome::{Field, ObjectKind, Refusal},
-    registry::{Filed, Registry},
+    outcome::{Field, ObjectKind, ProposalRejection},
+    registry::{KeyIndexEntry, Registry},
     time::Wall,
 };
 use std::{collections::BTreeSet, sync::Arc};
@@ -26,14 +26,14 @@ pub(crate) struct NewKey<'a> {
 }
 
 /// Makes a key.
-pub(crate) fn create(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<Effect, Refusal> {
+pub(crate) fn create(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<Effect, ProposalRejection> {
     add(registry, now, new)?;
     Ok(Effect::changed(new.id, None))
 }
 
 /// Takes in keys from elsewhere, all or none.
-pub(crate) fn import(registry: &mut Registry, now: Wall, keys: &[ImportedKey]) -> Result<Effect, Refusal> {
-    Refusal::if_beyond(Field::ImportedKeys, keys.len(), KEYS_PER_IMPORT_MAX)?;
+pub(crate) fn import(registry: &mut Registry, now: Wall, keys: &[ImportedKey]) -> Result<Effect, ProposalRejection> {
+    ProposalRejection::if_beyond(Field::ImportedKeys, keys.len(), KEYS_PER_IMPORT_MAX)?;
     for ImportedKey { id, consumer, label, scopes, hash, not_after } in keys {
         let (id, hash, not_after, origin) = (*id, *hash, *not_after, KeyOrigin::Imported);
         add(registry, now, &NewKey { id, consumer, label: label.as_deref(), scopes, hash, not_after, origin })?;
@@ -45,15 +45,17 @@ pub(crate) fn import(registry: &mut Registry, now: Wall, keys: &[ImportedKey]) -
     }
 }
 
-fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), Refusal> {
-    Refusal::if_beyond(Field::LabelBytes, new.label.map_or(0, str::len), LABEL_BYTES_MAX)?;
-    Refusal::if_beyond(Field::Labels, new.scopes.len(), LABELS_MAX)?;
-    Refusal::if_full(ObjectKind::Key, registry.keys.len(), KEYS_MAX)?;
+fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), ProposalRejection> {
+    ProposalRejection::if_beyond(Field::LabelBytes, new.label.map_or(0, str::len), LABEL_BYTES_MAX)?;
+    ProposalRejection::if_beyond(Field::Labels, new.scopes.len(), LABELS_MAX)?;
+    ProposalRejection::if_full(ObjectKind::Key, registry.keys.len(), KEYS_MAX)?;
     if registry.keys.contains_key(&new.id) {
-        return Err(Refusal::already_exists(ObjectKind::Key, &new.id));
+        return Err(ProposalRejection::already_exists(ObjectKind::Key, &new.id));
     }
-    let owner =
-        registry.consumers.get(new.consumer).ok_or_else(|| Refusal::not_found(ObjectKind::Consumer, new.consumer))?;
+    let owner = registry
+        .consumers
+        .get(new.consumer)
+        .ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, new.consumer))?;
     let consumer = owner.name.clone();
     if new.origin == KeyOrigin::Imported {
         check_hash(registry, new.hash)?;
@@ -80,14 +82,14 @@ fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), Refus
 
 /// Keys of one consumer mostly have the same scopes, so they share them: a million copies would be the better half of
 /// what keys cost. Only the first key is asked, which is enough for the common case and always as fast.
-fn shared_owner(registry: &Registry, consumer: &Name, scopes: &BTreeSet<Name>) -> Arc<Owner> {
+fn shared_owner(registry: &Registry, consumer: &Name, scopes: &BTreeSet<Name>) -> Arc<KeyOwner> {
     match registry.keys_of(consumer).next().map(Key::owner) {
         Some(shared) if shared.scopes.as_deref().map_or_else(|| scopes.is_empty(), |these| these == scopes) => {
             Arc::clone(shared)
         }
         Some(_) | None => {
             let scopes = (!scopes.is_empty()).then(|| Arc::new(scopes.clone()));
-            Arc::new(Owner { consumer: consumer.clone(), scopes })
+            Arc::new(KeyOwner { consumer: consumer.clone(), scopes })
         }
     }
 }
@@ -102,10 +104,10 @@ pub(crate) fn rotate(
     overlap_ms: u64,
     not_after: Option<Wall>,
     precondition: Precondition,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     let key = find(registry, id, precondition)?;
     if matches!(key.state(now), KeyState::Revoked | KeyState::Expired) {
-        return Err(Refusal::KeyRevoked);
+        return Err(ProposalRejection::KeyRevoked);
     }
     let current = key.current();
     let overlap_end = now.plus_ms(overlap_ms);
@@ -124,7 +126,7 @@ pub(crate) fn rotate(
     if key.origin == KeyOrigin::Imported {
         for secret in rotated.secrets() {
             check_hash(registry, secret.hash)?;
-            registry.keys_by_hash.insert(Filed::under(&secret.hash, id));
+            registry.keys_by_hash.insert(KeyIndexEntry::under(&secret.hash, id));
         }
     }
     Ok(Effect::changed(id, Some(key.revision)))
@@ -137,13 +139,13 @@ pub(crate) fn revoke(
     now: Wall,
     id: KeyId,
     precondition: Precondition,
-) -> Result<Effect, Refusal> {
+) -> Result<Effect, ProposalRejection> {
     let key = find(registry, id, precondition)?;
     if key.revoked_at().is_some() {
         return Ok(Effect::Unchanged);
     }
     if let Some(user) = key.user() {
-        registry.keys_by_user.remove(&Filed::under(user, id));
+        registry.keys_by_user.remove(&KeyIndexEntry::under(user, id));
     }
     let revoked = KeyFields { revoked_at: Some(now), revision: registry.revision, ..key.fields() };
     registry.keys.insert(Key::of(Arc::clone(key.owner()), revoked));
@@ -158,11 +160,11 @@ pub(crate) fn delete_all(registry: &mut Registry, consumer: &Name) {
     registry.keys.remove_all(&ids, |key| {
         let is_its = key.consumer() == consumer;
         if is_its {
-            by_consumer.push(Filed::under(consumer, key.id));
+            by_consumer.push(KeyIndexEntry::under(consumer, key.id));
             if key.origin == KeyOrigin::Imported {
-                by_hash.extend(key.secrets().map(|secret| Filed::under(&secret.hash, key.id)));
+                by_hash.extend(key.secrets().map(|secret| KeyIndexEntry::under(&secret.hash, key.id)));
             }
-            by_user.extend(key.user().map(|user| Filed::under(user, key.id)));
+            by_user.extend(key.user().map(|user| KeyIndexEntry::under(user, key.id)));
         }
         is_its
     });
@@ -173,33 +175,33 @@ pub(crate) fn delete_all(registry: &mut Registry, consumer: &Name) {
     registry.keys_by_user.remove_all(&by_user, |_| true);
 }
 
-fn find(registry: &Registry, id: KeyId, precondition: Precondition) -> Result<Key, Refusal> {
-    let key = registry.keys.get(&id).ok_or_else(|| Refusal::not_found(ObjectKind::Key, &id))?;
+fn find(registry: &Registry, id: KeyId, precondition: Precondition) -> Result<Key, ProposalRejection> {
+    let key = registry.keys.get(&id).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Key, &id))?;
     precondition.check(ObjectKind::Key, key.revision)?;
     Ok(key.clone())
 }
 
 /// No two imported keys may have one hash.
-fn check_hash(registry: &Registry, hash: SecretHash) -> Result<(), Refusal> {
+fn check_hash(registry: &Registry, hash: SecretHash) -> Result<(), ProposalRejection> {
     match registry.key_of_hash(&hash) {
-        Some(other) => Err(Refusal::already_exists(ObjectKind::Key, &other.id)),
+        Some(other) => Err(ProposalRejection::already_exists(ObjectKind::Key, &other.id)),
         None => Ok(()),
     }
 }
 
 /// No two keys that are not revoked may have one user name, and the cluster must know passwords.
-fn check_user(registry: &Registry, user: &str) -> Result<(), Refusal> {
+fn check_user(registry: &Registry, user: &str) -> Result<(), ProposalRejection> {
     if registry.feature_level < PASSWORDS_LEVEL {
-        return Err(Refusal::NeedsFeatureLevel { needed: PASSWORDS_LEVEL });
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: PASSWORDS_LEVEL });
     }
     match registry.key_of_user(user) {
-        Some(other) => Err(Refusal::already_exists(ObjectKind::Key, &other.id)),
+        Some(other) => Err(ProposalRejection::already_exists(ObjectKind::Key, &other.id)),
         None => Ok(()),
     }
 }
 
 fn release_hashes(registry: &mut Registry, key: &Key) {
     for secret in key.secrets() {
-        registry.keys_by_hash.remove(&Filed::under(&secret.hash, key.id));
+        registry.keys_by_hash.remove(&KeyIndexEntry::under(&secret.hash, key.id));
     }
 }

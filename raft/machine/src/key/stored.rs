@@ -20,24 +20,24 @@ pub struct Key {
     created_at: Wall,
     /// See [`KeyFields::revision`].
     pub revision: u64,
-    owner: Arc<Owner>,
-    rare: Option<Box<Rare>>,
+    owner: Arc<KeyOwner>,
+    rare: Option<Box<KeyExtras>>,
 }
 
 /// The end of a secret that has none. As an end of its own it cannot be told from that, and need not: it never comes, and
-/// [`Rare::ends_at_last`] keeps it apart where it is written.
+/// [`KeyExtras::ends_at_last`] keeps it apart where it is written.
 const NEVER: Wall = Wall(u64::MAX);
 
 /// What keys of one consumer mostly have in common.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct Owner {
+pub(crate) struct KeyOwner {
     pub(crate) consumer: Name,
     pub(crate) scopes: Option<Arc<BTreeSet<Name>>>,
 }
 
 /// What few keys have.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
-struct Rare {
+struct KeyExtras {
     label: Option<Arc<str>>,
     previous: Option<Box<Secret>>,
     revoked_at: Option<Wall>,
@@ -120,19 +120,19 @@ impl Key {
         end.0 > now.0 && end.0 - now.0 <= notice_ms && end.0.saturating_sub(self.created_at.0) > notice_ms
     }
 
-    pub(crate) const fn owner(&self) -> &Arc<Owner> {
+    pub(crate) const fn owner(&self) -> &Arc<KeyOwner> {
         &self.owner
     }
 
     /// Lets it share what it has in common with others.
-    pub(crate) fn share(&mut self, owner: &Arc<Owner>) {
+    pub(crate) fn share(&mut self, owner: &Arc<KeyOwner>) {
         self.owner = Arc::clone(owner);
     }
 
     /// A key of this owner; the fields' own consumer and scopes are not looked at.
-    pub(crate) fn of(owner: Arc<Owner>, fields: KeyFields) -> Self {
+    pub(crate) fn of(owner: Arc<KeyOwner>, fields: KeyFields) -> Self {
         let KeyFields { id, label, origin, current, previous, created_at, revoked_at, revision, .. } = fields;
-        let rare = Rare { label, previous, revoked_at, ends_at_last: current.not_after == Some(NEVER) };
+        let rare = KeyExtras { label, previous, revoked_at, ends_at_last: current.not_after == Some(NEVER) };
         Self {
             id,
             origin,
@@ -141,7 +141,7 @@ impl Key {
             created_at,
             revision,
             owner,
-            rare: (rare != Rare::default()).then(|| Box::new(rare)),
+            rare: (rare != KeyExtras::default()).then(|| Box::new(rare)),
         }
     }
 
@@ -172,7 +172,7 @@ impl Keyed for Key {
 
 impl From<KeyFields> for Key {
     fn from(fields: KeyFields) -> Self {
-        let owner = Owner { consumer: fields.consumer.clone(), scopes: fields.scopes.clone() };
+        let owner = KeyOwner { consumer: fields.consumer.clone(), scopes: fields.scopes.clone() };
         Self::of(Arc::new(owner), fields)
     }
 }
@@ -190,7 +190,7 @@ mod tests {
     /// A million of them are held: a field more is a decision.
     #[test]
     fn it_is_small() {
-        assert_eq!((size_of::<Key>(), size_of::<Rare>()), (88, 48));
+        assert_eq!((size_of::<Key>(), size_of::<KeyExtras>()), (88, 48));
     }
 
     #[test]

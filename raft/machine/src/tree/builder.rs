@@ -1,7 +1,7 @@
 //! Makes a tree of many records at once. Records that come by their keys, as they do from a file, are laid down leaf by
 //! leaf; the first that does not makes it go on one by one.
 
-use super::{BRANCH_MAX, Child, Keyed, LEAF_MAX, Node, Tree};
+use super::{BRANCH_MAX, Child, Keyed, LEAF_MAX, Tree, TreeNode};
 use std::sync::Arc;
 
 /// How full it makes leaves and branches: the first changes after a start must not split every leaf they touch.
@@ -9,7 +9,7 @@ const LEAF_FILL: usize = LEAF_MAX / 4 * 3;
 const BRANCH_FILL: usize = BRANCH_MAX / 4 * 3;
 
 /// A tree in the making.
-pub(crate) struct Builder<T: Keyed> {
+pub(crate) struct TreeBuilder<T: Keyed> {
     /// Once a record came out of order.
     tree: Option<Tree<T>>,
     leaves: Vec<Child<T>>,
@@ -18,7 +18,7 @@ pub(crate) struct Builder<T: Keyed> {
     len: usize,
 }
 
-impl<T: Keyed> Builder<T> {
+impl<T: Keyed> TreeBuilder<T> {
     /// Adds a record. Returns the one that had its key.
     pub(crate) fn push(&mut self, record: T) -> Option<T> {
         if self.tree.is_none() {
@@ -47,7 +47,7 @@ impl<T: Keyed> Builder<T> {
     fn finish_leaf(&mut self) {
         if let Some(least) = self.leaf.first().map(T::key) {
             let records: Arc<[T]> = self.leaf.drain(..).collect();
-            self.leaves.push(Child { least, node: Node::Leaf(records) });
+            self.leaves.push(Child { least, node: TreeNode::Leaf(records) });
         }
     }
 
@@ -61,7 +61,7 @@ impl<T: Keyed> Builder<T> {
             loop {
                 let some: Arc<[Child<T>]> = children.by_ref().take(BRANCH_FILL).collect();
                 let Some(least) = some.first().map(|child| child.least) else { break };
-                above.push(Child { least, node: Node::Branch(some) });
+                above.push(Child { least, node: TreeNode::Branch(some) });
             }
             level = above;
         }
@@ -72,7 +72,7 @@ impl<T: Keyed> Builder<T> {
     }
 }
 
-impl<T: Keyed> Default for Builder<T> {
+impl<T: Keyed> Default for TreeBuilder<T> {
     fn default() -> Self {
         Self { tree: None, leaves: Vec::new(), leaf: Vec::with_capacity(LEAF_FILL), len: 0 }
     }

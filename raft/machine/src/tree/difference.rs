@@ -1,6 +1,6 @@
 //! How two trees differ. What they share is skipped, so the cost follows the number of changes.
 
-use super::{Child, Keyed, Node, Tree};
+use super::{Child, Keyed, Tree, TreeNode};
 use std::cmp::Ordering;
 
 /// One difference.
@@ -34,7 +34,7 @@ pub(crate) fn differences<'a, T: Keyed + PartialEq>(
                     continue;
                 }
                 one.key().cmp(&other.key()).then_with(|| match (&one, &other) {
-                    (Head::Record(_), Head::Record(_)) => Ordering::Equal,
+                    (NextItem::Record(_), NextItem::Record(_)) => Ordering::Equal,
                     // The higher part is opened, or both if they are equally high.
                     _ => other.height().cmp(&one.height()),
                 })
@@ -42,17 +42,17 @@ pub(crate) fn differences<'a, T: Keyed + PartialEq>(
         };
         // What comes first is a record that only one side has, or a part of a tree that must be looked into.
         match (order, then.head(), now.head()) {
-            (Ordering::Less, Some(Head::Record(gone)), _) => {
+            (Ordering::Less, Some(NextItem::Record(gone)), _) => {
                 each(Difference::Gone(gone));
                 then.skip();
             }
             (Ordering::Less, ..) => then.open(),
-            (Ordering::Greater, _, Some(Head::Record(new))) => {
+            (Ordering::Greater, _, Some(NextItem::Record(new))) => {
                 each(Difference::Put(new));
                 now.skip();
             }
             (Ordering::Greater, ..) => now.open(),
-            (Ordering::Equal, Some(Head::Record(before)), Some(Head::Record(after))) => {
+            (Ordering::Equal, Some(NextItem::Record(before)), Some(NextItem::Record(after))) => {
                 if before != after {
                     each(Difference::Put(after));
                 }
@@ -75,12 +75,12 @@ pub(super) struct Cursor<'a, T: Keyed> {
 }
 
 /// What comes next.
-pub(super) enum Head<'a, T: Keyed> {
+pub(super) enum NextItem<'a, T: Keyed> {
     Record(&'a T),
     Part { child: &'a Child<T>, height: usize },
 }
 
-impl<T: Keyed> Head<'_, T> {
+impl<T: Keyed> NextItem<'_, T> {
     /// Not more than the key of any record that is to come.
     fn key(&self) -> T::Key {
         match self {
@@ -106,10 +106,10 @@ impl<T: Keyed> Head<'_, T> {
 }
 
 impl<'a, T: Keyed> Cursor<'a, T> {
-    pub(super) fn new(root: &'a Node<T>) -> Self {
+    pub(super) fn new(root: &'a TreeNode<T>) -> Self {
         let mut height: usize = 0;
         let mut node = root;
-        while let Node::Branch(children) = node
+        while let TreeNode::Branch(children) = node
             && let Some(first) = children.first()
         {
             height = height.saturating_add(1);
@@ -120,20 +120,20 @@ impl<'a, T: Keyed> Cursor<'a, T> {
         cursor
     }
 
-    fn enter(&mut self, node: &'a Node<T>, height: usize) {
+    fn enter(&mut self, node: &'a TreeNode<T>, height: usize) {
         match node {
-            Node::Leaf(records) => self.leaf = records,
-            Node::Branch(children) => self.branches.push((children, height)),
+            TreeNode::Leaf(records) => self.leaf = records,
+            TreeNode::Branch(children) => self.branches.push((children, height)),
         }
     }
 
-    pub(super) fn head(&mut self) -> Option<Head<'a, T>> {
+    pub(super) fn head(&mut self) -> Option<NextItem<'a, T>> {
         if let Some(record) = self.leaf.first() {
-            return Some(Head::Record(record));
+            return Some(NextItem::Record(record));
         }
         while let Some((children, height)) = self.branches.last() {
             match children.first() {
-                Some(child) => return Some(Head::Part { child, height: *height }),
+                Some(child) => return Some(NextItem::Part { child, height: *height }),
                 None => drop(self.branches.pop()),
             }
         }
@@ -151,7 +151,7 @@ impl<'a, T: Keyed> Cursor<'a, T> {
 
     /// Looks into the part that comes next. A record stays where it is.
     pub(super) fn open(&mut self) {
-        if let Some(Head::Part { child, height }) = self.head() {
+        if let Some(NextItem::Part { child, height }) = self.head() {
             self.skip();
             self.enter(&child.node, height.saturating_sub(1));
         }

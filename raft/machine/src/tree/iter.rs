@@ -1,6 +1,6 @@
 //! Walks over the records of a tree, by their keys.
 
-use super::{Child, Keyed, Node, place_of};
+use super::{Child, Keyed, TreeNode, place_of};
 use std::slice;
 
 /// The records of a tree, by their keys.
@@ -11,22 +11,22 @@ pub struct Iter<'a, T: Keyed> {
 }
 
 impl<'a, T: Keyed> Iter<'a, T> {
-    pub(super) fn new(root: &'a Node<T>) -> Self {
+    pub(super) fn new(root: &'a TreeNode<T>) -> Self {
         let mut iter = Self { branches: Vec::new(), leaf: [].iter() };
         iter.enter(root);
         iter
     }
 
-    pub(super) fn from(root: &'a Node<T>, key: &T::Key) -> Self {
+    pub(super) fn from(root: &'a TreeNode<T>, key: &T::Key) -> Self {
         let mut iter = Self { branches: Vec::new(), leaf: [].iter() };
         let mut node = Some(root);
         while let Some(within) = node.take() {
             match within {
-                Node::Leaf(records) => {
+                TreeNode::Leaf(records) => {
                     let first = records.partition_point(|record| record.key() < *key);
                     iter.leaf = records.get(first..).unwrap_or_default().iter();
                 }
-                Node::Branch(children) => {
+                TreeNode::Branch(children) => {
                     let mut rest = children.get(place_of(children, key)..).unwrap_or_default().iter();
                     node = rest.next().map(|child| &child.node);
                     iter.branches.push(rest);
@@ -37,14 +37,14 @@ impl<'a, T: Keyed> Iter<'a, T> {
     }
 
     /// Goes to the first leaf of this part.
-    fn enter(&mut self, mut node: &'a Node<T>) {
+    fn enter(&mut self, mut node: &'a TreeNode<T>) {
         loop {
             match node {
-                Node::Leaf(records) => {
+                TreeNode::Leaf(records) => {
                     self.leaf = records.iter();
                     return;
                 }
-                Node::Branch(children) => {
+                TreeNode::Branch(children) => {
                     let mut rest = children.iter();
                     let Some(first) = rest.next() else { return };
                     self.branches.push(rest);

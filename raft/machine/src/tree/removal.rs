@@ -2,7 +2,7 @@
 //! none of them is in stays shared: a million records take some hundredths of a second, where one by one they take more
 //! than one.
 
-use super::{Child, Keyed, Node, Tree};
+use super::{Child, Keyed, Tree, TreeNode};
 use std::sync::Arc;
 
 impl<T: Keyed> Tree<T> {
@@ -11,12 +11,12 @@ impl<T: Keyed> Tree<T> {
     pub(crate) fn remove_all(&mut self, keys: &[T::Key], mut is_meant: impl FnMut(&T) -> bool) {
         let Some((root, removed)) = self.root.without(keys, &mut is_meant) else { return };
         self.len = self.len.saturating_sub(removed);
-        self.root = if root.least().is_none() { Node::Leaf(Arc::default()) } else { root };
+        self.root = if root.least().is_none() { TreeNode::Leaf(Arc::default()) } else { root };
         self.lower_root();
     }
 }
 
-impl<T: Keyed> Node<T> {
+impl<T: Keyed> TreeNode<T> {
     /// What is left, and how many records are gone; `None` if none is.
     fn without(&self, keys: &[T::Key], is_meant: &mut dyn FnMut(&T) -> bool) -> Option<(Self, usize)> {
         match self {
@@ -30,7 +30,7 @@ fn leaf_without<T: Keyed>(
     records: &[T],
     mut keys: &[T::Key],
     is_meant: &mut dyn FnMut(&T) -> bool,
-) -> Option<(Node<T>, usize)> {
+) -> Option<(TreeNode<T>, usize)> {
     let mut kept = Vec::with_capacity(records.len());
     for record in records {
         let key = record.key();
@@ -44,14 +44,14 @@ fn leaf_without<T: Keyed>(
         }
     }
     let removed = records.len().saturating_sub(kept.len());
-    (removed > 0).then(|| (Node::Leaf(kept.into_iter().cloned().collect()), removed))
+    (removed > 0).then(|| (TreeNode::Leaf(kept.into_iter().cloned().collect()), removed))
 }
 
 fn branch_without<T: Keyed>(
     children: &[Child<T>],
     mut keys: &[T::Key],
     is_meant: &mut dyn FnMut(&T) -> bool,
-) -> Option<(Node<T>, usize)> {
+) -> Option<(TreeNode<T>, usize)> {
     let mut kept: Vec<Child<T>> = Vec::with_capacity(children.len());
     let mut removed: usize = 0;
     for (place, child) in children.iter().enumerate() {
@@ -80,5 +80,5 @@ fn branch_without<T: Keyed>(
             _ => kept.push(child),
         }
     }
-    (removed > 0).then(|| (Node::Branch(kept.into()), removed))
+    (removed > 0).then(|| (TreeNode::Branch(kept.into()), removed))
 }

@@ -1,6 +1,6 @@
 //! Against `BTreeMap`, which knows what an ordered map is.
 
-use super::difference::{Cursor, Head};
+use super::difference::{Cursor, NextItem};
 use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
@@ -75,14 +75,14 @@ fn follow(then: &Tree<Pair>, now: &Tree<Pair>) -> BTreeMap<u16, u32> {
 
 /// Every leaf is equally deep, nothing is empty or too large, and bounds are bounds.
 fn check(tree: &Tree<Pair>) {
-    fn depth(node: &Node<Pair>, is_root: bool) -> usize {
+    fn depth(node: &TreeNode<Pair>, is_root: bool) -> usize {
         match node {
-            Node::Leaf(records) => {
+            TreeNode::Leaf(records) => {
                 assert!((is_root || !records.is_empty()) && records.len() <= LEAF_MAX);
                 assert!(records.is_sorted_by(|one, next| one.0 < next.0));
                 0
             }
-            Node::Branch(children) => {
+            TreeNode::Branch(children) => {
                 assert!(children.len() <= BRANCH_MAX && children.len() > usize::from(is_root));
                 assert!(children.is_sorted_by(|one, next| one.least < next.least));
                 let depths: Vec<_> = children.iter().map(|child| depth(&child.node, false)).collect();
@@ -202,7 +202,7 @@ fn shared_parts_are_skipped() {
         if before.is(&after) {
             one.skip();
             other.skip();
-        } else if matches!((&before, &after), (Head::Record(_), _) | (_, Head::Record(_))) {
+        } else if matches!((&before, &after), (NextItem::Record(_), _) | (_, NextItem::Record(_))) {
             break;
         } else {
             one.open();

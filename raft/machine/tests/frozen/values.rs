@@ -1,9 +1,10 @@
 //! One value of each variant that is ever written, with every field different from its neighbours.
 
 use machine::{
-    Actor, Command, Entry, Name, Outcome, Proposal, Record, RecordKey, Refusal, RequestId,
+    Actor, Command, Entry, Name, Outcome, Proposal, ProposalRejection, Record, RecordKey, RequestId,
     allowance::{
-        Acquire, Answer, BucketId, DeniedBucket, Grant, Part, Recall, Refill, Session, ShareGrant, Tenancy, Want,
+        Acquire, AcquireReply, AcquireSession, BucketId, DeniedBucket, Grant, Part, Recall, Refill, ShareGrant,
+        Tenancy, Want,
     },
     audit::AuditEntry,
     authority::{Authority, Phase},
@@ -14,7 +15,7 @@ use machine::{
     key::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, Secret, SecretHash},
     key_set::StoredKeySet,
     limit::{Quota, Rate, Rule, Window},
-    member::{Member, MemberSpec, Standing},
+    member::{Member, MemberSpec, MemberStanding},
     note::StoredNote,
     operator::{Operator, OperatorCertificate, Role},
     outcome::{Field, ObjectKind},
@@ -108,8 +109,8 @@ pub(crate) fn windows() -> Vec<Window> {
 }
 
 /// What a node is answered.
-pub(crate) fn answer() -> Answer {
-    Answer {
+pub(crate) fn answer() -> AcquireReply {
+    AcquireReply {
         grants: vec![Grant {
             bucket: bucket_id("burst"),
             allowance: 70_003,
@@ -255,7 +256,7 @@ pub(crate) fn commands() -> Vec<Command> {
         }),
         Command::AdmitMember { token: [0x72; 32], spec: spec(), public_key: vec![0x30, 3, 4], learner: true },
         Command::UpdateMember { id: 2, spec: MemberSpec { zone: None, ..spec() } },
-        Command::SetStanding { id: 3, standing: Standing::Leaving },
+        Command::SetStanding { id: 3, standing: MemberStanding::Leaving },
         Command::ForgetMember { id: 4 },
         Command::PutSettings { settings: settings(), precondition: Precondition::Revision(44) },
         Command::RaiseFeatureLevel { level: 2 },
@@ -368,34 +369,34 @@ pub(crate) fn outcomes() -> Vec<Outcome> {
     vec![
         Outcome::Done { revision: 300 },
         Outcome::Admitted { revision: 301, id: 7 },
-        Outcome::Refused(Refusal::TokenUsed { by: 8 }),
+        Outcome::Refused(ProposalRejection::TokenUsed { by: 8 }),
     ]
 }
 
-pub(crate) fn refusals() -> Vec<Refusal> {
+pub(crate) fn refusals() -> Vec<ProposalRejection> {
     vec![
-        Refusal::NotFound { object: ObjectKind::Consumer, name: "acme".to_owned() },
-        Refusal::AlreadyExists { object: ObjectKind::Key, name: "aaaaaaaaaaaaaaaa".to_owned() },
-        Refusal::Conflict { object: ObjectKind::Resources, expected: 4, actual: 5 },
-        Refusal::CapReached { object: ObjectKind::JoinToken, cap: 1000 },
-        Refusal::OutOfBounds { what: Field::Labels, max: 64 },
-        Refusal::KeyRevoked,
-        Refusal::TokenUnknown,
-        Refusal::TokenUsed { by: 3 },
-        Refusal::TokenExpired,
-        Refusal::NotPermitted { needed: Role::Admin },
-        Refusal::LastAdmin { name: name("root") },
-        Refusal::MemberLeaving { id: 2 },
-        Refusal::RequestOutdated,
-        Refusal::AlreadyInitialized,
-        Refusal::NotInitialized,
-        Refusal::FeatureLevel { level: 3, node: 2, supported: 1 },
-        Refusal::NeedsFeatureLevel { needed: 2 },
-        Refusal::AuthorityPhase,
-        Refusal::MemberNotLeaving { id: 5 },
-        Refusal::LastEligible { id: 6 },
-        Refusal::LimitWithoutRule { name: name("burst") },
-        Refusal::PoolFull { nodes_max: 302 },
+        ProposalRejection::NotFound { object: ObjectKind::Consumer, name: "acme".to_owned() },
+        ProposalRejection::AlreadyExists { object: ObjectKind::Key, name: "aaaaaaaaaaaaaaaa".to_owned() },
+        ProposalRejection::Conflict { object: ObjectKind::Resources, expected: 4, actual: 5 },
+        ProposalRejection::CapReached { object: ObjectKind::JoinToken, cap: 1000 },
+        ProposalRejection::OutOfBounds { what: Field::Labels, max: 64 },
+        ProposalRejection::KeyRevoked,
+        ProposalRejection::TokenUnknown,
+        ProposalRejection::TokenUsed { by: 3 },
+        ProposalRejection::TokenExpired,
+        ProposalRejection::NotPermitted { needed: Role::Admin },
+        ProposalRejection::LastAdmin { name: name("root") },
+        ProposalRejection::MemberLeaving { id: 2 },
+        ProposalRejection::RequestOutdated,
+        ProposalRejection::AlreadyInitialized,
+        ProposalRejection::NotInitialized,
+        ProposalRejection::FeatureLevel { level: 3, node: 2, supported: 1 },
+        ProposalRejection::NeedsFeatureLevel { needed: 2 },
+        ProposalRejection::AuthorityPhase,
+        ProposalRejection::MemberNotLeaving { id: 5 },
+        ProposalRejection::LastEligible { id: 6 },
+        ProposalRejection::LimitWithoutRule { name: name("burst") },
+        ProposalRejection::PoolFull { nodes_max: 302 },
     ]
 }
 
@@ -455,8 +456,8 @@ pub(crate) fn roles() -> Vec<Role> {
     vec![Role::Viewer, Role::Operator, Role::Admin, Role::Security]
 }
 
-pub(crate) fn standings() -> Vec<Standing> {
-    vec![Standing::Eligible, Standing::Learner, Standing::Leaving]
+pub(crate) fn standings() -> Vec<MemberStanding> {
+    vec![MemberStanding::Eligible, MemberStanding::Learner, MemberStanding::Leaving]
 }
 
 pub(crate) fn phases() -> Vec<Phase> {
@@ -577,7 +578,7 @@ pub(crate) fn records() -> Vec<Record> {
             spent_until: Wall(1_795_392_000_000),
         }),
         Record::Bucket(Arc::new(bucket(rate()))),
-        Record::NodeSession(Session { incarnation: 0x0123_4567_89ab_cdef, request: 301 }),
+        Record::NodeSession(AcquireSession { incarnation: 0x0123_4567_89ab_cdef, request: 301 }),
         Record::Ledger(LedgerRecord { next_allowance: 70_004, swept: Some(bucket_id("plan")) }),
         Record::Staged(Arc::new(StagedPart { stage: 0x5747, at: at().wall, changes: changes() })),
         Record::KeySet(Arc::new(StoredKeySet {
@@ -676,7 +677,7 @@ fn member() -> Member {
         zone: Some("east".to_owned()),
         version: "0.1.0".to_owned(),
         feature_level_max: 1,
-        standing: Standing::Learner,
+        standing: MemberStanding::Learner,
         public_key: vec![0x30, 5, 6],
         joined_at: Wall(1_700_000_000_007),
         revision: 292,

@@ -10,7 +10,7 @@ use machine::{
     consumer::ConsumerSpec,
     key::{ImportedKey, KeyId, SecretHash},
     limit::{Quota, Rate, Rule, Window},
-    member::{MemberSpec, Standing},
+    member::{MemberSpec, MemberStanding},
     operator::Role,
     resource::{Change, Kind},
     revocation::Revoked,
@@ -217,7 +217,7 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
         4 => (hashes(), specs(), any::<bool>())
             .prop_map(|(token_hash, spec, learner)| Command::AdmitMember { token: token_hash, spec, public_key: Vec::new(), learner }),
         2 => (0..6_u64, specs()).prop_map(|(id, spec)| Command::UpdateMember { id, spec }),
-        4 => (0..6_u64, select(vec![Standing::Eligible, Standing::Learner, Standing::Leaving]))
+        4 => (0..6_u64, select(vec![MemberStanding::Eligible, MemberStanding::Learner, MemberStanding::Leaving]))
             .prop_map(|(id, standing)| Command::SetStanding { id, standing }),
         2 => (0..6_u64).prop_map(|id| Command::ForgetMember { id }),
         2 => (0..9_u8, prop_oneof![0..40_u64, any::<u64>()], preconditions()).prop_map(|(voters, audit, precondition)| {

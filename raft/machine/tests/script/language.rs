@@ -23,7 +23,7 @@ use machine::{
     invariant,
     key::{ImportedKey, KeyId, SecretHash},
     limit::{Quota, Rate, Rule, Window},
-    member::{MemberSpec, NodeId, Standing},
+    member::{MemberSpec, MemberStanding, NodeId},
     operator::Role,
     resource::{Change, Kind},
     revocation::Revoked,
@@ -454,11 +454,11 @@ fn role(text: &str) -> Result<Role> {
     roles.into_iter().find(|role| role.as_str() == text).ok_or_else(|| format!("{text} is not a role"))
 }
 
-fn standing(text: &str) -> Result<Standing> {
+fn standing(text: &str) -> Result<MemberStanding> {
     match text {
-        "eligible" => Ok(Standing::Eligible),
-        "learner" => Ok(Standing::Learner),
-        "leaving" => Ok(Standing::Leaving),
+        "eligible" => Ok(MemberStanding::Eligible),
+        "learner" => Ok(MemberStanding::Learner),
+        "leaving" => Ok(MemberStanding::Leaving),
         _ => Err(format!("{text} is not a standing")),
     }
 }

@@ -1,8 +1,8 @@
 //! What the refresher knows of one slot: how fast it is spent, what must be said of it, and when to look again.
 
 use super::{
-    Pace,
-    share::Share,
+    RefreshSettings,
+    share::LocalShare,
     slot::{Holding, Slot},
 };
 use machine::{
@@ -127,7 +127,7 @@ impl Account {
     }
 
     /// Measures demand, drops what has expired, closes what is idle.
-    pub(super) fn look(&mut self, now_us: u64, pace: Pace) {
+    pub(super) fn look(&mut self, now_us: u64, pace: RefreshSettings) {
         self.look_at_share(now_us, pace);
         if self.slot.owed() > 0 {
             self.slot.pay(now_us, now_us);
@@ -166,7 +166,7 @@ impl Account {
     }
 
     /// Closes the standing share if it was not used for long, or is about to end with its window.
-    fn look_at_share(&mut self, now_us: u64, pace: Pace) {
+    fn look_at_share(&mut self, now_us: u64, pace: RefreshSettings) {
         let share = self.slot.share.load_full();
         let Some(share) = share else { return };
         if share.used() != self.share_used {
@@ -184,7 +184,7 @@ impl Account {
     }
 
     /// Takes over a standing share that has just arrived.
-    pub(super) fn hold_share(&mut self, share: Share, now_us: u64) {
+    pub(super) fn hold_share(&mut self, share: LocalShare, now_us: u64) {
         self.received = self.received.saturating_add(share.level(now_us));
         (self.share_used, self.share_used_us, self.used_us) = (share.used(), now_us, now_us);
         self.slot.share.store(Some(Arc::new(share)));
@@ -210,8 +210,9 @@ impl Account {
     pub(super) fn close_share_if_too_small(&mut self, cost: u64, now_us: u64) {
         let share = self.slot.share.load_full();
         // What calls in flight return would be lost with it; meanwhile there are allowances.
-        let is_used_up = |share: &Share| share.level(now_us) < cost && !share.is_reserved();
-        let is_too_small = |share: &Share| cost > share.burst || (share.deadline_us < u64::MAX && is_used_up(share));
+        let is_used_up = |share: &LocalShare| share.level(now_us) < cost && !share.is_reserved();
+        let is_too_small =
+            |share: &LocalShare| cost > share.burst || (share.deadline_us < u64::MAX && is_used_up(share));
         if share.is_some_and(|share| is_too_small(&share)) {
             self.close_share(now_us);
         }
@@ -226,7 +227,7 @@ impl Account {
     /// Closes what is about to end by itself: of a rate, what is left then counts as spent. With a renewal, whatever would
     /// end before the next one could carry it, as long as what is kept lasts until the answer; and in any case shortly
     /// before the end. Nothing is closed while the leader does not answer, because slots are not looked at then.
-    fn return_in_time(&mut self, now_us: u64, pace: Pace) {
+    fn return_in_time(&mut self, now_us: u64, pace: RefreshSettings) {
         let last_us = now_us.saturating_add(pace.return_us);
         let before_next_us = last_us.saturating_add(pace.renew_us);
         let holdings = self.slot.holdings.load_full();
@@ -299,7 +300,7 @@ impl Account {
 
     /// Tokens to ask for beyond what waits: enough until the next renewal and through an election, once what is left
     /// would not last through an election.
-    pub(super) fn ahead(&self, now_us: u64, pace: Pace) -> u64 {
+    pub(super) fn ahead(&self, now_us: u64, pace: RefreshSettings) -> u64 {
         let wanted = self.demanded(pace.renew_us.saturating_add(pace.election_us)).max(1);
         if self.demand == 0 || self.slot.used_up_until_us(wanted) > now_us {
             return 0;
@@ -316,12 +317,12 @@ impl Account {
     }
 
     /// Whether it was not asked for, or reported, for as long as that may take.
-    fn is_late(&self, now_us: u64, pace: Pace) -> bool {
+    fn is_late(&self, now_us: u64, pace: RefreshSettings) -> bool {
         self.asked_us.is_none_or(|asked_us| now_us.saturating_sub(asked_us) >= pace.renew_us)
     }
 
     /// With more than this nothing is asked ahead. Where the cluster has too little, half of what there was.
-    fn enough(&self, pace: Pace) -> u64 {
+    fn enough(&self, pace: RefreshSettings) -> u64 {
         let through_election = self.demanded(pace.election_us);
         if self.is_tight { through_election.min(self.topped_up / 2) } else { through_election }
     }
@@ -334,7 +335,7 @@ impl Account {
 
     /// Whether the slot's spending must be reported now: to get more, or because what it keeps to itself would hold up
     /// the refill of a small bucket.
-    pub(super) fn is_due(&self, now_us: u64, pace: Pace) -> bool {
+    pub(super) fn is_due(&self, now_us: u64, pace: RefreshSettings) -> bool {
         let unreported = self.unreported();
         let late = self.is_late(now_us, pace);
         self.must_close()
@@ -409,7 +410,7 @@ impl Account {
     }
 
     /// The request that asked for it is answered, with all that it has got.
-    pub(super) fn was_answered(&mut self, now_us: u64, pace: Pace) {
+    pub(super) fn was_answered(&mut self, now_us: u64, pace: RefreshSettings) {
         if self.asked > 0 {
             self.is_tight = self.received < self.asked;
             self.topped_up = self.slot.remaining(now_us.saturating_add(pace.election_us));
@@ -418,7 +419,7 @@ impl Account {
     }
 
     /// Whether nothing is held or to be reported, and the slot was not used lately.
-    pub(super) fn is_over(&self, now_us: u64, pace: Pace) -> bool {
+    pub(super) fn is_over(&self, now_us: u64, pace: RefreshSettings) -> bool {
         let kept_us = if self.slot.owed() > 0 { OWED_US } else { pace.idle_us.saturating_mul(2) };
         let used = now_us.saturating_sub(self.used_us) < kept_us;
         // The slot has another owner: a worker that is about to spend, or a request that waits.
@@ -428,7 +429,7 @@ impl Account {
     }
 
     /// When to look at it again.
-    pub(super) fn next_look_us(&self, now_us: u64, pace: Pace) -> u64 {
+    pub(super) fn next_look_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {
         if self.must_close() {
             return now_us.saturating_add(1);
         }
@@ -437,7 +438,7 @@ impl Account {
         if self.in_flight.is_empty() { next_us } else { next_us.min(now_us.saturating_add(pace.return_us.max(1))) }
     }
 
-    fn next_look_at_tokens_us(&self, now_us: u64, pace: Pace) -> u64 {
+    fn next_look_at_tokens_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {
         let holdings = self.slot.holdings.load();
         if let Some(share) = self.slot.share.load().as_ref()
             && holdings.is_empty()
@@ -473,7 +474,7 @@ mod tests {
 
     #[test]
     fn a_demand_ends_with_its_requests_and_not_with_what_arrives_for_it() {
-        let pace = Pace {
+        let pace = RefreshSettings {
             cycle_us: 5_000,
             renew_us: 1_000_000,
             election_us: 500_000,

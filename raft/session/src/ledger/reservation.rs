@@ -8,8 +8,8 @@
 //! What a call costs beyond its reservation is owed: taken from what the node holds, or from what it gets next.
 
 use super::{
-    Ledger, Verdict,
-    share::Share,
+    Ledger, TokenResult,
+    share::LocalShare,
     slot::{Holding, Slot, verdict_without_tokens},
 };
 use machine::{allowance::BucketId, bucket::AllowanceId};
@@ -23,16 +23,16 @@ use std::{mem, sync::Arc};
 #[derive(Debug)]
 pub struct Reservation {
     slot: Arc<Slot>,
-    origin: Origin,
+    origin: ReservationSource,
     /// 0 once it is settled.
     tokens: u64,
 }
 
 /// Where tokens were reserved.
 #[derive(Debug)]
-pub(super) enum Origin {
+pub(super) enum ReservationSource {
     Allowance(Arc<Holding>),
-    Share(Arc<Share>),
+    Share(Arc<LocalShare>),
 }
 
 /// What a call has reserved, one of each limit, in the order in which they were asked for.
@@ -41,8 +41,8 @@ pub type Reservations = SmallVec<[Reservation; 2]>;
 /// Reserves tokens of each limit of a call: of all of them, or of none. Read [`super::admit`] on `now_us`.
 ///
 /// # Errors
-/// Why not: [`Verdict::Refused`] or [`Verdict::Dry`].
-pub fn reserve(parts: &[(Arc<Slot>, u64)], now_us: u64) -> Result<Reservations, Verdict> {
+/// Why not: [`TokenResult::Refused`] or [`TokenResult::Dry`].
+pub fn reserve(parts: &[(Arc<Slot>, u64)], now_us: u64) -> Result<Reservations, TokenResult> {
     let mut reservations = Reservations::new();
     for (slot, tokens) in parts {
         match Reservation::of(slot, *tokens, now_us) {
@@ -94,8 +94,8 @@ impl Reservation {
         let tokens = mem::take(&mut self.tokens);
         let spent = cost.min(tokens);
         match &self.origin {
-            Origin::Allowance(holding) => holding.settle(tokens, spent),
-            Origin::Share(share) => share.settle(tokens, spent, now_us),
+            ReservationSource::Allowance(holding) => holding.settle(tokens, spent),
+            ReservationSource::Share(share) => share.settle(tokens, spent, now_us),
         }
         let owed = cost.saturating_sub(tokens);
         if owed > 0 {
@@ -114,8 +114,8 @@ impl Reservation {
     #[must_use]
     pub fn allowance(&self) -> Option<AllowanceId> {
         match &self.origin {
-            Origin::Allowance(holding) => Some(holding.allowance),
-            Origin::Share(_) => None,
+            ReservationSource::Allowance(holding) => Some(holding.allowance),
+            ReservationSource::Share(_) => None,
         }
     }
 
@@ -123,8 +123,8 @@ impl Reservation {
     #[must_use]
     pub fn share(&self) -> Option<(AllowanceId, u32)> {
         match &self.origin {
-            Origin::Allowance(_) => None,
-            Origin::Share(share) => Some((share.id, share.tenancy)),
+            ReservationSource::Allowance(_) => None,
+            ReservationSource::Share(share) => Some((share.id, share.tenancy)),
         }
     }
 
@@ -137,7 +137,7 @@ impl Reservation {
 
 impl Drop for Reservation {
     fn drop(&mut self) {
-        if let (Origin::Allowance(holding), 1..) = (&self.origin, self.tokens) {
+        if let (ReservationSource::Allowance(holding), 1..) = (&self.origin, self.tokens) {
             holding.settle(self.tokens, self.tokens);
         }
     }

@@ -20,7 +20,7 @@ const CLOSED: u64 = u64::MAX;
 
 /// A node's standing share of a bucket.
 #[derive(Debug)]
-pub(super) struct Share {
+pub(super) struct LocalShare {
     pub(super) id: AllowanceId,
     pub(super) tenancy: u32,
     pub(super) generation: u64,
@@ -44,13 +44,13 @@ pub(super) struct Share {
 
 /// Tokens in a worker's hands.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct Step {
+pub(super) struct ShareWithdrawal {
     before: u64,
     refilled: u64,
     after: u64,
 }
 
-impl Share {
+impl LocalShare {
     /// A share that has arrived just now, as an answer to a request that was sent at `sent_us`.
     pub(super) fn new(grant: &ShareGrant, sent_us: u64, now_us: u64) -> Self {
         let (token, refills, deadline_us) = match grant.refill {
@@ -86,14 +86,14 @@ impl Share {
     }
 
     /// Takes tokens at this instant, or nothing.
-    pub(super) fn take(&self, cost: u64, now_us: u64) -> Option<Step> {
+    pub(super) fn take(&self, cost: u64, now_us: u64) -> Option<ShareWithdrawal> {
         let refilled = self.refilled(now_us);
         let (cost, most) = (cost.checked_mul(self.token)?, refilled.saturating_add(self.burst * self.token));
         let mut before = self.used.load(Ordering::Acquire);
         loop {
             let after = before.max(self.floor(refilled)).checked_add(cost).filter(|after| *after <= most)?;
             match self.used.compare_exchange_weak(before, after, Ordering::AcqRel, Ordering::Acquire) {
-                Ok(_) => return Some(Step { before, refilled, after }),
+                Ok(_) => return Some(ShareWithdrawal { before, refilled, after }),
                 Err(now) => before = now,
             }
         }
@@ -105,7 +105,7 @@ impl Share {
         refilled.saturating_add(self.reserved.load(Ordering::Acquire))
     }
 
-    /// Takes tokens for a call whose cost is not known yet: [`Share::settle`] must follow.
+    /// Takes tokens for a call whose cost is not known yet: [`LocalShare::settle`] must follow.
     pub(super) fn reserve(&self, tokens: u64, now_us: u64) -> bool {
         let Some(units) = tokens.checked_mul(self.token).filter(|_| tokens <= self.burst) else { return false };
         // As the room was until now: the floor must not rise for a time in which nothing was reserved.
@@ -171,13 +171,13 @@ impl Share {
 
     /// Undoes a step, if nothing has happened since. Otherwise the tokens are lost: subtracting them would also return what
     /// time has replaced meanwhile.
-    pub(super) fn put_back(&self, step: Step) {
+    pub(super) fn put_back(&self, step: ShareWithdrawal) {
         // Failing is one of the two outcomes.
         let _: Result<_, _> = self.used.compare_exchange(step.after, step.before, Ordering::AcqRel, Ordering::Relaxed);
     }
 
-    /// See [`super::Taken::subtract`].
-    pub(super) fn subtract(&self, step: Step) {
+    /// See [`super::TakenTokens::subtract`].
+    pub(super) fn subtract(&self, step: ShareWithdrawal) {
         let taken = step.after.saturating_sub(step.before.max(step.refilled));
         let less = |used: u64| if used == CLOSED { used } else { used.saturating_sub(taken) };
         let _: Result<_, _> = self.used.fetch_update(Ordering::AcqRel, Ordering::Relaxed, |used| Some(less(used)));

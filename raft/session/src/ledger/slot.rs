@@ -2,8 +2,8 @@
 //! is the refresher's side, in [`super::Ledger`].
 
 use super::{
-    reservation::Origin,
-    share::{Share, Step},
+    reservation::ReservationSource,
+    share::{LocalShare, ShareWithdrawal},
 };
 use crate::lease::Lease;
 use arc_swap::{ArcSwap, ArcSwapOption, Guard};
@@ -25,7 +25,7 @@ pub struct Slot {
     /// What ends first comes first. Changed by the refresher alone.
     pub(super) holdings: ArcSwap<Vec<Arc<Holding>>>,
     /// The node's standing share. Changed by the refresher alone.
-    pub(super) share: ArcSwapOption<Share>,
+    pub(super) share: ArcSwapOption<LocalShare>,
     /// A share is spent only while this is valid: the cluster ends shares some time after the last lease.
     lease: Arc<Lease>,
     /// Until then the answer is no, from memory, to requests that cost as much as the one that the cluster refused.
@@ -59,7 +59,7 @@ pub(super) struct Holding {
 
 /// An allowance that a node holds, for people and checkers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct Held {
+pub struct HeldAllowance {
     /// Its number.
     pub allowance: AllowanceId,
     /// Tokens that can still be spent.
@@ -72,7 +72,7 @@ pub struct Held {
 
 /// What became of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum Verdict {
+pub enum TokenResult {
     /// Tokens of every limit were spent.
     Admitted {
         /// The instant that counts: when the clock was read.
@@ -95,13 +95,13 @@ const PARTS_INLINE: usize = machine::cap::PARTS_PER_WANT_MAX;
 
 /// Tokens in a worker's hands: spent or put back before it goes on.
 #[derive(Debug)]
-pub struct Taken(Source);
+pub struct TakenTokens(TokenSource);
 
 /// Where tokens were taken. A guard keeps that alive without counting references, which workers would fight over.
 #[derive(Debug)]
-enum Source {
+enum TokenSource {
     Allowance { holdings: Guard<Arc<Vec<Arc<Holding>>>>, place: usize, cost: u64 },
-    Share { share: Guard<Option<Arc<Share>>>, step: Step },
+    Share { share: Guard<Option<Arc<LocalShare>>>, step: ShareWithdrawal },
 }
 
 /// A standing share that a node holds, for people and checkers.
@@ -127,14 +127,14 @@ pub struct HeldShare {
 ///
 /// Only what had arrived by `now_us` is spent. A worker can be stopped after it has read the clock; an allowance that
 /// arrives meanwhile may be past its end already, which the old reading does not show. The answer is then
-/// [`Verdict::Dry`], and the caller reads the clock again.
-pub fn admit(parts: &[(Arc<Slot>, u64)], now_us: u64) -> Verdict {
+/// [`TokenResult::Dry`], and the caller reads the clock again.
+pub fn admit(parts: &[(Arc<Slot>, u64)], now_us: u64) -> TokenResult {
     admit_arrived(parts, now_us, now_us)
 }
 
 /// The same with another bound on when tokens arrived: for simulations that show why it is needed.
-pub fn admit_arrived(parts: &[(Arc<Slot>, u64)], now_us: u64, arrived_us: u64) -> Verdict {
-    let mut taken: SmallVec<[Taken; PARTS_INLINE]> = SmallVec::new();
+pub fn admit_arrived(parts: &[(Arc<Slot>, u64)], now_us: u64, arrived_us: u64) -> TokenResult {
+    let mut taken: SmallVec<[TakenTokens; PARTS_INLINE]> = SmallVec::new();
     for (slot, cost) in parts {
         if let Some(tokens) = slot.take(*cost, now_us, arrived_us) {
             taken.push(tokens);
@@ -145,16 +145,16 @@ pub fn admit_arrived(parts: &[(Arc<Slot>, u64)], now_us: u64, arrived_us: u64) -
         }
         return verdict_without_tokens(parts, now_us);
     }
-    taken.iter().for_each(Taken::spend);
-    Verdict::Admitted { at_us: now_us }
+    taken.iter().for_each(TakenTokens::spend);
+    TokenResult::Admitted { at_us: now_us }
 }
 
 /// One limit that is known to be used up refuses the request, whichever of them was found dry first: waiting for the
 /// others would not help.
 #[cold]
-pub(super) fn verdict_without_tokens(parts: &[(Arc<Slot>, u64)], now_us: u64) -> Verdict {
+pub(super) fn verdict_without_tokens(parts: &[(Arc<Slot>, u64)], now_us: u64) -> TokenResult {
     let retry_us = parts.iter().filter_map(|(slot, cost)| slot.refused_us(*cost, now_us)).max();
-    retry_us.map_or(Verdict::Dry, |retry_us| Verdict::Refused { retry_us })
+    retry_us.map_or(TokenResult::Dry, |retry_us| TokenResult::Refused { retry_us })
 }
 
 impl Slot {
@@ -203,15 +203,15 @@ impl Slot {
     #[must_use]
     pub fn held_share(&self, now_us: u64) -> Option<HeldShare> {
         let share = self.share.load();
-        let Share { id, tenancy, burst, .. } = **share.as_ref()?;
+        let LocalShare { id, tenancy, burst, .. } = **share.as_ref()?;
         let (level, used) = share.as_ref().map_or((0, 0), |share| (share.level(now_us), share.used()));
         Some(HeldShare { share: id, tenancy, burst, level, used })
     }
 
     /// What the node holds of the bucket in allowances, the first to end first.
     #[must_use]
-    pub fn held(&self) -> Vec<Held> {
-        let held = |holding: &Arc<Holding>| Held {
+    pub fn held(&self) -> Vec<HeldAllowance> {
+        let held = |holding: &Arc<Holding>| HeldAllowance {
             allowance: holding.allowance,
             remaining: u64::try_from(holding.remaining.load(Ordering::Acquire)).unwrap_or(0),
             spent: holding.spent(),
@@ -246,19 +246,19 @@ impl Slot {
 
     /// Takes tokens as [`admit`] does, for one limit of a request.
     #[must_use]
-    pub fn take_one(&self, cost: u64, now_us: u64) -> Option<Taken> {
+    pub fn take_one(&self, cost: u64, now_us: u64) -> Option<TakenTokens> {
         self.take(cost, now_us, now_us)
     }
 
     /// Takes tokens for a call whose cost is not known yet. What is owed is paid first.
-    pub(super) fn reserve(&self, tokens: u64, now_us: u64, arrived_us: u64) -> Option<Origin> {
+    pub(super) fn reserve(&self, tokens: u64, now_us: u64, arrived_us: u64) -> Option<ReservationSource> {
         if self.owed.load(Ordering::Relaxed) > 0 {
             self.pay(now_us, arrived_us);
         }
         let lasts = |holding: &Holding| holding.received_us <= arrived_us && now_us < holding.deadline_us;
         let holdings = self.holdings.load();
         if let Some(holding) = holdings.iter().find(|holding| lasts(holding) && holding.reserve(tokens)) {
-            return Some(Origin::Allowance(Arc::clone(holding)));
+            return Some(ReservationSource::Allowance(Arc::clone(holding)));
         }
         // The order is that of `take`.
         if !self.lease.is_valid(now_us) {
@@ -266,7 +266,7 @@ impl Slot {
         }
         let share = self.share.load();
         let it = share.as_ref().filter(|share| share.received_us <= arrived_us && now_us < share.deadline_us)?;
-        it.reserve(tokens, now_us).then(|| Origin::Share(Arc::clone(it)))
+        it.reserve(tokens, now_us).then(|| ReservationSource::Share(Arc::clone(it)))
     }
 
     /// Tokens that calls have cost beyond what they had reserved, and that nothing has paid yet.
@@ -337,11 +337,11 @@ impl Slot {
         }
     }
 
-    fn take(&self, cost: u64, now_us: u64, arrived_us: u64) -> Option<Taken> {
+    fn take(&self, cost: u64, now_us: u64, arrived_us: u64) -> Option<TakenTokens> {
         let holdings = self.holdings.load();
         let lasts = |holding: &Holding| holding.received_us <= arrived_us && now_us < holding.deadline_us;
         if let Some(place) = holdings.iter().position(|holding| lasts(holding) && holding.take(cost)) {
-            return Some(Taken(Source::Allowance { holdings, place, cost }));
+            return Some(TakenTokens(TokenSource::Allowance { holdings, place, cost }));
         }
         // First the lease, by the clock that was read before it, and then the share. A lease that is renewed after shares
         // have ended comes into force only when they are gone from here.
@@ -351,25 +351,25 @@ impl Slot {
         let share = self.share.load();
         let it = share.as_ref().filter(|share| share.received_us <= arrived_us && now_us < share.deadline_us)?;
         let step = it.take(cost, now_us)?;
-        Some(Taken(Source::Share { share, step }))
+        Some(TakenTokens(TokenSource::Share { share, step }))
     }
 }
 
-impl Taken {
+impl TakenTokens {
     /// The tokens are an admitted request's.
     pub fn spend(&self) {
-        if let Source::Allowance { holdings, place, cost } = &self.0
+        if let TokenSource::Allowance { holdings, place, cost } = &self.0
             && let Some(holding) = holdings.get(*place)
         {
             holding.spent.fetch_add(*cost, Ordering::AcqRel);
         }
     }
 
-    /// The same as [`Taken::put_back`], of a share by subtracting: for simulations that show why that is wrong.
+    /// The same as [`TakenTokens::put_back`], of a share by subtracting: for simulations that show why that is wrong.
     pub fn subtract(&self) {
         match &self.0 {
-            Source::Allowance { .. } => self.put_back(),
-            Source::Share { share, step } => {
+            TokenSource::Allowance { .. } => self.put_back(),
+            TokenSource::Share { share, step } => {
                 if let Some(share) = share.as_ref() {
                     share.subtract(*step);
                 }
@@ -380,12 +380,12 @@ impl Taken {
     /// Another limit has refused the request.
     pub fn put_back(&self) {
         match &self.0 {
-            Source::Allowance { holdings, place, cost } => {
+            TokenSource::Allowance { holdings, place, cost } => {
                 if let Some(holding) = holdings.get(*place) {
                     holding.remaining.fetch_add(i64::try_from(*cost).unwrap_or(0), Ordering::AcqRel);
                 }
             }
-            Source::Share { share, step } => {
+            TokenSource::Share { share, step } => {
                 if let Some(share) = share.as_ref() {
                     share.put_back(*step);
                 }

@@ -8,7 +8,7 @@ use machine::{
 };
 use std::sync::atomic::AtomicU64;
 
-const PACE: Pace = Pace {
+const PACE: RefreshSettings = RefreshSettings {
     cycle_us: 5_000,
     renew_us: 1_000_000,
     election_us: 500_000,
@@ -35,21 +35,21 @@ fn slots(ledger: &mut Ledger, limits: &[&str]) -> Vec<(Arc<Slot>, u64)> {
     limits.iter().map(|limit| (ledger.slot(&id(limit), 100, 0), 1)).collect()
 }
 
-fn answer(grants: Vec<Grant>) -> Answer {
-    Answer { grants, ..Answer::default() }
+fn answer(grants: Vec<Grant>) -> AcquireReply {
+    AcquireReply { grants, ..AcquireReply::default() }
 }
 
 #[test]
 fn a_cold_bucket_asks_at_once_and_spends_until_the_deadline_from_before_the_request() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let parts = slots(&mut ledger, &["l"]);
-    assert_eq!(admit(&parts, 1_000), Verdict::Dry);
+    assert_eq!(admit(&parts, 1_000), TokenResult::Dry);
     ledger.wait(&parts);
     let asked = ledger.collect(1_000).unwrap();
     assert_eq!((asked.request, asked.wants[0].waiting), (1, 1));
     assert!(ledger.accept(1, &answer(vec![grant("l", 5, 2)]), 900_000));
-    assert_eq!(admit(&parts, 2_000_999), Verdict::Admitted { at_us: 2_000_999 });
-    assert_eq!(admit(&parts, 2_001_000), Verdict::Dry, "counted from the request, not from the answer");
+    assert_eq!(admit(&parts, 2_000_999), TokenResult::Admitted { at_us: 2_000_999 });
+    assert_eq!(admit(&parts, 2_001_000), TokenResult::Dry, "counted from the request, not from the answer");
 }
 
 #[test]
@@ -61,8 +61,8 @@ fn an_answer_is_taken_once() {
     let granted = answer(vec![grant("l", 5, 1)]);
     assert!(ledger.accept(1, &granted, 10));
     assert!(!ledger.accept(1, &granted, 20));
-    assert_eq!(admit(&parts, 30), Verdict::Admitted { at_us: 30 });
-    assert_eq!(admit(&parts, 30), Verdict::Dry);
+    assert_eq!(admit(&parts, 30), TokenResult::Admitted { at_us: 30 });
+    assert_eq!(admit(&parts, 30), TokenResult::Dry);
 }
 
 /// A worker is stopped after it has read the clock; what arrives meanwhile is past its end when it goes on.
@@ -73,8 +73,12 @@ fn a_request_spends_only_what_arrived_before_it_read_the_clock() {
     ledger.wait(&parts);
     ledger.collect(0).unwrap();
     assert!(ledger.accept(1, &answer(vec![grant("l", 5, 2)]), 2_500_000));
-    assert_eq!(admit(&parts, 1_000), Verdict::Dry);
-    assert_eq!(admit_arrived(&parts, 1_000, u64::MAX), Verdict::Admitted { at_us: 1_000 }, "what it would have spent");
+    assert_eq!(admit(&parts, 1_000), TokenResult::Dry);
+    assert_eq!(
+        admit_arrived(&parts, 1_000, u64::MAX),
+        TokenResult::Admitted { at_us: 1_000 },
+        "what it would have spent"
+    );
 }
 
 #[test]
@@ -84,8 +88,12 @@ fn a_refused_request_spends_from_none_of_its_limits() {
     ledger.wait(&parts);
     ledger.collect(0).unwrap();
     let denied = DeniedBucket { bucket: id("b"), due_us: 700 };
-    ledger.accept(1, &Answer { grants: vec![grant("a", 5, 3)], denied: vec![denied], ..Answer::default() }, 10);
-    assert_eq!(admit(&parts, 100), Verdict::Refused { retry_us: 610 });
+    ledger.accept(
+        1,
+        &AcquireReply { grants: vec![grant("a", 5, 3)], denied: vec![denied], ..AcquireReply::default() },
+        10,
+    );
+    assert_eq!(admit(&parts, 100), TokenResult::Refused { retry_us: 610 });
     assert_eq!(parts[0].0.remaining(100), 3);
     ledger.done_waiting(&parts);
     let reported = ledger.collect(600_000).unwrap();
@@ -100,10 +108,10 @@ fn a_request_that_costs_too_much_leaves_the_rest_to_smaller_ones() {
     ledger.wait(&large);
     ledger.collect(0).unwrap();
     let denied = DeniedBucket { bucket: id("l"), due_us: 1_000_000_000 };
-    ledger.accept(1, &Answer { denied: vec![denied], ..Answer::default() }, 10);
+    ledger.accept(1, &AcquireReply { denied: vec![denied], ..AcquireReply::default() }, 10);
     ledger.done_waiting(&large);
-    assert_eq!(admit(&large, 20), Verdict::Refused { retry_us: 999_999_990 });
-    assert_eq!(admit(&small, 20), Verdict::Dry, "the cluster may have as much as that");
+    assert_eq!(admit(&large, 20), TokenResult::Refused { retry_us: 999_999_990 });
+    assert_eq!(admit(&small, 20), TokenResult::Dry, "the cluster may have as much as that");
     ledger.wait(&small);
     assert_eq!(ledger.collect(10_000).unwrap().wants[0].parts[0].cost, 1);
 }
@@ -119,17 +127,17 @@ fn pieces_that_are_too_small_go_back_with_the_request_that_asks_again() {
         ledger.wait(&small);
         ledger.collect(request * 10_000).unwrap();
         ledger.done_waiting(&small);
-        let granted = Answer { grants: vec![grant("l", allowance, 2)], denied, ..Answer::default() };
+        let granted = AcquireReply { grants: vec![grant("l", allowance, 2)], denied, ..AcquireReply::default() };
         assert!(ledger.accept(request, &granted, request * 10_000));
     }
-    assert_eq!(admit(&large, 30_000), Verdict::Dry, "two and two");
+    assert_eq!(admit(&large, 30_000), TokenResult::Dry, "two and two");
     ledger.wait(&large);
     let asked = ledger.collect(30_000).unwrap();
     assert!(asked.reports.iter().all(|(_, spent)| spent.close) && asked.reports.len() == 2, "{asked:?}");
     assert_eq!((asked.wants[0].parts[0].cost, asked.wants[0].waiting), (3, 1));
     ledger.done_waiting(&large);
     ledger.accept(asked.request, &answer(vec![grant("l", 7, 4)]), 30_000);
-    assert_eq!(admit(&large, 30_000), Verdict::Admitted { at_us: 30_000 });
+    assert_eq!(admit(&large, 30_000), TokenResult::Admitted { at_us: 30_000 });
     // What no bucket ever holds is no reason to give anything up.
     let too_large = [(Arc::clone(&small[0].0), 101)];
     ledger.wait(&too_large);
@@ -146,14 +154,14 @@ fn reports_are_cumulative_and_repeated_until_they_are_answered() {
     ledger.accept(1, &answer(vec![grant("l", 5, 50)]), 10);
     ledger.done_waiting(&parts);
     for _ in 0..10 {
-        assert_eq!(admit(&parts, 100), Verdict::Admitted { at_us: 100 });
+        assert_eq!(admit(&parts, 100), TokenResult::Admitted { at_us: 100 });
     }
     let spent = |acquire: &Acquire| acquire.reports[0].1.spent;
     let first = ledger.collect(60_000).unwrap();
     assert_eq!(spent(&first), 10);
     assert_eq!(ledger.collect(70_000), None, "one at a time");
     assert_eq!(ledger.under_way(), Some(&first));
-    assert_eq!(admit(&parts, 70_000), Verdict::Admitted { at_us: 70_000 });
+    assert_eq!(admit(&parts, 70_000), TokenResult::Admitted { at_us: 70_000 });
     let second = ledger.collect(60_000 + PACE.patience_us - 1).or_else(|| ledger.collect(1_900_000));
     assert_eq!(second, None);
 }
@@ -166,12 +174,12 @@ fn an_idle_slot_gives_back_what_it_holds_and_goes_away() {
     ledger.collect(0).unwrap();
     ledger.accept(1, &answer(vec![grant("l", 5, 9)]), 10);
     ledger.done_waiting(&parts);
-    assert_eq!(admit(&parts, 10), Verdict::Admitted { at_us: 10 });
+    assert_eq!(admit(&parts, 10), TokenResult::Admitted { at_us: 10 });
     assert_eq!(ledger.collect(60_000), None, "one request says nothing of those to come");
     let closing = ledger.collect(700_000).unwrap();
     assert_eq!(closing.reports, [(id("l"), Spent { allowance: 5, spent: 1, close: true })]);
-    assert_eq!(admit(&parts, 700_000), Verdict::Dry);
-    ledger.accept(closing.request, &Answer::default(), 701_000);
+    assert_eq!(admit(&parts, 700_000), TokenResult::Dry);
+    ledger.accept(closing.request, &AcquireReply::default(), 701_000);
     drop(parts);
     assert_eq!(ledger.collect(3_000_000), None);
     assert!(ledger.is_empty());
@@ -188,7 +196,7 @@ fn a_warm_slot_asks_ahead_before_it_runs_dry_and_about_once_a_second() {
     let (mut asked, mut dry) = (0, 0);
     for step in 1..10_000_u64 {
         let now = step * 1_000;
-        if !matches!(admit(&parts, now), Verdict::Admitted { .. }) {
+        if !matches!(admit(&parts, now), TokenResult::Admitted { .. }) {
             dry += 1;
             ledger.wait(&parts);
         }
@@ -198,7 +206,7 @@ fn a_warm_slot_asks_ahead_before_it_runs_dry_and_about_once_a_second() {
             if amount > 0 {
                 ledger.accept(acquire.request, &answer(vec![grant("l", step, amount)]), now);
             } else {
-                ledger.accept(acquire.request, &Answer::default(), now);
+                ledger.accept(acquire.request, &AcquireReply::default(), now);
             }
             if ledger.waiting.len() == 1 {
                 ledger.done_waiting(&parts);
@@ -214,7 +222,7 @@ fn id_of(number: usize) -> BucketId {
 }
 
 /// Grants all that is wanted.
-fn grant_all(asked: &Acquire, first: u64) -> Answer {
+fn grant_all(asked: &Acquire, first: u64) -> AcquireReply {
     let parts = asked.wants.iter().flat_map(|want| want.parts.iter().map(move |part| (part, want)));
     let grants = parts.zip(first..).map(|((part, want), allowance)| Grant {
         bucket: part.bucket.clone(),
@@ -238,7 +246,7 @@ fn a_request_keeps_within_its_bounds_and_everybody_gets_a_turn() {
         let acquire = ledger.collect(now).unwrap();
         assert!(acquire.wants.len() <= WANTS_PER_ACQUIRE_MAX);
         asked.extend(acquire.wants.iter().map(|want| want.parts[0].bucket.clone()));
-        assert!(ledger.accept(acquire.request, &Answer::default(), now + 1));
+        assert!(ledger.accept(acquire.request, &AcquireReply::default(), now + 1));
     }
     assert_eq!(asked.len(), COUNT, "no bucket is asked for twice before all were asked for");
 }
@@ -262,7 +270,7 @@ fn what_was_not_sent_is_not_taken_for_reported() {
         ledger.accept(acquire.request, &grant_all(&acquire, granted), now);
         granted += acquire.wants.len() as u64;
         for parts in &slots {
-            if matches!(admit(parts, now), Verdict::Admitted { .. }) {
+            if matches!(admit(parts, now), TokenResult::Admitted { .. }) {
                 ledger.done_waiting(parts);
             }
         }
@@ -285,7 +293,7 @@ fn closing_takes_as_many_requests_as_it_needs() {
     while let Some(acquire) = ledger.close_all(50_000) {
         assert!(acquire.wants.is_empty() && acquire.reports.len() <= REPORTS_PER_ACQUIRE_MAX);
         closed.extend(acquire.reports.iter().map(|(_, spent)| spent.allowance));
-        ledger.accept(acquire.request, &Answer::default(), 50_000);
+        ledger.accept(acquire.request, &AcquireReply::default(), 50_000);
     }
     assert_eq!(closed.len() as u64, granted);
 }
@@ -295,25 +303,25 @@ fn a_limit_that_changes_is_asked_for_again() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let (parts, others) = (slots(&mut ledger, &["l"]), slots(&mut ledger, &["m"]));
     let denied = |limit| DeniedBucket { bucket: id(limit), due_us: 1_000_000_000 };
-    let no = Answer { grants: Vec::new(), denied: vec![denied("l"), denied("m")], ..Answer::default() };
+    let no = AcquireReply { grants: Vec::new(), denied: vec![denied("l"), denied("m")], ..AcquireReply::default() };
     ledger.wait(&parts);
     ledger.wait(&others);
     ledger.collect(0).unwrap();
     ledger.accept(1, &no, 10);
-    assert!(matches!(admit(&parts, 20), Verdict::Refused { .. }));
+    assert!(matches!(admit(&parts, 20), TokenResult::Refused { .. }));
     assert_eq!(ledger.collect(10_000), None, "who is refused from memory is not asked for");
     ledger.limit_changed(&Name::new("l").unwrap(), Some(&limit(2)), 20_000);
-    assert_eq!(admit(&parts, 20_000), Verdict::Dry);
-    assert!(matches!(admit(&others, 20_000), Verdict::Refused { .. }), "another limit has not changed");
+    assert_eq!(admit(&parts, 20_000), TokenResult::Dry);
+    assert!(matches!(admit(&others, 20_000), TokenResult::Refused { .. }), "another limit has not changed");
     let asked = ledger.collect(20_000).unwrap();
     assert_eq!(asked.wants.len(), 1);
     // It changes again while this is on the way: what the answer says may be of the rule before.
     ledger.limit_changed(&Name::new("l").unwrap(), Some(&limit(3)), 20_000);
     ledger.accept(asked.request, &no, 20_010);
-    assert_eq!(admit(&parts, 20_020), Verdict::Dry);
+    assert_eq!(admit(&parts, 20_020), TokenResult::Dry);
     let asked = ledger.collect(30_000).unwrap();
     ledger.accept(asked.request, &no, 30_010);
-    assert!(matches!(admit(&parts, 30_020), Verdict::Refused { .. }), "now it counts");
+    assert!(matches!(admit(&parts, 30_020), TokenResult::Refused { .. }), "now it counts");
 }
 
 #[test]
@@ -324,14 +332,14 @@ fn a_limit_that_is_used_up_refuses_whichever_is_found_dry_first() {
     ledger.collect(0).unwrap();
     ledger.accept(
         1,
-        &Answer {
+        &AcquireReply {
             grants: Vec::new(),
             denied: vec![DeniedBucket { bucket: id("b"), due_us: 900 }],
-            ..Answer::default()
+            ..AcquireReply::default()
         },
         10,
     );
-    assert_eq!(admit(&parts, 110), Verdict::Refused { retry_us: 800 });
+    assert_eq!(admit(&parts, 110), TokenResult::Refused { retry_us: 800 });
 }
 
 #[test]
@@ -344,8 +352,8 @@ fn a_late_answer_to_a_request_that_was_given_up_goes_back_unspent() {
     let late = answer(vec![grant("l", 5, 9)]);
     assert!(!ledger.accept(first.request, &late, PACE.patience_us + 1));
     assert!(!ledger.accept(first.request, &late, PACE.patience_us + 2));
-    assert_eq!(admit(&parts, PACE.patience_us + 3), Verdict::Dry);
-    ledger.accept(second.request, &Answer::default(), PACE.patience_us + 4);
+    assert_eq!(admit(&parts, PACE.patience_us + 3), TokenResult::Dry);
+    ledger.accept(second.request, &AcquireReply::default(), PACE.patience_us + 4);
     let closing = ledger.collect(PACE.patience_us + 10_000).unwrap();
     assert_eq!(closing.reports, [(id("l"), Spent { allowance: 5, spent: 0, close: true })]);
 }
@@ -367,7 +375,7 @@ fn the_refresher_sleeps_while_nothing_is_in_use() {
         looks += 1;
         assert!(looks < 100 && next < 10_000_000, "{looks} looks until {next}");
         if let Some(acquire) = ledger.collect(next) {
-            ledger.accept(acquire.request, &Answer::default(), next);
+            ledger.accept(acquire.request, &AcquireReply::default(), next);
         }
     }
     assert!(ledger.is_empty());
@@ -385,7 +393,7 @@ fn a_lone_request_is_no_demand() {
         ahead += acquire.wants.iter().map(|want| want.ahead).sum::<u64>();
         ledger.accept(acquire.request, &grant_all(&acquire, 5), now);
         if asked == 1 {
-            assert!(matches!(admit(&parts, now), Verdict::Admitted { .. }));
+            assert!(matches!(admit(&parts, now), TokenResult::Admitted { .. }));
             ledger.done_waiting(&parts);
         }
     }
@@ -401,7 +409,7 @@ fn what_was_not_spent_is_there_again_after_any_burst() {
         bucket::{Limit, Terms},
         limit::{Rate, Rule},
     };
-    let pace = Pace { election_us: 900_000, idle_us: 1_500_000, ..PACE };
+    let pace = RefreshSettings { election_us: 900_000, idle_us: 1_500_000, ..PACE };
     let rule = Rule::Rate(Rate { tokens: 1, period_us: 3_600_000_000, burst: 40 });
     for requests in 1..=30_u64 {
         for gap_us in [100, 9_000, 70_000, 300_000] {
@@ -419,7 +427,7 @@ fn what_was_not_spent_is_there_again_after_any_burst() {
                 let at = At { tick: Tick(now), wall: Wall(1_795_347_000_000 + now / 1_000) };
                 if waits || (admitted < requests && now >= admitted * gap_us) {
                     match admit(&parts, now) {
-                        Verdict::Admitted { .. } => {
+                        TokenResult::Admitted { .. } => {
                             admitted += 1;
                             if std::mem::take(&mut waits) {
                                 ledger.done_waiting(&parts);
@@ -454,7 +462,7 @@ fn what_was_not_spent_is_there_again_after_any_burst() {
 #[test]
 fn workers_and_refresher_at_once() {
     use std::sync::atomic::AtomicBool;
-    let pace = Pace {
+    let pace = RefreshSettings {
         cycle_us: 1,
         renew_us: 20,
         election_us: 10,
@@ -490,7 +498,7 @@ fn workers_and_refresher_at_once() {
                             places.push((place, cost));
                         }
                     }
-                    if matches!(admit(&parts, now.load(Ordering::Relaxed)), Verdict::Admitted { .. }) {
+                    if matches!(admit(&parts, now.load(Ordering::Relaxed)), TokenResult::Admitted { .. }) {
                         places.iter().for_each(|(place, cost)| admitted[*place] += cost);
                     }
                 }
@@ -530,7 +538,7 @@ fn workers_and_refresher_at_once() {
         }
         while let Some(acquire) = ledger.close_all(1_000_000) {
             note(&acquire, &mut closed);
-            ledger.accept(acquire.request, &Answer::default(), 1_000_000);
+            ledger.accept(acquire.request, &AcquireReply::default(), 1_000_000);
         }
         // Nothing can be spent any more, however long they go on.
         std::thread::yield_now();

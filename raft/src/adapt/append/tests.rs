@@ -35,7 +35,7 @@ fn answer(index: u64) -> Result<Message, Status> {
 fn run(
     requests: Vec<AppendEntriesRequest<TypeConfig>>,
     answers: Vec<Result<Message, Status>>,
-) -> (usize, Vec<u64>, Option<End>) {
+) -> (usize, Vec<u64>, Option<StreamFailure>) {
     let (appends, messages) = Appends::new(stream::iter(requests), Duration::from_secs(60), 2, Followers::default());
     let sent = messages.count().now_or_never().unwrap();
     let results: Vec<_> = appends.results(stream::iter(answers), |end| end).collect().now_or_never().unwrap();
@@ -60,7 +60,7 @@ async fn what_is_answered_ends_without_an_error() {
 async fn an_end_before_the_last_answer_is_an_error() {
     let (sent, matched, end) = run(vec![request(4, 4, 2), request(6, 6, 1), request(7, 7, 1)], vec![answer(6)]);
     assert_eq!((sent, matched), (3, vec![6]));
-    assert!(matches!(end, Some(End::Unanswered(2))), "{end:?}");
+    assert!(matches!(end, Some(StreamFailure::Unanswered(2))), "{end:?}");
 }
 
 #[tokio::test]
@@ -68,7 +68,7 @@ async fn requests_that_never_carry_what_is_behind_them_end_the_stream() {
     let hollow: Vec<_> = (0..50).map(|_| request(13, 883, 0)).collect();
     let (sent, matched, end) = run(hollow, vec![answer(13), answer(13)]);
     assert_eq!((sent, matched), (2, vec![13, 13]));
-    assert!(matches!(end, Some(End::Hollow)), "{end:?}");
+    assert!(matches!(end, Some(StreamFailure::Hollow)), "{end:?}");
 }
 
 #[tokio::test]
@@ -122,7 +122,7 @@ async fn a_peer_that_may_still_be_receiving_is_not_silent() {
         let mut results = Box::pin(appends.results(Box::pin(stream::once(received)), |end| end));
         match results.next().await {
             Some(Ok(_)) => assert!(slow),
-            Some(Err(End::Silent)) => assert!(!slow, "it was given up"),
+            Some(Err(StreamFailure::Silent)) => assert!(!slow, "it was given up"),
             other => panic!("{:?}", other.map(|result| result.map(drop))),
         }
     }
@@ -131,9 +131,9 @@ async fn a_peer_that_may_still_be_receiving_is_not_silent() {
 #[tokio::test]
 async fn what_fails_is_said() {
     let (_, _, end) = run(vec![request(4, 4, 1)], vec![Err(Status::unavailable("gone"))]);
-    assert!(matches!(end, Some(End::Failed(_))), "{end:?}");
+    assert!(matches!(end, Some(StreamFailure::Failed(_))), "{end:?}");
     let (_, _, end) = run(vec![request(4, 4, 1)], vec![Ok(Message { body: bytes::Bytes::from_static(b"?") })]);
-    assert!(matches!(end, Some(End::Garbled(_))), "{end:?}");
+    assert!(matches!(end, Some(StreamFailure::Garbled(_))), "{end:?}");
 }
 
 /// A leader that asks whether it still leads must not be told so by an answer from before.

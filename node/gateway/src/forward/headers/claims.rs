@@ -7,7 +7,7 @@ use http::HeaderName;
 
 /// Who may send a field.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Sender {
+enum AllowedSender {
     /// Neither clients nor proxies: it is for this connection alone, or would make the upstream see another request
     /// than the one that was judged.
     Neither,
@@ -16,7 +16,7 @@ enum Sender {
     /// Clients and proxies.
     Both,
 }
-use Sender::{Both, Neither, Proxies};
+use AllowedSender::{Both, Neither, Proxies};
 
 /// In alphabetical order. A name that ends with `*` stands for all names that begin with it. A field whose name is
 /// written with underscores is dropped from every sender: many upstreams read `_` as `-`, and a proxy that sets the
@@ -25,7 +25,7 @@ use Sender::{Both, Neither, Proxies};
 /// Sources: what nginx, Envoy, Kong, APISIX, Traefik, oauth2-proxy, Authelia, IIS and ASP.NET Core, Next.js, Rack and
 /// the CDNs document; what `request-ip`, `ipware`, gin and the usual `getClientIp` of Java look for; RFC 7239 and 9440.
 #[rustfmt::skip]
-static CLAIMS: &[(&str, Sender)] = &[
+static CLAIMS: &[(&str, AllowedSender)] = &[
     ("ali-cdn-real-ip", Proxies),
     ("cdn-real-ip", Proxies),
     ("cdn-src-ip", Proxies),
@@ -151,7 +151,7 @@ pub(super) fn is_of_proxies(name: &HeaderName) -> bool {
     sender(name.as_str().as_bytes()) == Some(Proxies)
 }
 
-fn sender(name: &[u8]) -> Option<Sender> {
+fn sender(name: &[u8]) -> Option<AllowedSender> {
     let group = GROUPS.get(group_of(name))?;
     if group.lengths >> length_bit(name.len()) & 1 == 0 {
         return None;
@@ -169,14 +169,14 @@ fn is_meant(name: &[u8], claim: &[u8]) -> bool {
 
 /// The claims that begin alike, so that one look at this table is all that most names cost.
 #[derive(Clone, Copy)]
-struct Group {
+struct ClaimGroup {
     /// A bit for each length that a name of the group can have.
     lengths: u64,
     from: usize,
     to: usize,
 }
 
-static GROUPS: [Group; 64] = groups();
+static GROUPS: [ClaimGroup; 64] = groups();
 
 /// By the first letter; of names in `x-`, by the one after that.
 const fn group_of(name: &[u8]) -> usize {
@@ -198,8 +198,8 @@ pub(super) fn same(name: &[u8], plain: &[u8]) -> bool {
 }
 
 #[expect(clippy::indexing_slicing, reason = "evaluated when it is compiled")]
-const fn groups() -> [Group; 64] {
-    let mut groups = [Group { lengths: 0, from: 0, to: 0 }; 64];
+const fn groups() -> [ClaimGroup; 64] {
+    let mut groups = [ClaimGroup { lengths: 0, from: 0, to: 0 }; 64];
     let mut at = 0;
     while at < CLAIMS.len() {
         let claim = CLAIMS[at].0.as_bytes();

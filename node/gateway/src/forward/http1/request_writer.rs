@@ -32,10 +32,10 @@ pub(super) struct RequestWriter<B> {
     tail: &'static [u8],
     /// Whether the stream may keep back what it was given.
     is_held: bool,
-    stage: Stage,
+    stage: WriteStage,
     /// While it is sent.
     body: Option<B>,
-    frame: Frame,
+    frame: UploadFraming,
     /// Trailers that the head has announced; no others are sent (RFC 9112, 7.1.2).
     announced: Vec<HeaderName>,
     /// Whether the request says that it is the last one.
@@ -45,7 +45,7 @@ pub(super) struct RequestWriter<B> {
 
 /// How far a request has come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Stage {
+enum WriteStage {
     Sending,
     Sent,
     /// The upstream takes no more of it.
@@ -54,7 +54,7 @@ enum Stage {
 
 /// What of the body is still to come.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum Frame {
+enum UploadFraming {
     /// So many bytes.
     Length(u64),
     Chunked,
@@ -79,9 +79,9 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
             piece: Bytes::new(),
             tail: b"",
             is_held: false,
-            stage: Stage::Sent,
+            stage: WriteStage::Sent,
             body: None,
-            frame: Frame::Over,
+            frame: UploadFraming::Over,
             announced: Vec::new(),
             closes: false,
             title_case,
@@ -103,7 +103,7 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         self.lead.extend_from_slice(lines);
         self.lead.extend_from_slice(b"\r\n");
         self.written = 0;
-        self.stage = Stage::Sending;
+        self.stage = WriteStage::Sending;
     }
 
     /// Writes the fields. Those that frame the body are written as the body is, whatever was said of it.
@@ -125,19 +125,19 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         self.frame = match (length, &self.body) {
             (Some((0, value)), None) => {
                 self.write_field(&header::CONTENT_LENGTH, value);
-                Frame::Over
+                UploadFraming::Over
             }
-            (_, None) => Frame::Over,
+            (_, None) => UploadFraming::Over,
             (Some((bytes, value)), Some(_)) => {
                 self.write_field(&header::CONTENT_LENGTH, value);
-                Frame::Length(bytes)
+                UploadFraming::Length(bytes)
             }
             (None, Some(_)) => {
                 self.write_field(&header::TRANSFER_ENCODING, &HeaderValue::from_static("chunked"));
                 let values = headers.get_all(header::TRAILER).iter().map(HeaderValue::as_bytes);
                 let names = values.flat_map(|names| names.split(|byte| *byte == b','));
                 self.announced = names.filter_map(|name| HeaderName::from_bytes(name.trim_ascii()).ok()).collect();
-                Frame::Chunked
+                UploadFraming::Chunked
             }
         };
     }
@@ -154,7 +154,7 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
 
     /// Whether all of the request has been sent.
     pub(super) fn is_over(&self) -> bool {
-        self.stage == Stage::Sent
+        self.stage == WriteStage::Sent
     }
 
     /// Whether the request lets another one follow.
@@ -168,9 +168,9 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         stream: &mut S,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), SendError>> {
-        while self.stage == Stage::Sending {
+        while self.stage == WriteStage::Sending {
             // What has come by now goes out together.
-            while self.frame != Frame::Over && self.piece.is_empty() && self.lead.len() < COPIED_BYTES_MAX {
+            while self.frame != UploadFraming::Over && self.piece.is_empty() && self.lead.len() < COPIED_BYTES_MAX {
                 match self.poll_body(cx) {
                     Poll::Ready(Ok(())) => {}
                     Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
@@ -179,14 +179,14 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
                 }
             }
             if ready!(self.poll_write(stream, cx)).is_err() {
-                self.stage = Stage::Refused;
-            } else if self.frame == Frame::Over {
-                self.stage = Stage::Sent;
+                self.stage = WriteStage::Refused;
+            } else if self.frame == UploadFraming::Over {
+                self.stage = WriteStage::Sent;
                 // It holds more than bytes: its client, and what a revocation waits for.
                 self.body = None;
             }
         }
-        Poll::Ready(if self.stage == Stage::Refused { Err(SendError::Upstream) } else { Ok(()) })
+        Poll::Ready(if self.stage == WriteStage::Refused { Err(SendError::Upstream) } else { Ok(()) })
     }
 
     /// Takes the next part of the body.
@@ -206,21 +206,21 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
             return if is_last { self.end(None) } else { Ok(()) };
         }
         let tail: &[u8] = match (self.frame, is_last) {
-            (Frame::Length(left), _) => {
+            (UploadFraming::Length(left), _) => {
                 let left = left.checked_sub(data.len() as u64).ok_or(SendError::Body)?;
-                self.frame = if left > 0 { Frame::Length(left) } else { Frame::Over };
+                self.frame = if left > 0 { UploadFraming::Length(left) } else { UploadFraming::Over };
                 b""
             }
-            (Frame::Chunked, false) => {
+            (UploadFraming::Chunked, false) => {
                 write_chunk_size(&mut self.lead, data.len());
                 b"\r\n"
             }
-            (Frame::Chunked, true) => {
+            (UploadFraming::Chunked, true) => {
                 write_chunk_size(&mut self.lead, data.len());
-                self.frame = Frame::Over;
+                self.frame = UploadFraming::Over;
                 b"\r\n0\r\n\r\n"
             }
-            (Frame::Over, _) => return Err(SendError::Body),
+            (UploadFraming::Over, _) => return Err(SendError::Body),
         };
         if self.lead.len() + data.len() <= COPIED_BYTES_MAX {
             self.lead.extend_from_slice(&data);
@@ -233,14 +233,14 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
 
     fn end(&mut self, trailers: Option<HeaderMap>) -> Result<(), SendError> {
         match self.frame {
-            Frame::Chunked => {}
-            Frame::Length(0) | Frame::Over => {
-                self.frame = Frame::Over;
+            UploadFraming::Chunked => {}
+            UploadFraming::Length(0) | UploadFraming::Over => {
+                self.frame = UploadFraming::Over;
                 return Ok(());
             }
-            Frame::Length(_) => return Err(SendError::Body),
+            UploadFraming::Length(_) => return Err(SendError::Body),
         }
-        self.frame = Frame::Over;
+        self.frame = UploadFraming::Over;
         let trailers = trailers.unwrap_or_default();
         if !trailers.keys().any(|name| self.announced.contains(name)) {
             self.lead.extend_from_slice(LAST_CHUNK);

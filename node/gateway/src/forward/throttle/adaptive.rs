@@ -44,7 +44,7 @@ pub(super) struct AdaptiveLimit {
     limit: u64,
     /// How long answers take when nothing waits, on average; 0 if that is not known.
     base_us: u64,
-    window: Window,
+    window: SampleWindow,
     /// The best that was seen, while the limit is lowered to measure.
     measuring: Option<Measurement>,
     /// Between two measurements: the least, doubled some times, so that nodes meet.
@@ -55,7 +55,7 @@ pub(super) struct AdaptiveLimit {
 
 /// What is measured under one limit.
 #[derive(Clone, Copy, Debug, Default)]
-struct Window {
+struct SampleWindow {
     began_us: u64,
     /// All answers.
     answered: u64,
@@ -78,7 +78,7 @@ impl Default for AdaptiveLimit {
         Self {
             limit: LIMIT_FIRST * 1_000,
             base_us: 0,
-            window: Window::default(),
+            window: SampleWindow::default(),
             measuring: None,
             interval_ms: INTERVAL_MIN_MS,
             interval: 0,
@@ -118,7 +118,7 @@ impl AdaptiveLimit {
 
     /// Changes the limit by what the window has shown. `wall_ms` is the time of the cluster.
     pub(super) fn adapt(&mut self, now_us: u64, wall_ms: u64) {
-        let window = std::mem::replace(&mut self.window, Window { began_us: now_us, ..Window::default() });
+        let window = std::mem::replace(&mut self.window, SampleWindow { began_us: now_us, ..SampleWindow::default() });
         let took_us = now_us.saturating_sub(window.began_us).max(1);
         let rate = window.answered.saturating_mul(1_000_000) / took_us;
         let seen = Measurement { rate, latency_us: (window.sum_us / window.count.max(1)).max(1) };

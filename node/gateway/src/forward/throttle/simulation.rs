@@ -2,7 +2,7 @@
 
 use super::{
     adaptive::AdaptiveLimit,
-    waiting::{Entered, WaitingRoom},
+    waiting::{EnqueueResult, WaitingRoom},
 };
 use resources::document::Priority;
 use std::{
@@ -30,14 +30,14 @@ impl Backend {
 
 /// Who asks how often.
 #[derive(Clone, Copy)]
-struct Load {
+struct SimulatedLoad {
     caller: u64,
     priority: Priority,
     per_second: u64,
 }
 
 #[derive(Clone, Copy)]
-struct Sent {
+struct SimulatedRequest {
     node: usize,
     caller: u64,
     came_us: u64,
@@ -45,41 +45,41 @@ struct Sent {
 }
 
 #[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-enum Event {
+enum SimulatedEvent {
     Comes(usize),
     Answered(usize),
 }
 
 #[derive(Default)]
-struct Node {
+struct SimulatedNode {
     limit: AdaptiveLimit,
     room: WaitingRoom,
-    waiting: HashMap<u64, Sent>,
+    waiting: HashMap<u64, SimulatedRequest>,
 }
 
 struct Simulation {
     backend: Backend,
-    loads: Vec<Load>,
-    nodes: Vec<Node>,
+    loads: Vec<SimulatedLoad>,
+    nodes: Vec<SimulatedNode>,
     /// Whether the nodes limit anything.
     is_limited: bool,
     now_us: u64,
     random: u64,
     busy: u64,
     queue: VecDeque<usize>,
-    sent: Vec<Sent>,
-    events: BinaryHeap<Reverse<(u64, usize, Event)>>,
+    sent: Vec<SimulatedRequest>,
+    events: BinaryHeap<Reverse<(u64, usize, SimulatedEvent)>>,
     number: usize,
     /// Answers that came in time, by callers.
     good: HashMap<u64, u64>,
 }
 
 impl Simulation {
-    fn new(seed: u64, nodes: usize, backend: Backend, loads: &[Load]) -> Self {
+    fn new(seed: u64, nodes: usize, backend: Backend, loads: &[SimulatedLoad]) -> Self {
         let mut simulation = Self {
             backend,
             loads: loads.to_vec(),
-            nodes: std::iter::repeat_with(Node::default).take(nodes).collect(),
+            nodes: std::iter::repeat_with(SimulatedNode::default).take(nodes).collect(),
             is_limited: true,
             now_us: 0,
             random: seed.wrapping_mul(0x9e37_79b9_7f4a_7c15) | 1,
@@ -105,11 +105,11 @@ impl Simulation {
             }
             self.now_us = time_us;
             match event {
-                Event::Comes(load) => {
+                SimulatedEvent::Comes(load) => {
                     self.come(load);
                     self.next_of(load);
                 }
-                Event::Answered(request) => self.answer(request),
+                SimulatedEvent::Answered(request) => self.answer(request),
             }
         }
         self.now_us = end_us;
@@ -121,7 +121,7 @@ impl Simulation {
         self.run(seconds).values().sum::<u64>() * 100 / (self.backend.best() * seconds)
     }
 
-    fn at(&mut self, time_us: u64, event: Event) {
+    fn at(&mut self, time_us: u64, event: SimulatedEvent) {
         self.number += 1;
         self.events.push(Reverse((time_us, self.number, event)));
     }
@@ -141,30 +141,30 @@ impl Simulation {
 
     fn next_of(&mut self, load: usize) {
         let after_us = self.around(1_000_000 / self.loads[load].per_second);
-        self.at(self.now_us + after_us, Event::Comes(load));
+        self.at(self.now_us + after_us, SimulatedEvent::Comes(load));
     }
 
     fn come(&mut self, load: usize) {
-        let Load { caller, priority, .. } = self.loads[load];
+        let SimulatedLoad { caller, priority, .. } = self.loads[load];
         let node = self.next_random() as usize % self.nodes.len();
-        let request = Sent { node, caller, came_us: self.now_us, sent_us: 0 };
+        let request = SimulatedRequest { node, caller, came_us: self.now_us, sent_us: 0 };
         if !self.is_limited {
             return self.send(request);
         }
         let of = &mut self.nodes[node];
         match of.room.enter(of.limit.limit() as usize, priority, caller) {
-            Entered::Now => self.send(request),
-            Entered::Waits { ticket, instead_of } => {
+            EnqueueResult::Now => self.send(request),
+            EnqueueResult::Waits { ticket, instead_of } => {
                 of.limit.note_full();
                 instead_of.map(|ticket| of.waiting.remove(&ticket));
                 of.waiting.insert(ticket, request);
             }
-            Entered::Refused => of.limit.note_full(),
+            EnqueueResult::Refused => of.limit.note_full(),
         }
     }
 
-    fn send(&mut self, request: Sent) {
-        self.sent.push(Sent { sent_us: self.now_us, ..request });
+    fn send(&mut self, request: SimulatedRequest) {
+        self.sent.push(SimulatedRequest { sent_us: self.now_us, ..request });
         self.queue.push_back(self.sent.len() - 1);
         self.work();
     }
@@ -176,13 +176,13 @@ impl Simulation {
             self.busy += 1;
             let half_us = self.backend.service_us / 2;
             let ends_us = self.now_us + half_us + self.around(half_us);
-            self.at(ends_us, Event::Answered(request));
+            self.at(ends_us, SimulatedEvent::Answered(request));
         }
     }
 
     fn answer(&mut self, request: usize) {
         self.busy -= 1;
-        let Sent { node, caller, came_us, sent_us } = self.sent[request];
+        let SimulatedRequest { node, caller, came_us, sent_us } = self.sent[request];
         if self.now_us - came_us <= PATIENCE_US {
             *self.good.entry(caller).or_default() += 1;
         }
@@ -204,8 +204,8 @@ impl Simulation {
 
 const BACKEND: Backend = Backend { servers: 16, service_us: 10_000 };
 
-fn load(caller: u64, priority: Priority, per_second: u64) -> Load {
-    Load { caller, priority, per_second }
+fn load(caller: u64, priority: Priority, per_second: u64) -> SimulatedLoad {
+    SimulatedLoad { caller, priority, per_second }
 }
 
 /// What the issue of a queue is: without a limit nothing is answered in time.

@@ -16,20 +16,20 @@ const ROOM_MAX: usize = 64;
 #[derive(Debug, Default)]
 pub(super) struct WaitingRoom {
     in_flight: usize,
-    callers: HashMap<u64, Held>,
-    waiting: Vec<Waiting>,
+    callers: HashMap<u64, CallerLoad>,
+    waiting: Vec<QueuedRequest>,
     next_ticket: u64,
 }
 
 /// What one caller has.
 #[derive(Clone, Copy, Debug, Default)]
-struct Held {
+struct CallerLoad {
     in_flight: usize,
     waiting: usize,
 }
 
 #[derive(Clone, Copy, Debug)]
-struct Waiting {
+struct QueuedRequest {
     ticket: u64,
     priority: Priority,
     caller: u64,
@@ -37,7 +37,7 @@ struct Waiting {
 
 /// What becomes of a request that comes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub(super) enum Entered {
+pub(super) enum EnqueueResult {
     /// It goes on.
     Now,
     /// It waits; another one makes way, if there was no room.
@@ -62,17 +62,17 @@ impl WaitingRoom {
     }
 
     /// A request comes.
-    pub(super) fn enter(&mut self, limit: usize, priority: Priority, caller: u64) -> Entered {
+    pub(super) fn enter(&mut self, limit: usize, priority: Priority, caller: u64) -> EnqueueResult {
         if !self.is_full(limit) {
             self.begin(caller);
-            return Entered::Now;
+            return EnqueueResult::Now;
         }
         let instead_of = if self.waiting.len() < room(limit) {
             None
         } else {
             match self.makes_way(priority, caller) {
                 Some(ticket) => Some(ticket),
-                None => return Entered::Refused,
+                None => return EnqueueResult::Refused,
             }
         };
         if let Some(ticket) = instead_of {
@@ -80,9 +80,9 @@ impl WaitingRoom {
         }
         self.next_ticket += 1;
         let ticket = self.next_ticket;
-        self.waiting.push(Waiting { ticket, priority, caller });
+        self.waiting.push(QueuedRequest { ticket, priority, caller });
         self.callers.entry(caller).or_default().waiting += 1;
-        Entered::Waits { ticket, instead_of }
+        EnqueueResult::Waits { ticket, instead_of }
     }
 
     /// A request waits no more, if it did.
@@ -104,8 +104,8 @@ impl WaitingRoom {
         if self.in_flight >= limit {
             return None;
         }
-        let rank = |one: &&Waiting| (Reverse(one.priority), self.held(one.caller).in_flight, one.ticket);
-        let Waiting { ticket, caller, .. } = *self.waiting.iter().min_by_key(rank)?;
+        let rank = |one: &&QueuedRequest| (Reverse(one.priority), self.held(one.caller).in_flight, one.ticket);
+        let QueuedRequest { ticket, caller, .. } = *self.waiting.iter().min_by_key(rank)?;
         self.give_up(ticket);
         self.begin(caller);
         Some(ticket)
@@ -117,7 +117,7 @@ impl WaitingRoom {
             let held = self.held(caller);
             held.in_flight + held.waiting
         };
-        let rank = |one: &&Waiting| (Reverse(one.priority), count(one.caller), one.ticket);
+        let rank = |one: &&QueuedRequest| (Reverse(one.priority), count(one.caller), one.ticket);
         let last = self.waiting.iter().max_by_key(rank)?;
         let is_before =
             priority > last.priority || (priority == last.priority && count(caller) + 1 < count(last.caller));
@@ -129,11 +129,11 @@ impl WaitingRoom {
         self.callers.entry(caller).or_default().in_flight += 1;
     }
 
-    fn held(&self, caller: u64) -> Held {
+    fn held(&self, caller: u64) -> CallerLoad {
         self.callers.get(&caller).copied().unwrap_or_default()
     }
 
-    fn change(&mut self, caller: u64, act: impl FnOnce(&mut Held)) {
+    fn change(&mut self, caller: u64, act: impl FnOnce(&mut CallerLoad)) {
         if let Some(held) = self.callers.get_mut(&caller) {
             act(held);
             if (held.in_flight, held.waiting) == (0, 0) {

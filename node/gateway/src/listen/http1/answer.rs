@@ -1,6 +1,6 @@
 //! An answer on its way to the client: its head as HTTP/1 has it, and its body in a frame that the client understands.
 
-use super::{client::Gone, send_buffer::SendBuffer};
+use super::{client::ClientGone, send_buffer::SendBuffer};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Response, StatusCode, Version, header};
 use http_body::{Body, Frame};
@@ -29,7 +29,7 @@ impl AnswerRules {
     }
 }
 
-pub(super) struct Answer<B> {
+pub(super) struct ResponseWriter<B> {
     /// None when all of it has been taken.
     body: Option<B>,
     frame: BodyFrame,
@@ -61,7 +61,7 @@ enum Pause {
     Waiting,
 }
 
-impl<B: Body<Data = Bytes> + Unpin> Answer<B> {
+impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
     /// Writes the head. `write_rest` adds the fields that are not in the response's map; it is told whether `Date` was there.
     pub(super) fn begin(
         response: Response<B>,
@@ -145,14 +145,14 @@ impl<B: Body<Data = Bytes> + Unpin> Answer<B> {
         out: &mut SendBuffer,
         wire: &mut W,
         cx: &mut Context<'_>,
-    ) -> Poll<Result<(), Gone>> {
+    ) -> Poll<Result<(), ClientGone>> {
         loop {
             let pause = self.take(out, cx);
             let flushed = out.poll_flush(wire, cx);
             if matches!(pause, Pause::Broken) {
-                return Poll::Ready(Err(Gone));
+                return Poll::Ready(Err(ClientGone));
             }
-            ready!(flushed).map_err(|_| Gone)?;
+            ready!(flushed).map_err(|_| ClientGone)?;
             match pause {
                 Pause::Over | Pause::Broken => return Poll::Ready(Ok(())),
                 Pause::Waiting => return Poll::Pending,
@@ -307,7 +307,7 @@ mod tests {
         let request = RequestReader::new(bounds).read(&mut request.as_bytes().into()).unwrap().unwrap();
         let rules = AnswerRules::new(&request.head, request.keeps_alive, request.takes_trailers);
         let (mut out, mut wire) = (SendBuffer::default(), Vec::new());
-        let mut answer = Answer::begin(sample.response(), &rules, out.copied(), |_, _| {});
+        let mut answer = ResponseWriter::begin(sample.response(), &rules, out.copied(), |_, _| {});
         std::future::poll_fn(|cx| answer.poll_send(&mut out, &mut wire, cx)).await.map_err(|_| "broken").unwrap();
         (wire, answer.is_last)
     }

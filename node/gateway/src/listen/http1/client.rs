@@ -30,7 +30,7 @@ const ROOM_BYTES_MIN: usize = 8 * 1024;
 const ROOM_BYTES_MAX: usize = 128 * 1024;
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
 
-pub(super) struct Client<S> {
+pub(super) struct Http1Client<S> {
     pub(super) wire: Wire<S>,
     pub(super) connection: Arc<Connection>,
     requests: RequestReader,
@@ -41,7 +41,7 @@ pub(super) struct Client<S> {
 }
 
 /// What a client still has to send of the request that is being answered.
-pub(super) enum Rest {
+pub(super) enum RemainingUpload {
     /// Nothing. What comes now is the next request, or its end.
     Nothing,
     Body(RestOfBody),
@@ -58,9 +58,9 @@ pub(super) struct RestOfBody {
 }
 
 /// The client has gone.
-pub(super) struct Gone;
+pub(super) struct ClientGone;
 
-impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
+impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
     pub(super) fn new(wire: Wire<S>, connection: &Arc<Connection>) -> Self {
         let caps = &connection.worker.shared.settings.caps;
         let bounds = Bounds { head_bytes_max: caps.header_bytes_max, fields_max: caps.header_count_max };
@@ -95,24 +95,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     }
 
     /// The body of a request whose head has been read, and what is still to come of it.
-    pub(super) fn body(&mut self, mut reader: BodyReader, expects_continue: bool) -> (ClientBody, Rest) {
+    pub(super) fn body(&mut self, mut reader: BodyReader, expects_continue: bool) -> (ClientBody, RemainingUpload) {
         let Some(length) = reader.bytes_left() else { return self.rest_of_body(reader, expects_continue) };
         if length == 0 {
-            return (ClientBody::Whole(Bytes::new()), Rest::Nothing);
+            return (ClientBody::Whole(Bytes::new()), RemainingUpload::Nothing);
         }
         if length <= self.wire.come.len() as u64
             && !expects_continue
             && let Ok(Some(BodyPiece::Data(whole))) = reader.read(&mut self.wire.come)
         {
-            return (ClientBody::Whole(whole), Rest::Nothing);
+            return (ClientBody::Whole(whole), RemainingUpload::Nothing);
         }
         self.rest_of_body(reader, expects_continue)
     }
 
-    fn rest_of_body(&self, reader: BodyReader, expects_continue: bool) -> (ClientBody, Rest) {
+    fn rest_of_body(&self, reader: BodyReader, expects_continue: bool) -> (ClientBody, RemainingUpload) {
         let (to, body) = body_channel::channel(reader.bytes_left());
         let rest = RestOfBody { reader, to, expects_continue, room: ROOM_BYTES_MIN };
-        (ClientBody::Http1(body), Rest::Body(rest))
+        (ClientBody::Http1(body), RemainingUpload::Body(rest))
     }
 
     /// Does something for the client, and looks after it meanwhile: hands on its body, and notices when it has gone.
@@ -121,9 +121,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     /// It has gone before that was done.
     pub(super) fn meanwhile<T>(
         &mut self,
-        rest: &mut Rest,
+        rest: &mut RemainingUpload,
         mut poll: impl FnMut(&mut Self, &mut Context<'_>) -> Poll<T>,
-    ) -> impl Future<Output = Result<T, Gone>> {
+    ) -> impl Future<Output = Result<T, ClientGone>> {
         std::future::poll_fn(move |cx| {
             loop {
                 if let Poll::Ready(done) = poll(self, cx) {
@@ -136,9 +136,9 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     }
 
     /// Hands on a body that outlives the answer to its request, to the end.
-    pub(super) fn finish_body(&mut self, rest: &mut Rest) -> impl Future<Output = Result<(), Gone>> {
+    pub(super) fn finish_body(&mut self, rest: &mut RemainingUpload) -> impl Future<Output = Result<(), ClientGone>> {
         std::future::poll_fn(move |cx| {
-            while let Rest::Body(_) = rest {
+            while let RemainingUpload::Body(_) = rest {
                 ready!(self.poll_rest(rest, cx))?;
             }
             Poll::Ready(Ok(()))
@@ -146,24 +146,24 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     }
 
     /// Hands on the next part of the rest when it is wanted, and waits where none is.
-    fn poll_rest(&mut self, rest: &mut Rest, cx: &mut Context<'_>) -> Poll<Result<(), Gone>> {
+    fn poll_rest(&mut self, rest: &mut RemainingUpload, cx: &mut Context<'_>) -> Poll<Result<(), ClientGone>> {
         match rest {
-            Rest::Unread => Poll::Pending,
+            RemainingUpload::Unread => Poll::Pending,
             // The next request has its turn later, and nothing behind its beginning is read.
-            Rest::Nothing if !self.wire.come.is_empty() => Poll::Pending,
-            Rest::Nothing => match ready!(self.wire.poll_more(cx)) {
+            RemainingUpload::Nothing if !self.wire.come.is_empty() => Poll::Pending,
+            RemainingUpload::Nothing => match ready!(self.wire.poll_more(cx)) {
                 Ok(true) => Poll::Pending,
-                Ok(false) | Err(_) => Poll::Ready(Err(Gone)),
+                Ok(false) | Err(_) => Poll::Ready(Err(ClientGone)),
             },
-            Rest::Body(body) => {
+            RemainingUpload::Body(body) => {
                 let next = if ready!(body.to.poll_wanted(cx)) {
                     ready!(self.poll_body(body, cx))
                 } else {
                     Some(self.skip(body, cx))
                 };
                 if let Some(next) = next
-                    && let Rest::Body(body) = std::mem::replace(rest, next)
-                    && matches!(rest, Rest::Nothing)
+                    && let RemainingUpload::Body(body) = std::mem::replace(rest, next)
+                    && matches!(rest, RemainingUpload::Nothing)
                 {
                     body.to.finish(cx);
                 }
@@ -173,19 +173,19 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     }
 
     /// Hands on what comes next of a body. What follows if that was the end of it.
-    fn poll_body(&mut self, body: &mut RestOfBody, cx: &mut Context<'_>) -> Poll<Option<Rest>> {
+    fn poll_body(&mut self, body: &mut RestOfBody, cx: &mut Context<'_>) -> Poll<Option<RemainingUpload>> {
         if body.expects_continue {
             if self.out.is_empty() {
                 self.out.copied().extend_from_slice(CONTINUE);
             }
             if ready!(self.out.poll_flush(&mut self.wire, cx)).is_err() {
-                return Poll::Ready(Some(Rest::Unread));
+                return Poll::Ready(Some(RemainingUpload::Unread));
             }
             body.expects_continue = false;
         }
         loop {
             match body.reader.read(&mut self.wire.come) {
-                Ok(Some(BodyPiece::End)) => return Poll::Ready(Some(Rest::Nothing)),
+                Ok(Some(BodyPiece::End)) => return Poll::Ready(Some(RemainingUpload::Nothing)),
                 Ok(Some(BodyPiece::Data(data))) => body.to.send(Frame::data(data), cx),
                 Ok(Some(BodyPiece::Trailers(trailers))) => body.to.send(Frame::trailers(trailers), cx),
                 Ok(None) => {
@@ -196,28 +196,28 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
                             body.room = (body.room * 2).min(ROOM_BYTES_MAX);
                         }
                         Ok(true) => {}
-                        Ok(false) | Err(_) => return Poll::Ready(Some(Rest::Unread)),
+                        Ok(false) | Err(_) => return Poll::Ready(Some(RemainingUpload::Unread)),
                     }
                     continue;
                 }
                 Err(fault) => {
                     self.connection.refuse(fault);
-                    return Poll::Ready(Some(Rest::Unread));
+                    return Poll::Ready(Some(RemainingUpload::Unread));
                 }
             }
-            return Poll::Ready(body.reader.is_over().then_some(Rest::Nothing));
+            return Poll::Ready(body.reader.is_over().then_some(RemainingUpload::Nothing));
         }
     }
 
     /// Passes over the rest of a body that is not wanted, if it has come. Else the next request would be too far behind it.
-    fn skip(&mut self, body: &mut RestOfBody, cx: &mut Context<'_>) -> Rest {
+    fn skip(&mut self, body: &mut RestOfBody, cx: &mut Context<'_>) -> RemainingUpload {
         let mut has_read = false;
         loop {
             match body.reader.read(&mut self.wire.come) {
-                Ok(Some(_)) if body.reader.is_over() => return Rest::Nothing,
+                Ok(Some(_)) if body.reader.is_over() => return RemainingUpload::Nothing,
                 Ok(Some(_)) => {}
                 Ok(None) if !has_read && matches!(self.wire.poll_more(cx), Poll::Ready(Ok(true))) => has_read = true,
-                Ok(None) | Err(_) => return Rest::Unread,
+                Ok(None) | Err(_) => return RemainingUpload::Unread,
             }
         }
     }
@@ -231,7 +231,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Client<S> {
     }
 }
 
-impl Rest {
+impl RemainingUpload {
     /// An answer goes out: nothing may be written before it any more.
     pub(super) const fn answer_begins(&mut self) {
         if let Self::Body(body) = self {

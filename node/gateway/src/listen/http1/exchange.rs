@@ -1,8 +1,8 @@
 //! One request and its answer, from the head that was read to the last byte that is written.
 
 use super::{
-    answer::{Answer, AnswerRules},
-    client::{Client, Gone, Rest},
+    answer::{AnswerRules, ResponseWriter},
+    client::{ClientGone, Http1Client, RemainingUpload},
 };
 use crate::{batch, context::RequestContext, listen::client_body::ClientBody, tunnel::Tunnel};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use strict_http::http1::{MalformedRequest, ReadRequest};
 use tokio::io::{AsyncRead, AsyncWrite};
 
 /// What comes after an exchange.
-pub(super) enum Outcome {
+pub(super) enum ExchangeOutcome {
     /// The next request.
     Answered,
     /// The end of the connection.
@@ -26,9 +26,9 @@ pub(super) enum Outcome {
 /// # Errors
 /// The client has gone, or the answer broke off: what is left of the connection is of no use.
 pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
-    client: &mut Client<S>,
+    client: &mut Http1Client<S>,
     request: Result<ReadRequest, Box<MalformedRequest>>,
-) -> Result<Outcome, Gone> {
+) -> Result<ExchangeOutcome, ClientGone> {
     let connection = Arc::clone(&client.connection);
     let (mut parts, body, mut rules, mut rest) = begin(client, request);
     let mut answer = {
@@ -40,7 +40,7 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         rules.keeps_alive &= !rest.is_unread() && !connection.is_leaving();
         let (date, clock) = (&connection.worker.date, &*connection.worker.shared.clock);
         let lines = response.body_mut().lines.take();
-        Answer::begin(response, &rules, client.out.copied(), |out, has_date| match lines {
+        ResponseWriter::begin(response, &rules, client.out.copied(), |out, has_date| match lines {
             Some(lines) => out.extend_from_slice(&lines),
             None if has_date => {}
             None => date.write(clock, clock.boot_us(), out),
@@ -55,20 +55,20 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
 
     let upgraded = connection.upgraded.lock().take();
     if let Some((context, agreed)) = upgraded {
-        return Ok(Outcome::Upgraded(Box::new(Tunnel::new(context, agreed))));
+        return Ok(ExchangeOutcome::Upgraded(Box::new(Tunnel::new(context, agreed))));
     }
     client.finish_body(&mut rest).await?;
     client.is_unread = rest.is_unread();
-    Ok(if answer.is_last || client.is_unread { Outcome::Last } else { Outcome::Answered })
+    Ok(if answer.is_last || client.is_unread { ExchangeOutcome::Last } else { ExchangeOutcome::Answered })
 }
 
 /// The request as the gateway takes it, what its answer must be like, and what is still to come of it. One that must not be
 /// read is taken too: it is refused, logged and counted like any other.
 #[inline]
 fn begin<S: AsyncRead + AsyncWrite + Unpin>(
-    client: &mut Client<S>,
+    client: &mut Http1Client<S>,
     request: Result<ReadRequest, Box<MalformedRequest>>,
-) -> (Parts, ClientBody, AnswerRules, Rest) {
+) -> (Parts, ClientBody, AnswerRules, RemainingUpload) {
     match request {
         Ok(ReadRequest { head, body, keeps_alive, expects_continue, takes_trailers }) => {
             let rules = AnswerRules::new(&head, keeps_alive, takes_trailers);
@@ -78,7 +78,7 @@ fn begin<S: AsyncRead + AsyncWrite + Unpin>(
         Err(malformed) => {
             client.connection.refuse(malformed.fault);
             let rules = AnswerRules::new(&malformed.head, false, false);
-            (malformed.head.into_parts().0, ClientBody::Whole(Bytes::new()), rules, Rest::Unread)
+            (malformed.head.into_parts().0, ClientBody::Whole(Bytes::new()), rules, RemainingUpload::Unread)
         }
     }
 }

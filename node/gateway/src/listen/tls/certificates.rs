@@ -1,7 +1,7 @@
 //! Where the certificates of the HTTPS listener come from: the node's own files, and the cluster, which keeps those that were uploaded
 //! or ordered. Which of them a client is shown is decided in `shown.rs`.
 
-use super::{Certificates, ServerCertificate, Tls, shown::Chosen};
+use super::{Certificates, ServerCertificate, WorkerTls, shown::CertificatesByName};
 use crate::{SecretSource, listen::CertificateError};
 use arc_swap::ArcSwap;
 use aws_lc_rs::digest::{self, SHA256};
@@ -18,19 +18,19 @@ use std::{collections::BTreeMap, sync::Arc};
 /// The certificates of the listener in force, and what they were made from.
 pub(crate) struct ListenerCertificates {
     /// What connections begin with.
-    pub(crate) tls: Arc<ArcSwap<Tls>>,
+    pub(crate) tls: Arc<ArcSwap<WorkerTls>>,
     sources: Mutex<Sources>,
 }
 
 struct Sources {
     files: Certificates,
     /// By the names of their documents.
-    kept: BTreeMap<Name, Kept>,
+    kept: BTreeMap<Name, LastGoodCertificate>,
 }
 
 /// The last working version of a certificate that the cluster keeps.
 #[derive(Default)]
-struct Kept {
+struct LastGoodCertificate {
     /// A digest of what was read last.
     read: Vec<u8>,
     certificate: Option<Arc<ServerCertificate>>,
@@ -41,7 +41,7 @@ struct Kept {
 impl ListenerCertificates {
     pub(crate) fn new(files: Certificates) -> Result<Self, CertificateError> {
         let sources = Sources { files, kept: BTreeMap::new() };
-        let tls = Tls::new(sources.chosen(Wall(0)), sources.files.clients.as_ref(), None)?;
+        let tls = WorkerTls::new(sources.chosen(Wall(0)), sources.files.clients.as_ref(), None)?;
         Ok(Self { tls: Arc::new(ArcSwap::from_pointee(tls)), sources: Mutex::new(sources) })
     }
 
@@ -90,24 +90,24 @@ impl ListenerCertificates {
 
     fn show(&self, sources: &Sources, now: Wall) -> Result<(), CertificateError> {
         let (before, chosen) = (self.tls.load_full(), sources.chosen(now));
-        self.tls.store(Arc::new(Tls::new(chosen, sources.files.clients.as_ref(), Some(&before))?));
+        self.tls.store(Arc::new(WorkerTls::new(chosen, sources.files.clients.as_ref(), Some(&before))?));
         Ok(())
     }
 }
 
 impl Sources {
     /// The cluster's come before the node's own, unless they have ended. Names that none carries get the first of the node's own.
-    fn chosen(&self, now: Wall) -> Chosen {
+    fn chosen(&self, now: Wall) -> CertificatesByName {
         let kept = self.kept.values().filter_map(|kept| kept.certificate.clone());
         let (mut entries, ended): (Vec<_>, Vec<_>) = kept.partition(|certificate| certificate.is_valid_at(now.0));
         let otherwise = if self.files.shown.is_empty() { 0 } else { entries.len() };
         entries.extend(self.files.shown.iter().cloned());
         entries.extend(ended);
-        Chosen::new(entries, otherwise)
+        CertificatesByName::new(entries, otherwise)
     }
 }
 
-impl Kept {
+impl LastGoodCertificate {
     fn look(
         &mut self,
         name: &Name,

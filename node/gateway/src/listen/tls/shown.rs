@@ -9,8 +9,8 @@ use rustls::{
 use std::{collections::HashMap, fmt, sync::Arc};
 
 /// Which certificate a connection was shown.
-pub(crate) struct Shown {
-    certificates: Arc<Chosen>,
+pub(crate) struct PresentedCertificate {
+    certificates: Arc<CertificatesByName>,
     index: usize,
     /// As the client asked for it.
     name: Option<Box<str>>,
@@ -19,7 +19,7 @@ pub(crate) struct Shown {
 }
 
 /// The certificates, by the names they carry.
-pub(super) struct Chosen {
+pub(super) struct CertificatesByName {
     entries: Vec<Arc<ServerCertificate>>,
     /// Which of them has this name; of several the first.
     by_name: HashMap<String, usize>,
@@ -29,8 +29,8 @@ pub(super) struct Chosen {
     otherwise: usize,
 }
 
-impl Shown {
-    pub(super) fn new(chosen: &Arc<Chosen>, name: Option<&str>, client: Option<ClientCertificate>) -> Self {
+impl PresentedCertificate {
+    pub(super) fn new(chosen: &Arc<CertificatesByName>, name: Option<&str>, client: Option<ClientCertificate>) -> Self {
         let name = name.map(str::to_ascii_lowercase);
         Self {
             index: chosen.index(name.as_deref()),
@@ -51,7 +51,7 @@ impl Shown {
     }
 }
 
-impl Chosen {
+impl CertificatesByName {
     /// What stands first is preferred.
     pub(super) fn new(entries: Vec<Arc<ServerCertificate>>, otherwise: usize) -> Self {
         let (mut by_name, mut by_domain) = (HashMap::new(), HashMap::new());
@@ -93,14 +93,14 @@ impl Chosen {
     }
 }
 
-impl ResolvesServerCert for Chosen {
+impl ResolvesServerCert for CertificatesByName {
     fn resolve(&self, hello: ClientHello<'_>) -> Option<Arc<CertifiedKey>> {
         let name = hello.server_name().map(str::to_ascii_lowercase);
         self.entries.get(self.index(name.as_deref())).map(|entry| Arc::clone(&entry.key))
     }
 }
 
-impl fmt::Debug for Chosen {
+impl fmt::Debug for CertificatesByName {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.debug_list().entries(self.entries.iter().map(|entry| &entry.names)).finish()
     }

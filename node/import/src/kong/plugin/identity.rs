@@ -2,7 +2,7 @@
 
 use crate::{
     draft::{Draft, RouteDraft},
-    later::NotYet,
+    later::UnsupportedFeature,
     plugin::PluginUse,
     remark::RemarkKind,
 };
@@ -98,7 +98,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
             let text = "write into certificates of each consumer what its certificate carries, and the authority into gateway_tls.client_ca";
             plugin.close(draft, route, text);
         }
-        "basic-auth" => plugin.close(draft, route, NotYet::BasicAuthentication.as_str()),
+        "basic-auth" => plugin.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str()),
         _ => plugin.close(
             draft,
             route,

@@ -7,10 +7,10 @@ use http::HeaderMap;
 
 /// What is still to come of a body.
 #[derive(Debug)]
-pub struct AnswerBodyReader(Frame);
+pub struct AnswerBodyReader(AnswerBodyState);
 
 #[derive(Debug)]
-enum Frame {
+enum AnswerBodyState {
     /// Nothing.
     Over,
     /// So many bytes.
@@ -37,42 +37,42 @@ pub enum AnswerPiece {
 impl Default for AnswerBodyReader {
     /// Of an answer without a body.
     fn default() -> Self {
-        Self(Frame::Over)
+        Self(AnswerBodyState::Over)
     }
 }
 
 impl AnswerBodyReader {
     pub(super) const fn none() -> Self {
-        Self(Frame::Over)
+        Self(AnswerBodyState::Over)
     }
 
     pub(super) const fn length(bytes: u64) -> Self {
-        Self(if bytes == 0 { Frame::Over } else { Frame::Length(bytes) })
+        Self(if bytes == 0 { AnswerBodyState::Over } else { AnswerBodyState::Length(bytes) })
     }
 
     pub(super) const fn until_close() -> Self {
-        Self(Frame::UntilClose)
+        Self(AnswerBodyState::UntilClose)
     }
 
     pub(super) fn chunked() -> Self {
-        Self(Frame::Chunked(Box::new(Chunks::new(Strictness::Lenient))))
+        Self(AnswerBodyState::Chunked(Box::new(Chunks::new(Strictness::Lenient))))
     }
 
     /// Whether all of it has been read.
     pub const fn is_over(&self) -> bool {
-        matches!(self.0, Frame::Over)
+        matches!(self.0, AnswerBodyState::Over)
     }
 
     /// Whether only the end of the connection ends it.
     pub const fn lasts_until_close(&self) -> bool {
-        matches!(self.0, Frame::UntilClose)
+        matches!(self.0, AnswerBodyState::UntilClose)
     }
 
     /// How many bytes are still to come, if that is known.
     pub const fn bytes_left(&self) -> Option<u64> {
         match self.0 {
-            Frame::Over => Some(0),
-            Frame::Length(left) => Some(left),
+            AnswerBodyState::Over => Some(0),
+            AnswerBodyState::Length(left) => Some(left),
             _ => None,
         }
     }
@@ -85,16 +85,16 @@ impl AnswerBodyReader {
     pub fn read(&mut self, come: &mut Bytes) -> Result<Option<AnswerPiece>, AnswerFault> {
         self.pass_frame(come);
         let most = match &mut self.0 {
-            Frame::Over => return Ok(None),
-            Frame::Broken => return Err(AnswerFault::Chunk),
-            Frame::Trailers(trailers) => {
+            AnswerBodyState::Over => return Ok(None),
+            AnswerBodyState::Broken => return Err(AnswerFault::Chunk),
+            AnswerBodyState::Trailers(trailers) => {
                 let trailers = std::mem::take(&mut **trailers);
-                self.0 = Frame::Over;
+                self.0 = AnswerBodyState::Over;
                 return Ok(Some(AnswerPiece::Trailers(trailers)));
             }
-            Frame::Length(left) => *left,
-            Frame::UntilClose => u64::MAX,
-            Frame::Chunked(chunks) => chunks.data_left(),
+            AnswerBodyState::Length(left) => *left,
+            AnswerBodyState::UntilClose => u64::MAX,
+            AnswerBodyState::Chunked(chunks) => chunks.data_left(),
         };
         let taken = usize::try_from(most).map_or(come.len(), |most| most.min(come.len()));
         if taken == 0 {
@@ -102,9 +102,9 @@ impl AnswerBodyReader {
         }
         let data = come.split_to(taken);
         match &mut self.0 {
-            Frame::Length(left) if *left == taken as u64 => self.0 = Frame::Over,
-            Frame::Length(left) => *left -= taken as u64,
-            Frame::Chunked(chunks) => {
+            AnswerBodyState::Length(left) if *left == taken as u64 => self.0 = AnswerBodyState::Over,
+            AnswerBodyState::Length(left) => *left -= taken as u64,
+            AnswerBodyState::Chunked(chunks) => {
                 chunks.take(taken as u64);
                 self.pass_frame(come);
             }
@@ -116,21 +116,21 @@ impl AnswerBodyReader {
     /// The connection has ended. Whether the body may end there.
     pub fn close(&mut self) -> bool {
         if self.lasts_until_close() {
-            self.0 = Frame::Over;
+            self.0 = AnswerBodyState::Over;
         }
         self.is_over()
     }
 
     /// Reads what stands between two pieces of data.
     fn pass_frame(&mut self, come: &mut Bytes) {
-        let Frame::Chunked(chunks) = &mut self.0 else { return };
+        let AnswerBodyState::Chunked(chunks) = &mut self.0 else { return };
         let (framing, next) = chunks.pass(come);
         come.advance(framing);
         match next {
             Next::More | Next::Data => {}
-            Next::End(None) => self.0 = Frame::Over,
-            Next::End(Some(trailers)) => self.0 = Frame::Trailers(trailers),
-            Next::Malformed(_) => self.0 = Frame::Broken,
+            Next::End(None) => self.0 = AnswerBodyState::Over,
+            Next::End(Some(trailers)) => self.0 = AnswerBodyState::Trailers(trailers),
+            Next::Malformed(_) => self.0 = AnswerBodyState::Broken,
         }
     }
 }

@@ -9,17 +9,17 @@ use std::ops::Range;
 #[derive(Clone, Debug, Default)]
 pub struct FieldLines {
     head: Bytes,
-    lines: Vec<FieldLine>,
+    lines: Vec<AnswerFieldLine>,
 }
 
 /// Where the parts of a line stand, without blanks around them.
 #[derive(Clone, Debug)]
-pub(super) struct FieldLine {
+pub(super) struct AnswerFieldLine {
     pub(super) name: Range<usize>,
     pub(super) value: Range<usize>,
 }
 
-impl FieldLine {
+impl AnswerFieldLine {
     /// Name and value, in the head that it is of.
     #[inline]
     pub(super) fn parts<'h>(&self, head: &'h [u8]) -> (&'h [u8], &'h [u8]) {
@@ -34,7 +34,7 @@ impl FieldLines {
         Self::new(Bytes::new(), Vec::new())
     }
 
-    pub(super) const fn new(head: Bytes, lines: Vec<FieldLine>) -> Self {
+    pub(super) const fn new(head: Bytes, lines: Vec<AnswerFieldLine>) -> Self {
         Self { head, lines }
     }
 

@@ -3,7 +3,7 @@
 
 use super::{
     AnswerBodyReader, AnswerFault,
-    fields::{FieldLine, FieldLines},
+    fields::{AnswerFieldLine, FieldLines},
 };
 use crate::http1::{
     control_byte,
@@ -31,7 +31,7 @@ pub struct AnswerReader {
     /// Where the line begins that is being looked at.
     line: usize,
     status: Option<StatusLine>,
-    fields: Vec<FieldLine>,
+    fields: Vec<AnswerFieldLine>,
     framing: Framing,
     /// Interim answers before this one.
     interims: u32,
@@ -134,7 +134,7 @@ impl StatusLine {
     fn answer(
         self,
         head: Bytes,
-        fields: Vec<FieldLine>,
+        fields: Vec<AnswerFieldLine>,
         framing: &Framing,
         is_bare: bool,
     ) -> Result<AnswerHead, AnswerFault> {
@@ -235,7 +235,7 @@ fn read_status(line: &[u8]) -> Result<StatusLine, AnswerFault> {
 }
 
 /// The field in a line that begins there, and whose bytes were looked at.
-fn read_field(line: &[u8], begin: usize) -> Result<FieldLine, AnswerFault> {
+fn read_field(line: &[u8], begin: usize) -> Result<AnswerFieldLine, AnswerFault> {
     let name_end = token_bytes(line);
     let (name, rest) = line.split_at(name_end);
     // White space before the colon is removed before the answer goes on (RFC 9112, 5.1).
@@ -245,7 +245,7 @@ fn read_field(line: &[u8], begin: usize) -> Result<FieldLine, AnswerFault> {
     }
     let value_begin = begin + line.len() - value.len();
     let value_end = value_begin + value.trim_ascii_end().len();
-    Ok(FieldLine { name: begin..begin + name_end, value: value_begin..value_end })
+    Ok(AnswerFieldLine { name: begin..begin + name_end, value: value_begin..value_end })
 }
 
 /// Digits and nothing else.

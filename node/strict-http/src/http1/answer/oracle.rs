@@ -79,7 +79,8 @@ fn read_body(
 
 /// What hyper's client understands of the same.
 pub async fn understood(bytes: &[u8], is_bare: bool) -> Option<UnderstoodAnswer> {
-    let io = hyper_util::rt::TokioIo::new(Replay { bytes: bytes.to_vec().into(), is_asked: false, reader: None });
+    let io =
+        hyper_util::rt::TokioIo::new(ReplayedAnswer { bytes: bytes.to_vec().into(), is_asked: false, reader: None });
     let mut builder = http1::Builder::new();
     builder.allow_spaces_after_header_name_in_responses(true).max_headers(1000);
     let (mut sender, connection) = builder.handshake(io).await.ok()?;
@@ -101,13 +102,13 @@ pub async fn understood(bytes: &[u8], is_bare: bool) -> Option<UnderstoodAnswer>
 }
 
 /// Gives some bytes to read once it was written to, and then ends.
-struct Replay {
+struct ReplayedAnswer {
     bytes: Bytes,
     is_asked: bool,
     reader: Option<Waker>,
 }
 
-impl tokio::io::AsyncRead for Replay {
+impl tokio::io::AsyncRead for ReplayedAnswer {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -123,7 +124,7 @@ impl tokio::io::AsyncRead for Replay {
     }
 }
 
-impl tokio::io::AsyncWrite for Replay {
+impl tokio::io::AsyncWrite for ReplayedAnswer {
     fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.is_asked = true;
         self.reader.take().into_iter().for_each(Waker::wake);

@@ -3,16 +3,16 @@
 use super::*;
 use crate::{
     lease::Lease,
-    ledger::{Ledger, Pace},
+    ledger::{Ledger, RefreshSettings},
 };
 use machine::{
     Name,
-    allowance::{Answer, BucketId, Grant, Refill, ShareGrant},
+    allowance::{AcquireReply, BucketId, Grant, Refill, ShareGrant},
     bucket::Spent,
 };
 use proptest::prelude::*;
 
-const PACE: Pace = Pace {
+const PACE: RefreshSettings = RefreshSettings {
     cycle_us: 5_000,
     renew_us: 1_000_000,
     election_us: 500_000,
@@ -41,18 +41,18 @@ fn grant(ledger: &mut Ledger, slot: &Arc<Slot>, allowance: u64, amount: u64, now
     let asked = ledger.collect(now_us).unwrap();
     ledger.done_waiting(&parts);
     let grants = vec![Grant { bucket: id(), allowance, amount, ttl_us: 2_000_000, left: 0 }];
-    assert!(ledger.accept(asked.request, &Answer { grants, ..Answer::default() }, now_us));
+    assert!(ledger.accept(asked.request, &AcquireReply { grants, ..AcquireReply::default() }, now_us));
     asked.wants[0].parts[0].cost
 }
 
-fn reserved(slot: &Arc<Slot>, tokens: u64, now_us: u64) -> Result<Reservation, Verdict> {
+fn reserved(slot: &Arc<Slot>, tokens: u64, now_us: u64) -> Result<Reservation, TokenResult> {
     reserve(&[(Arc::clone(slot), tokens)], now_us).map(|mut all| all.remove(0))
 }
 
 /// What the node says next, which is answered at once.
 fn said(ledger: &mut Ledger, now_us: u64) -> Vec<Spent> {
     let Some(asked) = ledger.collect(now_us) else { return Vec::new() };
-    assert!(ledger.accept(asked.request, &Answer::default(), now_us));
+    assert!(ledger.accept(asked.request, &AcquireReply::default(), now_us));
     asked.reports.into_iter().map(|(_, spent)| spent).collect()
 }
 
@@ -60,11 +60,11 @@ fn said(ledger: &mut Ledger, now_us: u64) -> Vec<Spent> {
 fn what_a_call_did_not_use_is_there_again_at_once() {
     let (_ledger, slot) = holding(10);
     let call = reserved(&slot, 8, 10).unwrap();
-    assert!(matches!(reserved(&slot, 3, 10), Err(Verdict::Dry)));
+    assert!(matches!(reserved(&slot, 3, 10), Err(TokenResult::Dry)));
     assert_eq!(call.settle(3, 20), 0);
     let next = reserved(&slot, 7, 30).unwrap();
     drop(next);
-    assert!(matches!(reserved(&slot, 1, 40), Err(Verdict::Dry)), "what is dropped counts as spent");
+    assert!(matches!(reserved(&slot, 1, 40), Err(TokenResult::Dry)), "what is dropped counts as spent");
 }
 
 #[test]
@@ -89,7 +89,7 @@ fn until_the_cluster_knows_holds_all_that_is_reserved_counts_as_spent() {
     let call = reserved(&slot, 6, 10).unwrap();
     assert_eq!(said(&mut ledger, 600_000), [Spent { allowance: 5, spent: 6, close: true }]);
     call.settle(0, 700_000);
-    assert!(matches!(reserved(&slot, 1, 700_000), Err(Verdict::Dry)));
+    assert!(matches!(reserved(&slot, 1, 700_000), Err(TokenResult::Dry)));
 }
 
 #[test]
@@ -98,11 +98,11 @@ fn what_a_call_costs_beyond_its_reservation_is_taken_from_what_comes_next() {
     let call = reserved(&slot, 8, 10).unwrap();
     assert_eq!(call.settle(25, 20), 17);
     assert_eq!(slot.owed(), 15, "two were there");
-    assert!(matches!(reserved(&slot, 1, 30), Err(Verdict::Dry)));
+    assert!(matches!(reserved(&slot, 1, 30), Err(TokenResult::Dry)));
     assert_eq!(grant(&mut ledger, &slot, 6, 16, 10_000), 16, "a request asks for what is owed as well");
     assert_eq!(slot.owed(), 0);
     assert!(reserved(&slot, 1, 10_000).is_ok());
-    assert!(matches!(reserved(&slot, 1, 10_000), Err(Verdict::Dry)));
+    assert!(matches!(reserved(&slot, 1, 10_000), Err(TokenResult::Dry)));
 }
 
 #[test]
@@ -128,7 +128,7 @@ fn share_of(burst: u64, level: u64, refill: Refill) -> (Ledger, Arc<Slot>) {
     let asked = ledger.collect(0).unwrap();
     ledger.done_waiting(&parts);
     let grant = ShareGrant { bucket: id(), share: 5, tenancy: 3, generation: 1, burst, level, refill, left: 0 };
-    assert!(ledger.accept(asked.request, &Answer { shares: vec![grant], ..Answer::default() }, 0));
+    assert!(ledger.accept(asked.request, &AcquireReply { shares: vec![grant], ..AcquireReply::default() }, 0));
     (ledger, slot)
 }
 
@@ -208,7 +208,7 @@ proptest! {
 #[test]
 fn calls_and_refresher_at_once() {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
-    let pace = Pace { cycle_us: 1, renew_us: 20, election_us: 10, idle_us: 1_000, return_us: 2, ..PACE };
+    let pace = RefreshSettings { cycle_us: 1, renew_us: 20, election_us: 10, idle_us: 1_000, return_us: 2, ..PACE };
     let mut ledger = Ledger::new(1, 77, pace);
     ledger.keep_calls();
     let slot = ledger.slot(&id(), 1_000, 0);
@@ -245,7 +245,7 @@ fn calls_and_refresher_at_once() {
             granted += u64::from(grants);
             let grant = Grant { bucket: id(), allowance: granted, amount: 100, ttl_us: 60, left: 0 };
             let grants = if grants { vec![grant] } else { Vec::new() };
-            ledger.accept(asked.request, &Answer { grants, ..Answer::default() }, now_us)
+            ledger.accept(asked.request, &AcquireReply { grants, ..AcquireReply::default() }, now_us)
         };
         for step in 1..400_u64 {
             (0..8).for_each(|_| std::thread::yield_now());

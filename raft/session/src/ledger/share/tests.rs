@@ -3,18 +3,18 @@
 use super::*;
 use crate::{
     lease::Lease,
-    ledger::{Ledger, Pace, Slot, Verdict, admit},
+    ledger::{Ledger, RefreshSettings, Slot, TokenResult, admit},
 };
 use machine::{
     Name, Tick, Wall,
-    allowance::{Acquire, Answer, BucketId, Grant, Recall},
+    allowance::{Acquire, AcquireReply, BucketId, Grant, Recall},
     bucket::{Limit, Spent},
     limit::{Rate, Rule},
 };
 use proptest::prelude::*;
 use std::sync::Arc;
 
-const PACE: Pace = Pace {
+const PACE: RefreshSettings = RefreshSettings {
     cycle_us: 5_000,
     renew_us: 1_000_000,
     election_us: 500_000,
@@ -43,8 +43,8 @@ fn share(limit: &str, number: AllowanceId, level: u64) -> ShareGrant {
     }
 }
 
-fn answer(shares: Vec<ShareGrant>) -> Answer {
-    Answer { shares, ..Answer::default() }
+fn answer(shares: Vec<ShareGrant>) -> AcquireReply {
+    AcquireReply { shares, ..AcquireReply::default() }
 }
 
 /// A ledger of the third tenancy of its node, under a lease that lasts for an hour.
@@ -77,14 +77,14 @@ fn holding() -> (Ledger, Vec<(Arc<Slot>, u64)>) {
 
 fn admitted(parts: &[(Arc<Slot>, u64)], now_us: u64) -> usize {
     std::iter::repeat_with(|| admit(parts, now_us))
-        .take_while(|verdict| matches!(verdict, Verdict::Admitted { .. }))
+        .take_while(|verdict| matches!(verdict, TokenResult::Admitted { .. }))
         .count()
 }
 
 /// What the node says now, which is answered at once.
 fn closes(ledger: &mut Ledger, now_us: u64) -> Vec<Spent> {
     let Some(asked) = ledger.collect(now_us) else { return Vec::new() };
-    assert!(ledger.accept(asked.request, &Answer::default(), now_us));
+    assert!(ledger.accept(asked.request, &AcquireReply::default(), now_us));
     asked.reports.into_iter().map(|(_, spent)| spent).collect()
 }
 
@@ -94,7 +94,7 @@ fn a_node_says_that_it_holds_no_share_once_the_cluster_knows_them() {
     let parts = one(&mut ledger, "l");
     let asked = ask(&mut ledger, &parts, 0);
     assert_eq!(asked.reports, []);
-    ledger.accept(asked.request, &Answer::default(), 10);
+    ledger.accept(asked.request, &AcquireReply::default(), 10);
     ledger.enforce_tenancy(0, 10);
     assert_eq!(ask(&mut ledger, &parts, 10_000).reports, [(id("l"), Spent::NO_SHARE)]);
 }
@@ -102,7 +102,7 @@ fn a_node_says_that_it_holds_no_share_once_the_cluster_knows_them() {
 #[test]
 fn a_share_is_spent_and_refills_from_when_it_arrived() {
     let (_ledger, parts) = holding();
-    assert_eq!(admit(&parts, SECOND_US - 1), Verdict::Dry, "it came after the clock was read");
+    assert_eq!(admit(&parts, SECOND_US - 1), TokenResult::Dry, "it came after the clock was read");
     assert_eq!(admitted(&parts, SECOND_US), 10);
     assert_eq!(admitted(&parts, 2 * SECOND_US), 0, "a second of this clock may be less than one of the cluster's");
     assert_eq!(admitted(&parts, 2 * SECOND_US + 11_000), 1);
@@ -116,17 +116,17 @@ fn a_share_is_spent_under_a_lease_alone() {
     let parts = one(&mut ledger, "l");
     let asked = ask(&mut ledger, &parts, 0);
     ledger.accept(asked.request, &answer(vec![share("l", 5, 10)]), SECOND_US);
-    assert!(matches!(admit(&parts, 3 * SECOND_US - 1), Verdict::Admitted { .. }));
-    assert_eq!(admit(&parts, 3 * SECOND_US), Verdict::Dry);
+    assert!(matches!(admit(&parts, 3 * SECOND_US - 1), TokenResult::Admitted { .. }));
+    assert_eq!(admit(&parts, 3 * SECOND_US), TokenResult::Dry);
 }
 
 #[test]
 fn a_recalled_share_can_be_spent_no_more_and_gives_back_what_is_left() {
     let (mut ledger, parts) = holding();
-    assert!(matches!(admit(&parts, SECOND_US), Verdict::Admitted { .. }));
+    assert!(matches!(admit(&parts, SECOND_US), TokenResult::Admitted { .. }));
     let recall = Recall { node: 1, bucket: id("l"), share: 5 };
     ledger.recall([&recall], SECOND_US + 10);
-    assert_eq!(admit(&parts, SECOND_US + 10), Verdict::Dry);
+    assert_eq!(admit(&parts, SECOND_US + 10), TokenResult::Dry);
     assert_eq!(closes(&mut ledger, SECOND_US + 10_000), [Spent::share(5, 10, 9)]);
 }
 
@@ -138,7 +138,7 @@ fn a_recalled_share_that_is_not_here_is_closed_unless_it_may_still_arrive() {
     let recall = |share| Recall { node: 1, bucket: id("l"), share };
     ledger.recall([&recall(5)], 100);
     assert!(ledger.accept(asked.request, &answer(vec![share("l", 5, 10)]), 200));
-    assert_eq!(admit(&parts, 300), Verdict::Dry, "it was wanted back before it arrived");
+    assert_eq!(admit(&parts, 300), TokenResult::Dry, "it was wanted back before it arrived");
     assert_eq!(closes(&mut ledger, 10_000), [Spent::share(5, 10, 10)]);
     ledger.recall([&recall(4)], 20_000);
     let unknown = closes(&mut ledger, 30_000);
@@ -150,12 +150,12 @@ fn a_recalled_share_that_is_not_here_is_closed_unless_it_may_still_arrive() {
 fn the_end_of_a_tenancy_ends_its_shares_without_a_word() {
     let (mut ledger, parts) = holding();
     ledger.enforce_tenancy(4, 2 * SECOND_US);
-    assert_eq!(admit(&parts, 2 * SECOND_US), Verdict::Dry);
+    assert_eq!(admit(&parts, 2 * SECOND_US), TokenResult::Dry);
     assert_eq!(closes(&mut ledger, 3 * SECOND_US), []);
     // Neither does one count that arrives only now.
     let asked = ask(&mut ledger, &parts, 4 * SECOND_US);
     ledger.accept(asked.request, &answer(vec![share("l", 6, 10)]), 4 * SECOND_US);
-    assert_eq!(admit(&parts, 4 * SECOND_US), Verdict::Dry);
+    assert_eq!(admit(&parts, 4 * SECOND_US), TokenResult::Dry);
 }
 
 #[test]
@@ -164,11 +164,11 @@ fn a_changed_limit_closes_shares_by_the_rule_before_also_late_ones() {
     let rule = Rule::Rate(Rate { tokens: 3, period_us: SECOND_US, burst: 9 });
     let limit = Limit { rule, generation: 2, changed: Tick(0), spent_until: Wall(0) };
     ledger.limit_changed(&id("l").limit, Some(&limit), 2 * SECOND_US);
-    assert_eq!(admit(&parts, 2 * SECOND_US), Verdict::Dry);
+    assert_eq!(admit(&parts, 2 * SECOND_US), TokenResult::Dry);
     assert_eq!(closes(&mut ledger, 3 * SECOND_US), [Spent::share(5, 10, 10)]);
     let asked = ask(&mut ledger, &parts, 4 * SECOND_US);
     ledger.accept(asked.request, &answer(vec![share("l", 6, 4)]), 4 * SECOND_US);
-    assert_eq!(admit(&parts, 4 * SECOND_US), Verdict::Dry);
+    assert_eq!(admit(&parts, 4 * SECOND_US), TokenResult::Dry);
     assert_eq!(closes(&mut ledger, 5 * SECOND_US), [Spent::share(6, 10, 4)]);
 }
 
@@ -177,7 +177,7 @@ fn an_idle_share_is_closed_and_one_in_use_is_not() {
     let (mut ledger, parts) = holding();
     for minute in 1..=6 {
         let now_us = minute * 60 * SECOND_US;
-        assert!(matches!(admit(&parts, now_us), Verdict::Admitted { .. }));
+        assert!(matches!(admit(&parts, now_us), TokenResult::Admitted { .. }));
         assert_eq!(closes(&mut ledger, now_us), [], "minute {minute}");
     }
     let said: Vec<Spent> = (7..=13).flat_map(|minute| closes(&mut ledger, minute * 60 * SECOND_US)).collect();
@@ -192,8 +192,8 @@ fn a_share_that_arrives_after_its_request_was_given_up_goes_back() {
     let late_us = PACE.patience_us + 10_000;
     let asked = ask(&mut ledger, &parts, late_us).request;
     assert!(!ledger.accept(old, &answer(vec![share("l", 5, 4)]), late_us));
-    assert_eq!(admit(&parts, late_us), Verdict::Dry);
-    ledger.accept(asked, &Answer::default(), late_us + 10);
+    assert_eq!(admit(&parts, late_us), TokenResult::Dry);
+    ledger.accept(asked, &AcquireReply::default(), late_us + 10);
     assert_eq!(closes(&mut ledger, late_us + 10_000), [Spent::share(5, 10, 4)]);
 }
 
@@ -201,7 +201,7 @@ fn a_share_that_arrives_after_its_request_was_given_up_goes_back() {
 fn a_request_that_another_limit_refuses_leaves_the_share_as_it_was() {
     let (mut ledger, parts) = holding();
     let both = [parts.clone(), one(&mut ledger, "other")].concat();
-    assert_eq!(admit(&both, SECOND_US), Verdict::Dry);
+    assert_eq!(admit(&both, SECOND_US), TokenResult::Dry);
     assert_eq!(admitted(&parts, SECOND_US), 10);
 }
 
@@ -209,21 +209,21 @@ fn a_request_that_another_limit_refuses_leaves_the_share_as_it_was() {
 fn a_share_too_small_for_a_request_is_closed_and_an_allowance_asked_for() {
     let (mut ledger, parts) = holding();
     let dear = [(Arc::clone(&parts[0].0), 11)];
-    assert_eq!(admit(&dear, SECOND_US), Verdict::Dry);
+    assert_eq!(admit(&dear, SECOND_US), TokenResult::Dry);
     let asked = ask(&mut ledger, &dear, 2 * SECOND_US);
     assert!(asked.reports.contains(&(id("l"), Spent::share(5, 10, 10))), "{asked:?}");
     let grant = Grant { bucket: id("l"), allowance: 6, amount: 11, ttl_us: 2_000_000, left: 0 };
-    ledger.accept(asked.request, &Answer { grants: vec![grant], ..Answer::default() }, 2 * SECOND_US);
-    assert!(matches!(admit(&dear, 2 * SECOND_US), Verdict::Admitted { .. }));
+    ledger.accept(asked.request, &AcquireReply { grants: vec![grant], ..AcquireReply::default() }, 2 * SECOND_US);
+    assert!(matches!(admit(&dear, 2 * SECOND_US), TokenResult::Admitted { .. }));
 }
 
 #[test]
 fn a_stopping_node_closes_its_shares() {
     let (mut ledger, parts) = holding();
-    assert!(matches!(admit(&parts, SECOND_US), Verdict::Admitted { .. }));
+    assert!(matches!(admit(&parts, SECOND_US), TokenResult::Admitted { .. }));
     let asked = ledger.close_all(SECOND_US).unwrap();
     assert_eq!(asked.reports, [(id("l"), Spent::share(5, 10, 9))]);
-    assert_eq!(admit(&parts, SECOND_US), Verdict::Dry);
+    assert_eq!(admit(&parts, SECOND_US), TokenResult::Dry);
 }
 
 /// No worker has spent what is reported as left, however many workers spend while the share is closed.
@@ -231,7 +231,7 @@ fn a_stopping_node_closes_its_shares() {
 fn workers_and_a_share_at_once() {
     for _ in 0..200 {
         let grant = ShareGrant { burst: 1_000, refill: Refill::Never { ttl_us: u64::MAX }, ..share("l", 1, 1_000) };
-        let share = Share::new(&grant, 0, 0);
+        let share = LocalShare::new(&grant, 0, 0);
         let (spent, left) = std::thread::scope(|scope| {
             let worker = || (0..400).filter(|_| share.take(1, 1).is_some()).count() as u64;
             let workers = [scope.spawn(worker), scope.spawn(worker)];
@@ -249,7 +249,7 @@ proptest! {
         steps in proptest::collection::vec((0..3_000_000_u64, 1..4_u64, prop::bool::weighted(0.2)), 0..200),
         level in 0..=10_u64,
     ) {
-        let share = Share::new(&share("l", 1, level), 0, 0);
+        let share = LocalShare::new(&share("l", 1, level), 0, 0);
         let mut now_us = 0;
         // Driven through a bucket that leaks at the rate: it must never rise above the burst.
         let (mut filled, mut last_us) = ((10 - level) * SECOND_US, 0);
