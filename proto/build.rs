@@ -7,6 +7,20 @@ mod descriptions;
 use protox::prost_reflect::prost_types::FileDescriptorProto;
 use std::{env, fs, path::Path};
 
+/// Messages that `quoratectl -o json` prints as they are. Others have instants, which it writes as dates.
+const PRINTED: [&str; 10] = [
+    "AccessChange",
+    "FenceNode",
+    "LimitUse",
+    "NodeClock",
+    "NodeStatus",
+    "Outstanding",
+    "Place",
+    "ResourceChange",
+    "RouteCaller",
+    "TransferLeaderReply",
+];
+
 #[allow(clippy::print_stdout, reason = "how a build script talks to cargo")]
 fn main() -> Result<(), Box<dyn std::error::Error>> {
     let files = [
@@ -60,6 +74,13 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     let admin = descriptors.file.iter().filter(is_described);
     fs::write(Path::new(&out).join("descriptions.rs"), descriptions::write(admin)?)?;
 
-    tonic_prost_build::configure().bytes(".quorate.peer.v1").compile_fds(descriptors)?;
+    let mut builder = tonic_prost_build::configure().bytes(".quorate.peer.v1").field_attribute(
+        ".quorate.admin.v1.ResourceChange.keys",
+        r#"#[serde(skip_serializing_if = "crate::is_zero")]"#,
+    );
+    for message in PRINTED {
+        builder = builder.type_attribute(format!(".quorate.admin.v1.{message}"), "#[derive(serde::Serialize)]");
+    }
+    builder.compile_fds(descriptors)?;
     Ok(())
 }

@@ -121,7 +121,7 @@ fn a_node_that_died_holds_a_write_up_for_a_lease_at_most() {
     cluster.node_mut(dead).kill();
     let written = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
     assert_eq!(state(&written, id), "expired", "{written}");
-    // Where routes may be served without authority, the answer says what that can mean.
+    // Where routes may be served without a lease, the answer says what that can mean.
     cluster.ctl().apply("routes: { open: { paths: ['/open/{*rest}'], upstream: backend, authenticate: [none], policies: off, when_isolated: serve } }");
     let written = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
     assert_eq!(state(&written, id), "serving_isolated", "{written}");

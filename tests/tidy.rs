@@ -83,6 +83,44 @@ const PLAIN: [(&str, &str); 8] = [
     ("nought", "0"),
 ];
 
+/// Names of types that a reader who knows nginx and etcd cannot guess, and one that they can.
+const STANDARD: [(&str, &str); 34] = [
+    ("Asked", "RequestTarget"),
+    ("Book", "LeaseTable"),
+    ("Complaint", "Diagnostic"),
+    ("Crowd", "ConnectionCounts"),
+    ("Desk", "Allocator"),
+    ("Door", "ConnectionLimiter"),
+    ("Exchange", "RequestContext"),
+    ("Facts", "PolicyContext"),
+    ("Ground", "Environment"),
+    ("Heard", "LastReport"),
+    ("Inner", "PeersState"),
+    ("Lane", "RouteState"),
+    ("Letter", "PendingRequest"),
+    ("Line", "Share"),
+    ("Noun", "ResourceKind"),
+    ("Outbox", "RequestQueue"),
+    ("Place", "ConnectionPermit"),
+    ("Plan", "RoutingPlan"),
+    ("Refusal", "Rejection"),
+    ("Reign", "LeaderId"),
+    ("Round", "AllocationBatch"),
+    ("Said", "MemberReport"),
+    ("Scarce", "Denied"),
+    ("Seat", "BucketEntry"),
+    ("Serving", "Snapshot"),
+    ("Spot", "Position"),
+    ("Standing", "RaftStatus"),
+    ("Steward", "AllowanceRefresher"),
+    ("Tenure", "LeaderState"),
+    ("Tie", "RevocationGuard"),
+    ("Upkeep", "Maintenance"),
+    ("Vault", "StateStore"),
+    ("Verdict", "PolicyDecision"),
+    ("Whole", "ResourceSet"),
+];
+
 #[test]
 fn every_source_file_opens_with_what_lives_in_it() {
     let without: Vec<PathBuf> =
@@ -121,25 +159,18 @@ fn nothing_is_left_to_be_done() {
 }
 
 #[test]
-fn a_public_type_has_a_name_of_its_own() {
-    let mut defined: BTreeMap<String, Vec<String>> = BTreeMap::new();
-    for (path, text) in sources() {
-        // A command line names its arguments as what they make; simulations and tests name theirs as the product does.
-        let product = ["node", "raft", "storage"].iter().any(|folder| path.starts_with(folder));
-        if !product || path.ends_with("command_line.rs") || path.components().any(|part| part.as_os_str() == "tests") {
-            continue;
-        }
-        for (line, content) in text.lines().enumerate() {
-            let name = ["struct ", "enum ", "trait ", "type "].iter().find_map(|kind| {
-                content.strip_prefix("pub ")?.strip_prefix(kind)?.split(|letter: char| !letter.is_alphanumeric()).next()
-            });
-            if let Some(name) = name {
-                defined.entry(name.to_owned()).or_default().push(format!("{}:{}", path.display(), line + 1));
-            }
-        }
-    }
+fn every_type_has_a_name_of_its_own() {
+    let mut defined = types();
     defined.retain(|_, places| places.len() > 1);
     assert!(defined.is_empty(), "a reader cannot tell these apart: {defined:#?}");
+}
+
+#[test]
+fn types_are_named_in_the_words_of_the_field() {
+    let defined = types();
+    for (private, standard) in STANDARD {
+        assert_eq!(defined.get(private), None, "instead of `{private}`, write a name like `{standard}`");
+    }
 }
 
 #[test]
@@ -221,6 +252,27 @@ fn what_is_banned_stays_out() {
         }
     }
     assert!(found.is_empty(), "{found:#?}");
+}
+
+/// The types of both programs, private ones too, and where each is defined.
+fn types() -> BTreeMap<String, Vec<String>> {
+    let mut defined: BTreeMap<String, Vec<String>> = BTreeMap::new();
+    for (path, text) in sources() {
+        let is_test = |part: &std::ffi::OsStr| {
+            ["tests", "tests.rs", "benches", "examples", "chaos"].iter().any(|name| part == *name)
+        };
+        if path.iter().any(is_test) || path.starts_with("proto") {
+            continue;
+        }
+        for (line, content) in text.lines().enumerate() {
+            let item = if content.starts_with("pub") { content.split_once(' ').unwrap_or_default().1 } else { content };
+            let rest = ["struct ", "enum ", "trait ", "type "].iter().find_map(|kind| item.strip_prefix(kind));
+            if let Some(name) = rest.and_then(|rest| rest.split(|letter: char| !letter.is_alphanumeric()).next()) {
+                defined.entry(name.to_owned()).or_default().push(format!("{}:{}", path.display(), line + 1));
+            }
+        }
+    }
+    defined
 }
 
 /// Whether a line of code holds a word that is not part of a longer one.

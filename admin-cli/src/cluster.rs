@@ -64,42 +64,7 @@ struct StatusData {
     feature_level_max: u32,
     #[serde(skip_serializing_if = "Option::is_none")]
     admins_end: Option<String>,
-    nodes: Vec<NodeData>,
-}
-
-#[derive(Serialize)]
-struct NodeData {
-    id: u64,
-    name: String,
-    role: String,
-    reachable: bool,
-    applied: u64,
-    lag: u64,
-    authority_ms: Option<u64>,
-    version: String,
-    address: String,
-    clock_offset_ms: Option<i64>,
-    zone: String,
-    feature_level_max: u32,
-}
-
-impl From<NodeStatus> for NodeData {
-    fn from(node: NodeStatus) -> Self {
-        Self {
-            id: node.id,
-            name: node.name,
-            role: node.role,
-            reachable: node.reachable,
-            applied: node.applied,
-            lag: node.lag,
-            authority_ms: node.authority_ms,
-            version: node.version,
-            address: node.address,
-            clock_offset_ms: node.clock_offset_ms,
-            zone: node.zone,
-            feature_level_max: node.feature_level_max,
-        }
-    }
+    nodes: Vec<NodeStatus>,
 }
 
 async fn status(session: &Session) -> Result<CommandOutput, Failure> {
@@ -175,7 +140,7 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         feature_level: reply.feature_level,
         feature_level_max: reply.feature_level_max,
         admins_end: moment::text(reply.admins_end_ms),
-        nodes: reply.nodes.into_iter().map(NodeData::from).collect(),
+        nodes: reply.nodes,
     };
     Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(columns, rows, "no nodes")])
         .with_notices(notices))
@@ -197,16 +162,11 @@ fn upgrade_waits_for(nodes: &[NodeStatus]) -> Option<String> {
 }
 
 async fn transfer_leader(session: &Session, to: u64) -> Result<CommandOutput, Failure> {
-    #[derive(Serialize)]
-    struct Data {
-        leader: u64,
-        term: u64,
-    }
     // Asking twice for the same leader is as good as once, so this needs no request id.
     let call = async |channel| ClusterClient::new(channel).transfer_leader(TransferLeaderRequest { to }).await;
     let reply = session.client.read(call).await?;
     let text = format!("Node {} leads, in term {}.", reply.leader, reply.term);
-    Ok(CommandOutput::new(Data { leader: reply.leader, term: reply.term }, vec![Block::Text(text)]))
+    Ok(CommandOutput::new(reply, vec![Block::Text(text)]))
 }
 
 async fn clock(session: &Session) -> Result<CommandOutput, Failure> {
@@ -215,12 +175,7 @@ async fn clock(session: &Session) -> Result<CommandOutput, Failure> {
         tick_us: u64,
         wall: Option<String>,
         wall_ms: u64,
-        nodes: Vec<Node>,
-    }
-    #[derive(Serialize)]
-    struct Node {
-        node: u64,
-        offset_ms: Option<i64>,
+        nodes: Vec<proto::admin::NodeClock>,
     }
     let reply = session.client.read(async |channel| ClusterClient::new(channel).clock(ClockRequest {}).await).await?;
     let wall = moment::text(reply.wall_ms);
@@ -231,8 +186,7 @@ async fn clock(session: &Session) -> Result<CommandOutput, Failure> {
         .iter()
         .map(|node| vec![node.node.to_string(), node.offset_ms.map_or("unknown".into(), signed_ms)])
         .collect();
-    let nodes = reply.nodes.iter().map(|node| Node { node: node.node, offset_ms: node.offset_ms }).collect();
-    let data = Data { tick_us: reply.tick_us, wall, wall_ms: reply.wall_ms, nodes };
+    let data = Data { tick_us: reply.tick_us, wall, wall_ms: reply.wall_ms, nodes: reply.nodes };
     Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(vec!["NODE", "OFFSET"], rows, "no nodes")]))
 }
 

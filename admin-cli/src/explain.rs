@@ -25,19 +25,8 @@ struct ExplanationData {
     consumer: Option<String>,
     subject: Option<String>,
     policies: Vec<String>,
-    limits: Vec<ExplainedLimitData>,
+    limits: Vec<LimitUse>,
     upstream: Option<String>,
-}
-
-#[derive(Serialize)]
-struct ExplainedLimitData {
-    limit: String,
-    subject: String,
-    per: String,
-    rule: String,
-    cost: u64,
-    mode: String,
-    scope: String,
 }
 
 /// Asks the cluster.
@@ -91,15 +80,8 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
         consumer: named(&reply.consumer),
         subject: named(&reply.subject),
         policies: reply.policies,
-        limits: reply.limits.into_iter().map(ExplainedLimitData::from).collect(),
+        limits: reply.limits,
         upstream: named(&reply.upstream),
     };
     Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(columns, rows, none)]))
-}
-
-impl From<LimitUse> for ExplainedLimitData {
-    fn from(used: LimitUse) -> Self {
-        let LimitUse { limit, subject, per, rule, cost, mode, scope } = used;
-        Self { limit, subject, per, rule, cost, mode, scope }
-    }
 }

@@ -30,7 +30,7 @@ struct UsageData {
     rule: String,
     mode: String,
     available: u64,
-    outstanding: Vec<OutstandingData>,
+    outstanding: Vec<Outstanding>,
     /// Of a quota, at the least.
     #[serde(skip_serializing_if = "Option::is_none")]
     used: Option<u64>,
@@ -39,19 +39,6 @@ struct UsageData {
     window_end: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     reset_ms: Option<u64>,
-}
-
-#[derive(Serialize)]
-struct OutstandingData {
-    node: u64,
-    amount: u64,
-    reserved: u64,
-    owed: u64,
-}
-
-fn told(one: Outstanding) -> OutstandingData {
-    let Outstanding { node, amount, reserved, owed } = one;
-    OutstandingData { node, amount, reserved, owed }
 }
 
 async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Failure> {
@@ -84,10 +71,9 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         pairs.push(("used", format!("{used} at the least")));
     }
     pairs.extend(window_end.clone().map(|end| ("window ends", end)));
-    let outstanding: Vec<OutstandingData> = reply.outstanding.into_iter().map(told).collect();
-    let row = |one: &OutstandingData| {
-        [one.node, one.amount, one.reserved, one.owed].map(|number| number.to_string()).to_vec()
-    };
+    let outstanding = reply.outstanding;
+    let row =
+        |one: &Outstanding| [one.node, one.amount, one.reserved, one.owed].map(|number| number.to_string()).to_vec();
     let rows = outstanding.iter().map(row).collect();
     let columns = vec!["NODE", "HOLDS UP TO", "RESERVED", "OWED"];
     let people = vec![Block::Pairs(pairs), Block::Table(columns, rows, "no node holds any of it")];

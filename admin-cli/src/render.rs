@@ -204,7 +204,7 @@ pub fn failure_text(failure: &Failure, format: Format) -> String {
         message: &'a str,
         hint: &'a str,
         #[serde(skip_serializing_if = "Vec::is_empty")]
-        places: Vec<PlaceData>,
+        places: Vec<Place>,
     }
     let for_people = || {
         let mut text = format!("error: {}\n", failure.message);
@@ -224,7 +224,7 @@ pub fn failure_text(failure: &Failure, format: Format) -> String {
             r#type: &failure.kind,
             message: &failure.message,
             hint: &failure.hint,
-            places: failure.places.iter().map(PlaceData::from).collect(),
+            places: failure.places.clone(),
         },
     };
     data.text(format).map(|text| ended(&text)).unwrap_or_else(|_| for_people())
@@ -248,23 +248,6 @@ pub fn place_text(place: &Place) -> String {
         }
     }
     text
-}
-
-/// A place as programs read it.
-#[derive(Serialize)]
-pub struct PlaceData {
-    file: String,
-    line: u32,
-    column: u32,
-    field: String,
-    message: String,
-}
-
-impl From<&Place> for PlaceData {
-    fn from(place: &Place) -> Self {
-        let Place { file, line, column, field, message } = place.clone();
-        Self { file, line, column, field, message }
-    }
 }
 
 fn plain() -> Table {

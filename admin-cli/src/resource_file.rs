@@ -6,7 +6,7 @@ mod folder;
 use crate::command_line::{Apply, Diff, ResourceFiles, Validate};
 use crate::exit::Failure;
 use crate::file;
-use crate::render::{Block, CommandOutput, Format, PlaceData, place_text};
+use crate::render::{Block, CommandOutput, Format, place_text};
 use crate::resources::resources;
 use crate::session::Session;
 use crate::written::Written;
@@ -25,8 +25,8 @@ const ACCESS_LINES_MAX: usize = 100;
 
 #[derive(Serialize)]
 struct ApplyData {
-    changes: Vec<ChangeData>,
-    warnings: Vec<PlaceData>,
+    changes: Vec<ResourceChange>,
+    warnings: Vec<Place>,
     #[serde(flatten)]
     written: Written,
 }
@@ -34,31 +34,10 @@ struct ApplyData {
 #[derive(Serialize)]
 struct DiffData {
     revision: u64,
-    changes: Vec<ChangeData>,
-    warnings: Vec<PlaceData>,
-    access: Vec<AccessData>,
+    changes: Vec<ResourceChange>,
+    warnings: Vec<Place>,
+    access: Vec<AccessChange>,
     access_notes: Vec<String>,
-}
-
-/// What the change means for one consumer on one route.
-#[derive(Serialize)]
-struct AccessData {
-    consumer: String,
-    route: String,
-    gains: Vec<String>,
-    loses: Vec<String>,
-    depends: Vec<String>,
-    policies: Vec<String>,
-}
-
-#[derive(Serialize)]
-struct ChangeData {
-    kind: String,
-    name: String,
-    action: String,
-    diff: String,
-    #[serde(skip_serializing_if = "is_none")]
-    keys: u64,
 }
 
 /// Applies files.
@@ -96,7 +75,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
     people.push(Block::Text(written.sentence()));
     let mut notices = warnings(&reply.warnings);
     notices.extend(written.notices());
-    let data = ApplyData { changes: changes(reply.changes), warnings: places(&reply.warnings), written };
+    let data = ApplyData { changes: reply.changes, warnings: reply.warnings, written };
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
@@ -146,7 +125,7 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
     #[derive(Serialize)]
     struct Data {
         resources: u32,
-        warnings: Vec<PlaceData>,
+        warnings: Vec<Place>,
     }
     let files = read(&validate.files.files)?;
     session.client.restart();
@@ -157,7 +136,7 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
     let request = ValidateRequest { files };
     let reply = session.client.read(async |channel| resources(channel).validate(request.clone()).await).await?;
     let text = format!("{checked}: {} resources, no mistakes.", reply.resources);
-    let data = Data { resources: reply.resources, warnings: places(&reply.warnings) };
+    let data = Data { resources: reply.resources, warnings: reply.warnings.clone() };
     Ok(CommandOutput::new(data, vec![Block::Text(text)]).with_notices(warnings(&reply.warnings)))
 }
 
@@ -210,9 +189,9 @@ fn shown(reply: ApplyReply) -> Result<CommandOutput, Failure> {
     notices.extend(reply.access_notes.iter().map(|note| format!("note: {note}")));
     let data = DiffData {
         revision,
-        warnings: places(&reply.warnings),
-        changes: changes(reply.changes),
-        access: reply.access.into_iter().map(AccessData::from).collect(),
+        warnings: reply.warnings,
+        changes: reply.changes,
+        access: reply.access,
         access_notes: reply.access_notes,
     };
     Ok(CommandOutput::new(data, people).with_notices(notices))
@@ -242,31 +221,6 @@ fn access_text(access: &[AccessChange]) -> String {
         lines.push(format!("and {more} more: -o json lists them"));
     }
     lines.join("\n")
-}
-
-impl From<AccessChange> for AccessData {
-    fn from(change: AccessChange) -> Self {
-        let AccessChange { consumer, route, gains, loses, depends, policies } = change;
-        Self { consumer, route, gains, loses, depends, policies }
-    }
-}
-
-fn changes(changes: Vec<ResourceChange>) -> Vec<ChangeData> {
-    changes
-        .into_iter()
-        .map(|change| {
-            let ResourceChange { kind, name, action, diff, keys } = change;
-            ChangeData { kind, name, action, diff, keys }
-        })
-        .collect()
-}
-
-fn is_none(keys: &u64) -> bool {
-    *keys == 0
-}
-
-fn places(places: &[Place]) -> Vec<PlaceData> {
-    places.iter().map(PlaceData::from).collect()
 }
 
 pub fn warnings(places: &[Place]) -> Vec<String> {

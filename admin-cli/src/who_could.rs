@@ -15,21 +15,10 @@ struct WhoCouldData {
     at: Option<String>,
     /// Every client could, without a credential.
     open: bool,
-    consumers: Vec<CallerData>,
+    consumers: Vec<RouteCaller>,
     /// Callers whom only a token named.
     tokens: Vec<TokenData>,
     notes: Vec<String>,
-}
-
-#[derive(Serialize)]
-struct CallerData {
-    consumer: String,
-    methods: Vec<String>,
-    /// Methods that were allowed for some requests.
-    depends: Vec<String>,
-    by: Vec<String>,
-    keys: Vec<String>,
-    deleted: bool,
 }
 
 #[derive(Serialize)]
@@ -53,7 +42,7 @@ pub async fn run(session: &Session, question: AuditWhoCould) -> Result<CommandOu
         route,
         at: moment::text(at),
         open,
-        consumers: callers.into_iter().map(CallerData::from).collect(),
+        consumers: callers,
         tokens: tokens.into_iter().map(TokenData::from).collect(),
         notes: notes.clone(),
     };
@@ -66,7 +55,7 @@ impl WhoCouldData {
         if self.open {
             return vec![Block::Text(format!("Every client could call {}: it asked for no credential.", self.route))];
         }
-        let row = |one: &CallerData| {
+        let row = |one: &RouteCaller| {
             let keys = if one.deleted { "deleted since".to_owned() } else { one.keys.join(" ") };
             vec![one.consumer.clone(), one.methods.join(" "), one.depends.join(" "), one.by.join(" "), keys]
         };
@@ -81,13 +70,6 @@ impl WhoCouldData {
             blocks.push(Block::Table(vec!["TOKENS WITH ROLE", "METHODS", "SOME REQUESTS"], rows, ""));
         }
         blocks
-    }
-}
-
-impl From<RouteCaller> for CallerData {
-    fn from(caller: RouteCaller) -> Self {
-        let RouteCaller { consumer, methods, depends, by, keys, deleted } = caller;
-        Self { consumer, methods, depends, by, keys, deleted }
     }
 }
 

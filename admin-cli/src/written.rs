@@ -2,7 +2,7 @@
 
 use crate::exit::Failure;
 use crate::render::{Block, CommandOutput};
-use proto::admin::WriteResult;
+use proto::admin::{FenceNode, WriteResult};
 use serde::Serialize;
 
 /// The part of a write's answer that is the same for all of them.
@@ -15,12 +15,6 @@ pub struct Written {
     /// What the cluster says to do now.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notices: Vec<String>,
-}
-
-#[derive(Clone, Debug, Serialize)]
-struct FenceNode {
-    node: u64,
-    state: String,
 }
 
 impl Written {
@@ -42,8 +36,8 @@ impl Written {
         }
         let without = match self.fence.iter().filter(|node| node.state == "expired").count() {
             0 => String::new(),
-            1 => "; one without authority admits nothing until it has caught up".to_owned(),
-            more => format!("; {more} without authority admit nothing until they have caught up"),
+            1 => "; one without a lease admits nothing until it has caught up".to_owned(),
+            more => format!("; {more} without a lease admit nothing until they have caught up"),
         };
         format!("Revision {}, enforced by {applied} of {} nodes{without} {took}.", self.revision, self.fence.len())
     }
@@ -86,8 +80,7 @@ impl Written {
 
 impl From<WriteResult> for Written {
     fn from(result: WriteResult) -> Self {
-        let fence = result.fence.into_iter().map(|node| FenceNode { node: node.node, state: node.state }).collect();
-        Self { revision: result.revision, fence, elapsed_ms: result.elapsed_ms, notices: result.notices }
+        Self { revision: result.revision, fence: result.fence, elapsed_ms: result.elapsed_ms, notices: result.notices }
     }
 }
 
@@ -109,7 +102,7 @@ mod tests {
         assert_eq!(written(&["applied", "pending"]).sentence(), "Revision 7, enforced by 1 of 2 nodes (3 ms).");
         assert_eq!(
             written(&["applied", "expired", "pending"]).sentence(),
-            "Revision 7, enforced by 1 of 3 nodes; one without authority admits nothing until it has caught up (3 ms)."
+            "Revision 7, enforced by 1 of 3 nodes; one without a lease admits nothing until it has caught up (3 ms)."
         );
     }
 

@@ -34,7 +34,7 @@ pub struct Outcome {
     pub admits: u64,
     /// Requests refused by a limit.
     pub refused: u64,
-    /// Requests that found no authority.
+    /// Requests that found no lease.
     pub isolated: u64,
     /// Requests that waited for an allowance and got none.
     pub unavailable: u64,

@@ -68,6 +68,7 @@ use std::{
     time::Duration,
 };
 use tokio::{net::TcpListener, sync::Notify};
+use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
 
 /// How a node is to be run.
@@ -659,16 +660,10 @@ async fn catch_up(raft: &raft::Handle) {
 
 /// Tasks that end with the node.
 #[derive(Default)]
-struct Tasks(Vec<tokio::task::JoinHandle<()>>);
+struct Tasks(Vec<AbortOnDropHandle<()>>);
 
 impl Tasks {
     fn add(&mut self, task: tokio::task::JoinHandle<()>) {
-        self.0.push(task);
-    }
-}
-
-impl Drop for Tasks {
-    fn drop(&mut self) {
-        self.0.iter().for_each(tokio::task::JoinHandle::abort);
+        self.0.push(AbortOnDropHandle::new(task));
     }
 }

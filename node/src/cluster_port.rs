@@ -14,12 +14,9 @@ use connections::ConnectionState;
 use pki::{certificate::CertificateSubject, trust::Trust};
 use rustls_pki_types::CertificateDer;
 use std::{io, net::SocketAddr, sync::Arc, time::Duration};
-use tokio::{
-    net::TcpListener,
-    sync::{mpsc, watch},
-    task::JoinHandle,
-};
+use tokio::{net::TcpListener, sync::mpsc, task::JoinHandle};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{service::Routes, transport::server::Server};
 
 /// Requests at a time on one connection.
@@ -68,7 +65,7 @@ pub struct PeerCertificate {
 /// A cluster port that is served.
 #[derive(Debug)]
 pub struct ClusterPort {
-    stop: watch::Sender<bool>,
+    stop: DropGuard,
     tasks: [JoinHandle<()>; 2],
     address: SocketAddr,
 }
@@ -80,7 +77,8 @@ impl ClusterPort {
     /// The listener is of no use.
     pub fn serve(listener: TcpListener, trust: Trust, gate: Gate, routes: Routes) -> io::Result<Self> {
         let address = listener.local_addr()?;
-        let (stop, stopped) = watch::channel(false);
+        let stopped = CancellationToken::new();
+        let stop = stopped.clone().drop_guard();
         let (http2, incoming_http2) = mpsc::channel(16);
         let (any, incoming) = mpsc::channel(16);
         let accepting =
@@ -98,7 +96,7 @@ impl ClusterPort {
             let routes = routes.prepare();
             let serve = |server: Server<_>, incoming| {
                 let incoming = tokio_stream::StreamExt::map(ReceiverStream::new(incoming), Ok::<_, io::Error>);
-                server.serve_with_incoming_shutdown(routes.clone(), incoming, until(stopped.clone()))
+                server.serve_with_incoming_shutdown(routes.clone(), incoming, stopped.cancelled())
             };
             let any = serve(server.clone().accept_http1(true), incoming);
             if let Err(error) = tokio::try_join!(serve(server, incoming_http2), any) {
@@ -117,16 +115,11 @@ impl ClusterPort {
     /// Accepts nothing more, and lets requests finish for so long. Streams between nodes do not end by themselves, so
     /// it usually takes all of it.
     pub async fn stop(self, patience: Duration) {
-        let _ = self.stop.send(true);
+        drop(self.stop);
         let [accepting, mut serving] = self.tasks;
         accepting.abort();
         if tokio::time::timeout(patience, &mut serving).await.is_err() {
             serving.abort();
         }
     }
-}
-
-async fn until(mut stopped: watch::Receiver<bool>) {
-    // An error means that the sender is gone, which is a stop too.
-    let _ = stopped.wait_for(|stopped| *stopped).await;
 }

@@ -28,10 +28,11 @@ use opentelemetry_proto::tonic::{
 };
 use std::{sync::Arc, time::Duration};
 use tokio::{
-    sync::{mpsc, watch},
-    task::JoinHandle,
+    sync::mpsc,
+    task::JoinSet,
     time::{sleep, timeout},
 };
+use tokio_util::sync::CancellationToken;
 
 /// Traces or log records that wait: some seconds of a busy node, and at the most some 20 MB.
 const QUEUE_MAX: usize = 8_192;
@@ -46,8 +47,8 @@ const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// What sends. It ends when it is told to, or dropped.
 pub struct Telemetry {
-    tasks: Vec<JoinHandle<()>>,
-    stop: watch::Sender<bool>,
+    tasks: JoinSet<()>,
+    stop: CancellationToken,
     traces: Option<gateway::TraceOptions>,
 }
 
@@ -56,7 +57,7 @@ pub struct Telemetry {
 struct TelemetrySender {
     resource: Resource,
     collector: Arc<Collector>,
-    stop: watch::Receiver<bool>,
+    stop: CancellationToken,
 }
 
 impl Telemetry {
@@ -65,7 +66,7 @@ impl Telemetry {
     /// # Errors
     /// Why the collector cannot be used, whether it runs or not.
     pub fn start(settings: &TelemetrySettings, node: &str, condition: &Arc<Condition>) -> Result<Self, String> {
-        let (stop, stopped) = watch::channel(false);
+        let stop = CancellationToken::new();
         let resource = Resource {
             attributes: vec![
                 attribute("service.name", text(&settings.service_name)),
@@ -74,31 +75,31 @@ impl Telemetry {
             ],
             ..Resource::default()
         };
-        let sender = TelemetrySender { resource, collector: Arc::new(Collector::new(settings)?), stop: stopped };
-        let mut telemetry = Self { tasks: Vec::new(), stop, traces: None };
+        let sender = TelemetrySender { resource, collector: Arc::new(Collector::new(settings)?), stop: stop.clone() };
+        let mut telemetry = Self { tasks: JoinSet::new(), stop, traces: None };
         let examples = Arc::new(TraceExamples::default());
         for signal in &settings.signals {
             let sender = sender.clone();
-            telemetry.tasks.push(match signal {
+            match signal {
                 TelemetrySignal::Traces => {
                     let (queue, waiting) = mpsc::channel(QUEUE_MAX);
                     let follows_client = settings.sample == SampleRule::Parent;
                     telemetry.traces =
                         Some(gateway::TraceOptions { ratio: settings.sample_ratio, follows_client, queue });
                     let examples = Arc::clone(&examples);
-                    tokio::spawn(sender.send_all(waiting, move |traces, resource| {
+                    telemetry.tasks.spawn(sender.send_all(waiting, move |traces, resource| {
                         examples.note(&traces);
                         traces::export(traces, resource)
                     }))
                 }
                 TelemetrySignal::Logs => match logs::waiting() {
-                    Some(waiting) => tokio::spawn(sender.send_all(waiting, logs::export)),
+                    Some(waiting) => telemetry.tasks.spawn(sender.send_all(waiting, logs::export)),
                     None => continue,
                 },
                 TelemetrySignal::Metrics => {
-                    tokio::spawn(sender.send_metrics(Arc::clone(condition), Arc::clone(&examples)))
+                    telemetry.tasks.spawn(sender.send_metrics(Arc::clone(condition), Arc::clone(&examples)))
                 }
-            });
+            };
         }
         Ok(telemetry)
     }
@@ -111,28 +112,20 @@ impl Telemetry {
 
     /// Sends what is left, if the collector takes it soon.
     pub async fn finish(mut self) {
-        let _ = self.stop.send(true);
-        let tasks = std::mem::take(&mut self.tasks);
-        let ending = futures::future::join_all(tasks);
-        let _ = timeout(FINISH_TIMEOUT, ending).await;
-    }
-}
-
-impl Drop for Telemetry {
-    fn drop(&mut self) {
-        self.tasks.iter().for_each(JoinHandle::abort);
+        self.stop.cancel();
+        let _ = timeout(FINISH_TIMEOUT, async { while self.tasks.join_next().await.is_some() {} }).await;
     }
 }
 
 impl TelemetrySender {
     /// Sends what comes through a queue, in batches. Told to stop, it sends what is there and ends.
-    async fn send_all<T>(mut self, mut waiting: mpsc::Receiver<T>, export: impl Fn(Vec<T>, &Resource) -> Export) {
+    async fn send_all<T>(self, mut waiting: mpsc::Receiver<T>, export: impl Fn(Vec<T>, &Resource) -> Export) {
         let mut stopping = false;
         while !stopping {
             let mut batch = Vec::new();
             tokio::select! {
                 count = waiting.recv_many(&mut batch, BATCH_MAX) => if count == 0 { return },
-                _ = self.stop.changed() => stopping = true,
+                () = self.stop.cancelled() => stopping = true,
             }
             if !stopping {
                 let filling =
@@ -140,7 +133,7 @@ impl TelemetrySender {
                 tokio::select! {
                     () = filling => {}
                     () = sleep(BATCH_INTERVAL) => {}
-                    _ = self.stop.changed() => stopping = true,
+                    () = self.stop.cancelled() => stopping = true,
                 }
             }
             while stopping && let Ok(one) = waiting.try_recv() {
@@ -148,23 +141,23 @@ impl TelemetrySender {
             }
             if !batch.is_empty() {
                 let count = batch.len();
-                self.collector.deliver(export(batch, &self.resource), count, &mut self.stop).await;
+                self.collector.deliver(export(batch, &self.resource), count, &self.stop).await;
             }
         }
     }
 
     /// Sends what is counted, at the end too.
-    async fn send_metrics(mut self, condition: Arc<Condition>, examples: Arc<TraceExamples>) {
+    async fn send_metrics(self, condition: Arc<Condition>, examples: Arc<TraceExamples>) {
         let began_ms = SystemClock.utc_ms();
         let mut stopping = false;
         while !stopping {
             tokio::select! {
                 () = sleep(METRICS_INTERVAL) => {}
-                _ = self.stop.changed() => stopping = true,
+                () = self.stop.cancelled() => stopping = true,
             }
             let period = [began_ms, SystemClock.utc_ms()];
             let (export, count) = metrics::export(&condition.metrics(), &self.resource, period, &examples);
-            self.collector.deliver(export, count, &mut self.stop).await;
+            self.collector.deliver(export, count, &self.stop).await;
         }
     }
 }

@@ -43,3 +43,7 @@ impl Method {
         PATHS.iter().any(|(method, _, streams)| *method == self && *streams)
     }
 }
+
+const fn is_zero(count: &u64) -> bool {
+    *count == 0
+}

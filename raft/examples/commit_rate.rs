@@ -1,15 +1,18 @@
 //! How many writes a second three nodes commit, and how long each takes: three nodes in one process, over loopback
 //! without TLS, on real files.
 //!
-//! `cargo run --release -p raft --example commit_rate -- [writers] [seconds] [nodes] [directory]`
+//! `cargo run --release -p raft --example commit_rate -- [writers] [seconds] [nodes]`; the files are in `TMPDIR`.
 
 #![allow(clippy::indexing_slicing, clippy::print_stdout, clippy::unwrap_used, reason = "a measurement, run by hand")]
 
-#[path = "cluster/nodes.rs"]
-mod nodes;
+#[allow(dead_code, clippy::panic, reason = "the harness of the tests")]
+#[path = "../tests/cluster"]
+mod cluster {
+    pub(crate) mod harness;
+}
 
+use cluster::harness::{Cluster, request};
 use machine::{Actor, Command, Outcome};
-use nodes::{cluster, request};
 use raft::{Fence, Handle};
 use std::time::{Duration, Instant};
 
@@ -45,9 +48,8 @@ async fn main() {
     let writers: Option<usize> = arguments.next().and_then(|text| text.parse().ok());
     let seconds: u64 = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(3);
     let count: u64 = arguments.next().and_then(|text| text.parse().ok()).unwrap_or(3);
-    let temporary = tempfile::tempdir().unwrap();
-    let dir = arguments.next().map_or(temporary.path().to_owned(), Into::into);
-    let nodes = cluster(count, &dir).await;
+    let cluster = Cluster::of(count).await;
+    let nodes: Vec<_> = (1..=count).map(|id| cluster.node(id)).collect();
     let through = [("leader", &nodes[0]), ("follower", nodes.last().unwrap())];
     println!(
         "{:<10} {:<7} {:>8} {:>12} {:>9} {:>9} {:>9}",

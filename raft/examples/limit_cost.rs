@@ -1,7 +1,7 @@
 //! What global limits cost on three nodes in one process, over loopback without TLS, on real files: how long the first
 //! request for a bucket takes, beside a warm one, and how many log entries and bytes hot buckets make.
 //!
-//! `cargo run --release -p raft --example limit_cost -- [keys] [buckets] [seconds] [directory]`
+//! `cargo run --release -p raft --example limit_cost -- [keys] [buckets] [seconds]`; the files are in `TMPDIR`.
 
 #![allow(
     clippy::cast_precision_loss,
@@ -11,17 +11,20 @@
     reason = "a measurement, run by hand"
 )]
 
-#[path = "cluster/nodes.rs"]
-mod nodes;
+#[allow(dead_code, clippy::panic, reason = "the harness of the tests")]
+#[path = "../tests/cluster"]
+mod cluster {
+    pub(crate) mod harness;
+}
 
 use allowances::{Allowances, Clock, Slot, TokenResult, admit};
+use cluster::harness::{Cluster, Real, request};
 use machine::{
     Actor, Command, Name,
     allowance::BucketId,
     limit::{Rate, Rule},
     resource::Change,
 };
-use nodes::{Real, cluster, request};
 use raft::{Fence, Handle};
 use std::{
     fs,
@@ -59,7 +62,7 @@ fn last_index(nodes: &[Handle]) -> u64 {
 }
 
 fn log_bytes(dir: &Path) -> u64 {
-    let files = fs::read_dir(dir.join("n1/log")).unwrap();
+    let files = fs::read_dir(dir.join("log")).unwrap();
     files.map(|file| file.unwrap().metadata().unwrap().len()).sum()
 }
 
@@ -156,9 +159,8 @@ async fn main() {
     let mut arguments = std::env::args().skip(1);
     let mut number = |or: u64| arguments.next().and_then(|text| text.parse().ok()).unwrap_or(or);
     let (keys, buckets, seconds) = (number(20_000), number(10_000), number(5));
-    let temporary = tempfile::tempdir().unwrap();
-    let dir = arguments.next().map_or(temporary.path().to_owned(), Into::into);
-    let nodes = cluster(3, &dir).await;
+    let cluster = Cluster::of(3).await;
+    let nodes: Vec<_> = (1..=3).map(|id| cluster.node(id)).collect();
     let name = Name::new("per-key").unwrap();
     let changes = vec![Change::PutLimit { name, bytes: b"{}".as_slice().into(), rule: RULE }];
     let command = Command::ApplyResources { validated_against: 0, changes };
@@ -186,7 +188,7 @@ async fn main() {
     for (kind, through, at_once) in
         [("a", &nodes[0], 1), ("b", follower, 1), ("c", &nodes[0], 256), ("d", follower, 256)]
     {
-        let written = Written::since_now(&nodes, &dir);
+        let written = Written::since_now(&nodes, &cluster.seats[&1].dir);
         let keys = if at_once == 1 { keys.min(500) } else { keys };
         let took = cold(through, kind, keys, at_once).await;
         let at = |part: usize| took[(took.len() * part / 100).min(took.len() - 1)];
@@ -200,7 +202,7 @@ async fn main() {
     while each_s <= 8 {
         // Until the demand is known.
         hot(&nodes, buckets, each_s, Duration::from_secs(3)).await;
-        let written = Written::since_now(&nodes, &dir);
+        let written = Written::since_now(&nodes, &cluster.seats[&1].dir);
         let (made, dry) = hot(&nodes, buckets, each_s, Duration::from_secs(seconds)).await;
         print!("{buckets} hot buckets, {each_s}/s each on each node: {made} requests, {dry} found nothing");
         written.print();

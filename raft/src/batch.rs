@@ -6,16 +6,16 @@
 //!
 //! What nodes ask of the limits travels in the same entries, at most one of which has any of it on the way.
 
-mod asked;
+mod acquires;
 
-pub(crate) use asked::ACQUIRE_BYTES_MAX;
+pub(crate) use acquires::ACQUIRE_BYTES_MAX;
 
 use crate::{
     adapt::engine::{Engine, RaftStatus, WriteError, WriteOutcome},
     disk::Disk,
     session::leader_state::LeaderState,
 };
-use asked::{AcquireQueue, QueuedAcquire};
+use acquires::{AcquireQueue, QueuedAcquire};
 use futures::{StreamExt, future::BoxFuture, stream::FuturesOrdered};
 use machine::{
     Entry, Outcome, Proposal,
@@ -147,7 +147,7 @@ pub(crate) async fn run(
     engine: Engine,
     BatchReceiver { mut queue, asked }: BatchReceiver,
     leader_state: watch::Receiver<Option<Arc<LeaderState>>>,
-    standing: watch::Receiver<Arc<RaftStatus>>,
+    raft_status: watch::Receiver<Arc<RaftStatus>>,
     terms: Terms,
     disk: Arc<Disk>,
 ) {
@@ -197,12 +197,12 @@ pub(crate) async fn run(
             decline(asked.take().into_iter().map(|asking| asking.answer), BatchError::DiskFull);
             continue;
         }
-        knows_time(&leads, &standing).await;
+        knows_time(&leads, &raft_status).await;
         // As late as can be: what has arrived since travels along.
         let asking = if serves { asked.take() } else { Vec::new() };
         let acquires = !asking.is_empty();
         let began = Instant::now();
-        if let Some(written) = append(&engine, &leads, &standing, terms, gathered, asking).await {
+        if let Some(written) = append(&engine, &leads, &raft_status, terms, gathered, asking).await {
             if acquires {
                 (serves, serves_from) = (false, began + ACQUIRES_PAUSE);
             }
@@ -232,8 +232,8 @@ fn gather(
 }
 
 /// Waits until a new leader may stamp.
-async fn knows_time(leads: &LeaderState, standing: &watch::Receiver<Arc<RaftStatus>>) {
-    let voters = standing.borrow().voters.clone();
+async fn knows_time(leads: &LeaderState, raft_status: &watch::Receiver<Arc<RaftStatus>>) {
+    let voters = raft_status.borrow().voters.clone();
     while !leads.knows_time(&voters) {
         tokio::time::sleep(TIME_LOOK).await;
     }
@@ -243,7 +243,7 @@ async fn knows_time(leads: &LeaderState, standing: &watch::Receiver<Arc<RaftStat
 async fn append(
     engine: &Engine,
     leads: &Arc<LeaderState>,
-    standing: &watch::Receiver<Arc<RaftStatus>>,
+    raft_status: &watch::Receiver<Arc<RaftStatus>>,
     terms: Terms,
     gathered: Vec<PendingProposal>,
     asking: Vec<QueuedAcquire>,
@@ -268,7 +268,7 @@ async fn append(
     }
     // Stamped after the last proposal and the last report have arrived; entries are appended in the order of their
     // stamps.
-    let voters = standing.borrow().voters.clone();
+    let voters = raft_status.borrow().voters.clone();
     let entry = Entry { at: leads.time(&voters), terms, proposals, acquires };
     let began = Instant::now();
     let written = engine.write(leads.leader_term, entry).await;

@@ -66,20 +66,20 @@ impl AuthenticatedNode {
 pub(crate) struct Electorate {
     applied: watch::Receiver<Arc<AppliedState>>,
     /// Set once raft runs.
-    standing: OnceLock<watch::Receiver<Arc<RaftStatus>>>,
+    raft_status: OnceLock<watch::Receiver<Arc<RaftStatus>>>,
     /// When a learner's answer was last believed against this node's own lead.
     deposed: Mutex<Option<Instant>>,
 }
 
 impl Electorate {
     pub(crate) fn new(applied: watch::Receiver<Arc<AppliedState>>) -> Self {
-        Self { applied, standing: OnceLock::new(), deposed: Mutex::default() }
+        Self { applied, raft_status: OnceLock::new(), deposed: Mutex::default() }
     }
 
     /// Follows raft's own membership and term from now on.
-    pub(crate) fn follow(&self, standing: watch::Receiver<Arc<RaftStatus>>) {
+    pub(crate) fn follow(&self, raft_status: watch::Receiver<Arc<RaftStatus>>) {
         // Raft is opened once for each node.
-        let _: Result<_, _> = self.standing.set(standing);
+        let _: Result<_, _> = self.raft_status.set(raft_status);
     }
 
     /// Refuses a call that asks this node to follow or vote for a node that may not lead.
@@ -102,21 +102,23 @@ impl Electorate {
     /// Refuses a node that may not lead.
     pub(crate) fn check_caller(&self, caller: AuthenticatedNode) -> Result<(), Status> {
         let applied = self.applied.borrow();
-        let standing = self.standing.get().map(|standing| Arc::clone(&standing.borrow()));
+        let raft_status = self.raft_status.get().map(|raft_status| Arc::clone(&raft_status.borrow()));
         let none = BTreeSet::new();
-        check(&applied.state.registry, standing.as_ref().map_or(&none, |standing| &standing.voters), caller)
+        check(&applied.state.registry, raft_status.as_ref().map_or(&none, |raft_status| &raft_status.voters), caller)
     }
 
     /// Whether a peer's answer may end this node's lead or candidacy by naming this vote; otherwise why not.
     pub(crate) fn check_answer(&self, peer: NodeId, vote: VoteForm) -> Result<(), String> {
-        let Some(standing) = self.standing.get().map(|standing| Arc::clone(&standing.borrow())) else { return Ok(()) };
-        if vote.term.saturating_sub(standing.term) > TERM_STEP_MAX {
-            return Err(format!("node {peer} names term {}, too far ahead of term {}", vote.term, standing.term));
+        let Some(raft_status) = self.raft_status.get().map(|raft_status| Arc::clone(&raft_status.borrow())) else {
+            return Ok(());
+        };
+        if vote.term.saturating_sub(raft_status.term) > TERM_STEP_MAX {
+            return Err(format!("node {peer} names term {}, too far ahead of term {}", vote.term, raft_status.term));
         }
-        let is_higher = standing
+        let is_higher = raft_status
             .leader_term
             .is_some_and(|leader_term| (vote.term, vote.node) > (leader_term.term, leader_term.node));
-        if !is_higher || standing.voters.contains(&peer) {
+        if !is_higher || raft_status.voters.contains(&peer) {
             return Ok(());
         }
         let mut deposed = lock(&self.deposed);
@@ -128,7 +130,7 @@ impl Electorate {
     }
 
     fn term(&self) -> u64 {
-        self.standing.get().map_or(0, |standing| standing.borrow().term)
+        self.raft_status.get().map_or(0, |raft_status| raft_status.borrow().term)
     }
 }
 

@@ -10,7 +10,7 @@ use crate::{
     node::Node,
     status::{FenceState, Observation},
 };
-use allowances::mutation::{self, Mutation};
+use allowances::inject_bug;
 use bytes::Bytes;
 use machine::{
     Actor, At, Command, Outcome, Proposal, RequestId, State, Tick, View, Wall, allowance::BucketId, limit::Rule,
@@ -181,9 +181,7 @@ impl Node {
 
     /// See [`crate::Handle::read`].
     pub(crate) async fn read(&self) -> Result<Arc<View>, ReadError> {
-        if mutation::is(Mutation::StaleReads) {
-            return Ok(self.view());
-        }
+        inject_bug!(StaleReads, return Ok(self.view()));
         let deadline = Instant::now() + self.timing.read;
         let Some(LeaderReply::Index(index)) = self.ask_until(deadline, LeaderRequest::ReadIndex).await else {
             return Err(self.why_no_answer());

@@ -197,10 +197,10 @@ impl Handle {
         self.node.watch()
     }
 
-    /// This node's authority to admit requests, for its workers to read with each.
+    /// This node's lease to admit requests, for its workers to read with each.
     #[must_use]
-    pub fn authority(&self) -> Arc<allowances::Lease> {
-        self.node.authority()
+    pub fn lease(&self) -> Arc<allowances::Lease> {
+        self.node.lease()
     }
 
     /// What this node may spend of the cluster's limits, for its workers.
@@ -385,7 +385,7 @@ impl Handle {
         self.node.set_spec(spec);
     }
 
-    /// Hands over leadership, gives this node's authority up, writes a checkpoint, and ends everything that runs. Workers
+    /// Hands over leadership, gives this node's lease up, writes a checkpoint, and ends everything that runs. Workers
     /// must have been drained before. Within seconds; never fails.
     pub async fn stop(&self) {
         self.node.stop(false).await;

@@ -2,12 +2,12 @@
 
 use crate::{
     batch::{ACQUIRE_BYTES_MAX, BatchError, PROPOSAL_BYTES_MAX},
-    codec,
+    bugs, codec,
     node::Node,
     session::leader_state::{LeaderState, SessionId},
     status::{FenceState, Observation, Observed},
 };
-use allowances::mutation::{self, Mutation};
+use allowances::inject_bug;
 use machine::{
     Actor, At, Command, Outcome, Proposal,
     allowance::{Acquire, AcquireReply},
@@ -103,17 +103,12 @@ impl Node {
         {
             return Err(LeaderError::NotLeader);
         }
-        // Not at once: without its first keys a run does not begin.
-        if mutation::is(Mutation::AcknowledgesBeforeTheCommit) && self.applied().index() > 200 {
-            return Ok(self.acknowledge_before_the_commit(&leader_state, proposal, bytes, within));
-        }
+        inject_bug!(AcknowledgesBeforeTheCommit if bugs::has_begun(self), {
+            return Ok(bugs::uncommitted(self, &leader_state, proposal, bytes, within));
+        });
         let (outcome, index) = self.batcher.propose(proposal, bytes, within).await?;
         let mut committed = Committed { outcome, index, fence: Vec::new(), fence_lost: false };
-        if mutation::is(Mutation::AcknowledgesBeforeTheFence) {
-            let members = self.view().registry.members.keys().copied().collect::<Vec<_>>();
-            committed.fence = members.into_iter().map(|member| (member, FenceState::Applied)).collect();
-            return Ok(committed);
-        }
+        inject_bug!(AcknowledgesBeforeTheFence, return Ok(bugs::unfenced(self, committed.outcome, index)));
         if !fence_within.is_zero() && !matches!(committed.outcome, Outcome::Refused(_)) {
             let began = Instant::now();
             // The leader state after the commit. One that ended before the commit lacks the grants that were made since
@@ -147,23 +142,6 @@ impl Node {
         matches!(command, Command::SetStanding { id, standing } if *id == self.id && *standing != MemberStanding::Eligible)
     }
 
-    /// A bug, see [`Mutation::AcknowledgesBeforeTheCommit`].
-    fn acknowledge_before_the_commit(
-        &self,
-        leader_state: &LeaderState,
-        proposal: Proposal,
-        bytes: usize,
-        within: Duration,
-    ) -> Committed {
-        let (applied, at) = (self.applied(), leader_state.time(&self.raft_status().voters));
-        let machine::Applied { outcome, index } = applied.state.clone().apply(applied.index() + 1, at, &proposal);
-        let members = applied.state.registry.members.keys();
-        let fence = members.map(|member| (*member, FenceState::Applied)).collect();
-        let batcher = self.batcher.clone();
-        tokio::spawn(async move { batcher.propose(proposal, bytes, within).await });
-        Committed { outcome, index, fence, fence_lost: false }
-    }
-
     /// Serves what a node asks of the limits.
     pub(crate) async fn lead_acquire(&self, acquire: Acquire, bytes: usize) -> Result<AcquireReply, LeaderError> {
         if bytes > ACQUIRE_BYTES_MAX {
@@ -173,7 +151,7 @@ impl Node {
         Ok(self.batcher.acquire(acquire, bytes).await?)
     }
 
-    /// Grants a member authority for what it reported just now, or `None` if it is to have none or no majority says that
+    /// Grants a member a lease for what it reported just now, or `None` if it is to have none or no majority says that
     /// this node leads. The order of the steps is what the guarantee rests on.
     pub(crate) async fn lead_grant(
         &self,
@@ -200,11 +178,11 @@ impl Node {
         }
         // Then the index, confirmed by a round that begins after the report has arrived.
         let patience = self.timing.silence / 2;
-        let read_index = if mutation::is(Mutation::GrantsWithoutAMajority) {
-            self.applied().index()
-        } else {
-            tokio::time::timeout(patience, self.engine.read_index()).await.ok()?.ok()?
+        let confirmed = async {
+            inject_bug!(GrantsWithoutAMajority, return Some(self.applied().index()));
+            self.engine.read_index().await.ok()
         };
+        let read_index = tokio::time::timeout(patience, confirmed).await.ok()??;
         // A leader whose time has ended grants no more leases: the next one assumes grants up to its own beginning alone.
         let lasts = self.leader_state().is_some_and(|now| now.leader_term == leader_state.leader_term);
         lasts.then(|| LeaseGrant { ttl_us: leader_state.lease_us(), read_index })
@@ -341,7 +319,7 @@ impl Node {
 fn observe(leader_state: &Arc<LeaderState>, node: NodeId, voter: bool, at: At) -> Observed {
     let heard = leader_state.heard(node);
     let (reachable, now_us) = leader_state.look(|table, now_us| (table.reachable(node, now_us), now_us));
-    let authority_ms = leader_state.authority_us(node).map(|us| us / 1000);
+    let authority_ms = leader_state.lease_left_us(node).map(|us| us / 1000);
     let Some(heard) = heard else { return Observed { node, voter, authority_ms, ..Observed::default() } };
     let silent_us = now_us.saturating_sub(heard.at_us);
     let utc_ms = heard.said.utc_ms.saturating_add(silent_us / 1000);

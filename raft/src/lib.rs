@@ -32,6 +32,7 @@ mod adapt;
 mod applied;
 mod backup;
 mod batch;
+mod bugs;
 pub mod codec;
 mod digest;
 mod disk;

@@ -8,7 +8,7 @@ use proto::peer::{ObserveRequest, leader_client::LeaderClient};
 use std::time::Duration;
 use tonic::Code;
 
-/// How often to look whether this node still has authority.
+/// How often to look whether this node still has a lease.
 const LOOK: Duration = Duration::from_millis(50);
 
 /// How long a voter may take to say anything. A node whose process is stopped accepts connections and is silent.
@@ -27,7 +27,7 @@ impl Node {
     /// See [`crate::Handle::majority_lost`].
     pub(crate) async fn majority_lost(&self) -> NoMajority {
         // A lease outlasts three elections, so a node without one has lost more than its leader.
-        let is_isolated = || self.authority().remaining_us(self.clock.boot_us()) == 0;
+        let is_isolated = || self.lease().remaining_us(self.clock.boot_us()) == 0;
         loop {
             if !is_isolated() {
                 tokio::time::sleep(LOOK).await;

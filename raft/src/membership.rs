@@ -53,7 +53,7 @@ struct ClusterView {
     /// Members that followers which lag would believe that they lead.
     endorsed: BTreeSet<NodeId>,
     silent_ms: BTreeMap<NodeId, u64>,
-    /// Members that can hold no authority any more.
+    /// Members that can hold no lease any more.
     over: BTreeSet<NodeId>,
     /// What members say that they are, where it differs from the registry.
     respecified: Vec<(NodeId, MemberSpec)>,

@@ -36,10 +36,7 @@ use crate::{
     types::lock,
 };
 use ::session::lease::{Lease, LeaseKeeper};
-use allowances::{
-    AllowanceCaps, Allowances, Clock,
-    mutation::{self, Mutation},
-};
+use allowances::{AllowanceCaps, Allowances, Clock, inject_bug};
 use futures::{FutureExt, future::BoxFuture};
 use imbl::OrdMap;
 use machine::{
@@ -85,8 +82,8 @@ pub(crate) struct Node {
     views: watch::Receiver<Arc<View>>,
     enforced: watch::Sender<u64>,
     /// What workers read before they admit a request, and its keeper.
-    authority: Arc<Lease>,
-    lease: Arc<Mutex<LeaseKeeper>>,
+    lease: Arc<Lease>,
+    lease_keeper: Arc<Mutex<LeaseKeeper>>,
     allowances: Arc<Allowances>,
     request_queue: RequestQueue,
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
@@ -152,9 +149,9 @@ impl Node {
         electorate.follow(engine.watch());
         let (batcher, intake) = Batcher::new();
         let (pace, caps) = (timing.pace(), AllowanceCaps::default());
-        let (incarnation, authority) = (incarnation(), Arc::<Lease>::default());
+        let (incarnation, lease) = (incarnation(), Arc::<Lease>::default());
         let allowances = Allowances::new(node, incarnation, pace, caps, Arc::clone(&clock));
-        let allowances = Arc::new(allowances.with_lease(Arc::clone(&authority)));
+        let allowances = Arc::new(allowances.with_lease(Arc::clone(&lease)));
         let heard = LeaderContact {
             session: SessionStatus::Seeking,
             time: FollowerClock::default(),
@@ -178,8 +175,8 @@ impl Node {
             applied,
             views,
             enforced: watch::Sender::new(0),
-            authority,
-            lease: Arc::default(),
+            lease,
+            lease_keeper: Arc::default(),
             allowances,
             request_queue: RequestQueue::default(),
             leader_state: watch::Sender::new(None),
@@ -210,14 +207,14 @@ impl Node {
             self.timing.clone(),
             Arc::clone(&self.clock),
         ));
-        let (authority, lease) = (Arc::clone(&self.authority), Arc::clone(&self.lease));
+        let (lease, keeper) = (Arc::clone(&self.lease), Arc::clone(&self.lease_keeper));
         let (allowances, mut limits) = (Arc::clone(&self.allowances), OrdMap::new());
         let id = self.id;
         let put_in_force = move |applied: &AppliedState| {
             // First what this state ends of what the node holds, then the lease that waits for it.
             allowances.enforce(id, &limits, &applied.state);
             limits.clone_from(&applied.state.registry.limits);
-            lock(&lease).enforced(&authority, applied.index());
+            lock(&keeper).enforced(&lease, applied.index());
         };
         tasks.spawn(publish::publish(self.applied.clone(), publish, self.enforced.clone(), put_in_force));
         let terms = self.timing.terms();
@@ -297,15 +294,13 @@ impl Node {
     }
 
     pub(crate) fn enforced(&self) -> u64 {
-        if mutation::is(Mutation::SaysItEnforcesTheLog) {
-            return self.raft_status().last_index;
-        }
+        inject_bug!(SaysItEnforcesTheLog, return self.raft_status().last_index);
         *self.enforced.borrow()
     }
 
-    /// This node's authority to admit requests.
-    pub(crate) fn authority(&self) -> Arc<Lease> {
-        Arc::clone(&self.authority)
+    /// This node's lease to admit requests.
+    pub(crate) fn lease(&self) -> Arc<Lease> {
+        Arc::clone(&self.lease)
     }
 
     /// What this node may spend of the cluster's limits.
@@ -320,15 +315,10 @@ impl Node {
 
     /// The leader has answered what this node asked of the limits.
     pub(crate) fn answered(&self, request: u64, answer: &AcquireReply) {
-        if mutation::is(Mutation::OneTokenTooMany) {
-            let mut answer = answer.clone();
-            for grant in &mut answer.grants {
-                grant.amount += 1;
-            }
-            self.request_queue.answered(&self.allowances, &*self.clock, request, &answer);
-            return;
-        }
-        self.request_queue.answered(&self.allowances, &*self.clock, request, answer);
+        let deliver =
+            |answer: &AcquireReply| self.request_queue.answered(&self.allowances, &*self.clock, request, answer);
+        inject_bug!(OneTokenTooMany, return deliver(&crate::bugs::with_extra_token(answer)));
+        deliver(answer);
     }
 
     /// The leader wants standing shares back.
@@ -339,13 +329,9 @@ impl Node {
     /// The leader has granted this. `sent_us` is from before the report was sent that asked for it.
     pub(crate) fn granted(&self, sent_us: u64, grant: LeaseGrant) {
         let LeaseGrant { mut ttl_us, mut read_index } = grant;
-        if mutation::is(Mutation::ShortLeases) {
-            ttl_us /= 8;
-        }
-        if mutation::is(Mutation::LeaseBeforeTheState) {
-            read_index = 0;
-        }
-        lock(&self.lease).granted(&self.authority, sent_us, ttl_us, read_index);
+        inject_bug!(ShortLeases, ttl_us /= 8);
+        inject_bug!(LeaseBeforeTheState, read_index = 0);
+        lock(&self.lease_keeper).granted(&self.lease, sent_us, ttl_us, read_index);
     }
 
     pub(crate) fn watch_enforced(&self) -> watch::Receiver<u64> {
@@ -488,7 +474,7 @@ impl Node {
             snapshot: standing.snapshot,
             session,
             leader_heard_ms: if leads { self.engine.quorum_heard_ms() } else { heard_ms },
-            authority_ms: self.authority.remaining_us(self.clock.boot_us()) / 1000,
+            authority_ms: self.lease.remaining_us(self.clock.boot_us()) / 1000,
             at: self.time(),
             caught_up: committed.is_some_and(|committed| self.enforced() >= committed),
             disk_low: self.disk_low(),
@@ -564,7 +550,7 @@ impl Node {
             }
         }
         // Before the goodbye says so.
-        lock(&self.lease).give_up(&self.authority);
+        lock(&self.lease_keeper).give_up(&self.lease);
         if self.stopping.send_replace(true) {
             return false;
         }

@@ -2,8 +2,8 @@
 //! not wait for it, and a View is skipped when a newer one is there. Entries that only serve allowances, many a second,
 //! change nothing that workers decide by: they count as enforced without notifying the tasks that wait.
 
-use crate::{applied::AppliedState, start::Publish};
-use allowances::mutation::{self, Mutation};
+use crate::{applied::AppliedState, bugs, start::Publish};
+use allowances::inject_bug;
 use std::sync::Arc;
 use tokio::sync::watch;
 
@@ -19,20 +19,17 @@ pub(crate) async fn publish(
         let now = Arc::clone(&applied.borrow_and_update());
         let (view, news, index) = (Arc::clone(&now.view), now.news, now.index());
         let is_news = published.is_none_or(|published| news > published);
-        if is_news && published.is_some() && mutation::is(Mutation::LeaseBeforeTheState) {
-            // Workers that take their time are no bug: what was acknowledged waits for them, or for the end of a lease.
-            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-        }
-        if is_news && mutation::is(Mutation::SkipsStates) && index.is_multiple_of(10) {
-            published = Some(index);
-        } else if is_news && published.is_some() && mutation::is(Mutation::EnforcedBeforePublished) {
-            put_in_force(&now);
-            enforced.send_replace(index);
-            tokio::time::sleep(std::time::Duration::from_millis(500)).await;
-            publish(view).await;
-            published = Some(index);
-        } else if is_news {
-            publish(view).await;
+        if is_news {
+            inject_bug!(LeaseBeforeTheState if published.is_some(), bugs::slow_workers().await);
+            inject_bug!(EnforcedBeforePublished if published.is_some(), {
+                put_in_force(&now);
+                enforced.send_replace(index);
+                bugs::slow_workers().await;
+            });
+            'publish: {
+                inject_bug!(SkipsStates if index.is_multiple_of(10), break 'publish);
+                publish(view).await;
+            }
             published = Some(index);
         }
         put_in_force(&now);

@@ -53,7 +53,7 @@ pub struct LocalStatus {
     pub session: SessionStatus,
     /// Since the leader last answered it; `None` if it never did. On a leader: since a majority last answered.
     pub leader_heard_ms: Option<u64>,
-    /// What is left of its authority to admit requests; 0 while it is isolated.
+    /// What is left of its lease to admit requests; 0 while it is isolated.
     pub authority_ms: u64,
     /// Whether its workers enforce everything that was committed when its present session began. A node that has just
     /// come up is not ready before: it may still decide by what it knew when it went down.
@@ -104,7 +104,7 @@ pub struct Observed {
     pub certificate_not_after_ms: u64,
     /// Since it was last heard of; `None` if this leader never did.
     pub silent_ms: Option<u64>,
-    /// How long it may hold authority yet, at most; `None` if it surely holds none.
+    /// How long it may hold a lease yet, at most; `None` if it surely holds none.
     pub authority_ms: Option<u64>,
 }
 
@@ -113,10 +113,10 @@ pub struct Observed {
 pub enum FenceState {
     /// All its workers enforce it.
     Applied,
-    /// It can hold no authority from before the write: its lease is over, or it gave it up when it stopped.
+    /// It can hold no lease from before the write: its lease is over, or it gave it up when it stopped.
     Expired,
-    /// It can hold no authority, but routes that opted out of it may still be served there by the old state.
+    /// It can hold no lease, but routes that opted out of it may still be served there by the old state.
     ServingIsolated,
-    /// It did not enforce the write in time, and may still hold authority from before it.
+    /// It did not enforce the write in time, and may still hold a lease from before it.
     Pending,
 }

@@ -2,7 +2,7 @@
 //! together, because they only make sense together.
 
 use crate::start::StartError;
-use ::session::ledger::Pace;
+use ::session::ledger::RefreshSettings;
 use machine::bucket::Terms;
 use std::time::Duration;
 
@@ -27,7 +27,7 @@ pub struct Timing {
     pub election_max: Duration,
     /// How often a node reports to the leader, at least.
     pub report: Duration,
-    /// How long an authority lease lasts: for so long can a node that was cut off hold a write up. It must outlast a
+    /// How long a lease lasts: for so long can a node that was cut off hold a write up. It must outlast a
     /// change of leader, see [`Timing::check`].
     pub lease: Duration,
     /// A member that the leader has not heard of for longer is unreachable.
@@ -87,7 +87,7 @@ impl Timing {
         micros(self.lease)
     }
 
-    /// How long allowances last: as long as authority does, so that a node that was cut off takes neither along for
+    /// How long allowances last: as long as a lease does, so that a node that was cut off takes neither along for
     /// longer.
     pub(crate) fn terms(&self) -> Terms {
         // Cluster time is slowed by the assumed drift, so the margin has only to cover rounding.
@@ -95,9 +95,9 @@ impl Timing {
     }
 
     /// How this node asks for allowances.
-    pub(crate) fn pace(&self) -> Pace {
+    pub(crate) fn pace(&self) -> RefreshSettings {
         let lease_us = self.lease_us();
-        Pace {
+        RefreshSettings {
             cycle_us: 5_000,
             renew_us: 1_000_000.min(lease_us / 2),
             // The election itself, and then the session with the new leader.

@@ -9,6 +9,7 @@ use crate::moment;
 use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
+use csv_core::{ReadFieldResult, ReaderBuilder, Terminator};
 use proto::admin::{ImportKey, ImportKeysRequest, Place};
 use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
@@ -274,58 +275,36 @@ fn column_after(begin: &str) -> u32 {
     u32::try_from(begin.chars().count()).unwrap_or(u32::MAX).saturating_add(1)
 }
 
-/// The records of a CSV text, each with the line it begins on. Fields may be quoted, with quotes doubled inside.
-pub(super) fn csv_records(text: &str, places: &mut Vec<Place>) -> Vec<(u32, Vec<Cell>)> {
-    let mut records = Vec::new();
-    let (mut record, mut field) = (Vec::new(), String::new());
-    let (mut line, mut began) = (1u32, 1u32);
-    // The next character's, and that of the field.
-    let (mut column, mut start) = (1u32, 1u32);
-    let (mut quoted, mut was_quoted) = (false, false);
-    let mut chars = text.chars().peekable();
-    while let Some(c) = chars.next() {
-        column = column.saturating_add(1);
-        if c == '\n' {
-            (line, column) = (line.saturating_add(1), 1);
+/// The records of a CSV text (RFC 4180), each with the line it begins on. Blank lines are skipped.
+pub(super) fn csv_records(mut text: &str, places: &mut Vec<Place>) -> Vec<(u32, Vec<Cell>)> {
+    let mut reader = ReaderBuilder::new().terminator(Terminator::Any(b'\n')).build();
+    let (mut records, mut record) = (Vec::new(), Vec::<Cell>::new());
+    let mut field = vec![0; text.len() + 1];
+    let (mut line, mut column, mut began) = (1, 1, 1);
+    while !(text.trim_start().is_empty() && record.is_empty()) {
+        // Blanks may stand before a quote.
+        let rest = if record.is_empty() { text.trim_start() } else { text.trim_start_matches([' ', '\t']) };
+        let blanks = text.len() - rest.len();
+        let (result, read, written) = reader.read_field(rest.as_bytes(), &mut field);
+        let mut start = column;
+        for (at, letter) in text.char_indices().take_while(|(at, _)| *at < blanks + read) {
+            if at == blanks && record.is_empty() {
+                (began, start) = (line, column);
+            }
+            (line, column) = if letter == '\n' { (line + 1, 1) } else { (line, column + 1) };
         }
-        match c {
-            '"' if quoted && chars.peek() == Some(&'"') => {
-                chars.next();
-                column = column.saturating_add(1);
-                field.push('"');
-            }
-            '"' if quoted => quoted = false,
-            '"' if field.trim().is_empty() && !was_quoted => {
-                field.clear();
-                (quoted, was_quoted) = (true, true);
-            }
-            ',' if !quoted => {
-                record.push(Cell { text: std::mem::take(&mut field), column: start });
-                (was_quoted, start) = (false, column);
-            }
-            '\n' if !quoted => {
-                record.push(Cell { text: std::mem::take(&mut field), column: start });
-                push_record(&mut records, began, &mut record);
-                (was_quoted, began, start) = (false, line, column);
-            }
-            '\r' if !quoted => {}
-            c => field.push(c),
+        // The reader accepts this, and the field would swallow the rest of the file.
+        if result == ReadFieldResult::InputEmpty && rest.starts_with('"') && rest.matches('"').count() % 2 == 1 {
+            places.push(Place { line: began, message: "a quoted field does not end".into(), ..Place::default() });
         }
+        let value = String::from_utf8_lossy(field.get(..written).unwrap_or_default());
+        record.push(Cell { text: value.trim_end_matches('\r').to_owned(), column: start });
+        if result != (ReadFieldResult::Field { record_end: false }) {
+            records.push((began, std::mem::take(&mut record)));
+        }
+        text = rest.get(read..).unwrap_or_default();
     }
-    if quoted {
-        places.push(Place { line: began, message: "a quoted field does not end".into(), ..Place::default() });
-    }
-    record.push(Cell { text: field, column: start });
-    push_record(&mut records, began, &mut record);
     records
-}
-
-/// Blank lines are no records.
-fn push_record(records: &mut Vec<(u32, Vec<Cell>)>, line: u32, record: &mut Vec<Cell>) {
-    let record = std::mem::take(record);
-    if record.len() > 1 || record.iter().any(|cell| !cell.text.trim().is_empty()) {
-        records.push((line, record));
-    }
 }
 
 #[cfg(test)]
@@ -358,6 +337,18 @@ mod tests {
         assert_eq!((found[0].line, found[1].line), (2, 4));
         assert_eq!(found[0].columns[2], ("name", 71));
         assert_eq!(found[0].columns[3], ("scopes", 88));
+    }
+
+    #[test]
+    fn csv_records_know_their_lines() {
+        let read = |text| {
+            let cells = |record: Vec<Cell>| record.into_iter().map(|cell| cell.text).collect::<Vec<_>>().join("|");
+            let records = csv_records(text, &mut Vec::new()).into_iter();
+            records.map(|(line, record)| format!("{line}:{}", cells(record))).collect::<Vec<_>>()
+        };
+        assert_eq!(read("\n \r\nä, \"b,\nc\"\r\n\nd,"), ["3:ä|b,\nc", "6:d|"]);
+        assert_eq!(read(",\n\"a\""), ["1:|", "2:a"]);
+        assert!(read(" \n").is_empty());
     }
 
     #[test]

@@ -24,10 +24,11 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
-    sync::{mpsc, watch},
+    sync::mpsc,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::transport::{Server, server::Connected};
 
 /// By which a provider knows that Terraform starts it. No secret: it keeps people from running the program by hand.
@@ -98,16 +99,14 @@ pub async fn serve(schemas: Schemas, questions: mpsc::Sender<ProviderCall>) -> R
             }
         }
     });
-    let (stop, mut stopped) = watch::channel(false);
-    let service = Service { schemas: Arc::new(schemas), questions, stop: Arc::new(stop) };
+    let stop = CancellationToken::new();
+    let service = Service { schemas: Arc::new(schemas), questions, stop: stop.clone() };
     let provider = ProviderServer::new(service.clone());
     let provider = provider.max_decoding_message_size(MESSAGE_BYTES_MAX).max_encoding_message_size(MESSAGE_BYTES_MAX);
     let server = Server::builder().add_service(provider).add_service(GrpcControllerServer::new(service));
-    // An error means that the sender is gone, which is a stop too.
-    let mut asked = stopped.clone();
-    let shutdown = async move { drop(asked.wait_for(|stop| *stop).await) };
+    let shutdown = stop.cancelled();
     let late = async {
-        drop(stopped.wait_for(|stop| *stop).await);
+        stop.cancelled().await;
         tokio::time::sleep(STOP_TIMEOUT).await;
     };
     let served = tokio::select! {

@@ -12,7 +12,8 @@ use crate::{
 };
 use rmpv::Value;
 use std::sync::Arc;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 /// Answers Terraform.
@@ -20,7 +21,7 @@ use tonic::{Request, Response, Status};
 pub(crate) struct Service {
     pub schemas: Arc<Schemas>,
     pub questions: mpsc::Sender<ProviderCall>,
-    pub stop: Arc<watch::Sender<bool>>,
+    pub stop: CancellationToken,
 }
 
 impl Service {
@@ -169,7 +170,7 @@ impl Provider for Service {
 #[tonic::async_trait]
 impl GrpcController for Service {
     async fn shutdown(&self, _: Request<Empty>) -> Result<Response<Empty>, Status> {
-        self.stop.send_replace(true);
+        self.stop.cancel();
         Ok(Response::new(Empty {}))
     }
 }

@@ -1,5 +1,5 @@
 //! Messages between nodes: raft's own, and what nodes ask of their leader. Read as one thing or refused; what is read
-//! means the same on its way back; and what the leader and the stewards do with it is sound.
+//! means the same on its way back; and what the leader and the refreshers do with it is sound.
 
 use crate::{
     base,

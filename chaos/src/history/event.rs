@@ -364,7 +364,7 @@ pub struct Version {
 pub enum Fenced {
     /// It enforces the write.
     Applied,
-    /// Its authority from before the write is over.
+    /// Its lease from before the write is over.
     Expired,
     /// The same, but it serves routes with `when_isolated: serve`.
     ServingIsolated,
@@ -415,7 +415,7 @@ pub enum Refused {
     Revoked,
 }
 
-/// What a node said of itself, in one answer: its authority was looked at before everything else in it.
+/// What a node said of itself, in one answer: its lease was looked at before everything else in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observed {
     /// The node.

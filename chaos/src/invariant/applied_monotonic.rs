@@ -1,7 +1,7 @@
 //! What a process has applied never goes back, and what any process has ever applied is there at the end: an entry is
 //! applied once it is committed, and what is committed is never lost. No node enforces what it has not applied.
 //!
-//! Over a restart a node may begin with less, as long as it has no authority (see
+//! Over a restart a node may begin with less, as long as it has no lease (see
 //! [`super::authority_is_exclusive_of_stale`]): it reads its log again.
 
 use super::{Invariant, Verdict, joined};

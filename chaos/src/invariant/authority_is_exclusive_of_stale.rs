@@ -1,4 +1,4 @@
-//! A node that holds authority decides by everything that was acknowledged before: no node says that it has a lease, and
+//! A node that holds a lease decides by everything that was acknowledged before: no node says that it has a lease, and
 //! at the same time enforces less than a fence whose acknowledgement came before it was asked.
 //!
 //! An acknowledgement that says of a node that it is not known (`pending`) binds that node to nothing.
@@ -16,7 +16,7 @@ pub struct AuthorityIsExclusiveOfStale;
 struct Bound(Vec<(u64, u64)>);
 
 impl Bound {
-    /// The revision that the node enforces at least, if it has authority.
+    /// The revision that the node enforces at least, if it has a lease.
     fn least_at(&self, at_us: u64) -> u64 {
         let count = self.0.partition_point(|(acknowledged_us, _)| *acknowledged_us <= at_us);
         count.checked_sub(1).and_then(|last| self.0.get(last)).map_or(0, |(_, revision)| *revision)
@@ -41,7 +41,7 @@ impl Invariant for AuthorityIsExclusiveOfStale {
             let enforced = observed.enforced_revision.unwrap_or(observed.revision);
             if enforced < least {
                 let why = format!(
-                    "node {} says that it has authority and enforces revision {enforced}; revision {least} was \
+                    "node {} says that it has a lease and enforces revision {enforced}; revision {least} was \
                      acknowledged before it was asked at {} us",
                     observed.node, observed.began_us
                 );
@@ -49,7 +49,7 @@ impl Invariant for AuthorityIsExclusiveOfStale {
             }
         }
         match checked {
-            0 => Verdict::Vacuous { why: "no node said that it has authority after a fence".to_owned() },
+            0 => Verdict::Vacuous { why: "no node said that it has a lease after a fence".to_owned() },
             checked => Verdict::Held { checked },
         }
     }

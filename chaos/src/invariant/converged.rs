@@ -42,7 +42,7 @@ impl Invariant for Converged {
     }
 }
 
-/// Every member has authority, one revision, and one digest of one index that none of them had when the run settled.
+/// Every member has a lease, one revision, and one digest of one index that none of them had when the run settled.
 fn states(history: &History, settled_us: u64, members: &[u64], checked: &mut u64) -> Option<(u64, String)> {
     let mut last: BTreeMap<u64, &Observed> = BTreeMap::new();
     let mut digests: BTreeMap<u64, BTreeMap<u64, &str>> = BTreeMap::new();
@@ -64,7 +64,7 @@ fn states(history: &History, settled_us: u64, members: &[u64], checked: &mut u64
             return Some((settled_us, format!("node {member} says nothing after all was healed")));
         };
         if !observed.authority {
-            return Some((observed.began_us, format!("node {member} has no authority after all was healed")));
+            return Some((observed.began_us, format!("node {member} has no lease after all was healed")));
         }
     }
     let revisions: BTreeMap<u64, u64> =

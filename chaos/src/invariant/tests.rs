@@ -301,7 +301,7 @@ fn after_all_the_cluster_is_one() {
         script.is_violated(&Converged)
     };
     assert!(red(|script| script.said(2, 9 * S, 64, 4).digests = Vec::new()).contains("different revisions"));
-    assert!(red(|script| script.said(2, 9 * S, 64, 5).authority = false).contains("no authority"));
+    assert!(red(|script| script.said(2, 9 * S, 64, 5).authority = false).contains("no lease"));
     let differs = red(|script| script.said(2, 9 * S, 64, 5).digests = vec![(64, "bb".to_owned())]);
     assert!(differs.contains("different states"), "{differs}");
     assert!(

@@ -36,9 +36,9 @@ crate::bugs! {
     DuplicateAnswerAccepted = "duplicate-answer-accepted",
     /// A restarted node goes on with the allowances it had.
     AllowanceReusedAfterRestart = "allowance-reused-after-restart",
-    /// A leader grants authority without asking a majority whether it still leads.
+    /// A leader grants a lease without asking a majority whether it still leads.
     NoQuorumRound = "no-quorum-round",
-    /// A leader grants authority before an entry of its own term is committed.
+    /// A leader grants a lease before an entry of its own term is committed.
     AuthorityBeforeOwnTerm = "authority-before-own-term",
     /// The leader waits for a lease exactly as long as it lasts.
     NoLeaseMargin = "no-lease-margin",

@@ -144,8 +144,8 @@ pub struct Node {
     pub(super) initial: Replica,
     pub(super) voters: usize,
     pub(super) view: u64,
-    pub(super) authority: Arc<Lease>,
-    lease: LeaseKeeper,
+    pub(super) lease: Arc<Lease>,
+    lease_keeper: LeaseKeeper,
     pub(super) ledger: Ledger,
     pub(super) slots: BTreeMap<BucketId, Arc<Slot>>,
     pub(super) waiting: Vec<Request>,
@@ -183,10 +183,10 @@ impl Node {
         initial: Replica,
         mutation: Option<Mutation>,
     ) -> Self {
-        let authority = Arc::new(Lease::default());
+        let lease = Arc::new(Lease::default());
         let of_shares = match mutation {
             Some(Mutation::ShareWithoutLease | Mutation::ShareBeforeLease) => Arc::new(Lease::until(u64::MAX)),
-            _ => Arc::clone(&authority),
+            _ => Arc::clone(&lease),
         };
         let consensus = Consensus::start(id, voters, learners, Disk::default(), clock.local(0), id * 77_777);
         let limits = initial.limits.clone();
@@ -204,8 +204,8 @@ impl Node {
             initial,
             voters: voters.len(),
             view: 0,
-            authority,
-            lease: LeaseKeeper::default(),
+            lease,
+            lease_keeper: LeaseKeeper::default(),
             ledger,
             slots: BTreeMap::new(),
             waiting: Vec::new(),
@@ -282,9 +282,9 @@ impl Node {
         of_holder.all(|allowance| allowance.expires.0 <= tick)
     }
 
-    /// What is left of its authority.
-    pub fn authority_us(&self, real_us: u64) -> u64 {
-        self.authority.remaining_us(self.clock.local(real_us))
+    /// What is left of its lease.
+    pub fn lease_left_us(&self, real_us: u64) -> u64 {
+        self.lease.remaining_us(self.clock.local(real_us))
     }
 
     /// The share that it holds of a bucket.
@@ -375,7 +375,7 @@ impl Node {
                 };
                 let from_us = if context.mutation == Some(Mutation::LeaseFromReply) { now_us } else { sent_us };
                 let read_index = if context.mutation == Some(Mutation::LeaseWithoutIndex) { 0 } else { read_index };
-                self.lease.granted(&self.authority, from_us, ttl_us, read_index);
+                self.lease_keeper.granted(&self.lease, from_us, ttl_us, read_index);
             }
             Packet::Recalled(recalls) => self.recalled(recalls, context),
             Packet::Answered { request, process, answer } => {
@@ -400,7 +400,7 @@ impl Node {
                         self.enforce_shares(&state, context);
                     }
                     if context.mutation != Some(Mutation::AppliedBeforePublished) {
-                        self.lease.enforced(&self.authority, index);
+                        self.lease_keeper.enforced(&self.lease, index);
                     }
                     // Buckets are not in the View: only what changed it is worth a report of its own.
                     if report {
@@ -414,7 +414,7 @@ impl Node {
                 }
             }
             Wake::Decide { process, now_us, admit } => {
-                if process == self.process && self.authority.is_valid(now_us) {
+                if process == self.process && self.lease.is_valid(now_us) {
                     context.trace.admits.push(admit);
                 }
             }
@@ -563,7 +563,7 @@ impl Node {
         if self.replica.applied > before {
             let index = self.replica.applied as u64;
             if context.mutation == Some(Mutation::AppliedBeforePublished) {
-                self.lease.enforced(&self.authority, index);
+                self.lease_keeper.enforced(&self.lease, index);
             }
             let delay_us = context.random.between(1, self.publish_us.max(1));
             let tenancy = self.replica.buckets.tenancies.get(&self.id).map_or(0, |tenancy| tenancy.number);

@@ -34,7 +34,7 @@ pub enum Change {
     SetLimit(Name, Rule),
     /// Sends a member away.
     Remove(NodeId),
-    /// Forgets a member that can hold no authority any more.
+    /// Forgets a member that can hold no lease any more.
     Forget(NodeId),
 }
 

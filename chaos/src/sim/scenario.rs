@@ -238,7 +238,7 @@ impl World {
         }
         let slow = self.voters.iter().copied().find(|id| !is_fast(id));
         let Some(slow) = slow else { return };
-        let left_us = self.nodes.get(&slow).map_or(0, |node| node.authority_us(self.real_us));
+        let left_us = self.nodes.get(&slow).map_or(0, |node| node.lease_left_us(self.real_us));
         if left_us + 5_000 < super::node::LEASE_US {
             self.schedule(500, Event::Scene(scene));
             return;

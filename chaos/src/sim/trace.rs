@@ -25,7 +25,7 @@ pub struct Admit {
     pub node: NodeId,
     /// The index of the View that decided.
     pub view: u64,
-    /// Whether it needed authority: a route that serves without has opted out of G2.
+    /// Whether it needed a lease: a route that serves without has opted out of G2.
     pub leased: bool,
     /// The allowances and shares it spent a token of.
     pub spent: Spending,
@@ -47,7 +47,7 @@ pub struct Trace {
     pub admits: Vec<Admit>,
     /// Requests refused by a limit.
     pub refused: u64,
-    /// Requests that found no authority.
+    /// Requests that found no lease.
     pub isolated: u64,
     /// Requests that waited for an allowance and got none.
     pub unavailable: u64,

@@ -22,7 +22,7 @@ pub struct Request {
     pub started_us: u64,
     /// What it is limited by.
     pub combination: Vec<BucketId>,
-    /// Its route serves without authority, too.
+    /// Its route serves without a lease, too.
     serves_isolated: bool,
     stage: Stage,
     now_us: u64,
@@ -137,9 +137,9 @@ impl Node {
                 Stage::Lease => {
                     request.leased = if view_first {
                         // The bug with its real face: View, then clock and lease.
-                        self.authority.is_valid(self.now(context))
+                        self.lease.is_valid(self.now(context))
                     } else {
-                        self.authority.is_valid(request.now_us)
+                        self.lease.is_valid(request.now_us)
                     };
                     if !request.leased && !request.serves_isolated {
                         context.trace.isolated += 1;

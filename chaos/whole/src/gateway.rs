@@ -154,7 +154,7 @@ impl Gateway {
         self.stall().await;
         let local_us = seat.clock.boot_us();
         self.stall().await;
-        if !handle.authority().is_valid(local_us) && !cluster.is(Mutation::LeaseIgnored) {
+        if !handle.lease().is_valid(local_us) && !cluster.is(Mutation::LeaseIgnored) {
             cluster.record.note(|known| known.figures.isolated += 1);
             return answered(503, Some("isolated"));
         }

@@ -77,7 +77,7 @@ figures! {
     admitted,
     /// Requests refused: by a limit, or because the key is not good.
     refused,
-    /// Requests that found no authority.
+    /// Requests that found no lease.
     isolated,
     /// Requests that waited for an allowance and got none.
     unavailable,

@@ -42,7 +42,7 @@ pub enum ProblemType {
     LoopDetected,
     /// A document that the route needs cannot be read by this release.
     RouteUnavailable,
-    /// The node holds no authority: it has lost the cluster.
+    /// The node holds no lease: it has lost the cluster.
     Isolated,
     /// A limit of the route is used up.
     RateLimited,

@@ -1,6 +1,8 @@
 //! A map that holds so many bytes and then forgets what was not asked for lately.
 
-use std::{collections::HashMap, mem};
+// The keys are digests, which no client can choose: a fast hash with a random seed is enough.
+use foldhash::HashMap;
+use std::mem;
 
 /// What is known by a digest. When the newer half is full it becomes the older one, and what was in that and has not been
 /// asked for since is forgotten.
@@ -17,7 +19,7 @@ struct Weighed<V>(V, usize);
 
 impl<V> RecentMap<V> {
     pub(crate) fn new(bytes_max: usize) -> Self {
-        Self { newer: HashMap::new(), older: HashMap::new(), newer_bytes: 0, bytes_max }
+        Self { newer: HashMap::default(), older: HashMap::default(), newer_bytes: 0, bytes_max }
     }
 
     pub(crate) fn get(&mut self, digest: &[u8; 32]) -> Option<&V> {
@@ -30,7 +32,9 @@ impl<V> RecentMap<V> {
 
     pub(crate) fn insert(&mut self, digest: [u8; 32], value: V, bytes: usize) {
         if self.newer_bytes + bytes > self.bytes_max {
-            self.older = mem::take(&mut self.newer);
+            // The table is used again, so that it need not grow again.
+            mem::swap(&mut self.older, &mut self.newer);
+            self.newer.clear();
             self.newer_bytes = 0;
         }
         self.newer_bytes += bytes;

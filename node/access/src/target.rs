@@ -245,7 +245,7 @@ mod tests {
         let (parts, ()) = request.body(()).unwrap().into_parts();
         match read(&parts, FieldsSeen::of(&parts.headers), HeadLimits { fields_max: 96, bytes_max: 32 * 1024 }) {
             Ok(asked) => format!("{} {} {}", asked.host, asked.path, asked.authority.to_str().unwrap()),
-            Err(refusal) => format!("{} {}", refusal.problem.name(), refusal.reason),
+            Err(rejection) => format!("{} {}", rejection.problem.name(), rejection.reason),
         }
     }
 
@@ -304,7 +304,7 @@ mod tests {
             let (parts, ()) = request.body(()).unwrap().into_parts();
             read(&parts, FieldsSeen::of(&parts.headers), HeadLimits { fields_max: 96, bytes_max: 32 * 1024 })
                 .map(|_| ())
-                .map_err(|refusal| refusal.reason)
+                .map_err(|rejection| rejection.reason)
         };
         assert_eq!(of("GET", "http://a/x?y", "b"), Ok(()));
         assert_eq!(of("get", "http://a/x?y", "b"), Err("method"));

@@ -1,6 +1,6 @@
 //! Who changed what, and who could call what. What rules say of the configuration is in `compliance.rs`.
 
-use super::{Admin, caller, cluster::now, jobs::Abandoned, name};
+use super::{Admin, caller, cluster::now, name};
 use access::{MethodsAllowed, RouteAccess};
 use futures::{StreamExt, stream::BoxStream};
 use jiff::Timestamp;
@@ -13,6 +13,7 @@ use proto::admin::{
 use std::sync::Arc;
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 /// Entries that are read at a time.
@@ -50,7 +51,7 @@ impl Audit for Admin {
         }
         let past = self.raft().registry_at(at).map_err(unknown_past)?;
         let of = route.clone();
-        let judge = move |abandoned: &Abandoned| access::who_could(&past, at, &of, || abandoned.is_set());
+        let judge = move |abandoned: &CancellationToken| access::who_could(&past, at, &of, || abandoned.is_cancelled());
         let found = self.jobs.run(&caller, judge).await?;
         let found = found.ok_or_else(|| {
             Problem::not_found(ObjectKind::Document(Kind::Route), route.as_str())

@@ -1,12 +1,13 @@
 //! `audit policy`: the configuration of the cluster, or as resource files would leave it, held against rules. It is judged here and not by
 //! `quoratectl`, because the rules are Cedar and read what the cluster holds: keys, consumers, and what files leave as it is.
 
-use super::{Admin, CallingOperator, cluster::now, jobs::Abandoned};
+use super::{Admin, CallingOperator, cluster::now};
 use machine::{ProposalRejection, View, Wall, resource::Change};
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{AuditPolicyReply, AuditPolicyRequest, BrokenRule, Place};
 use resources::compliance::{self, ComplianceRules, PolicyTextError};
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// Bytes of a file of rules.
 const RULES_BYTES_MAX: usize = 256 * 1024;
@@ -30,7 +31,7 @@ impl Admin {
             "" => ("the shipped rules".to_owned(), compliance::SHIPPED_RULES.to_owned()),
             text => (request.rules_name, text.to_owned()),
         };
-        let judge = move |abandoned: &Abandoned| judge(&view, &changes, now, (&name, &text), abandoned);
+        let judge = move |abandoned: &CancellationToken| judge(&view, &changes, now, (&name, &text), abandoned);
         let reply = self.jobs.run(caller, judge).await??;
         Ok(AuditPolicyReply { warnings: remarks, ..reply })
     }
@@ -41,13 +42,13 @@ fn judge(
     changes: &[Change],
     now: Wall,
     (name, text): (&str, &str),
-    abandoned: &Abandoned,
+    abandoned: &CancellationToken,
 ) -> Result<AuditPolicyReply, Problem> {
     let rules = ComplianceRules::read(text).map_err(|errors| wrong(name, text, &errors))?;
     let registry =
         view.registry.preview(changes, view.at.tick).map_err(|refusal: ProposalRejection| Problem::from(refusal))?;
     let (resources, unreadable) = compliance::audited(&registry, now);
-    let verdicts = rules.judge(&resources, || abandoned.is_set());
+    let verdicts = rules.judge(&resources, || abandoned.is_cancelled());
     let mut findings = Vec::new();
     let mut count = 0_u64;
     let mut find = |finding: BrokenRule| {

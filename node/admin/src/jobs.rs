@@ -5,14 +5,9 @@ use super::CallingOperator;
 use machine::Name;
 use parking_lot::Mutex;
 use pki::problem::Problem;
-use std::{
-    collections::HashMap,
-    sync::{
-        Arc,
-        atomic::{AtomicBool, Ordering},
-    },
-};
+use std::{collections::HashMap, sync::Arc};
 use tokio::sync::{OwnedSemaphorePermit, Semaphore};
+use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
 /// Jobs that run at the same time on a node. One operator has one of them at most, so that another is never kept out by a
@@ -51,42 +46,22 @@ impl Default for OperatorShare {
     }
 }
 
-/// Tells a job that its client has gone.
-#[derive(Clone, Debug, Default)]
-pub(super) struct Abandoned(Arc<AtomicBool>);
-
-impl Abandoned {
-    /// Whether the client has gone and no longer waits for the answer.
-    pub(super) fn is_set(&self) -> bool {
-        self.0.load(Ordering::Relaxed)
-    }
-}
-
-/// Dropped with the future that waits for the answer, which is when the client has gone.
-struct JobGuard(Abandoned);
-
-impl Drop for JobGuard {
-    fn drop(&mut self) {
-        self.0.0.store(true, Ordering::Relaxed);
-    }
-}
-
 impl Jobs {
-    /// Runs a job when it is its turn. The job ends early if it looks at [`Abandoned`].
+    /// Runs a job when it is its turn. Its token is cancelled when the client has gone.
     ///
     /// # Errors
     /// The operator has too many jobs on this node already.
     pub(super) async fn run<T: Send + 'static>(
         &self,
         caller: &CallingOperator,
-        work: impl FnOnce(&Abandoned) -> T + Send + 'static,
+        work: impl FnOnce(&CancellationToken) -> T + Send + 'static,
     ) -> Result<T, Problem> {
         let (admitted, turn) = self.admit(&caller.name)?;
         let closed = |_| Problem::internal("this node is stopping");
         let turn = turn.acquire_owned().await.map_err(closed)?;
         let running = Arc::clone(&self.running).acquire_owned().await.map_err(closed)?;
-        let abandoned = Abandoned::default();
-        let _waiting = JobGuard(abandoned.clone());
+        let abandoned = CancellationToken::default();
+        let _waiting = abandoned.clone().drop_guard();
         let job = tokio::task::spawn_blocking(move || {
             // Given back when the work ends, which can be after its client has gone.
             let _permits = (admitted, turn, running);
@@ -126,7 +101,7 @@ mod tests {
         let (began, begins) = tokio::sync::oneshot::channel();
         let (jobs, caller) = (jobs.clone(), operator(name));
         let job = tokio::spawn(async move {
-            let work = move |_: &Abandoned| {
+            let work = move |_: &CancellationToken| {
                 began.send(()).unwrap();
                 ended.recv().unwrap_err();
             };
@@ -177,9 +152,9 @@ mod tests {
         let (say, heard) = mpsc::channel();
         let (of_client, caller) = (jobs.clone(), operator("gone"));
         let client = tokio::spawn(async move {
-            let work = move |abandoned: &Abandoned| {
+            let work = move |abandoned: &CancellationToken| {
                 began.send(()).unwrap();
-                while !abandoned.is_set() {
+                while !abandoned.is_cancelled() {
                     std::thread::yield_now();
                 }
                 say.send(()).unwrap();

@@ -9,7 +9,7 @@ use super::{
     write::{CompletedWrite, Write},
 };
 use access::credential::{Credential, same};
-use allowances::mutation::{self, Mutation};
+use allowances::inject_bug;
 use machine::{
     Command, Name, View, Wall, cap,
     command::Precondition,
@@ -52,9 +52,7 @@ impl Keys for Admin {
             let (label, hash) = (label(request.name), key.hash());
             (key, Command::CreateKey { id, consumer, label, scopes, hash, not_after })
         };
-        if mutation::is(Mutation::LogsSecrets) {
-            tracing::info!(key = %*credential.text(), "a key is made");
-        }
+        inject_bug!(LogsSecrets, tracing::info!(key = %*credential.text(), "a key is made"));
         let done = self.write(&caller, &write, command).await?;
         let view = self.applied(done.index).await?;
         if holds(&view, &credential) {

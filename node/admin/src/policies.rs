@@ -4,7 +4,6 @@
 use super::{
     Admin, CallingOperator,
     cluster::now,
-    jobs::Abandoned,
     name,
     resource_files::{URL_BYTES_MAX, explain_reply},
 };
@@ -16,6 +15,7 @@ use machine::{ProposalRejection, Registry, View, Wall, resource::Change};
 use pki::problem::Problem;
 use proto::admin::{ExplainReply, PolicyCase, TestPoliciesReply, TestPoliciesRequest};
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 
 /// Cases of one request. Each is decided in some ten microseconds, after the resources were compiled once.
 const CASES_MAX: usize = 1_000;
@@ -35,7 +35,7 @@ impl Admin {
         let view = self.read().await?;
         let now = now(&view, self.raft());
         let (changes, remarks) = self.changes_by(caller, &view, request.files).await?;
-        let decide = move |abandoned: &Abandoned| {
+        let decide = move |abandoned: &CancellationToken| {
             let registry = view.registry.preview(&changes, view.at.tick)?;
             Ok::<_, ProposalRejection>(decide(&registry, now, &requests, abandoned))
         };
@@ -54,17 +54,22 @@ impl Admin {
             return Ok(AccessImpact { notes: vec![note], ..AccessImpact::default() });
         }
         let changes = changes.to_vec();
-        let compare = move |abandoned: &Abandoned| {
+        let compare = move |abandoned: &CancellationToken| {
             let after = view.registry.preview(&changes, view.at.tick)?;
-            Ok::<_, ProposalRejection>(access::access_impact(&view.registry, &after, || abandoned.is_set()))
+            Ok::<_, ProposalRejection>(access::access_impact(&view.registry, &after, || abandoned.is_cancelled()))
         };
         Ok(self.jobs.run(caller, compare).await??)
     }
 }
 
-fn decide(registry: &Registry, now: Wall, requests: &[AssumedRequest], abandoned: &Abandoned) -> Vec<ExplainReply> {
+fn decide(
+    registry: &Registry,
+    now: Wall,
+    requests: &[AssumedRequest],
+    abandoned: &CancellationToken,
+) -> Vec<ExplainReply> {
     let explainer = Explainer::new(registry, now);
-    let requests = requests.iter().take_while(|_| !abandoned.is_set());
+    let requests = requests.iter().take_while(|_| !abandoned.is_cancelled());
     requests.map(|request| explain_reply(explainer.explain(request))).collect()
 }
 

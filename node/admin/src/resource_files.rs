@@ -5,7 +5,6 @@
 use super::{
     Admin, CallingOperator, NodeAllows, caller,
     cluster::{crossed, now},
-    jobs::Abandoned,
     name,
     write::{CompletedWrite, Write},
 };
@@ -26,6 +25,7 @@ use proto::admin::{
 use resources::{Action, AttachedFile, ChangePlan, DeleteError, Removal, ResourceKind};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::sync::Arc;
+use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
 /// A change of resources that crossed another one is planned again so often. One gets through in each round, so this many can be made at
@@ -304,7 +304,7 @@ impl Admin {
         if bytes > most {
             return Err(Problem::invalid(format!("the files have {bytes} bytes: the most is {most}")));
         }
-        let parse = move |abandoned: &Abandoned| {
+        let parse = move |abandoned: &CancellationToken| {
             let attached = |name: &str, path: &str| {
                 let attached = files.iter().filter(|file| file.name == name).flat_map(|file| &file.attached);
                 let found = attached.into_iter().find(|file| file.path == path);
@@ -312,7 +312,7 @@ impl Admin {
                     format!("{path} did not come with the resource file: this quoratectl is older than the cluster")
                 })
             };
-            let whole = files.iter().take_while(|_| !abandoned.is_set());
+            let whole = files.iter().take_while(|_| !abandoned.is_cancelled());
             resources::parse_all(whole.map(|file| (file.name.as_str(), file.text.as_str())), attached)
         };
         let file = self.jobs.run(caller, parse).await?.map_err(wrong)?;

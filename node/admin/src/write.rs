@@ -125,7 +125,7 @@ impl Admin {
             _ = self.raft().majority_lost() => return Err(Problem::from(raft::ProposeError::Unknown)),
         };
         if written.fence.iter().any(|(_, state)| *state == FenceState::Expired) {
-            // A node without authority serves what the state that it has lets it serve: that of before, or this one.
+            // A node without a lease serves what the state that it has lets it serve: that of before, or this one.
             let states = [before, self.raft().view()];
             if states.iter().any(|view| resources::serves_isolated(&view.registry)) {
                 let expired = written.fence.iter_mut().filter(|(_, state)| *state == FenceState::Expired);

@@ -75,7 +75,7 @@ pub struct LocalNode {
     pub leader: Option<u64>,
     /// Since a leader last answered it, or, on the leader, a majority.
     pub leader_heard_ms: Option<u64>,
-    /// What is left of its authority to admit requests.
+    /// What is left of its lease to admit requests.
     pub authority_ms: u64,
     /// The revision that it has applied.
     pub revision: u64,

@@ -14,7 +14,7 @@ const SILENCE_MS: u64 = 2_000;
 pub(crate) enum WriteOutlook {
     /// It is enforced everywhere at once.
     Flows,
-    /// It is enforced by the nodes that answer; the others have no authority left.
+    /// It is enforced by the nodes that answer; the others have no lease left.
     FlowsWithout(Vec<String>),
     /// It waits for these nodes.
     Waits(Vec<HeldBy>),
@@ -89,7 +89,7 @@ impl WriteOutlook {
         match self {
             Self::Flows => "Writes are enforced by every node at once.".to_owned(),
             Self::FlowsWithout(silent) => format!(
-                "Writes do not wait for {}: {} no authority left to admit requests by old rules.",
+                "Writes do not wait for {}: {} no lease left to admit requests by old rules.",
                 list(silent),
                 if silent.len() == 1 { "it has" } else { "they have" }
             ),

@@ -44,14 +44,17 @@ impl Decimal {
 
     /// Reads up to 12 digits, and up to 6 more behind a point. None for anything else.
     #[must_use]
+    #[inline]
     pub fn read(text: &[u8]) -> Option<Self> {
         let number = |digits: &[u8], digits_max: usize| {
             let add = |sum: u64, byte: &u8| byte.is_ascii_digit().then(|| sum * 10 + u64::from(byte - b'0'));
             (1..=digits_max).contains(&digits.len()).then(|| digits.iter().try_fold(0, add))?
         };
+        if let Some(whole) = number(text, 12) {
+            return Some(Self::whole(whole));
+        }
         let mut halves = text.splitn(2, |byte| *byte == b'.');
-        let whole = Self::whole(number(halves.next()?, 12)?);
-        let Some(places) = halves.next() else { return Some(whole) };
+        let (whole, places) = (Self::whole(number(halves.next()?, 12)?), halves.next()?);
         Some(whole.plus(Self((places.len()..6).fold(number(places, 6)?, |parts, _| parts * 10))))
     }
 

@@ -63,7 +63,7 @@ async fn ledger(batches: u32) {
     let bank = Bank::default();
     let rule = Rule::Rate(Rate { tokens: 1_000_000_000, period_us: 1_000_000, burst: 1_000_000_000 });
     bank.add(name.clone(), rule);
-    let _steward = bank.serve(Arc::clone(&allowances));
+    let _refresher = bank.serve(Arc::clone(&allowances));
     let slot = allowances.slot(&BucketId { limit: name, subject: b"acme".as_slice().into() }, 1_000_000_000).unwrap();
     let all = [(Arc::clone(&slot), 500_000_000)];
     let mut held = allowances.wait_reserving(&all, std::time::Duration::from_secs(10)).await.unwrap();
@@ -117,7 +117,7 @@ routes:
     let mut cluster = Cluster::start_with(with, &text).await;
     let bank = Bank::default();
     bank.follow(&cluster.state);
-    let _steward = bank.serve(allowances);
+    let _refresher = bank.serve(allowances);
     let key = cluster.create_key("acme", None, &[]).await.text();
     let mut client = Client::connect(cluster.address()).await;
     let mut took = async |path: &str| {

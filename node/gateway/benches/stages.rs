@@ -26,7 +26,7 @@ mod harness;
 #[path = "stages/load.rs"]
 mod load;
 
-use bank::{Bank, Steward};
+use bank::{Bank, Refresher};
 use gateway::{AccessLogTarget, TraceOptions};
 use harness::{Cluster, settings};
 use load::{Load, upstream};
@@ -97,7 +97,7 @@ fn main() {
 }
 
 /// Starts everything there is to be compared.
-async fn rows(to: SocketAddr, log: &std::path::Path) -> (Vec<Row>, String, Vec<(Cluster, Steward)>) {
+async fn rows(to: SocketAddr, log: &std::path::Path) -> (Vec<Row>, String, Vec<(Cluster, Refresher)>) {
     let mut known = threads();
     let mut thread_of = move |name: &str| {
         let now = threads();
@@ -146,7 +146,7 @@ policies:
         let thread = thread_of("worker-0");
         let bank = Bank::default();
         bank.follow(&cluster.state);
-        let steward = bank.serve(allowances);
+        let refresher = bank.serve(allowances);
         let address = cluster.address();
         let credential = cluster.create_key("acme", None, &[]).await;
         let text = credential.text().to_string();
@@ -157,7 +157,7 @@ policies:
             cluster.adopt_key(&key, "acme").await;
         }
         rows.extend(ways.iter().map(|(name, path)| Row { name, address, path, thread }));
-        kept.push((cluster, steward));
+        kept.push((cluster, refresher));
     }
     (rows, key, kept)
 }

@@ -4,7 +4,7 @@
 use crate::{
     caching::{self, CacheFetch, CacheOutcome},
     context::RequestContext,
-    cors, cost,
+    cors,
     filter::{self, AnswerBody, AnswerFilters, FilteredBody},
     forward::{
         ResponseBody, UpstreamResponse,
@@ -57,7 +57,7 @@ pub(crate) fn of_upstream(
     };
     context.guard = guard;
     if let Some(call) = &mut context.call {
-        call.answered(answer.response.status(), || cost::fields_of(answer.response.headers()));
+        call.answered(answer.response.status(), answer.response.headers());
     }
     if answer.response.status() == StatusCode::SWITCHING_PROTOCOLS {
         if wants_websocket {
@@ -115,7 +115,7 @@ pub(crate) fn passed(
     let UpstreamResponse { response: upstream, fields, .. } = answer;
     context.guard = routed.guard.take();
     if let Some(call) = &mut context.call {
-        call.answered(upstream.status(), || fields.iter());
+        call.answered(upstream.status(), fields);
     }
     let is_limited = !context.limited.statuses().is_empty();
     let mut lines = PooledBuffer::take();
@@ -140,12 +140,12 @@ pub(crate) fn of_rejection(
     parts: &Parts,
     rejection: Rejection,
 ) -> Response<ResponseBody> {
-    suspension::count_refusal(context, &parts.headers, &rejection);
+    suspension::count_rejection(context, &parts.headers, &rejection);
     context.problem = Some(rejection.problem);
     context.reason = rejection.reason;
     context.leaves_unread = context.is_uploading();
     if context.is_grpc {
-        grpc::refusal(rejection, context.request_id())
+        grpc::reject(rejection, context.request_id())
     } else {
         rejection.response(context.request_id()).map(ResponseBody::text)
     }

@@ -15,11 +15,11 @@
 mod audience;
 mod filling;
 mod flights;
-mod outbox;
+mod invalidations;
 mod refresh;
 
 pub(crate) use filling::FillingBody;
-pub use outbox::OutdatedUrl;
+pub use invalidations::OutdatedUrl;
 
 use crate::{
     context::RequestContext,
@@ -44,9 +44,9 @@ use cache::{
 use flights::{FetchGuard, FetchProgress, FlightResult, FlightRole, Flights};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
 use http_body::Body as _;
+use invalidations::InvalidationQueue;
 use machine::{Name, Registry};
 use metrics::{counter, gauge};
-use outbox::InvalidationQueue;
 use parking_lot::{Mutex, RwLock};
 use resources::compile::CompiledRoute;
 use std::{collections::HashMap, pin::pin, sync::Arc};
@@ -73,7 +73,7 @@ pub(crate) struct NodeCache {
     flights: Flights,
     /// Places whose last answer could not be stored, and until when that counts.
     passes: Mutex<HashMap<CacheKey, u64>>,
-    pub(crate) outbox: InvalidationQueue,
+    pub(crate) invalidations: InvalidationQueue,
 }
 
 /// How the cache was used, for the access log and the metrics.
@@ -174,7 +174,7 @@ impl NodeCache {
             store: RwLock::new(ResponseStore::new(part.min(BYTES_MAX))),
             flights: Flights::default(),
             passes: Mutex::default(),
-            outbox: InvalidationQueue::default(),
+            invalidations: InvalidationQueue::default(),
         }
     }
 
@@ -603,7 +603,7 @@ pub(crate) fn written(
     });
     for url in std::iter::once(own).chain(named) {
         cache.outdate_url(&url);
-        cache.outbox.put(url);
+        cache.invalidations.put(url);
     }
 }
 

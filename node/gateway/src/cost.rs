@@ -26,6 +26,7 @@ use resources::{
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
+use strict_http::http1::answer::FieldLines;
 
 /// What the calls of a route tell of their cost.
 pub(crate) struct RouteCosts {
@@ -54,6 +55,8 @@ struct LimitCost {
     told: MeteredCost,
     /// What every call reserves, if that depends on nothing.
     reserves: Option<u64>,
+    /// If one header or trailer is the whole cost: its place in [`RouteCosts::of_head`].
+    sole_field: Option<usize>,
     model: Option<ValuePath>,
     charged: Counter,
     returned: Counter,
@@ -107,19 +110,23 @@ impl RouteCosts {
                 label: format!("\"{name}\":"),
                 reserves: is_fixed(&told).then(|| told.reserve.value(None, |_| None).ok()).flatten(),
                 told,
+                sole_field: None,
                 model: model.flatten(),
                 charged: counter!("quorate_cost_charged_total", "limit" => of()),
                 returned: counter!("quorate_cost_returned_total", "limit" => of()),
                 owed: counter!("quorate_cost_owed_total", "limit" => of()),
             })
         };
-        let costs: Vec<LimitCost> = enforced.enumerate().filter_map(one).collect();
+        let mut costs: Vec<LimitCost> = enforced.enumerate().filter_map(one).collect();
         let of_request: Vec<ValuePath> =
             costs.iter().flat_map(|cost| cost.told.reserve.fields().chain(&cost.model)).cloned().collect();
         let of_answer: Vec<ValuePath> = costs.iter().flat_map(|cost| cost.told.settle.fields()).cloned().collect();
         let settled = costs.iter().flat_map(|cost| cost.told.settle.quantities());
         let is_of_head = |quantity: &&Quantity| matches!(quantity, Quantity::Header(_) | Quantity::Trailer(_));
-        let of_head = settled.filter(is_of_head).cloned().collect();
+        let of_head: Vec<Quantity> = settled.filter(is_of_head).cloned().collect();
+        for cost in costs.iter_mut().filter(|cost| cost.told.prices.is_none()) {
+            cost.sole_field = of_head.iter().position(|field| cost.told.settle.quantities().eq([field]));
+        }
         let settles_by = |is: fn(&Quantity) -> bool| costs.iter().any(|cost| cost.told.settle.quantities().any(is));
         let reads_answer = !of_answer.is_empty() || settles_by(|quantity| matches!(quantity, Quantity::Events));
         let is_length = |quantity: &Quantity| matches!(quantity, Quantity::Bytes(_));
@@ -139,9 +146,10 @@ impl RouteCosts {
 
     /// What reads the body of an answer with these fields.
     #[inline(never)]
-    fn scanner<'f, I: Iterator<Item = RawField<'f>>>(&self, fields: impl Fn() -> I) -> Box<AnswerScanner> {
-        let media = values_of(fields(), "content-type").next().and_then(|media| str::from_utf8(media).ok());
-        let is_readable = values_of(fields(), "content-encoding").next().is_none_or(|coding| coding == b"identity");
+    fn scanner(&self, fields: &impl FieldValues) -> Box<AnswerScanner> {
+        let (media, coding) = (header::CONTENT_TYPE, header::CONTENT_ENCODING);
+        let media = fields.named(&media).next().and_then(|media| str::from_utf8(media).ok());
+        let is_readable = fields.named(&coding).next().is_none_or(|coding| coding == b"identity");
         Box::new(AnswerScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable))
     }
 
@@ -204,7 +212,7 @@ fn note(
 ) -> Result<(), Rejection> {
     let known = |quantity: &Quantity| match quantity {
         Quantity::Field(path) => scanner?.number(path),
-        Quantity::Header(name) => number_of(fields_of(headers), name),
+        Quantity::Header(name) => headers.number(name),
         Quantity::Bytes(per) => Some(Quantity::length(length, *per)),
         _ => None,
     };
@@ -262,22 +270,28 @@ async fn read(
     }
 }
 
-/// The name and the value of a header or trailer.
-type RawField<'f> = (&'f [u8], &'f [u8]);
+/// Headers or trailers: a map, or the lines of an answer that never enter one.
+pub(crate) trait FieldValues {
+    /// The values of the fields with this name.
+    fn named<'f>(&'f self, name: &'f HeaderName) -> impl Iterator<Item = &'f [u8]>;
 
-/// The fields of a map, as a call reads them.
-pub(crate) fn fields_of(headers: &HeaderMap) -> impl Iterator<Item = RawField<'_>> {
-    headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes()))
+    /// The largest number among them.
+    #[inline]
+    fn number(&self, name: &HeaderName) -> Option<Decimal> {
+        self.named(name).fold(None, |largest, value| largest.max(Decimal::read(value)))
+    }
 }
 
-/// The values of the fields of this name.
-fn values_of<'f>(fields: impl Iterator<Item = RawField<'f>>, name: &str) -> impl Iterator<Item = &'f [u8]> {
-    fields.filter(move |(other, _)| other.eq_ignore_ascii_case(name.as_bytes())).map(|(_, value)| value)
+impl FieldValues for HeaderMap {
+    fn named<'f>(&'f self, name: &'f HeaderName) -> impl Iterator<Item = &'f [u8]> {
+        self.get_all(name).iter().map(|value| value.as_bytes().trim_ascii())
+    }
 }
 
-/// The largest number in the fields of this name.
-fn number_of<'f>(fields: impl Iterator<Item = RawField<'f>>, name: &HeaderName) -> Option<Decimal> {
-    values_of(fields, name.as_str()).filter_map(|value| Decimal::read(value.trim_ascii())).max()
+impl FieldValues for FieldLines {
+    fn named<'f>(&'f self, name: &'f HeaderName) -> impl Iterator<Item = &'f [u8]> {
+        self.values(name)
+    }
 }
 
 impl MeteredCall {
@@ -311,16 +325,12 @@ impl MeteredCall {
     }
 
     /// The upstream has begun to answer, with these fields.
-    pub(crate) fn answered<'f, I: Iterator<Item = RawField<'f>>>(
-        &mut self,
-        status: StatusCode,
-        fields: impl Fn() -> I,
-    ) {
+    pub(crate) fn answered(&mut self, status: StatusCode, fields: &impl FieldValues) {
         // What follows is another protocol, of which nothing is known.
         if status == StatusCode::SWITCHING_PROTOCOLS {
             return;
         }
-        let scanner = self.costs.counts_answer.then(|| self.costs.scanner(&fields));
+        let scanner = self.costs.counts_answer.then(|| self.costs.scanner(fields));
         let answer = SeenAnswer { scanner, is_error: status.as_u16() >= 400, fields: SmallVec::new() };
         self.answer.insert(answer).note(&self.costs, fields, false);
     }
@@ -348,7 +358,7 @@ impl MeteredCall {
     /// The answer's trailers have come.
     pub(crate) fn see_trailers(&mut self, trailers: &HeaderMap) {
         if let Some(answer) = &mut self.answer {
-            answer.note(&self.costs, || fields_of(trailers), true);
+            answer.note(&self.costs, trailers, true);
         }
     }
 
@@ -381,7 +391,10 @@ impl MeteredCall {
             let used = match &self.answer {
                 None if !reached => 0,
                 Some(answer) if !cost.told.settle.0.is_empty() => {
-                    let told = cost.told.settle.value(prices, |quantity| answer.known(&self.costs, quantity));
+                    let told = match cost.sole_field {
+                        Some(place) => answer.field(|other| other == place).map(Decimal::rounded_up),
+                        None => cost.told.settle.value(prices, |quantity| answer.known(&self.costs, quantity)).ok(),
+                    };
                     told.unwrap_or(if answer.is_error { 0 } else { tokens })
                 }
                 _ => tokens,
@@ -401,25 +414,24 @@ impl MeteredCall {
 impl SeenAnswer {
     #[inline]
     fn known(&self, costs: &RouteCosts, quantity: &Quantity) -> Option<Decimal> {
-        let is_it = |place: usize| costs.of_head.get(place) == Some(quantity);
-        let field = || self.fields.iter().find(|(place, _)| is_it(*place)).map(|(_, number)| *number);
+        let field = || self.field(|place| costs.of_head.get(place) == Some(quantity));
         self.scanner.as_ref().and_then(|scanner| scanner.known(quantity)).or_else(field)
     }
 
+    #[inline]
+    fn field(&self, is_at: impl Fn(usize) -> bool) -> Option<Decimal> {
+        self.fields.iter().find(|(place, _)| is_at(*place)).map(|(_, number)| *number)
+    }
+
     /// Notes what headers or trailers tell.
-    fn note<'f, I: Iterator<Item = RawField<'f>>>(
-        &mut self,
-        costs: &RouteCosts,
-        fields: impl Fn() -> I,
-        are_trailers: bool,
-    ) {
+    fn note(&mut self, costs: &RouteCosts, fields: &impl FieldValues, are_trailers: bool) {
         for (place, quantity) in costs.of_head.iter().enumerate() {
             let name = match quantity {
                 Quantity::Header(name) if !are_trailers => name,
                 Quantity::Trailer(name) if are_trailers => name,
                 _ => continue,
             };
-            if let Some(number) = number_of(fields(), name) {
+            if let Some(number) = fields.number(name) {
                 self.fields.push((place, number));
             }
         }

@@ -107,8 +107,11 @@ impl UpstreamResponse {
     /// Reads the fields into the map of the response, where they can be looked up and changed.
     pub(crate) fn read_fields(&mut self) {
         let (fields, headers) = (std::mem::take(&mut self.fields), self.response.headers_mut());
-        headers.reserve(fields.iter().len() + OWN_FIELDS_USUAL);
-        fields.read(headers);
+        // An answer over HTTP/2 has its map already.
+        if let count @ 1.. = fields.iter().len() {
+            headers.reserve(count + OWN_FIELDS_USUAL);
+            fields.read(headers);
+        }
     }
 }
 
@@ -146,7 +149,7 @@ pub(crate) async fn forward(
     if let Some(upload) = context.upload.as_ref().filter(|_| !(context.is_grpc && may_share)) {
         let waiting = buffer::buffer_body(body, &watch, pool, context.counted_client(), response_timeout);
         if let Err(refused) = Box::pin(waiting).await {
-            let broken = || upload.refusal().unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off"));
+            let broken = || upload.rejection().unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off"));
             return Err(refused.unwrap_or_else(broken));
         }
         watch.rearm(response_timeout);
@@ -244,8 +247,8 @@ pub(crate) async fn forward(
                 return Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason));
             }
             Err(SendFailure::Broken) => {
-                if let Some(refusal) = context.upload.as_ref().and_then(|upload| upload.refusal()) {
-                    return Err(refusal);
+                if let Some(rejection) = context.upload.as_ref().and_then(|upload| upload.rejection()) {
+                    return Err(rejection);
                 }
                 let may_go_on = pooled.may_have_been_closed() || {
                     no_answer(&worker, pool, pooled.target(), "closed-without-answer");

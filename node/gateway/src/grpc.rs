@@ -40,7 +40,7 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
 }
 
 /// A refusal as callers read it: without a body, and with the status of gRPC in place of that of HTTP.
-pub(crate) fn refusal(rejection: Rejection, request_id: &str) -> Response<ResponseBody> {
+pub(crate) fn reject(rejection: Rejection, request_id: &str) -> Response<ResponseBody> {
     let problem = rejection.problem;
     let message = match rejection.detail() {
         "" => problem.title().to_owned(),
@@ -107,9 +107,9 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_says_why() {
+    fn a_rejection_says_why() {
         let rejection = Rejection::new(ProblemType::RateLimited, "x").telling("100 % used");
-        let response = refusal(rejection, "id");
+        let response = reject(rejection, "id");
         let headers = response.headers();
         assert_eq!((response.status().as_u16(), &headers[STATUS]), (200, &HeaderValue::from_static("8")));
         assert_eq!(headers[MESSAGE], "A rate limit is exceeded: 100 %25 used");

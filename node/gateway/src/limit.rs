@@ -16,14 +16,14 @@ mod kept;
 mod local;
 mod locals;
 mod messages;
+mod metered;
 mod slots;
 mod subjects;
-mod told;
 
 pub(crate) use fields::{RateLimitStatus, is_rate_limit_field};
 pub(crate) use kept::{NodeLimits, RouteLimits, WorkerLimits};
 pub(crate) use messages::MessageLimits;
-pub(crate) use told::HeldCosts;
+pub(crate) use metered::HeldCosts;
 
 use super::{
     context::RequestContext,
@@ -37,11 +37,11 @@ use access::{
 use allowances::TokenResult;
 use kept::now;
 use machine::Name;
+use metered::CallAttempt;
 use resources::{subject, subject::SubjectInputs};
 use slots::SlotCharge;
 use smallvec::SmallVec;
 use std::{cell::Cell, slice};
-use told::CallAttempt;
 
 /// What an exchange knows of its limits.
 #[derive(Default)]
@@ -92,10 +92,10 @@ pub(crate) async fn limit(
 ) -> Result<(), Rejection> {
     context.stage = Stage::Limit;
     if context.call.is_some() {
-        return match told::reserve(context, worker, limits, traits) {
+        return match metered::reserve(context, worker, limits, traits) {
             CallAttempt::Decided(decided) => decided,
             // Boxed for those who need not wait.
-            CallAttempt::Waits(parts) => Box::pin(told::wait(context, worker, limits, traits, parts, guard)).await,
+            CallAttempt::Waits(parts) => Box::pin(metered::wait(context, worker, limits, traits, parts, guard)).await,
         };
     }
     let limited = &mut context.limited;
@@ -128,11 +128,11 @@ pub(crate) async fn limit(
 fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitState) -> Rejection {
     let (worker, limits) = (attempt.worker, attempt.limits);
     let was_asked = !matches!(spent, ChargeResult::Unfit { .. });
-    let (place, refusal) = match spent {
+    let (place, rejection) = match spent {
         ChargeResult::Admitted => (0, Rejection::new(ProblemType::LimitUnavailable, "admitted")),
         ChargeResult::Unfit { place, cost } => {
             limits.meter(place, |meter| &meter.refused);
-            (place, told::unfit(limits, place, cost))
+            (place, metered::unfit(limits, place, cost))
         }
         ChargeResult::UsedUp { place, retry_us } => {
             limits.meter(place, |meter| &meter.refused);
@@ -151,7 +151,7 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
     attempt.settle(false);
     attempt.complete(was_asked.then_some(place), &mut limited.statuses);
     limited.stopped_by = Some(place);
-    refusal
+    rejection
 }
 
 /// One request at its limits. What is only reserved when it is dropped goes back.
@@ -210,8 +210,8 @@ impl Attempt<'_> {
         match allowances::admit(slice::from_ref(part), now_us) {
             TokenResult::Admitted { .. } => {
                 self.admitted_us.set(now_us);
-                if let Some(standing) = statuses.get_mut(place) {
-                    *standing = RateLimitStatus::of_cluster(part.0.outlook(now_us));
+                if let Some(status) = statuses.get_mut(place) {
+                    *status = RateLimitStatus::of_cluster(part.0.outlook(now_us));
                 }
                 ChargeResult::Admitted
             }
@@ -228,8 +228,8 @@ impl Attempt<'_> {
         statuses: &mut RateLimitStatuses,
     ) -> ChargeResult {
         for (place, (slot, _)) in self.limits.shared.iter().zip(parts) {
-            if let Some(standing) = statuses.get_mut(*place) {
-                *standing = RateLimitStatus::of_cluster(slot.outlook(now_us));
+            if let Some(status) = statuses.get_mut(*place) {
+                *status = RateLimitStatus::of_cluster(slot.outlook(now_us));
             }
         }
         match verdict {
@@ -238,8 +238,8 @@ impl Attempt<'_> {
                 let place = self.limits.dry(parts, now_us);
                 let limit = self.limits.enforced.get(place);
                 let retry_us = limit.map_or(retry_us, |limit| fields::wait_us(&limit.node.compiled.rule, retry_us));
-                if let Some(standing) = statuses.get_mut(place) {
-                    standing.seconds = fields::seconds(retry_us).max(1);
+                if let Some(status) = statuses.get_mut(place) {
+                    status.seconds = fields::seconds(retry_us).max(1);
                 }
                 ChargeResult::UsedUp { place, retry_us }
             }
@@ -261,8 +261,8 @@ impl Attempt<'_> {
                 Ok(reserved) => (reserved.left.tokens, reserved.left.more_us),
                 Err(used_up) => (used_up.left.tokens, used_up.retry_us),
             };
-            if let Some(standing) = statuses.get_mut(*place) {
-                *standing = RateLimitStatus { left, seconds: fields::seconds(seconds).max(1) };
+            if let Some(status) = statuses.get_mut(*place) {
+                *status = RateLimitStatus { left, seconds: fields::seconds(seconds).max(1) };
             }
             match taken {
                 Ok(reserved) => {
@@ -300,13 +300,13 @@ impl Attempt<'_> {
     fn complete(&self, stopped_by: Option<usize>, statuses: &mut RateLimitStatuses) {
         let now = now(self.worker, None);
         let mut subject = self.worker.scratch.lock();
-        for (place, (limit, standing)) in self.limits.enforced.iter().zip(statuses.iter_mut()).enumerate() {
+        for (place, (limit, status)) in self.limits.enforced.iter().zip(statuses.iter_mut()).enumerate() {
             if Some(place) == stopped_by {
-                standing.seconds = standing.seconds.max(1);
+                status.seconds = status.seconds.max(1);
                 continue;
             }
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
-            *standing = match &limit.node.locals {
+            *status = match &limit.node.locals {
                 Some(locals) => {
                     let left = locals.left(limit.node.compiled.rule, &subject, now);
                     RateLimitStatus { left: left.tokens, seconds: fields::seconds(left.more_us).max(1) }
@@ -353,7 +353,7 @@ impl LimitState {
 
     /// The limit that decided, or came nearest to it, and what was left of it.
     pub(crate) fn decided_by<'l>(&self, limits: &'l RouteLimits) -> Option<(&'l Name, u64)> {
-        let nearest = || self.statuses.iter().enumerate().min_by_key(|(_, standing)| standing.left);
+        let nearest = || self.statuses.iter().enumerate().min_by_key(|(_, status)| status.left);
         let place = self.stopped_by.or_else(|| nearest().map(|(place, _)| place))?;
         let limit = limits.enforced.get(place)?;
         Some((&limit.node.compiled.name, self.statuses.get(place)?.left))

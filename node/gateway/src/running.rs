@@ -41,12 +41,13 @@ use resources::compile::Compiled;
 use std::{
     sync::{
         Arc,
-        atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering},
+        atomic::{AtomicU64, AtomicUsize, Ordering},
     },
     thread::{self, JoinHandle},
     time::Duration,
 };
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 /// Looks that wait for one worker. Views are published one after the other, so there is one.
 const LOOKS_MAX: usize = 4;
@@ -85,7 +86,7 @@ pub struct Status {
     pub routes: usize,
     /// Documents that this release cannot read, and why; the routes that need them are refused.
     pub unreadable: Vec<String>,
-    /// Whether some route is served without authority too.
+    /// Whether some route is served without a lease too.
     pub serves_isolated: bool,
 }
 
@@ -162,7 +163,7 @@ pub fn start(
         proofs: Mutex::default(),
         signing_keys: ArcSwapOption::empty(),
         challenges: ArcSwap::from_pointee(challenges),
-        refusals: Mutex::default(),
+        rejections: Mutex::default(),
         key_uses: KeyUses::new(clock.boot_us()),
         habits: Mutex::default(),
         in_flight: AtomicUsize::new(0),
@@ -170,8 +171,7 @@ pub fn start(
         target_checks: Notify::new(),
         discovery,
         draining: Draining::default(),
-        stopped: AtomicBool::new(false),
-        stop: Notify::new(),
+        stop: CancellationToken::new(),
         clock,
         settings,
     });
@@ -195,8 +195,8 @@ pub fn start(
         turn: tokio::sync::Mutex::default(),
     };
     for (index, (buffer, listeners)) in buffers.into_iter().zip(listeners).enumerate() {
-        let (looks, asked) = mpsc::channel(LOOKS_MAX);
-        let worker = Arc::new(Worker::new(index, Arc::clone(&shared), buffer, looks));
+        let (checks, asked) = mpsc::channel(LOOKS_MAX);
+        let worker = Arc::new(Worker::new(index, Arc::clone(&shared), buffer, checks));
         let thread = run(Arc::clone(&worker), listeners, asked).map_err(GatewayStartError::Worker)?;
         running.workers.push(worker);
         running.threads.lock().push(thread);
@@ -228,7 +228,7 @@ fn run(
                 worker.shared.draining.listener_opened();
                 tokio::spawn(listen::accept(Arc::clone(&worker), listener));
             }
-            worker.stopped().await;
+            worker.shared.stop.cancelled().await;
         });
         // Ends what is still in flight; each is recorded as it goes.
         drop(runtime);
@@ -339,7 +339,7 @@ impl GatewayHandle {
     /// Waits for writes that have outdated stored answers, for the other nodes.
     pub fn outdated(&self) -> BoxFuture<'static, Vec<OutdatedUrl>> {
         let running = Arc::clone(&self.0);
-        Box::pin(async move { running.shared.cache.outbox.next().await })
+        Box::pin(async move { running.shared.cache.invalidations.next().await })
     }
 
     /// Outdates what this node has stored: another one has taken these writes.
@@ -463,14 +463,14 @@ impl RunningGateway {
     /// Has every worker look through what it has in flight, and waits until nothing is left whose credential holds no
     /// more. A worker that has ended has nothing in flight.
     async fn cut(&self) {
-        let mut looks = Vec::new();
+        let mut checks = Vec::new();
         for worker in &self.workers {
             let (done, look) = oneshot::channel();
-            if worker.looks.send(done).await.is_ok() {
-                looks.push(look);
+            if worker.checks.send(done).await.is_ok() {
+                checks.push(look);
             }
         }
-        for look in looks {
+        for look in checks {
             let _ = look.await;
         }
     }
@@ -516,8 +516,7 @@ impl RunningGateway {
     }
 
     fn signal_stop(&self) {
-        self.shared.stopped.store(true, Ordering::SeqCst);
-        self.shared.stop.notify_waiters();
+        self.shared.stop.cancel();
     }
 }
 

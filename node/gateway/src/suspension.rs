@@ -120,7 +120,7 @@ fn rule<'r>(context: &'r RequestContext, suspension: &Suspension) -> Option<&'r 
 }
 
 /// Counts a request that was refused, by every rule that counts refusals of its kind. Never waits.
-pub(crate) fn count_refusal(context: &RequestContext, headers: &HeaderMap, rejection: &Rejection) {
+pub(crate) fn count_rejection(context: &RequestContext, headers: &HeaderMap, rejection: &Rejection) {
     if context.snapshot.plan.compiled.suspensions.is_empty() {
         return;
     }
@@ -181,7 +181,7 @@ pub(crate) fn count(context: &RequestContext, headers: &HeaderMap, kind: Rejecti
 fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: RejectedRequest) {
     let now_us = worker.shared.clock.boot_us();
     let subject = refused.who.bucket_subject();
-    let cost = match worker.shared.refusals.lock().count(rule, refused, now_us) {
+    let cost = match worker.shared.rejections.lock().count(rule, refused, now_us) {
         Ok(0) => return,
         Ok(cost) if subject.len() <= SUBJECT_BYTES_MAX => cost,
         _ => return uncounted(),

@@ -98,8 +98,8 @@ pub(crate) async fn read_whole(
         Ok(WholeBody::Long) => Ok(Err(Rejection::new(ProblemType::RequestTooLarge, "too-long-to-check"))),
         Ok(WholeBody::NoRoom) => Ok(Err(Rejection::new(ProblemType::Overloaded, "bodies-held"))),
         Err(_) => {
-            let refusal = context.upload.as_ref().and_then(|upload| upload.refusal());
-            Err(refusal.unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off")))
+            let rejection = context.upload.as_ref().and_then(|upload| upload.rejection());
+            Err(rejection.unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off")))
         }
     }
 }
@@ -146,7 +146,7 @@ fn described(
     let fields = |name: &str| parts.headers.get_all(name).iter().map(HeaderValue::as_bytes);
     request
         .check_parameters(parts.uri.query().unwrap_or_default(), fields)
-        .map_err(|violations| refusal(ProblemType::InvalidParameter, "parameter", &violations))?;
+        .map_err(|violations| rejection(ProblemType::InvalidParameter, "parameter", &violations))?;
     if !has_body {
         return if request.needs_body() { Err(no_body()) } else { Ok(None) };
     }
@@ -195,12 +195,12 @@ async fn check(context: &RequestContext, schema: Arc<BodySchema>, body: Bytes) -
         checking.await.map_err(|_| unchecked())?
     };
     checked.map_err(|invalid| match invalid {
-        InvalidBody::Unreadable(violation) => refusal(ProblemType::InvalidBody, "unreadable", &[violation]),
-        InvalidBody::Mismatch(violations) => refusal(ProblemType::InvalidBody, "schema", &violations),
+        InvalidBody::Unreadable(violation) => rejection(ProblemType::InvalidBody, "unreadable", &[violation]),
+        InvalidBody::Mismatch(violations) => rejection(ProblemType::InvalidBody, "schema", &violations),
     })
 }
 
-fn refusal(problem: ProblemType, reason: &'static str, violations: &[Violation]) -> Rejection {
+fn rejection(problem: ProblemType, reason: &'static str, violations: &[Violation]) -> Rejection {
     let rejection = Rejection::new(problem, reason);
     match serde_json::to_value(violations) {
         Ok(errors) if !violations.is_empty() => rejection.listing(errors),

@@ -26,7 +26,7 @@ use super::{
 use crate::listen::{admission::ClientConnections, connection::Connection, http1::DateField};
 use ::firewall::FirewallRules;
 use access::{CallerTokens, DecisionCache, TokenCache, problem::Rejection};
-use allowances::mutation::{self, Mutation};
+use allowances::inject_bug;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use http::HeaderValue;
 use machine::{Registry, View, member::NodeId};
@@ -41,6 +41,7 @@ use std::{
 };
 use tokens::{SigningKeys, dpop::Replays};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
+use tokio_util::sync::CancellationToken;
 
 /// What all workers share.
 pub(crate) struct Shared {
@@ -69,7 +70,7 @@ pub(crate) struct Shared {
     /// What authorities may ask for that issue certificates.
     pub(crate) challenges: ArcSwap<AcmeChallenges>,
     /// Refusals of which the cluster does not know yet.
-    pub(crate) refusals: Mutex<RejectionCounts>,
+    pub(crate) rejections: Mutex<RejectionCounts>,
     /// When the secrets of keys were last shown.
     pub(crate) key_uses: KeyUses,
     /// What callers usually do.
@@ -84,9 +85,8 @@ pub(crate) struct Shared {
     /// The servers that names of upstreams stand for.
     pub(crate) discovery: Discovery,
     pub(crate) draining: Draining,
-    pub(crate) stopped: AtomicBool,
-    /// Told when the workers are to end.
-    pub(crate) stop: Notify,
+    /// Cancelled when the workers are to end.
+    pub(crate) stop: CancellationToken,
 }
 
 /// A view, and what was compiled from it.
@@ -107,7 +107,7 @@ pub(crate) struct Worker {
     pub(crate) deadlines: Arc<Deadlines>,
     pub(crate) in_flight: Arc<RequestsInFlight>,
     /// Asks the worker to look through what is in flight: see [`super::maintenance`].
-    pub(crate) looks: mpsc::Sender<RevocationCheck>,
+    pub(crate) checks: mpsc::Sender<RevocationCheck>,
     pub(crate) stages: StageMeters,
     pub(crate) connections: Mutex<HashMap<u64, Arc<Connection>>>,
     /// Bytes of request bodies that wait for a connection to their upstream.
@@ -132,11 +132,11 @@ pub(crate) struct Worker {
     local: Mutex<Local>,
 }
 
-/// A look that a worker is asked for; answered when nothing is left that had to end.
+/// Asks a worker to cancel the requests of revoked credentials. Answered when none is left.
 pub(crate) type RevocationCheck = oneshot::Sender<()>;
 
 struct Local {
-    /// What `serving` was made from.
+    /// What `snapshot` was made from.
     published: Arc<Published>,
     snapshot: Arc<Snapshot>,
 }
@@ -185,7 +185,8 @@ pub(crate) struct RouteState {
 impl Shared {
     /// Whether the node holds a valid lease at an instant of the boot clock.
     pub(crate) fn holds_lease(&self, boot_us: u64) -> bool {
-        self.settings.lease.is_valid(boot_us) || mutation::is(Mutation::IgnoresTheLease)
+        inject_bug!(IgnoresTheLease, return true);
+        self.settings.lease.is_valid(boot_us)
     }
 }
 
@@ -222,7 +223,7 @@ impl Worker {
         index: usize,
         shared: Arc<Shared>,
         log: Arc<LogBuffer>,
-        looks: mpsc::Sender<RevocationCheck>,
+        checks: mpsc::Sender<RevocationCheck>,
     ) -> Self {
         let published = shared.published.load_full();
         let random = Random::default();
@@ -234,7 +235,7 @@ impl Worker {
             log,
             deadlines: Arc::new(Deadlines::new()),
             in_flight: Arc::default(),
-            looks,
+            checks,
             stages: StageMeters::new(index),
             connections: Mutex::default(),
             buffered_bytes: AtomicUsize::new(0),
@@ -275,11 +276,6 @@ impl Worker {
 
     pub(crate) fn next_connection(&self) -> u64 {
         self.next_connection.fetch_add(1, Ordering::Relaxed)
-    }
-
-    /// Resolves when the worker is to end.
-    pub(crate) async fn stopped(&self) {
-        told(&self.shared.stop, &self.shared.stopped).await;
     }
 }
 
@@ -344,16 +340,5 @@ impl RoutingPlan {
             limits,
             pools: pools.into_values().collect(),
         }
-    }
-}
-
-/// Waits for a flag that is set before its notification is sent.
-async fn told(notify: &Notify, flag: &AtomicBool) {
-    loop {
-        let notified = notify.notified();
-        if flag.load(Ordering::SeqCst) {
-            return;
-        }
-        notified.await;
     }
 }

@@ -12,7 +12,7 @@ pub struct Lookup<'a> {
 
 impl<'a> Lookup<'a> {
     pub fn root(node: &'a YamlNode) -> Self {
-        Self { node: Some(node), line: node.spot.line }
+        Self { node: Some(node), line: node.position.line }
     }
 
     fn value(self) -> Option<&'a Value> {
@@ -45,14 +45,14 @@ impl<'a> Lookup<'a> {
         let entries = self
             .map()
             .iter()
-            .map(|entry| (entry.key.as_str(), Self { node: Some(&entry.value), line: entry.key_spot.line }));
+            .map(|entry| (entry.key.as_str(), Self { node: Some(&entry.value), line: entry.key_position.line }));
         entries.filter(|(_, value)| value.is_there())
     }
 
     /// A field of a map.
     pub fn get(self, key: &str) -> Self {
         let entry = self.map().iter().find(|entry| entry.key == key);
-        entry.map(|entry| Self { node: Some(&entry.value), line: entry.key_spot.line }).unwrap_or_default()
+        entry.map(|entry| Self { node: Some(&entry.value), line: entry.key_position.line }).unwrap_or_default()
     }
 
     /// The first of these fields that is there: a field that was renamed.
@@ -64,7 +64,7 @@ impl<'a> Lookup<'a> {
     pub fn items(self) -> Vec<Self> {
         match self.value() {
             Some(Value::List(items)) => {
-                items.iter().map(|node| Self { node: Some(node), line: node.spot.line }).collect()
+                items.iter().map(|node| Self { node: Some(node), line: node.position.line }).collect()
             }
             Some(Value::Map(_)) | None => Vec::new(),
             Some(_) => vec![self],

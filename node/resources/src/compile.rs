@@ -96,7 +96,7 @@ pub struct Compiled {
     separates_environments: bool,
     /// Documents that this release cannot read, and why.
     pub unreadable: Vec<String>,
-    /// What the defaults say about a node without authority: it goes for what no route takes, too.
+    /// What the defaults say about a node without a lease: it goes for what no route takes, too.
     pub serves_isolated: bool,
     /// The cluster in `CDN-Loop`: one name for all its nodes, because a balancer may lead to any of them.
     pub cdn_name: Option<HeaderValue>,
@@ -119,7 +119,7 @@ pub struct CompiledRoute {
     pub body_bytes_max: Option<u64>,
     /// How long the upstream may take to begin its response; without it, what the upstream's document says.
     pub response_timeout: Option<Duration>,
-    /// Whether a node without authority serves it, by the state that it has.
+    /// Whether a node without a lease serves it, by the state that it has.
     pub serves_isolated: bool,
     /// Whether what is in flight ends with its credential.
     pub cuts_on_revoke: bool,
@@ -436,7 +436,7 @@ fn place_of_unreadable(document: &Document) -> Option<Route> {
         if let Value::Map(upstream) = upstream.value {
             entries.extend(upstream);
         }
-        let node = tree::YamlNode { value: Value::Map(entries), spot: tree::Position::default() };
+        let node = tree::YamlNode { value: Value::Map(entries), position: tree::Position::default() };
         let mut reader = DocumentReader::new("");
         match reader.resource(super::ResourceKind::Document(Kind::Route), &node, &Path::Root) {
             Some(Resource::Route(route)) => Some(*route),

@@ -100,7 +100,7 @@ impl FromStr for ResourceKind {
     }
 }
 
-/// Whether a node without authority serves some route, by the state that it has.
+/// Whether a node without a lease serves some route, by the state that it has.
 #[must_use]
 pub fn serves_isolated(registry: &Registry) -> bool {
     let of_kind = |kind| {

@@ -29,7 +29,7 @@ struct SourceFile {
     name: String,
     text: Arc<str>,
     /// Where each field is, by its path.
-    spots: HashMap<String, Position>,
+    positions: HashMap<String, Position>,
 }
 
 /// A file that a resource file names: a schema, say.
@@ -73,12 +73,12 @@ pub fn parse_all<'a>(
         let resources = reader.file(&root);
         reader.places.sort_by_key(|place| (place.line, place.column));
         wrong.append(&mut reader.places);
-        let source = SourceFile { name: name.to_owned(), text: Arc::from(text), spots: reader.spots };
+        let source = SourceFile { name: name.to_owned(), text: Arc::from(text), positions: reader.positions };
         for (resource_kind, name, resource) in resources {
             let path = path_of(resource_kind, &name, "");
             let first = match resource_set.resources.contains_key(&(resource_kind, name.clone())) {
                 // None if it stands twice in this file, which the reader has said.
-                true => resource_set.sources.iter().find(|source| source.spots.contains_key(&path)),
+                true => resource_set.sources.iter().find(|source| source.positions.contains_key(&path)),
                 false => None,
             };
             if let Some(first) = first {
@@ -126,46 +126,46 @@ impl ResourceFile {
     ) -> Diagnostic {
         let resource_set = path_of(resource_kind, name, field);
         let resource = path_of(resource_kind, name, "");
-        let Some(source) = self.sources.iter().find(|source| source.spots.contains_key(&resource)) else {
+        let Some(source) = self.sources.iter().find(|source| source.positions.contains_key(&resource)) else {
             return Diagnostic { file: self.name(), line: 0, column: 0, field: resource_set, message };
         };
-        let spot = offset.and_then(|offset| match self.resources.get(&(resource_kind, name.clone())) {
+        let position = offset.and_then(|offset| match self.resources.get(&(resource_kind, name.clone())) {
             Some(Resource::Policy(policy)) => {
                 source.inside_policy(&path_of(resource_kind, name, POLICY_TEXT), policy, offset)
             }
             _ => None,
         });
-        source.place(resource_set, spot, message)
+        source.place(resource_set, position, message)
     }
 }
 
 impl SourceFile {
     /// The place of a field, or of what encloses it.
-    fn place(&self, field: String, spot: Option<Position>, message: String) -> Diagnostic {
-        let spot = spot.or_else(|| {
+    fn place(&self, field: String, position: Option<Position>, message: String) -> Diagnostic {
+        let position = position.or_else(|| {
             let mut path = field.as_str();
             loop {
-                if let Some(spot) = self.spots.get(path) {
-                    return Some(*spot);
+                if let Some(position) = self.positions.get(path) {
+                    return Some(*position);
                 }
                 path = path.get(..path.rfind(['.', '['])?)?;
             }
         });
-        let spot = spot.unwrap_or_default();
-        Diagnostic { file: self.name.clone(), line: spot.line, column: spot.column, field, message }
+        let position = position.unwrap_or_default();
+        Diagnostic { file: self.name.clone(), line: position.line, column: position.column, field, message }
     }
 
     /// Where a byte of a policy stands in the file. Exact where the file holds the text as it is (a block `|`, or a scalar
     /// of one line without escapes); else the beginning of the policy.
     fn inside_policy(&self, path: &str, policy: &str, offset: usize) -> Option<Position> {
-        let spot = *self.spots.get(path)?;
+        let position = *self.positions.get(path)?;
         let before = policy.get(..offset.min(policy.len()))?;
         let line = before.matches('\n').count();
         let line_start = before.rfind('\n').map_or(0, |end| end + 1);
         let policy_line = policy.get(line_start..)?.lines().next().unwrap_or("");
-        let line_number = spot.line.checked_add(u32::try_from(line).ok()?)?;
+        let line_number = position.line.checked_add(u32::try_from(line).ok()?)?;
         let file_line = self.text.lines().nth(usize::try_from(line_number).ok()?.checked_sub(1)?)?;
-        let Some(start) = file_line.find(policy_line.trim_end()) else { return Some(spot) };
+        let Some(start) = file_line.find(policy_line.trim_end()) else { return Some(position) };
         let start = file_line.get(..start)?.chars().count();
         let within = policy.get(line_start..offset.min(policy.len()))?.chars().count();
         Some(Position { line: line_number, column: u32::try_from(start + within + 1).ok()?, offset: None })

@@ -91,8 +91,8 @@ pub fn plan_removing(
     resource_set.check_secrets(registry, &mut findings);
     let Findings { mut errors, warnings: suspicions } = findings;
     errors.extend(callers.shared_certificates());
-    let place = |complaint: Finding| {
-        let Finding { resource_kind, name, field, offset, other, message } = complaint;
+    let place = |finding: Finding| {
+        let Finding { resource_kind, name, field, offset, other, message } = finding;
         let mut place = file.place(resource_kind, &name, &field, offset, message);
         let is_elsewhere = !file.resources.contains_key(&(resource_kind, name));
         if let (true, Some((resource_kind, name))) =

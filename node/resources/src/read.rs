@@ -36,7 +36,7 @@ const LIST_MAX: usize = 256;
 /// A day: longer waits are mistakes.
 const TIMEOUT_MAX: Span = Span::from_ms(86_400_000);
 
-/// The field under which the text of a policy has its spot: no name of a field holds a space.
+/// The field under which the text of a policy has its position: no name of a field holds a space.
 pub const POLICY_TEXT: &str = "the text";
 
 /// Where a field is: `routes.orders.paths[0]`.
@@ -72,7 +72,7 @@ pub struct DocumentReader<'a> {
     attached: Option<Attached<'a>>,
     pub places: Vec<Diagnostic>,
     /// Where each field is, by its path: for what is found wrong only when the file is seen as a whole.
-    pub spots: HashMap<String, Position>,
+    pub positions: HashMap<String, Position>,
 }
 
 /// The fields of a map whose keys have been checked.
@@ -86,7 +86,7 @@ impl<'n> Fields<'n> {
 
 impl<'a> DocumentReader<'a> {
     pub fn new(file: &'a str) -> Self {
-        Self { file, attached: None, places: Vec::new(), spots: HashMap::new() }
+        Self { file, attached: None, places: Vec::new(), positions: HashMap::new() }
     }
 
     /// Reads a file of an operator, with the files that it names.
@@ -94,21 +94,21 @@ impl<'a> DocumentReader<'a> {
         Self { attached: Some(attached), ..Self::new(file) }
     }
 
-    pub fn wrong(&mut self, spot: Position, path: &Path<'_>, message: impl Into<String>) {
+    pub fn wrong(&mut self, position: Position, path: &Path<'_>, message: impl Into<String>) {
         if self.places.len() < PLACES_MAX {
             self.places.push(Diagnostic {
                 file: self.file.to_owned(),
-                line: spot.line,
-                column: spot.column,
+                line: position.line,
+                column: position.column,
                 field: path.to_string(),
                 message: message.into(),
             });
         }
     }
 
-    fn note(&mut self, spot: Position, path: &Path<'_>) {
-        if spot.line > 0 {
-            self.spots.insert(path.to_string(), spot);
+    fn note(&mut self, position: Position, path: &Path<'_>) {
+        if position.line > 0 {
+            self.positions.insert(path.to_string(), position);
         }
     }
 
@@ -118,15 +118,15 @@ impl<'a> DocumentReader<'a> {
             Value::Map(entries) => entries.as_slice(),
             Value::Null => &[],
             other => {
-                self.wrong(node.spot, path, format!("must be a map, not {}", other.describe()));
+                self.wrong(node.position, path, format!("must be a map, not {}", other.describe()));
                 return None;
             }
         };
         let mut seen: HashMap<&str, Position> = HashMap::new();
         for entry in entries {
-            if let Some(first) = seen.insert(&entry.key, entry.key_spot) {
+            if let Some(first) = seen.insert(&entry.key, entry.key_position) {
                 self.wrong(
-                    entry.key_spot,
+                    entry.key_position,
                     &Path::Key(path, &entry.key),
                     format!("is there twice: first on line {}", first.line),
                 );
@@ -140,7 +140,11 @@ impl<'a> DocumentReader<'a> {
         for entry in entries {
             let path = Path::Key(path, &entry.key);
             if !known.contains(&entry.key.as_str()) {
-                self.wrong(entry.key_spot, &path, format!("there is no such field; there are {}", known.join(", ")));
+                self.wrong(
+                    entry.key_position,
+                    &path,
+                    format!("there is no such field; there are {}", known.join(", ")),
+                );
             }
         }
         Some(Fields(entries))
@@ -155,7 +159,7 @@ impl<'a> DocumentReader<'a> {
     ) -> Option<T> {
         let node = fields.get(key)?;
         let path = Path::Key(path, key);
-        self.note(node.spot, &path);
+        self.note(node.position, &path);
         read(self, node, &path)
     }
 
@@ -168,7 +172,7 @@ impl<'a> DocumentReader<'a> {
         read: impl FnOnce(&mut Self, &YamlNode, &Path<'_>) -> Option<T>,
     ) -> Option<T> {
         if fields.get(key).is_none() {
-            self.wrong(resource_set.spot, &Path::Key(path, key), "is missing");
+            self.wrong(resource_set.position, &Path::Key(path, key), "is missing");
         }
         self.field(fields, path, key, read)
     }
@@ -180,17 +184,17 @@ impl<'a> DocumentReader<'a> {
         mut item: impl FnMut(&mut Self, &YamlNode, &Path<'_>) -> Option<T>,
     ) -> Option<Vec<T>> {
         let Value::List(items) = &node.value else {
-            self.wrong(node.spot, path, format!("must be a list, not {}", node.value.describe()));
+            self.wrong(node.position, path, format!("must be a list, not {}", node.value.describe()));
             return None;
         };
         if items.len() > LIST_MAX {
-            self.wrong(node.spot, path, format!("{} are too many: the most is {LIST_MAX}", items.len()));
+            self.wrong(node.position, path, format!("{} are too many: the most is {LIST_MAX}", items.len()));
             return None;
         }
         let mut list = Vec::with_capacity(items.len());
         for (index, node) in items.iter().enumerate() {
             let path = Path::Item(path, index);
-            self.note(node.spot, &path);
+            self.note(node.position, &path);
             list.extend(item(self, node, &path));
         }
         (list.len() == items.len()).then_some(list)
@@ -207,7 +211,7 @@ impl<'a> DocumentReader<'a> {
         let Value::List(nodes) = &node.value else { return };
         for (index, (item, node)) in list.iter().zip(nodes).enumerate() {
             if list.iter().take(index).any(|other| other == item) {
-                self.wrong(node.spot, &Path::Item(path, index), format!("{} is there twice", describe(item)));
+                self.wrong(node.position, &Path::Item(path, index), format!("{} is there twice", describe(item)));
             }
         }
     }
@@ -216,11 +220,11 @@ impl<'a> DocumentReader<'a> {
         match &node.value {
             Value::Text(text) => Some(text),
             other @ (Value::Bool(_) | Value::Integer(_) | Value::Number(_)) => {
-                self.wrong(node.spot, path, format!("must be text, not {}: put it in quotes", other.describe()));
+                self.wrong(node.position, path, format!("must be text, not {}: put it in quotes", other.describe()));
                 None
             }
             other => {
-                self.wrong(node.spot, path, format!("must be text, not {}", other.describe()));
+                self.wrong(node.position, path, format!("must be text, not {}", other.describe()));
                 None
             }
         }
@@ -235,7 +239,7 @@ impl<'a> DocumentReader<'a> {
         match read(self.text(node, path)?) {
             Ok(value) => Some(value),
             Err(message) => {
-                self.wrong(node.spot, path, message);
+                self.wrong(node.position, path, message);
                 None
             }
         }
@@ -249,7 +253,7 @@ impl<'a> DocumentReader<'a> {
         if let Value::Integer(number) = node.value {
             return Some(number);
         }
-        self.wrong(node.spot, path, format!("must be a whole number, not {}", node.value.describe()));
+        self.wrong(node.position, path, format!("must be a whole number, not {}", node.value.describe()));
         None
     }
 
@@ -257,7 +261,7 @@ impl<'a> DocumentReader<'a> {
     fn number(&mut self, node: &YamlNode, path: &Path<'_>, min: u32, max: u32) -> Option<u32> {
         let number = u32::try_from(self.integer(node, path)?).ok().filter(|number| (min..=max).contains(number));
         if number.is_none() {
-            self.wrong(node.spot, path, format!("must be from {min} to {max}"));
+            self.wrong(node.position, path, format!("must be from {min} to {max}"));
         }
         number
     }
@@ -290,7 +294,7 @@ impl<'a> DocumentReader<'a> {
             Value::Number(number) => number.clone(),
             _ => return self.parsed(node, path, read),
         };
-        read(&alone).map_err(|message| self.wrong(node.spot, path, message)).ok()
+        read(&alone).map_err(|message| self.wrong(node.position, path, message)).ok()
     }
 
     fn one_of<T: Copy>(&mut self, node: &YamlNode, path: &Path<'_>, choices: &[(&str, T)]) -> Option<T> {
@@ -298,7 +302,7 @@ impl<'a> DocumentReader<'a> {
         let found = choices.iter().find(|(name, _)| *name == text).map(|(_, value)| *value);
         if found.is_none() {
             let names: Vec<&str> = choices.iter().map(|(name, _)| *name).collect();
-            self.wrong(node.spot, path, format!("must be {}, not {text:?}", names.join(" or ")));
+            self.wrong(node.position, path, format!("must be {}, not {text:?}", names.join(" or ")));
         }
         found
     }

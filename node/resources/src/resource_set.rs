@@ -407,7 +407,7 @@ impl ResourceSet {
                     all_read = false;
                     findings.errors.extend(faults.into_iter().map(|fault| Finding {
                         offset: fault.offset,
-                        ..complaint(Kind::Policy, name, "", fault.message)
+                        ..finding(Kind::Policy, name, "", fault.message)
                     }));
                     wrong += 1;
                     if wrong == WRONG_POLICIES_MAX {
@@ -448,7 +448,7 @@ impl ResourceSet {
         for mention in policy.references() {
             let found = |message: String| Finding {
                 offset: text.find(&mention.literal()),
-                ..complaint(Kind::Policy, name, "", message)
+                ..finding(Kind::Policy, name, "", message)
             };
             match &mention {
                 PolicyReference::Route(id) => {
@@ -497,11 +497,11 @@ impl ResourceSet {
 
 impl Findings {
     fn error(&mut self, kind: Kind, name: &Name, field: &str, message: String) {
-        self.errors.push(complaint(kind, name, field, message));
+        self.errors.push(finding(kind, name, field, message));
     }
 
     fn warning(&mut self, kind: Kind, name: &Name, field: &str, message: String) {
-        self.warnings.push(complaint(kind, name, field, message));
+        self.warnings.push(finding(kind, name, field, message));
     }
 }
 
@@ -511,7 +511,7 @@ impl fmt::Display for Finding {
     }
 }
 
-fn complaint(kind: Kind, name: &Name, field: &str, message: String) -> Finding {
+fn finding(kind: Kind, name: &Name, field: &str, message: String) -> Finding {
     let (resource_kind, name, field) = (ResourceKind::Document(kind), name.clone(), field.to_owned());
     Finding { resource_kind, name, field, offset: None, other: None, message }
 }

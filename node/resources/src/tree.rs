@@ -37,7 +37,7 @@ pub struct YamlNode {
     /// What stands there.
     pub value: Value,
     /// Where it begins.
-    pub spot: Position,
+    pub position: Position,
 }
 
 /// What stands at a node.
@@ -65,7 +65,7 @@ pub struct TreeEntry {
     /// The key, as text.
     pub key: String,
     /// Where the key stands.
-    pub key_spot: Position,
+    pub key_position: Position,
     /// What belongs to it.
     pub value: YamlNode,
 }
@@ -124,10 +124,10 @@ pub fn read(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
         with_snippet: false,
     };
     match stacker::grow(STACK_BYTES, || serde_saphyr::from_str_with_options::<Spanned<Value>>(text, options)) {
-        Ok(root) => Ok(YamlNode { spot: spot(root.referenced), value: root.value }),
+        Ok(root) => Ok(YamlNode { position: position(root.referenced), value: root.value }),
         Err(error) => {
-            let spot = error.location().map(spot).unwrap_or_default();
-            Err(place(spot.line, spot.column, message(error.without_snippet())))
+            let position = error.location().map(position).unwrap_or_default();
+            Err(place(position.line, position.column, message(error.without_snippet())))
         }
     }
 }
@@ -144,7 +144,7 @@ pub fn to_json(node: &YamlNode) -> Result<serde_json::Value, (Position, String)>
         Value::Number(text) => {
             let whole = text.parse::<u64>().ok().map(serde_json::Number::from);
             let number = whole.or_else(|| serde_json::Number::from_f64(text.parse().ok()?));
-            number.ok_or_else(|| (node.spot, format!("{text} is no number in JSON")))?.into()
+            number.ok_or_else(|| (node.position, format!("{text} is no number in JSON")))?.into()
         }
         Value::Text(text) => text.as_str().into(),
         Value::List(items) => items.iter().map(to_json).collect::<Result<Vec<_>, _>>()?.into(),
@@ -152,7 +152,7 @@ pub fn to_json(node: &YamlNode) -> Result<serde_json::Value, (Position, String)>
             let mut map = serde_json::Map::new();
             for entry in entries {
                 if map.insert(entry.key.clone(), to_json(&entry.value)?).is_some() {
-                    return Err((entry.key_spot, format!("{:?} is there twice", entry.key)));
+                    return Err((entry.key_position, format!("{:?} is there twice", entry.key)));
                 }
             }
             map.into()
@@ -175,7 +175,7 @@ pub fn position_of(node: &YamlNode, pointer: &str) -> Position {
             None => break,
         }
     }
-    node.spot
+    node.position
 }
 
 /// A stored document as a tree without places.
@@ -191,14 +191,14 @@ pub fn from_json(json: serde_json::Value) -> YamlNode {
         serde_json::Value::Object(fields) => Value::Map(
             fields
                 .into_iter()
-                .map(|(key, value)| TreeEntry { key, key_spot: Position::default(), value: from_json(value) })
+                .map(|(key, value)| TreeEntry { key, key_position: Position::default(), value: from_json(value) })
                 .collect(),
         ),
     };
-    YamlNode { value, spot: Position::default() }
+    YamlNode { value, position: Position::default() }
 }
 
-fn spot(location: Location) -> Position {
+fn position(location: Location) -> Position {
     let number = |value: u64| u32::try_from(value).unwrap_or(u32::MAX);
     Position {
         line: number(location.line()),
@@ -276,7 +276,7 @@ impl<'de> Visitor<'de> for ValueVisitor {
     fn visit_seq<A: SeqAccess<'de>>(self, mut items: A) -> Result<Value, A::Error> {
         let mut list = Vec::new();
         while let Some(item) = items.next_element::<Spanned<Value>>()? {
-            list.push(YamlNode { spot: spot(item.referenced), value: item.value });
+            list.push(YamlNode { position: position(item.referenced), value: item.value });
         }
         Ok(Value::List(list))
     }
@@ -292,8 +292,8 @@ impl<'de> Visitor<'de> for ValueVisitor {
             let value = entries.next_value::<Spanned<Value>>()?;
             map.push(TreeEntry {
                 key: text,
-                key_spot: spot(key.referenced),
-                value: YamlNode { spot: spot(value.referenced), value: value.value },
+                key_position: position(key.referenced),
+                value: YamlNode { position: position(value.referenced), value: value.value },
             });
         }
         Ok(Value::Map(map))
@@ -305,13 +305,13 @@ mod tests {
     use super::*;
 
     fn places(node: &YamlNode, path: &str, out: &mut Vec<String>) {
-        out.push(format!("{path} {}:{} {}", node.spot.line, node.spot.column, node.value.describe()));
+        out.push(format!("{path} {}:{} {}", node.position.line, node.position.column, node.value.describe()));
         match &node.value {
             Value::Map(entries) => {
                 for entry in entries {
                     places(
                         &entry.value,
-                        &format!("{path}.{}@{}:{}", entry.key, entry.key_spot.line, entry.key_spot.column),
+                        &format!("{path}.{}@{}:{}", entry.key, entry.key_position.line, entry.key_position.column),
                         out,
                     );
                 }

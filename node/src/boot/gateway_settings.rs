@@ -80,7 +80,7 @@ pub(super) fn gateway_settings(
             body_bytes_max: of.body_bytes_max,
             ..gateway::ClientCaps::default()
         },
-        lease: raft.authority(),
+        lease: raft.lease(),
         allowances: raft.allowances(),
         key_notice: settings.key_notices.before,
         unknown_key,

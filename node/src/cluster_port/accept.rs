@@ -27,11 +27,12 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
-    sync::{mpsc, watch},
+    sync::mpsc,
     task::JoinSet,
     time::{Instant, sleep, timeout},
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
+use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, transport::server::Connected};
 
 /// Handshakes at a time. A silent one costs little more than its socket; with so many, one client must open thousands a
@@ -66,18 +67,13 @@ pub(super) struct AcceptedSender {
 }
 
 /// Accepts connections and hands them on once they have shaken hands.
-pub(super) async fn accept(
-    listener: TcpListener,
-    trust: Trust,
-    ready: AcceptedSender,
-    mut stopped: watch::Receiver<bool>,
-) {
+pub(super) async fn accept(listener: TcpListener, trust: Trust, ready: AcceptedSender, stopped: CancellationToken) {
     let admission = Arc::new(Admission::new());
     let mut handshakes = JoinSet::new();
     loop {
         let accepted = tokio::select! {
             accepted = listener.accept() => accepted,
-            _ = stopped.changed() => return,
+            () = stopped.cancelled() => return,
         };
         let (stream, address) = match accepted {
             Ok(accepted) => accepted,

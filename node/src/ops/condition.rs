@@ -37,7 +37,7 @@ pub enum NotReady {
     /// It does not know yet what was acknowledged while it was away.
     #[error("the node has not caught up with the cluster yet")]
     CatchingUp,
-    /// It holds no authority: no leader that a majority follows has answered it for longer than a lease lasts.
+    /// It holds no lease: no leader that a majority follows has answered it for longer than a lease lasts.
     #[error("the node is isolated: it hears of no leader")]
     Isolated,
     /// It was removed.
@@ -152,7 +152,7 @@ impl Condition {
         recorder.render()
     }
 
-    /// How far this node is, and digests of its state. Its authority is looked at first: what it decides by is not older
+    /// How far this node is, and digests of its state. Its lease is looked at first: what it decides by is not older
     /// than what it says here. `None` where no digests are kept. Blocks.
     pub(super) fn debug_state(&self) -> Option<Value> {
         let raft = self.raft.get()?;

@@ -33,10 +33,10 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite},
     net::TcpStream,
-    sync::watch,
     time::{sleep, timeout},
 };
 use tokio_rustls::TlsConnector;
+use tokio_util::sync::CancellationToken;
 use tonic::{
     metadata::MetadataMap,
     transport::{Channel, Endpoint},
@@ -115,7 +115,7 @@ impl Collector {
     }
 
     /// Has the collector take something, or gives it up and counts that. Told to stop, it tries once.
-    pub(super) async fn deliver(&self, export: Export, count: usize, stop: &mut watch::Receiver<bool>) {
+    pub(super) async fn deliver(&self, export: Export, count: usize, stop: &CancellationToken) {
         let dropped = ::metrics::counter!("quorate_telemetry_dropped_total", "signal" => export.signal().as_str());
         for attempt in 0.. {
             let sent = timeout(SEND_TIMEOUT, self.send(&export)).await;
@@ -133,14 +133,11 @@ impl Collector {
                     }
                 }
             }
-            if *stop.borrow() || attempt + 1 == ATTEMPTS_MAX {
+            if stop.is_cancelled() || attempt + 1 == ATTEMPTS_MAX {
                 dropped.increment(u64::try_from(count).unwrap_or(u64::MAX));
                 return;
             }
-            tokio::select! {
-                () = sleep(RETRY * (1 << attempt)) => {}
-                _ = stop.changed() => {}
-            }
+            stop.run_until_cancelled(sleep(RETRY * (1 << attempt))).await;
         }
     }
 

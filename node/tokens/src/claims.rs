@@ -9,6 +9,7 @@ use machine::{
     Wall,
     cap::{REVOKED_TEXT_BYTES_MAX, TOKEN_LIFE_MAX_MS},
 };
+use memchr::{memchr, memmem};
 use serde_json::{Map, Value};
 use std::{fmt, sync::OnceLock};
 
@@ -21,8 +22,8 @@ pub type Claims = Map<String, Value>;
 /// All claims of a token that was verified: their text, which is read when one is asked for. Of most tokens none is.
 #[derive(Clone, Debug, Default)]
 pub struct TokenClaims {
-    text: String,
-    members: OnceLock<Claims>,
+    text: Vec<u8>,
+    members: OnceLock<Box<Claims>>,
 }
 
 /// Where a claim is: its name, or the names on the way to it, as in `realm_access.roles`.
@@ -106,19 +107,19 @@ impl Object for Claims {
 impl TokenClaims {
     /// Those of this text, which was read before.
     pub(crate) fn new(text: Vec<u8>) -> Self {
-        Self { text: String::from_utf8(text).unwrap_or_default(), members: OnceLock::new() }
+        Self { text, members: OnceLock::new() }
     }
 
     /// All of them.
     pub fn members(&self) -> &Claims {
-        self.members.get_or_init(|| json::object(self.text.as_bytes()).unwrap_or_default())
+        self.members.get_or_init(|| Box::new(json::object(&self.text).unwrap_or_default()))
     }
 
     /// One of them.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Value> {
         // Mostly it is not there, which the text shows: an escape alone could hide it.
-        let may_be_there = self.text.contains(name) || self.text.contains('\\');
+        let may_be_there = memmem::find(&self.text, name.as_bytes()).is_some() || memchr(b'\\', &self.text).is_some();
         may_be_there.then(|| self.members().get(name)).flatten()
     }
 }
@@ -235,6 +236,7 @@ pub(crate) fn scopes(claims: &Members<'_>, settings: &IssuerSettings) -> Result<
     };
     match found {
         None | Some(Json::Null) => Ok(Vec::new()),
+        Some(Json::Text(scopes)) => Ok(scopes.split_ascii_whitespace().map(Into::into).collect()),
         Some(value) => {
             let scopes = texts(value).ok_or(TokenError::MappedClaimType)?;
             Ok(scopes.into_iter().flat_map(str::split_ascii_whitespace).map(Into::into).collect())

@@ -59,8 +59,9 @@ pub(crate) fn object(bytes: &[u8]) -> Result<Map<String, Value>, InvalidJson> {
 }
 
 impl<'t> Members<'t> {
+    #[inline]
     pub(crate) fn get(&self, name: &str) -> Option<&Json<'t>> {
-        self.0.iter().find(|(own, _)| own == name).map(|(_, value)| value)
+        self.0.iter().find(|(own, _)| is_same(own, name)).map(|(_, value)| value)
     }
 
     pub(crate) const fn len(&self) -> usize {
@@ -76,8 +77,14 @@ impl<'t> Members<'t> {
             let mut names = HashSet::with_capacity(self.0.len());
             return !self.0.iter().all(|(name, _)| names.insert(&**name));
         }
-        self.0.iter().enumerate().any(|(at, (name, _))| self.0.iter().take(at).any(|(before, _)| before == name))
+        self.0.iter().enumerate().any(|(at, (name, _))| self.0.iter().take(at).any(|(before, _)| is_same(before, name)))
     }
+}
+
+/// Most names of claims have three letters, so their length tells little. The first letter spares most calls of `memcmp`.
+#[inline]
+fn is_same(one: &str, other: &str) -> bool {
+    one.as_bytes().first() == other.as_bytes().first() && one == other
 }
 
 impl Json<'_> {

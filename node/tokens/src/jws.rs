@@ -5,7 +5,7 @@ use crate::{
     Algorithm, TokenError,
     json::{self, InvalidJson, Json, Members},
 };
-use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+use base64::{Engine, engine::general_purpose};
 use serde_json::Value;
 
 /// A token that was taken apart. Its signature has not been checked.
@@ -35,17 +35,15 @@ impl<'a> Jws<'a> {
         if text.len() > bytes_max {
             return Err(TokenError::TooLong);
         }
-        let mut parts = text.split('.');
-        let (Some(header), Some(payload), Some(signature), None) =
-            (parts.next(), parts.next(), parts.next(), parts.next())
-        else {
+        let mut dots = memchr::memchr_iter(b'.', text.as_bytes());
+        let (Some(first), Some(second), None) = (dots.next(), dots.next(), dots.next()) else {
             // An encrypted one has five (RFC 7516).
             let is_encrypted = text.split('.').take(6).count() == 5;
             return Err(if is_encrypted { TokenError::Encrypted } else { TokenError::Malformed });
         };
-        let message = text.as_bytes().get(..header.len() + 1 + payload.len()).ok_or(TokenError::Malformed)?;
-        // Padding, other alphabets and bits that mean nothing are refused, so a token has one spelling.
-        let decode = |part: &str| URL_SAFE_NO_PAD.decode(part).map_err(|_| TokenError::Malformed);
+        let part = |range| text.as_bytes().get(range).unwrap_or_default();
+        let [header, payload, signature, message] =
+            [0..first, first + 1..second, second + 1..text.len(), 0..second].map(part);
         let header = decode(header)?;
         let header = json::members(&header).map_err(|invalid| match invalid {
             InvalidJson::Duplicate => TokenError::DuplicateMember,
@@ -73,6 +71,16 @@ impl<'a> Jws<'a> {
     }
 }
 
+/// Padding, other alphabets and bits that mean nothing are refused, so a token has one spelling.
+fn decode(part: &[u8]) -> Result<Vec<u8>, TokenError> {
+    #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
+    static BASE64: std::sync::LazyLock<base64::engine::Simd> =
+        std::sync::LazyLock::new(|| base64::engine::Simd::url_safe(general_purpose::NO_PAD));
+    #[cfg(not(any(target_arch = "x86_64", target_arch = "aarch64")))]
+    use general_purpose::URL_SAFE_NO_PAD as BASE64;
+    BASE64.decode(part).map_err(|_| TokenError::Malformed)
+}
+
 fn media_type(typ: &str) -> String {
     let typ = typ.to_ascii_lowercase();
     typ.strip_prefix("application/").map(str::to_owned).unwrap_or(typ)
@@ -98,4 +106,19 @@ fn check(header: &Members<'_>, embedded_key: EmbeddedKey) -> Result<(), TokenErr
         return Err(TokenError::EmbeddedKey);
     }
     Ok(())
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Long parts are decoded in blocks, with vector instructions.
+    #[test]
+    fn every_byte_of_a_long_part_is_judged_strictly() {
+        for (at, byte) in (0..139).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
+            let mut part = [b'Q'; 139];
+            part[at] = byte;
+            assert_eq!(decode(&part).ok(), general_purpose::URL_SAFE_NO_PAD.decode(part).ok(), "{byte} at {at}");
+        }
+    }
 }

@@ -5,6 +5,17 @@
 #[cfg(all(feature = "mutations", not(debug_assertions)))]
 compile_error!("the feature `mutations` puts bugs back: it is for debug builds, never for a release");
 
+/// Marks where a bug can be put back: `inject_bug!(StaleReads, return Ok(self.view()))`, or with a further condition,
+/// `inject_bug!(SkipsStates if index == 10, …)`. Read the product as if these lines were not there.
+#[macro_export]
+macro_rules! inject_bug {
+    ($bug:ident $(if $condition:expr)?, $effect:expr) => {
+        if $crate::mutation::is($crate::mutation::Mutation::$bug) $(&& $condition)? {
+            $effect;
+        }
+    };
+}
+
 /// A bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {

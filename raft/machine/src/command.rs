@@ -178,7 +178,7 @@ pub enum Command {
         /// What is wanted. [`MemberStanding::Leaving`] is final.
         standing: MemberStanding,
     },
-    /// Forgets a member that was leaving and can hold no authority any more.
+    /// Forgets a member that was leaving and can hold no lease any more.
     ForgetMember {
         /// Which.
         id: NodeId,

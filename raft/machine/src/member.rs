@@ -1,5 +1,5 @@
 //! Members: the nodes of the cluster, with addresses and versions. Who votes is raft's own membership; this is what
-//! else the cluster must know of a node, and it outlives removal until the node can hold no authority.
+//! else the cluster must know of a node, and it outlives removal until the node can hold no lease.
 
 use crate::{
     apply::Effect,

@@ -135,7 +135,7 @@ pub(crate) struct Engine {
     followers: Followers,
     /// How long a majority may take to say that this node leads.
     patience: Duration,
-    standing: watch::Receiver<Arc<RaftStatus>>,
+    raft_status: watch::Receiver<Arc<RaftStatus>>,
     leader: watch::Receiver<Option<NodeId>>,
 }
 
@@ -155,8 +155,8 @@ impl Engine {
             Fatal::StorageError(error) => StartError::Damaged(error.to_string()),
             other => StartError::Disk(other.to_string()),
         })?;
-        let (standing, leader) = watch_raft_status(&raft);
-        Ok(Self { node, raft, followers, patience, standing, leader })
+        let (raft_status, leader) = watch_raft_status(&raft);
+        Ok(Self { node, raft, followers, patience, raft_status, leader })
     }
 
     /// For the serving side, which speaks openraft too.
@@ -166,17 +166,17 @@ impl Engine {
 
     /// How this node stands, as it changes.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<RaftStatus>> {
-        self.standing.clone()
+        self.raft_status.clone()
     }
 
-    /// Who leads, as it changes: a standing changes with every entry, this does not.
+    /// Who leads, as it changes: the status changes with every entry, this does not.
     pub(crate) fn watch_leader(&self) -> watch::Receiver<Option<NodeId>> {
         self.leader.clone()
     }
 
     /// How this node stands.
     pub(crate) fn raft_status(&self) -> Arc<RaftStatus> {
-        Arc::clone(&self.standing.borrow())
+        Arc::clone(&self.raft_status.borrow())
     }
 
     /// Makes this node the only voter of a new cluster. Nothing happens where there is one.
@@ -226,7 +226,7 @@ impl Engine {
             Err(RaftError::Fatal(_)) => return Err(WriteError::Stopped),
         };
         // Followers that have a large entry to write answer late, and follow all the same.
-        let mut status = self.standing.clone();
+        let mut status = self.raft_status.clone();
         let confirmed = async {
             tokio::select! {
                 () = self.followers.confirm(self.node, &voters, began) => true,
@@ -271,7 +271,7 @@ impl Engine {
 
     /// Since a majority last answered this leader; `None` if none ever did.
     pub(crate) fn quorum_heard_ms(&self) -> Option<u64> {
-        if self.standing.borrow().voters.len() <= 1 {
+        if self.raft_status.borrow().voters.len() <= 1 {
             return Some(0);
         }
         let acked = self.raft.metrics().borrow_watched().last_quorum_acked?;
@@ -290,34 +290,34 @@ fn changed<T>(result: Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfi
     result.map(|_| ()).map_err(|error| ChangeError(error.to_string()))
 }
 
-/// The standing and the leader, as openraft's own metrics change.
+/// The status and the leader, as openraft's own metrics change.
 fn watch_raft_status(raft: &Raft) -> (watch::Receiver<Arc<RaftStatus>>, watch::Receiver<Option<NodeId>>) {
     let mut metrics = raft.metrics();
     let first = RaftStatus::of(&metrics.borrow_watched());
     let (leaders, leader) = watch::channel(first.leader);
-    let (standings, standing) = watch::channel(Arc::new(first));
+    let (status_sender, raft_status) = watch::channel(Arc::new(first));
     // Ends with raft, which drops the other end.
     tokio::spawn(async move {
         while metrics.changed().await.is_ok() {
             let next = RaftStatus::of(&metrics.borrow_and_update());
             leaders.send_if_modified(|leader| std::mem::replace(leader, next.leader) != next.leader);
-            standings.send_if_modified(|standing| {
-                let news = **standing != next;
+            status_sender.send_if_modified(|raft_status| {
+                let news = **raft_status != next;
                 if news {
-                    *standing = Arc::new(next);
+                    *raft_status = Arc::new(next);
                 }
                 news
             });
         }
-        standings.send_modify(|standing| {
-            let mut last = (**standing).clone();
+        status_sender.send_modify(|raft_status| {
+            let mut last = (**raft_status).clone();
             last.failed.get_or_insert_with(|| "raft has stopped".to_owned());
             last.leader_term = None;
             last.leader = None;
-            *standing = Arc::new(last);
+            *raft_status = Arc::new(last);
         });
     });
-    (standing, leader)
+    (raft_status, leader)
 }
 
 fn config(timing: &Timing, maintenance: &Maintenance) -> Result<Config, StartError> {

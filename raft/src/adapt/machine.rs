@@ -8,7 +8,7 @@ use crate::{
     state_store::{CurrentSnapshot, IncomingSnapshot, StateStore},
     types::{EntryResult, Payload, SnapshotMeta, StoredMembership, TypeConfig},
 };
-use allowances::mutation::{self, Mutation};
+use allowances::inject_bug;
 use futures::{Stream, TryStreamExt};
 use machine::{Effects, State, View};
 use openraft::{
@@ -31,7 +31,7 @@ pub(crate) struct Machine {
     views: watch::Sender<Arc<View>>,
     state_store: Arc<StateStore>,
     marks: Arc<Marks>,
-    /// For [`Mutation::SkipsAnEntryAfterAStart`].
+    /// For the bug `SkipsAnEntryAfterAStart`.
     began_at: u64,
     has_skipped: bool,
 }
@@ -74,22 +74,18 @@ impl Machine {
         if !entry.proposals.is_empty() {
             self.news = id.index;
         }
-        if mutation::is(Mutation::SkipsAnEntryAfterAStart) && self.began_at > 100 && !self.has_skipped {
+        inject_bug!(SkipsAnEntryAfterAStart if self.began_at > 100 && !self.has_skipped, {
             self.has_skipped = true;
             return EntryResult::default();
-        }
+        });
         let revision = self.state.registry.revision;
         let Effects { applied, answers, recalls } = self.state.apply_entry(id.index, entry);
         // Requests for allowances can suspend a caller.
         if self.state.registry.revision != revision {
             self.news = id.index;
         }
-        if mutation::is(Mutation::ForgetsRequests) {
-            self.state.requests = imbl::OrdMap::new();
-        }
-        if mutation::is(Mutation::AppliesInItsOwnWay) {
-            self.state.at.wall.0 += u64::from(std::process::id() % 7);
-        }
+        inject_bug!(ForgetsRequests, self.state.requests = imbl::OrdMap::new());
+        inject_bug!(AppliesInItsOwnWay, self.state.at.wall.0 += u64::from(std::process::id() % 7));
         let outcomes = applied.into_iter().map(|applied| (applied.outcome, applied.index)).collect();
         EntryResult { outcomes, answers, recalls }
     }

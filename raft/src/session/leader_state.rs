@@ -64,8 +64,8 @@ pub(crate) struct LeaderState {
 
 struct LeaderTables {
     table: MemberTable,
-    book: LeaseTable,
-    /// The session in which each member was granted authority last.
+    leases: LeaseTable,
+    /// The session in which each member was granted a lease last.
     granted_in: BTreeMap<NodeId, SessionId>,
     clock: ClusterClock,
     /// Whether the wall clock comes from an earlier leader or from a majority of the voters.
@@ -93,7 +93,7 @@ impl LeaderState {
         let wall = heard.map_or(last.wall, |heard| heard.max(last.wall));
         let inner = LeaderTables {
             table: MemberTable::open(now_us, timing.silence),
-            book: LeaseTable::elected(timing.lease_us(), now_us, members),
+            leases: LeaseTable::elected(timing.lease_us(), now_us, members),
             granted_in: BTreeMap::new(),
             clock: ClusterClock::anchor(At { tick: last.tick, wall }, now_us),
             led: heard.is_some(),
@@ -122,10 +122,10 @@ impl LeaderState {
     pub(crate) fn report(&self, session: SessionId, node: NodeId, said: MemberReport, spec: Option<MemberSpec>) {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
-        inner.book.report(node, said.enforced);
+        inner.leases.report(node, said.enforced);
         // A goodbye that comes late must not free what the same node was granted after a restart.
         if said.leaving && inner.granted_in.get(&node) == Some(&session) {
-            inner.book.gave_up(node);
+            inner.leases.gave_up(node);
         }
         if let Some(spec) = spec {
             inner.specs.insert(node, spec);
@@ -204,7 +204,7 @@ impl LeaderState {
             return false;
         }
         let now_us = self.clock.boot_us();
-        inner.book.grant_process(node, process, now_us);
+        inner.leases.grant_process(node, process, now_us);
         inner.granted_in.insert(node, session);
         true
     }
@@ -214,10 +214,10 @@ impl LeaderState {
     pub(crate) fn tenancies_over(&self, tenancies: &Tenancies) -> Vec<(NodeId, u32)> {
         let mut inner = lock(&self.inner);
         let now_us = self.clock.boot_us();
-        let LeaderTables { ending, book, .. } = &mut *inner;
+        let LeaderTables { ending, leases, .. } = &mut *inner;
         ending.retain(|node, number| tenancies.get(node).is_some_and(|tenancy| tenancy.number == *number));
         for (node, tenancy) in tenancies {
-            if tenancy.process.is_some_and(|process| book.is_process_over(*node, process, now_us)) {
+            if tenancy.process.is_some_and(|process| leases.is_process_over(*node, process, now_us)) {
                 ending.insert(*node, tenancy.number);
             }
         }
@@ -239,25 +239,25 @@ impl LeaderState {
 
     /// How long a lease lasts.
     pub(crate) fn lease_us(&self) -> u64 {
-        lock(&self.inner).book.ttl_us()
+        lock(&self.inner).leases.ttl_us()
     }
 
-    /// How long a member may hold authority yet, at most; `None` if it surely holds none.
-    pub(crate) fn authority_us(&self, node: NodeId) -> Option<u64> {
+    /// How long a member may hold a lease yet, at most; `None` if it surely holds none.
+    pub(crate) fn lease_left_us(&self, node: NodeId) -> Option<u64> {
         let inner = lock(&self.inner);
-        inner.book.remaining_us(node, self.clock.boot_us())
+        inner.leases.remaining_us(node, self.clock.boot_us())
     }
 
-    /// Whether no authority of this member can be left, by this leader's clock.
+    /// Whether no lease of this member can be left, by this leader's clock.
     pub(crate) fn is_over(&self, node: NodeId) -> bool {
         let inner = lock(&self.inner);
-        inner.book.over_us(node).is_none_or(|over_us| self.clock.boot_us() >= over_us)
+        inner.leases.over_us(node).is_none_or(|over_us| self.clock.boot_us() >= over_us)
     }
 
     /// Forgets a member that the state has forgotten, and to which therefore nothing is granted any more.
     pub(crate) fn forget(&self, node: NodeId) {
         let mut inner = lock(&self.inner);
-        inner.book.forget(node);
+        inner.leases.forget(node);
         inner.granted_in.remove(&node);
     }
 
@@ -277,18 +277,18 @@ impl LeaderState {
         RequestId { issued, random }
     }
 
-    /// Waits until each of these members enforces the entry with this number or can hold no authority from before it, at
+    /// Waits until each of these members enforces the entry with this number or can hold no lease from before it, at
     /// most so long. The entry has been committed, and this leader's time had not ended then.
     pub(crate) async fn fence(&self, index: u64, members: &[NodeId], within: Duration) -> Vec<(NodeId, FenceState)> {
         let deadline = Instant::now() + within;
         let mut news = self.news.subscribe();
-        let mut fence = lock(&self.inner).book.fence(index, members.iter().copied());
+        let mut fence = lock(&self.inner).leases.fence(index, members.iter().copied());
         loop {
             news.mark_unchanged();
             let (settled, now_us) = {
                 let inner = lock(&self.inner);
                 let now_us = self.clock.boot_us();
-                (fence.poll(&inner.book, now_us), now_us)
+                (fence.poll(&inner.leases, now_us), now_us)
             };
             if settled || Instant::now() >= deadline {
                 return fence.states().map(|(node, state)| (node, state.into())).collect();

@@ -13,6 +13,7 @@ use tokio::{
     sync::{Notify, watch},
     time::Instant,
 };
+use tokio_util::sync::CancellationToken;
 
 /// The least time between two looks that find nothing to say.
 const LOOK_MIN: Duration = Duration::from_millis(1);
@@ -42,12 +43,12 @@ pub(crate) struct PendingRequest {
 pub(crate) struct RequestQueue {
     pending: watch::Sender<Option<Arc<PendingRequest>>>,
     answered: Notify,
-    closing: watch::Sender<bool>,
+    closing: CancellationToken,
 }
 
 impl Default for RequestQueue {
     fn default() -> Self {
-        Self { pending: watch::Sender::new(None), answered: Notify::new(), closing: watch::Sender::new(false) }
+        Self { pending: watch::Sender::new(None), answered: Notify::new(), closing: CancellationToken::new() }
     }
 }
 
@@ -88,8 +89,7 @@ impl RequestQueue {
 /// Asks until the node gives back what it holds.
 pub(crate) async fn ask(node: Arc<Node>) {
     let (allowances, request_queue) = (node.allowances(), node.request_queue());
-    let mut closing = request_queue.closing.subscribe();
-    while !*closing.borrow_and_update() {
+    while !request_queue.closing.is_cancelled() {
         let began = Instant::now();
         // Before anything of the request: what it brings counts from here.
         let now_us = node.clock.boot_us();
@@ -105,7 +105,7 @@ pub(crate) async fn ask(node: Arc<Node>) {
             // What is wanted while a request is on the way goes with the next.
             () = allowances.wanted(), if !asking => {}
             () = request_queue.answered.notified() => {}
-            changed = closing.changed() => if changed.is_err() { return },
+            () = request_queue.closing.cancelled() => {}
         }
         tokio::time::sleep_until(rested).await;
     }
@@ -114,7 +114,7 @@ pub(crate) async fn ask(node: Arc<Node>) {
 /// Gives everything back, as a node that stops does, and waits a moment for the leader to have taken it.
 pub(crate) async fn give_back(node: &Node) {
     let (allowances, request_queue) = (node.allowances(), node.request_queue());
-    request_queue.closing.send_replace(true);
+    request_queue.closing.cancel();
     // What is on the way brings something to give back.
     answered(&allowances, Instant::now() + CLOSE_PATIENCE).await;
     let until = Instant::now() + CLOSE_PATIENCE;

@@ -1,5 +1,5 @@
 //! The node's side of its session: finds the leader, reports to it what this node enforces, and hears from it the
-//! cluster's time and its authority to admit requests. A leader reports to itself, without a stream.
+//! cluster's time and its lease to admit requests. A leader reports to itself, without a stream.
 //!
 //! A report is sent when there is news and at least every so often, and one at a time: while it is not answered, news
 //! gathers. So the number of reports follows the round trip, not the number of writes. What the node asks of the limits
@@ -18,7 +18,7 @@ use crate::{
     },
     status,
 };
-use allowances::mutation::{self, Mutation};
+use allowances::inject_bug;
 use machine::{
     At, Tick, Wall,
     allowance::{AcquireReply, Recall},
@@ -76,7 +76,8 @@ pub(crate) async fn report(node: Arc<Node>) {
                         said_why = why;
                     }
                     node.session_is(status::SessionStatus::Seeking);
-                    if mutation::is(Mutation::StaysAlone) { Duration::from_secs(3_600) } else { PAUSE }
+                    inject_bug!(StaysAlone, break);
+                    PAUSE
                 }
                 SessionEnd::Removed => {
                     node.session_is(status::SessionStatus::Removed);
@@ -91,7 +92,7 @@ pub(crate) async fn report(node: Arc<Node>) {
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
             // Raft has ended on this node: there is nothing to report any more.
-            changed = leaders.changed(), if !mutation::is(Mutation::StaysAlone) => if changed.is_err() { break },
+            changed = leaders.changed() => if changed.is_err() { break },
             _ = stopping.changed() => {}
         }
     }

@@ -26,7 +26,7 @@ pub(crate) struct MemberReport {
     pub(crate) endorsed_at: u64,
     /// Its disk has less room than its low watermark.
     pub(crate) disk_low: bool,
-    /// It is stopping, and has given its authority up: do not wait for it.
+    /// It is stopping, and has given its lease up: do not wait for it.
     pub(crate) leaving: bool,
 }
 

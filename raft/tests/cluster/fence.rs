@@ -1,4 +1,4 @@
-//! The fence: a write is acknowledged when every member enforces it or can no longer hold authority from before it.
+//! The fence: a write is acknowledged when every member enforces it or can no longer hold a lease from before it.
 
 use crate::harness::{Cluster, PATIENCE, done, operator, request, token, until};
 use raft::{Fence, FenceState};
@@ -12,7 +12,7 @@ fn state(fence: &[(u64, FenceState)], node: u64) -> FenceState {
 async fn three() -> (Cluster, u64, [u64; 2]) {
     let cluster = Cluster::of(3).await;
     for id in 1..=3 {
-        cluster.has_authority(id).await;
+        cluster.has_lease(id).await;
     }
     let leader = cluster.leader().await;
     let others = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>();
@@ -20,7 +20,7 @@ async fn three() -> (Cluster, u64, [u64; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_renews_and_does_not_enforce_is_waited_for_until_it_has_no_authority() {
+async fn a_node_that_renews_and_does_not_enforce_is_waited_for_until_it_has_no_lease() {
     let (cluster, leader, [slow, other]) = three().await;
     let gate = cluster.seats[&slow].running.as_ref().unwrap().gate.clone();
     gate.send_replace(false);
@@ -42,8 +42,8 @@ async fn a_node_that_renews_and_does_not_enforce_is_waited_for_until_it_has_no_a
     assert!(local.enforced < written.index, "{local:?}");
 
     gate.send_replace(true);
-    cluster.has_authority(slow).await;
-    assert!(cluster.node(slow).local().enforced >= written.index, "authority comes with the state");
+    cluster.has_lease(slow).await;
+    assert!(cluster.node(slow).local().enforced >= written.index, "the lease comes with the state");
     let written = cluster.write(leader).await;
     assert_eq!(state(&written.fence, slow), FenceState::Applied);
 }
@@ -57,17 +57,17 @@ async fn a_node_that_vanishes_is_waited_for_as_long_as_its_lease_and_one_that_sa
     assert_eq!(state(&written.fence, cut), FenceState::Expired);
     assert_eq!(state(&written.fence, stopped), FenceState::Applied);
     cluster.links.isolate(cut, false);
-    cluster.has_authority(cut).await;
-    assert!(cluster.node(cut).local().enforced >= written.index, "authority comes with the state");
+    cluster.has_lease(cut).await;
+    assert!(cluster.node(cut).local().enforced >= written.index, "the lease comes with the state");
     until("the node to come back", async || {
         let written = cluster.write(leader).await;
         (state(&written.fence, cut) == FenceState::Applied).then_some(())
     })
     .await;
 
-    let authority = cluster.node(stopped).authority();
+    let lease = cluster.node(stopped).lease();
     cluster.stop(stopped).await;
-    assert_eq!(authority.remaining_us(0), 0, "given up");
+    assert_eq!(lease.remaining_us(0), 0, "given up");
     until("the goodbye to arrive", async || {
         let observed = cluster.node(leader).observe().await.ok()?;
         let member = observed.members.into_iter().find(|member| member.node == stopped)?;
@@ -92,19 +92,19 @@ async fn a_new_leader_waits_for_what_the_one_before_may_have_granted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_no_node_has_authority() {
+async fn without_a_majority_no_node_has_lease() {
     let (cluster, leader, others) = three().await;
     for other in others {
         cluster.links.isolate(other, true);
     }
     for id in [leader, others[0], others[1]] {
-        until("authority to end", async || (!cluster.is_authorized(id)).then_some(())).await;
+        until("the lease to end", async || (!cluster.is_authorized(id)).then_some(())).await;
     }
     for other in others {
         cluster.links.isolate(other, false);
     }
     for id in 1..=3 {
-        cluster.has_authority(id).await;
+        cluster.has_lease(id).await;
     }
 }
 

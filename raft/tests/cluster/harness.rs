@@ -308,7 +308,7 @@ impl Cluster {
         let id = self.seats.keys().max().unwrap() + 1;
         self.seat(id).await;
         let (hash, command) = token();
-        let through = self.anybody();
+        let through = self.any_node();
         done(through.propose(request(), operator(), command, Fence::None).await.unwrap());
         let command = Command::AdmitMember { token: hash, spec: self.spec(id), public_key: Vec::new(), learner };
         let local = through.local().node;
@@ -328,7 +328,7 @@ impl Cluster {
         self.seats[&id].running.as_ref().unwrap().handle.clone()
     }
 
-    pub(crate) fn anybody(&self) -> Handle {
+    pub(crate) fn any_node(&self) -> Handle {
         self.running().next().unwrap().1.handle.clone()
     }
 
@@ -345,7 +345,7 @@ impl Cluster {
     /// Waits until so many vote, and all running nodes know it and have a session.
     pub(crate) async fn all_vote(&self, voters: usize) {
         until(&format!("{voters} voters"), async || {
-            let observed = self.anybody().observe().await.ok()?;
+            let observed = self.any_node().observe().await.ok()?;
             let votes = observed.members.iter().filter(|member| member.voter).count();
             let heard = observed.members.iter().all(|member| member.reachable);
             (votes == voters && heard && observed.settled).then_some(())
@@ -361,18 +361,18 @@ impl Cluster {
     }
 
     /// Waits until this node may admit requests.
-    pub(crate) async fn has_authority(&self, id: NodeId) {
-        until("authority", async || self.is_authorized(id).then_some(())).await;
+    pub(crate) async fn has_lease(&self, id: NodeId) {
+        until("a lease", async || self.is_authorized(id).then_some(())).await;
     }
 
     /// Whether this node may admit requests now.
     pub(crate) fn is_authorized(&self, id: NodeId) -> bool {
-        self.node(id).authority().is_valid(Real.boot_us())
+        self.node(id).lease().is_valid(Real.boot_us())
     }
 
     /// Waits until all running nodes hold the same state.
     pub(crate) async fn agree(&self) {
-        let read = until("a read", async || self.anybody().read().await.ok()).await;
+        let read = until("a read", async || self.any_node().read().await.ok()).await;
         until("all to agree", async || {
             self.running()
                 .all(|(_, running)| {

@@ -41,7 +41,7 @@ fn id(limit: &str) -> BucketId {
 
 /// Writes a limit.
 async fn put(cluster: &Cluster, limit: &str, rule: Rule) {
-    let node = cluster.anybody();
+    let node = cluster.any_node();
     let validated_against = node.read().await.unwrap().registry.resources_revision;
     let bytes = format!("{rule:?}").into_bytes().into();
     let changes = vec![Change::PutLimit { name: name(limit), bytes, rule }];
@@ -99,7 +99,7 @@ impl Worker {
 }
 
 async fn usage(cluster: &Cluster, limit: &str) -> Usage {
-    until("usage", async || cluster.anybody().usage(&id(limit)).await.ok()).await
+    until("usage", async || cluster.any_node().usage(&id(limit)).await.ok()).await
 }
 
 fn last_index(cluster: &Cluster) -> u64 {

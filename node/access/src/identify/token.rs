@@ -35,7 +35,7 @@ pub struct KnownToken {
     /// The consumer that it names.
     consumer: Option<Name>,
     /// Made when the cluster first has a revocation to compare it with.
-    revocable: OnceLock<RevocableToken>,
+    revocable: OnceLock<Box<RevocableToken>>,
     /// The credentials behind it, if the cluster gave it for others.
     sources: Vec<TradedSource>,
 }
@@ -223,7 +223,7 @@ impl KnownToken {
     /// Whether it is revoked, or a credential has ended for which the cluster gave it.
     fn is_revoked(&self, view: &View, now: Wall) -> bool {
         let registry = &view.registry;
-        let revocable = || self.revocable.get_or_init(|| self.token.revocable());
+        let revocable = || self.revocable.get_or_init(|| Box::new(self.token.revocable()));
         (!registry.revocations.is_empty() && registry.is_token_revoked(revocable()))
             || !self.sources.iter().all(|source| source.holds(view, now))
     }

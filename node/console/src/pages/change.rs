@@ -151,7 +151,7 @@ pub(super) async fn done(visit: &Visit, result: &WriteResult) -> Html {
             "warn",
             &format!("Written, and {} may not know it yet", list(&pending)),
             &format!(
-                "Revision {}. The node holds authority from before: see the overview for how long.",
+                "Revision {}. The node holds a lease from before: see the overview for how long.",
                 result.revision
             ),
         ),
@@ -170,7 +170,7 @@ pub(super) async fn done(visit: &Visit, result: &WriteResult) -> Html {
 fn fence_state(state: &str) -> &str {
     match state {
         "applied" => "enforces it",
-        "expired" => "did not answer; its authority is over, so it admits nothing by the old rules",
+        "expired" => "did not answer; its lease is over, so it admits nothing by the old rules",
         "serving_isolated" => "did not answer; it may serve routes that need no cluster by the old rules",
         "pending" => "has not answered yet",
         other => other,

@@ -57,7 +57,7 @@ impl Upload {
     }
 
     /// What is wrong with it, if that is why forwarding failed.
-    pub(crate) fn refusal(&self) -> Option<Rejection> {
+    pub(crate) fn rejection(&self) -> Option<Rejection> {
         match self.state.load(Ordering::Relaxed) {
             TOO_LARGE => Some(Rejection::new(ProblemType::RequestTooLarge, "over-its-limit")),
             BROKEN => Some(match self.fault.get() {

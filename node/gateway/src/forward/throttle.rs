@@ -47,7 +47,7 @@ pub(crate) struct Throttle {
     limit: Gauge,
     refused: AtomicU64,
     /// The same by priority, the lowest first.
-    refusals: [Counter; 3],
+    rejections: [Counter; 3],
 }
 
 struct ThrottleState {
@@ -98,7 +98,7 @@ impl Throttle {
             RequestsMax::Fixed(number) => (None, usize::try_from(number).unwrap_or(usize::MAX)),
         };
         let name = upstream.name.to_string();
-        let refusals = Priority::NAMED.map(
+        let rejections = Priority::NAMED.map(
             |(priority, _)| counter!("quorate_upstream_shed_total", "upstream" => name.clone(), "priority" => priority),
         );
         let limit = gauge!("quorate_upstream_requests_max", "upstream" => name);
@@ -106,7 +106,7 @@ impl Throttle {
         let state = ThrottleState { adaptive, fixed, room, waiting };
         limit.set(u32::try_from(state.limit()).unwrap_or(u32::MAX));
         let (patience, refused) = (upstream.connect_timeout, AtomicU64::new(0));
-        Some(Arc::new(Self { requests_max, patience, state: Mutex::new(state), limit, refused, refusals }))
+        Some(Arc::new(Self { requests_max, patience, state: Mutex::new(state), limit, refused, rejections }))
     }
 
     pub(super) fn load(&self, upstream: &CompiledUpstream) -> UpstreamLoad {
@@ -186,7 +186,7 @@ impl Throttle {
 
     fn refuse(&self, priority: Priority) -> Rejection {
         self.refused.fetch_add(1, Relaxed);
-        if let Some(counter) = self.refusals.get(priority as usize) {
+        if let Some(counter) = self.rejections.get(priority as usize) {
             counter.increment(1);
         }
         Rejection::new(ProblemType::Overloaded, REASON).telling("the upstream has as many requests as it can answer")

@@ -64,7 +64,7 @@ impl RateLimitFields {
         fields
     }
 
-    /// Puts them on a response, in place of what an upstream has said. One standing for each limit; without any, the
+    /// Puts them on a response, in place of what an upstream has said. One status for each limit; without any, the
     /// response was made before the limits were looked at, and says nothing of them.
     pub(crate) fn write(&self, ours: &mut OwnFields<'_>, statuses: &[RateLimitStatus]) {
         let Some(policy) = self.policy.as_ref().filter(|_| !statuses.is_empty()) else { return };
@@ -78,14 +78,14 @@ impl RateLimitFields {
         ours.set(RATE_LIMIT_POLICY, policy);
         let mut text = PooledBuffer::take();
         let mut digits = itoa::Buffer::new();
-        for (item, standing) in self.items.iter().zip(statuses) {
+        for (item, status) in self.items.iter().zip(statuses) {
             if !text.is_empty() {
                 text.extend_from_slice(b", ");
             }
             text.extend_from_slice(item.as_bytes());
-            text.extend_from_slice(digits.format(standing.left.min(INTEGER_MAX)).as_bytes());
+            text.extend_from_slice(digits.format(status.left.min(INTEGER_MAX)).as_bytes());
             text.extend_from_slice(b";t=");
-            text.extend_from_slice(digits.format(standing.seconds.min(INTEGER_MAX)).as_bytes());
+            text.extend_from_slice(digits.format(status.seconds.min(INTEGER_MAX)).as_bytes());
         }
         ours.set_text(RATE_LIMIT, &text);
     }

@@ -80,10 +80,10 @@ impl WorkerLimit {
     pub(super) fn fetch(&self, worker: &Worker, subject: &[u8]) -> Option<Arc<Slot>> {
         let limit = &self.node.compiled;
         let mut subject: Arc<[u8]> = subject.into();
-        let mut seat = None;
+        let mut permit = None;
         if let Some(subjects) = &self.node.subjects {
-            seat = subjects.seat(&subject);
-            if seat.is_none() {
+            permit = subjects.permit(&subject);
+            if permit.is_none() {
                 self.node.meter.overflowed.increment(1);
                 if let Some(slot) = self.slots.find(OVERFLOW) {
                     return Some(slot);
@@ -93,7 +93,7 @@ impl WorkerLimit {
         }
         let id = BucketId { limit: limit.name.clone(), subject: Arc::clone(&subject) };
         let slot = worker.shared.settings.allowances.slot(&id, limit.rule.burst())?;
-        self.slots.keep(subject, Arc::clone(&slot), seat);
+        self.slots.keep(subject, Arc::clone(&slot), permit);
         Some(slot)
     }
 
@@ -178,7 +178,7 @@ impl WorkerLimits {
             (name.clone(), known.cloned().unwrap_or_else(new))
         };
         let kept: HashMap<_, _> = limits.0.iter().map(keep).collect();
-        // A request that takes long keeps the plan it began with, but not the slots and seats of that time.
+        // A request that takes long keeps the plan it began with, but not the slots and permits of that time.
         for (name, limit) in before.iter().flat_map(|before| &before.0) {
             if !kept.get(name).is_some_and(|kept| Arc::ptr_eq(kept, limit)) {
                 limit.slots.clear();

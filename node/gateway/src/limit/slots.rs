@@ -32,7 +32,7 @@ pub(crate) type Entries = HashMap<Arc<[u8]>, CachedSlot>;
 pub(crate) struct CachedSlot {
     part: SlotCharge,
     /// Its place among the subjects of this node, where those are counted.
-    _seat: Option<SubjectPermit>,
+    _permit: Option<SubjectPermit>,
 }
 
 impl Slots {
@@ -55,8 +55,8 @@ impl Slots {
     }
 
     /// Remembers a slot.
-    pub(crate) fn keep(&self, subject: Arc<[u8]>, slot: Arc<Slot>, seat: Option<SubjectPermit>) {
-        self.generations.lock().young.insert(subject, CachedSlot { part: (slot, 1), _seat: seat });
+    pub(crate) fn keep(&self, subject: Arc<[u8]>, slot: Arc<Slot>, permit: Option<SubjectPermit>) {
+        self.generations.lock().young.insert(subject, CachedSlot { part: (slot, 1), _permit: permit });
     }
 
     /// Lets go of what was not used since the last time, and hands it out to be dropped.
@@ -111,24 +111,24 @@ mod tests {
         let subjects = Arc::new(Subjects::new(2));
         for subject in [b"a", b"b"] {
             let name: Arc<[u8]> = Arc::from(subject.as_slice());
-            let seat = subjects.seat(&name);
-            assert!(seat.is_some());
-            slots.keep(name, slot(subject), seat);
+            let permit = subjects.permit(&name);
+            assert!(permit.is_some());
+            slots.keep(name, slot(subject), permit);
         }
-        assert!(subjects.seat(&Arc::from(b"c".as_slice())).is_none());
+        assert!(subjects.permit(&Arc::from(b"c".as_slice())).is_none());
         for _ in 0..5 {
             slots.age();
             assert!(slots.find(b"a").is_some());
         }
         assert!(slots.find(b"b").is_none());
-        assert!(subjects.seat(&Arc::from(b"c".as_slice())).is_some(), "its seat is free again");
+        assert!(subjects.permit(&Arc::from(b"c".as_slice())).is_some(), "its permit is free again");
         assert_eq!(slots.with(b"a", |part| part.1), Some(1));
         slots.age();
         slots.age();
         assert!(slots.find(b"a").is_none());
         let name: Arc<[u8]> = Arc::from(b"d".as_slice());
-        slots.keep(Arc::clone(&name), slot(b"d"), subjects.seat(&name));
+        slots.keep(Arc::clone(&name), slot(b"d"), subjects.permit(&name));
         slots.clear();
-        assert!(slots.find(b"d").is_none() && Arc::strong_count(&subjects) == 1, "no seat is left");
+        assert!(slots.find(b"d").is_none() && Arc::strong_count(&subjects) == 1, "no permit is left");
     }
 }

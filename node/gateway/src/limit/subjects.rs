@@ -1,6 +1,6 @@
 //! Bounds how many subjects of a limit are in use on this node, if clients choose their subject (`per: ip`,
 //! `per: header:…`). Otherwise a client that sends ever new values could fill the cluster with buckets. Subjects that
-//! find no seat share one bucket.
+//! find no permit share one bucket.
 
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
@@ -9,7 +9,7 @@ use std::{collections::HashMap, sync::Arc};
 pub(crate) struct Subjects {
     most: usize,
     /// With how many workers know each.
-    seats: Mutex<HashMap<Arc<[u8]>, usize>>,
+    permits: Mutex<HashMap<Arc<[u8]>, usize>>,
 }
 
 /// A place among the subjects. It is free again when the last worker drops it.
@@ -20,16 +20,16 @@ pub(crate) struct SubjectPermit {
 
 impl Subjects {
     pub(crate) fn new(most: u32) -> Self {
-        Self { most: usize::try_from(most).unwrap_or(usize::MAX), seats: Mutex::default() }
+        Self { most: usize::try_from(most).unwrap_or(usize::MAX), permits: Mutex::default() }
     }
 
-    /// A seat for a subject; `None` if all are taken by others.
-    pub(crate) fn seat(self: &Arc<Self>, subject: &Arc<[u8]>) -> Option<SubjectPermit> {
-        let mut seats = self.seats.lock();
-        if let Some(workers) = seats.get_mut(subject) {
+    /// A permit for a subject; `None` if all are taken by others.
+    pub(crate) fn permit(self: &Arc<Self>, subject: &Arc<[u8]>) -> Option<SubjectPermit> {
+        let mut permits = self.permits.lock();
+        if let Some(workers) = permits.get_mut(subject) {
             *workers += 1;
-        } else if seats.len() < self.most {
-            seats.insert(Arc::clone(subject), 1);
+        } else if permits.len() < self.most {
+            permits.insert(Arc::clone(subject), 1);
         } else {
             return None;
         }
@@ -39,11 +39,11 @@ impl Subjects {
 
 impl Drop for SubjectPermit {
     fn drop(&mut self) {
-        let mut seats = self.subjects.seats.lock();
-        if let Some(workers) = seats.get_mut(&self.subject) {
+        let mut permits = self.subjects.permits.lock();
+        if let Some(workers) = permits.get_mut(&self.subject) {
             *workers -= 1;
             if *workers == 0 {
-                seats.remove(&self.subject);
+                permits.remove(&self.subject);
             }
         }
     }
@@ -54,17 +54,17 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_subject_takes_one_seat_however_many_workers_know_it() {
+    fn a_subject_takes_one_permit_however_many_workers_know_it() {
         let subjects = Arc::new(Subjects::new(2));
         let [a, b, c] = [b"a", b"b", b"c"].map(|text| Arc::<[u8]>::from(text.as_slice()));
-        let (first, second) = (subjects.seat(&a).unwrap(), subjects.seat(&a).unwrap());
-        let other = subjects.seat(&b).unwrap();
-        assert!(subjects.seat(&c).is_none());
+        let (first, second) = (subjects.permit(&a).unwrap(), subjects.permit(&a).unwrap());
+        let other = subjects.permit(&b).unwrap();
+        assert!(subjects.permit(&c).is_none());
         drop(first);
-        assert!(subjects.seat(&c).is_none());
+        assert!(subjects.permit(&c).is_none());
         drop(second);
-        let _third = subjects.seat(&c).unwrap();
+        let _third = subjects.permit(&c).unwrap();
         drop(other);
-        assert!(subjects.seat(&a).is_some());
+        assert!(subjects.permit(&a).is_some());
     }
 }

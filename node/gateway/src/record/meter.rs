@@ -156,7 +156,7 @@ pub(crate) struct StageMeters {
     bytes_in: Counter,
     bytes_out: Counter,
     /// By problem and reason, both of which are words of this program; made when first needed.
-    refusals: Mutex<Vec<(&'static str, &'static str, Counter)>>,
+    rejections: Mutex<Vec<(&'static str, &'static str, Counter)>>,
 }
 
 /// What alerts and dashboards ask for, with the labels that it mostly has.
@@ -200,7 +200,7 @@ impl StageMeters {
             upstream: stage("upstream"),
             bytes_in: bytes("in"),
             bytes_out: bytes("out"),
-            refusals: Mutex::default(),
+            rejections: Mutex::default(),
         }
     }
 
@@ -227,14 +227,14 @@ impl StageMeters {
     }
 
     fn refuse(&self, problem: &'static str, reason: &'static str) {
-        let mut refusals = self.refusals.lock();
-        if let Some((_, _, counter)) = refusals.iter().find(|(of, why, _)| *of == problem && *why == reason) {
+        let mut rejections = self.rejections.lock();
+        if let Some((_, _, counter)) = rejections.iter().find(|(of, why, _)| *of == problem && *why == reason) {
             counter.increment(1);
             return;
         }
         let counter = counter!("quorate_refusals_total", "problem" => problem, "reason" => reason);
         counter.increment(1);
-        refusals.push((problem, reason, counter));
+        rejections.push((problem, reason, counter));
     }
 }
 

@@ -71,21 +71,21 @@ impl RejectionCounts {
         }
         let caller = (rule.name.clone(), refused.who);
         let before = self.old.remove(&caller);
-        let refusals = self.young.entry(caller).or_insert_with(|| before.unwrap_or_default());
+        let rejections = self.young.entry(caller).or_insert_with(|| before.unwrap_or_default());
         if let Some(credential) = refused.once_per {
-            if refusals.credentials.contains(&credential) {
+            if rejections.credentials.contains(&credential) {
                 return Ok(0);
             }
-            if refusals.credentials.len() == CREDENTIALS_MAX {
-                refusals.credentials.pop_front();
+            if rejections.credentials.len() == CREDENTIALS_MAX {
+                rejections.credentials.pop_front();
             }
-            refusals.credentials.push_back(credential);
+            rejections.credentials.push_back(credential);
         }
-        refusals.untold += 1;
-        if refusals.untold < rule.lot {
+        rejections.untold += 1;
+        if rejections.untold < rule.lot {
             return Ok(0);
         }
-        if !refusals.is_known {
+        if !rejections.is_known {
             if now_us.saturating_sub(self.minute_us) > MINUTE_US {
                 (self.minute_us, self.new_in_minute) = (now_us, 0);
             }
@@ -93,9 +93,9 @@ impl RejectionCounts {
                 return Err(TooManyCallers);
             }
             self.new_in_minute += 1;
-            refusals.is_known = true;
+            rejections.is_known = true;
         }
-        Ok(std::mem::take(&mut refusals.untold))
+        Ok(std::mem::take(&mut rejections.untold))
     }
 }
 

@@ -1,5 +1,5 @@
 //! The cluster's side of limits, in memory: the buckets of the real core, and for each node a task that carries requests
-//! to them and answers back, as a node's steward does over the network.
+//! to them and answers back, as a node's refresher does over the network.
 
 use crate::harness::*;
 use allowances::Allowances;
@@ -30,7 +30,7 @@ struct Safe {
 }
 
 /// Serves a node until it is dropped.
-pub struct Steward(JoinHandle<()>);
+pub struct Refresher(JoinHandle<()>);
 
 impl Bank {
     /// Takes over the limits that the core knows.
@@ -46,9 +46,9 @@ impl Bank {
         self.0.lock().unwrap().limits.insert(name, limit);
     }
 
-    pub fn serve(&self, allowances: Arc<Allowances>) -> Steward {
+    pub fn serve(&self, allowances: Arc<Allowances>) -> Refresher {
         let bank = self.clone();
-        Steward(tokio::spawn(async move {
+        Refresher(tokio::spawn(async move {
             loop {
                 tokio::select! {
                     () = allowances.wanted() => {}
@@ -70,7 +70,7 @@ impl Bank {
     }
 }
 
-impl Drop for Steward {
+impl Drop for Refresher {
     fn drop(&mut self) {
         self.0.abort();
     }

@@ -1,7 +1,7 @@
 //! Calls that tell themselves what they cost: what they reserve, what their answers settle, and what becomes of the rest.
 
 use crate::{
-    bank::{Bank, Steward},
+    bank::{Bank, Refresher},
     harness::*,
 };
 use access::credential::Credential;
@@ -44,7 +44,7 @@ async fn upstream() -> Upstream {
 struct Scene {
     cluster: Cluster,
     _upstream: Upstream,
-    _steward: Steward,
+    _refresher: Refresher,
     key: Credential,
     settings: GatewayOptions,
     _folder: tempfile::TempDir,
@@ -67,8 +67,8 @@ impl Scene {
         let bank = Bank::default();
         bank.follow(&cluster.state);
         settings.allowances.enforce(7, &cluster.state.registry.limits, &cluster.state);
-        let steward = bank.serve(Arc::clone(&settings.allowances));
-        Self { cluster, _upstream: upstream, _steward: steward, key, settings, _folder: folder }
+        let refresher = bank.serve(Arc::clone(&settings.allowances));
+        Self { cluster, _upstream: upstream, _refresher: refresher, key, settings, _folder: folder }
     }
 
     async fn post(&self, path: &str, body: &str) -> Reply {

@@ -2,7 +2,7 @@
 //! side is [`crate::bank`].
 
 use crate::{
-    bank::{Bank, Steward},
+    bank::{Bank, Refresher},
     harness::*,
 };
 use access::credential::Credential;
@@ -27,7 +27,7 @@ struct Scene {
     arrived: Arc<AtomicUsize>,
     key: Credential,
     settings: GatewayOptions,
-    _steward: Option<Steward>,
+    _refresher: Option<Refresher>,
     _folder: tempfile::TempDir,
 }
 
@@ -39,7 +39,7 @@ impl Scene {
 
     async fn with(limits: &str, routes: &str, defaults: &str, change: impl FnOnce(&mut GatewayOptions)) -> Self {
         let mut scene = Self::unserved(limits, routes, defaults, change).await;
-        scene._steward = Some(scene.bank.serve(Arc::clone(&scene.settings.allowances)));
+        scene._refresher = Some(scene.bank.serve(Arc::clone(&scene.settings.allowances)));
         scene
     }
 
@@ -80,7 +80,7 @@ routes:
         let key = cluster.create_key("acme", None, &[]).await;
         let bank = Bank::default();
         bank.follow(&cluster.state);
-        Self { cluster, _upstream: upstream, bank, arrived, key, settings, _steward: None, _folder: folder }
+        Self { cluster, _upstream: upstream, bank, arrived, key, settings, _refresher: None, _folder: folder }
     }
 
     async fn client(&self) -> Client {
@@ -143,13 +143,13 @@ async fn hammer(address: SocketAddr, path: &'static str, key: String, admitted: 
 }
 
 /// Another node of the same cluster.
-fn other_node(scene: &Scene) -> (GatewayHandle, Steward) {
+fn other_node(scene: &Scene) -> (GatewayHandle, Refresher) {
     let allowances = allowances(8, AllowanceCaps::default());
-    let steward = scene.bank.serve(Arc::clone(&allowances));
+    let refresher = scene.bank.serve(Arc::clone(&allowances));
     let settings = GatewayOptions { allowances, access_log: AccessLogTarget::Off, ..scene.settings.clone() };
     let state = &scene.cluster.state;
     let view = View { index: scene.cluster.index, at: state.at, registry: state.registry.clone() };
-    (gateway::start(settings, 8, scene.cluster.clock.clone(), Arc::new(view)).unwrap(), steward)
+    (gateway::start(settings, 8, scene.cluster.clock.clone(), Arc::new(view)).unwrap(), refresher)
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -157,7 +157,7 @@ async fn a_quota_is_exact_over_connections_workers_and_nodes() {
     const QUOTA: usize = 300;
     let limits = format!("  plan: {{ quota: {QUOTA}/day, per: consumer }}");
     let scene = Scene::new(&limits, "  a: { paths: [/a], upstream: u, policies: off, limits: [plan] }").await;
-    let (other, _steward) = other_node(&scene);
+    let (other, _refresher) = other_node(&scene);
     let admitted = Arc::new(AtomicUsize::new(0));
     let addresses = [scene.cluster.address(), other.addresses().plain.unwrap()];
     let clients: Vec<_> = (0..12)
@@ -177,7 +177,7 @@ async fn a_quota_is_exact_over_connections_workers_and_nodes() {
 async fn a_rate_is_never_exceeded_and_is_used_up() {
     let limits = "  pace: { rate: 200/s, burst: 40, per: route }";
     let scene = Scene::new(limits, "  a: { paths: [/a], upstream: u, policies: off, limits: [pace] }").await;
-    let (other, _steward) = other_node(&scene);
+    let (other, _refresher) = other_node(&scene);
     let began = Instant::now();
     let admitted = Arc::new(AtomicUsize::new(0));
     let addresses = [scene.cluster.address(), other.addresses().plain.unwrap()];
@@ -365,7 +365,7 @@ async fn without_the_cluster_a_limit_is_unavailable_and_not_ignored() {
             assert!(line["duration_us"]["waited"].as_u64().unwrap() >= 20_000, "{line}");
         }
         assert_eq!(scene.ask(3, "/b").await, 2, "it works without the cluster, and refused requests took nothing");
-        let _steward = scene.bank.serve(Arc::clone(&scene.settings.allowances));
+        let _refresher = scene.bank.serve(Arc::clone(&scene.settings.allowances));
         until("the cluster", || scene.settings.allowances.holds().waiting == 0).await;
     }
 }
@@ -390,7 +390,7 @@ async fn what_waited_is_in_the_log() {
     let (address, key) = (scene.cluster.address(), scene.key.text().to_string());
     let asked = tokio::spawn(async move { ask(address, get("/a", &key)).await });
     until("that it waits", || scene.settings.allowances.holds().waiting == 1).await;
-    let _steward = scene.bank.serve(Arc::clone(&scene.settings.allowances));
+    let _refresher = scene.bank.serve(Arc::clone(&scene.settings.allowances));
     assert_eq!(soon("an answer", asked).await.unwrap().status, 200);
     assert_eq!(scene.ask(2, "/a").await, 1);
     let lines = scene.log(3).await;

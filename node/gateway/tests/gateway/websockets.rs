@@ -197,7 +197,7 @@ routes:
     let cluster = Cluster::start_with(options.clone(), &text).await;
     let bank = Bank::default();
     bank.follow(&cluster.state);
-    let _steward = bank.serve(options.allowances);
+    let _refresher = bank.serve(options.allowances);
     for path in ["/cluster", "/node"] {
         let (mut stream, head) = open(&cluster, path, "").await;
         assert!(head.starts_with("http/1.1 101 "), "{head}");

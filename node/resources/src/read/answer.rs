@@ -38,7 +38,7 @@ impl DocumentReader<'_> {
             if !body.is_empty()
                 && matches!(status, StatusCode::NO_CONTENT | StatusCode::RESET_CONTENT | StatusCode::NOT_MODIFIED)
             {
-                reader.wrong(node.spot, path, format!("an answer with status {} has no body", status.as_u16()));
+                reader.wrong(node.position, path, format!("an answer with status {} has no body", status.as_u16()));
             }
             Some(body.to_owned())
         });
@@ -59,7 +59,7 @@ impl DocumentReader<'_> {
             reader.check_parameters(node, path, to.parameters(), paths);
             if to.names_host() && hosts.is_empty() {
                 let message = "{host} is what the client says: name the route's hosts, or write one here";
-                reader.wrong(node.spot, path, message);
+                reader.wrong(node.position, path, message);
             }
             Some(to)
         });
@@ -67,7 +67,7 @@ impl DocumentReader<'_> {
             let number = reader.integer(node, path)?;
             let status = u16::try_from(number).ok().filter(|status| matches!(status, 301 | 302 | 303 | 307 | 308));
             if status.is_none() {
-                reader.wrong(node.spot, path, "must be 301, 302, 303, 307 or 308");
+                reader.wrong(node.position, path, "must be 301, 302, 303, 307 or 308");
             }
             StatusCode::from_u16(status?).ok()
         });
@@ -89,13 +89,13 @@ impl DocumentReader<'_> {
         const MESSAGE: &str = "has no effect: this route has no upstream";
         for key in OF_UPSTREAMS {
             if let Some(node) = fields.get(key) {
-                self.wrong(node.spot, &Path::Key(path, key), MESSAGE);
+                self.wrong(node.position, &Path::Key(path, key), MESSAGE);
             }
         }
         if let Some(Value::Map(entries)) = fields.get("headers").map(|node| &node.value)
             && let Some(entry) = entries.iter().find(|entry| entry.key == "request")
         {
-            self.wrong(entry.key_spot, &Path::Key(&Path::Key(path, "headers"), "request"), MESSAGE);
+            self.wrong(entry.key_position, &Path::Key(&Path::Key(path, "headers"), "request"), MESSAGE);
         }
     }
 }

@@ -24,7 +24,7 @@ impl DocumentReader<'_> {
             reader.without_doubles(node, path, &names, |name| format!("the header {name:?}"));
             if names.len() > FIELDS_MAX {
                 reader.wrong(
-                    node.spot,
+                    node.position,
                     path,
                     format!("{} headers are too many: the most is {FIELDS_MAX}", names.len()),
                 );

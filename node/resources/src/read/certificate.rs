@@ -23,7 +23,7 @@ impl DocumentReader<'_> {
             return Some(CertificateDocument::Uploaded { chain: chain?, key: key? });
         }
         if fields.get("chain").is_some() || fields.get("key").is_some() {
-            self.wrong(node.spot, path, "must have either chain and key, or acme: what is ordered is not uploaded");
+            self.wrong(node.position, path, "must have either chain and key, or acme: what is ordered is not uploaded");
             return None;
         }
         self.field(&fields, path, "acme", Self::certificate_order).map(CertificateDocument::Ordered)
@@ -38,19 +38,19 @@ impl DocumentReader<'_> {
             reader.without_doubles(node, path, &domains, |domain| format!("the domain {domain:?}"));
             let bytes: usize = domains.iter().map(String::len).sum();
             if domains.is_empty() {
-                reader.wrong(node.spot, path, "there is no domain");
+                reader.wrong(node.position, path, "there is no domain");
             } else if domains.len() > DOMAINS_MAX || bytes > DOMAIN_BYTES_MAX {
                 let message = format!(
                     "are too many for one certificate: the most is {DOMAINS_MAX}, with {DOMAIN_BYTES_MAX} bytes together"
                 );
-                reader.wrong(node.spot, path, message);
+                reader.wrong(node.position, path, message);
             }
             Some(domains)
         });
         let agreed = self.required(&fields, node, path, "terms_agreed", Self::switch);
         if agreed == Some(false) {
             let message = "must be true: the authority issues nothing to who has not agreed to its terms of service";
-            self.wrong(node.spot, &Path::Key(path, "terms_agreed"), message);
+            self.wrong(node.position, &Path::Key(path, "terms_agreed"), message);
         }
         let order = CertificateOrder {
             domains: domains.unwrap_or_default(),

@@ -19,16 +19,20 @@ impl DocumentReader<'_> {
                 reader.list(node, path, |reader, node, path| reader.parsed(node, path, OriginPattern::new))?;
             reader.without_doubles(node, path, &origins, |origin| format!("the origin {origin}"));
             if origins.is_empty() {
-                reader.wrong(node.spot, path, "the list is empty: without cors, pages of other origins read nothing");
+                reader.wrong(
+                    node.position,
+                    path,
+                    "the list is empty: without cors, pages of other origins read nothing",
+                );
             }
             if origins.contains(&OriginPattern::Any) {
                 if origins.len() > 1 {
-                    reader.wrong(node.spot, path, "\"*\" stands alone: with it, every page may");
+                    reader.wrong(node.position, path, "\"*\" stands alone: with it, every page may");
                 }
                 if credentials {
                     let message = "\"*\" with credentials would let any page act for its user, and browsers refuse it: \
                                    list the origins";
-                    reader.wrong(node.spot, path, message);
+                    reader.wrong(node.position, path, message);
                 }
             }
             Some(origins)

@@ -26,7 +26,7 @@ impl DocumentReader<'_> {
             Value::List(_) => {
                 let told = self.list(node, path, Self::told_cost)?;
                 if told.is_empty() {
-                    self.wrong(node.spot, path, "the list is empty: without `cost`, a request costs 1");
+                    self.wrong(node.position, path, "the list is empty: without `cost`, a request costs 1");
                 }
                 Some(Cost::Told(told))
             }
@@ -38,7 +38,7 @@ impl DocumentReader<'_> {
         let cost = self.integer(node, path)?;
         let cost = u64::try_from(cost).ok().filter(|_| (1..=COST_MAX).contains(&cost));
         if cost.is_none() {
-            self.wrong(node.spot, path, format!("must be from 1 to {COST_MAX}"));
+            self.wrong(node.position, path, format!("must be from 1 to {COST_MAX}"));
         }
         cost
     }
@@ -61,22 +61,22 @@ impl DocumentReader<'_> {
         };
         let mut belongs = |key: &str, to: &str, is_there: bool| {
             if let Some(node) = fields.get(key).filter(|_| !is_there) {
-                self.wrong(node.spot, &Path::Key(path, key), format!("says nothing without `{to}`"));
+                self.wrong(node.position, &Path::Key(path, key), format!("says nothing without `{to}`"));
             }
         };
         belongs("model", "prices", told.prices.is_some());
         belongs("on_overrun", "settle", !told.settle.0.is_empty());
         if let Some(node) = fields.get("reserve").filter(|_| !told.reserve.quantities().all(is_of_request)) {
             let message = "a request has neither trailers nor events";
-            self.wrong(node.spot, &Path::Key(path, "reserve"), message);
+            self.wrong(node.position, &Path::Key(path, "reserve"), message);
         }
         let terms = told.reserve.0.len().max(told.settle.0.len());
         if let Some((model, _)) = told.prices.iter().flat_map(PriceTable::iter).find(|(_, prices)| prices.len() > terms)
         {
-            let spot = fields.get("prices").map_or(node.spot, |node| node.spot);
+            let position = fields.get("prices").map_or(node.position, |node| node.position);
             let message =
                 format!("there are more prices than terms, of which `reserve` and `settle` have {terms} at the most");
-            self.wrong(spot, &Path::Key(&Path::Key(path, "prices"), model), message);
+            self.wrong(position, &Path::Key(&Path::Key(path, "prices"), model), message);
         }
         (self.places.len() == before).then_some(told)
     }
@@ -89,7 +89,7 @@ impl DocumentReader<'_> {
         }
         let terms = self.list(node, path, term)?;
         if terms.is_empty() || terms.len() > TERMS_MAX {
-            self.wrong(node.spot, path, format!("an amount is a sum of 1 to {TERMS_MAX} terms"));
+            self.wrong(node.position, path, format!("an amount is a sum of 1 to {TERMS_MAX} terms"));
         }
         Some(Amount(terms))
     }
@@ -101,22 +101,22 @@ impl DocumentReader<'_> {
         let mut table = Vec::new();
         for entry in entries {
             let path = Path::Key(path, &entry.key);
-            self.note(entry.key_spot, &path);
+            self.note(entry.key_position, &path);
             if entry.key.is_empty() || entry.key.len() > MODEL_BYTES_MAX {
-                self.wrong(entry.key_spot, &path, format!("a model has a name of 1 to {MODEL_BYTES_MAX} bytes"));
+                self.wrong(entry.key_position, &path, format!("a model has a name of 1 to {MODEL_BYTES_MAX} bytes"));
             }
             let prices = match &entry.value.value {
                 Value::List(_) => self.list(&entry.value, &path, price)?,
                 _ => vec![price(self, &entry.value, &path)?],
             };
             if prices.is_empty() {
-                self.wrong(entry.value.spot, &path, "the list is empty: give a price for each term");
+                self.wrong(entry.value.position, &path, "the list is empty: give a price for each term");
             }
             table.push((entry.key.clone(), prices));
         }
         if table.is_empty() || table.len() > MODELS_MAX {
             self.wrong(
-                node.spot,
+                node.position,
                 path,
                 format!("there are from 1 to {MODELS_MAX} models; \"*\" stands for all others"),
             );
@@ -147,7 +147,7 @@ impl DocumentReader<'_> {
                 _ if is_double => "is the second cost of the same limit".to_owned(),
                 _ => continue,
             };
-            self.wrong(node.spot, &path, message);
+            self.wrong(node.position, &path, message);
         }
     }
 }

@@ -32,7 +32,7 @@ impl DocumentReader<'_> {
         let mut given = [bearer, basic, header].into_iter().flatten();
         let credentials = given.next();
         if self.places.len() == before && (credentials.is_none() || given.next().is_some()) {
-            self.wrong(node.spot, path, "must say one of bearer, basic and header");
+            self.wrong(node.position, path, "must say one of bearer, basic and header");
         }
         credentials.filter(|_| self.places.len() == before)
     }

@@ -15,7 +15,7 @@ impl DocumentReader<'_> {
         let sunset = self.field(&fields, path, "sunset", |reader, node, path| {
             let sunset = reader.parsed(node, path, Moment::new)?;
             if since.is_some_and(|since| sunset < since) {
-                reader.wrong(node.spot, path, "comes before since (RFC 9745, section 4)");
+                reader.wrong(node.position, path, "comes before since (RFC 9745, section 4)");
             }
             Some(sunset)
         });

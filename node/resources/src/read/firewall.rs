@@ -30,7 +30,7 @@ impl DocumentReader<'_> {
             let exclude = reader.list(node, path, Self::firewall_exclusion)?;
             if exclude.len() > EXCLUSIONS_MAX {
                 let message = format!("{} exclusions are too many: the most is {EXCLUSIONS_MAX}", exclude.len());
-                reader.wrong(node.spot, path, message);
+                reader.wrong(node.position, path, message);
             }
             Some(exclude)
         });
@@ -58,7 +58,7 @@ impl DocumentReader<'_> {
                     })
                 })?;
                 if names.len() > NAMES_MAX {
-                    reader.wrong(node.spot, path, format!("{} are too many: the most is {NAMES_MAX}", names.len()));
+                    reader.wrong(node.position, path, format!("{} are too many: the most is {NAMES_MAX}", names.len()));
                 }
                 Some(names)
             })
@@ -68,7 +68,7 @@ impl DocumentReader<'_> {
         if self.places.len() == before
             && let Err(message) = exclusion.compiled()
         {
-            self.wrong(node.spot, path, message);
+            self.wrong(node.position, path, message);
         }
         (self.places.len() == before).then_some(exclusion)
     }

@@ -38,7 +38,7 @@ impl DocumentReader<'_> {
                     "split" => "stands beside upstream: name all upstreams in the split".to_owned(),
                     _ => format!("stands beside {first}: a route does one of the two"),
                 };
-                self.wrong(node.spot, &Path::Key(path, second), message);
+                self.wrong(node.position, &Path::Key(path, second), message);
                 None
             }
             (Some(("split", _)), None) => self.field(fields, path, "split", Self::split).map(Destination::Split),
@@ -69,9 +69,9 @@ impl DocumentReader<'_> {
         let entries = self.entries(node, path)?;
         for entry in entries {
             let path = Path::Key(path, &entry.key);
-            self.note(entry.key_spot, &path);
+            self.note(entry.key_position, &path);
             let Ok(name) = Name::new(&entry.key) else {
-                self.wrong(entry.key_spot, &path, machine::name::InvalidName.to_string());
+                self.wrong(entry.key_position, &path, machine::name::InvalidName.to_string());
                 continue;
             };
             // 0 keeps a part ready without requests.
@@ -84,7 +84,7 @@ impl DocumentReader<'_> {
         }
         if parts.len() > SPLIT_MAX || parts.values().all(|weight| *weight == 0) {
             self.wrong(
-                node.spot,
+                node.position,
                 path,
                 format!("names from 1 to {SPLIT_MAX} upstreams, one of them with a weight above 0"),
             );
@@ -95,7 +95,7 @@ impl DocumentReader<'_> {
 
     pub(super) fn split_by(&mut self, fields: &Fields<'_>, path: &Path<'_>) -> Option<SplitBy> {
         if let (Some(by), None) = (fields.get("split_by"), fields.get("split")) {
-            self.wrong(by.spot, &Path::Key(path, "split_by"), "belongs to a split");
+            self.wrong(by.position, &Path::Key(path, "split_by"), "belongs to a split");
         }
         self.field(fields, path, "split_by", |reader, node, path| {
             reader.parsed(node, path, |text| match part(text)? {
@@ -120,7 +120,7 @@ impl DocumentReader<'_> {
         let parts = match destination? {
             Destination::Split(parts) => parts,
             _ => {
-                self.wrong(node.spot, &place, "belongs to a split");
+                self.wrong(node.position, &place, "belongs to a split");
                 return None;
             }
         };
@@ -129,7 +129,7 @@ impl DocumentReader<'_> {
             let to = reader.required(&fields, node, path, "to", |reader, node, path| {
                 let name = reader.name(node, path)?;
                 if !parts.contains_key(&name) {
-                    reader.wrong(node.spot, path, format!("{name} is no part of the split"));
+                    reader.wrong(node.position, path, format!("{name} is no part of the split"));
                 }
                 Some(name)
             });
@@ -137,7 +137,11 @@ impl DocumentReader<'_> {
                 .field(&fields, path, "errors", |reader, node, path| reader.parsed(node, path, RequestShare::read));
             let latency = reader.field(&fields, path, "latency", Self::timeout);
             if fields.get("errors").is_none() && fields.get("latency").is_none() {
-                reader.wrong(node.spot, path, "says what the other parts may do: errors: 5%, latency: 500ms, or both");
+                reader.wrong(
+                    node.position,
+                    path,
+                    "says what the other parts may do: errors: 5%, latency: 500ms, or both",
+                );
             }
             Some(SplitReturn { to: to?, errors, latency })
         })
@@ -171,7 +175,7 @@ impl DocumentReader<'_> {
     ) {
         for parameter in parameters {
             if let Some(without) = paths.iter().find(|pattern| pattern.parameters().all(|one| one != parameter)) {
-                self.wrong(node.spot, path, format!("{{{parameter}}} is no parameter of the path {without}"));
+                self.wrong(node.position, path, format!("{{{parameter}}} is no parameter of the path {without}"));
             }
         }
     }
@@ -196,12 +200,16 @@ impl DocumentReader<'_> {
         });
         for name in removed.unwrap_or_default() {
             if changes.iter().any(|(there, _)| *there == name) {
-                self.wrong(node.spot, path, format!("the header {name:?} is named twice"));
+                self.wrong(node.position, path, format!("the header {name:?} is named twice"));
             }
             changes.push((name, None));
         }
         if changes.len() > CHANGES_MAX {
-            self.wrong(node.spot, path, format!("{} changes are too many: the most is {CHANGES_MAX}", changes.len()));
+            self.wrong(
+                node.position,
+                path,
+                format!("{} changes are too many: the most is {CHANGES_MAX}", changes.len()),
+            );
         }
         Some(HeaderChanges(changes))
     }
@@ -217,7 +225,7 @@ impl DocumentReader<'_> {
             });
             match header_name(&entry.key) {
                 Ok(name) => headers.extend(value.map(|value| (name, value))),
-                Err(message) => self.wrong(entry.key_spot, &path, message),
+                Err(message) => self.wrong(entry.key_position, &path, message),
             }
         }
         headers.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));

@@ -41,7 +41,7 @@ impl DocumentReader<'_> {
         for resource_kind in sections {
             let Some(node) = fields.get(resource_kind.section()) else { continue };
             let path = Path::Key(&Path::Root, resource_kind.section());
-            self.note(node.spot, &path);
+            self.note(node.position, &path);
             match resource_kind {
                 ResourceKind::Document(Kind::Defaults) => {
                     if let (Some(defaults), Ok(name)) = (self.defaults(node, &path), Name::new("defaults")) {
@@ -64,9 +64,9 @@ impl DocumentReader<'_> {
         let Some(entries) = self.entries(node, path) else { return };
         for entry in entries {
             let path = Path::Key(path, &entry.key);
-            self.note(entry.key_spot, &path);
+            self.note(entry.key_position, &path);
             let Ok(name) = Name::new(&entry.key) else {
-                self.wrong(entry.key_spot, &path, machine::name::InvalidName.to_string());
+                self.wrong(entry.key_position, &path, machine::name::InvalidName.to_string());
                 continue;
             };
             if let Some(resource) = self.resource(resource_kind, &entry.value, &path) {
@@ -85,7 +85,7 @@ impl DocumentReader<'_> {
             ResourceKind::Document(Kind::Policy) => {
                 let text = self.text(node, path)?;
                 // A policy's mistakes have places inside its text.
-                self.note(node.spot, &Path::Key(path, POLICY_TEXT));
+                self.note(node.position, &Path::Key(path, POLICY_TEXT));
                 // `|` and `|-` are one policy.
                 Some(Resource::Policy(Arc::from(text.trim_end())))
             }
@@ -138,13 +138,13 @@ impl DocumentReader<'_> {
             ConsumerSpec { roles: BTreeSet::new(), attributes: BTreeMap::new(), certificates: BTreeSet::new() };
         for entry in self.entries(node, path)? {
             let path = Path::Key(path, &entry.key);
-            self.note(entry.key_spot, &path);
+            self.note(entry.key_position, &path);
             if entry.key == "roles" {
                 let roles = self.list(&entry.value, &path, Self::name).unwrap_or_default();
                 let count = roles.len();
                 spec.roles = roles.into_iter().collect();
                 if spec.roles.len() < count {
-                    self.wrong(entry.value.spot, &path, "a role is there twice");
+                    self.wrong(entry.value.position, &path, "a role is there twice");
                 }
             } else if entry.key == "certificates" {
                 let listed =
@@ -163,7 +163,11 @@ impl DocumentReader<'_> {
         ];
         for (what, count) in counts {
             if count > cap::LABELS_MAX {
-                self.wrong(node.spot, path, format!("{count} {what} are too many: the most is {}", cap::LABELS_MAX));
+                self.wrong(
+                    node.position,
+                    path,
+                    format!("{count} {what} are too many: the most is {}", cap::LABELS_MAX),
+                );
             }
         }
         (self.places.len() == before).then_some(spec)
@@ -223,8 +227,8 @@ impl DocumentReader<'_> {
             ("methods", methods.as_ref().is_some_and(Vec::is_empty)),
         ] {
             if empty && self.places.len() == before {
-                let spot = fields.get(key).map_or(node.spot, |node| node.spot);
-                self.wrong(spot, &Path::Key(path, key), "the list is empty, so no request would ever come here");
+                let position = fields.get(key).map_or(node.position, |node| node.position);
+                self.wrong(position, &Path::Key(path, key), "the list is empty, so no request would ever come here");
             }
         }
         let places = (hosts.as_deref().unwrap_or_default(), paths.as_deref().unwrap_or_default());
@@ -275,8 +279,8 @@ impl DocumentReader<'_> {
                 [] => "the route has no limits at which messages could count",
                 _ => "a message costs what a request does, and here that is no number: see `cost`",
             };
-            let spot = fields.get("limit_messages").map_or(node.spot, |node| node.spot);
-            self.wrong(spot, &Path::Key(path, "limit_messages"), message);
+            let position = fields.get("limit_messages").map_or(node.position, |node| node.position);
+            self.wrong(position, &Path::Key(path, "limit_messages"), message);
         }
         let is_checked = |validate: &RequestValidation| matches!(validate.description, RequestDescription::Body(_));
         if let Some(most) = route.body_bytes_max.filter(|most| *most > CHECKED_BYTES_MAX)
@@ -284,8 +288,8 @@ impl DocumentReader<'_> {
         {
             let message =
                 format!("a body that is checked is held as a whole: {most} bytes are more than {CHECKED_BYTES_MAX}");
-            let spot = fields.get("body_bytes_max").map_or(node.spot, |node| node.spot);
-            self.wrong(spot, &Path::Key(path, "body_bytes_max"), message);
+            let position = fields.get("body_bytes_max").map_or(node.position, |node| node.position);
+            self.wrong(position, &Path::Key(path, "body_bytes_max"), message);
         }
         (self.places.len() == before).then_some(route)
     }
@@ -312,8 +316,10 @@ impl DocumentReader<'_> {
         });
         match methods.as_slice() {
             [None] => return Some(Authenticate::by(Vec::new())),
-            [] => self.wrong(node.spot, path, "the list is empty: name a method, or [none] for an open route"),
-            _ if methods.contains(&None) => self.wrong(node.spot, path, "none stands alone: with it, every caller may"),
+            [] => self.wrong(node.position, path, "the list is empty: name a method, or [none] for an open route"),
+            _ if methods.contains(&None) => {
+                self.wrong(node.position, path, "none stands alone: with it, every caller may")
+            }
             _ => {}
         }
         Some(Authenticate::by(methods.into_iter().flatten().collect()))
@@ -329,7 +335,7 @@ impl DocumentReader<'_> {
         let in_headers = methods.iter().filter(|method| **method != Method::ClientCertificate).count();
         if methods.len() != 2 || in_headers != 1 {
             let wanted = "all takes client_certificate and one other method: { all: [client_certificate, token] }";
-            self.wrong(node.spot, path, wanted);
+            self.wrong(node.position, path, wanted);
             return None;
         }
         Some(Method::All(methods))
@@ -339,7 +345,7 @@ impl DocumentReader<'_> {
         if let Value::Bool(value) = node.value {
             return Some(value);
         }
-        self.wrong(node.spot, path, format!("must be true or false, not {}", node.value.describe()));
+        self.wrong(node.position, path, format!("must be true or false, not {}", node.value.describe()));
         None
     }
 
@@ -351,7 +357,7 @@ impl DocumentReader<'_> {
             Value::Text(text) if text == "off" => Some(PolicyMode::Off),
             Value::Text(text) if text == "on" => Some(PolicyMode::On),
             other => {
-                self.wrong(node.spot, path, format!("must be off or on, not {}", other.describe()));
+                self.wrong(node.position, path, format!("must be off or on, not {}", other.describe()));
                 None
             }
         }
@@ -374,7 +380,7 @@ impl DocumentReader<'_> {
         self.without_doubles(node, path, &limits, |name| format!("the limit {name:?}"));
         if limits.len() > ROUTE_LIMITS_MAX {
             let count = limits.len();
-            self.wrong(node.spot, path, format!("{count} limits are too many: the most is {ROUTE_LIMITS_MAX}"));
+            self.wrong(node.position, path, format!("{count} limits are too many: the most is {ROUTE_LIMITS_MAX}"));
         }
         Some(limits)
     }
@@ -387,19 +393,19 @@ impl DocumentReader<'_> {
             }
         }
         if attributes.len() > cap::LABELS_MAX {
-            self.wrong(node.spot, path, format!("the most is {} attributes", cap::LABELS_MAX));
+            self.wrong(node.position, path, format!("the most is {} attributes", cap::LABELS_MAX));
         }
         Some(attributes)
     }
 
     fn attribute(&mut self, entry: &TreeEntry, path: &Path<'_>) -> Option<(Name, String)> {
         let Ok(name) = Name::new(&entry.key) else {
-            self.wrong(entry.key_spot, path, machine::name::InvalidName.to_string());
+            self.wrong(entry.key_position, path, machine::name::InvalidName.to_string());
             return None;
         };
         let value = self.text(&entry.value, path)?;
         if value.len() > cap::LABEL_BYTES_MAX {
-            self.wrong(entry.value.spot, path, format!("an attribute has at most {} bytes", cap::LABEL_BYTES_MAX));
+            self.wrong(entry.value.position, path, format!("an attribute has at most {} bytes", cap::LABEL_BYTES_MAX));
             return None;
         }
         Some((name, value.to_owned()))

@@ -40,7 +40,7 @@ impl DocumentReader<'_> {
             }),
         })?;
         if list.is_empty() {
-            self.wrong(node.spot, path, "the list is empty: for an open route write authenticate: [none]");
+            self.wrong(node.position, path, "the list is empty: for an open route write authenticate: [none]");
         }
         self.without_doubles(node, path, &list, |header| format!("the place \"{header}\""));
         Some(list)

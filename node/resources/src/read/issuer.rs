@@ -44,13 +44,13 @@ impl DocumentReader<'_> {
         for field in ["jwks_url", "introspection", "algorithms", "profile", "bound_tokens", "ca"] {
             if let Some(node) = fields.get(field).filter(|_| is_saml) {
                 let message = "is for tokens, and this issuer signs SAML assertions: leave out one of them";
-                self.wrong(node.spot, &Path::Key(path, field), message);
+                self.wrong(node.position, &Path::Key(path, field), message);
             }
         }
         for field in ["jwks_url", "algorithms", "profile"] {
             if let Some(node) = fields.get(field).filter(|_| is_introspected) {
                 let message = "is for tokens that are verified here, and introspection asks the issuer about each: leave out one of them";
-                self.wrong(node.spot, &Path::Key(path, field), message);
+                self.wrong(node.position, &Path::Key(path, field), message);
             }
         }
         let is_discovered = fields.get("jwks_url").is_none() && !is_introspected && !is_saml;
@@ -65,7 +65,7 @@ impl DocumentReader<'_> {
                 })
             })?;
             if list.is_empty() {
-                reader.wrong(node.spot, path, "the list is empty, so no token would be for this gateway");
+                reader.wrong(node.position, path, "the list is empty, so no token would be for this gateway");
             }
             reader.without_doubles(node, path, &list, |audience| format!("{audience:?}"));
             Some(list)
@@ -78,7 +78,7 @@ impl DocumentReader<'_> {
         let algorithms = self.field(&fields, path, "algorithms", |reader, node, path| {
             let list = reader.list(node, path, |reader, node, path| reader.parsed(node, path, algorithm))?;
             if list.is_empty() {
-                reader.wrong(node.spot, path, "the list is empty, so no signature would be accepted");
+                reader.wrong(node.position, path, "the list is empty, so no signature would be accepted");
             }
             reader.without_doubles(node, path, &list, ToString::to_string);
             Some(list)

@@ -26,7 +26,7 @@ impl DocumentReader<'_> {
         let rule = self.rule(&fields, node, path);
         if fields.get("per").is_none() {
             let message = format!("is missing: what it counts by: {WHAT_PER}, or a list of them");
-            self.wrong(node.spot, &Path::Key(path, "per"), message);
+            self.wrong(node.position, &Path::Key(path, "per"), message);
         }
         let per = self.field(&fields, path, "per", Self::per);
         let scope = self.field(&fields, path, "scope", |reader, node, path| {
@@ -39,7 +39,7 @@ impl DocumentReader<'_> {
             let number = reader.integer(node, path)?;
             let number = u32::try_from(number).ok().filter(|_| (1..=SUBJECTS_MAX).contains(&number));
             if number.is_none() {
-                reader.wrong(node.spot, path, format!("must be from 1 to {SUBJECTS_MAX}"));
+                reader.wrong(node.position, path, format!("must be from 1 to {SUBJECTS_MAX}"));
             }
             number
         });
@@ -58,26 +58,26 @@ impl DocumentReader<'_> {
             self.field(fields, path, "quota", |reader, node, path| reader.written(node, path, rule::read_quota));
         let rate = self.field(fields, path, "rate", |reader, node, path| reader.written(node, path, rule::read_rate));
         let burst = self.field(fields, path, "burst", Self::burst);
-        let spot_of = |key: &str| fields.get(key).map(|node| node.spot);
-        match (spot_of("rate"), spot_of("quota"), spot_of("burst")) {
+        let position_of = |key: &str| fields.get(key).map(|node| node.position);
+        match (position_of("rate"), position_of("quota"), position_of("burst")) {
             (None, None, _) => {
-                self.wrong(resource_set.spot, path, "says neither rate (rate: 100/s) nor quota (quota: 10000/day)");
+                self.wrong(resource_set.position, path, "says neither rate (rate: 100/s) nor quota (quota: 10000/day)");
                 None
             }
-            (Some(_), Some(spot), _) => {
+            (Some(_), Some(position), _) => {
                 let message = "stands beside a rate: make two limits, and name both on the route";
-                self.wrong(spot, &Path::Key(path, "quota"), message);
+                self.wrong(position, &Path::Key(path, "quota"), message);
                 None
             }
-            (None, Some(_), Some(spot)) => {
+            (None, Some(_), Some(position)) => {
                 let message = "belongs to a rate: of a quota, any part may be used at once";
-                self.wrong(spot, &Path::Key(path, "burst"), message);
+                self.wrong(position, &Path::Key(path, "burst"), message);
                 None
             }
             (None, Some(_), None) => quota.map(Rule::Quota),
-            (Some(_), None, spot) => {
+            (Some(_), None, position) => {
                 let (tokens, period_us) = rate?;
-                let burst = if spot.is_some() { burst? } else { rule::default_burst(tokens, period_us) };
+                let burst = if position.is_some() { burst? } else { rule::default_burst(tokens, period_us) };
                 Some(Rule::Rate(Rate { tokens, period_us, burst }))
             }
         }
@@ -87,7 +87,7 @@ impl DocumentReader<'_> {
         let burst = self.integer(node, path)?;
         let burst = u64::try_from(burst).ok().filter(|burst| (1..=LIMIT_TOKENS_MAX).contains(burst));
         if burst.is_none() {
-            self.wrong(node.spot, path, format!("must be from 1 to {LIMIT_TOKENS_MAX}"));
+            self.wrong(node.position, path, format!("must be from 1 to {LIMIT_TOKENS_MAX}"));
         }
         burst
     }
@@ -100,10 +100,10 @@ impl DocumentReader<'_> {
         }
         let parts = self.list(node, path, part)?;
         if parts.is_empty() {
-            self.wrong(node.spot, path, format!("the list is empty: name {WHAT_PER}"));
+            self.wrong(node.position, path, format!("the list is empty: name {WHAT_PER}"));
         }
         if parts.len() > PARTS_MAX {
-            self.wrong(node.spot, path, format!("{} are too many: the most is {PARTS_MAX}", parts.len()));
+            self.wrong(node.position, path, format!("{} are too many: the most is {PARTS_MAX}", parts.len()));
         }
         self.without_doubles(node, path, &parts, ToString::to_string);
         Some(parts)
@@ -119,13 +119,13 @@ impl DocumentReader<'_> {
                     "is missing: `per: {part}` has no end of subjects, so say how many get a bucket of their own \
                      (1 to {SUBJECTS_MAX}; the others share one), or count on each node by itself with scope: node"
                 );
-                self.wrong(node.spot, &path, message);
+                self.wrong(node.position, &path, message);
             }
             (None, Some(_), Scope::Cluster) => {
-                let spot = fields.get("max_subjects").map_or(node.spot, |node| node.spot);
+                let position = fields.get("max_subjects").map_or(node.position, |node| node.position);
                 let message =
                     "is for ip and header: there are as many others as you, or the issuers that you trust, have made";
-                self.wrong(spot, &path, message);
+                self.wrong(position, &path, message);
             }
             _ => {}
         }

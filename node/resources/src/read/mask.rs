@@ -17,7 +17,7 @@ impl DocumentReader<'_> {
     pub(super) fn masks(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<Mask>> {
         let masks = self.list(node, path, Self::mask)?;
         if masks.len() > RULES_MAX {
-            self.wrong(node.spot, path, format!("{} masks are too many: the most is {RULES_MAX}", masks.len()));
+            self.wrong(node.position, path, format!("{} masks are too many: the most is {RULES_MAX}", masks.len()));
         }
         Some(masks)
     }
@@ -63,22 +63,26 @@ impl DocumentReader<'_> {
         if self.places.len() == before {
             match (&rule.with, &key) {
                 _ if rule.fields.is_empty() && rule.find.is_empty() && rule.headers.is_empty() => {
-                    self.wrong(node.spot, path, "masks nothing: name fields, headers, or what to find");
+                    self.wrong(node.position, path, "masks nothing: name fields, headers, or what to find");
                 }
                 (Replacement::Hash, None) => self.wrong(
-                    node.spot,
+                    node.position,
                     path,
                     "hashes need a key: write key: \"secret:NAME\", and set it with `quoratectl secrets set NAME`",
                 ),
                 (Replacement::Text(_) | Replacement::Last4, Some(_)) => {
-                    self.wrong(node.spot, &Path::Key(path, "key"), "is for hashes: write with: hash, or leave it out");
+                    self.wrong(
+                        node.position,
+                        &Path::Key(path, "key"),
+                        "is for hashes: write with: hash, or leave it out",
+                    );
                 }
                 _ => {}
             }
         }
         let names = rule.fields.len().max(rule.headers.len());
         if names > FIELDS_MAX {
-            self.wrong(node.spot, path, format!("{names} fields are too many: the most is {FIELDS_MAX}"));
+            self.wrong(node.position, path, format!("{names} fields are too many: the most is {FIELDS_MAX}"));
         }
         let unless_roles = unless_roles.unwrap_or_default();
         (self.places.len() == before).then_some(Mask { rule, unless_roles, unless_permitted, key })

@@ -21,7 +21,7 @@ impl DocumentReader<'_> {
         compile: Compile,
     ) -> Option<serde_json::Value> {
         let Some(attached) = self.attached else {
-            return tree::to_json(node).map_err(|(spot, message)| self.wrong(spot, path, message)).ok();
+            return tree::to_json(node).map_err(|(position, message)| self.wrong(position, path, message)).ok();
         };
         let Some(file) = file_of(node) else { return self.compiled(node, path, None, compile) };
         let file = self.parsed(file, &Path::Key(path, "file"), attached)?;
@@ -42,24 +42,29 @@ impl DocumentReader<'_> {
         file: Option<&str>,
         compile: Compile,
     ) -> Option<serde_json::Value> {
-        let compiled =
-            tree::to_json(node).map_err(|(spot, message)| (spot, String::new(), message)).and_then(|document| {
+        let compiled = tree::to_json(node).map_err(|(position, message)| (position, String::new(), message)).and_then(
+            |document| {
                 if !matches!(document, serde_json::Value::Object(_)) {
-                    return Err((node.spot, String::new(), format!("must be a map, not {}", node.value.describe())));
+                    return Err((
+                        node.position,
+                        String::new(),
+                        format!("must be a map, not {}", node.value.describe()),
+                    ));
                 }
                 match compile(&document) {
                     Ok(()) => Ok(document),
                     Err(error) => Err((tree::position_of(node, &error.pointer), error.pointer, error.message)),
                 }
-            });
-        let (spot, pointer, message) = match compiled {
+            },
+        );
+        let (position, pointer, message) = match compiled {
             Ok(document) => return Some(document),
             Err(error) => error,
         };
         self.places.push(Diagnostic {
             file: file.unwrap_or(self.file).to_owned(),
-            line: spot.line,
-            column: spot.column,
+            line: position.line,
+            column: position.column,
             field: format!("{path}{}", pointer.replace('/', ".").replace("~1", "/")),
             message,
         });
@@ -87,7 +92,7 @@ impl DocumentReader<'_> {
             (None, Some(name)) => RequestDescription::Api(name),
             _ => {
                 if self.places.len() == before {
-                    self.wrong(node.spot, path, "must name a schema as body, or an api: one of them");
+                    self.wrong(node.position, path, "must name a schema as body, or an api: one of them");
                 }
                 return None;
             }
@@ -95,7 +100,7 @@ impl DocumentReader<'_> {
         for name in ["base_path", "responses"] {
             if let (RequestDescription::Body(_), Some(node)) = (&description, fields.get(name)) {
                 let message = "is for an api: a schema describes bodies of requests alone";
-                self.wrong(node.spot, &Path::Key(path, name), message);
+                self.wrong(node.position, &Path::Key(path, name), message);
             }
         }
         (self.places.len() == before).then(|| RequestValidation {

@@ -33,7 +33,7 @@ impl DocumentReader<'_> {
             let of = reader.list(node, path, |reader, node, path| reader.one_of(node, path, &RejectionKind::ALL))?;
             reader.without_doubles(node, path, &of, ToString::to_string);
             if of.is_empty() {
-                reader.wrong(node.spot, path, "counts nothing: name unauthenticated, forbidden or firewall");
+                reader.wrong(node.position, path, "counts nothing: name unauthenticated, forbidden or firewall");
             }
             Some(of)
         });
@@ -49,7 +49,7 @@ impl DocumentReader<'_> {
         let (of, per) = (of?, per?);
         if per == SuspendedBy::Consumer && of == [RejectionKind::Unauthenticated] {
             let message = "a caller whose credential is not accepted is no consumer yet: count by ip or key";
-            self.wrong(fields.get("per").map_or(node.spot, |node| node.spot), &Path::Key(path, "per"), message);
+            self.wrong(fields.get("per").map_or(node.position, |node| node.position), &Path::Key(path, "per"), message);
             return None;
         }
         Some(SuspensionDocument { after: after?, of, per, lasts: lasts?, except: except.unwrap_or_default() })

@@ -103,32 +103,36 @@ impl DocumentReader<'_> {
                 Value::Text(text) if text == "adaptive" => Some(RequestsMax::Adaptive),
                 Value::Integer(_) => reader.number(node, path, 1, REQUESTS_MAX).map(RequestsMax::Fixed),
                 other => {
-                    reader.wrong(node.spot, path, format!("must be adaptive or a number, not {}", other.describe()));
+                    reader.wrong(
+                        node.position,
+                        path,
+                        format!("must be adaptive or a number, not {}", other.describe()),
+                    );
                     None
                 }
             }),
         };
         if upstream.targets.is_empty() && fields.get("targets").is_some() && self.places.len() == before {
-            self.wrong(node.spot, &Path::Key(path, "targets"), "there is no target");
+            self.wrong(node.position, &Path::Key(path, "targets"), "there is no target");
         }
         if upstream.proxy_protocol.is_some() && upstream.protocol != UpstreamProtocol::Http1 {
             let message = "gives each client connections of its own, and HTTP/2 would share them: leave out protocol";
-            self.wrong(node.spot, &Path::Key(path, "proxy_protocol"), message);
+            self.wrong(node.position, &Path::Key(path, "proxy_protocol"), message);
         }
         if let Some(node) = fields.get("client_certificate")
             && upstream.targets.iter().all(|target| !target.target.tls)
         {
             let message = "has no effect: no target speaks TLS";
-            self.wrong(node.spot, &Path::Key(path, "client_certificate"), message);
+            self.wrong(node.position, &Path::Key(path, "client_certificate"), message);
         }
         if upstream.title_case_headers && upstream.protocol == UpstreamProtocol::Http2 {
             let message = "HTTP/2 has lower case alone: leave out protocol";
-            self.wrong(node.spot, &Path::Key(path, "title_case_headers"), message);
+            self.wrong(node.position, &Path::Key(path, "title_case_headers"), message);
         }
         let own = upstream.credentials.as_ref().map(Credentials::header);
         if upstream.forward_token && own == Some(header::AUTHORIZATION) {
             let message = "the upstream cannot get the caller's token as well: both stand in Authorization";
-            self.wrong(node.spot, &Path::Key(path, "credentials"), message);
+            self.wrong(node.position, &Path::Key(path, "credentials"), message);
         }
         (self.places.len() == before).then_some(upstream)
     }
@@ -170,7 +174,7 @@ impl DocumentReader<'_> {
             _ => None,
         };
         if probe.is_none() && self.places.len() == before {
-            self.wrong(node.spot, path, "says what to check by one of path: /healthz, tcp: true or grpc: true");
+            self.wrong(node.position, path, "says what to check by one of path: /healthz, tcp: true or grpc: true");
         }
         let check = HealthCheck {
             interval: self.field(&fields, path, "interval", |reader, node, path| {

@@ -1,6 +1,6 @@
 //! Limits and the routes that name them.
 
-use super::{Finding, Findings, ResourceSet, complaint};
+use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceKind,
     document::{LimitDocument, MeteredCost, Per, Resource, Route, Scope},
@@ -40,7 +40,7 @@ impl ResourceSet {
             let mut wrong = |message: String| {
                 findings.errors.push(Finding {
                     other: Some((ResourceKind::Document(Kind::Limit), limit_name.clone())),
-                    ..complaint(Kind::Route, name, &field, message)
+                    ..finding(Kind::Route, name, &field, message)
                 });
             };
             let Some(limit) = self.documents.get(&(Kind::Limit, limit_name.clone())) else {

@@ -2,7 +2,7 @@
 //! policies are not refused by it. One that a file repeats unchanged gets warnings, so that a schema that became stricter does not
 //! stop an unrelated change.
 
-use super::{Callers, Finding, Findings, ResourceSet, complaint};
+use super::{Callers, Finding, Findings, ResourceSet, finding};
 use machine::{Name, resource::Kind};
 use policy::{Policy, PolicyChecker, PolicyTextError, Vocabulary};
 use std::collections::BTreeSet;
@@ -52,7 +52,7 @@ pub(super) fn check_schema(
     }
     let report = checker.check(policy, text);
     let found =
-        |fault: PolicyTextError| Finding { offset: fault.offset, ..complaint(Kind::Policy, name, "", fault.message) };
+        |fault: PolicyTextError| Finding { offset: fault.offset, ..finding(Kind::Policy, name, "", fault.message) };
     let errors = if change == PolicyTextChange::Written { &mut findings.errors } else { &mut findings.warnings };
     errors.extend(report.errors.into_iter().map(found));
     findings.warnings.extend(report.warnings.into_iter().map(found));

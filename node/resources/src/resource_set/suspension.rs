@@ -1,6 +1,6 @@
 //! Suspensions, and what they name.
 
-use super::{Finding, Findings, ResourceSet, complaint};
+use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
     ResourceKind,
     document::{Resource, SuspensionDocument},
@@ -23,7 +23,7 @@ impl ResourceSet {
                     "there is a limit of this name: both count in the same place, so give one of them another";
                 findings.errors.push(Finding {
                     other: Some((ResourceKind::Document(Kind::Limit), name.clone())),
-                    ..complaint(Kind::Suspension, name, "", message.to_owned())
+                    ..finding(Kind::Suspension, name, "", message.to_owned())
                 });
             }
             for (index, route) in suspension.except.routes.iter().enumerate() {

@@ -84,12 +84,14 @@ impl Ledger {
 impl Reservation {
     /// Reserves tokens of one limit, as [`reserve`] does of several. None if the node does not hold as many.
     #[must_use]
+    #[inline]
     pub fn of(slot: &Arc<Slot>, tokens: u64, now_us: u64) -> Option<Self> {
         let origin = slot.reserve(tokens, now_us, now_us)?;
         Some(Self { slot: Arc::clone(slot), origin, tokens })
     }
 
     /// The call has ended, and has cost so much. Returns how much of that was not reserved, and is owed now.
+    #[inline]
     pub fn settle(mut self, cost: u64, now_us: u64) -> u64 {
         let tokens = mem::take(&mut self.tokens);
         let spent = cost.min(tokens);
@@ -136,6 +138,7 @@ impl Reservation {
 }
 
 impl Drop for Reservation {
+    #[inline]
     fn drop(&mut self) {
         if let (ReservationSource::Allowance(holding), 1..) = (&self.origin, self.tokens) {
             holding.settle(self.tokens, self.tokens);

@@ -449,6 +449,7 @@ impl Holding {
 
     /// Ends a reservation of so many tokens, of which `spent` were used. The others can be spent again; if the holding is closed,
     /// [`Holding::returned`] counts them.
+    #[inline]
     pub(super) fn settle(&self, tokens: u64, spent: u64) {
         self.spent.fetch_add(spent, Ordering::AcqRel);
         let returned = i64::try_from(tokens.saturating_sub(spent)).unwrap_or(0);

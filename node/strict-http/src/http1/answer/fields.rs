@@ -44,6 +44,21 @@ impl FieldLines {
         self.lines.iter().map(|line| line.parts(&self.head))
     }
 
+    /// The values of the fields with this name.
+    #[inline]
+    pub fn values<'f>(&'f self, name: &'f HeaderName) -> impl Iterator<Item = &'f [u8]> {
+        let name = name.as_str().as_bytes();
+        let of_its_length = self.lines.iter().filter(move |line| line.name.end - line.name.start == name.len());
+        of_its_length.filter_map(move |line| {
+            let (other, value) = line.parts(&self.head);
+            other
+                .iter()
+                .zip(name)
+                .all(|(byte, lower)| byte == lower || byte.to_ascii_lowercase() == *lower)
+                .then_some(value)
+        })
+    }
+
     /// Reads them into a map.
     pub fn read(&self, headers: &mut HeaderMap) {
         headers.reserve(self.lines.len());
@@ -66,5 +81,18 @@ impl FieldLines {
             out.extend_from_slice(value);
             out.extend_from_slice(b"\r\n");
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn values_are_found_by_their_name_in_any_case() {
+        let lines = [(0..3, 4..5), (6..9, 10..11), (12..16, 17..18), (19..22, 23..24)];
+        let lines = lines.map(|(name, value)| AnswerFieldLine { name, value }).to_vec();
+        let fields = FieldLines::new(Bytes::from_static(b"X-A:1 x-b:2 x-ab:3 x-a:4"), lines);
+        assert_eq!(fields.values(&HeaderName::from_static("x-a")).collect::<Vec<_>>(), [b"1", b"4"]);
     }
 }

@@ -41,6 +41,7 @@ enum CostSource {
 
 impl HeldCost {
     /// The call has ended before `now_us`, and has cost so much of this limit.
+    #[inline]
     pub(crate) fn settle(self, cost: u64, worker: &Worker, now_us: u64) {
         match self.origin {
             CostSource::Cluster(reservation) => {
@@ -109,6 +110,7 @@ fn reserve_alone(
 }
 
 /// The same for any limits.
+#[inline(never)]
 fn reserve_each(
     context: &mut RequestContext,
     worker: &Worker,
@@ -150,8 +152,8 @@ fn reserve_each(
             Ok(taken) => (taken.left.tokens, taken.left.more_us, Some(taken.is_overflow)),
             Err(used_up) => (used_up.left.tokens, used_up.retry_us, None),
         };
-        if let Some(standing) = limited.statuses.get_mut(place) {
-            *standing = RateLimitStatus { left, seconds: fields::seconds(seconds).max(1) };
+        if let Some(status) = limited.statuses.get_mut(place) {
+            *status = RateLimitStatus { left, seconds: fields::seconds(seconds).max(1) };
         }
         let Some(is_overflow) = taken else {
             drop(subject);
@@ -232,9 +234,9 @@ fn give_back(held: &mut HeldCosts, worker: &Worker) {
 
 /// The refusal of a call that reserves more than a limit ever has.
 pub(super) fn unfit(limits: &RouteLimits, place: usize, cost: u64) -> Rejection {
-    let refusal = Rejection::new(ProblemType::RateLimited, "over-the-limit").for_good();
-    let Some(limit) = limits.enforced.get(place).map(|limit| &limit.node.compiled) else { return refusal };
+    let rejection = Rejection::new(ProblemType::RateLimited, "over-the-limit").for_good();
+    let Some(limit) = limits.enforced.get(place).map(|limit| &limit.node.compiled) else { return rejection };
     let (name, most) = (&limit.name, limit.rule.burst());
     let what = if matches!(limit.rule, Rule::Rate(_)) { "at once" } else { "in a window" };
-    refusal.telling(format!("the request may cost {cost}, and the limit {name} never has more than {most} {what}"))
+    rejection.telling(format!("the request may cost {cost}, and the limit {name} never has more than {most} {what}"))
 }
