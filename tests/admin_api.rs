@@ -161,6 +161,9 @@ fn the_admin_api_is_there_as_json_for_the_same_operators() {
     refused(admin.curl("/v1/nothing", &[]), 404, "no_such_path");
     // What a page of another site can have a browser send.
     refused(admin.curl("/v1/ca/rotate", &["--data", "{}"]), 415, "unsupported_media_type");
+    // The same with a body that comes after the refusal is decided.
+    let late = ["--header", "Expect: 100-continue", "--expect100-timeout", "0.2", "--data", "{}"];
+    refused(admin.curl("/v1/ca/rotate", &late), 415, "unsupported_media_type");
 
     // A file comes as it is, a log line by line.
     let (status, kind, snapshot) = admin.curl("/v1/snapshots/save", &[]);
