@@ -1,5 +1,6 @@
-//! Compiles the protocol files with protox: no protoc is needed. Also makes an enum of all their methods, so that a table over them
-//! lacks none or does not compile, and describes the admin API's messages for who reads them by their fields.
+//! Compiles the protocol files with protox, so no protoc is needed. Also generates an enum of all methods, so that a
+//! table that misses one does not compile, and descriptions of the admin API's messages for code that handles them
+//! field by field.
 
 #[path = "build/descriptions.rs"]
 mod descriptions;
@@ -7,7 +8,7 @@ mod descriptions;
 use protox::prost_reflect::prost_types::FileDescriptorProto;
 use std::{env, fs, path::Path};
 
-/// Messages that `quoratectl -o json` prints as they are. Others have instants, which it writes as dates.
+/// Messages that `quoratectl -o json` prints unchanged. Others contain timestamps, which it formats as dates.
 const PRINTED: [&str; 10] = [
     "AccessChange",
     "FenceNode",
@@ -68,7 +69,7 @@ fn main() -> Result<(), Box<dyn std::error::Error>> {
     );
     let out = env::var("OUT_DIR")?;
     fs::write(Path::new(&out).join("methods.rs"), methods)?;
-    // Metrics are for Prometheus: scripts ask `/metrics`.
+    // Metrics are left out: they are for Prometheus, and scripts use `/metrics`.
     let is_described =
         |file: &&FileDescriptorProto| file.package() == "quorate.admin.v1" && file.name() != "admin/v1/traffic.proto";
     let admin = descriptors.file.iter().filter(is_described);

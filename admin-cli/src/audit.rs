@@ -20,7 +20,8 @@ pub struct EntryData {
     subject: String,
     from_revision: Option<u64>,
     to_revision: u64,
-    /// The digests of the entry before it and of itself; none for an entry from before the log was a hash chain.
+    /// The previous entry's digest; `digest` is this entry's own. Both are `None` for entries written before the log
+    /// became a hash chain.
     #[serde(default)]
     previous: Option<String>,
     #[serde(default)]
@@ -63,7 +64,7 @@ impl TryFrom<EntryData> for AuditEntry {
     }
 }
 
-/// What there is.
+/// Lists the existing entries.
 pub async fn read(session: &Session, audit: Audit) -> Result<CommandOutput, Failure> {
     let mut entries = open(session, &audit, 0).await?;
     let (mut rows, mut data) = (Vec::new(), Vec::new());
@@ -86,7 +87,8 @@ pub async fn read(session: &Session, audit: Audit) -> Result<CommandOutput, Fail
     Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no entries")]))
 }
 
-/// What there is and what comes, a line each, until the program is stopped. Goes on at another node if one is lost.
+/// Prints existing and new entries, one per line, until the program is stopped. Fails over to another node if the
+/// stream is lost.
 pub async fn follow(session: &Session, audit: Audit) -> Result<(), Failure> {
     let mut after = 0;
     loop {
@@ -113,7 +115,7 @@ pub async fn follow(session: &Session, audit: Audit) -> Result<(), Failure> {
             return Err(failure);
         }
         session.client.elsewhere();
-        // A node that ends each stream at once must not be asked in a busy loop.
+        // Pause to avoid a busy loop against a node that closes every stream immediately.
         tokio::time::sleep(crate::client::PAUSE_MAX).await;
         session.client.restart();
     }

@@ -1,5 +1,5 @@
-//! `quoratectl audit verify`: whether the audit log is whole, by the digests that its entries carry. The entries come from the cluster,
-//! from a backup or from an export, and each digest is computed here: nothing that is checked is believed. docs/audit.md says what a
+//! `quoratectl audit verify`: checks the integrity of the audit log's hash chain. The entries come from the cluster, a
+//! backup or an export. Every digest is recomputed here, so the source is not trusted. docs/audit.md describes what a
 //! digest covers.
 
 use crate::audit::EntryData;
@@ -17,23 +17,23 @@ use std::fs::File;
 use std::io::{BufRead, BufReader};
 use std::path::Path;
 
-/// A log up to some entry: everything fits so far.
+/// The part of the log that has been verified so far.
 #[derive(Debug, Default)]
 struct VerifiedChain {
-    /// Entries that are linked.
+    /// Number of chained entries.
     entries: u64,
-    /// Entries before them, from before there was a chain.
+    /// Number of older entries, written before the log became a hash chain.
     unchained: u64,
     first: Option<AuditEntry>,
     last: Option<AuditEntry>,
-    /// Of the last one.
+    /// Digest of the last entry.
     digest: String,
-    /// A digest from earlier, and the entry that has it.
+    /// An earlier digest to look for (`--since`). `found` is the entry that has it.
     since: Option<String>,
     found: Option<EntryPlace>,
 }
 
-/// What is said of an entry.
+/// Identifies an entry in the output.
 #[derive(Clone, Debug, PartialEq, Serialize)]
 struct EntryPlace {
     number: u64,
@@ -45,14 +45,14 @@ struct Verified {
     entries: u64,
     first: EntryPlace,
     last: EntryPlace,
-    /// The digest to write down.
+    /// The newest digest, for the operator to record.
     digest: String,
     /// The entry whose digest was given.
     since: Option<EntryPlace>,
     unchained: u64,
 }
 
-/// Checks the log of the cluster.
+/// Verifies the cluster's log.
 pub async fn verify_cluster(session: &Session, since: Option<String>) -> Result<CommandOutput, Failure> {
     let mut chain = VerifiedChain::new(since);
     let request = ReadAuditRequest::default();
@@ -68,7 +68,7 @@ pub async fn verify_cluster(session: &Session, since: Option<String>) -> Result<
     chain.finish("the cluster")
 }
 
-/// Checks the log in a file: a backup, or what `quoratectl audit -o json` printed.
+/// Verifies the log in a file: a backup, or the output of `quoratectl audit -o json`.
 pub fn verify_file(path: &Path, since: Option<String>, printer: Printer) -> Result<(), Failure> {
     let name = path.display().to_string();
     let unreadable = |error: std::io::Error| Failure::usage(format!("{name} cannot be read: {error}"), "");
@@ -81,7 +81,7 @@ pub fn verify_file(path: &Path, since: Option<String>, printer: Printer) -> Resu
     printer.answer(&chain.finish(&name)?)
 }
 
-/// A digest on the command line.
+/// Parses a digest given on the command line.
 pub fn parse_digest(text: &str) -> Result<String, String> {
     let digest = text.trim().to_ascii_lowercase();
     match digest.len() == 64 && digest.bytes().all(|digit| digit.is_ascii_hexdigit()) {
@@ -95,7 +95,7 @@ impl VerifiedChain {
         Self { since, ..Self::default() }
     }
 
-    /// Adds what stands in JSON: one list, or one entry after the other.
+    /// Adds entries from JSON: either one array or a stream of objects.
     fn add_all(&mut self, mut source: impl BufRead, name: &str) -> Result<(), Failure> {
         let malformed = |error: serde_json::Error| {
             Failure::usage(
@@ -112,7 +112,7 @@ impl VerifiedChain {
         entries.into_iter::<EntryData>().try_for_each(|entry| self.add(entry.map_err(malformed)?.try_into()?))
     }
 
-    /// Takes the next entry, or says what does not fit.
+    /// Adds the next entry, or reports how it breaks the chain.
     fn add(&mut self, entry: AuditEntry) -> Result<(), Failure> {
         let number = entry.number;
         if let Some(last) = &self.last {
@@ -146,7 +146,7 @@ impl VerifiedChain {
         if self.since.as_ref() == Some(&digest) {
             self.found = Some(EntryPlace::of(&entry));
         } else if self.entries == 0 && self.since.as_ref() == Some(&entry.previous) {
-            // The last one that was dropped.
+            // The digest belongs to the newest entry that was dropped from the log.
             self.found = Some(EntryPlace { number: number - 1, at: None });
         }
         self.entries += 1;
@@ -156,7 +156,7 @@ impl VerifiedChain {
         Ok(())
     }
 
-    /// What is to be said of a log in which everything fits.
+    /// Builds the report for an unbroken log. Fails if the log has no digests or lacks the `since` digest.
     fn finish(self, name: &str) -> Result<CommandOutput, Failure> {
         let (Some(first), Some(last)) = (&self.first, &self.last) else {
             let message =
@@ -213,7 +213,7 @@ impl Verified {
     }
 }
 
-/// What the digest of an entry must be. It covers the digest of the one before.
+/// Computes an entry's expected digest, which covers the previous entry's digest.
 fn digest_of(entry: &AuditEntry) -> String {
     let AuditEntry { number, at_ms, actor, action, subject, from_revision, to_revision, previous, digest: _ } = entry;
     let from = from_revision.map(|from| from.to_string()).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! `quoratectl audit policy`: holds the configuration against rules, as a gate with an exit code and as a report with evidence.
-//! The cluster judges; here is the report.
+//! `quoratectl audit policy`: checks the configuration against rules. Works as a gate (exit code) and as a report with
+//! evidence. The cluster evaluates the rules; this file formats the report.
 
 use crate::command_line::AuditPolicy;
 use crate::exit::{Exit, Failure};
@@ -13,7 +13,7 @@ use proto::admin::{AuditPolicyReply, AuditPolicyRequest, BrokenRule};
 use serde::Serialize;
 use serde_json::Value;
 
-/// More than a cluster takes, so that its own message is what people see.
+/// Larger than the cluster's limit, so that users see the cluster's error message.
 const RULES_BYTES_MAX: u64 = 1024 * 1024;
 
 #[derive(Serialize)]
@@ -23,11 +23,11 @@ struct ComplianceReport {
     revision: u64,
     at: Option<String>,
     rules: RuleSetData,
-    /// How many resources were judged.
+    /// Number of resources checked.
     resources: u64,
     errors: usize,
     warnings: usize,
-    /// Findings that are not listed, because there are too many.
+    /// Number of findings left out because there are too many.
     omitted: u64,
     findings: Vec<FindingData>,
 }
@@ -45,11 +45,11 @@ struct FindingData {
     kind: String,
     name: String,
     message: String,
-    /// What the rule has read of the resource.
+    /// The values that the rule read from the resource.
     evidence: Value,
 }
 
-/// Asks the cluster, and fails if a rule is broken that is no warning.
+/// Runs the audit on the cluster. Fails if any finding is an error or if findings were omitted.
 pub async fn run(session: &Session, audit: AuditPolicy) -> Result<(), Failure> {
     let files = if audit.files.is_empty() { Vec::new() } else { resource_file::read(&audit.files)? };
     let (rules, rules_name) = match &audit.rules {
@@ -150,7 +150,7 @@ impl ComplianceReport {
         blocks
     }
 
-    /// A report to keep: with the evidence of each finding.
+    /// Renders a Markdown report for archiving, with the evidence for each finding.
     fn markdown(&self) -> String {
         let mut text = String::from("# Compliance of the gateway's configuration\n\n| | |\n| --- | --- |\n");
         for (name, value) in self.heading() {
@@ -172,7 +172,7 @@ impl ComplianceReport {
     }
 }
 
-/// Text that does not end its cell.
+/// Escapes text for a Markdown table cell.
 fn cell(text: &str) -> String {
     text.replace('|', "\\|").replace(['\n', '\r'], " ")
 }

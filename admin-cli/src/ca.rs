@@ -1,5 +1,5 @@
-//! `quoratectl ca`: the cluster's certificate authorities. A rotation changes the context too, so that this operator
-//! goes on trusting the nodes.
+//! `quoratectl ca`: the cluster's CAs. A rotation also updates the context, so that this operator still trusts the
+//! nodes.
 
 use crate::command_line::CaVerb;
 use crate::context::TrustChange;
@@ -12,10 +12,10 @@ use proto::admin::ca_client::CaClient;
 use proto::admin::{CaFinishRequest, CaRotateRequest, CaStatusReply, CaStatusRequest};
 use serde::Serialize;
 
-/// Enough of a digest to tell a few authorities apart.
+/// Digest characters to display: enough to distinguish a few CAs.
 const DIGEST_SHOWN: usize = 16;
 
-/// Does one of its verbs.
+/// Runs a `ca` subcommand.
 pub async fn run(session: &Session, verb: CaVerb) -> Result<CommandOutput, Failure> {
     match verb {
         CaVerb::Status => {
@@ -67,7 +67,7 @@ async fn rotate(session: &Session, step: RotationStep) -> Result<CommandOutput, 
     };
     let written = Written::from_answer(reply.result)?;
     let notices = written.notices();
-    // The cluster has changed whatever becomes of the context: that must not look like a failure of the rotation.
+    // The cluster has already changed, so a failure to update the context must not look like a failed rotation.
     let updated = match session.context.trust(&reply.authorities_pem, trust) {
         Ok(updated) => updated.map(|path| path.display().to_string()),
         Err(failure) => {

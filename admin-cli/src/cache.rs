@@ -1,4 +1,4 @@
-//! `quoratectl cache`: answers that nodes have stored.
+//! `quoratectl cache`: purges the nodes' cached responses.
 
 use crate::command_line::CacheVerb;
 use crate::exit::Failure;
@@ -9,7 +9,7 @@ use proto::admin::PurgeCacheRequest;
 use proto::admin::cache_client::CacheClient;
 use serde::Serialize;
 
-/// Does one of its verbs.
+/// Runs a `cache` subcommand.
 pub async fn run(session: &Session, verb: CacheVerb) -> Result<CommandOutput, Failure> {
     let CacheVerb::Purge { route, path } = verb;
     #[derive(Serialize)]

@@ -1,6 +1,6 @@
-//! The cluster as a command sees it: a call that finds a node that answers, within the deadline, and a write that is
-//! done once however often it had to be sent. Connections are in `client/transport.rs`, what nodes must prove in `client/proof.rs`, the
-//! meaning of refusals in `client/problem.rs`.
+//! The admin API client. A call fails over between nodes until its deadline, and a write is applied once however often
+//! it is sent. Connections are in `client/transport.rs`, membership proofs in `client/proof.rs`, and error
+//! classification in `client/problem.rs`.
 
 mod problem;
 mod proof;
@@ -24,47 +24,47 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::Channel;
 use tonic::{Response, Status};
 
-/// An answer may be a whole export.
+/// Large because a response may hold a full export.
 pub const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// A node that does not even shake hands in this time is passed over while there are others.
+/// A node that does not complete the handshake in this time is skipped in favour of the others.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Nodes that a command tries, those that other nodes have named included: there are at most seven voters.
+/// Maximum endpoints per command, including those learned from other nodes. A cluster has at most seven voters.
 const ENDPOINTS_MAX: usize = 64;
-/// The same in the first round over all endpoints: behind machines that are gone there is mostly one that answers.
+/// Shorter connect timeout for the first round over the endpoints: if some machines are down, another usually responds.
 const CONNECT_TIMEOUT_FIRST: Duration = Duration::from_secs(1);
-/// Between rounds over all endpoints: an election takes about this long, and there is no use in hammering.
+/// Initial backoff between rounds over the endpoints. An election takes about this long, so faster retries do not help.
 const PAUSE_FIRST: Duration = Duration::from_millis(50);
-/// The longest of these pauses.
+/// Maximum backoff between rounds.
 pub const PAUSE_MAX: Duration = Duration::from_secs(1);
-/// The longest that the cluster waits for its nodes before it answers a write.
+/// Maximum time that the cluster waits for its nodes before it responds to a write.
 const FENCE_MAX: Duration = Duration::from_secs(10);
 
-/// How this invocation wants its writes.
+/// Write options for this invocation.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct WriteSettings {
-    /// The revision that the thing must still have.
+    /// The revision that the object must still have.
     pub if_revision: Option<u64>,
     /// Do not wait for the nodes.
     pub no_wait: bool,
 }
 
-/// Speaks to the cluster.
+/// A client for the cluster's admin API.
 pub struct AdminClient {
-    /// Those of the context, and those that nodes have named since.
+    /// The context's endpoints, plus those learned from nodes.
     endpoints: RefCell<Vec<String>>,
     tls: TlsConnector,
     timeout: Duration,
     deadline: Cell<Instant>,
     wishes: WriteSettings,
     current: RefCell<CurrentEndpoint>,
-    /// The context file, which keeps the voters' keys.
+    /// The context file, which stores the voters' key fingerprints.
     context: PathBuf,
     voters: RefCell<Voters>,
-    /// Whether nodes are asked that cannot prove that they are voters.
+    /// Whether to accept nodes that cannot prove that they are voters.
     unproved: Cell<bool>,
 }
 
-/// The endpoint whose turn it is, and the connection to it.
+/// The endpoint in use and the connection to it.
 #[derive(Default)]
 struct CurrentEndpoint {
     endpoint: usize,
@@ -73,15 +73,15 @@ struct CurrentEndpoint {
     key: String,
 }
 
-/// Why an endpoint was not asked. Nothing was sent to it.
+/// Why an endpoint was skipped. The request was not sent to it.
 struct Unusable {
     failure: Failure,
-    /// Whether that may be different in a moment.
+    /// Whether the failure may be transient.
     passes: bool,
 }
 
 impl AdminClient {
-    /// A client for one command: the time starts to run. `endpoints` replace those of the context, if there are any.
+    /// Creates a client for one command and starts its timeout. `endpoints`, if not empty, replace the context's.
     pub fn new(
         context: &Context,
         endpoints: Vec<String>,
@@ -113,17 +113,17 @@ impl AdminClient {
         }
     }
 
-    /// How long one step, or the silence between two pieces of a stream, may last.
+    /// The timeout for one step, or for the gap between two messages of a stream.
     pub fn timeout(&self) -> Duration {
         self.timeout
     }
 
-    /// Asks something that changes nothing.
+    /// Performs a read-only call.
     pub async fn read<T>(&self, call: impl AsyncFn(Channel) -> Result<Response<T>, Status>) -> Result<T, Failure> {
         self.ask(None, async |channel, _| call(channel).await).await
     }
 
-    /// The addresses of the nodes that are asked.
+    /// The addresses of the nodes that this client tries.
     pub fn endpoints(&self) -> Vec<String> {
         self.endpoints.borrow().clone()
     }
@@ -133,7 +133,7 @@ impl AdminClient {
         self.voters.borrow().clone()
     }
 
-    /// The same of nodes that cannot prove that they are voters: where there is no majority, none can.
+    /// Like `read`, but accepts nodes that cannot prove that they are voters. Without a majority, no node can.
     pub async fn read_unproved<T>(
         &self,
         call: impl AsyncFn(Channel) -> Result<Response<T>, Status>,
@@ -147,7 +147,7 @@ impl AdminClient {
         answer
     }
 
-    /// Forgets the voters that the context knows, and believes those that the endpoints name. How many these are.
+    /// Forgets the voters known to the context and trusts those that the endpoints report. Returns their number.
     pub async fn trust_endpoints(&self) -> Result<usize, Failure> {
         self.voters.borrow_mut().clear();
         self.elsewhere();
@@ -160,20 +160,22 @@ impl AdminClient {
         }
     }
 
-    /// Asks the node that was asked last who may vote now: after a change of voters, because those that are left may be none that the
-    /// context knew.
+    /// Refreshes the voter set from the node used last. Called after a voter change, because the remaining voters may
+    /// all be unknown to the context.
     pub async fn follow_voters(&self) {
         let (channel, key) = {
             let current = self.current.borrow();
             (current.channel.clone(), current.key.clone())
         };
         if let Some(channel) = channel {
-            // That this node may vote was proved before, so its own word is enough. What fails here is found again by the next command.
+            // This node has already proved that it is a voter, so its own signature is enough. A failure is ignored
+            // because the next command will run into it again.
             let _ = self.prove(&channel, &key, &Voters::from([key.clone()])).await;
         }
     }
 
-    /// Changes something, once. `check` is the command line that shows whether it happened, should that stay unknown.
+    /// Performs a write, applied at most once. `check` is the command to suggest to the user if the outcome stays
+    /// unknown.
     pub async fn write<T>(
         &self,
         check: &str,
@@ -182,13 +184,13 @@ impl AdminClient {
         self.ask(Some(check), call).await
     }
 
-    /// Asks another node next: the one before broke off.
+    /// Drops the connection and moves to the next endpoint, for example after a stream broke.
     pub fn elsewhere(&self) {
         self.current.borrow_mut().channel = None;
         self.pass_on();
     }
 
-    /// A status that came in the middle of a stream.
+    /// Converts a status received in the middle of a stream into a failure.
     pub fn failure(&self, status: &Status) -> Failure {
         match problem::verdict(status) {
             CallOutcome::Final(failure) | CallOutcome::Unwelcome(failure) | CallOutcome::Outdated(failure, _) => {
@@ -205,12 +207,12 @@ impl AdminClient {
     ) -> Result<T, Failure> {
         let mut request = new_request(WriteId::new())?;
         let mut redated = false;
-        // Whether the write was sent and may have happened. From then on the request id must not change: a second one
-        // could do the thing a second time.
+        // Whether the write was sent and may have been applied. From then on the request id must not change: a new id
+        // could apply the write twice.
         let mut doubt = false;
         let mut pause = PAUSE_FIRST;
         let mut connect_timeout = CONNECT_TIMEOUT_FIRST;
-        // What the endpoints said when they were last asked.
+        // The endpoints' failures in the latest round.
         let mut reasons: Vec<Failure> = Vec::new();
         loop {
             let mut worth_waiting = doubt;
@@ -253,7 +255,7 @@ impl AdminClient {
                         doubt |= unsure && check.is_some();
                         worth_waiting = true;
                         let message = match failure.kind.as_str() {
-                            // It says which node it is from.
+                            // This message already names the node.
                             NO_MAJORITY => failure.message,
                             _ => format!("{}: {}", self.endpoint(), failure.message),
                         };
@@ -276,7 +278,7 @@ impl AdminClient {
         }
     }
 
-    /// The connection to the endpoint whose turn it is; a new one leaves time for those that are still to be tried.
+    /// Returns the connection to the current endpoint. A new connection attempt leaves time for the untried endpoints.
     async fn channel(&self, untried: usize, within: Duration) -> Result<Channel, Unusable> {
         if let Some(channel) = self.current.borrow().channel.clone() {
             return Ok(channel);
@@ -288,7 +290,7 @@ impl AdminClient {
         if !self.unproved.get() {
             let known = self.voters.borrow().clone();
             match self.prove(&channel, &key, &known).await {
-                // A context that knows no voter yet has nothing to compare with.
+                // A context with no known voters has nothing to check the proof against.
                 Err(_) if known.is_empty() => {}
                 proved => proved?,
             }
@@ -299,7 +301,7 @@ impl AdminClient {
         Ok(channel)
     }
 
-    /// Has a node prove that it may vote, and learns who else may.
+    /// Makes a node prove that it is a voter, and learns the current voter set.
     async fn prove(&self, channel: &Channel, key: &str, known: &Voters) -> Result<(), Unusable> {
         let mut challenge = [0; proof::CHALLENGE_BYTES];
         let random = aws_lc_rs::rand::fill(&mut challenge);
@@ -314,14 +316,14 @@ impl AdminClient {
             passes: false,
         })?;
         if voters != *self.voters.borrow() {
-            // A context that cannot be written goes on with the voters that it names.
+            // If the context cannot be written, it keeps its old voter list.
             let _ = keep_voters(&self.context, &voters);
         }
         self.voters.replace(voters);
         Ok(())
     }
 
-    /// What it means that a node refuses to prove anything.
+    /// Classifies an error response to a proof request.
     fn unproved(&self, status: &Status) -> Unusable {
         let (failure, passes) = match problem::verdict(status) {
             CallOutcome::Final(failure) | CallOutcome::Unwelcome(failure) | CallOutcome::Outdated(failure, _) => {
@@ -333,7 +335,7 @@ impl AdminClient {
             }
         };
         let message = match failure.kind.as_str() {
-            // It says which node it is from.
+            // This message already names the node.
             NO_MAJORITY => failure.message,
             _ => format!("{}: {}", self.endpoint(), failure.message),
         };
@@ -348,7 +350,7 @@ impl AdminClient {
         self.endpoints.borrow().len()
     }
 
-    /// Asks these nodes too, from now on. Each has to prove that it may vote.
+    /// Adds these addresses to the endpoints. Each node still has to prove that it is a voter.
     fn learn(&self, addresses: Vec<String>) {
         let mut endpoints = self.endpoints.borrow_mut();
         for address in addresses {
@@ -372,7 +374,7 @@ impl AdminClient {
     }
 
     fn options(&self, request: WriteId) -> WriteOptions {
-        // The cluster must answer before this side stops listening, or a write that is done looks lost.
+        // The cluster must respond before the client's deadline, or a completed write would look lost.
         let fence = (self.remaining() * 2 / 3).min(FENCE_MAX);
         let mut options = WriteOptions {
             if_revision: self.wishes.if_revision,
@@ -392,7 +394,7 @@ impl AdminClient {
         }
     }
 
-    /// `check` where a write may have happened.
+    /// Builds the final failure. `check` is set if a write may have been applied.
     fn gave_up(&self, check: Option<&str>, reasons: Vec<Failure>) -> Failure {
         let told = told(&reasons);
         if let Some(check) = check {
@@ -441,7 +443,7 @@ impl AdminClient {
     }
 }
 
-/// Whether waiting is useless: no node that can be reached reaches a majority.
+/// Whether retrying is pointless: no reachable node can reach a majority.
 fn is_hopeless(reasons: &[Failure]) -> bool {
     reasons.iter().any(|failure| failure.kind == NO_MAJORITY)
         && reasons.iter().all(|failure| [NO_MAJORITY, "learner", "unreachable"].contains(&failure.kind.as_str()))

@@ -17,10 +17,10 @@ use proto::admin::{
 };
 use serde::Serialize;
 
-/// So long before the last admin's certificate ends, `cluster status` warns.
+/// `cluster status` warns this long before the last admin certificate expires.
 const ADMINS_END_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 
-/// Does one of its verbs.
+/// Runs a `cluster` subcommand.
 pub async fn run(session: &Session, verb: ClusterVerb) -> Result<CommandOutput, Failure> {
     match verb {
         ClusterVerb::Status => status(session).await,
@@ -146,11 +146,12 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         .with_notices(notices))
 }
 
-/// Names the nodes that run an older release than others. What is new in the others cannot be used before these have it too.
+/// Names the nodes that run an older release than the others. New features are unavailable until these nodes are
+/// upgraded.
 fn upgrade_waits_for(nodes: &[NodeStatus]) -> Option<String> {
     let members = || nodes.iter().filter(|node| node.role != "leaving");
     let newest = members().map(|node| node.feature_level_max).max()?;
-    // A node of the first release says nothing of levels: then nothing is known of any.
+    // A node of the first release reports no feature levels. In that case no node's level is known.
     let behind = members().filter(|node| node.feature_level_max != 0 && node.feature_level_max < newest);
     let names: Vec<String> = behind.map(|node| format!("{} ({})", node.name, node.version)).collect();
     (!names.is_empty()).then(|| {
@@ -162,7 +163,7 @@ fn upgrade_waits_for(nodes: &[NodeStatus]) -> Option<String> {
 }
 
 async fn transfer_leader(session: &Session, to: u64) -> Result<CommandOutput, Failure> {
-    // Asking twice for the same leader is as good as once, so this needs no request id.
+    // A transfer to the same leader is idempotent, so this needs no request id.
     let call = async |channel| ClusterClient::new(channel).transfer_leader(TransferLeaderRequest { to }).await;
     let reply = session.client.read(call).await?;
     let text = format!("Node {} leads, in term {}.", reply.leader, reply.term);

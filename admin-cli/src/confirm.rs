@@ -1,16 +1,16 @@
-//! Asks before something is destroyed: only where a person can answer. A script has said what it wants by calling, and
-//! is not asked.
+//! Prompts for confirmation before destructive actions, but only on a terminal. Scripts are never prompted: the call
+//! itself states their intent.
 
 use crate::exit::Failure;
 use crate::render::Printer;
 use std::io::{self, BufRead, IsTerminal};
 
-/// Whether a person would be asked.
+/// Whether the user would be prompted.
 pub fn asks(yes: bool) -> bool {
     !yes && io::stdin().is_terminal()
 }
 
-/// Goes on, or fails if a person was asked and did not say yes.
+/// Fails if the user was prompted and did not answer yes.
 pub fn confirm(yes: bool, printer: &Printer, question: &str) -> Result<(), Failure> {
     if !asks(yes) {
         return Ok(());

@@ -1,4 +1,4 @@
-//! `quoratectl console`: an address that signs a browser in to the web console of a node, as the operator of the context.
+//! `quoratectl console`: prints a URL that signs a browser in to a node's web console as the context's operator.
 
 use crate::duration;
 use crate::exit::Failure;
@@ -14,7 +14,8 @@ struct ConsoleData {
     life_ms: u64,
 }
 
-/// Asks a node for an address. That changes nothing, so it works without a majority, which is when the console is needed.
+/// Requests a sign-in URL from a node. This is not a write, so it works without a majority, which is when the console
+/// is needed.
 pub async fn run(session: &Session) -> Result<CommandOutput, Failure> {
     let ask = async |channel| ConsoleClient::new(channel).sign_in(ConsoleSignInRequest {}).await;
     let mut notices = Vec::new();

@@ -1,4 +1,4 @@
-//! `quoratectl consumers`: what all resources can do, and being disabled.
+//! `quoratectl consumers`: the common resource subcommands, plus `enable` and `disable`.
 
 use crate::command_line::ConsumersVerb;
 use crate::exit::Failure;
@@ -8,7 +8,7 @@ use crate::session::Session;
 use crate::written::Written;
 use proto::admin::SetConsumerEnabledRequest;
 
-/// Does one of its verbs.
+/// Runs a `consumers` subcommand.
 pub async fn run(session: &Session, verb: ConsumersVerb) -> Result<CommandOutput, Failure> {
     match verb {
         ConsumersVerb::Resource(verb) => resources::run(session, KindArg::Consumer, verb).await,

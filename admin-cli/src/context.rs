@@ -1,5 +1,5 @@
-//! Contexts: which cluster, at which addresses, as which operator. Finds, reads and writes the files; connecting is
-//! `client.rs`'s work.
+//! Contexts: a cluster, its addresses and an operator's credentials. Finds, reads and writes context files. Connecting
+//! is in `client.rs`.
 
 use crate::client::{Voters, transport};
 use crate::exit::Failure;
@@ -15,16 +15,17 @@ use zeroize::Zeroizing;
 
 /// A context is a few certificates; anything larger is the wrong file.
 const CONTEXT_BYTES_MAX: u64 = 1024 * 1024;
-/// The context that is taken when none is named and there are several.
+/// The context used when several exist and none is named.
 const DEFAULT_NAME: &str = "default";
 
-/// A context as its file says it. Paths are relative to the file; each thing may instead be inline, as PEM.
+/// The format of a context file. Paths are relative to the file. The CA, certificate and key may each be inline PEM
+/// instead.
 #[derive(Default, Deserialize, Serialize)]
 pub struct ContextFile {
-    /// The cluster's id; for people.
+    /// The cluster's id; informational.
     #[serde(default)]
     pub cluster: String,
-    /// The operator's name; for people.
+    /// The operator's name; informational.
     #[serde(default)]
     pub operator: String,
     /// host:port of cluster listeners, tried in turn.
@@ -32,7 +33,7 @@ pub struct ContextFile {
     /// SHA-256 of the public keys of the cluster's voters. `quoratectl` keeps it up to date.
     #[serde(default, skip_serializing_if = "Voters::is_empty")]
     pub voters: Voters,
-    /// A file with what the operator trusts.
+    /// A file with the trusted CA certificates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
     /// A file with the operator's certificate.
@@ -41,7 +42,7 @@ pub struct ContextFile {
     /// A file with the operator's private key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key: Option<PathBuf>,
-    /// What the operator trusts.
+    /// The trusted CA certificates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca_pem: Option<String>,
     /// The operator's certificate.
@@ -52,9 +53,9 @@ pub struct ContextFile {
     pub key_pem: Option<String>,
 }
 
-/// A context, read and checked.
+/// A parsed and validated context.
 pub struct Context {
-    /// Where it was read from.
+    /// The context file.
     pub path: PathBuf,
     /// The cluster's id, empty if the file does not say.
     pub cluster: String,
@@ -62,11 +63,11 @@ pub struct Context {
     pub operator: String,
     /// host:port of cluster listeners.
     pub endpoints: Vec<String>,
-    /// The voters that the context knows; none if it has never met the cluster.
+    /// The voters known to the context; empty if it has never connected to the cluster.
     pub voters: Voters,
-    /// The certificates that sign nodes.
+    /// The CAs that sign node certificates.
     pub authorities: Vec<CertificateDer<'static>>,
-    /// The operator's certificate and what is above it.
+    /// The operator's certificate chain, leaf first.
     pub certificates: Vec<CertificateDer<'static>>,
     /// The operator's private key.
     pub key: PrivateKeyDer<'static>,
@@ -76,17 +77,17 @@ pub struct Context {
     key_path: PathBuf,
 }
 
-/// What a new bundle of authorities does to the one in the context.
+/// How a new CA bundle changes the one in the context.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum TrustChange {
-    /// The bundle is trusted besides what is trusted already.
+    /// Add the bundle to the trusted CAs.
     Also,
-    /// The bundle alone is trusted.
+    /// Replace the trusted CAs with the bundle.
     Only,
 }
 
 impl Context {
-    /// Finds and reads a context: a file, a name, or the one that there is.
+    /// Finds and reads a context. `chosen` is a path or a name; `None` selects the only or the default context.
     pub fn load(chosen: Option<&str>) -> Result<Self, Failure> {
         Self::read(&find(chosen, contexts_dir().as_deref())?)
     }
@@ -97,7 +98,7 @@ impl Context {
         Self::parse(path, &name, &Zeroizing::new(text))
     }
 
-    /// Reads the text of a context file. `name` is what errors call it.
+    /// Parses the text of a context file. `name` identifies the file in errors.
     fn parse(path: &Path, name: &str, text: &str) -> Result<Self, Failure> {
         // The parser's own error quotes the line, which may hold the key.
         let file: ContextFile = toml::from_str(text).map_err(|error| {
@@ -131,8 +132,8 @@ impl Context {
         })
     }
 
-    /// Gets ready to put another certificate into the context file. It fails here if that file cannot be replaced, so that the cluster is
-    /// not asked for a certificate that cannot be kept.
+    /// Prepares to store a new certificate in the context file. Fails early if the file cannot be replaced, so that the
+    /// cluster never issues a certificate that cannot be saved.
     pub fn begin_renewal(&self) -> Result<StagedFile, Failure> {
         let target = std::fs::canonicalize(&self.path).unwrap_or_else(|_| self.path.clone());
         // The rename below would replace a file that its owner has made read-only.
@@ -141,11 +142,12 @@ impl Context {
         StagedFile::create(&target, mode(&self.path) & (mode(&self.key_path) | 0o200))
     }
 
-    /// Puts a certificate and its key into the context file, in one step: what is written is usable, or the file stays as it is.
+    /// Atomically stores a certificate and its key in the context file. If the result would be unusable, the file is
+    /// left unchanged.
     pub fn finish_renewal(&self, aside: StagedFile, certificate: String, key: String) -> Result<(), Failure> {
         let (mut table, name) = table(&self.path)?;
         if Self::read(&self.path)?.certificates != self.certificates {
-            // Another command has renewed it meanwhile.
+            // Another command has renewed the certificate in the meantime.
             return Ok(());
         }
         table.remove("certificate");
@@ -159,8 +161,7 @@ impl Context {
         aside.publish()
     }
 
-    /// Writes what the cluster's nodes are to be trusted by into the context. Returns the file that was changed, or none
-    /// if it said so already.
+    /// Updates the context's trusted CAs. Returns the file that was changed, or `None` if it was already up to date.
     pub fn trust(&self, bundle: &str, trust: TrustChange) -> Result<Option<PathBuf>, Failure> {
         let merged = merge(&self.authorities_pem, bundle, trust);
         if blocks(&merged).is_empty() {
@@ -180,15 +181,15 @@ impl Context {
     }
 }
 
-/// A context as who logs in needs it: there may be no certificate in it yet, or one that has ended.
+/// A context for `login`: its certificate may be missing or expired.
 pub struct LoginContext {
-    /// Where it was read from, and where the certificate goes.
+    /// The context file, where the certificate will be stored.
     pub path: PathBuf,
     /// host:port of cluster listeners.
     pub endpoints: Vec<String>,
-    /// The voters that the context knows; none if it has never met the cluster.
+    /// The voters known to the context; empty if it has never connected to the cluster.
     pub voters: Voters,
-    /// The certificates that sign nodes.
+    /// The CAs that sign node certificates.
     pub authorities: Vec<CertificateDer<'static>>,
 }
 
@@ -206,7 +207,7 @@ impl LoginContext {
         Ok(Self { endpoints: file.endpoints, voters: file.voters, authorities, path })
     }
 
-    /// Puts a certificate and its key into the context file, in one step.
+    /// Atomically stores a certificate and its key in the context file.
     pub fn keep(&self, operator: &str, certificate: String, key: String) -> Result<(), Failure> {
         let (mut table, name) = table(&self.path)?;
         table.remove("certificate");
@@ -218,7 +219,7 @@ impl LoginContext {
     }
 }
 
-/// Keeps the voters' keys in a context, and leaves the rest of the file as it is.
+/// Stores the voters' key fingerprints in a context file and leaves the rest of the file unchanged.
 pub fn keep_voters(path: &Path, voters: &Voters) -> Result<(), Failure> {
     #[derive(Deserialize)]
     struct Known {
@@ -232,13 +233,13 @@ pub fn keep_voters(path: &Path, voters: &Voters) -> Result<(), Failure> {
     match known.voters {
         Some(known) if known.get_ref() == voters => return Ok(()),
         Some(known) => text.replace_range(known.span(), &format!("[{listed}]")),
-        // Before any table.
+        // Top-level keys must come before any TOML table.
         None => text.insert_str(0, &format!("voters = [{listed}]\n")),
     }
     file::replace(path, text.as_bytes(), mode(path))
 }
 
-/// A context file as a table, and what errors shall call it.
+/// Reads a context file as a TOML table. Also returns the file's name for error messages.
 fn table(path: &Path) -> Result<(toml::Table, String), Failure> {
     let (text, name) = file::read_text(path, CONTEXT_BYTES_MAX)?;
     let table = toml::from_str(&Zeroizing::new(text))
@@ -250,7 +251,7 @@ fn write_table(table: &toml::Table, name: &str) -> Result<String, Failure> {
     toml::to_string_pretty(table).map_err(|error| Failure::local(format!("{name}: {error}")))
 }
 
-/// Who may read and write a file; its owner alone if that is not known.
+/// A file's permission bits; owner-only if they cannot be read.
 fn mode(path: &Path) -> u32 {
     std::fs::metadata(path).map_or(0o600, |metadata| metadata.permissions().mode() & 0o777)
 }
@@ -264,7 +265,7 @@ fn contexts_dir() -> Option<PathBuf> {
     Some(home.join("contexts"))
 }
 
-/// Which file is meant. What has a slash or ends in `.toml` is a file, anything else a name.
+/// Resolves a context to its file. A value that contains a slash or ends in `.toml` is a path; anything else is a name.
 fn find(chosen: Option<&str>, dir: Option<&Path>) -> Result<PathBuf, Failure> {
     if let Some(chosen) = chosen.filter(|chosen| !chosen.is_empty()) {
         if chosen.contains('/') || chosen.ends_with(".toml") {

@@ -1,15 +1,15 @@
-//! What durations of the command line must be, and how the admin API counts them. How they are written is said by `units`;
-//! points in time live in `moment.rs`.
+//! Validates command-line durations and converts them for the admin API. The syntax is defined in `units`; timestamps
+//! are in `moment.rs`.
 
 use std::time::Duration;
 use units::Span;
 
-/// Reads `90d`, `12h`, `1h30min`, `250ms`.
+/// Parses `90d`, `12h`, `1h30min`, `250ms`.
 pub fn parse(text: &str) -> Result<Duration, String> {
     text.parse().map(Span::duration).map_err(|error: units::InvalidQuantity| error.to_string())
 }
 
-/// How long a thing lasts; `never` reads as zero, which is what the admin API means by it.
+/// Parses a lifetime. `never` becomes zero, which the admin API treats as no expiry.
 pub fn parse_expiry(text: &str) -> Result<Duration, String> {
     if text.trim().eq_ignore_ascii_case("never") {
         return Ok(Duration::ZERO);
@@ -20,7 +20,7 @@ pub fn parse_expiry(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// A duration that has to be longer than nothing.
+/// Parses a duration that must be greater than zero.
 pub fn parse_positive(text: &str) -> Result<Duration, String> {
     match parse(text)? {
         Duration::ZERO => Err("it must be longer than nothing".into()),
@@ -28,12 +28,12 @@ pub fn parse_positive(text: &str) -> Result<Duration, String> {
     }
 }
 
-/// Whole milliseconds; what does not fit is the longest there is.
+/// Converts to whole milliseconds, saturating on overflow.
 pub fn millis(duration: Duration) -> u64 {
     Span::from(duration).ms()
 }
 
-/// As people read it: `90min`, `250ms`.
+/// Formats for display: `90min`, `250ms`.
 pub fn text(ms: u64) -> String {
     Span::from_ms(ms).to_string()
 }

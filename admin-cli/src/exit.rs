@@ -1,5 +1,5 @@
-//! How the program ends: the exit codes that scripts rely on, and the failure that every verb may answer with. How a
-//! failure looks is `render.rs`'s business; how a gRPC status becomes one is `client/problem.rs`'s.
+//! The exit codes that scripts rely on, and the error type of every subcommand. `render.rs` prints failures;
+//! `client/problem.rs` builds them from gRPC statuses.
 
 use crate::client::NO_MAJORITY;
 use proto::admin::Place;
@@ -11,18 +11,18 @@ pub enum Exit {
     Refused = 1,
     /// Wrong usage: the command line, the context or a local input file.
     Usage = 2,
-    /// No leader, no node reachable, or no answer in time. A write may have happened if the failure says so.
+    /// No leader, no reachable node, or a timeout. A write may have been applied if the failure says so.
     Unreachable = 3,
     /// The operator may not do this.
     NotPermitted = 4,
-    /// The thing has changed meanwhile, or exists already.
+    /// The object has changed in the meantime, or already exists.
     Conflict = 5,
 }
 
-/// Why a command did not do its work.
+/// Why a command failed.
 #[derive(Clone, Debug, PartialEq)]
 pub struct Failure {
-    /// What the process exits with.
+    /// The process's exit code.
     pub exit: Exit,
     /// A stable name, for scripts.
     pub kind: String,
@@ -30,12 +30,12 @@ pub struct Failure {
     pub message: String,
     /// What to do about it; may be empty.
     pub hint: String,
-    /// Places in an input file.
+    /// Positions in an input file.
     pub places: Vec<Place>,
 }
 
 impl Failure {
-    /// A failure without places.
+    /// Creates a failure without file positions.
     pub fn new(exit: Exit, kind: &str, message: impl Into<String>, hint: impl Into<String>) -> Self {
         Self { exit, kind: kind.to_owned(), message: message.into(), hint: hint.into(), places: Vec::new() }
     }
@@ -45,12 +45,12 @@ impl Failure {
         Self::new(Exit::Usage, "usage", message, hint)
     }
 
-    /// This machine could not do its part.
+    /// A failure on the local machine.
     pub fn local(message: impl Into<String>) -> Self {
         Self::new(Exit::Refused, "local", message, "")
     }
 
-    /// An answer that breaks the protocol.
+    /// A response that violates the protocol.
     pub fn malformed(what: &str) -> Self {
         Self::new(
             Exit::Refused,
@@ -60,7 +60,7 @@ impl Failure {
         )
     }
 
-    /// Whether there is no leader that could confirm an answer.
+    /// Whether the failure means that no leader is available to confirm a response.
     pub fn is_no_leader(&self) -> bool {
         [NO_MAJORITY, "no_leader", "timed_out", "learner"].contains(&self.kind.as_str())
     }

@@ -1,4 +1,4 @@
-//! `quoratectl explain`: what would become of a request, and which part of the configuration decides.
+//! `quoratectl explain`: shows how a request would be handled, and which part of the configuration decides that.
 
 use crate::command_line::Explain;
 use crate::exit::Failure;
@@ -10,10 +10,10 @@ use proto::admin::{ExplainRequest, LimitUse};
 use serde::Serialize;
 use std::path::Path;
 
-/// A credential is a line.
+/// A credential is a single line.
 const CREDENTIAL_BYTES_MAX: u64 = 16 * 1024;
 
-/// A certificate, and whatever a tool writes around it.
+/// Enough for a certificate plus any text that tools write around it.
 const CERTIFICATE_BYTES_MAX: u64 = 64 * 1024;
 
 #[derive(Serialize)]
@@ -29,7 +29,7 @@ struct ExplanationData {
     upstream: Option<String>,
 }
 
-/// Asks the cluster.
+/// Asks the cluster to explain the request.
 pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, Failure> {
     let credential = |written: Option<&str>| match written {
         Some("-") => Ok(file::read_text(Path::new("-"), CREDENTIAL_BYTES_MAX)?.0.trim().to_owned()),

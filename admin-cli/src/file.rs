@@ -1,5 +1,4 @@
-//! Reading and writing local files: bounded reads, and writes that are whole and durable or do not happen. What is in
-//! the files is the callers' business.
+//! Local file I/O: bounded reads, and atomic, durable writes. Callers interpret the contents.
 
 use crate::exit::Failure;
 use std::fs::{self, File, OpenOptions};
@@ -7,8 +6,8 @@ use std::io::{self, Read, Write};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
-/// Reads a text file, or standard input for `-`; refuses more than `bytes_max`. The second value is what errors shall
-/// call it.
+/// Reads a text file, or standard input for `-`. Fails above `bytes_max`. Returns the text and the file's name for
+/// error messages.
 pub fn read_text(path: &Path, bytes_max: u64) -> Result<(String, String), Failure> {
     let (name, source): (String, Box<dyn Read>) = if path == Path::new("-") {
         ("<stdin>".into(), Box::new(io::stdin()))
@@ -27,7 +26,8 @@ pub fn read_text(path: &Path, bytes_max: u64) -> Result<(String, String), Failur
     Ok((text, name))
 }
 
-/// Replaces a file in one step: written aside, synced, renamed. A symbolic link is followed, not replaced.
+/// Replaces a file atomically: writes a temporary file, syncs it and renames it. A symbolic link is followed, not
+/// replaced.
 pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     let target = fs::canonicalize(path).unwrap_or_else(|_| path.to_owned());
     let aside = StagedFile::create(&target, mode)?;
@@ -35,7 +35,7 @@ pub fn replace(path: &Path, bytes: &[u8], mode: u32) -> Result<(), Failure> {
     aside.publish()
 }
 
-/// A file being written beside its target. Removed again unless it is published.
+/// A temporary file next to its target. Removed on drop unless it was published.
 pub struct StagedFile {
     file: File,
     path: PathBuf,
@@ -44,7 +44,8 @@ pub struct StagedFile {
 }
 
 impl StagedFile {
-    /// Opens the file beside `target`, visible to no one else while it is written.
+    /// Creates a temporary file next to `target`. The contents do not appear under the target's name until they are
+    /// published.
     pub fn create(target: &Path, mode: u32) -> Result<Self, Failure> {
         let mut name = target.file_name().unwrap_or_default().to_owned();
         name.push(format!(".partial-{}", std::process::id()));
@@ -58,12 +59,12 @@ impl StagedFile {
         Ok(Self { file, path, target: target.to_owned(), published: false })
     }
 
-    /// Appends.
+    /// Appends bytes.
     pub fn write(&self, bytes: &[u8]) -> Result<(), Failure> {
         (&self.file).write_all(bytes).map_err(|error| unwritable(&self.path, &error))
     }
 
-    /// Makes it durable and gives it its name.
+    /// Syncs the file and renames it to its target.
     pub fn publish(mut self) -> Result<(), Failure> {
         let synced = self.file.sync_all().and_then(|()| fs::rename(&self.path, &self.target));
         synced.map_err(|error| unwritable(&self.target, &error))?;
@@ -76,7 +77,7 @@ impl StagedFile {
 impl Drop for StagedFile {
     fn drop(&mut self) {
         if !self.published {
-            // Nothing else can be done about a leftover that cannot be removed, and the failure that led here is told.
+            // A failed cleanup cannot be handled, and the original failure is reported anyway.
             let _ = fs::remove_file(&self.path);
         }
     }
@@ -86,7 +87,7 @@ fn unreadable(path: &Path, error: &io::Error) -> Failure {
     Failure::usage(format!("{} cannot be read: {error}", path.display()), "")
 }
 
-/// A file that cannot be written.
+/// The failure for a file that cannot be written.
 pub fn unwritable(path: &Path, error: &io::Error) -> Failure {
     Failure::local(format!("{} cannot be written: {error}", path.display()))
 }

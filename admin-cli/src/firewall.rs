@@ -1,4 +1,4 @@
-//! `quoratectl firewall`: by which rules the nodes search requests.
+//! `quoratectl firewall`: shows which firewall rules each node has loaded.
 
 use crate::command_line::FirewallVerb;
 use crate::exit::Failure;
@@ -9,7 +9,7 @@ use proto::admin::{FirewallRulesReply, FirewallRulesRequest, NodeFirewallRules};
 use serde::Serialize;
 use std::collections::BTreeSet;
 
-/// Does one of its verbs.
+/// Runs a `firewall` subcommand.
 pub async fn run(session: &Session, verb: FirewallVerb) -> Result<CommandOutput, Failure> {
     let FirewallVerb::Rules = verb;
     let ask = async |channel| FirewallClient::new(channel).rules(FirewallRulesRequest {}).await;

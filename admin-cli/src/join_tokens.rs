@@ -1,4 +1,4 @@
-//! `quoratectl cluster join-token`: with what nodes join.
+//! `quoratectl cluster join-token`: tokens that let nodes join the cluster.
 
 use crate::command_line::{JoinTokenVerb, NewJoinToken};
 use crate::duration;
@@ -11,7 +11,7 @@ use proto::admin::cluster_client::ClusterClient;
 use proto::admin::{CreateJoinTokenReply, CreateJoinTokenRequest, ListJoinTokensRequest, RevokeJoinTokenRequest};
 use serde::Serialize;
 
-/// Makes one, or does something with those that are there.
+/// Creates a token, or lists or revokes existing ones.
 pub async fn run(session: &Session, verb: Option<JoinTokenVerb>, new: &NewJoinToken) -> Result<CommandOutput, Failure> {
     match verb {
         None => make(session, new).await,
@@ -20,7 +20,7 @@ pub async fn run(session: &Session, verb: Option<JoinTokenVerb>, new: &NewJoinTo
     }
 }
 
-/// Has the cluster make a join token.
+/// Asks the cluster to create a join token.
 pub async fn create(session: &Session, new: &NewJoinToken) -> Result<CreateJoinTokenReply, Failure> {
     session
         .client

@@ -1,4 +1,4 @@
-//! `quoratectl keys`: API keys. A secret is printed once, by the command that made it.
+//! `quoratectl keys`: API keys. A secret is printed once, by the command that created it.
 
 mod import;
 mod renew;
@@ -21,13 +21,13 @@ use std::path::Path;
 use tonic::transport::Channel;
 use zeroize::Zeroizing;
 
-/// Keys a call: large enough that a million take few calls, small enough that each is quick.
+/// Keys per page: large enough that a million keys take few calls, small enough that each call is fast.
 const PAGE_KEYS: u32 = 1_000;
 
-/// More than any password has. The cluster knows the exact bound.
+/// Larger than any valid password. The cluster enforces the exact limit.
 const PASSWORD_BYTES_MAX: u64 = 4 * 1024;
 
-/// Does one of its verbs.
+/// Runs a `keys` subcommand.
 pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Failure> {
     match verb {
         KeysVerb::Create { consumer, name, basic_user, password_stdin, scopes, expires } => {
@@ -71,7 +71,8 @@ pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Fai
     }
 }
 
-/// The id of a key. People have the whole key at hand, above all one that has leaked; its secret stays here.
+/// Extracts the id from a full key or a bare id. Users often paste the full key, especially a leaked one; its secret is
+/// not sent.
 pub fn id_of(written: &str) -> &str {
     match written.strip_prefix("qk_") {
         Some(rest) => rest.split('_').next().unwrap_or_default(),
@@ -88,7 +89,8 @@ fn keys(channel: Channel) -> KeysClient<Channel> {
     KeysClient::new(channel).max_decoding_message_size(client::ANSWER_BYTES_MAX)
 }
 
-/// The password on standard input, where other users of this machine do not see it; empty if there is to be none.
+/// Reads the password from standard input, which other users of this machine cannot see. Returns an empty string unless
+/// `is_there`.
 fn chosen_password(is_there: bool) -> Result<String, Failure> {
     if !is_there {
         return Ok(String::new());
@@ -213,7 +215,7 @@ impl From<KeyInfo> for KeyData {
     }
 }
 
-/// All keys that a request finds, page by page; at most so many.
+/// Fetches the keys that match a request, page by page, up to `limit`.
 async fn all(session: &Session, mut request: ListKeysRequest, limit: usize) -> Result<Vec<KeyInfo>, Failure> {
     let mut found: Vec<KeyInfo> = Vec::new();
     while found.len() < limit {

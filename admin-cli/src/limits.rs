@@ -1,5 +1,5 @@
-//! `quoratectl limits`: what all resources can do, and what is left of one. A subject is taken apart here, because a part
-//! of it may be a key: its secret does not leave this program.
+//! `quoratectl limits`: the common resource subcommands, plus `usage`. Subjects are split here because one part may be
+//! a full key, whose secret must not leave this program.
 
 use crate::command_line::{LimitUsage, LimitsVerb};
 use crate::exit::Failure;
@@ -12,10 +12,10 @@ use proto::admin::{LimitUsageReply, LimitUsageRequest, Outstanding};
 use serde::Serialize;
 use serde_json::Value;
 
-/// Characters of a key's id.
+/// Length of a key id.
 const KEY_ID_CHARS: usize = 16;
 
-/// Does one of its verbs.
+/// Runs a `limits` subcommand.
 pub async fn run(session: &Session, verb: LimitsVerb) -> Result<CommandOutput, Failure> {
     match verb {
         LimitsVerb::Resource(verb) => resources::run(session, KindArg::Limit, verb).await,
@@ -31,7 +31,7 @@ struct UsageData {
     mode: String,
     available: u64,
     outstanding: Vec<Outstanding>,
-    /// Of a quota, at the least.
+    /// A lower bound on the amount used. Set for quotas only.
     #[serde(skip_serializing_if = "Option::is_none")]
     used: Option<u64>,
     limit_value: u64,
@@ -45,7 +45,7 @@ async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Fa
     let subject = if asked.overflow {
         Vec::new()
     } else {
-        // The order of the parts is the limit's own affair.
+        // The limit's `per` defines the order of the subject's parts.
         let spec = resources::spec(session, KindArg::Limit, &asked.name).await?;
         let per = per(&spec).ok_or_else(|| Failure::malformed("`per` of the limit"))?;
         parts(&asked.name, &per, asked.subject)?
@@ -57,7 +57,7 @@ async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Fa
 
 fn answer(reply: LimitUsageReply) -> CommandOutput {
     let held = reply.outstanding.iter().fold(0, |sum: u64, one| sum.saturating_add(one.amount));
-    // What nodes hold may be spent by now, and they have not said so yet.
+    // A lower bound: nodes may have spent tokens that they hold without reporting it yet.
     let used = reply.limit_value.saturating_sub(reply.available).saturating_sub(held);
     let window_end = reply.window_end_ms.and_then(moment::text);
     let mut pairs = vec![
@@ -92,7 +92,7 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
     CommandOutput::new(data, people)
 }
 
-/// What a limit counts by, of its specification.
+/// Extracts a limit's `per` list from its specification.
 fn per(spec: &Value) -> Option<Vec<String>> {
     match spec.get("per")? {
         Value::String(only) => Some(vec![only.clone()]),
@@ -101,7 +101,8 @@ fn per(spec: &Value) -> Option<Vec<String>> {
     }
 }
 
-/// The parts of a subject, without secrets. What was written is repeated in no message: it may be a key.
+/// Splits a subject into its parts and strips key secrets. Error messages never echo the input, because it may be a
+/// key.
 fn parts(limit: &str, per: &[String], written: Vec<String>) -> Result<Vec<String>, Failure> {
     let wanted = per.len();
     let parts: Vec<String> = match written.as_slice() {
@@ -123,7 +124,7 @@ fn parts(limit: &str, per: &[String], written: Vec<String>) -> Result<Vec<String
     per.iter().zip(parts).map(|(per, part)| if per == "key" { key_id(&part) } else { Ok(part) }).collect()
 }
 
-/// The id of a key, which may be given as a whole.
+/// Extracts and validates the key id from a bare id or a full key.
 fn key_id(written: &str) -> Result<String, Failure> {
     let id = keys::id_of(written);
     let is_id = id.len() == KEY_ID_CHARS && id.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7'));
@@ -137,7 +138,7 @@ fn key_id(written: &str) -> Result<String, Failure> {
     }
 }
 
-/// `CONSUMER,VALUE-OF-X-TENANT`.
+/// Builds an example subject, such as `CONSUMER,VALUE-OF-X-TENANT`.
 fn example(per: &[String]) -> String {
     let parts: Vec<String> = per
         .iter()

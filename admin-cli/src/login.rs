@@ -1,5 +1,5 @@
-//! `quoratectl login`: an operator without a certificate gets one for some hours, because an identity provider says who it is. The
-//! person opens an address and types a code; the node that was asked finds out the rest.
+//! `quoratectl login`: issues a certificate valid for some hours to an operator who authenticates with an identity
+//! provider. The user opens a URL and enters a code; the node handles the exchange with the provider.
 
 use crate::client::{self, transport};
 use crate::command_line::Global;
@@ -17,9 +17,9 @@ use tokio_rustls::TlsConnector;
 use tonic::transport::Channel;
 use tonic::{Code, Response, Status};
 
-/// The provider says how often it may be asked; no more often than this.
+/// Lower bound on the polling interval that the provider specifies.
 const INTERVAL_MIN: Duration = Duration::from_millis(200);
-/// What a person has for the code if the provider does not say.
+/// Upper bound on the time that the user has to enter the code.
 const CODE_LIFE_MAX: Duration = Duration::from_secs(30 * 60);
 
 #[derive(Serialize)]
@@ -30,7 +30,7 @@ struct LoginData {
     expires_at: Option<String>,
 }
 
-/// Who is asked.
+/// The nodes to contact for a login, and how to connect to them.
 struct LoginEndpoints {
     context: LoginContext,
     endpoints: Vec<String>,
@@ -38,7 +38,7 @@ struct LoginEndpoints {
     within: Duration,
 }
 
-/// Logs in, and keeps the certificate in the context.
+/// Logs in and stores the certificate in the context.
 pub async fn run(global: &Global, printer: Printer) -> Result<(), Failure> {
     let chosen = global.context.clone().or_else(|| std::env::var("QUORATE_CONTEXT").ok());
     let context = LoginContext::load(chosen.as_deref())?;
@@ -83,14 +83,14 @@ pub async fn run(global: &Global, printer: Printer) -> Result<(), Failure> {
 }
 
 impl LoginEndpoints {
-    /// Asks one node after the other until one answers.
+    /// Tries the nodes in turn until one responds.
     async fn ask<T>(&self, call: impl AsyncFn(Channel) -> Result<Response<T>, Status>) -> Result<T, Failure> {
         let mut failed = Failure::usage("the context names no endpoints", "");
         for endpoint in &self.endpoints {
             let asked = async {
                 let connecting = transport::connect(endpoint, &self.tls, self.within);
                 let (channel, key) = connecting.await.map_err(|failure| (failure, true))?;
-                // Who types a code for a node that was removed would let that node in, and not this machine.
+                // Entering a code supplied by a removed node would log in that node instead of this machine.
                 if !self.context.voters.is_empty() && !self.context.voters.contains(&key) {
                     let message = format!("{endpoint}: it is no voter that this context knows");
                     return Err((Failure::new(Exit::Unreachable, "not_a_voter", message, ""), true));

@@ -1,5 +1,5 @@
-//! `quoratectl`: administers a Quorate cluster over its admin API. Here: from the command line to the verb, and from its
-//! answer to the exit code. One file a noun; `render.rs` alone prints.
+//! `quoratectl`: administers a Quorate cluster over its admin API. This file dispatches the command line to a
+//! subcommand and turns the result into an exit code. Each noun has its own file. Only `render.rs` prints.
 
 mod audit;
 mod audit_chain;
@@ -104,7 +104,7 @@ fn run(line: CommandLine, printer: Printer) -> Result<(), Failure> {
     })
 }
 
-/// Asks the cluster, and prints what it answers.
+/// Runs a command against the cluster and prints the result.
 async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure> {
     let answer = match command {
         AdminCommand::Cluster(verb) => cluster::run(session, verb).await?,
@@ -149,7 +149,7 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
         AdminCommand::Audit(audit) if audit.follow => return audit::follow(session, audit).await,
         AdminCommand::Audit(audit) => audit::read(session, audit).await?,
         AdminCommand::Top(top) => return top::run(session, top).await,
-        // Answered above, where no cluster is needed, or no certificate.
+        // Handled in `run`, because these need no cluster or no certificate.
         AdminCommand::Completions { .. }
         | AdminCommand::Login
         | AdminCommand::Snapshot(SnapshotVerb::Inspect { .. }) => return Ok(()),
@@ -157,12 +157,12 @@ async fn perform(session: &Session, command: AdminCommand) -> Result<(), Failure
     session.printer.answer(&answer)
 }
 
-/// Help, the version, or a command line that is wrong.
+/// Handles clap's early exits: help, version and usage errors.
 fn misused(error: &clap::Error) -> ExitCode {
     let format = wanted_format(std::env::args_os());
     let tip = tip(error, std::env::args_os());
     if matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion) || format == Format::Table {
-        // Where the terminal is gone, there is nowhere to say so.
+        // If the terminal is gone, there is nowhere to report that.
         let _ = error.print();
         if let Some(tip) = tip {
             Printer::new(format).notice(&format!("\n  tip: {tip}"));
@@ -175,7 +175,7 @@ fn misused(error: &clap::Error) -> ExitCode {
     ExitCode::from(Exit::Usage as u8)
 }
 
-/// What a user of other tools probably meant.
+/// Suggests what a user familiar with other tools probably meant.
 fn tip(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> Option<&'static str> {
     let arguments: Vec<OsString> = arguments.skip(1).collect();
     let names = |words: &[&str]| arguments.iter().any(|argument| words.iter().any(|word| argument == *word));
@@ -210,7 +210,7 @@ fn tip(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> Option
     }
 }
 
-/// The format that was asked for on a command line that clap does not understand.
+/// Finds the requested output format in a command line that clap failed to parse.
 fn wanted_format(arguments: impl Iterator<Item = OsString>) -> Format {
     let arguments: Vec<String> = arguments.map(|argument| argument.to_string_lossy().into_owned()).collect();
     let named = |text: &str| match text {

@@ -1,4 +1,4 @@
-//! `quoratectl members`: the nodes that belong to the cluster. How they are doing is `cluster status`.
+//! `quoratectl members`: cluster membership. Node health is shown by `cluster status`.
 
 use crate::command_line::{MemberArg, MembersVerb, NewJoinToken, Replace};
 use crate::exit::{Exit, Failure};
@@ -13,7 +13,7 @@ use proto::admin::{ListMembersRequest, MemberRequest, NodeStatus, StatusRequest,
 use serde::Serialize;
 use std::collections::BTreeMap;
 
-/// Does one of its verbs.
+/// Runs a `members` subcommand.
 pub async fn run(session: &Session, verb: MembersVerb) -> Result<CommandOutput, Failure> {
     match verb {
         MembersVerb::List => list(session).await,
@@ -29,8 +29,8 @@ pub async fn run(session: &Session, verb: MembersVerb) -> Result<CommandOutput, 
     }
 }
 
-/// Removes a node that is gone, and makes a token for the next one of its name. The token comes first: if anything goes wrong, the
-/// command can be repeated.
+/// Removes a dead node and creates a join token for its replacement of the same name. The token is created first, so
+/// that the command can be repeated after any failure.
 async fn replace(session: &Session, replace: &Replace) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
@@ -45,7 +45,7 @@ async fn replace(session: &Session, replace: &Replace) -> Result<CommandOutput, 
     let wanted = &replace.member.member;
     let status = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
     let nodes = session.client.read(status).await?.nodes;
-    // Of two with the same name, one has been removed already.
+    // If two nodes have the same name, one of them has already been removed.
     let named = || nodes.iter().filter(|node| node.id.to_string() == *wanted || node.name == *wanted);
     let Some(node) = named().find(|node| node.role != "leaving").or_else(|| named().next()) else {
         let message = format!("there is no member {wanted:?}: a node can join under that name");
@@ -85,7 +85,8 @@ async fn replace(session: &Session, replace: &Replace) -> Result<CommandOutput, 
     Ok(CommandOutput::new(data, vec![Block::Text(text)]).with_notices(notices))
 }
 
-/// Warns of a zone with so many of the votes that its loss would stop the cluster, by the role and zone of each node.
+/// Warns if one zone holds a majority of the votes, so that losing it would stop the cluster. Takes each node's role
+/// and zone.
 pub fn zone_with_most_votes<'a>(nodes: impl Iterator<Item = (&'a str, &'a str)>) -> Option<String> {
     let voters = nodes.filter(|(role, _)| matches!(*role, "leader" | "voter")).map(|(_, zone)| zone);
     let (mut votes, mut by_zone) = (0, BTreeMap::<&str, usize>::new());
@@ -104,7 +105,7 @@ pub fn zone_with_most_votes<'a>(nodes: impl Iterator<Item = (&'a str, &'a str)>)
     })
 }
 
-/// The number of a node, which may be given by its name.
+/// Resolves a node's name or id to its id.
 pub async fn number(session: &Session, node: &str) -> Result<u64, Failure> {
     if let Ok(number) = node.parse() {
         return Ok(number);
@@ -116,7 +117,7 @@ pub async fn number(session: &Session, node: &str) -> Result<u64, Failure> {
     })
 }
 
-/// A node as a person recognises it, so that the right one of two is removed.
+/// Describes a node for the confirmation prompt, so that the user removes the right one.
 async fn described(session: &Session, member: &str) -> Result<String, Failure> {
     let status = async |channel| ClusterClient::new(channel).status(StatusRequest {}).await;
     let nodes = session.client.read(status).await?.nodes;

@@ -1,15 +1,15 @@
-//! Points in time: milliseconds since the Unix epoch on the wire, RFC 3339 in UTC for people and scripts. The only file
-//! of this program that reads the wall clock.
+//! Timestamps: milliseconds since the Unix epoch on the wire, RFC 3339 in UTC for users and scripts. This is the only
+//! file of the program that reads the wall clock.
 
 use crate::duration;
 use jiff::Timestamp;
 
-/// This machine's UTC, in milliseconds since the Unix epoch.
+/// The local wall clock, in milliseconds since the Unix epoch.
 pub fn now_ms() -> u64 {
     u64::try_from(Timestamp::now().as_millisecond()).unwrap_or(0)
 }
 
-/// RFC 3339 in UTC; none for 0, by which the admin API means never.
+/// Formats as RFC 3339 in UTC. Returns `None` for 0, which means "never" in the admin API.
 pub fn text(ms: u64) -> Option<String> {
     if ms == 0 {
         return None;
@@ -18,19 +18,19 @@ pub fn text(ms: u64) -> Option<String> {
     Some(timestamp.unwrap_or(Timestamp::MAX).to_string())
 }
 
-/// As `text`, for a table.
+/// Like `text`, but returns `never` for 0. For tables.
 pub fn text_or(ms: u64, never: &str) -> String {
     text(ms).unwrap_or_else(|| never.to_owned())
 }
 
-/// Reads an RFC 3339 time with its offset.
+/// Parses an RFC 3339 time, which must include an offset.
 pub fn parse(text: &str) -> Result<u64, String> {
     let timestamp: Timestamp =
         text.trim().parse().map_err(|_| format!("`{text}` is not a time; write one like 2026-01-31T12:00:00Z"))?;
     u64::try_from(timestamp.as_millisecond()).map_err(|_| format!("`{text}` is before 1970"))
 }
 
-/// A time in the past: RFC 3339, or how long ago.
+/// Parses a past time: RFC 3339, or a duration before now.
 pub fn parse_since(text: &str) -> Result<u64, String> {
     match duration::parse(text) {
         Ok(ago) => Ok(now_ms().saturating_sub(duration::millis(ago))),
@@ -39,7 +39,7 @@ pub fn parse_since(text: &str) -> Result<u64, String> {
     }
 }
 
-/// A time to come: RFC 3339, or how long from now; 0 for `never` and for nothing.
+/// Parses a future time: RFC 3339, or a duration from now. Returns 0 for `never` or an empty string.
 pub fn parse_expiry(text: &str) -> Result<u64, String> {
     if text.trim().is_empty() || text.trim().eq_ignore_ascii_case("never") {
         return Ok(0);

@@ -1,5 +1,6 @@
-//! `quoratectl operators`: who may administer. The key pair of a new operator is made here, and only its public half
-//! leaves this machine; or its certificate was signed outside, and its key is not here at all.
+//! `quoratectl operators`: the identities that may administer the cluster. A new operator's key pair is generated here,
+//! and only the public key leaves this machine. Alternatively, an externally signed certificate is registered without
+//! its private key.
 
 use crate::command_line::OperatorsVerb;
 use crate::context::ContextFile;
@@ -21,10 +22,10 @@ use std::path::{Path, PathBuf};
 use std::time::Duration;
 use zeroize::{Zeroize, Zeroizing};
 
-/// A certificate, and whatever a tool writes around it.
+/// Enough for a certificate plus any text that tools write around it.
 const CERTIFICATE_BYTES_MAX: u64 = 16 * 1024;
 
-/// Does one of its verbs.
+/// Runs an `operators` subcommand.
 pub async fn run(session: &Session, verb: OperatorsVerb) -> Result<CommandOutput, Failure> {
     match verb {
         OperatorsVerb::Create { name, role, expires, renew, certificate, out } => {
@@ -54,7 +55,8 @@ struct CreatedOperatorData {
     written: Written,
 }
 
-/// The context file to be. Before anything is asked: a certificate whose key cannot be kept would be of no use to anyone.
+/// Opens the new context file. Called before contacting the cluster, because a certificate is useless if its key cannot
+/// be saved.
 fn new_file(name: &str, out: Option<PathBuf>) -> Result<(NewFile, PathBuf), Failure> {
     if out.is_none() && (name.is_empty() || name.contains(['/', '\0'])) {
         return Err(Failure::usage(format!("`{name}` is no file name"), "name the context file with --out"));
@@ -63,7 +65,8 @@ fn new_file(name: &str, out: Option<PathBuf>) -> Result<(NewFile, PathBuf), Fail
     Ok((NewFile::open(&path)?, path))
 }
 
-/// An operator whose key is made here. With `expires`, how long its certificate lasts, and whether it is renewed all the same.
+/// Creates an operator with a locally generated key. `expires` holds the certificate's lifetime and whether it may
+/// still be renewed.
 async fn create(
     session: &Session,
     name: String,
@@ -91,7 +94,7 @@ async fn create(
     answer(name, role, &path, context.endpoints, reply, &told)
 }
 
-/// An operator whose certificate was signed outside, and whose key is not here.
+/// Registers an operator with an externally signed certificate. The private key is not needed.
 async fn register(
     session: &Session,
     name: String,
@@ -124,7 +127,7 @@ async fn ask(session: &Session, check: &str, request: &CreateOperatorRequest) ->
     session.client.write(check, call).await
 }
 
-/// A context without a key.
+/// Builds the new operator's context, without the private key.
 fn context(session: &Session, name: &str, reply: &CreateOperatorReply) -> ContextFile {
     let known = &session.context.endpoints;
     ContextFile {
@@ -166,9 +169,9 @@ fn answer(
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
-/// Where the context goes.
+/// The destination of the new context.
 enum NewFile {
-    /// A file that is not there yet.
+    /// A file that does not exist yet.
     Aside(StagedFile),
     /// A device or a pipe, such as `/dev/stdout`.
     Stream(File, PathBuf),
@@ -199,7 +202,7 @@ impl NewFile {
     }
 }
 
-/// A key pair, and the request to certify it.
+/// Generates a key pair. Returns the private key and a certificate signing request, both as PEM.
 pub fn key_pair(name: &str) -> Result<(Zeroizing<String>, String), Failure> {
     let made = || -> Result<_, rcgen::Error> {
         let key = KeyPair::generate()?;

@@ -1,5 +1,5 @@
-//! `quoratectl policies test`: a file of cases, each a request and the decision that is expected. The cluster decides them as it
-//! decides real requests; here they are read and compared.
+//! `quoratectl policies test`: runs a file of test cases, each a request with its expected decision. The cluster
+//! decides them like real requests; this file parses the cases and compares the results.
 
 use crate::command_line::PoliciesTest;
 use crate::exit::{Exit, Failure};
@@ -12,17 +12,17 @@ use proto::admin::{ExplainReply, PolicyCase, TestPoliciesRequest};
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// More than a cluster takes at once, so that its own message is what people see.
+/// Larger than the cluster's limit, so that users see the cluster's error message.
 const CASES_BYTES_MAX: u64 = 2 * 1024 * 1024;
 
-/// The file.
+/// The format of the test file.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct CaseFile {
     cases: Vec<Case>,
 }
 
-/// One request, and what is to become of it.
+/// One request and its expected decision.
 #[derive(Debug, Deserialize)]
 #[serde(deny_unknown_fields)]
 struct Case {
@@ -39,7 +39,7 @@ struct Case {
     #[serde(default)]
     ip: String,
     expect: ExpectedDecision,
-    /// The policy that must be among those that decide.
+    /// A policy that must be among the deciding policies.
     policy: Option<String>,
 }
 
@@ -81,7 +81,7 @@ fn get() -> String {
     "GET".to_owned()
 }
 
-/// Asks the cluster, and fails if a decision differs.
+/// Runs the cases on the cluster. Fails if any decision differs from the expected one.
 pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> {
     let (text, name) = file::read_text(&test.cases, CASES_BYTES_MAX)?;
     let cases = read(&text, &name)?;
@@ -135,7 +135,7 @@ impl Case {
 
     fn judge(self, reply: ExplainReply) -> ResultData {
         let is_expected = reply.allowed == (self.expect == ExpectedDecision::Allow);
-        // A statement of a policy with several is called NAME#2.
+        // In a policy with several statements, each statement is named like `NAME#2`.
         let is_by = |policy: &String| {
             reply
                 .policies

@@ -1,5 +1,5 @@
-//! Renews the operator's certificate while it is used: after a command that has succeeded, once two thirds of the certificate's life are
-//! over. The certificate before stays good until it ends, so the context works wherever this is interrupted.
+//! Renews the operator's certificate automatically after a successful command, once two thirds of its lifetime have
+//! passed. The old certificate stays valid until it expires, so an interrupted renewal leaves a working context.
 
 use crate::exit::{Exit, Failure};
 use crate::operators::key_pair;
@@ -10,12 +10,13 @@ use proto::admin::{RenewOperatorReply, RenewOperatorRequest};
 use std::time::Duration;
 use x509_parser::parse_x509_certificate;
 
-/// What the user asked for is done and printed: more than this is not waited for.
+/// Bounds the renewal, which runs after the user's command has finished and printed its output.
 const TIMEOUT: Duration = Duration::from_secs(15);
-/// Refusals that are no surprise: the operator's access is to end, certificates are signed outside, or nodes are of an older release.
+/// Expected rejections, which cause no warning: the operator's access has a fixed end, certificates are signed
+/// externally, or nodes run an older release.
 const NOT_HERE: [&str; 4] = ["fixed_end", "signed_outside", "feature_level", "unsupported"];
 
-/// Renews the certificate if it is time. If that fails, a warning says so, and the next command tries again.
+/// Renews the certificate if it is due. On failure it prints a warning, and the next command retries.
 pub async fn renew_if_due(session: &Session) {
     let Some((not_before_ms, not_after_ms)) = session.context.certificates.first().and_then(|der| validity(der)) else {
         return;
@@ -51,7 +52,7 @@ async fn renew(session: &Session) -> Result<(), Failure> {
     context.finish_renewal(aside, reply.certificate_pem, key.to_string())
 }
 
-/// When a certificate begins and ends.
+/// A certificate's `notBefore` and `notAfter`, in Unix milliseconds.
 fn validity(der: &[u8]) -> Option<(u64, u64)> {
     let (_, certificate) = parse_x509_certificate(der).ok()?;
     let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1000);
@@ -59,7 +60,7 @@ fn validity(der: &[u8]) -> Option<(u64, u64)> {
     Some((ms(validity.not_before.timestamp()), ms(validity.not_after.timestamp())))
 }
 
-/// Whether two thirds of a certificate's life are over.
+/// Whether two thirds of a certificate's lifetime have passed.
 fn is_due(not_before_ms: u64, not_after_ms: u64, now_ms: u64) -> bool {
     let life = not_after_ms.saturating_sub(not_before_ms);
     now_ms.saturating_sub(not_before_ms) > life / 3 * 2

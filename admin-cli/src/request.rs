@@ -1,10 +1,10 @@
-//! The identity of a write: made once for each thing that is wanted and kept over retries, so that the cluster does it
-//! once however often it is asked.
+//! Idempotency ids for writes. An id is created once per write and reused across retries, so that the cluster applies
+//! the write only once.
 
 use crate::moment;
 use proto::admin::WriteOptions;
 
-/// Identifies one wanted write.
+/// Identifies one write across its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct WriteId {
     random: [u8; 16],
@@ -12,19 +12,19 @@ pub struct WriteId {
 }
 
 impl WriteId {
-    /// A new one, dated by this machine's clock. None if the system gives no random bytes.
+    /// Creates an id timestamped by the local clock. `None` if the system provides no random bytes.
     pub fn new() -> Option<Self> {
         Self::at(moment::now_ms())
     }
 
-    /// A new one, dated by the cluster's clock: for a machine whose own is wrong.
+    /// Creates an id with the given timestamp. Used with the cluster's time when the local clock is wrong.
     pub fn at(issued_ms: u64) -> Option<Self> {
         let mut random = [0; 16];
         aws_lc_rs::rand::fill(&mut random).ok()?;
         Some(Self { random, issued_ms })
     }
 
-    /// Writes it into the options of a write.
+    /// Copies the id into a write's options.
     pub fn put(self, options: &mut WriteOptions) {
         options.request_random = self.random.to_vec();
         options.request_issued_ms = self.issued_ms;

@@ -1,4 +1,5 @@
-//! `apply`, `diff`, `export` and `validate`: resource files. The cluster reads and checks them; here they are text.
+//! `apply`, `diff`, `export` and `validate`: resource files. The cluster parses and validates them; this file treats
+//! them as text.
 
 mod attached;
 mod folder;
@@ -16,11 +17,11 @@ use proto::admin::{
 use serde::Serialize;
 use std::path::PathBuf;
 
-/// More than a cluster takes at once, so that its own message is what people see.
+/// Larger than the cluster's limit, so that users see the cluster's error message.
 const FILES_BYTES_MAX: u64 = 65 * 1024 * 1024;
-/// Resources that a question names; more are counted.
+/// Maximum resources named in a confirmation prompt; the rest are only counted.
 const NAMED_MAX: usize = 20;
-/// Lines about who gains and loses what; more are counted.
+/// Maximum lines of access changes to print; the rest are only counted.
 const ACCESS_LINES_MAX: usize = 100;
 
 #[derive(Serialize)]
@@ -79,7 +80,7 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
-/// What is asked before resources go.
+/// Builds the confirmation prompt for deleting resources.
 fn question(gone: &[ResourceChange]) -> String {
     let mut named: Vec<String> =
         gone.iter().take(NAMED_MAX).map(|change| format!("{} {}", change.kind, change.name)).collect();
@@ -102,7 +103,8 @@ pub async fn diff(session: &Session, diff: Diff) -> Result<CommandOutput, Failur
     shown(compare(session, files, diff.prune).await?)
 }
 
-/// Prints all resources. As YAML, which is also what people get, the cluster's own text and its revision; as JSON the same.
+/// Prints all resources. Table and YAML output print the cluster's text with its revision; JSON output converts that
+/// text.
 pub async fn export(session: &Session) -> Result<(), Failure> {
     let reply = session.client.read(async |channel| resources(channel).export(ExportRequest {}).await).await?;
     if session.printer.format() != Format::Json {
@@ -113,14 +115,14 @@ pub async fn export(session: &Session) -> Result<(), Failure> {
             reply.text
         ));
     }
-    // Strict, as `off` is no boolean in a resource file.
+    // Strict booleans, because `off` is not a boolean in a resource file.
     let options = serde_saphyr::options! { strict_booleans: true, budget: None };
     let value: serde_json::Value = serde_saphyr::from_str_with_options(&reply.text, options)
         .map_err(|error| Failure::local(format!("the export cannot be turned into JSON: {error}")))?;
     session.printer.answer(&CommandOutput::new(value, Vec::new()))
 }
 
-/// Checks files.
+/// Validates files.
 pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOutput, Failure> {
     #[derive(Serialize)]
     struct Data {
@@ -140,7 +142,7 @@ pub async fn validate(session: &Session, validate: Validate) -> Result<CommandOu
     Ok(CommandOutput::new(data, vec![Block::Text(text)]).with_notices(warnings(&reply.warnings)))
 }
 
-/// All files, those of folders too.
+/// Reads the given files and the resource files in the given folders.
 pub fn read(files: &[PathBuf]) -> Result<Vec<admin::ResourceFile>, Failure> {
     let mut left = FILES_BYTES_MAX;
     let mut read = Vec::new();
@@ -153,7 +155,7 @@ pub fn read(files: &[PathBuf]) -> Result<Vec<admin::ResourceFile>, Failure> {
     Ok(read)
 }
 
-/// The files as the command line names them.
+/// Formats the files as `-f` arguments.
 fn arguments(files: &ResourceFiles) -> String {
     files.files.iter().map(|path| format!(" -f {}", path.display())).collect()
 }
@@ -163,7 +165,7 @@ async fn plan(session: &Session, files: &[admin::ResourceFile], prune: bool) -> 
     ask(session, request).await
 }
 
-/// The same, and who gains and loses what by it.
+/// Like `plan`, but also reports which consumers gain or lose access.
 async fn compare(session: &Session, files: Vec<admin::ResourceFile>, prune: bool) -> Result<ApplyReply, Failure> {
     ask(session, ApplyRequest { files, prune, dry_run: true, compare_access: true, ..ApplyRequest::default() }).await
 }
@@ -197,7 +199,7 @@ fn shown(reply: ApplyReply) -> Result<CommandOutput, Failure> {
     Ok(CommandOutput::new(data, people).with_notices(notices))
 }
 
-/// A line for each consumer and route that it gains or loses.
+/// Formats one line for each route that a consumer gains or loses.
 fn access_text(access: &[AccessChange]) -> String {
     let mut lines = Vec::new();
     for change in access {

@@ -1,5 +1,5 @@
-//! What all resources have in common: `list`, `get NAME`, `delete NAME`. Changing them is `apply`'s work
-//! (`resource_file.rs`); what only consumers can do is in `consumers.rs`, what only limits can in `limits.rs`.
+//! The subcommands common to all resources: `list`, `get NAME`, `delete NAME`. Changes go through `apply`
+//! (`resource_file.rs`). Subcommands specific to consumers are in `consumers.rs`, those for limits in `limits.rs`.
 
 use crate::client;
 use crate::command_line::ResourceVerb;
@@ -14,36 +14,36 @@ use serde::Serialize;
 use serde_json::Value;
 use tonic::transport::Channel;
 
-/// A list shows the beginning of what is long.
+/// Longer table cells are truncated.
 const CELL_CHARS_MAX: usize = 60;
 
 /// The kinds of resources.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KindArg {
-    /// Who calls.
+    /// A caller's identity.
     Consumer,
-    /// Which requests go where.
+    /// Maps requests to an upstream.
     Route,
-    /// Where requests go.
+    /// A backend that receives requests.
     Upstream,
-    /// How often they may.
+    /// A rate limit or quota.
     Limit,
-    /// Who may what.
+    /// An authorization policy.
     Policy,
-    /// Whose tokens are trusted.
+    /// A trusted token issuer.
     Issuer,
-    /// What the bodies of requests look like.
+    /// A JSON Schema for request bodies.
     Schema,
-    /// What the requests of a whole API look like.
+    /// An OpenAPI document that describes an API's requests.
     Api,
-    /// Who is refused for a while, and after what.
+    /// A rule that blocks callers temporarily.
     Suspension,
-    /// What clients are shown who connect with TLS.
+    /// A TLS certificate presented to clients.
     Certificate,
 }
 
 impl KindArg {
-    /// As the admin API calls it.
+    /// The kind's name in the admin API.
     pub fn name(self) -> &'static str {
         match self {
             Self::Consumer => "consumer",
@@ -59,7 +59,7 @@ impl KindArg {
         }
     }
 
-    /// As a resource file and the command line call them.
+    /// The kind's name in resource files and on the command line.
     pub fn plural(self) -> &'static str {
         match self {
             Self::Consumer => "consumers",
@@ -75,7 +75,7 @@ impl KindArg {
         }
     }
 
-    /// Columns of a list, each with the field it shows, and what holds where the field is left out.
+    /// The columns of a list: heading, field name, and the value shown when the field is absent.
     fn columns(self) -> &'static [(&'static str, &'static str, &'static str)] {
         match self {
             Self::Consumer => &[("ROLES", "roles", "-")],
@@ -106,12 +106,12 @@ impl KindArg {
     }
 }
 
-/// The service, ready for large answers.
+/// Creates the service's client with a raised response size limit.
 pub fn resources(channel: Channel) -> ResourcesClient<Channel> {
     ResourcesClient::new(channel).max_decoding_message_size(client::ANSWER_BYTES_MAX)
 }
 
-/// Does one of their verbs.
+/// Runs a resource subcommand.
 pub async fn run(session: &Session, kind: KindArg, verb: ResourceVerb) -> Result<CommandOutput, Failure> {
     match verb {
         ResourceVerb::List => list(session, kind).await,
@@ -144,14 +144,14 @@ struct ResourceData {
     spec: Value,
 }
 
-/// What is known of a certificate beside what its file says.
+/// A certificate's runtime state, as opposed to its specification.
 #[derive(Serialize)]
 struct CertificateData {
     names: Vec<String>,
     ordered: bool,
-    /// None while there is none.
+    /// `None` until a certificate has been issued.
     not_after: Option<String>,
-    /// Why the last order has failed.
+    /// Why the last ACME order failed.
     problem: Option<String>,
     retry_at: Option<String>,
 }
@@ -163,7 +163,7 @@ impl CertificateData {
         Self { names, ordered, not_after: moment::text(not_after_ms), problem, retry_at: moment::text(retry_at_ms) }
     }
 
-    /// For tables.
+    /// Label and value pairs for tables.
     fn pairs(&self) -> Vec<(&'static str, String)> {
         let or_none = |text: &Option<String>| text.clone().unwrap_or_else(|| "-".to_owned());
         vec![
@@ -256,7 +256,7 @@ fn cell(value: Option<&Value>, default: &str) -> String {
     format!("{start}…")
 }
 
-/// What a resource file would say of one.
+/// Fetches a resource's specification, as it would appear in a resource file.
 pub async fn spec(session: &Session, kind: KindArg, name: &str) -> Result<Value, Failure> {
     Ok(find(session, kind, name.to_owned()).await?.spec)
 }

@@ -1,4 +1,4 @@
-//! `quoratectl tokens revoke` and `certs revoke`: credentials that others issued, refused before they expire.
+//! `quoratectl tokens revoke` and `certs revoke`: revoke externally issued credentials before they expire.
 
 use crate::command_line::RevokeTokens;
 use crate::exit::Failure;
@@ -82,7 +82,7 @@ pub async fn certificate(session: &Session, fingerprint: &str, ends_at_ms: u64) 
     Ok(CommandOutput::new(Data { sha256, written }, people).with_notices(notices))
 }
 
-/// 64 hexadecimal digits, with colons or without, maybe behind what openssl writes before them.
+/// Parses 64 hexadecimal digits, with or without colons, optionally after openssl's `...=` prefix.
 fn digest(written: &str) -> Option<Vec<u8>> {
     let digits = written.rsplit('=').next()?.replace(':', "");
     let is_digest = digits.len() == 64 && digits.bytes().all(|digit| digit.is_ascii_hexdigit());

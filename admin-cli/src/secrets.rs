@@ -1,5 +1,5 @@
-//! `quoratectl secrets`: what resources refer to as `secret:NAME`. A secret comes from standard input, where other users do not see it,
-//! and is never shown again.
+//! `quoratectl secrets`: values that resources reference as `secret:NAME`. A secret is read from standard input, which
+//! other users cannot see, and is never displayed again.
 
 use crate::command_line::SecretsVerb;
 use crate::exit::Failure;
@@ -14,10 +14,10 @@ use serde::Serialize;
 use std::path::Path;
 use zeroize::Zeroizing;
 
-/// More than any credential has. The cluster knows the exact bound.
+/// Larger than any credential. The cluster enforces the exact limit.
 const BYTES_MAX: u64 = 64 * 1024;
 
-/// Does one of its verbs.
+/// Runs a `secrets` subcommand.
 pub async fn run(session: &Session, verb: SecretsVerb) -> Result<CommandOutput, Failure> {
     match verb {
         SecretsVerb::Set { name } => set(session, name).await,
@@ -57,7 +57,7 @@ fn answer(reply: ListSecretsReply) -> CommandOutput {
         revision: u64,
         set_at: Option<String>,
         used_by: Vec<String>,
-        /// Whether the node that answered can open it.
+        /// Whether the responding node can decrypt the secret.
         readable: bool,
     }
     let secrets: Vec<Data> = reply

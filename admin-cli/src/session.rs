@@ -1,4 +1,4 @@
-//! What every verb gets: the client, the context it came from, and how to speak to the person.
+//! The state passed to every subcommand: the client, its context and the printer.
 
 use crate::client::{AdminClient, WriteSettings};
 use crate::command_line::Global;
@@ -7,20 +7,20 @@ use crate::context::Context;
 use crate::exit::Failure;
 use crate::render::Printer;
 
-/// One invocation, ready to ask the cluster.
+/// One invocation, ready to call the cluster.
 pub struct Session {
-    /// Speaks to the cluster.
+    /// The admin API client.
     pub client: AdminClient,
-    /// Where the cluster is and who asks.
+    /// The cluster's addresses and the operator's credentials.
     pub context: Context,
-    /// Prints.
+    /// Prints output in the chosen format.
     pub printer: Printer,
-    /// Do not ask before something is destroyed.
+    /// Skip confirmation prompts.
     pub yes: bool,
 }
 
 impl Session {
-    /// Reads the context and gets ready; connects when something is asked.
+    /// Loads the context and creates the client, which connects on first use.
     pub fn open(global: Global, printer: Printer) -> Result<Self, Failure> {
         let chosen = global.context.or_else(|| std::env::var("QUORATE_CONTEXT").ok());
         let context = Context::load(chosen.as_deref())?;
@@ -29,12 +29,12 @@ impl Session {
         Ok(Self { client, context, printer, yes: global.yes })
     }
 
-    /// Whether a person would be asked.
+    /// Whether the user would be prompted.
     pub fn asks(&self) -> bool {
         confirm::asks(self.yes)
     }
 
-    /// Asks the person, if there is one; the time that the answer takes is not the command's.
+    /// Prompts the user, if there is one. Time spent at the prompt does not count against the timeout.
     pub fn confirm(&self, question: &str) -> Result<(), Failure> {
         confirm::confirm(self.yes, &self.printer, question)?;
         self.client.restart();

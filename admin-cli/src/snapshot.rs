@@ -1,5 +1,5 @@
-//! `quoratectl snapshot`: backups of the whole replicated state. Their format is the nodes' business: here they are bytes, and
-//! to look into one is left to the program `quorate`, of the same release as the nodes.
+//! `quoratectl snapshot`: backups of the whole replicated state. The format is opaque here. Inspection is delegated to
+//! the `quorate` program, which should be of the same release as the nodes.
 
 use crate::exit::{Exit, Failure};
 use crate::file::StagedFile;
@@ -29,7 +29,7 @@ pub async fn save(session: &Session, path: PathBuf) -> Result<CommandOutput, Fai
     let call = async |channel| SnapshotsClient::new(channel).save(SaveSnapshotRequest {}).await;
     let mut pieces = session.client.read(call).await?;
     let mut bytes = 0u64;
-    // However large it is, it is alive while pieces come.
+    // The timeout applies per chunk, so a snapshot of any size succeeds while data keeps arriving.
     while let Some(piece) = tokio::time::timeout(session.client.timeout(), pieces.message())
         .await
         .map_err(|_| broken_off("nothing came for too long"))?
@@ -48,7 +48,7 @@ pub async fn save(session: &Session, path: PathBuf) -> Result<CommandOutput, Fai
     Ok(CommandOutput::new(Data { file, bytes, elapsed_ms }, vec![Block::Text(text)]))
 }
 
-/// Has `quorate` look into a snapshot file, and prints what it says.
+/// Runs `quorate` to inspect a snapshot file and prints its output.
 pub fn inspect(file: &Path, printer: Printer) -> Result<(), Failure> {
     let output = if printer.format() == Format::Table { "text" } else { "json" };
     let said = ask_quorate(&["inspect", "--output", output], file)?;
@@ -61,12 +61,12 @@ pub fn inspect(file: &Path, printer: Printer) -> Result<(), Failure> {
     printer.answer(&CommandOutput::new(data, Vec::new()))
 }
 
-/// The audit log in a snapshot file, an entry in JSON a line.
+/// Extracts the audit log from a snapshot file, as JSON lines.
 pub fn audit(file: &Path) -> Result<Vec<u8>, Failure> {
     ask_quorate(&["audit"], file)
 }
 
-/// What `quorate snapshot` says of a file.
+/// Runs `quorate snapshot` on a file and returns its standard output.
 fn ask_quorate(verb: &[&str], file: &Path) -> Result<Vec<u8>, Failure> {
     let beside =
         std::env::current_exe().ok().map(|own| own.with_file_name("quorate")).filter(|program| program.is_file());

@@ -1,4 +1,4 @@
-//! `quoratectl suspensions`: who is refused for a while, since when and why, and how to let them in again.
+//! `quoratectl suspensions`: lists temporarily blocked callers, with the start time and reason, and lifts suspensions.
 
 use crate::command_line::SuspensionsVerb;
 use crate::exit::Failure;
@@ -11,7 +11,7 @@ use proto::admin::suspensions_client::SuspensionsClient;
 use proto::admin::{LiftSuspensionRequest, ListSuspensionsReply, ListSuspensionsRequest};
 use serde::Serialize;
 
-/// Does one of its verbs.
+/// Runs a `suspensions` subcommand.
 pub async fn run(session: &Session, verb: SuspensionsVerb) -> Result<CommandOutput, Failure> {
     match verb {
         SuspensionsVerb::List => list(session).await,
@@ -34,7 +34,7 @@ fn answer(reply: ListSuspensionsReply) -> CommandOutput {
         rule: String,
         since: Option<String>,
         until: Option<String>,
-        /// The node that saw the last refusal.
+        /// The node that saw the last rejection.
         node: u64,
     }
     let suspensions: Vec<Data> = reply

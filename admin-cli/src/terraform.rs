@@ -1,6 +1,6 @@
-//! The provider for Terraform: this program under the name `terraform-provider-quorate`. Here: what resources there are, and who answers which
-//! question. How Terraform is spoken to is the crate `terraform`'s business. One file a kind of resource; what a resource file can hold
-//! is handled alike, so that a new kind needs a line in `KINDS` alone.
+//! The Terraform provider: this program, run under the name `terraform-provider-quorate`. This file lists the resource
+//! types and dispatches Terraform's calls. The plugin protocol is in the `terraform` crate. Each resource type has its
+//! own file. All kinds from resource files share one implementation, so a new kind only needs a line in `KINDS`.
 
 mod document;
 mod key;
@@ -28,17 +28,19 @@ use terraform::{Attribute, AttributeSource, ProviderDiagnostic, ProviderRequest,
 use tokio::sync::mpsc;
 use tokio_stream::wrappers::ReceiverStream;
 
-/// As Terraform looks for it.
+/// The program name that Terraform looks for.
 const PROGRAM: &str = "terraform-provider-quorate";
-/// How long one change may take. The cluster may be electing a leader.
+/// Timeout for one change. Long because the cluster may be electing a leader.
 const TIMEOUT: Duration = Duration::from_secs(60);
-/// Terraform deletes what the configuration no longer has while it changes what needed it: how long that is waited for.
+/// How long to retry deleting a resource that is still referenced. Terraform deletes a resource concurrently with
+/// updating the resources that referenced it.
 const REFERENCED_TIMEOUT: Duration = Duration::from_secs(15);
-/// Between two attempts to delete.
+/// Pause between delete attempts.
 const REFERENCED_PAUSE: Duration = Duration::from_millis(200);
-/// Questions side by side: more than Terraform asks unless told to.
+/// Maximum concurrent calls: more than Terraform's default parallelism.
 const QUESTIONS_MAX: usize = 32;
-/// Marks the state of a resource that was there before Terraform: the cluster does not tell everything that a configuration says.
+/// Private state that marks an imported resource. The cluster does not report every attribute that a configuration
+/// sets.
 const IMPORTED: &[u8] = b"imported";
 
 const PROVIDER: &[Attribute] = &[
@@ -58,7 +60,8 @@ const PROVIDER: &[Attribute] = &[
     },
 ];
 
-/// Whether Terraform has started this program. Other programs that it starts get the same environment, so the name counts too.
+/// Whether Terraform started this program as a provider. Terraform's other child processes get the same environment, so
+/// the program name is checked too.
 pub fn is_asked_for() -> bool {
     let name = std::env::args_os().next();
     let name = name.as_deref().and_then(|name| Path::new(name).file_name()?.to_str());
@@ -112,11 +115,12 @@ fn schemas() -> Schemas {
     Schemas { provider: PROVIDER, resources: resources.collect() }
 }
 
-/// What is known while Terraform runs.
+/// The provider's state during one Terraform run.
 #[derive(Default)]
 struct Provider {
     session: OnceCell<Session>,
-    /// What this run has planned so far, by section and name. What refers to it is checked together with it.
+    /// The resources planned so far in this run, by section and name. They are validated together with later resources
+    /// that reference them.
     planned: RefCell<BTreeMap<(&'static str, String), Json>>,
     /// Secrets that this run will set first.
     planned_secrets: RefCell<BTreeSet<String>>,
@@ -154,7 +158,8 @@ impl Provider {
         }
     }
 
-    /// Reads the context. Nothing is asked of the cluster before there is a resource, but the certificate is renewed if it is time.
+    /// Loads the context and renews the certificate if it is due. Otherwise the cluster is not contacted until a
+    /// resource needs it.
     async fn configure(&self, config: &Value) -> Result<(), Failure> {
         if !is_known(config) {
             return Err(Failure::usage(
@@ -170,7 +175,7 @@ impl Provider {
         let client = AdminClient::new(&context, texts(config, "endpoints"), TIMEOUT, WriteSettings::default())?;
         let session = Session { client, context, printer: Printer::new(Format::Table), yes: true };
         renewal::renew_if_due(&session).await;
-        // It is configured once.
+        // Terraform configures a provider only once.
         let _ = self.session.set(session);
         Ok(())
     }
@@ -220,7 +225,8 @@ impl Provider {
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => document::apply(session, kind, planned).await,
             ResourceType::Set => set::apply(session, prior, planned).await,
-            // Only what was imported is changed in place: by what the configuration says and the cluster does not tell.
+            // Only imported resources are updated in place, to record configured attributes that the cluster does not
+            // report.
             ResourceType::Key | ResourceType::Operator if !prior.is_nil() => Ok(ProviderResponse::state(planned)),
             ResourceType::Key => key::create(session, planned).await,
             ResourceType::Operator => operator::create(session, planned).await,
@@ -239,7 +245,7 @@ impl Provider {
                 ResourceType::Key => key::revoke(session, prior).await,
                 ResourceType::Operator => operator::revoke(session, prior).await,
                 ResourceType::Secret => secret::delete(session, prior).await,
-                // A cluster has settings as long as there is one.
+                // Settings cannot be deleted: they exist as long as the cluster does.
                 ResourceType::Settings => Ok(()),
             };
             match deleted {
@@ -265,7 +271,7 @@ impl Provider {
     }
 }
 
-/// Plans a thing that is made once: whatever of it changes, it is made again.
+/// Plans an immutable resource: any change replaces it.
 fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]) -> ProviderResponse {
     let told = |attribute: &&Attribute| attribute.said_by != AttributeSource::Provider;
     let differs = |attribute: &&Attribute| {
@@ -282,7 +288,8 @@ fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]
     ProviderResponse { replace, ..ProviderResponse::state(state).keep(private) }
 }
 
-/// The state with what the cluster says of an attribute; what it does not say may be null or empty in a configuration.
+/// Sets an attribute to the cluster's value. If both values are empty the state is kept, because a configuration may
+/// use either null or an empty value.
 fn told(state: Value, name: &str, value: Value) -> Value {
     let is_empty =
         |value: &Value| value.is_nil() || value.as_str() == Some("") || value.as_array().is_some_and(Vec::is_empty);
@@ -303,7 +310,7 @@ fn refused(state: Value, private: Vec<u8>, failure: Failure) -> ProviderResponse
     ProviderResponse { remarks, ..ProviderResponse::state(state).keep(private) }
 }
 
-/// A place in a resource, as a warning.
+/// Converts a diagnostic about a resource into a Terraform warning.
 fn remark(place: &proto::admin::Place) -> ProviderDiagnostic {
     let summary = match place.field.as_str() {
         "" => place.message.clone(),

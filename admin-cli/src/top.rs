@@ -1,5 +1,5 @@
-//! `quoratectl top`: the cluster as it is now, for those who have only a terminal. Here: what is asked, and when. What the answers mean is
-//! in `top/picture.rs`, how that looks in `top/frame.rs`, and what a terminal needs in `top/screen.rs`.
+//! `quoratectl top`: a live view of the cluster in a terminal. This file does the polling. `top/picture.rs` interprets
+//! the responses, `top/frame.rs` lays them out, and `top/screen.rs` drives the terminal.
 
 mod frame;
 mod picture;
@@ -23,16 +23,16 @@ use tokio::time::Instant;
 use tonic::transport::Channel;
 use tonic::{Request, Response, Status};
 
-/// Between the two looks of a single frame: rates need some time.
+/// Time between the two samples from which a single frame's rates are computed.
 const ONCE_INTERVAL: Duration = Duration::from_secs(1);
-/// How long a node may take to tell. It asks the others itself, and leaves out those that do not answer.
+/// Timeout for a node's response. The node queries the other nodes itself and omits those that do not respond.
 const PATIENCE: Duration = Duration::from_secs(4);
-/// Buckets that are asked for: more than a screen has lines.
+/// Number of limit buckets to request: more than a screen has lines.
 const BUCKETS: u32 = 50;
-/// Of a single frame where there is no terminal.
+/// Width of a single frame when there is no terminal.
 const WIDTH: u16 = 120;
 
-/// One look at the cluster.
+/// The cluster's state at one poll.
 struct ClusterSample {
     status: StatusReply,
     traffic: TrafficReply,
@@ -40,7 +40,7 @@ struct ClusterSample {
     at: Instant,
 }
 
-/// Shows it until the user leaves, or once.
+/// Shows the live view until the user quits, or prints a single frame.
 pub async fn run(session: &Session, top: Top) -> Result<(), Failure> {
     let is_live = !top.once && session.printer.format() == Format::Table && io::stdout().is_terminal();
     if is_live { live(session, top.interval).await } else { once(session).await }
@@ -76,7 +76,7 @@ async fn live(session: &Session, interval: Duration) -> Result<(), Failure> {
                 before = Some(new);
                 None
             }
-            // What was seen last stays: that is when it is looked at.
+            // Keep the last picture on screen: an outage is when it is needed.
             Err(failure) => Some(failure.message),
         };
         let next = Instant::now() + interval;
@@ -84,7 +84,7 @@ async fn live(session: &Session, interval: Duration) -> Result<(), Failure> {
             screen.draw(|width, height| frame::live(shown.as_ref(), trouble.as_deref(), width, height))?;
             match tokio::time::timeout_at(next, screen.pressed()).await {
                 Ok(UserInput::Quit) => return Ok(()),
-                // The size may be another one.
+                // Redraw, because the terminal may have been resized.
                 Ok(UserInput::Other) => {}
                 Err(_) => break,
             }
@@ -92,8 +92,8 @@ async fn live(session: &Session, interval: Duration) -> Result<(), Failure> {
     }
 }
 
-/// Asks one node for everything, over one connection. Without a majority no node can prove that it is one of the cluster, and that is
-/// when people look: then the first that answers is believed, until there is a leader again.
+/// Takes a sample from one node over one connection. Without a majority no node can prove its membership, yet that is
+/// when this view is needed. The first node that responds is then trusted until there is a leader again.
 async fn look(session: &Session, proved: &mut bool) -> Result<ClusterSample, Failure> {
     session.client.restart();
     if *proved {
@@ -116,7 +116,7 @@ async fn ask(channel: Channel) -> Result<Response<ClusterSample>, Status> {
         traffic.count(within(request)),
         upstreams.health(within(UpstreamHealthRequest {})),
     );
-    // Who leads and who answers is worth showing alone.
+    // Leader and reachability are worth showing even if the other calls fail.
     let traffic = traffic.map(Response::into_inner).unwrap_or_default();
     let health = health.map(Response::into_inner).unwrap_or_default();
     Ok(Response::new(ClusterSample { status: status?.into_inner(), traffic, health, at: Instant::now() }))

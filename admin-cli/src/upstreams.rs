@@ -1,4 +1,4 @@
-//! `quoratectl upstreams`: what all resources can do, and how the nodes see the servers behind them.
+//! `quoratectl upstreams`: the common resource subcommands, plus target health as each node sees it.
 
 use crate::command_line::UpstreamsVerb;
 use crate::exit::Failure;
@@ -11,7 +11,7 @@ use serde::Serialize;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// Does one of its verbs.
+/// Runs an `upstreams` subcommand.
 pub async fn run(session: &Session, verb: UpstreamsVerb) -> Result<CommandOutput, Failure> {
     match verb {
         UpstreamsVerb::Resource(verb) => resources::run(session, KindArg::Upstream, verb).await,
@@ -29,13 +29,13 @@ struct TargetData {
 #[derive(Serialize)]
 struct SeenData {
     node: u64,
-    /// `well`, `passed_over` or `unreachable`: the node, that is.
+    /// `well` or `passed_over` for the target, or `unreachable` if the node itself did not respond.
     state: &'static str,
     #[serde(skip_serializing_if = "Option::is_none")]
     reason: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     for_ms: Option<u64>,
-    /// Of the upstream on this node, where that is limited.
+    /// The upstream's load on this node, if its concurrency is limited.
     #[serde(flatten, skip_serializing_if = "Option::is_none")]
     load: Option<LoadData>,
 }
@@ -89,7 +89,7 @@ fn answer(reply: &UpstreamHealthReply, name: Option<&str>) -> CommandOutput {
     CommandOutput::new(data, blocks)
 }
 
-/// What the nodes let those upstreams have that do not get all that comes.
+/// One table row per node for each upstream with a concurrency limit.
 fn load_rows(reply: &UpstreamHealthReply, name: Option<&str>) -> Vec<Vec<String>> {
     let loads = reply.nodes.iter().flat_map(|node| node.loads.iter().map(move |load| (node.node, load)));
     let mut loads: Vec<_> = loads.filter(|(_, load)| name.is_none_or(|name| load.upstream == name)).collect();
@@ -116,7 +116,7 @@ fn seen(node: u64, target: &TargetHealth, load: Option<&UpstreamLoad>) -> SeenDa
     }
 }
 
-/// What the nodes that answered agree on.
+/// Summarizes a target's state over the nodes that responded.
 fn state(seen: &[SeenData]) -> String {
     let away = seen.iter().filter(|seen| seen.state == "passed_over").count();
     let well = seen.iter().filter(|seen| seen.state == "well").count();

@@ -1,4 +1,4 @@
-//! `quoratectl cluster whatif`: what a loss would cost.
+//! `quoratectl cluster whatif`: predicts the impact of losing nodes.
 
 use crate::duration;
 use crate::exit::Failure;
@@ -31,7 +31,7 @@ struct AffectedLimitData {
     missing_ms: u64,
 }
 
-/// Asks, and says it in words and numbers.
+/// Requests the prediction and formats it.
 pub async fn run(session: &Session, lose: Vec<String>) -> Result<CommandOutput, Failure> {
     let request = WhatIfRequest { lose };
     let ask = async |channel| ClusterClient::new(channel).what_if(request.clone()).await;
@@ -116,7 +116,7 @@ fn row(lost: &LostTokens) -> Vec<String> {
     ]
 }
 
-/// A duration with no more digits than a person wants: all of them are bounds.
+/// Formats a duration, rounded up for readability. All these durations are upper bounds.
 fn about(ms: u64) -> String {
     let step = match ms {
         ..10_000 => 100,

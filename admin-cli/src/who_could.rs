@@ -1,4 +1,4 @@
-//! `quoratectl audit who-could`: who had access to a route at a time of the past.
+//! `quoratectl audit who-could`: lists the callers that had access to a route at a past time.
 
 use crate::command_line::AuditWhoCould;
 use crate::exit::Failure;
@@ -13,10 +13,10 @@ use serde::Serialize;
 struct WhoCouldData {
     route: String,
     at: Option<String>,
-    /// Every client could, without a credential.
+    /// Whether the route was open to every client without a credential.
     open: bool,
     consumers: Vec<RouteCaller>,
-    /// Callers whom only a token named.
+    /// Callers identified only by a token.
     tokens: Vec<TokenData>,
     notes: Vec<String>,
 }
@@ -28,7 +28,7 @@ struct TokenData {
     depends: Vec<String>,
 }
 
-/// Asks the cluster.
+/// Runs the query on the cluster.
 pub async fn run(session: &Session, question: AuditWhoCould) -> Result<CommandOutput, Failure> {
     let AuditWhoCould { at, route } = question;
     let request = WhoCouldRequest { route: route.clone(), at_ms: at };

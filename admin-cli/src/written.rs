@@ -1,29 +1,29 @@
-//! What every write answers with: the revision, what each node said about it, and how long it took.
+//! The result of every write: the revision, each node's confirmation state, and the elapsed time.
 
 use crate::exit::Failure;
 use crate::render::{Block, CommandOutput};
 use proto::admin::{FenceNode, WriteResult};
 use serde::Serialize;
 
-/// The part of a write's answer that is the same for all of them.
+/// The part of the response that all writes share.
 #[derive(Clone, Debug, Serialize)]
 pub struct Written {
-    /// The cluster's revision with the write in it.
+    /// The cluster revision that includes the write.
     pub revision: u64,
     fence: Vec<FenceNode>,
     elapsed_ms: u64,
-    /// What the cluster says to do now.
+    /// Follow-up advice from the cluster.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     notices: Vec<String>,
 }
 
 impl Written {
-    /// From an answer, which has to have one.
+    /// Converts a response's write result. Fails if it is missing.
     pub fn from_answer(result: Option<WriteResult>) -> Result<Self, Failure> {
         result.map(Self::from).ok_or_else(|| Failure::malformed("result of the write"))
     }
 
-    /// In a sentence.
+    /// Summarizes the result in one sentence.
     pub fn sentence(&self) -> String {
         let took = format!("({} ms)", self.elapsed_ms);
         if self.fence.is_empty() {
@@ -42,7 +42,7 @@ impl Written {
         format!("Revision {}, enforced by {applied} of {} nodes{without} {took}.", self.revision, self.fence.len())
     }
 
-    /// What people must know: of the nodes that do not enforce it, and what the cluster says.
+    /// Warnings about nodes that may not enforce the write yet, followed by the cluster's notices.
     pub fn notices(&self) -> Vec<String> {
         self.fence
             .iter()
@@ -64,13 +64,13 @@ impl Written {
             .collect()
     }
 
-    /// What each node answered.
+    /// A table of each node's confirmation state.
     pub fn table(&self) -> Block {
         let rows = self.fence.iter().map(|node| vec![node.node.to_string(), node.state.clone()]).collect();
         Block::Table(vec!["NODE", "STATE"], rows, "")
     }
 
-    /// The whole answer of a write that has nothing else to say.
+    /// Builds the complete output for a write that returns nothing else.
     pub fn answer(self, done: impl Into<String>) -> CommandOutput {
         let people = vec![Block::Text(done.into()), Block::Text(self.sentence())];
         let notices = self.notices();

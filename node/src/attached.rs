@@ -1,15 +1,17 @@
-//! Files that a resource file names, read from beside it: for `quorate check` and `quorate dev`. `quoratectl` reads its own.
+//! Reads the files that a resource file refers to, relative to it, for `quorate check` and `quorate dev`. `quoratectl`
+//! has its own reader.
 
 use resources::AttachedFile;
 use std::{fs::File, io::Read, path::Path};
 
-/// More than any schema or API: one that is too large for a cluster is refused by the message for that.
+/// Larger than any schema or API description that a cluster accepts, so that an oversized one gets the more specific
+/// error.
 const BYTES_MAX: u64 = 8 * 1024 * 1024;
 
 /// Reads the file that `resource_file` names as `path`.
 ///
 /// # Errors
-/// Why it cannot be read.
+/// A message that says why the file cannot be read.
 pub fn read(resource_file: &Path, path: &str) -> Result<AttachedFile, String> {
     let file = resource_file.parent().unwrap_or(Path::new("")).join(path);
     let name = file.display().to_string();

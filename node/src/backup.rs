@@ -1,8 +1,8 @@
-//! Backups that the cluster makes by itself: the leader saves one into the folder or bucket of its settings whenever one is due.
+//! Scheduled backups: whenever one is due, the leader saves it to the folder or bucket in its settings.
 //!
-//! Nothing about them is replicated. Their names say when the last one was made, so a new leader looks where its own settings say. If all
-//! nodes share the place, a change of leader changes nothing; if each node has a folder of its own, it costs one backup more.
-//! What happens in a folder is in `folder`, what happens in a bucket of an S3-compatible store in `bucket`.
+//! No backup state is replicated. File names record when each backup was made, so a new leader lists its own configured
+//! location. If all nodes share one location, a leader change has no effect. If each node has its own folder, it causes
+//! one extra backup. `folder` implements folders, and `bucket` implements buckets of an S3-compatible store.
 
 mod bucket;
 mod folder;
@@ -23,9 +23,9 @@ use std::{
 };
 use tokio::time::sleep;
 
-/// How often a node looks whether it leads and a backup is due.
+/// How often a node checks whether it is the leader and a backup is due.
 const TICK: Duration = Duration::from_secs(1);
-/// How soon a backup that failed is tried again, and at most how long after it if it fails again and again.
+/// The initial and the maximum backoff after a failed backup.
 const RETRY: Duration = Duration::from_secs(10);
 const RETRY_MAX: Duration = Duration::from_secs(30 * 60);
 
@@ -36,57 +36,58 @@ enum BackupStore {
     Bucket(Arc<BackupBucket>),
 }
 
-/// A backup that was written and checked.
+/// A backup that was written and verified.
 #[derive(Debug)]
 struct Saved {
-    /// For people.
+    /// The backup's path or URL, for the log.
     place: String,
     file: BackupFile,
-    /// Why older ones are still there.
+    /// The error, if older backups could not be removed.
     not_removed: Option<BackupError>,
 }
 
-/// Why there is no backup.
+/// Why a backup failed.
 #[derive(Debug, thiserror::Error)]
 enum BackupError {
-    /// The folder or a file in it.
+    /// An I/O error on the folder or a file.
     #[error("{}: {source}", .path.display())]
     File {
-        /// Which.
+        /// The affected path.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: io::Error,
     },
-    /// The store of the bucket.
+    /// A request to the object store failed.
     #[error("{place}: {what}")]
     Store {
-        /// What was asked for, without a signature.
+        /// The requested URL, without its signature.
         place: String,
-        /// What is wrong.
+        /// The error message.
         what: String,
     },
-    /// The node could not hand out its state.
+    /// The node could not produce a snapshot of its state.
     #[error(transparent)]
     State(#[from] ReadError),
-    /// What was written is not what was meant.
+    /// The written backup failed verification.
     #[error("the backup was removed, for it cannot be restored: {0}")]
     Damaged(InspectError),
-    /// The state ended early, or its thread did.
+    /// The snapshot stream was truncated, or the backup's thread died.
     #[error("the backup broke off: {0}")]
     Broken(String),
 }
 
-/// Makes the backups of a node that leads.
+/// Makes scheduled backups while this node is the leader.
 pub(crate) struct ScheduledBackups {
     raft: raft::Handle,
     store: BackupStore,
     interval_ms: u64,
-    /// Attempts that have failed since the last that did not.
+    /// Consecutive failed attempts.
     failures: u32,
 }
 
 impl ScheduledBackups {
-    /// For this node of this cluster. What is read back from a bucket is put into `data_dir` for a while.
+    /// Creates the scheduler for this node. A backup that is read back from a bucket is stored temporarily in
+    /// `data_dir`.
     pub(crate) fn new(
         raft: raft::Handle,
         cluster: &[u8; 16],
@@ -105,15 +106,15 @@ impl ScheduledBackups {
         Self { raft, store, interval_ms: u64::try_from(settings.interval.as_millis()).unwrap_or(u64::MAX), failures: 0 }
     }
 
-    /// Makes what is due while this node leads. Ends when it is aborted.
+    /// Makes backups as they fall due while this node is the leader. Runs until aborted.
     pub(crate) async fn keep(mut self) {
-        // Prometheus sees an increase only in what was there before.
+        // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
         counter!("quorate_backup_failures_total").increment(0);
-        // On every node, so that a place that cannot be used is found before its node leads.
+        // Check on every node, so that an unusable location is found before that node becomes the leader.
         if let Err(error) = self.look().await {
             self.failed(&error);
         }
-        // When the next one is due, by the cluster's clock; known while this node leads.
+        // When the next backup is due, in cluster time. Only set while this node is the leader.
         let mut due_ms = None;
         loop {
             sleep(TICK).await;
@@ -124,7 +125,7 @@ impl ScheduledBackups {
             let now_ms = self.raft.time().wall.0;
             let due = match due_ms {
                 Some(due) => due,
-                // A place that cannot be read makes the backup fail, which says so.
+                // If the location cannot be listed, a backup is due now, and its failure is reported.
                 None => *due_ms.insert(next_due(&self.look().await.unwrap_or_default(), now_ms, self.interval_ms)),
             };
             if now_ms < due {
@@ -135,7 +136,7 @@ impl ScheduledBackups {
                     self.succeeded(&saved);
                     self.interval_ms
                 }
-                // Leadership was lost meanwhile, and with it the duty.
+                // This node lost leadership meanwhile, so backups are no longer its job.
                 Err(_) if self.raft.local().role != RaftRole::Leader => continue,
                 Err(error) => {
                     self.failed(&error);
@@ -146,7 +147,7 @@ impl ScheduledBackups {
         }
     }
 
-    /// The backups that are there, oldest first, if one can be added.
+    /// Lists the existing backups, oldest first, and updates the metrics. Also checks that a folder is writable.
     async fn look(&self) -> Result<Vec<BackupFile>, BackupError> {
         let files = match self.store.clone() {
             BackupStore::Folder(folder) => {
@@ -183,7 +184,7 @@ impl ScheduledBackups {
         self.failures = 0;
     }
 
-    /// Says it once, not at each attempt.
+    /// Counts a failure. Only the first of consecutive failures is logged.
     fn failed(&mut self, error: &BackupError) {
         counter!("quorate_backup_failures_total").increment(1);
         if self.failures == 0 {
@@ -210,20 +211,21 @@ fn report(made_ms: u64, bytes: u64) {
     gauge!("quorate_backup_last_success_bytes").set(bytes as f64);
 }
 
-/// Files are written and read on threads that may wait: the folder may be on a network.
+/// Runs file I/O on a blocking thread: the folder may be on a network file system.
 async fn blocking<T: Send + 'static>(
     work: impl FnOnce() -> Result<T, BackupError> + Send + 'static,
 ) -> Result<T, BackupError> {
     tokio::task::spawn_blocking(work).await.unwrap_or_else(|error| Err(BackupError::Broken(error.to_string())))
 }
 
-/// When the next backup is due. A file that is dated further ahead than one interval says nothing: a date was wrong then.
+/// When the next backup is due. Ignores files dated more than one interval in the future, which were written with a
+/// wrong clock.
 fn next_due(files: &[BackupFile], now_ms: u64, interval_ms: u64) -> u64 {
     let recent = files.iter().map(|file| file.made_ms()).filter(|made_ms| made_ms.abs_diff(now_ms) < interval_ms);
     recent.max().map_or(now_ms, |made_ms| made_ms.saturating_add(interval_ms))
 }
 
-/// How long to wait after so many failures.
+/// The backoff after this many consecutive failures.
 fn retry_ms(failures: u32) -> u64 {
     let wait = RETRY.saturating_mul(1 << failures.saturating_sub(1).min(10)).min(RETRY_MAX);
     u64::try_from(wait.as_millis()).unwrap_or(u64::MAX)

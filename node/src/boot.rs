@@ -1,6 +1,6 @@
-//! A node, from its settings to its end: the only file where everything meets. Nothing listens before the settings, the
-//! data directory and the keys are known to be good, and the gateway takes no request before the node knows everything
-//! that was acknowledged while it was away.
+//! A node's lifecycle, from settings to shutdown. This is the only file that wires all components together. Nothing
+//! listens until the settings, the data directory and the keys are validated. The gateway accepts no request until the
+//! node has every write that was acknowledged while it was down.
 
 mod departure;
 mod expiry;
@@ -71,7 +71,7 @@ use tokio::{net::TcpListener, sync::Notify};
 use tokio_util::task::AbortOnDropHandle;
 use tonic::service::Routes;
 
-/// How a node is to be run.
+/// Options for running a node.
 #[derive(Clone, Debug)]
 pub struct RunOptions {
     /// How to join first, if the data directory is new.
@@ -80,10 +80,10 @@ pub struct RunOptions {
     pub stop_with_stdin: bool,
 }
 
-/// Why a node does not run, or runs no more.
+/// Why a node failed to start or to keep running.
 #[derive(Debug, thiserror::Error)]
 pub enum BootError {
-    /// The data directory.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
     /// The data directory is new, and the operator did not say which cluster to join.
@@ -93,13 +93,13 @@ pub enum BootError {
         .0.display()
     )]
     NotPrepared(PathBuf),
-    /// It could not join.
+    /// Joining the cluster failed.
     #[error(transparent)]
     Join(#[from] JoinError),
-    /// Keys and certificates.
+    /// A key or certificate cannot be used.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// Nothing is left that HTTPS could be served with.
+    /// The HTTPS listener has no usable certificate configuration.
     #[error("HTTPS cannot be served:\n{}", .0.iter().map(|error| format!("  {error}")).collect::<Vec<_>>().join("\n"))]
     Certificates(Vec<PkiError>),
     /// The firewall's rules cannot be used.
@@ -110,20 +110,20 @@ pub enum BootError {
     Mixed {
         /// The data directory.
         folder: PathBuf,
-        /// What does not fit.
+        /// A description of the mismatch.
         message: String,
     },
     /// An address cannot be bound.
     #[error("cannot listen on {address} (the setting {setting}): {source}")]
     Listen {
-        /// Which.
+        /// The address to bind.
         address: SocketAddr,
-        /// Who wants it.
+        /// The setting that names the address.
         setting: &'static str,
-        /// What the system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// What is said of the collector does not go.
+    /// The telemetry settings cannot be used.
     #[error("telemetry: {0}")]
     Telemetry(String),
     /// Consensus could not start.
@@ -132,13 +132,13 @@ pub enum BootError {
     /// The data plane could not start.
     #[error(transparent)]
     Gateway(#[from] gateway::GatewayStartError),
-    /// The first entry of a new cluster was refused.
+    /// The first log entry of a new cluster was rejected.
     #[error("the new cluster could not be begun: {0}")]
     FirstEntry(String),
     /// Signals cannot be received.
     #[error("cannot receive signals: {0}")]
     Signals(std::io::Error),
-    /// It is of a pool, and was removed while it was away.
+    /// The node belongs to a pool, and was removed while it was down.
     #[error(
         "the cluster has removed this node while it was away; its data directory is empty now: started again, it joins as a new node"
     )]
@@ -151,7 +151,7 @@ pub enum BootError {
 /// Runs a node until it is told to stop.
 ///
 /// # Errors
-/// [`BootError`]: it could not start, or something of this machine has failed.
+/// [`BootError`]: the node could not start, or it had a local failure.
 pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootError> {
     let recorder = ops::start_metrics();
     raise_file_limit();
@@ -177,7 +177,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     let Consensus { raft, registrar, issuers, targets, answers, port, console } = consensus;
     condition.has_raft(raft.clone());
     let console_tls = prepared.console_tls(&settings)?;
-    // Before the gateway, which waits for a leader: the console shows why there is none.
+    // Start the console before the gateway, which waits for a leader, so that it can show why there is none.
     if let (Some(console), Some(listener)) = (console, bound.console) {
         console.serve(listener, console_tls.clone()).into_iter().for_each(|task| tasks.add(task));
     }
@@ -253,7 +253,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     ended?.settle(&prepared.directory, was_away)
 }
 
-/// What is known to be good before anything listens.
+/// The inputs that are validated before anything listens.
 struct BootInputs {
     directory: Directory,
     identity: NodeIdentity,
@@ -264,7 +264,7 @@ struct BootInputs {
 }
 
 impl BootInputs {
-    /// What the console is served with; nothing where only this machine reaches it.
+    /// The console's TLS configuration. `None` if the console is off or bound to loopback.
     fn console_tls(&self, settings: &NodeConfig) -> Result<Option<ConsoleTls>, BootError> {
         let Some(listener) = settings.console.as_ref().filter(|listener| !listener.bind.ip().is_loopback()) else {
             return Ok(None);
@@ -299,8 +299,8 @@ async fn prepare(settings: &NodeConfig, join: Option<&Join>) -> Result<BootInput
     Ok(BootInputs { directory, identity, first_entry, trust, certificates, firewall })
 }
 
-/// Reads the files of the HTTPS listener. What can be used of them is served: one bad file must not take the other names
-/// away when all nodes start after a power cut.
+/// Loads the files of the HTTPS listener and serves those that are usable. One bad file must not take down the other
+/// host names when all nodes restart after a power cut.
 fn open_certificates(files: &TlsListener) -> Result<CertificateStore, BootError> {
     let mut store = CertificateStore::new(files);
     let errors = store.read(SystemClock.utc_ms());
@@ -313,7 +313,7 @@ fn open_certificates(files: &TlsListener) -> Result<CertificateStore, BootError>
     Ok(store)
 }
 
-/// Reads the rules for routes with a firewall, and tells of those that this release cannot evaluate.
+/// Loads the firewall rules, and logs those that this release cannot evaluate.
 pub(crate) fn firewall_rules(folder: &Path) -> Result<firewall::FirewallRules, firewall::RulesError> {
     let rules = firewall::FirewallRules::compile(&firewall::RuleFiles::read(folder)?)?;
     for firewall::UnsupportedRule { rule, place, reason } in rules.unsupported() {
@@ -330,8 +330,8 @@ struct Bound {
     console: Option<TcpListener>,
 }
 
-/// Binds what serves first; and says at once if the gateway's addresses are taken, which are bound only when the node has
-/// caught up.
+/// Binds the listeners that start first. Also probes the gateway's addresses to fail early, because those are only
+/// bound once the node has caught up.
 async fn listen(settings: &NodeConfig) -> Result<Bound, BootError> {
     let cluster = bind(settings.cluster.bind, "cluster.bind").await?;
     for (listener, setting) in [
@@ -357,7 +357,7 @@ async fn bind(address: SocketAddr, setting: &'static str) -> Result<TcpListener,
     TcpListener::bind(address).await.map_err(|source| BootError::Listen { address, setting, source })
 }
 
-/// Consensus, and what speaks for it on the network.
+/// Consensus and its network services.
 struct Consensus {
     raft: raft::Handle,
     registrar: Registrar,
@@ -428,7 +428,8 @@ async fn begin_consensus(
     Ok(Consensus { raft, registrar, issuers, targets, answers, port, console })
 }
 
-/// When snapshots and checkpoints are made. A test that lasts minutes wants to see many.
+/// The schedule for snapshots and checkpoints. Fault injection can shorten it, so that a test of a few minutes sees
+/// many.
 fn maintenance(settings: &NodeConfig) -> raft::Maintenance {
     let faults = faults::at_start().unwrap_or_default();
     let maintenance = raft::Maintenance {
@@ -469,7 +470,7 @@ pub(crate) fn routes(
     admin::add_services(routes, registrar, allows, Arc::new(targets.key_uses()))
 }
 
-/// Takes part in the cluster, and once everything that was acknowledged is known here, takes requests.
+/// Joins consensus, waits until this node has every acknowledged write, then starts the gateway.
 async fn begin_serving(
     settings: &NodeConfig,
     prepared: &BootInputs,
@@ -482,7 +483,8 @@ async fn begin_serving(
     let raft = registrar.raft();
     begin_cluster(raft, directory, identity, first_entry.as_ref()).await?;
     catch_up(raft).await;
-    // So that a node which has just joined opens all secrets from its first request on. Later they are fetched in the background.
+    // Fetch sealing keys now, so that a new node can unseal all secrets from its first request. Later fetches run in
+    // the background.
     let view = raft.view();
     let _ = tokio::time::timeout(KEYS_PATIENCE, registrar.fetch_sealing_keys(&view)).await;
     let clock = Arc::new(NodeClock::new(SystemClock, raft.clone()));
@@ -494,7 +496,7 @@ async fn begin_serving(
     };
     let (node, view) = (identity.node, raft.view());
     let publishing = publishing.clone();
-    // It binds, starts threads and compiles every route.
+    // Blocking: it binds sockets, starts threads and compiles every route.
     let started = tokio::task::spawn_blocking(move || {
         publishing.start(view, |first| gateway::start(settings, node, clock, first))
     });
@@ -518,7 +520,7 @@ async fn end(
         ShutdownReason::Failed(reason) => return Err(BootError::Failed(reason.clone())),
     };
     tracing::info!(?ended, "the node is stopping");
-    // Early, so that the cluster goes on while this node finishes what it has. Otherwise `stop` sees to it.
+    // Hand over leadership early, so that the cluster keeps working while this node drains. Otherwise `stop` does it.
     let hands_over = raft.local().role == raft::RaftRole::Leader && !delay.is_zero();
     let handing_over = async {
         if hands_over && let Err(error) = raft.transfer_leader(None).await {
@@ -541,12 +543,12 @@ async fn end(
     Ok(membership)
 }
 
-/// How long requests in flight get when the node must stop at once.
+/// The drain timeout when the node must stop at once.
 const HURRY: Duration = Duration::from_secs(1);
-/// How long answers to operators may take to leave.
+/// How long the cluster port gets at shutdown to finish sending responses to operators.
 const PORT_PATIENCE: Duration = Duration::from_millis(300);
 
-/// The keys of the directory, if they are those of its node.
+/// Loads the data directory's keys and certificates, and checks that they belong to this node.
 fn load_trust(directory: &Directory, identity: &NodeIdentity, clock: SystemClock) -> Result<Trust, BootError> {
     let store = &directory.store;
     let mixed = |message: String| BootError::Mixed { folder: directory.path().to_owned(), message };
@@ -581,7 +583,7 @@ fn load_trust(directory: &Directory, identity: &NodeIdentity, clock: SystemClock
     Ok(trust)
 }
 
-/// Signs a new certificate for a node that was away for too long, if it holds the key of an authority that it trusts.
+/// Signs a new certificate for a node whose own expired while it was down, if it holds the key of a CA that it trusts.
 fn revive(store: &Store, identity: &NodeIdentity, trust: &Trust, clock: SystemClock) -> Result<bool, PkiError> {
     for trusted in store.trusted()? {
         if let Some(authority) = store.authority(&trusted.sha256)? {
@@ -596,7 +598,7 @@ fn revive(store: &Store, identity: &NodeIdentity, trust: &Trust, clock: SystemCl
     Ok(false)
 }
 
-/// The state that raft has loaded must be of the cluster that the rest of the directory is of.
+/// Checks that the state that Raft loaded belongs to the same cluster as the rest of the data directory.
 fn refuse_mixed_data(raft: &raft::Handle, directory: &Directory, identity: &NodeIdentity) -> Result<(), BootError> {
     let registry = &raft.view().registry;
     if registry.is_initialized() && registry.cluster != identity.cluster {
@@ -612,7 +614,7 @@ fn refuse_mixed_data(raft: &raft::Handle, directory: &Directory, identity: &Node
     Ok(())
 }
 
-/// Proposes the first entry of a new cluster, and remembers that this node has taken part.
+/// Proposes the first entry of a new cluster, and records that this node has taken part in consensus.
 async fn begin_cluster(
     raft: &raft::Handle,
     directory: &Directory,
@@ -632,7 +634,7 @@ async fn begin_cluster(
         }
     }
     let mut views = raft.watch();
-    // It ends only with raft itself.
+    // This only fails when Raft itself has stopped.
     let _ = views.wait_for(|view| view.registry.is_initialized()).await;
     if !identity.took_part {
         identity.clone().after_taking_part().save(&directory.data.identity())?;
@@ -640,13 +642,13 @@ async fn begin_cluster(
     Ok(directory.forget_first_entry()?)
 }
 
-/// How long a start waits for the keys that open secrets.
+/// How long startup waits for the sealing keys.
 const KEYS_PATIENCE: Duration = Duration::from_secs(5);
 
-/// Between attempts at what needs the cluster.
+/// The delay between retries of startup steps that need the cluster.
 const RETRY: Duration = Duration::from_millis(100);
 
-/// Waits until this node knows everything that was acknowledged before now.
+/// Waits until this node has applied every write acknowledged so far.
 async fn catch_up(raft: &raft::Handle) {
     let mut said = None;
     while let Err(error) = raft.read().await {
@@ -658,7 +660,7 @@ async fn catch_up(raft: &raft::Handle) {
     }
 }
 
-/// Tasks that end with the node.
+/// Background tasks, aborted when the node stops.
 #[derive(Default)]
 struct Tasks(Vec<AbortOnDropHandle<()>>);
 

@@ -1,5 +1,5 @@
-//! The files of the HTTPS listener: certificates, their keys, and what judges clients. `quorate run`, SIGHUP and `quorate
-//! check` read them here, so that one never passes what another refuses.
+//! The files of the HTTPS listener: certificates, their keys, and the CAs and revocation lists for client certificates.
+//! `quorate run`, SIGHUP and `quorate check` all load them here, so they always agree on what is valid.
 
 use crate::config::{self, TlsListener};
 use gateway::listen::{CertificateError, Certificates, ClientAuthorities, ServerCertificate};
@@ -14,20 +14,20 @@ use zeroize::Zeroizing;
 #[derive(Debug)]
 pub struct CertificateStore {
     files: TlsListener,
-    /// In the order of the settings; none where no version has worked yet.
+    /// The server certificates, in the order of the settings. `None` where no version has loaded yet.
     shown: Vec<Option<Arc<ServerCertificate>>>,
     clients: Option<ClientAuthorities>,
 }
 
 impl CertificateStore {
-    /// Of these files. None is read yet.
+    /// Creates a store for these files, without reading them.
     #[must_use]
     pub fn new(files: &TlsListener) -> Self {
         Self { files: files.clone(), shown: vec![None; files.certificates.len()], clients: None }
     }
 
-    /// Reads all files again. Where one cannot be used, its last working version stays; the others are taken all the same.
-    /// Returns what is wrong, with the names of the files.
+    /// Reloads all files. An unusable file keeps its last working version, and the others are still updated. Returns
+    /// the errors, with their file names.
     pub fn read(&mut self, now_ms: u64) -> Vec<PkiError> {
         let mut errors = Vec::new();
         for (files, kept) in self.files.certificates.iter().zip(&mut self.shown) {
@@ -47,7 +47,7 @@ impl CertificateStore {
                 };
                 errors.push(damaged(&files.certificate, &format!("{what} {}: clients refuse it", date(when))));
             }
-            // Better an expired certificate than none, and better a valid one than that.
+            // An expired certificate is better than none, but never replaces a valid one.
             if is_valid || !kept.as_ref().is_some_and(|kept| kept.is_valid_at(now_ms)) {
                 *kept = Some(Arc::new(new));
             }
@@ -60,7 +60,8 @@ impl CertificateStore {
         errors
     }
 
-    /// What HTTPS is served with. `None` if the settings name certificates and none has ever worked, or if clients could not be judged.
+    /// The certificates for the HTTPS listener. `None` if the settings name certificates and none has ever loaded, or
+    /// if client certificates could not be verified.
     #[must_use]
     pub fn certificates(&self) -> Option<Certificates> {
         let shown: Vec<_> = self.shown.iter().flatten().cloned().collect();

@@ -1,8 +1,9 @@
-//! Certificates of the HTTPS listener that the cluster orders itself (ACME). The leader alone orders them, one after the other, and
-//! renews them in time; every node has them from the replicated state, and any node answers the authority's questions.
+//! Certificates for the HTTPS listener that the cluster orders itself (ACME). Only the leader orders and renews them,
+//! one at a time. Every node gets them from the replicated state, and any node can respond to the CA's challenges.
 //!
-//! What an order needs is written down before the authority is told to look, and a certificate takes the place of the one before only
-//! when it is there: a leader that dies in the middle, or an authority that refuses, takes nothing away. The next leader begins again.
+//! Challenge responses are replicated before the CA is asked to validate, and a certificate is only replaced once the
+//! new one is issued. So nothing is lost if the leader dies mid-order or the CA rejects the order. The next leader
+//! starts over.
 
 mod order;
 mod renewal;
@@ -36,40 +37,42 @@ use std::{
 use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
 
-/// How often the leader looks whether something is due.
+/// How often the leader checks whether an order is due.
 const TICK: Duration = Duration::from_secs(1);
-/// How often it looks at least, although nothing has changed.
+/// Maximum time between full checks while the state is unchanged.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
-/// How long an order may take. Authorities look from several places, and some ask several times.
+/// Timeout for an order. CAs validate from several locations, and some do so repeatedly.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10 * 60);
-/// How long the nodes may take to know the answers for an authority. One that is late is not waited for: it may be gone.
+/// How long the nodes may take to apply the challenge responses. A slower node is not waited for, because it may be
+/// down.
 const ANSWERS_FENCE: Duration = Duration::from_secs(10);
-/// How long a certificate that the leader cannot open is taken for one whose key is still on its way from another node.
+/// How long the leader waits for the sealing key of a certificate that it cannot unseal, before it orders a new
+/// certificate.
 const CLOSED_PATIENCE: Duration = Duration::from_secs(60);
-/// How often an authority is asked when it wants a certificate to be renewed, at least and at most, whatever it says itself.
+/// Minimum and maximum interval between asking a CA for its renewal window, overriding the CA's own interval.
 const SUGGESTION_INTERVAL: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(6 * 60 * 60));
-/// Failed orders that are remembered: with their errors they must fit a note.
+/// Maximum failed orders remembered. With their errors, they must fit in one note.
 const FAILURES_MAX: usize = 100;
-/// Characters of an error that are kept.
+/// Error messages are truncated to this many characters.
 const ERROR_CHARS_MAX: usize = 300;
 
-/// Orders the certificates of a node that leads.
+/// Orders certificates while this node is the leader.
 pub(crate) struct CertificateOrders {
     registrar: Registrar,
     fetcher: Fetcher,
-    /// Certificates that are there, by name.
+    /// The stored certificates, by name.
     known: HashMap<Name, ManagedCertificate>,
-    /// The state in which nothing was due, and until when that holds.
+    /// The last state in which nothing was due, and until when that result is valid.
     looked: Option<(Arc<View>, Instant)>,
-    /// Those whose failures this node shows in its metrics.
+    /// The certificates whose failures this node currently reports in its metrics.
     shown: BTreeSet<Name>,
 }
 
-/// A certificate that is there, as the leader knows it.
+/// The leader's record of a stored certificate.
 struct ManagedCertificate {
     /// The revision of its secret.
     revision: u64,
-    /// None while its secret cannot be opened, since then.
+    /// The certificate, or the time since when its secret could not be unsealed.
     issued: Result<Issued, Instant>,
 }
 
@@ -77,7 +80,7 @@ struct Issued {
     leaf: CertificateDer<'static>,
     names: BTreeSet<String>,
     life: CertificateLife,
-    /// When its authority wants it to be renewed, and when to ask that again.
+    /// The renewal window that the CA suggests, and when to ask for it again.
     suggested: Option<RenewalWindow>,
     ask_at: Instant,
 }
@@ -85,10 +88,10 @@ struct Issued {
 /// A certificate that is to be ordered.
 struct DueOrder {
     name: Name,
-    /// Of the document.
+    /// The revision of the certificate's document.
     revision: u64,
     order: CertificateOrder,
-    /// The certificate before it.
+    /// The certificate that this order renews.
     replaces: Option<CertificateDer<'static>>,
 }
 
@@ -104,9 +107,9 @@ impl CertificateOrders {
         }
     }
 
-    /// Orders what is due while this node leads. Ends when it is aborted.
+    /// Orders certificates as they fall due while this node is the leader. Runs until aborted.
     pub(crate) async fn keep(mut self) {
-        // Prometheus sees an increase only in what was there before.
+        // Start the counters at 0: Prometheus only detects an increase in a series that already exists.
         for result in ["issued", "failed"] {
             counter!("quorate_certificate_orders_total", "result" => result).increment(0);
         }
@@ -123,7 +126,7 @@ impl CertificateOrders {
                 self.forget_answers(&view.registry).await;
                 continue;
             };
-            // A leader that has just been elected may not know yet what the one before has done.
+            // A newly elected leader may not have applied its predecessor's writes yet.
             let Ok(view) = self.registrar.raft().read().await else { continue };
             if view.registry.document(Kind::Certificate, &due.name).is_none_or(|there| there.revision != due.revision) {
                 continue;
@@ -131,7 +134,7 @@ impl CertificateOrders {
             let ordering = timeout(ORDER_TIMEOUT, self.order(&due));
             let done = tokio::select! {
                 done = ordering => done.unwrap_or_else(|_| Err((OrderError::new("it takes too long".to_owned()), Duration::ZERO))),
-                // The next leader orders it.
+                // The next leader will order it.
                 () = self.leadership_lost() => continue,
             };
             self.note_outcome(&due, done).await;
@@ -148,7 +151,7 @@ impl CertificateOrders {
         }
     }
 
-    /// The first certificate that is missing, is for other names than its document says, or is to be renewed.
+    /// The first certificate that is missing, has different names than its document, or is due for renewal.
     async fn next_due(&mut self, view: &Arc<View>) -> Option<DueOrder> {
         let registry = &view.registry;
         let is_same = |then: &Registry| {
@@ -175,7 +178,7 @@ impl CertificateOrders {
             if let Some(kept) = kept {
                 self.look_at(view, name, kept).await;
             }
-            // One at a time: an authority that does not answer must not hold up what is due.
+            // At most one query per round: an unresponsive CA must not delay orders that are due.
             if !has_asked && self.issued(name).is_some_and(|issued| issued.ask_at <= Instant::now()) {
                 self.ask_suggestion(view, name, &order).await;
                 has_asked = true;
@@ -201,7 +204,7 @@ impl CertificateOrders {
         self.known.get(name)?.issued.as_ref().ok()
     }
 
-    /// Opens a certificate that is new, or could not be opened before.
+    /// Unseals a certificate that is new or could not be unsealed before.
     async fn look_at(&mut self, view: &Arc<View>, name: &Name, kept: &StoredSecret) {
         let before = self.known.remove(name).filter(|known| known.revision == kept.revision);
         let known = match before {
@@ -219,7 +222,7 @@ impl CertificateOrders {
         self.known.insert(name.clone(), known);
     }
 
-    /// Asks when the authority wants the certificate to be renewed (ARI).
+    /// Asks the CA for its suggested renewal window (ARI).
     async fn ask_suggestion(&mut self, view: &Arc<View>, name: &Name, order: &CertificateOrder) {
         let Some(leaf) = self.issued(name).map(|issued| issued.leaf.clone()) else { return };
         let suggestion = async {
@@ -232,12 +235,12 @@ impl CertificateOrders {
             let (least, most) = SUGGESTION_INTERVAL;
             let holds_for = suggestion.map_or(most, |(_, holds_for)| holds_for.clamp(least, most));
             issued.ask_at = Instant::now() + holds_for;
-            // While the authority does not answer, what it said last holds.
+            // If the CA does not respond, keep its last suggestion.
             issued.suggested = suggestion.map(|(window, _)| window).or(issued.suggested);
         }
     }
 
-    /// Orders a certificate and stores it. The error comes with how long the authority does not want to be asked again.
+    /// Orders a certificate and stores it. An error comes with the CA's `Retry-After` delay.
     async fn order(&self, due: &DueOrder) -> Result<(), (OrderError, Duration)> {
         let authority = AcmeDirectory::new(self.fetcher, &due.order);
         let ordering = async {
@@ -259,7 +262,8 @@ impl CertificateOrders {
         ordering.await.map_err(|error| (error, authority.pause()))
     }
 
-    /// The cluster's account at an authority. It is made if there is none, or none that the authority knows.
+    /// The cluster's account at a CA. Registers a new one if there is none, or if `again` is set because the CA does
+    /// not know it.
     async fn account(
         &self,
         authority: &AcmeDirectory,
@@ -278,7 +282,7 @@ impl CertificateOrders {
         Ok(account)
     }
 
-    /// Takes a certificate that was issued, if clients could be shown it.
+    /// Stores an issued certificate, after checking that it can be served to clients.
     async fn store(&self, name: &Name, issued: &IssuedCertificate) -> Result<(), String> {
         ServerCertificate::new(issued.chain.clone(), issued.private_key())
             .map_err(|error| format!("the authority has issued something else: {error}"))?;
@@ -293,7 +297,7 @@ impl CertificateOrders {
         self.seal(secret, &value).await
     }
 
-    /// Writes down what came of an order, for the next leader too.
+    /// Records the outcome of an order in the replicated state, so that the next leader knows it too.
     async fn note_outcome(&self, due: &DueOrder, done: Result<(), (OrderError, Duration)>) {
         let name = &due.name;
         let result = if done.is_ok() { "issued" } else { "failed" };
@@ -316,7 +320,7 @@ impl CertificateOrders {
                 tracing::error!(certificate = %name, %error, again_in = ?wait, "a certificate could not be ordered: the one before stays in use");
                 failed.retain(|name, _| registry.document(Kind::Certificate, name).is_some());
                 while failed.len() >= FAILURES_MAX {
-                    // The one that is tried again first.
+                    // Evict the entry with the earliest retry time.
                     let first =
                         failed.iter().min_by_key(|(_, failed)| failed.retry_at_ms).map(|(name, _)| name.clone());
                     first.and_then(|first| failed.remove(&first));
@@ -335,7 +339,7 @@ impl CertificateOrders {
         self.note(CHALLENGES_NOTE, answers, fence).await
     }
 
-    /// Answers of an order that is over are no use to anyone.
+    /// Deletes the challenge responses of a finished order.
     async fn forget_answers(&self, registry: &Registry) {
         if !acme::challenge_answers(registry).is_empty()
             && let Err(error) = self.write_answers(&[], Fence::None).await
@@ -350,7 +354,7 @@ impl CertificateOrders {
         self.propose(Command::PutNote { name, bytes, precondition: Precondition::Any }, fence).await
     }
 
-    /// The value of a secret of the cluster; nothing if there is none, or if no node can open it.
+    /// Unseals one of the cluster's secrets. `None` if it does not exist or no node has its key.
     async fn open(&self, view: &View, name: &Name) -> Option<Zeroizing<Vec<u8>>> {
         let secret = view.registry.secrets.get(name)?;
         let key = self.registrar.fetch_sealing_key(view, &secret.key, None).await.ok()??;
@@ -365,7 +369,7 @@ impl CertificateOrders {
         self.propose(command, Fence::None).await
     }
 
-    /// Has something written on behalf of the cluster.
+    /// Proposes a command with this node as the actor.
     async fn propose(&self, command: Command, fence: Fence) -> Result<(), String> {
         let random = pki::random().map_err(|error| error.to_string())?;
         let request = RequestId { issued: Wall(self.registrar.now_ms()), random: u128::from_be_bytes(random) };
@@ -376,7 +380,7 @@ impl CertificateOrders {
         }
     }
 
-    /// Says on every node how often orders have failed, so that an alert outlives the leader.
+    /// Reports order failures in every node's metrics, so that an alert survives a leader change.
     fn show_failures(&mut self, registry: &Registry) {
         let show = |name: &Name, failures: u32| {
             gauge!("quorate_certificate_order_failures", "certificate" => name.to_string()).set(failures);
@@ -412,7 +416,7 @@ impl Issued {
     }
 }
 
-/// Where the account is kept: one for each authority, and each contact that it is told.
+/// The name of the secret that stores the account. There is one for each pair of CA and contact address.
 fn account_secret(order: &CertificateOrder) -> Option<Name> {
     let whose = format!("{}\n{}", order.directory(), order.contact.as_deref().unwrap_or_default());
     let digest = sha256(whose.as_bytes());

@@ -1,6 +1,6 @@
-//! The cluster port: one listener for nodes and operators, gRPC over mutual TLS, and the admin API as JSON besides. A client
-//! certificate is optional for TLS, because a newcomer has none; `accept` decides which connections there may be, and `gate`,
-//! request by request, who may call what. What the services do is not here.
+//! The cluster port: one listener for nodes and operators. It serves gRPC over mutual TLS, and the admin API as JSON.
+//! TLS does not require a client certificate, because a joining node has none. `accept` limits connections, and `gate`
+//! authorizes each request. The services are implemented elsewhere.
 
 mod accept;
 pub mod access;
@@ -19,50 +19,50 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::{CancellationToken, DropGuard};
 use tonic::{service::Routes, transport::server::Server};
 
-/// Requests at a time on one connection.
+/// Maximum concurrent requests on one connection.
 const STREAMS_MAX: u32 = 512;
-/// A peer that is silent this long is asked whether it lives, and gets as long to answer.
+/// A peer that is silent this long is pinged, and has the same time to respond.
 const KEEPALIVE: Duration = Duration::from_secs(10);
-/// Metadata of a request; ours has a few hundred bytes.
+/// Maximum size of a request's headers. Ours have a few hundred bytes.
 const HEADER_BYTES_MAX: u32 = 16 * 1024;
-/// Flow control windows: a snapshot to a newcomer should fill the network.
+/// Flow control windows, large enough for a snapshot to a joining node to saturate the network.
 const STREAM_WINDOW: u32 = 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
-/// Who is at the other end of a connection, as the handshake proved it.
+/// The peer of a connection, as authenticated by the TLS handshake.
 #[derive(Clone, Debug)]
 pub struct ConnectedPeer {
-    /// From where.
+    /// The peer's address.
     pub address: SocketAddr,
-    /// Its certificate; `None` if it showed none.
+    /// The peer's certificate, or `None` if it presented none.
     pub certificate: Option<PeerCertificate>,
     state: Arc<ConnectionState>,
 }
 
 impl ConnectedPeer {
-    /// The same peer without its connection, for requests that others send in its name.
+    /// A copy that is detached from the connection, for requests that are made on the peer's behalf.
     #[must_use]
     pub fn apart(&self) -> Self {
         Self { state: Arc::default(), ..self.clone() }
     }
 }
 
-/// A certificate that was shown and found to be signed by, or known to, the cluster.
+/// A client certificate that the cluster has signed or registered.
 #[derive(Clone, Debug)]
 pub struct PeerCertificate {
-    /// Whom it names; `None` for neither a node nor an operator.
+    /// The certificate's subject. `None` if it is neither a node nor an operator.
     pub speaker: Option<CertificateSubject>,
     /// SHA-256 of its DER.
     pub sha256: [u8; 32],
     /// The DER of its public key.
     pub public_key: Vec<u8>,
-    /// The authorities by which it could be trusted when the connection was made.
+    /// Fingerprints of the trusted CAs that the certificate chained to at the handshake.
     pub sponsors: Vec<[u8; 32]>,
-    /// Itself and what came with it, to ask again when authorities have changed since.
+    /// The full chain as presented, for verifying again after the CAs have changed.
     pub chain: Vec<CertificateDer<'static>>,
 }
 
-/// A cluster port that is served.
+/// A running cluster port.
 #[derive(Debug)]
 pub struct ClusterPort {
     stop: DropGuard,
@@ -74,7 +74,7 @@ impl ClusterPort {
     /// Serves these services on a listener that is bound.
     ///
     /// # Errors
-    /// The listener is of no use.
+    /// The listener's address cannot be read.
     pub fn serve(listener: TcpListener, trust: Trust, gate: Gate, routes: Routes) -> io::Result<Self> {
         let address = listener.local_addr()?;
         let stopped = CancellationToken::new();
@@ -106,14 +106,14 @@ impl ClusterPort {
         Ok(Self { stop, tasks: [accepting, serving], address })
     }
 
-    /// Where it listens.
+    /// The listening address.
     #[must_use]
     pub const fn address(&self) -> SocketAddr {
         self.address
     }
 
-    /// Accepts nothing more, and lets requests finish for so long. Streams between nodes do not end by themselves, so
-    /// it usually takes all of it.
+    /// Stops accepting, and gives requests in flight up to `patience` to finish. Streams between nodes never finish by
+    /// themselves, so this usually takes the full time.
     pub async fn stop(self, patience: Duration) {
         drop(self.stop);
         let [accepting, mut serving] = self.tasks;

@@ -1,6 +1,6 @@
-//! What a node is told when it starts: settings from the command line, the environment and a TOML file, checked and with
-//! defaults filled in. Inside the program only [`NodeConfig`] exists. Settings of the whole cluster are not here: they are
-//! replicated.
+//! A node's startup settings, from the command line, the environment and a TOML file, validated and with defaults
+//! filled in. The rest of the program only sees [`NodeConfig`]. Cluster-wide settings are replicated and not defined
+//! here.
 
 mod backup;
 pub mod check;
@@ -22,12 +22,12 @@ use value::{AccessLog, Address, Bind, CertificateFiles, ClientCertificates, LogF
 pub use written::WrittenSettings;
 use written::WrittenTelemetry;
 
-/// Settings of a node, checked.
+/// A node's validated settings.
 #[derive(Clone, Debug)]
 pub struct NodeConfig {
-    /// Unique in the cluster.
+    /// The node's name, unique in the cluster.
     pub name: Name,
-    /// The folder of everything that the node keeps.
+    /// The directory for all of the node's persistent data.
     pub data_dir: PathBuf,
     /// The failure domain.
     pub zone: Option<String>,
@@ -41,7 +41,7 @@ pub struct NodeConfig {
     pub drain_timeout: Duration,
     /// The low-disk watermark in bytes.
     pub disk_free_min: u64,
-    /// What the node logs about itself.
+    /// Settings for the node's own log.
     pub log: LogOutputSettings,
     /// Where the access log goes.
     pub access_log: AccessLog,
@@ -49,51 +49,51 @@ pub struct NodeConfig {
     pub gateway: GatewaySettings,
     /// The listener for nodes and operators.
     pub cluster: ListenerSettings,
-    /// Where other members may be found if the cluster does not know their present addresses.
+    /// Addresses at which to look for other members if their registered addresses are out of date.
     pub peers: Vec<String>,
     /// The listener for health checks and metrics.
     pub ops: Option<ListenerSettings>,
     /// The web console.
     pub console: Option<ListenerSettings>,
-    /// Backups that the cluster makes by itself.
+    /// Scheduled backups.
     pub backup: Option<BackupSettings>,
-    /// The OpenTelemetry collector that it tells.
+    /// Export to an OpenTelemetry collector.
     pub telemetry: Option<TelemetrySettings>,
-    /// Notices of keys that end.
+    /// Notices about expiring keys.
     pub key_notices: KeyNoticeSettings,
-    /// Operators who log in through an identity provider.
+    /// Operator login through an identity provider.
     pub operator_login: Option<LoginSettings>,
 }
 
-/// Operators who log in through an identity provider.
+/// Settings for operator login through an identity provider.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LoginSettings {
     /// The provider, as its tokens name it in `iss`.
     pub issuer: String,
-    /// What the provider calls `quoratectl`, a public client.
+    /// The client id of `quoratectl` at the provider. It is a public client.
     pub client_id: String,
-    /// What is asked for.
+    /// The OAuth scope to request.
     pub scope: String,
     /// The claim with the name of an operator.
     pub name: String,
     /// The claim that lists groups.
     pub groups: String,
-    /// The groups that have a role.
+    /// The groups that grant each role.
     pub roles: Vec<(Role, Vec<String>)>,
     /// How long a login lasts.
     pub expires: Duration,
 }
 
-/// Notices of keys that end.
+/// Settings for notices about expiring keys.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyNoticeSettings {
-    /// How long before the end.
+    /// How long before expiry a notice is sent.
     pub before: Duration,
-    /// Where they go, and the file with the secret that signs them.
+    /// The webhook's URL, and the file with the secret that signs notices.
     pub webhook: Option<(http::Uri, PathBuf)>,
 }
 
-/// What the node logs about itself.
+/// Settings for the node's own log.
 #[derive(Clone, Debug)]
 pub struct LogOutputSettings {
     /// Directives of tracing's filter.
@@ -102,12 +102,12 @@ pub struct LogOutputSettings {
     pub format: LogFormat,
 }
 
-/// Where to listen, and how others get there.
+/// A listener's bind address and advertised address.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ListenerSettings {
     /// The address to listen on.
     pub bind: SocketAddr,
-    /// `host:port` for others.
+    /// The `host:port` at which others reach the listener.
     pub advertise: String,
 }
 
@@ -118,37 +118,37 @@ pub struct GatewaySettings {
     pub plain: Option<ListenerSettings>,
     /// HTTPS.
     pub tls: Option<TlsListener>,
-    /// Threads; never 0.
+    /// The number of worker threads. Never 0.
     pub workers: usize,
-    /// The most client connections at a time.
+    /// Maximum concurrent client connections.
     pub connections_max: usize,
-    /// The most of these from one address.
+    /// Maximum concurrent connections from one address.
     pub connections_per_address_max: usize,
-    /// The most requests in flight.
+    /// Maximum requests in flight.
     pub requests_max: usize,
-    /// The most of these of one client.
+    /// Maximum requests in flight from one client.
     pub requests_per_address_max: usize,
-    /// How late workers may be before requests are refused.
+    /// The worker lag above which requests are rejected.
     pub lag_max: Duration,
-    /// Memory in bytes, above which requests are refused; none: a part of what there is.
+    /// The memory use, in bytes, above which requests are rejected. `None` means a fraction of the available memory.
     pub memory_max: Option<u64>,
-    /// The least bytes a second of a request body.
+    /// Minimum transfer rate of a request body, in bytes per second.
     pub body_rate_min: u64,
-    /// The most headers of a request.
+    /// Maximum number of headers in a request.
     pub headers_max: usize,
-    /// The most bytes of the headers of a request.
+    /// Maximum total size of a request's headers.
     pub header_bytes_max: usize,
-    /// The most bytes of the body of a request.
+    /// Maximum size of a request body.
     pub body_bytes_max: u64,
-    /// How long the headers of a request may take.
+    /// Timeout for reading a request's headers.
     pub header_timeout: Duration,
-    /// How long a connection may be silent.
+    /// How long a connection may be idle.
     pub idle_timeout: Duration,
-    /// Proxies whose `X-Forwarded-*` are believed.
+    /// Proxies whose `X-Forwarded-*` headers are trusted.
     pub trusted_proxies: Vec<ipnet::IpNet>,
-    /// Whether they say by the PROXY protocol whose connections they bring.
+    /// Whether trusted proxies send the client's address with the PROXY protocol.
     pub proxy_protocol: bool,
-    /// The port to which requests without TLS are redirected; none if they are served.
+    /// The port to which plain HTTP requests are redirected. `None` if they are served.
     pub https_redirect: Option<NonZeroU16>,
     /// Whether responses carry `X-Quorate-Node`.
     pub node_header: bool,
@@ -156,40 +156,40 @@ pub struct GatewaySettings {
     pub link_local_upstreams: bool,
     /// The folder of the rules for routes with a firewall.
     pub firewall_rules: Option<PathBuf>,
-    /// The only folder of which resources may name files with secrets.
+    /// The only folder from which resources may read secret files.
     pub secret_files: PathBuf,
-    /// Who is asked for the names of upstreams; empty for those that the system asks.
+    /// The DNS servers that resolve upstream names. Empty means the system's servers.
     pub dns_servers: Vec<SocketAddr>,
 }
 
 /// The HTTPS listener.
 #[derive(Clone, Debug)]
 pub struct TlsListener {
-    /// Where it is.
+    /// The listener's addresses.
     pub listener: ListenerSettings,
-    /// The node's own certificates. It shows those that the cluster keeps, too.
+    /// The node's own certificates. It also serves those that the cluster stores.
     pub certificates: Vec<CertificateFiles>,
-    /// Whose certificates clients may show.
+    /// The files for verifying client certificates.
     pub clients: Option<ClientFiles>,
-    /// The most handshakes in progress.
+    /// Maximum concurrent handshakes.
     pub handshakes_max: usize,
-    /// How long one may take.
+    /// Timeout for a handshake.
     pub handshake_timeout: Duration,
 }
 
-/// Files by which certificates of clients are judged.
+/// The files for verifying client certificates.
 #[derive(Clone, Debug)]
 pub struct ClientFiles {
-    /// The authorities, in PEM.
+    /// The trusted CAs, in PEM.
     pub authorities: PathBuf,
     /// Revocation lists, in PEM.
     pub revoked: Vec<PathBuf>,
-    /// Whether a client must have one.
+    /// Whether clients must present a certificate.
     pub required: bool,
 }
 
 impl NodeConfig {
-    /// What this node tells the cluster about itself.
+    /// The description of this node that is registered with the cluster.
     #[must_use]
     pub fn member_spec(&self) -> MemberSpec {
         let advertised = |listener: Option<&ListenerSettings>| {
@@ -214,40 +214,40 @@ pub enum ConfigError {
     /// The file cannot be read.
     #[error("{}: cannot be read: {source}", .file.display())]
     Unreadable {
-        /// Which.
+        /// The settings file.
         file: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The file says something that cannot be.
+    /// The file has a syntax error or an invalid value.
     #[error("{}:{line}:{column}: {message}", .file.display())]
     Invalid {
-        /// Which.
+        /// The settings file.
         file: PathBuf,
-        /// From 1.
+        /// The line, counted from 1.
         line: usize,
-        /// From 1.
+        /// The column, counted from 1.
         column: usize,
-        /// What is wrong.
+        /// The error message.
         message: String,
     },
-    /// A setting, wherever it was written, does not go.
+    /// A setting from any source is invalid.
     #[error("{setting}: {message}")]
     Setting {
-        /// As the file names it.
+        /// The setting's name, as written in the file.
         setting: &'static str,
-        /// What is wrong.
+        /// The error message.
         message: String,
     },
 }
 
-/// A settings file is written by hand; a larger one is something else.
+/// Settings files are written by hand, so a larger file is probably the wrong one.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// Reads the file, if one is named, puts what was written elsewhere over it, and checks the whole.
+/// Reads the file, if one is given, overrides it with the settings in `over`, and validates the result.
 ///
 /// # Errors
-/// The first thing that is wrong, with its place.
+/// The first error, with its location.
 pub fn load(file: Option<&Path>, over: WrittenSettings) -> Result<NodeConfig, ConfigError> {
     let under = match file {
         Some(file) => parse(file, &read(file)?)?,
@@ -268,10 +268,10 @@ fn read(file: &Path) -> Result<String, ConfigError> {
     std::fs::read_to_string(file).map_err(unreadable)
 }
 
-/// The settings that a text in TOML writes. Relative paths in it are taken from the folder of the file.
+/// Parses settings from TOML. Relative paths are resolved against the file's folder.
 ///
 /// # Errors
-/// The first thing that is wrong, with line and column.
+/// The first error, with line and column.
 pub fn parse(file: &Path, text: &str) -> Result<WrittenSettings, ConfigError> {
     let mut written: WrittenSettings = toml::from_str(text).map_err(|error| {
         let (line, column) = place(text, error.span().map_or(0, |span| span.start));
@@ -305,7 +305,7 @@ pub fn parse(file: &Path, text: &str) -> Result<WrittenSettings, ConfigError> {
     Ok(written)
 }
 
-/// Line and column, from 1, of a byte of a text.
+/// The line and column of a byte offset, counted from 1.
 fn place(text: &str, byte: usize) -> (usize, usize) {
     let before = text.get(..byte.min(text.len())).unwrap_or("");
     let line = before.matches('\n').count() + 1;
@@ -313,10 +313,10 @@ fn place(text: &str, byte: usize) -> (usize, usize) {
     (line, column)
 }
 
-/// Fills in defaults and checks what one field alone cannot show.
+/// Fills in defaults and validates constraints that involve several settings.
 ///
 /// # Errors
-/// The first setting that does not go.
+/// The first invalid setting.
 pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
     let host = host_name();
     let name = match written.name {
@@ -384,14 +384,14 @@ pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
     Ok(settings)
 }
 
-/// Operators' sessions travel over TLS, or not over a network at all.
+/// Validates the console's listener: operator sessions must use TLS or stay on loopback.
 fn settle_console(
     written: written::WrittenConsole,
     gateway: &GatewaySettings,
     cluster: &ListenerSettings,
 ) -> Result<Option<ListenerSettings>, ConfigError> {
     let console = listener(written.bind.unwrap_or(Bind::Off), written.advertise, cluster);
-    // Of its own: the console is there before the cluster's can be read.
+    // The node needs a certificate file of its own: the console starts before the cluster's certificates can be read.
     let has_certificate = gateway.tls.as_ref().is_some_and(|tls| !tls.certificates.is_empty());
     match &console {
         Some(console) if !console.bind.ip().is_loopback() && !has_certificate => Err(setting(
@@ -501,7 +501,7 @@ fn settle_gateway(
     }
     let header_bytes_max = written.header_bytes_max.map_or(64 * 1024, |bytes| bytes.0);
     if !(8 * 1024..=1024 * 1024).contains(&header_bytes_max) {
-        // hyper reads headers into one buffer and refuses to be given less than 8 KiB for it.
+        // hyper reads headers into one buffer, which must be at least 8 KiB.
         return Err(setting("gateway.header_bytes_max", "must be between 8KiB and 1MiB".to_owned()));
     }
     let connections_max = written.connections_max.unwrap_or(10_000);
@@ -582,17 +582,17 @@ fn settle_gateway(
     })
 }
 
-/// Open to this machine alone: what is served there needs no credentials. Who has a load balancer names an address that it
-/// reaches.
+/// Loopback only, because the ops listener requires no credentials. For a load balancer, configure an address that it
+/// can reach.
 const OPS_DEFAULT: Bind = Bind::At(SocketAddr::new(IpAddr::V4(std::net::Ipv4Addr::LOCALHOST), 9400));
 
-/// A folder that is there for nothing else.
+/// A folder dedicated to secret files.
 const SECRET_FILES: &str = "/etc/quorate/secrets";
 
 /// More threads than any machine has cores for.
 const WORKERS_MAX: usize = 512;
 
-/// Two listeners on one address would fail much later, with a message about a port in use.
+/// Rejects two listeners on one address, which would otherwise fail much later with "address in use".
 fn refuse_shared_addresses(settings: &NodeConfig) -> Result<(), ConfigError> {
     let binds = [
         ("gateway.bind", settings.gateway.plain.as_ref().map(|listener| listener.bind)),

@@ -1,14 +1,13 @@
-//! `quorate dev`: a whole cluster on one machine, to try things out. Each node is a process of its own, made by the same
-//! `init`, `join` and `run` as a real one; what is special to dev is only who types these commands. Nothing here is of
-//! any use to a real cluster.
+//! `quorate dev`: a whole cluster on one machine, for experiments. Each node is a separate process, created by the same
+//! `init`, `join` and `run` as a real node. Dev only automates these commands. Nothing here is used by a real cluster.
 //!
-//! - `ports`: which ports, and whether they are free.
-//! - `home`: what a data directory of dev keeps.
+//! - `ports`: picks free ports.
+//! - `home`: the layout of dev's data directory.
 //! - `children`: the node processes.
-//! - `operator`: speaks to the cluster as its first operator.
+//! - `operator`: calls the cluster as its first operator.
 //! - `example`: the configuration that is applied if none is given.
-//! - `echo`: an upstream that answers with what it was asked.
-//! - `ready`: what is told once everything runs.
+//! - `echo`: an upstream that echoes each request.
+//! - `ready`: the output once everything is running.
 
 mod children;
 mod echo;
@@ -35,64 +34,64 @@ use std::{
 };
 use tokio::signal::unix::{SignalKind, signal};
 
-/// Why dev ended.
+/// Why dev failed.
 #[derive(Debug, thiserror::Error)]
 pub enum DevError {
-    /// The options do not go together, or not with what is there.
+    /// The options conflict with each other or with the existing data directory.
     #[error("{0}")]
     Options(String),
-    /// A file or folder.
+    /// An I/O error on a file or folder.
     #[error("{}: {source}", .file.display())]
     File {
-        /// Which.
+        /// The affected path.
         file: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// A port that must be had is taken.
+    /// A required port is in use.
     #[error("{address} is in use: {wanted_by} needs it")]
     PortInUse {
-        /// Which.
+        /// The address in use.
         address: SocketAddr,
-        /// Who needs it.
+        /// The component that needs the port.
         wanted_by: String,
     },
     /// There are not enough free ports.
     #[error("no free ports between 10240 and 32000")]
     NoPorts,
-    /// A node did not do what it should.
+    /// A node failed.
     #[error("node {node}: {message}")]
     Node {
-        /// Which.
+        /// The node's id.
         node: u64,
         /// What happened, with the end of its log.
         message: String,
     },
-    /// The cluster refused something.
+    /// The cluster rejected a request or did not become healthy.
     #[error("{0}")]
     Cluster(String),
-    /// Keys and certificates.
+    /// A key or certificate error.
     #[error(transparent)]
     Pki(#[from] pki::PkiError),
-    /// Anything of the operating system.
+    /// Any other operating system error.
     #[error("{what}: {source}")]
     System {
-        /// What was tried.
+        /// The operation that failed.
         what: &'static str,
-        /// Why not.
+        /// The operating system's error.
         source: std::io::Error,
     },
 }
 
-/// A cluster on one machine is up in seconds; a machine that is very busy takes longer.
+/// A local cluster starts in seconds, but takes longer on a very busy machine.
 const START_TIMEOUT: Duration = Duration::from_secs(90);
-/// Before a node that has ended is started again: one that cannot start must not spin.
+/// The delay before restarting a node, so that a node that cannot start does not spin.
 const RESTART_PAUSE: Duration = Duration::from_millis(500);
 
-/// Runs until it is told to stop.
+/// Runs until a stop signal arrives.
 ///
 /// # Errors
-/// [`DevError`]; whatever was started has been ended.
+/// [`DevError`]. Everything that was started has been stopped.
 pub async fn run(options: &command_line::Dev) -> Result<(), DevError> {
     logging::start(&LogOutputSettings { level: "warn".to_owned(), format: LogFormat::Text }, None);
     if options.no_echo && options.upstream.is_none() && options.config.is_none() {
@@ -126,7 +125,7 @@ async fn told_to_stop() -> Result<(), DevError> {
     Ok(())
 }
 
-/// Brings everything up, tells so, and then looks after the nodes.
+/// Starts everything, reports readiness, and then supervises the nodes.
 async fn serve(
     options: &command_line::Dev,
     home: &DevDirectory,
@@ -187,7 +186,7 @@ async fn serve(
     looked_after
 }
 
-/// Makes a new cluster: node 1 by `init`, the others by `join`.
+/// Creates a new cluster: node 1 with `init`, the others with `join`.
 async fn begin(home: &DevDirectory, layout: &Layout, children: &mut Children) -> Result<DevOperator, DevError> {
     let context = home.context_folder();
     let context_argument = context.display().to_string();
@@ -208,12 +207,12 @@ async fn begin(home: &DevDirectory, layout: &Layout, children: &mut Children) ->
     for node in &layout.nodes {
         children.wait_ready(layout, node.id, START_TIMEOUT).await?;
     }
-    // The context that init wrote knows of the first node alone.
+    // The context that `init` wrote only lists the first node.
     home.write_context(layout)?;
     DevOperator::of(home, layout)
 }
 
-/// Starts the nodes of a cluster that was there before.
+/// Starts the nodes of an existing cluster.
 async fn resume(home: &DevDirectory, layout: &Layout, children: &mut Children) -> Result<DevOperator, DevError> {
     home.issue_gateway_certificate(SystemClock)?;
     for node in &layout.nodes {
@@ -225,7 +224,7 @@ async fn resume(home: &DevDirectory, layout: &Layout, children: &mut Children) -
     DevOperator::of(home, layout)
 }
 
-/// Says when a node's process ends, and starts it again if that was asked for. Ends when none is left.
+/// Reports when a node's process exits, and restarts it if `--restart` was given. Returns when no node is left.
 async fn look_after(
     options: &command_line::Dev,
     home: &DevDirectory,

@@ -1,5 +1,5 @@
-//! A data directory as the commands find it: new, or of a node of some cluster. Who may do what with which is decided
-//! here, so that nothing is ever overwritten by mistake.
+//! A data directory, which is either new or belongs to a node of some cluster. This file decides which commands may use
+//! which directory, so that nothing is overwritten by mistake.
 
 use crate::config::NodeConfig;
 use machine::command::Initialize;
@@ -15,32 +15,32 @@ use storage::layout::DataDir;
 /// A data directory that this process owns.
 #[derive(Debug)]
 pub struct Directory {
-    /// The lock on it, and its map.
+    /// The directory's lock and layout.
     pub data: DataDir,
-    /// Its keys.
+    /// The store of its keys and certificates.
     pub store: Store,
-    /// Whose it is; `None` for a new one.
+    /// The node that it belongs to, or `None` for a new directory.
     pub identity: Option<NodeIdentity>,
 }
 
 /// Why a data directory cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum DirectoryError {
-    /// Another process has it.
+    /// Another process holds the lock.
     #[error("{0}: a node runs there; stop it first, or use another data_dir")]
     InUse(storage::Error),
     /// It cannot be opened.
     #[error(transparent)]
     Storage(storage::Error),
-    /// A file in it.
+    /// A file in it cannot be used.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// It belongs to another node or cluster, or waits for a certificate from outside.
+    /// It belongs to another node or cluster, or is waiting for an externally signed certificate.
     #[error("{}: {message}", .folder.display())]
     NotOurs {
-        /// Which.
+        /// The data directory.
         folder: PathBuf,
-        /// Whose it is, and what to do.
+        /// The directory's owner, and what to do.
         message: String,
     },
 }
@@ -50,11 +50,11 @@ pub(crate) fn folders(data: &DataDir) -> raft::Folders {
     raft::Folders { log: data.log(), checkpoint: data.checkpoint(), snapshots: data.snapshots() }
 }
 
-/// The first entry of a cluster, until it has been applied.
+/// The file that holds a new cluster's first entry until it has been applied.
 const FIRST_ENTRY: &str = "first-entry.json";
 
 impl Directory {
-    /// Opens and locks the data directory of these settings; makes it if there is none.
+    /// Opens and locks the configured data directory, creating it if needed.
     ///
     /// # Errors
     /// [`DirectoryError`].
@@ -78,15 +78,15 @@ impl Directory {
         Ok(Self { data, store, identity })
     }
 
-    /// Refuses to make anything else of a directory that waits for certificates from outside.
+    /// Fails if the directory is waiting for externally signed certificates.
     ///
     /// # Errors
-    /// [`DirectoryError::NotOurs`] if it does.
+    /// [`DirectoryError::NotOurs`] if it is.
     pub fn refuse_if_pending(&self) -> Result<(), DirectoryError> {
         self.pending()?.map_or(Ok(()), |pending| Err(self.waits(&pending)))
     }
 
-    /// What waits here for certificates from outside; nothing in a directory that is whole.
+    /// The pending request for externally signed certificates. `None` in a complete directory.
     ///
     /// # Errors
     /// The file cannot be read or is damaged.
@@ -99,7 +99,7 @@ impl Directory {
         Pending::load(&self.store)
     }
 
-    /// What to do about what waits.
+    /// The error for a pending directory, which tells the operator how to complete it.
     #[must_use]
     pub fn waits(&self, pending: &Pending) -> DirectoryError {
         let how = match pending.identity.origin {
@@ -144,7 +144,7 @@ impl Directory {
         }
     }
 
-    /// Keeps the first entry of a new cluster.
+    /// Saves the first entry of a new cluster.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -169,11 +169,11 @@ impl Directory {
                 _ => {}
             }
         }
-        // Last: a directory without it counts as new, and nothing of another node may be in it then.
+        // Removed last: a directory without an identity counts as new, so it must not contain the old node's data.
         remove(&data.identity())
     }
 
-    /// The first entry has been applied.
+    /// Deletes the saved first entry, once it has been applied.
     ///
     /// # Errors
     /// [`PkiError::File`].

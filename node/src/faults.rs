@@ -1,7 +1,8 @@
-//! What a test makes this node get wrong, by a file that it changes while the node runs. Only `quorate run --unsafe-test-faults
-//! FILE` reads one: nothing in the settings or the environment leads here.
+//! Fault injection for tests, controlled by a file that the test changes while the node runs. Only `quorate run
+//! --unsafe-test-faults FILE` enables it. No setting or environment variable can.
 //!
-//! This is the file and the thread that reads it. The clocks that get things wrong are in `clock`, the syncs in storage.
+//! This module has the file format and the thread that polls it. The faulty clocks are in `clock`, the faulty syncs in
+//! `storage`.
 
 use clock::{ClockOffsets, SystemClock};
 use serde::Deserialize;
@@ -13,34 +14,34 @@ use std::{
     time::Duration,
 };
 
-/// How often the file is read: a test waits until what it wrote is shown by `/status`.
+/// How often the file is read. A test waits until `/status` shows its change.
 const INTERVAL: Duration = Duration::from_millis(20);
-/// What a test writes is a few lines.
+/// A fault file has only a few lines.
 const FILE_BYTES_MAX: u64 = 4096;
 
-/// What can go wrong. What is absent does not.
+/// The faults to inject. Omitted faults are off.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Deserialize)]
 #[serde(deny_unknown_fields, default)]
 pub struct Faults {
-    /// What the node's calendar is ahead of the machine's.
+    /// How far the node's wall clock is ahead of the machine's.
     pub utc_offset_ms: i64,
-    /// How much faster its clock for durations runs, in millionths. The guarantees assume that any two machines of a
-    /// cluster are within 1 % of each other.
+    /// How much faster the node's monotonic clock runs, in parts per million. The guarantees assume that the clock
+    /// rates of any two machines of a cluster are within 1 % of each other.
     pub boot_rate_ppm: i64,
-    /// What every sync of the log, of snapshots and checkpoints takes longer.
+    /// A delay added to every sync of the log, snapshots and checkpoints.
     pub sync_delay_ms: u64,
-    /// Those syncs fail.
+    /// Whether those syncs fail.
     pub sync_fails: bool,
-    /// A snapshot after so many log entries, and a log that is cut right behind it. Read at the start alone.
+    /// Take a snapshot after this many log entries, and purge the log close behind it. Only read at startup.
     pub snapshot_entries: Option<u64>,
-    /// Every so many log entries the state is set aside: `/debug/state` on the ops listener says its digest. Read at the
-    /// start alone.
+    /// Keep the state after every this many log entries, so that `/debug/state` on the ops listener can report its
+    /// digest. Only read at startup.
     pub digest_entries: u64,
-    /// After so long instead of a day the node reports what a caller does not usually do. Read at the start alone.
+    /// Report a caller's unusual behaviour after this learning time instead of a day. Only read at startup.
     pub habits_after_ms: Option<u64>,
 }
 
-/// Why a file of faults is none.
+/// Why a fault file is invalid.
 #[derive(Debug, thiserror::Error)]
 #[error("{}: {why}", .file.display())]
 pub struct InvalidFaults {
@@ -50,10 +51,10 @@ pub struct InvalidFaults {
 
 static AT_START: OnceLock<Faults> = OnceLock::new();
 
-/// Gets wrong what the file says, from now on and as it changes.
+/// Injects the faults in the file, and follows its changes.
 ///
 /// # Errors
-/// It cannot be read, or is no such file.
+/// The file cannot be read or parsed.
 pub fn obey(file: PathBuf) -> Result<(), InvalidFaults> {
     let invalid = |why: String| InvalidFaults { file: file.clone(), why };
     let faults = read(&file).map_err(invalid)?;
@@ -79,7 +80,7 @@ pub fn obey(file: PathBuf) -> Result<(), InvalidFaults> {
     started.map(drop).map_err(|error| invalid_thread(&error))
 }
 
-/// What the file said when the node started; `None` outside of tests.
+/// The file's content at startup. `None` outside tests.
 #[must_use]
 pub fn at_start() -> Option<Faults> {
     AT_START.get().copied()

@@ -1,6 +1,6 @@
-//! Doors for fuzzing: what strangers and operators send, taken through what reads it here. Only built with the feature
-//! `fuzzing`; the targets, and what they check of what comes out, are in `chaos/fuzz`; those of requests check by
-//! themselves what must hold, because it is about what only this crate sees.
+//! Entry points for fuzzing the parsers of client and operator input. Only built with the feature `fuzzing`. The
+//! targets and their checks are in `chaos/fuzz`. The entry points for requests check their invariants themselves,
+//! because these involve data that only this crate sees.
 
 pub use admin::fuzzing::{ADMIN_VERBS, admin_command};
 
@@ -11,8 +11,8 @@ use strict_http::{
     path::ambiguity,
 };
 
-/// HTTP/1 on the wire: the first bytes say in which pieces the others come. What is read must not depend on that, and hyper
-/// must find the same requests, with the same fields and bodies.
+/// Fuzzes HTTP/1 request parsing. The first bytes choose how the rest is split into reads. The result must not depend
+/// on the split, and hyper must find the same requests, with the same headers and bodies.
 pub fn messages(bytes: &[u8]) {
     let Some((count, rest)) = bytes.split_first() else { return };
     let (pieces, stream) = rest.split_at(rest.len().min(usize::from(count % 16)));
@@ -23,8 +23,8 @@ pub fn messages(bytes: &[u8]) {
     }
 }
 
-/// An answer of an upstream: the first byte says whether it is one to `HEAD`, and the next ones in which pieces it comes.
-/// What is read must not depend on that, and hyper's client must understand the same.
+/// Fuzzes upstream response parsing. The first byte chooses whether it responds to `HEAD`, and the next bytes how it is
+/// split into reads. The result must not depend on the split, and hyper's client must parse it the same way.
 pub fn answers(bytes: &[u8]) {
     let Some((first, rest)) = bytes.split_first() else { return };
     let (pieces, stream) = rest.split_at(rest.len().min(usize::from(first % 16)));
@@ -34,7 +34,7 @@ pub fn answers(bytes: &[u8]) {
     }
 }
 
-/// The one form of a path: reached at once, and the same resource as what was asked for.
+/// Fuzzes path canonicalization: it must be idempotent, and the result must name the same resource as the input.
 pub fn path(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes) else { return };
     let Ok(canonical) = path::canonical(text) else { return };
@@ -48,7 +48,7 @@ pub fn path(bytes: &[u8]) {
         assert!(!matches!(*segment, "." | ".."), "{once}");
         assert!(!segment.is_empty() || place + 1 == segments.len() || !canonical.holds.is_empty(), "{once}");
     }
-    // Where nothing is told that a route must permit, there is one way to read it.
+    // A path has alternative readings only if it is flagged with something that a route must explicitly permit.
     let readings = ambiguity::readings(once);
     assert_eq!(readings.is_empty(), canonical.holds.is_empty(), "{once}: {readings:?}");
     for reading in readings {
@@ -58,12 +58,12 @@ pub fn path(bytes: &[u8]) {
     }
 }
 
-/// What a request asks for, by a head that the wire let pass or that came over HTTP/2.
+/// Fuzzes extracting the request target from a head that passed the HTTP/1 parser or arrived over HTTP/2.
 pub fn asked(bytes: &[u8]) {
     rules::asked(bytes);
 }
 
-/// The header fields that an upstream gets.
+/// Fuzzes the headers that are forwarded to an upstream.
 pub fn forwarded(bytes: &[u8]) {
     rules::forwarded(bytes);
 }

@@ -1,8 +1,8 @@
-//! `quorate init`: prepares the data directory of a new cluster's first node. Nothing runs yet: the cluster begins when
+//! `quorate init`: prepares the data directory of a new cluster's first node. Nothing runs yet: the cluster starts when
 //! the node is run, with the first entry that is written here. `node.json` is written last, so a directory is either
-//! new or whole.
+//! new or complete.
 //!
-//! - `outside`: the two steps of a cluster whose certificates are signed outside.
+//! - `outside`: the two-step init for a cluster whose certificates are signed externally.
 
 pub mod outside;
 
@@ -31,43 +31,43 @@ use std::{
 use units::Span;
 use zeroize::Zeroizing;
 
-/// What a new cluster is to be.
+/// The options for a new cluster.
 #[derive(Clone, Debug)]
 pub struct NewCluster {
     /// The name of the first operator, an admin.
     pub operator: Name,
-    /// Where its context goes; by default into the data directory.
+    /// The folder for that operator's context. Defaults to a folder in the data directory.
     pub context_dir: Option<PathBuf>,
     /// How long the first join token lasts.
     pub token_life: Duration,
-    /// An authority to use: the files of its certificate and key.
+    /// An existing CA to use: its certificate and key files.
     pub authority: Option<(PathBuf, PathBuf)>,
 }
 
-/// What `init` has to tell.
+/// The result of `init`.
 #[derive(Debug)]
 pub struct Prepared {
-    /// The new cluster.
+    /// The new cluster's id.
     pub cluster: [u8; 16],
-    /// The number of its first node.
+    /// The id of its first node.
     pub node: NodeId,
-    /// The first operator's context; not known if the directory had been prepared before.
+    /// The first operator's context. May be unknown if the directory was already prepared.
     pub context: Option<PathBuf>,
-    /// The first join token, shown once; not known if the directory had been prepared before.
+    /// The first join token, shown once. `None` if the directory was already prepared.
     pub token: Option<Zeroizing<String>>,
-    /// When it ends.
+    /// When the token expires.
     pub token_not_after_ms: u64,
-    /// Whether certificates are signed outside.
+    /// Whether certificates are signed externally.
     pub signed_outside: bool,
-    /// Secrets of a backup that no key opens: they must be set again.
+    /// Restored secrets whose sealing key is lost. They must be set again.
     pub secrets_to_set: Vec<Name>,
 }
 
 impl NewCluster {
-    /// As the command line says it.
+    /// Builds the options from command line arguments.
     ///
     /// # Errors
-    /// The operator's name is none.
+    /// The operator's name is invalid.
     pub fn from_options(
         operator: &str,
         context_dir: Option<PathBuf>,
@@ -81,7 +81,7 @@ impl NewCluster {
 }
 
 impl Prepared {
-    /// What is printed.
+    /// The command's output.
     #[must_use]
     pub fn report(&self, settings: &NodeConfig, config: Option<&Path>, output: Output) -> String {
         let cluster = hex::encode(self.cluster);
@@ -146,7 +146,7 @@ impl Prepared {
     }
 }
 
-/// What to do about secrets that cannot be opened.
+/// Instructions for secrets that cannot be unsealed.
 pub(crate) fn set_again(secrets: &[Name]) -> String {
     if secrets.is_empty() {
         return String::new();
@@ -157,24 +157,24 @@ pub(crate) fn set_again(secrets: &[Name]) -> String {
     )
 }
 
-/// Why there is no new cluster.
+/// Why the cluster could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum InitError {
-    /// The data directory.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// Keys and certificates.
+    /// A key or certificate error.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// What was asked for makes no sense.
+    /// The request is invalid.
     #[error("{0}")]
     Request(String),
-    /// The data of a node.
+    /// A node's Raft data cannot be read or written.
     #[error(transparent)]
     Data(#[from] raft::StartError),
 }
 
-/// Prepares the data directory. One that was prepared by an `init` before stays as it is.
+/// Prepares the data directory. A directory that an earlier `init` prepared is left unchanged.
 ///
 /// # Errors
 /// [`InitError`]; a directory that was new stays new.
@@ -187,8 +187,8 @@ pub fn init(settings: &NodeConfig, new: &NewCluster, clock: SystemClock) -> Resu
     begin(&directory, settings, new, FIRST_NODE, clock, |first| Ok(directory.save_first_entry(&first)?))
 }
 
-/// Makes the keys and certificates of a new cluster: of its authority, of its first node, which gets this number, and of its
-/// first operator. `keep` writes down what the cluster begins with, before the directory is whole.
+/// Creates the keys and certificates of a new cluster: for its CA, its first node (with id `number`) and its first
+/// operator. `keep` persists the cluster's initial state before the directory is marked complete.
 pub(crate) fn begin(
     directory: &Directory,
     settings: &NodeConfig,
@@ -229,7 +229,7 @@ pub(crate) fn begin(
     )
 }
 
-/// All that a new cluster begins with.
+/// The initial identity and credentials of a new cluster.
 struct InitialState<'a> {
     identity: NodeIdentity,
     authority_sha256: [u8; 32],
@@ -350,16 +350,16 @@ fn authority_from_files(certificate: &Path, key: &Path) -> Result<SigningAuthori
     Ok(authority)
 }
 
-/// The file that quoratectl is pointed at.
+/// The context file that `quoratectl` is given.
 const CONTEXT: &str = "context.toml";
 
-/// What an operator's tools need.
+/// The contents of an operator's context.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct OperatorContext<'a> {
     pub(crate) cluster: [u8; 16],
     pub(crate) operator: &'a Name,
     pub(crate) endpoint: &'a str,
-    /// The key of a voter.
+    /// The public key of a voter.
     pub(crate) voter_key: &'a [u8],
     pub(crate) ca_pem: &'a str,
     pub(crate) certificate_pem: &'a str,

@@ -1,5 +1,5 @@
-//! `quorate snapshot inspect FILE` and `quorate snapshot audit FILE`: what a snapshot file holds, and the audit log in it. How it is read
-//! is the business of `raft` and `storage`; here is what people and programs see of it.
+//! `quorate snapshot inspect FILE` and `quorate snapshot audit FILE`: show a snapshot file's contents and its audit
+//! log. `raft` and `storage` read the file. This module only formats the output.
 
 use crate::command_line::Output;
 use raft::{InspectError, Inspected};
@@ -8,10 +8,10 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Reads a snapshot file whole, and describes it.
+/// Reads a whole snapshot file and describes it.
 ///
 /// # Errors
-/// It cannot be read, or no node would take it in: the text says why, by file and offset.
+/// The file cannot be read, or no node would accept it. The message gives the reason, file and offset.
 pub fn report(file: &Path, output: Output) -> Result<String, InspectError> {
     let found = raft::inspect(file)?;
     Ok(match output {
@@ -20,7 +20,7 @@ pub fn report(file: &Path, output: Output) -> Result<String, InspectError> {
     })
 }
 
-/// The audit log in a snapshot file: a line of JSON for each entry, as `quoratectl audit -o json` has them.
+/// The audit log in a snapshot file: one JSON line per entry, in the format of `quoratectl audit -o json`.
 ///
 /// # Errors
 /// See [`report`].

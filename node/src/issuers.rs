@@ -1,9 +1,10 @@
-//! The keys of the issuers whose tokens are trusted. The leader alone fetches them, and every node has them from the
-//! replicated state: no request waits for an identity provider, and one that is down takes nothing with it.
+//! The signing keys of trusted token issuers. Only the leader fetches them, and every node gets them from the
+//! replicated state. So no request waits for an identity provider, and a provider's outage does not affect token
+//! verification.
 //!
-//! They are fetched when an issuer is new or changed, every [`REFRESH_INTERVAL`], and when a token names a key that is
-//! not known. A client can make up as many of those as it likes, so they cause one fetch in [`UNKNOWN_KEY_INTERVAL`], whatever node
-//! they come to.
+//! Keys are fetched when an issuer is new or changed, every [`REFRESH_INTERVAL`], and when a token names an unknown
+//! key. A client can forge any number of such tokens, so they trigger at most one fetch per [`UNKNOWN_KEY_INTERVAL`]
+//! across all nodes.
 
 mod fetch;
 mod introspect;
@@ -31,33 +32,33 @@ use tokio::{
 };
 use tonic::{Request, Response, Status};
 
-/// How often keys are fetched although nothing asks for it: a key that its issuer withdraws is refused after this.
+/// The interval of periodic fetches. A key that its issuer withdraws is rejected within this time.
 const REFRESH_INTERVAL: Duration = Duration::from_secs(10 * 60);
-/// How long after a fetch unknown keys cause no other.
+/// Minimum time after a fetch before an unknown key triggers another.
 const UNKNOWN_KEY_INTERVAL: Duration = Duration::from_secs(10);
-/// How soon a fetch that failed is repeated, and at most how long after it if it fails again and again.
+/// The base and the maximum of the backoff after a failed fetch.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(60);
-/// How often the leader looks what is due.
+/// How often the leader checks for due fetches.
 const TICK: Duration = Duration::from_millis(500);
-/// How long the leader may take to hear that a key is unknown.
+/// Timeout for reporting an unknown key to the leader.
 const ASK_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Keeps the keys of all issuers. Clones are the same.
+/// Keeps the keys of all issuers up to date. Clones share state.
 #[derive(Clone)]
 pub struct IssuerKeys {
     registrar: Registrar,
     fetcher: Fetcher,
-    /// Told when a token names a key that is not known.
+    /// Notified when a token names an unknown key.
     unknown_key: Arc<Notify>,
 }
 
-/// What the leader knows of the last fetch for one issuer.
+/// The leader's record of the last fetch for one issuer.
 struct Fetched {
     at: Instant,
-    /// Of the issuer's document, or of the cluster's signing keys if these are newer.
+    /// The revision of the issuer's document, or of the cluster's signing keys if that is higher.
     revision: u64,
-    /// Fetches that have failed since the last that did not.
+    /// Consecutive failed fetches.
     failures: u32,
 }
 
@@ -68,19 +69,20 @@ impl IssuerKeys {
         Self { registrar, fetcher: Fetcher::new(link_local), unknown_key: Arc::default() }
     }
 
-    /// For the gateway, to tell of keys that are not known.
+    /// The handle with which the gateway reports unknown keys.
     #[must_use]
     pub fn unknown_key(&self) -> Arc<Notify> {
         Arc::clone(&self.unknown_key)
     }
 
-    /// What other nodes ask of this one.
+    /// The service through which other nodes report unknown keys.
     #[must_use]
     pub fn server(&self) -> IssuersServer<Self> {
         IssuersServer::new(self.clone())
     }
 
-    /// Fetches what is due while this node leads, and else tells the leader of unknown keys. Ends when it is aborted.
+    /// On the leader, fetches keys as they fall due. On other nodes, reports unknown keys to the leader. Runs until
+    /// aborted.
     pub async fn keep(self) {
         let mut fetched = HashMap::new();
         let (mut wanted_at, mut asked_at) = (None::<Instant>, None::<Instant>);
@@ -117,7 +119,7 @@ impl IssuerKeys {
         IssuersClient::new(channel).refresh_keys(RefreshKeysRequest {}).await.map(drop)
     }
 
-    /// Fetches the keys of every issuer for which it is time.
+    /// Fetches the keys of every issuer that is due.
     async fn fetch_due(&self, fetched: &mut HashMap<Name, Fetched>, wanted_at: Option<Instant>) {
         let view = self.registrar.raft().view();
         let registry = &view.registry;
@@ -128,12 +130,13 @@ impl IssuerKeys {
             }
         });
         let mut due = Vec::new();
-        // The cluster's own keys follow the secret that they are in: it may have been sealed again.
+        // The cluster's own keys depend on the secret that holds them, which may have been resealed.
         let signing = registry.secrets.iter().find(|(name, _)| name.as_str() == SIGNING_SECRET);
         let of_signing = signing.map_or(0, |(_, secret)| secret.revision);
         for (name, document) in registry.documents_of(Kind::Issuer) {
             let revision = document.revision.max(of_signing);
-            // What a leader before has fetched is taken for new: unknown keys cause no more fetches for there being elections.
+            // Treat keys that a previous leader fetched as fresh, so that elections do not let unknown keys trigger
+            // extra fetches.
             let last = match fetched.get(name) {
                 Some(last) => last,
                 None if registry.key_sets.contains_key(name) => {
@@ -150,7 +153,7 @@ impl IssuerKeys {
         }
         let fetching =
             due.iter().map(async |(name, document)| match resource_set::stored(Kind::Issuer, name, document) {
-                // It is asked about each token or signs assertions, and has no keys here.
+                // Introspection and SAML issuers have no keys to fetch.
                 Ok(Resource::Issuer(issuer)) if issuer.introspection.is_some() || issuer.saml.is_some() => Ok(()),
                 Ok(Resource::Issuer(issuer)) => self.fetch(name, &issuer).await,
                 _ => Err("this release cannot read the issuer's document".to_owned()),
@@ -158,7 +161,7 @@ impl IssuerKeys {
         for ((name, document), result) in due.iter().zip(join_all(fetching).await) {
             let failed = result.is_err();
             let failures = fetched.get(name).map_or(0, |last| last.failures);
-            // Both are there from the first fetch on, so that alerts see the first failure.
+            // Create both series on the first fetch, so that alerts see the first failure.
             for (label, is_so) in [("failed", failed), ("done", !failed)] {
                 let fetches =
                     counter!("quorate_issuer_key_fetches_total", "issuer" => name.to_string(), "result" => label);
@@ -182,7 +185,7 @@ impl IssuerKeys {
         }
     }
 
-    /// Fetches the keys of an issuer and stores them if they are others than before.
+    /// Fetches an issuer's keys, and stores them if they have changed.
     async fn fetch(&self, name: &Name, issuer: &document::Issuer) -> Result<(), String> {
         let view = self.registrar.raft().view();
         let import =
@@ -209,7 +212,8 @@ impl IssuerKeys {
     }
 }
 
-/// Says when this node has fetched the keys of an issuer, in seconds since 1970; 0 if it has not since it leads.
+/// Sets the gauge for when this node last fetched an issuer's keys, in seconds since 1970. 0 if it has not fetched them
+/// as the current leader.
 fn show_fetched(issuer: &Name, at: u64) {
     gauge!("quorate_issuer_keys_fetched_timestamp_seconds", "issuer" => issuer.to_string()).set(at as f64);
 }

@@ -1,5 +1,6 @@
-//! `quorate join`: prepares the data directory of a node that joins a cluster. A directory that has joined already stays
-//! as it is. Where certificates are signed outside, it takes two steps: a number and a request to sign, then the certificate.
+//! `quorate join`: prepares the data directory of a node that joins a cluster. A directory that has already joined is
+//! left unchanged. With externally signed certificates there are two steps: get a node id and a certificate request,
+//! then install the certificate.
 
 use crate::{
     command_line::{JoinOptions, Output},
@@ -19,56 +20,56 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-/// How long to go on trying while no node answers, unless told otherwise.
+/// Default time to keep retrying while no node responds.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// A token has 83 characters; a larger file is something else.
+/// A token has 83 characters, so a larger file is the wrong one.
 const TOKEN_FILE_BYTES_MAX: u64 = 4096;
 
 /// Why a node did not join.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinCommandError {
-    /// What was given does not make sense.
+    /// The options are invalid.
     #[error("{0}")]
     Request(String),
-    /// The token.
+    /// The token is invalid.
     #[error(transparent)]
     Token(#[from] InvalidToken),
-    /// The token's file.
+    /// The token's file cannot be read.
     #[error("{}: {source}", .file.display())]
     TokenFile {
-        /// Which.
+        /// The token's file.
         file: PathBuf,
-        /// Why.
+        /// The I/O error.
         source: std::io::Error,
     },
-    /// The data directory.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// Keys and certificates.
+    /// A key or certificate error.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The cluster.
+    /// The join request to the cluster failed.
     #[error(transparent)]
     Join(#[from] JoinError),
 }
 
-/// What `join` has to tell.
+/// The result of `join`.
 #[derive(Debug)]
 pub struct Joined {
-    /// Who the node is.
+    /// The node's identity.
     pub identity: NodeIdentity,
-    /// Whether it was a member before.
+    /// Whether the node was already a member.
     pub already: bool,
-    /// The request to sign, if its certificate is to come from outside.
+    /// The certificate request file, if the certificate is signed externally.
     pub request: Option<PathBuf>,
 }
 
-/// How a node wants to join; `None` if nothing was said about it.
+/// Parses the join options. `None` if no token was given.
 ///
 /// # Errors
-/// The token is none, or half of what is needed is missing.
+/// The token is invalid, or no peer was given with it.
 pub fn wish(joining: JoinOptions) -> Result<Option<Join>, JoinCommandError> {
-    // A variable that is set and empty is how some tools say that there is none.
+    // Some tools represent an unset variable as an empty one.
     let token = match (joining.token.filter(|token| !token.is_empty()), joining.token_file) {
         (Some(token), _) => Zeroizing::new(token),
         (None, Some(file)) => read_token(file)?,
@@ -84,7 +85,7 @@ pub fn wish(joining: JoinOptions) -> Result<Option<Join>, JoinCommandError> {
     Ok(Some(Join { peers: joining.peers, token, learner: joining.learner, patience }))
 }
 
-/// Joins, unless the directory has already.
+/// Joins the cluster, unless the directory has already joined.
 ///
 /// # Errors
 /// [`JoinCommandError`].
@@ -100,8 +101,8 @@ pub async fn join(settings: &NodeConfig, joining: JoinOptions, clock: SystemCloc
     Ok(Joined { identity, already: false, request: None })
 }
 
-/// Gets a number in a cluster whose certificates are signed outside, and writes the request to sign into this file. Done
-/// again with the same token, it writes the same request.
+/// Reserves a node id in a cluster whose certificates are signed externally, and writes the certificate request to
+/// `file`. A repeated call with the same token writes the same request.
 ///
 /// # Errors
 /// [`JoinCommandError`].
@@ -125,7 +126,7 @@ pub async fn request(
     Ok(Joined { identity: pending.identity.clone(), already: false, request: Some(file.to_owned()) })
 }
 
-/// Makes the directory whole with the certificate that was requested.
+/// Completes the directory with the requested certificate.
 ///
 /// # Errors
 /// [`JoinCommandError`]; the directory stays as it was.
@@ -204,7 +205,7 @@ fn read_token(file: PathBuf) -> Result<Zeroizing<String>, JoinCommandError> {
 }
 
 impl Joined {
-    /// What is printed.
+    /// The command's output.
     #[must_use]
     pub fn report(&self, settings: &NodeConfig, config: Option<&Path>, output: Output) -> String {
         let (id, cluster) = (self.identity.node, hex::encode(self.identity.cluster));
@@ -241,7 +242,7 @@ impl Joined {
     }
 }
 
-/// As it is typed.
+/// The `--config` argument for a suggested command line. Empty without a file.
 pub(crate) fn config_flag(config: Option<&Path>) -> String {
     config.map(|file| format!(" --config {}", file.display())).unwrap_or_default()
 }

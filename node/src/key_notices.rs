@@ -1,8 +1,8 @@
-//! Tells a webhook of keys that end soon, once for the whole cluster: the leader sends, tries again until it is taken, and then
-//! notes in the replicated state how far it has come. Only a leader that is lost between the two makes the next one
-//! repeat a message, with the same `webhook-id` if no other key has come in between.
+//! Notifies a webhook of keys that expire soon, once for the whole cluster. The leader sends a message, retries until
+//! it is accepted, and then records its progress in the replicated state. A message is only repeated if the leader is
+//! lost between these two steps. The repeat has the same `webhook-id`, unless another key became due in between.
 //!
-//! The form is that of Standard Webhooks: an id, a time and an HMAC over both and the body, in headers of their own.
+//! The format follows Standard Webhooks: separate headers carry an id, a timestamp, and an HMAC over both and the body.
 
 use crate::{config::KeyNoticeSettings, issuers::Fetcher};
 use aws_lc_rs::hmac;
@@ -25,45 +25,45 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::{Instant, sleep, timeout};
 use zeroize::Zeroizing;
 
-/// How often the leader looks whether something is due.
+/// How often the leader checks whether a notice is due.
 const TICK: Duration = Duration::from_secs(1);
-/// Looking through the keys takes at most one part in so many of a processor's time.
+/// The pause after a scan of the keys is this many times its duration, which bounds its share of a CPU.
 const SCAN_PART: u32 = 20;
-/// Keys of one message.
+/// Maximum keys in one message.
 const KEYS_MAX: usize = 100;
-/// How long the webhook may take to answer, and how much of its answer is read.
+/// The timeout for the webhook, and the maximum size of its response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// How soon a message that was not taken is sent again, and at most how long after it if that fails again and again.
+/// The initial and the maximum backoff after a message was not accepted.
 const RETRY: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(10 * 60);
-/// Bytes of the file with the secret.
+/// Maximum size of the secret's file.
 const SECRET_BYTES_MAX: u64 = 4 * 1024;
 
-/// Sends the notices of a node that leads.
+/// Sends notices while this node is the leader.
 pub(crate) struct KeyNotices {
     registrar: Registrar,
     fetcher: Fetcher,
     before_ms: u64,
     url: Uri,
     secret_file: std::path::PathBuf,
-    /// Attempts that have failed since the last that did not.
+    /// Consecutive failed attempts.
     failures: u32,
 }
 
-/// How far notices were sent: the end and id of the last key. What is written in the replicated state.
+/// The progress of notices: the expiry and id of the last key reported. Stored in the replicated state.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 struct NoticeCursor {
     end_ms: u64,
     key: Option<KeyId>,
 }
 
-/// Keys that end soon, after a look at all of them.
+/// The result of scanning all keys for those that expire soon.
 #[derive(Debug, Default, PartialEq, Eq)]
 struct ExpiringKeys {
-    /// Those that end first, in that order.
+    /// The keys that expire first, in order of expiry.
     keys: Vec<NoticeCursor>,
-    /// When the next one is due, if no key changes; 0 for at once.
+    /// When the next notice is due if no key changes. 0 means now.
     next_ms: u64,
 }
 
@@ -86,19 +86,19 @@ struct EndingKey<'a> {
 }
 
 impl KeyNotices {
-    /// None if the settings name no webhook.
+    /// `None` if the settings name no webhook.
     pub(crate) fn new(registrar: Registrar, settings: &KeyNoticeSettings, link_local: bool) -> Option<Self> {
         let (url, secret_file) = settings.webhook.clone()?;
         let before_ms = u64::try_from(settings.before.as_millis()).unwrap_or(u64::MAX);
         Some(Self { registrar, fetcher: Fetcher::new(link_local), before_ms, url, secret_file, failures: 0 })
     }
 
-    /// Sends what is due while this node leads. Ends when it is aborted.
+    /// Sends notices as they fall due while this node is the leader. Runs until aborted.
     pub(crate) async fn keep(mut self) {
-        // Prometheus sees an increase only in what was there before.
+        // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
         counter!("quorate_key_notices_total", "result" => "failed").increment(0);
         let mut pause = TICK;
-        // The keys as they were looked through, and when the next one is due.
+        // The view that was last scanned, and when the next notice is due.
         let mut looked: Option<(Arc<View>, u64)> = None;
         loop {
             sleep(pause).await;
@@ -136,10 +136,10 @@ impl KeyNotices {
         }
     }
 
-    /// How far the notices have come, and the revision of that.
+    /// The stored cursor and its revision.
     fn progress(&self, registry: &Registry) -> Option<(NoticeCursor, u64)> {
         let Some(note) = registry.notes.get(&note_name()?) else { return Some((NoticeCursor::default(), 0)) };
-        // What a newer release has written and this one cannot read is left alone.
+        // If a newer release wrote a cursor that this one cannot parse, leave it alone.
         Some((serde_json::from_slice(&note.bytes).ok()?, note.revision))
     }
 
@@ -188,7 +188,7 @@ impl KeyNotices {
         timeout(ANSWER_TIMEOUT, sending).await.unwrap_or_else(|_| Err("no answer in time".to_owned())).map(drop)
     }
 
-    /// The secret is read each time: it may be replaced while the node runs.
+    /// Reads the secret for each message, because it may be replaced while the node runs.
     async fn secret(&self) -> Result<Zeroizing<Vec<u8>>, String> {
         let file = self.secret_file.clone();
         let reading = tokio::task::spawn_blocking(move || {
@@ -209,7 +209,7 @@ impl KeyNotices {
         }
     }
 
-    /// Says it once, not at each attempt. How long to wait.
+    /// Counts a failure and returns the backoff. Only the first of consecutive failures is logged.
     fn failed(&mut self, error: &str) -> Duration {
         counter!("quorate_key_notices_total", "result" => "failed").increment(1);
         if self.failures == 0 {
@@ -225,7 +225,7 @@ fn note_name() -> Option<Name> {
     Name::new("key-notices").ok()
 }
 
-/// The keys that end within the notice and after those that were told.
+/// The keys after the cursor `told` that expire within the notice period.
 fn due(registry: &Registry, told: NoticeCursor, before_ms: u64, now_ms: u64) -> ExpiringKeys {
     let mut due = ExpiringKeys { keys: Vec::new(), next_ms: u64::MAX };
     for key in &registry.keys {
@@ -262,7 +262,7 @@ impl<'a> EndingKey<'a> {
     }
 }
 
-/// What the HMAC is made with: of a text that begins with `whsec_` what is encoded behind that, else the text itself.
+/// The HMAC key: the base64-decoded rest of a text that starts with `whsec_`, otherwise the text itself.
 fn signing_key(text: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
     let text = text.trim_ascii();
     let key = match text.strip_prefix(b"whsec_") {

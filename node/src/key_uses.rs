@@ -1,5 +1,5 @@
-//! When the secrets of keys were last shown, over all nodes. The node that is asked asks the others: nothing about it is
-//! replicated or written down, so a node knows of uses since its last start.
+//! Reports when key secrets were last presented to any node. The node that receives the query asks the others. Uses are
+//! neither replicated nor persisted, so each node only knows those since its last start.
 
 use admin::{KeyUseSource, NodeKeyUse};
 use bytes::Bytes;
@@ -16,12 +16,12 @@ use std::{
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-/// A node that does not answer so soon does not say.
+/// Timeout for each node. A slower node is reported as unknown.
 const PATIENCE: Duration = Duration::from_secs(2);
-/// Secrets of one question: a key has two.
+/// Maximum secrets in one query. A key has at most two.
 const SECRETS_MAX: usize = 16;
 
-/// Asks the gateways of all nodes. Clones are the same.
+/// Queries the gateways of all nodes. Clones share state.
 #[derive(Clone)]
 pub struct KeyUseReader {
     registrar: Registrar,

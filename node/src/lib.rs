@@ -1,5 +1,5 @@
-//! The gateway node: the library behind the program `quorate`. The data plane takes requests and answers from an
-//! immutable view of the replicated state; the control plane keeps that view up to date.
+//! The gateway node: the library behind the program `quorate`. The data plane serves requests from an immutable view of
+//! the replicated state. The control plane keeps that view up to date.
 
 mod attached;
 mod backup;

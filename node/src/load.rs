@@ -1,20 +1,20 @@
-//! A hint for autoscalers: how many nodes like this one its load wants. Each node measures its own processor time, and the sum over all
-//! nodes is how many the cluster wants. Nothing here starts or stops a node.
+//! A hint for autoscalers: how many nodes like this one its load needs. Each node measures its own CPU time, and the
+//! sum over all nodes is the number that the cluster needs. Nothing here starts or stops a node.
 
 use clock::SystemClock;
 use std::{collections::VecDeque, time::Duration};
 
-/// How often the processor time is looked at.
+/// How often CPU time is sampled.
 const EVERY: Duration = Duration::from_secs(5);
-/// How many looks the load is taken from: half a minute, so that a burst of some seconds starts no node.
+/// Samples in the averaging window. They span 30 s, so that a burst of a few seconds does not start a node.
 const LOOKS: usize = 7;
-/// How many percent of its processors a node should use. The rest is for bursts, and for the load of a node that fails.
+/// The target CPU utilization of a node. The rest is headroom for bursts and for the load of a failed node.
 const TARGET_PERCENT: f64 = 60.0;
 
-/// When it was looked, and how much processor time the process had used: both in microseconds.
+/// The time of a sample and the process's CPU time at that point, both in microseconds.
 type CpuSample = (u64, u64);
 
-/// Measures until the node ends. Each worker of the data plane has a processor at most.
+/// Measures until the node stops. Counts at most one CPU for each data plane worker.
 pub(crate) async fn measure(workers: usize, clock: SystemClock) {
     let processors = std::thread::available_parallelism().map_or(1, usize::from).min(workers);
     let mut looks = VecDeque::from([(clock.boot_us(), clock.processor_us())]);
@@ -30,7 +30,7 @@ pub(crate) async fn measure(workers: usize, clock: SystemClock) {
     }
 }
 
-/// How many nodes with so many processors would each use [`TARGET_PERCENT`] of them for what this one has done.
+/// How many nodes with this many CPUs would carry this node's load at [`TARGET_PERCENT`] utilization.
 #[expect(clippy::cast_precision_loss, reason = "half a minute in microseconds is far below 2^53")]
 fn nodes_wanted((from_us, used_before_us): CpuSample, (to_us, used_us): CpuSample, processors: usize) -> f64 {
     let there_us = to_us.saturating_sub(from_us).max(1) as f64 * processors as f64;

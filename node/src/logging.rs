@@ -1,4 +1,4 @@
-//! What the node says about itself, to standard error. The access log is not here: it has its own writer.
+//! The node's own log, written to standard error. The access log has a separate writer.
 
 use crate::{
     config::{LogOutputSettings, value::LogFormat},
@@ -12,16 +12,16 @@ use tracing_subscriber::{
     util::SubscriberInitExt,
 };
 
-/// What the exporter of the log itself uses: if that were exported, each batch would make another.
+/// The crates that the log exporter itself uses. If their events were exported, each batch would cause another.
 const EXPORTERS: [&str; 6] = ["h2", "hyper", "hyper_util", "rustls", "tonic", "tower"];
 
-/// Starts logging, for a collector too if there is one. A second call changes nothing.
+/// Starts logging, and exporting to a collector if there is one. A second call has no effect.
 pub fn start(log: &LogOutputSettings, exported: Option<LogLayer>) {
-    // The level was checked with the other settings.
+    // The level was validated with the other settings.
     let mut filter: Targets = log.level.parse().unwrap_or_else(|_| Targets::new().with_default(tracing::Level::INFO));
     if let Ok(level) = log.level.parse::<LevelFilter>() {
-        // Its warnings tell several times a second of each peer that does not answer, and bury what the node says of that.
-        // Who wants to read them names it: `info,openraft=info`.
+        // openraft warns several times a second about each unreachable peer, which buries the node's own messages. To
+        // see its output, name it in the level: `info,openraft=info`.
         filter = filter.with_target("openraft", level.min(LevelFilter::ERROR));
     }
     let layer = fmt::layer().with_writer(std::io::stderr).with_ansi(false);

@@ -1,9 +1,11 @@
-//! Operators who log in through an identity provider: `quoratectl login` shows a code, the person agrees at the provider, and this
-//! node asks the provider who it was (OAuth 2.0 device authorization, RFC 8628). Then it signs a certificate for some hours; from there on
-//! an operator who logs in is like any other, in the gate and in the audit log.
+//! Operator login through an identity provider (OAuth 2.0 device authorization, RFC 8628). `quoratectl login` shows a
+//! code, the person approves it at the provider, and this node asks the provider for their identity. The node then
+//! signs a certificate that lasts some hours. From then on the gate and the audit log treat the operator like any
+//! other.
 //!
-//! Who may log in stands in the settings of the nodes and not in resources: who may write resources could else become an admin. For the same
-//! reason the provider's keys are fetched for each login, and are not those of an issuer.
+//! Login rights are configured in the node settings and not in resources. Otherwise an operator who may write resources
+//! could become an admin. For the same reason, the provider's keys are fetched for each login and not taken from an
+//! issuer resource.
 
 use crate::{config::LoginSettings, issuers::Fetcher};
 use bytes::Bytes;
@@ -28,21 +30,21 @@ use tokens::{ClaimPath, IssuerSettings, TokenProfile, TrustedIssuer, VerifiedTok
 use tokio::{sync::Semaphore, time::timeout};
 use tonic::{Code, Request, Response, Status};
 
-/// Calls that are worked on at a time: strangers can make them, and each asks the provider.
+/// Maximum concurrent login calls. They are unauthenticated, and each one queries the provider.
 const AT_A_TIME: usize = 4;
-/// How long the provider may take to answer one question.
+/// Timeout for one request to the provider.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(10);
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
-/// Bytes of a device code, which the client sends back.
+/// Maximum size of a device code, which the client sends back.
 const DEVICE_CODE_BYTES_MAX: usize = 4 * 1024;
 /// How long a login waits until all nodes know the certificate.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Between two questions, if the provider does not say (RFC 8628, 3.2).
+/// The polling interval if the provider specifies none (RFC 8628, 3.2).
 const INTERVAL_S: u64 = 5;
 
 const DEVICE_GRANT: &str = "urn:ietf:params:oauth:grant-type:device_code";
 
-/// Lets operators in whom a provider names. Clones are the same.
+/// Logs in operators that an identity provider has authenticated. Clones share state.
 #[derive(Clone)]
 pub struct OperatorLogins {
     registrar: Registrar,
@@ -51,7 +53,7 @@ pub struct OperatorLogins {
     working: Arc<Semaphore>,
 }
 
-/// What is read of the provider's description of itself.
+/// The fields used from the provider's discovery document.
 #[derive(Deserialize)]
 struct ProviderEndpoints {
     issuer: String,
@@ -81,7 +83,7 @@ struct OauthError {
 }
 
 impl OperatorLogins {
-    /// Without settings no one logs in.
+    /// Login is disabled if `settings` is `None`.
     #[must_use]
     pub fn new(registrar: Registrar, settings: Option<LoginSettings>, link_local: bool) -> Self {
         let fetcher = Fetcher::new(link_local);
@@ -116,7 +118,7 @@ impl OperatorLogins {
         Ok(found)
     }
 
-    /// Asks the provider. An answer that is no success is one too: it says what is missing.
+    /// Sends a request to the provider. Error responses are returned too, because their body gives the reason.
     async fn ask(&self, method: Method, address: &str, form: String) -> Result<(StatusCode, Bytes), String> {
         let failed = |error: String| format!("{address}: {error}");
         let uri: http::Uri = address.parse().map_err(|_| failed("it is not an address".to_owned()))?;
@@ -205,7 +207,7 @@ impl OperatorLogins {
         })
     }
 
-    /// Who has agreed at the provider, and what the settings make of their groups.
+    /// Verifies the ID token, and returns the person's name and the role that their groups map to.
     async fn person(&self, settings: &LoginSettings, token: &str) -> Result<(Name, Role), Problem> {
         let keys = self.fetcher.keys(&described(&settings.issuer)).await.map_err(|error| silent(&error))?.keys;
         let name = Name::new("login").map_err(|error| Problem::internal(error.to_string()))?;
@@ -223,7 +225,7 @@ impl OperatorLogins {
     }
 }
 
-/// The name and role of who a token is about.
+/// The name and role of a token's subject.
 fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<(Name, Role), String> {
     let said = token.claims.get(&settings.name).and_then(|name| name.as_str());
     let said = said.ok_or_else(|| format!("the provider's token has no claim {:?} with a name", settings.name))?;
@@ -236,7 +238,7 @@ fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<(Name, 
     role.map(|role| (name, role)).ok_or_else(|| format!("{said} is in no group that may administer this cluster"))
 }
 
-/// An issuer of which only the keys are asked for, by discovery.
+/// A minimal issuer document, only used to fetch keys by discovery.
 fn described(issuer: &str) -> Issuer {
     Issuer {
         issuer: issuer.to_owned(),
@@ -264,7 +266,7 @@ fn read<T: DeserializeOwned>(address: &str, answer: &[u8]) -> Result<T, String> 
     serde_json::from_slice(answer).map_err(|error| format!("{address}: the answer cannot be read: {error}"))
 }
 
-/// The provider is at fault, or the settings. Strangers are told no more than that.
+/// The error for a fault of the provider or the settings. Details go to the log, not to the unauthenticated caller.
 fn silent(error: &str) -> Problem {
     tracing::warn!(%error, "an operator cannot log in");
     Problem::new(Code::Unavailable, "provider_unavailable", "the identity provider cannot be asked now")

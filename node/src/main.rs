@@ -1,4 +1,4 @@
-//! The program `quorate`: parses the command line, and hands over. What the commands do is in the library.
+//! The program `quorate`: parses the command line and dispatches. The commands are implemented in the library.
 
 use clap::Parser;
 use clock::SystemClock;
@@ -12,7 +12,7 @@ use quorate::{
 };
 use std::{io::Write, process::ExitCode};
 
-/// Many small allocations on many threads, which come and go with requests.
+/// mimalloc suits the workload: many small, short-lived allocations on many threads.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -58,7 +58,7 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
             let running = boot::RunOptions { join, stop_with_stdin: options.stop_with_stdin };
             let runtime = runtime()?;
             let ran = runtime.block_on(boot::run(settings, running));
-            // Reading standard input cannot be interrupted: a node that has stopped does not wait for it.
+            // A read of standard input cannot be interrupted, so a stopped node does not wait for it.
             runtime.shutdown_background();
             ran?;
         }
@@ -105,7 +105,7 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// `quorate init`, whether certificates are signed by the cluster or outside.
+/// `quorate init`, with certificates signed by the cluster or externally.
 fn begin(options: Init, clock: SystemClock) -> anyhow::Result<String> {
     let config = options.config.as_deref();
     let settings = config::load(config, options.settings)?;
@@ -124,7 +124,7 @@ fn begin(options: Init, clock: SystemClock) -> anyhow::Result<String> {
     Ok(prepared.report(&settings, config, options.output))
 }
 
-/// Works on the data directory of a node that does not run. Root may do it for the user as whom the node runs.
+/// Runs `work` on a node's data directory. If root runs it, the new files are then given to the directory's owner.
 fn prepare<T>(settings: &NodeConfig, work: impl FnOnce() -> anyhow::Result<T>) -> anyhow::Result<T> {
     let owner = DirectoryOwner::of(&settings.data_dir);
     let done = work();
@@ -136,7 +136,7 @@ fn prepare<T>(settings: &NodeConfig, work: impl FnOnce() -> anyhow::Result<T>) -
     done
 }
 
-/// The control plane's threads. The data plane brings its own, so these few never wait behind requests.
+/// The control plane's runtime. The data plane has its own threads, so these never wait behind requests.
 fn runtime() -> anyhow::Result<tokio::runtime::Runtime> {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let runtime = tokio::runtime::Builder::new_multi_thread()

@@ -1,5 +1,5 @@
-//! `quorate operators create`: makes an operator when no operator's certificate is left. A user who can read a voter's
-//! data directory has the key of the cluster's authority, and with it the power of an admin. This command adds no
+//! `quorate operators create`: creates an operator when no operator's certificate is left. A user who can read a
+//! voter's data directory has the key of the cluster's CA, and with it the power of an admin. This command adds no
 //! power: it does in one step what that user could do anyway, and the audit log shows it as the node's own action.
 
 use crate::{
@@ -20,26 +20,26 @@ use storage::layout;
 
 /// How long to look for the leader: an election takes less than a second.
 const PATIENCE: Duration = Duration::from_secs(15);
-/// How long one node may take to answer.
+/// Timeout for one node's response.
 const ANSWER: Duration = Duration::from_secs(5);
-/// Between two attempts.
+/// The delay between attempts.
 const PAUSE: Duration = Duration::from_millis(300);
 
-/// Why there is no new operator.
+/// Why the operator could not be created.
 #[derive(Debug, thiserror::Error)]
 pub enum OperatorsError {
-    /// Keys and certificates.
+    /// A key or certificate error.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// What was asked for cannot be done here.
+    /// The request is invalid or cannot be carried out on this node.
     #[error("{0}")]
     Request(String),
 }
 
-/// Makes an operator, through the node that runs on this machine. Where its context is.
+/// Creates an operator through the node that runs on this machine. Returns the path of its context.
 ///
 /// # Errors
-/// [`OperatorsError`]; nothing has changed, or the answer got lost and the text says so.
+/// [`OperatorsError`]. Either nothing has changed, or the response was lost and the message says so.
 pub async fn create(
     settings: &NodeConfig,
     name: &str,
@@ -94,7 +94,8 @@ pub async fn create(
     )?)
 }
 
-/// Proposes to the leader, whom the node on this machine knows. The same request is sent until there is an answer, so it is done once.
+/// Proposes to the leader, found through the node on this machine. Retries use the same request id, so the command is
+/// applied once.
 async fn propose(settings: &NodeConfig, trust: &Trust, proposal: &Proposal) -> Result<Outcome, String> {
     let proposal = raft::codec::encode(proposal).map_err(|error| error.to_string())?;
     let request = ProposeRequest { proposal, timeout_ms: millis(ANSWER), fence_timeout_ms: millis(ANSWER) };
@@ -122,7 +123,7 @@ async fn propose(settings: &NodeConfig, trust: &Trust, proposal: &Proposal) -> R
     })
 }
 
-/// Asks one node: the outcome, or who leads instead.
+/// Proposes to one node. Returns the outcome, or the leader's address if that node is not the leader.
 async fn ask(address: &str, trust: &Trust, request: ProposeRequest) -> Result<Result<Outcome, String>, String> {
     let channel = dial_with(address.to_owned(), (*trust.tls().client).clone(), ANSWER).await?;
     let asked = tokio::time::timeout(ANSWER * 2, LeaderClient::new(channel).propose(request)).await;
@@ -141,7 +142,7 @@ fn millis(duration: Duration) -> u32 {
     u32::try_from(duration.as_millis()).unwrap_or(u32::MAX)
 }
 
-/// What is printed.
+/// The command's output.
 #[must_use]
 pub fn report(context: &Path, role: Role) -> String {
     format!(

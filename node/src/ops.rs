@@ -24,13 +24,13 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// Connections at a time: health checks and a scraper or two. Their clients ask at once, so that many more which say
-/// nothing never meet them: see `connection_limit`.
+/// Maximum concurrent connections. Health checks and a scraper or two need only a few and send their requests at once,
+/// so a flood of idle connections does not evict them: see `ConnectionLimiter`.
 const CONNECTIONS_MAX: usize = 256;
 /// How long a client may take to send a request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Serves on a listener that is bound, until the task is aborted.
+/// Serves on a bound listener until the task is aborted.
 pub fn serve(listener: TcpListener, condition: Arc<Condition>) -> JoinHandle<()> {
     tokio::spawn(async move {
         let connections = ConnectionLimiter::new(CONNECTIONS_MAX, CONNECTIONS_MAX);
@@ -66,11 +66,11 @@ async fn serve_connection(stream: TcpStream, state: &ConnectionState, condition:
             "/debug/state" => debug_state(condition).await,
             _ => answer(&request, condition),
         };
-        // From here on it waits for its client: to take the answer, or to ask again.
+        // From here on the connection waits for the client to read the response or send another request.
         state.set(ConnectionPhase::Idle);
         Ok::<_, Infallible>(answer)
     });
-    // A client that breaks off is its own affair.
+    // Connection errors, such as a client disconnecting, are ignored.
     let _ = http1::Builder::new()
         .timer(TokioTimer::new())
         .header_read_timeout(HEADER_TIMEOUT)
@@ -108,7 +108,7 @@ fn answer(request: &Request<Incoming>, condition: &Condition) -> Response<Full<B
     }
 }
 
-/// What a test compares over the nodes. Whole states are read for it, so it is there only where a test asked for it.
+/// The state digests that tests compare across nodes. Computing them reads whole states, so a test must enable this.
 async fn debug_state(condition: &Arc<Condition>) -> Response<Full<Bytes>> {
     let condition = Arc::clone(condition);
     match tokio::task::spawn_blocking(move || condition.debug_state()).await.ok().flatten() {

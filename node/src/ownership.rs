@@ -1,5 +1,6 @@
-//! Whose files a data directory holds. The package's node runs as the user `quorate`, and its directory is often prepared or mended by
-//! root. What root makes there must belong to the owner of the directory, or the node could not read it.
+//! File ownership in a data directory. The packaged node runs as the user `quorate`, but root often prepares or repairs
+//! its directory. Files that root creates there must be given to the directory's owner, or the node could not read
+//! them.
 
 use rustix::{
     fd::{AsFd, OwnedFd},
@@ -11,7 +12,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// A data directory has two levels of folders, and who owns it could nest them without end.
+/// Bounds the recursion. A data directory has two levels of folders, but its owner could nest them arbitrarily deep.
 const DEPTH_MAX: usize = 8;
 
 /// The owner of a data directory, if root is about to work on it for another user.
@@ -22,7 +23,8 @@ pub struct DirectoryOwner {
 }
 
 impl DirectoryOwner {
-    /// Remembers whose the directory is, before anything is made in it. A directory that is not there yet will belong to who makes it.
+    /// Records the directory's owner before anything is created in it. A directory that does not exist yet will belong
+    /// to its creator.
     #[must_use]
     pub fn of(folder: &Path) -> Self {
         let found = stat(folder).ok().map(|found| (Uid::from_raw(found.st_uid), Gid::from_raw(found.st_gid)));
@@ -30,10 +32,10 @@ impl DirectoryOwner {
         Self { folder: folder.to_owned(), owner }
     }
 
-    /// Gives it what root has made there.
+    /// Gives the files that root created to the directory's owner.
     ///
     /// # Errors
-    /// The system does not permit it: the node will not be able to read these files.
+    /// Changing the owner failed, so the node will not be able to read these files.
     pub fn take_over(&self) -> io::Result<()> {
         let Some(owner) = self.owner else { return Ok(()) };
         let folder = openat(CWD, &self.folder, OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?;
@@ -41,7 +43,8 @@ impl DirectoryOwner {
     }
 }
 
-/// Never follows a link, and never goes by a name twice: the owner may exchange files meanwhile, and must not get any from elsewhere.
+/// Never follows a symlink and never resolves a name twice. The owner may swap files concurrently, and must not gain
+/// files from elsewhere that way.
 fn take_over(folder: &OwnedFd, owner: (Uid, Gid), depth: usize) -> io::Result<()> {
     for entry in Dir::read_from(folder)? {
         let entry = entry?;
@@ -52,7 +55,7 @@ fn take_over(folder: &OwnedFd, owner: (Uid, Gid), depth: usize) -> io::Result<()
             openat(folder, entry.file_name(), OFlags::PATH | OFlags::NOFOLLOW | OFlags::CLOEXEC, Mode::empty())?;
         let status = fstat(&found)?;
         let is_folder = FileType::from_raw_mode(status.st_mode) == FileType::Directory;
-        // A file with a second name may be one of the system's.
+        // Skip files with a second hard link, which may be system files.
         if status.st_uid == Uid::ROOT.as_raw() && (is_folder || status.st_nlink == 1) {
             chownat(found.as_fd(), "", Some(owner.0), Some(owner.1), AtFlags::EMPTY_PATH)?;
         }

@@ -1,5 +1,5 @@
-//! `quorate recover`: when the majority of a cluster is gone for good, one surviving node goes on as its only member. Without
-//! `--force-new-cluster` it says what that gives up, and changes nothing.
+//! `quorate recover`: when a cluster has permanently lost its majority, one surviving node continues as its only
+//! member. Without `--force-new-cluster`, the command reports what would be lost and changes nothing.
 
 use crate::{
     command_line::Output,
@@ -17,24 +17,24 @@ use pki::{PkiError, outside::time, random, sealing::SealingKeys};
 use raft::{Recovered, StartError};
 use std::{fmt::Write, path::Path, sync::Arc};
 
-/// Why a node does not go on alone.
+/// Why recovery failed.
 #[derive(Debug, thiserror::Error)]
 pub enum RecoverError {
-    /// The data directory.
+    /// The data directory cannot be used.
     #[error(transparent)]
     Directory(#[from] DirectoryError),
-    /// Keys and certificates.
+    /// A key or certificate error.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// The replicated state.
+    /// The replicated state cannot be read or written.
     #[error(transparent)]
     Data(#[from] StartError),
-    /// There is nothing to go on with.
+    /// This node's data is not suitable for recovery.
     #[error("{0}")]
     Unfit(String),
 }
 
-/// What a node can go on with, and what it would leave behind.
+/// The state that a node can recover, and the members that it would remove.
 #[derive(Debug)]
 pub struct Recovery {
     node: NodeId,
@@ -47,10 +47,10 @@ pub struct Recovery {
     secrets_to_set: Vec<Name>,
 }
 
-/// Looks at the data directory of a stopped node; with `force`, makes the node the only member of its cluster.
+/// Inspects the data directory of a stopped node. With `force`, makes the node the only member of its cluster.
 ///
 /// # Errors
-/// [`RecoverError`]; the directory is as it was, or the same command finishes what was begun.
+/// [`RecoverError`]. Either the directory is unchanged, or repeating the command completes the recovery.
 pub fn recover(settings: &NodeConfig, force: bool, clock: SystemClock) -> Result<Recovery, RecoverError> {
     let directory = Directory::open(settings)?;
     directory.refuse_if_pending()?;
@@ -113,7 +113,7 @@ pub fn recover(settings: &NodeConfig, force: bool, clock: SystemClock) -> Result
 }
 
 impl Recovery {
-    /// What is printed.
+    /// The command's output.
     #[must_use]
     pub fn report(&self, settings: &NodeConfig, config: Option<&Path>, output: Output) -> String {
         match output {

@@ -1,6 +1,5 @@
-//! `quorate certificate`: renews the certificate of a node where certificates are signed outside, for the key that it has.
-//! Beside a node that runs:
-//! nothing here takes the lock of the data directory, and what a running node reads is exchanged whole.
+//! `quorate certificate`: renews an externally signed node certificate, for the node's existing key. It is safe while
+//! the node runs: nothing here locks the data directory, and files that the node reads are replaced atomically.
 
 use crate::{config::NodeConfig, join::config_flag};
 use clock::SystemClock;
@@ -17,13 +16,13 @@ use storage::layout;
 /// Why a certificate was not renewed.
 #[derive(Debug, thiserror::Error)]
 pub enum RenewError {
-    /// Keys, certificates, and the files of both.
+    /// An error with a key, a certificate or their files.
     #[error(transparent)]
     Pki(#[from] PkiError),
-    /// There is no node.
+    /// The directory does not belong to a node.
     #[error("{}: is not the data directory of a node", .0.display())]
     NoNode(PathBuf),
-    /// The cluster does it itself.
+    /// The cluster signs and renews its certificates itself.
     #[error(
         "{}: this cluster signs the certificates of its nodes itself, and they renew themselves while they run: there is \
          nothing to have signed",
@@ -32,7 +31,7 @@ pub enum RenewError {
     SignedInside(PathBuf),
 }
 
-/// Writes the request to sign the node's key again. What is printed.
+/// Writes a new certificate request for the node's key. Returns the command's output.
 ///
 /// # Errors
 /// [`RenewError`].
@@ -47,7 +46,7 @@ pub fn request(settings: &NodeConfig, config: Option<&Path>, file: &Path) -> Res
     ))
 }
 
-/// Checks a certificate and puts it into the data directory. What is printed.
+/// Validates a certificate and installs it in the data directory. Returns the command's output.
 ///
 /// # Errors
 /// [`RenewError`]; nothing has changed.
@@ -68,7 +67,7 @@ fn holder(identity: &NodeIdentity) -> Holder<'_> {
     Holder::Node { cluster: &identity.cluster, id: identity.node }
 }
 
-/// The node of a data directory, and its keys.
+/// The identity and key store of the data directory's node.
 fn node(settings: &NodeConfig) -> Result<(NodeIdentity, Store), RenewError> {
     let folder = &settings.data_dir;
     let identity = NodeIdentity::load(&layout::identity(folder))?.ok_or_else(|| RenewError::NoNode(folder.clone()))?;

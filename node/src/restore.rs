@@ -1,6 +1,6 @@
-//! `quorate snapshot restore`: makes the first node of a new cluster from a backup, in an empty data directory. Consumers, keys,
-//! resources, operators and the audit log come from the backup; the cluster's id, its authority and its nodes are new, so no node of
-//! the old cluster can take part.
+//! `quorate snapshot restore`: creates the first node of a new cluster from a backup, in an empty data directory.
+//! Consumers, keys, resources, operators and the audit log come from the backup. The cluster's id, CA and nodes are
+//! new, so no node of the old cluster can take part.
 
 use crate::{
     config::NodeConfig,
@@ -28,20 +28,20 @@ use std::{
 };
 use storage::layout::DataDir;
 
-/// What is to be restored, and what may get lost by it.
+/// The backup to restore, and the data loss that is accepted.
 #[derive(Clone, Copy, Debug)]
 pub struct RestoreOptions<'a> {
     /// The snapshot file.
     pub file: &'a Path,
-    /// The revision of the snapshot, as a sign that the loss of everything after it is known.
+    /// The snapshot's revision, given to confirm that all later changes may be lost.
     pub accept_loss_after: Option<u64>,
-    /// Data directories of the old cluster: what was revoked there stays revoked.
+    /// Data directories of the old cluster. Revocations found in them are applied again.
     pub surviving: &'a [PathBuf],
-    /// Whether quotas count as used up until their present windows end.
+    /// Whether quotas count as used up until their current windows end.
     pub quotas_are_spent: bool,
 }
 
-/// Makes the first node of a new cluster.
+/// Creates the first node of a new cluster.
 ///
 /// # Errors
 /// [`InitError`]; the directory stays new.
@@ -71,7 +71,7 @@ pub fn restore(
     let found: Vec<Arc<SealingKey>> =
         wanted.iter().filter_map(|id| keys.iter().find_map(|of_survivor| of_survivor.get(id))).collect();
     let is_closed = |key: &SealingKeyId| found.iter().all(|found| found.id() != *key);
-    // What the cluster keeps for itself and no node can open any more, it makes or orders again.
+    // The cluster recreates or reorders its own secrets if no node can unseal them.
     let secrets = restored.state.registry.secrets.iter().filter(|(name, _)| !resources::is_clusters_own(name));
     let secrets_to_set = secrets.filter(|(_, secret)| is_closed(&secret.key)).map(|(name, _)| name.clone()).collect();
 
@@ -101,7 +101,7 @@ fn apply(restored: &mut Recovered, clock: SystemClock, actor: Actor, command: Co
     }
 }
 
-/// Refuses to go on before it is known what that gives up.
+/// Fails unless the operator has confirmed the data loss.
 fn accept_loss(wish: &RestoreOptions<'_>, state: &State) -> Result<(), InitError> {
     let (revision, file) = (state.registry.revision, wish.file.display());
     if wish.accept_loss_after == Some(revision) {
@@ -115,7 +115,7 @@ fn accept_loss(wish: &RestoreOptions<'_>, state: &State) -> Result<(), InitError
     )))
 }
 
-/// What a stopped node of the old cluster knows, and its keys to secrets.
+/// Reads the state and the sealing keys of a stopped node of the old cluster.
 fn survivor(folder: &Path, backup: &State) -> Result<(State, SealingKeys), InitError> {
     let wrong = |what: String| InitError::Request(format!("{}: {what}", folder.display()));
     if !storage::layout::identity(folder).exists() {
@@ -129,7 +129,7 @@ fn survivor(folder: &Path, backup: &State) -> Result<(State, SealingKeys), InitE
     Ok((state, SealingKeys::open(Store::open(data.pki())?)?))
 }
 
-/// What has to be refused although the backup would accept it.
+/// The commands that revoke or disable credentials which the backup accepts but a survivor rejects.
 fn revocations(backup: &State, survivors: &[State]) -> Vec<Command> {
     let registry = &backup.registry;
     let disabled = |name: &Name| {
@@ -159,8 +159,8 @@ fn revocations(backup: &State, survivors: &[State]) -> Vec<Command> {
         .collect()
 }
 
-/// Whether a later state refuses a credential that this key of the backup accepts: the key was revoked, deleted with its
-/// consumer, or has other secrets since a rotation.
+/// Whether a later state rejects a credential that this key of the backup accepts: the key was revoked, deleted with
+/// its consumer, or rotated to other secrets.
 fn is_void(key: &Key, later: &State) -> bool {
     let Some(now) = later.registry.keys.get(&key.id) else { return true };
     now.revoked_at().is_some() || !key.secrets().all(|secret| now.secrets().any(|one| one.hash == secret.hash))

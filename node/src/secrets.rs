@@ -1,4 +1,5 @@
-//! Where this node has the secrets from that resources refer to: the replicated state, files in one folder, and its environment.
+//! The sources of the secrets that resources refer to: the replicated state, files in one folder, and this node's
+//! environment.
 
 use gateway::{GatewayHandle, SecretSource};
 use machine::{Registry, cap::SECRET_BYTES_MAX};
@@ -14,19 +15,20 @@ use std::{
 use tokio::sync::Notify;
 use zeroize::Zeroizing;
 
-/// How soon a file is seen that has changed.
+/// How often secrets are reloaded, so that changed files are noticed.
 const EVERY: Duration = Duration::from_secs(5);
 
 /// The secrets of this node.
 #[derive(Debug)]
 pub struct NodeSecrets {
     keys: SealingKeys,
-    /// The only folder of which resources may name files: who writes resources decides where their content is sent.
+    /// The only folder from which resources may read files. Restricted because the author of a resource decides where a
+    /// file's content is sent.
     folder: PathBuf,
 }
 
 impl NodeSecrets {
-    /// With the keys of this node, and the folder that its settings name.
+    /// Takes this node's sealing keys and the folder from its settings.
     #[must_use]
     pub const fn new(keys: SealingKeys, folder: PathBuf) -> Self {
         Self { keys, folder }
@@ -41,7 +43,7 @@ impl NodeSecrets {
         if !file.starts_with(&self.folder) {
             return Err(allowed());
         }
-        // Links are followed, because mounted secrets are links; but not out of the folder.
+        // Follow symlinks, because mounted secrets are symlinks, but never out of the folder.
         let (file, folder) =
             (file.canonicalize().map_err(unreadable)?, self.folder.canonicalize().map_err(unreadable)?);
         if !file.starts_with(folder) {
@@ -70,7 +72,7 @@ impl SecretSource for NodeSecrets {
     }
 }
 
-/// Looks for credentials again when a key has arrived that opens secrets, and regularly, because files change.
+/// Reloads credentials when a sealing key arrives, and periodically because files can change.
 pub async fn refresh(gateway: GatewayHandle, arrived: Arc<Notify>) {
     loop {
         let _ = tokio::time::timeout(EVERY, arrived.notified()).await;

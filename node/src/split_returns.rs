@@ -1,5 +1,6 @@
-//! Splits that go back by themselves. The leader gathers from all nodes what became of the requests of split routes, and if a new
-//! upstream fails more often than its route allows, it has the cluster send them where they went before: once, with an entry in the audit log.
+//! Automatic rollback of traffic splits. The leader collects request outcomes on split routes from all nodes. If a new
+//! upstream fails more often than its route allows, the leader makes the cluster send the traffic back to the previous
+//! upstream. This happens once, and is recorded in the audit log.
 
 mod judge;
 
@@ -13,27 +14,27 @@ use raft::{Fence, RaftRole};
 use std::{collections::HashMap, time::Duration};
 use tokio::time::sleep;
 
-/// How often the leader asks.
+/// How often the leader polls the nodes.
 const INTERVAL: Duration = Duration::from_secs(2);
 
-/// Watches over the splits of all routes.
+/// Monitors the splits of all routes.
 #[derive(Clone)]
 pub struct SplitReturns {
     registrar: Registrar,
     health: UpstreamHealth,
 }
 
-/// A part of a split, as it was last changed.
+/// One part of a split: route, revision of its last change, and upstream.
 type SplitPart = (String, u64, String);
 
 impl SplitReturns {
-    /// Nothing is watched before [`SplitReturns::keep`].
+    /// Monitoring only starts with [`SplitReturns::keep`].
     #[must_use]
     pub const fn new(registrar: Registrar, health: UpstreamHealth) -> Self {
         Self { registrar, health }
     }
 
-    /// Sends back what must go back while this node leads. Ends when it is aborted.
+    /// Rolls back failing splits while this node is the leader. Runs until aborted.
     pub async fn keep(self) {
         let mut seen: HashMap<SplitPart, SplitWindow> = HashMap::new();
         loop {
@@ -41,7 +42,7 @@ impl SplitReturns {
             let raft = self.registrar.raft();
             let view = raft.view();
             let registry = &view.registry;
-            // This node's gateway knows what is to be watched: nothing at all, mostly.
+            // This node's gateway knows which splits to monitor. Usually there are none.
             let splits = self.health.own_splits();
             let is_leader = raft.local().role == RaftRole::Leader;
             if !is_leader || splits.is_empty() || registry.feature_level < SPLIT_RETURNS_LEVEL {
@@ -84,7 +85,7 @@ impl SplitReturns {
             "the new upstream of a split fails: all requests go back");
         let command = Command::ReturnSplit { route: route.clone(), revision: *revision, evidence };
         let actor = Actor::Node(self.registrar.node);
-        // If it fails it is tried again: what was seen does not go away.
+        // A failed proposal is retried in the next round, because the evidence is still there.
         match self.registrar.raft().propose(request, actor, command, Fence::None).await {
             Ok(written) => {
                 if let Outcome::Refused(refusal) = written.outcome {
@@ -96,7 +97,7 @@ impl SplitReturns {
     }
 }
 
-/// What speaks against a part of a split, if that is enough.
+/// The evidence against one part of a split, if it justifies a rollback.
 fn judge(split: &SplitStatus, seen: &HashMap<SplitPart, SplitWindow>) -> Option<SplitEvidence> {
     let SplitStatus { route, revision, rule, upstream, .. } = split;
     if *upstream == rule.to {

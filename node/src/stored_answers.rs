@@ -1,5 +1,5 @@
-//! Writes outdate what nodes have stored: each node tells the others of those that it has taken. On a best effort: a node that cannot
-//! be reached uses its answers until they are no longer fresh, or purged.
+//! Cache invalidation between nodes: each node tells the others which URLs it has seen written to. This is best effort:
+//! an unreachable node keeps serving its cached responses until they are stale or purged.
 
 use futures::future::join_all;
 use gateway::{GatewayHandle, OutdatedUrl};
@@ -16,19 +16,19 @@ use std::{
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-/// How long a node may take to answer before the others are told of the next writes.
+/// How long to wait for a node before sending the next batch to the others.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// URLs of one message: more than a node of ours sends.
+/// Maximum URLs in one message: more than any node sends.
 const URLS_MAX: usize = 1_000;
 
-/// What the nodes tell each other of stored answers. Clones are the same.
+/// Sends and receives cache invalidations. Clones share state.
 #[derive(Clone, Default)]
 pub struct AnswerInvalidation(Arc<OnceLock<GatewayHandle>>);
 
 impl AnswerInvalidation {
-    /// Tells the other nodes of writes, for as long as the gateway runs.
+    /// Sends invalidations to the other nodes for as long as the gateway runs.
     pub async fn tell(self, gateway: GatewayHandle, registrar: Registrar) {
-        // It starts once.
+        // The gateway only starts once.
         let _ = self.0.set(gateway.clone());
         let own = registrar.raft().local().node;
         loop {

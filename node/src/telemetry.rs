@@ -1,8 +1,8 @@
-//! What the node sends to an OpenTelemetry collector by OTLP: traces of requests, what `/metrics` shows, and its log. Nothing is sent
-//! unless a collector is named.
+//! Exports request traces, the metrics of `/metrics`, and the node's log to an OpenTelemetry collector over OTLP.
+//! Nothing is sent unless a collector is configured.
 //!
-//! What is to be sent waits in bounded queues that nothing waits for. A collector that is slow or gone costs what it did not take:
-//! `quorate_telemetry_dropped_total` counts that.
+//! Data is buffered in bounded queues that never block the producer. If the collector is slow or down, data is dropped
+//! and counted in `quorate_telemetry_dropped_total`.
 
 mod collector;
 mod examples;
@@ -34,25 +34,25 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// Traces or log records that wait: some seconds of a busy node, and at the most some 20 MB.
+/// Maximum queued traces or log records: a few seconds' worth on a busy node, and at most about 20 MB.
 const QUEUE_MAX: usize = 8_192;
-/// How many are sent together.
+/// A batch is sent once it has this many items.
 const BATCH_MAX: usize = 1_024;
-/// How long the first of a batch waits for others.
+/// How long the first item of a batch waits for more.
 const BATCH_INTERVAL: Duration = Duration::from_secs(1);
 /// How often metrics are sent.
 const METRICS_INTERVAL: Duration = Duration::from_secs(15);
-/// How long a node that ends waits for the collector.
+/// How long a stopping node waits for the collector.
 const FINISH_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What sends. It ends when it is told to, or dropped.
+/// The export tasks. They stop on `finish`, or when this is dropped.
 pub struct Telemetry {
     tasks: JoinSet<()>,
     stop: CancellationToken,
     traces: Option<gateway::TraceOptions>,
 }
 
-/// A node as the collector knows it.
+/// Sends data to the collector under this node's identity.
 #[derive(Clone)]
 struct TelemetrySender {
     resource: Resource,
@@ -61,10 +61,10 @@ struct TelemetrySender {
 }
 
 impl Telemetry {
-    /// Begins to send. The log is sent if [`log_layer`] was installed.
+    /// Starts exporting. The log is exported if [`log_layer`] was installed.
     ///
     /// # Errors
-    /// Why the collector cannot be used, whether it runs or not.
+    /// The collector's settings are unusable. The collector itself is not contacted.
     pub fn start(settings: &TelemetrySettings, node: &str, condition: &Arc<Condition>) -> Result<Self, String> {
         let stop = CancellationToken::new();
         let resource = Resource {
@@ -104,13 +104,13 @@ impl Telemetry {
         Ok(telemetry)
     }
 
-    /// Which requests the gateway traces.
+    /// The tracing options for the gateway.
     #[must_use]
     pub fn traces(&self) -> Option<gateway::TraceOptions> {
         self.traces.clone()
     }
 
-    /// Sends what is left, if the collector takes it soon.
+    /// Flushes the remaining data, waiting at most `FINISH_TIMEOUT`.
     pub async fn finish(mut self) {
         self.stop.cancel();
         let _ = timeout(FINISH_TIMEOUT, async { while self.tasks.join_next().await.is_some() {} }).await;
@@ -118,7 +118,7 @@ impl Telemetry {
 }
 
 impl TelemetrySender {
-    /// Sends what comes through a queue, in batches. Told to stop, it sends what is there and ends.
+    /// Exports a queue's items in batches. On stop, flushes the queue and returns.
     async fn send_all<T>(self, mut waiting: mpsc::Receiver<T>, export: impl Fn(Vec<T>, &Resource) -> Export) {
         let mut stopping = false;
         while !stopping {
@@ -146,7 +146,7 @@ impl TelemetrySender {
         }
     }
 
-    /// Sends what is counted, at the end too.
+    /// Exports metrics periodically, and once more on stop.
     async fn send_metrics(self, condition: Arc<Condition>, examples: Arc<TraceExamples>) {
         let began_ms = SystemClock.utc_ms();
         let mut stopping = false;
@@ -162,7 +162,7 @@ impl TelemetrySender {
     }
 }
 
-/// Who tells it, within the node.
+/// The instrumentation scope of everything that the node exports.
 fn scope() -> Option<InstrumentationScope> {
     Some(InstrumentationScope { name: "quorate".to_owned(), ..InstrumentationScope::default() })
 }

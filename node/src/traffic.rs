@@ -1,4 +1,5 @@
-//! What `quoratectl top` shows of requests: some metrics of every node. The node that is asked asks the others.
+//! The request data for `quoratectl top`: selected metrics from every node. The node that receives the query asks the
+//! others.
 
 use crate::{
     ops::{
@@ -20,12 +21,12 @@ use std::{
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-/// A node that does not answer so soon is left out.
+/// Timeout for each node. A slower node is reported as unreachable.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// Buckets that one answer names.
+/// Maximum buckets in one response.
 const BUCKETS_MAX: usize = 100;
 
-/// What this node has counted under these names, all workers together.
+/// This node's values for these metrics, summed over all workers.
 pub(crate) fn own(metrics: &[String]) -> Vec<CountedValue> {
     let Some(recorder) = start_metrics() else { return Vec::new() };
     let mut sums: BTreeMap<(String, Vec<(String, String)>), f64> = BTreeMap::new();
@@ -58,7 +59,7 @@ impl UpstreamHealth {
     }
 }
 
-/// A subject as people read it: its parts have a byte between them that nothing shows.
+/// Formats a subject for display. Its parts are stored with unprintable separators.
 fn subject(id: &BucketId) -> String {
     if *id.subject == *resources::subject::OVERFLOW {
         return "(overflow)".to_owned();

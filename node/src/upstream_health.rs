@@ -1,5 +1,5 @@
-//! `quoratectl upstreams health` and `quoratectl firewall rules`: how each node sees the servers behind it, and by which rules it searches
-//! requests. The node that is asked asks the others.
+//! `quoratectl upstreams health` and `quoratectl firewall rules`: each node's view of its upstream targets, and the
+//! firewall rules that it uses. The node that receives the query asks the others.
 
 use crate::{canary::Canary, key_uses::KeyUseReader, traffic};
 use bytes::Bytes;
@@ -21,10 +21,10 @@ use std::{
 use tokio::time::timeout;
 use tonic::{Request, Response, Status};
 
-/// A node that does not answer so soon is left out.
+/// Timeout for each node. A slower node is reported as unreachable.
 const PATIENCE: Duration = Duration::from_secs(2);
 
-/// What the nodes know of the servers behind them. Clones are the same.
+/// Collects the nodes' views of their upstream targets. Clones share state.
 #[derive(Clone)]
 pub struct UpstreamHealth {
     pub(super) registrar: Registrar,
@@ -32,25 +32,26 @@ pub struct UpstreamHealth {
 }
 
 impl UpstreamHealth {
-    /// Of a node whose gateway does not run yet.
+    /// Creates the service before the gateway is running.
     #[must_use]
     pub fn new(registrar: Registrar) -> Self {
         Self { registrar, gateway: Arc::default() }
     }
 
-    /// The gateway runs.
+    /// Registers the running gateway.
     pub fn has_gateway(&self, gateway: GatewayHandle) {
-        // It starts once.
+        // The gateway only starts once.
         let _ = self.gateway.set(gateway);
     }
 
-    /// When keys were last used, by the same gateways.
+    /// A reader of key uses, backed by the same gateway.
     #[must_use]
     pub fn key_uses(&self) -> KeyUseReader {
         KeyUseReader::new(self.registrar.clone(), Arc::clone(&self.gateway))
     }
 
-    /// What these gateways make of entries that prove that the cluster lives.
+    /// The canary, backed by the same gateway. It checks how gateways apply the entries that prove that the cluster is
+    /// live.
     #[must_use]
     pub fn canary(&self) -> Canary {
         Canary::new(self.registrar.clone(), Arc::clone(&self.gateway))
@@ -81,12 +82,12 @@ impl UpstreamHealth {
         self.gateway.get().map(GatewayHandle::loads).unwrap_or_default().into_iter()
     }
 
-    /// What becomes of the requests of splits on this node.
+    /// The request outcomes of splits on this node.
     pub(crate) fn own_splits(&self) -> Vec<gateway::SplitStatus> {
         self.gateway.get().map(GatewayHandle::splits).unwrap_or_default()
     }
 
-    /// The same as another node sees it; none if it does not answer.
+    /// The request outcomes of splits on any member. `None` if it does not respond.
     pub(crate) async fn splits_of(&self, member: &Member) -> Option<Vec<peer::SplitCounts>> {
         if member.id == self.registrar.raft().local().node {
             return Some(self.own_splits().into_iter().map(split_counts).collect());

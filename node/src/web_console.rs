@@ -1,5 +1,5 @@
-//! The web console, as this node gives it: what it knows of itself, who may open it, and what it has counted. The pages are in
-//! the crate `console`.
+//! Connects the web console to this node: local status, operator checks, and request counts. The pages are in the crate
+//! `console`.
 
 use crate::{
     cluster_port::{ConnectedPeer, Gate},
@@ -16,7 +16,7 @@ use proto::admin::{
 use std::sync::Arc;
 use tonic::{Code, Request, Response, Status, service::Routes};
 
-/// What the console asks this node.
+/// This node's implementation of the console's host interface.
 struct Host {
     name: Name,
     condition: Arc<Condition>,
@@ -24,7 +24,8 @@ struct Host {
     gate: Gate,
 }
 
-/// The console of a node, not served yet. The services are those of the cluster port, and the same for readers that do not wait.
+/// Creates a node's console without serving it yet. `cluster` are the services of the cluster port, and `local` the
+/// same services with local reads.
 pub(crate) fn start(
     name: &Name,
     listener: &ListenerSettings,
@@ -71,12 +72,12 @@ impl ConsoleHost for Host {
     }
 }
 
-/// What the text of `/metrics` says of requests.
+/// Extracts the request counts from the text of `/metrics`.
 fn counts(metrics: &str) -> RequestCounts {
     let mut counts = RequestCounts::default();
     for (series, value) in metrics.lines().filter_map(|line| line.rsplit_once(' ')) {
         let Some((name, labels)) = series.split_once('{') else { continue };
-        // Route names, statuses and words of this program: none holds a quote.
+        // Label values are route names, statuses and fixed words, so none contains a quote.
         let label = |name: &str| {
             let mut pairs = labels.trim_end_matches('}').split("\",").filter_map(|pair| pair.split_once("=\""));
             pairs.find(|(of, _)| *of == name).map_or(String::new(), |(_, text)| text.trim_end_matches('"').to_owned())
@@ -100,7 +101,7 @@ pub(crate) struct SignIn {
 }
 
 impl SignIn {
-    /// The service for the cluster port. Without a console it says so.
+    /// The service for the cluster port. It returns an error if the node has no console.
     pub(crate) fn server(console: Option<Console>, node: Name) -> ConsoleServer<Self> {
         ConsoleServer::new(Self { console, node })
     }

@@ -3,12 +3,12 @@
 use protox::prost_reflect::prost_types::FileDescriptorProto;
 use std::{error::Error, fmt::Write};
 
-/// Numbers by which a descriptor says where a comment stands: messages, services, and fields or methods in these.
+/// Path elements that locate a comment in a descriptor: a message, a service, and a field or method within these.
 const MESSAGE: i32 = 4;
 const SERVICE: i32 = 6;
 const PART: i32 = 2;
 
-/// The constants `SERVICES` and one for each message.
+/// Generates the constant `SERVICES` and one constant for each message.
 pub fn write<'a>(files: impl Iterator<Item = &'a FileDescriptorProto>) -> Result<String, Box<dyn Error>> {
     let (mut services, mut messages) = (String::new(), String::new());
     for file in files {
@@ -87,7 +87,7 @@ fn constant(name: &str) -> String {
     constant
 }
 
-/// What stands before something, or behind it on its line.
+/// The leading comment of the element at `path`, joined into one line.
 fn comment(file: &FileDescriptorProto, path: &[i32]) -> String {
     let locations = file.source_code_info.iter().flat_map(|info| &info.location);
     let found = locations.filter(|location| location.path == path).map(|location| location.leading_comments());

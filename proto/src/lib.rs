@@ -14,30 +14,31 @@ pub mod peer {
 
 pub mod describe;
 
-/// Stands before a [`admin::MembershipStatement`] where it is signed: the same keys also sign TLS handshakes and certificates.
+/// Domain separation prefix for signing a [`admin::MembershipStatement`]: the same keys also sign TLS handshakes and
+/// certificates.
 pub const MEMBERSHIP_LABEL: &[u8] = b"quorate membership statement 1\0";
 
 include!(concat!(env!("OUT_DIR"), "/methods.rs"));
 
 impl Method {
-    /// All of them, in the order of the protocol files.
+    /// All methods, in the order of the protocol files.
     pub fn all() -> impl Iterator<Item = Self> {
         PATHS.iter().map(|(method, ..)| *method)
     }
 
-    /// The method that is called by this path; `None` if there is none.
+    /// The method with this gRPC path; `None` if there is none.
     #[must_use]
     pub fn of(path: &str) -> Option<Self> {
         PATHS.iter().find(|(_, known, _)| *known == path).map(|(method, ..)| *method)
     }
 
-    /// The path by which it is called.
+    /// The method's gRPC path.
     #[must_use]
     pub fn path(self) -> &'static str {
         PATHS.iter().find(|(method, ..)| *method == self).map_or("", |(_, path, _)| path)
     }
 
-    /// Whether it is answered by a stream of messages.
+    /// Whether the method is server-streaming.
     #[must_use]
     pub fn is_answered_by_stream(self) -> bool {
         PATHS.iter().any(|(method, _, streams)| *method == self && *streams)

@@ -1,4 +1,4 @@
-//! openraft, and everything that speaks to it. What the rest of the crate sees is [`engine`], in this cluster's words.
+//! The adapter to openraft. The rest of the crate sees only [`engine`], which uses this crate's own types.
 
 pub(crate) mod append;
 #[cfg(test)]

@@ -1,5 +1,5 @@
-//! The state after one log entry, with where it stands: what apply hands to everybody else. Immutable and shared; the
-//! state in it shares its maps with the one that apply goes on with, so it costs a few pointers.
+//! The state after one log entry, with its log position, as apply publishes it. It is immutable and shares its maps
+//! with the state that apply continues with, so it costs only a few pointers.
 
 use crate::codec::form::{LogIdForm, PlaceForm, StoredMembershipForm};
 use machine::{State, View};
@@ -10,13 +10,13 @@ use std::sync::Arc;
 pub(crate) struct AppliedState {
     /// The state.
     pub(crate) state: State,
-    /// The last entry in it.
+    /// The last applied entry.
     pub(crate) last: Option<LogIdForm>,
-    /// Raft's membership as of then.
+    /// Raft's membership as of that entry.
     pub(crate) membership: StoredMembershipForm,
-    /// What readers get.
+    /// The View for readers.
     pub(crate) view: Arc<View>,
-    /// The last entry in it that did more than to serve allowances, which no worker need be told of.
+    /// Index of the last entry that did more than serve allowances. Workers need not be told of allowance-only entries.
     pub(crate) news: u64,
 }
 
@@ -27,12 +27,12 @@ impl AppliedState {
         Self { state, last, membership, view, news: index }
     }
 
-    /// The number of the last entry; 0 before the first.
+    /// The index of the last applied entry; 0 before the first.
     pub(crate) fn index(&self) -> u64 {
         self.view.index
     }
 
-    /// Where it stands, for a marker or a head.
+    /// The state's position, for a checkpoint marker or a snapshot header.
     pub(crate) fn place(&self) -> PlaceForm {
         PlaceForm {
             last: self.last,

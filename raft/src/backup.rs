@@ -1,4 +1,4 @@
-//! A backup: a snapshot file of the state after everything acknowledged, handed out piece by piece.
+//! Backups: a snapshot file that includes every acknowledged write, streamed in chunks.
 
 use crate::{
     handle::{Backup, ReadError},
@@ -9,10 +9,10 @@ use bytes::Bytes;
 use std::{fs::File, io::Read, sync::Arc};
 use tokio::sync::mpsc;
 
-/// Bytes handed out at a time.
+/// Size of one chunk.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// Pieces read ahead of the receiver.
+/// Number of chunks read ahead of the receiver.
 const PIECES_AHEAD: usize = 4;
 
 type Pieces = mpsc::Sender<Result<Bytes, ReadError>>;
@@ -22,7 +22,7 @@ impl Node {
     pub(crate) async fn snapshot(&self) -> Result<Backup, ReadError> {
         self.read().await?;
         let (state_store, applied) = (Arc::clone(&self.state_store), self.applied());
-        // Opened at once: a newer snapshot removes this one's name, and not what is open.
+        // Open the file immediately: a newer snapshot unlinks it, but an open handle stays readable.
         let write = move || -> Result<_, StateStoreError> {
             let held = state_store.snapshot(&applied)?;
             let file = File::open(&held.stored.path).map_err(|error| StateStoreError::Gone(error.to_string()))?;
@@ -34,7 +34,7 @@ impl Node {
             Err(error) => return Err(ReadError::Snapshot(error.to_string())),
         };
         let (send, pieces) = mpsc::channel(PIECES_AHEAD);
-        // Ends with the file, or when the receiver is gone.
+        // This task ends at the end of the file, or when the receiver is dropped.
         tokio::task::spawn_blocking(move || {
             if let Err(error) = read(file, &send) {
                 // Tells the receiver, if it is still there, that the backup cannot be used.

@@ -1,10 +1,10 @@
 //! The leader's batcher: proposals that arrive together share one log entry, one sync and one round of replication.
 //!
-//! At most two entries are on the way: while they are, what arrives waits here and travels together, so the batch grows
-//! with the load by itself. Queue, entry and waiting are bounded. Until a proposal is taken into an entry its caller
-//! can take it back, and then knows that it was not done; afterwards only the log knows.
+//! At most two entries are in flight. Proposals that arrive meanwhile wait here and go into one entry, so the batch
+//! size grows with the load. The queue, the entry size and the wait are bounded. A caller can withdraw a proposal until
+//! it is taken into an entry, and then knows that it was not applied. After that, only the log determines the outcome.
 //!
-//! What nodes ask of the limits travels in the same entries, at most one of which has any of it on the way.
+//! Allowance requests (acquires) travel in the same entries. At most one entry in flight contains acquires.
 
 mod acquires;
 
@@ -34,40 +34,40 @@ use tokio::{
     time::Instant,
 };
 
-/// Proposals that wait for an entry; more are refused, so that a slow disk fills no memory.
+/// Maximum queued proposals. More are rejected, so that a slow disk cannot exhaust memory.
 pub(crate) const QUEUE_MAX: usize = 4096;
 
-/// Entries on the way.
+/// Maximum entries in flight.
 const ENTRIES_MAX: usize = 2;
 
-/// Proposals in one entry: bounds the time that one apply takes.
+/// Maximum proposals in one entry. Bounds the duration of one apply.
 const PROPOSALS_MAX: usize = 1024;
 
-/// Bytes of proposals after which an entry is full.
+/// Maximum bytes of proposals in one entry, unless a single proposal is larger.
 const ENTRY_BYTES: usize = 1024 * 1024;
 
-/// The largest proposal, which then has an entry to itself: over what the state's own caps allow.
+/// Maximum size of a proposal, which then gets an entry to itself. Larger than anything the state's own caps allow.
 pub(crate) const PROPOSAL_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// The least time between two entries with acquires: where a commit takes less, the requests of many nodes, each with a
-/// rhythm of its own, would make an entry each.
+/// Minimum interval between two entries with acquires. Where commits are faster than this, the unsynchronized requests
+/// of many nodes would otherwise get one entry each.
 const ACQUIRES_PAUSE: Duration = Duration::from_micros(2_500);
 
-/// How often a new leader that does not know the time looks whether it does now.
+/// How often a new leader checks whether it knows the cluster's time yet.
 const TIME_LOOK: Duration = Duration::from_millis(10);
 
-/// Why a leader has no outcome.
+/// Why the leader has no outcome for a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BatchError {
-    /// This node does not lead. Not done.
+    /// This node is not the leader. Not applied.
     NotLeader,
-    /// Too many proposals wait. Not done.
+    /// Too many proposals are queued. Not applied.
     Overloaded,
-    /// This node's disk has less room than the watermark. Not done.
+    /// This node's free disk space is below the watermark. Not applied.
     DiskFull,
-    /// Perhaps done.
+    /// The proposal may have been applied.
     Unknown,
-    /// Raft has stopped here. Not done.
+    /// Raft has stopped on this node. Not applied.
     Stopped,
 }
 
@@ -81,43 +81,43 @@ impl From<WriteError> for BatchError {
     }
 }
 
-/// A proposal that waits.
+/// A queued proposal.
 pub(crate) struct PendingProposal {
     proposal: Proposal,
     bytes: usize,
-    /// Set once, by the first of two: the batcher that takes it, or the caller that takes it back.
+    /// Set by whichever comes first: the batcher taking the proposal, or the caller withdrawing it.
     decided: Arc<AtomicBool>,
     answer: oneshot::Sender<Result<(Outcome, u64), BatchError>>,
 }
 
-/// Where proposals and acquires go in.
+/// The sending side, for proposals and acquires.
 #[derive(Clone)]
 pub(crate) struct Batcher {
     queue: mpsc::Sender<PendingProposal>,
     asked: Arc<AcquireQueue>,
 }
 
-/// What [`run`] takes from.
+/// The receiving side, consumed by [`run`].
 pub(crate) struct BatchReceiver {
     queue: mpsc::Receiver<PendingProposal>,
     asked: Arc<AcquireQueue>,
 }
 
 impl Batcher {
-    /// The way in, and what [`run`] takes from.
+    /// Creates the sending side and the receiver for [`run`].
     pub(crate) fn new() -> (Self, BatchReceiver) {
         let (queue, receive) = mpsc::channel(QUEUE_MAX);
         let asked = Arc::<AcquireQueue>::default();
         (Self { queue, asked: Arc::clone(&asked) }, BatchReceiver { queue: receive, asked })
     }
 
-    /// Has a node's request served by this node as the leader. One that is not answered may have been served all the
-    /// same: asked again, it gets the same.
+    /// Submits a node's allowance request on the leader. A request without a reply may still have been applied.
+    /// Repeating it returns the same reply.
     pub(crate) async fn acquire(&self, acquire: Acquire, bytes: usize) -> Result<AcquireReply, BatchError> {
         self.asked.put(acquire, bytes).await.unwrap_or(Err(BatchError::Stopped))
     }
 
-    /// Has a proposal done by this node as the leader, or takes it back after so long.
+    /// Submits a proposal on the leader. After `within`, withdraws it if it is still queued.
     pub(crate) async fn propose(
         &self,
         proposal: Proposal,
@@ -142,7 +142,7 @@ impl Batcher {
 
 type Answers = Vec<oneshot::Sender<Result<(Outcome, u64), BatchError>>>;
 
-/// Gathers and appends until the queue is closed or raft stops.
+/// Batches and appends entries until the queue is closed or Raft stops.
 pub(crate) async fn run(
     engine: Engine,
     BatchReceiver { mut queue, asked }: BatchReceiver,
@@ -151,11 +151,11 @@ pub(crate) async fn run(
     terms: Terms,
     disk: Arc<Disk>,
 ) {
-    // Of each entry on the way: whether acquires are in it.
+    // One future for each entry in flight. Each yields whether its entry contained acquires.
     let mut on_the_way: FuturesOrdered<BoxFuture<'static, bool>> = FuturesOrdered::new();
     let mut left_over = None;
-    // While acquires are on the way, what nodes ask meanwhile gathers: so the number of entries follows the time that a
-    // commit takes, not the number of requests.
+    // While an entry with acquires is in flight, new acquires accumulate. The number of entries therefore depends on
+    // the commit latency, not on the number of requests.
     let mut serves = true;
     let mut serves_from = Instant::now();
     loop {
@@ -184,8 +184,8 @@ pub(crate) async fn run(
             decline(asked.take().into_iter().map(|asking| asking.answer), BatchError::NotLeader);
             continue;
         };
-        // Asked for every entry: a disk can run full between two of them. What traffic needs goes on until there is no room at
-        // all.
+        // Checked for every entry, because the disk can fill up between any two. Acquires, which traffic depends on,
+        // continue until the disk is completely full.
         let low = disk.look();
         let gathered = if low {
             decline(gathered.into_iter().map(|pending| pending.answer), BatchError::DiskFull);
@@ -198,7 +198,7 @@ pub(crate) async fn run(
             continue;
         }
         knows_time(&leads, &raft_status).await;
-        // As late as can be: what has arrived since travels along.
+        // Taken as late as possible, so that acquires that arrived meanwhile are included.
         let asking = if serves { asked.take() } else { Vec::new() };
         let acquires = !asking.is_empty();
         let began = Instant::now();
@@ -231,7 +231,7 @@ fn gather(
     gathered
 }
 
-/// Waits until a new leader may stamp.
+/// Waits until a new leader knows the cluster's time and may timestamp entries.
 async fn knows_time(leads: &LeaderState, raft_status: &watch::Receiver<Arc<RaftStatus>>) {
     let voters = raft_status.borrow().voters.clone();
     while !leads.knows_time(&voters) {
@@ -239,7 +239,7 @@ async fn knows_time(leads: &LeaderState, raft_status: &watch::Receiver<Arc<RaftS
     }
 }
 
-/// Stamps what is still wanted and appends it as one entry.
+/// Timestamps the acquires and the proposals that were not withdrawn, and appends them as one entry.
 async fn append(
     engine: &Engine,
     leads: &Arc<LeaderState>,
@@ -266,8 +266,8 @@ async fn append(
     if !acquires.is_empty() {
         metrics::histogram!("quorate_raft_entry_acquires").record(count(acquires.len()));
     }
-    // Stamped after the last proposal and the last report have arrived; entries are appended in the order of their
-    // stamps.
+    // The timestamp is taken after the last proposal and the last report have arrived. Entries are appended in
+    // timestamp order.
     let voters = raft_status.borrow().voters.clone();
     let entry = Entry { at: leads.time(&voters), terms, proposals, acquires };
     let began = Instant::now();
@@ -288,7 +288,7 @@ async fn append(
 fn answer(answers: Answers, askers: Vec<oneshot::Sender<Result<AcquireReply, BatchError>>>, written: WriteOutcome) {
     match written {
         Ok(done) => {
-            // A caller that has gone asks again with the same request id, if it still wants to know.
+            // A caller that has gone away can retry with the same request id to learn the outcome.
             for (answer, outcome) in answers.into_iter().zip(done.outcomes) {
                 let _: Result<_, _> = answer.send(Ok(outcome));
             }

@@ -1,15 +1,16 @@
-//! The longer bugs that [`allowances::inject_bug`] puts back, to prove that chaos finds them. A release calls none of this.
+//! Helpers for the longer bugs that [`allowances::inject_bug`] injects to prove that the chaos tests find them. A
+//! release build calls none of this.
 
 use crate::{lead::Committed, node::Node, session::leader_state::LeaderState, status::FenceState};
 use machine::{Applied, Outcome, Proposal, allowance::AcquireReply};
 use std::time::Duration;
 
-/// Whether a chaos run has made its first keys. If a bug struck earlier, the run would not begin.
+/// Whether a chaos run has created its first keys. A bug that struck earlier would keep the run from starting.
 pub(crate) fn has_begun(node: &Node) -> bool {
     node.applied().index() > 200
 }
 
-/// Answers with what a proposal would do, and proposes it in the background.
+/// Returns the outcome that a proposal would have, and proposes it in the background.
 pub(crate) fn uncommitted(
     node: &Node,
     leader: &LeaderState,
@@ -37,7 +38,7 @@ pub(crate) fn with_extra_token(reply: &AcquireReply) -> AcquireReply {
     reply
 }
 
-/// Slow workers are no bug, but they make one last long enough to be seen.
+/// Slow workers are not a bug, but they make one last long enough to be observed.
 pub(crate) async fn slow_workers() {
     tokio::time::sleep(Duration::from_millis(500)).await;
 }

@@ -1,9 +1,9 @@
-//! Versioned records: how anything typed becomes bytes, on disk and between nodes.
+//! Versioned records: the encoding of all typed values, on disk and between nodes.
 //!
 //! A record is a version byte, a CRC-32 (little endian) of the version and the content, and the content in bincode.
-//! bincode numbers fields and variants by position, so the types that are encoded are frozen: what changes gets a new
-//! version, and `tests/frozen` holds bytes that must stay readable. openraft's types never meet bincode; `form` holds
-//! our own shapes for them.
+//! bincode identifies fields and variants by position, so the encoded types are frozen: any change needs a new version,
+//! and `tests/frozen` holds bytes that must stay readable. openraft's types are never encoded directly; `form` holds
+//! our own equivalents.
 
 pub(crate) mod form;
 #[cfg(test)]
@@ -19,26 +19,26 @@ const VERSION: u8 = 1;
 /// Version and checksum.
 const HEAD_BYTES: usize = 5;
 
-/// The most that one record may claim to hold: over the largest log entry, and a bound on what hostile bytes can make
-/// a reader allocate.
+/// Maximum size of a record. Larger than the largest log entry, and a bound on what hostile bytes can make a reader
+/// allocate.
 pub const RECORD_BYTES_MAX: usize = 32 * 1024 * 1024;
 
 const CONFIG: Configuration<LittleEndian, Varint, Limit<RECORD_BYTES_MAX>> =
     bincode::config::standard().with_limit::<RECORD_BYTES_MAX>();
 
-/// Why bytes are not a record.
+/// Why a record cannot be decoded or encoded.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum CodecError {
-    /// Fewer bytes than a record has at least.
+    /// The record is shorter than its header.
     #[error("the record is cut short")]
     Short,
-    /// Written by a release that is not known here.
+    /// The record has a version that this release does not know.
     #[error("the record has version {found}, and this release reads version {VERSION}")]
     Version {
-        /// Its version.
+        /// The record's version.
         found: u8,
     },
-    /// The bytes are not those that were written.
+    /// The checksum does not match: the bytes are corrupt.
     #[error("the record's checksum does not match")]
     Checksum,
     /// The content is not what was expected, or too large.
@@ -52,10 +52,10 @@ impl From<CodecError> for std::io::Error {
     }
 }
 
-/// Makes a record.
+/// Encodes a value as a record.
 ///
 /// # Errors
-/// [`CodecError::Content`] for what bincode cannot express, or what is larger than a record may be.
+/// [`CodecError::Content`] if bincode cannot encode the value, or the record would be too large.
 pub fn encode<T: Serialize + ?Sized>(value: &T) -> Result<Bytes, CodecError> {
     let mut record = vec![VERSION, 0, 0, 0, 0];
     bincode::serde::encode_into_std_write(value, &mut record, CONFIG)
@@ -75,7 +75,7 @@ fn seal(record: &mut [u8]) {
     }
 }
 
-/// A record with this content, whatever it is.
+/// Wraps arbitrary content in a record with a valid checksum.
 #[cfg(feature = "fuzzing")]
 pub(crate) fn record_of(content: &[u8]) -> Vec<u8> {
     let mut record = vec![VERSION, 0, 0, 0, 0];
@@ -84,10 +84,10 @@ pub(crate) fn record_of(content: &[u8]) -> Vec<u8> {
     record
 }
 
-/// Reads a record, all of it.
+/// Decodes a record. Trailing bytes are an error.
 ///
 /// # Errors
-/// [`CodecError`]; hostile bytes end here too.
+/// [`CodecError`], also for hostile input.
 pub fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, CodecError> {
     let (head, content) = record.split_at_checked(HEAD_BYTES).ok_or(CodecError::Short)?;
     let &[version, a, b, c, d] = head else { return Err(CodecError::Short) };
@@ -105,7 +105,7 @@ pub(crate) fn encode_plain<T: Serialize + ?Sized>(value: &T) -> Result<Vec<u8>, 
     bincode::serde::encode_to_vec(value, CONFIG).map_err(|error| CodecError::Content(error.to_string()))
 }
 
-/// Reads what [`encode_plain`] made.
+/// Decodes the output of [`encode_plain`].
 pub(crate) fn decode_plain<T: DeserializeOwned>(content: &[u8]) -> Result<T, CodecError> {
     let (value, read) =
         bincode::serde::decode_from_slice(content, CONFIG).map_err(|error| CodecError::Content(error.to_string()))?;

@@ -1,26 +1,27 @@
-//! Digests of the replicated state at some log indexes: two nodes that have applied the same index have the same
-//! digest. Apply sets a state aside behind each entry with a [`Command::Nothing`], and as often as
-//! [`crate::Maintenance::digest_entries`] says. That costs a few pointers; the caller that asks for a digest computes it.
+//! Digests of the replicated state at selected log indexes. Two nodes that have applied the same index have the same
+//! digest. Apply retains a copy of the state after each entry with a [`Command::Nothing`], and at the interval set by
+//! [`crate::Maintenance::digest_entries`]. A copy costs a few pointers. The digest is computed by the caller that asks
+//! for it.
 
 use crate::{codec, types::lock};
 use machine::{Command, Entry, State};
 use sha2::{Digest as _, Sha256};
 use std::{collections::VecDeque, io, sync::Mutex};
 
-/// States that are set aside: enough for all nodes to be asked while the newest is the newest.
+/// Maximum retained states: enough for all nodes to be queried for the same index.
 const MARKS_MAX: usize = 16;
 
 /// SHA-256 of all records of a state.
 pub type Digest = [u8; 32];
 
-/// What was set aside, oldest first.
+/// The retained states or their digests, oldest first.
 #[derive(Debug)]
 pub(crate) struct Marks {
     every: u64,
     kept: Mutex<VecDeque<(u64, Mark)>>,
-    /// The index at which the state was when it was asked for last, and its digest once it was asked for twice.
+    /// The applied index at the last query, and its digest once that index has been queried twice.
     standing: Mutex<(u64, Option<Digest>)>,
-    /// What the last entry left that changes nothing.
+    /// The state after the last entry with a no-op command.
     proof: Mutex<Option<(u64, Mark)>>,
 }
 
@@ -31,20 +32,20 @@ enum Mark {
 }
 
 impl Marks {
-    /// Sets a state aside at every index that this divides; none if it is 0.
+    /// Retains the state at every index that is a multiple of `every`; never if it is 0.
     pub(crate) fn new(every: u64) -> Self {
         Self { every, kept: Mutex::default(), standing: Mutex::default(), proof: Mutex::default() }
     }
 
-    /// Sets the state behind this entry aside, if the entry was written for that.
+    /// Retains the state after this entry, if the entry contains a no-op command.
     pub(crate) fn note_proof(&self, index: u64, entry: &Entry, state: &State) {
         if entry.proposals.iter().any(|proposal| proposal.command == Command::Nothing) {
             *lock(&self.proof) = Some((index, Mark::State(Box::new(state.clone()))));
         }
     }
 
-    /// The digest behind the last entry that changes nothing; `None` if that has another index. Reads the whole state, once: not for a
-    /// thread that others wait for.
+    /// The digest after the last entry with a no-op command; `None` if that entry is not at `index`. The first call
+    /// reads the whole state, so do not call this on a latency-sensitive thread.
     pub(crate) fn proof(&self, index: u64) -> io::Result<Option<Digest>> {
         let mark = lock(&self.proof).clone().filter(|(at, _)| *at == index).map(|(_, mark)| mark);
         let now = match mark {
@@ -52,19 +53,19 @@ impl Marks {
             Some(Mark::Digest(known)) => known,
             Some(Mark::State(state)) => digest(&state)?,
         };
-        // The state is let go, unless a later entry has put another in its place.
+        // Replace the state with its digest, unless a later entry has replaced it meanwhile.
         if let Some((_, mark)) = lock(&self.proof).as_mut().filter(|(at, _)| *at == index) {
             *mark = Mark::Digest(now);
         }
         Ok(Some(now))
     }
 
-    /// Whether states are set aside.
+    /// Whether states are retained at regular intervals.
     pub(crate) const fn are_kept(&self) -> bool {
         self.every > 0
     }
 
-    /// The state at this index.
+    /// Retains the state if `index` is a multiple of the interval.
     pub(crate) fn note(&self, index: u64, state: &State) {
         if self.every == 0 || !index.is_multiple_of(self.every) {
             return;
@@ -76,8 +77,8 @@ impl Marks {
         }
     }
 
-    /// The digest of the present state; `None` at the first call for this index. So a state that keeps changing is not
-    /// read at each call.
+    /// The digest of the current state; `None` on the first call for this index. This avoids reading a state that keeps
+    /// changing on every call.
     pub(crate) fn standing(&self, index: u64, state: &State) -> io::Result<Option<Digest>> {
         let mut standing = lock(&self.standing);
         match *standing {
@@ -94,7 +95,7 @@ impl Marks {
         }
     }
 
-    /// The digests at the last of these indexes. Reads whole states: not for a thread that others wait for.
+    /// The digests of the retained states. Reads whole states, so do not call this on a latency-sensitive thread.
     pub(crate) fn digests(&self) -> io::Result<Vec<(u64, Digest)>> {
         let mut kept = lock(&self.kept).clone();
         for (_, mark) in &mut kept {
@@ -107,7 +108,7 @@ impl Marks {
             Mark::State(_) => None,
         };
         let digests: Vec<(u64, Digest)> = kept.iter().filter_map(known).collect();
-        // Each is computed once, and its state let go. One that was read again from the log meanwhile has its own.
+        // Replace each state with its digest so that it is computed once. Skip slots whose index has changed meanwhile.
         let mut marks = lock(&self.kept);
         for (place, (index, mark)) in marks.iter_mut().enumerate() {
             let computed = kept.get(place).filter(|(other, _)| other == index);
@@ -119,7 +120,7 @@ impl Marks {
     }
 }
 
-/// The digest of a state: of its records in the order of their keys, which is the same on every node.
+/// Hashes a state's records in key order, which is the same on every node.
 fn digest(state: &State) -> io::Result<Digest> {
     let mut hasher = Sha256::new();
     for record in state.records() {

@@ -1,8 +1,9 @@
-//! The room on this node's disk, and who is told when there is little. Who makes room is not here: an operator does.
+//! Monitors the free space on this node's disk. Freeing space is left to the operator.
 //!
-//! Two marks. Below the *watermark*, a setting, admin writes are refused, and a node does not write what can wait. When the disk has
-//! no room left at all, the log goes on from its reserve (`storage::log`): then a node takes nothing that it can refuse, entries from
-//! its leader included, and keeps the rest of the reserve for its vote. Both end by themselves once there is room.
+//! There are two thresholds. Below the *watermark*, a setting, admin writes are rejected and the node postpones writes
+//! that can wait. When the disk is completely full, the log continues in its reserve (`storage::log`). The node then
+//! rejects everything it can, including entries from its leader, and keeps the rest of the reserve for its vote. Both
+//! conditions clear automatically once there is space.
 
 use std::{
     path::PathBuf,
@@ -24,7 +25,8 @@ impl Disk {
         Self { dir, low_bytes, low: AtomicBool::new(false), shortage }
     }
 
-    /// Asks the disk now, which takes about a microsecond: a disk can run full between any two looks.
+    /// Measures the free space now and returns whether it is low. This takes about a microsecond, and a disk can fill
+    /// up between any two checks.
     pub(crate) fn look(&self) -> bool {
         let Some(dir) = &self.dir else { return self.is_low() };
         let free = match storage::free_bytes(dir) {
@@ -48,12 +50,12 @@ impl Disk {
         low
     }
 
-    /// Whether it had less room than the watermark at the last look.
+    /// Whether free space was low at the last check.
     pub(crate) fn is_low(&self) -> bool {
         self.low.load(Ordering::Relaxed)
     }
 
-    /// Whether the log lives on its reserve.
+    /// Whether the disk is full and the log is writing into its reserve.
     pub(crate) fn is_short(&self) -> bool {
         self.shortage.is_now()
     }

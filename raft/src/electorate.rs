@@ -1,10 +1,10 @@
-//! Which nodes this node accepts as its leader. openraft follows any node that shows the higher vote, so every message
-//! of raft, and every answer that names a vote, is checked here first. What counts is what this node knows at that
-//! moment: a node that is removed or loses its vote is refused at once, on open streams too.
+//! Decides which nodes this node accepts as its leader. openraft follows any node that presents a higher vote, so every
+//! Raft message, and every response that carries a vote, is checked here first. Each check uses this node's current
+//! state, so a node that is removed or loses its vote is rejected immediately, on open streams too.
 //!
-//! A follower that lags knows less than the node that calls it: it may know the leader as a learner, or not at all, and has to follow
-//! it to learn better. Such a caller shows endorsements ([`crate::Endorsed`]). They count only for followers whose registry is older
-//! than the endorsement: all others know better themselves.
+//! A lagging follower knows less than its caller. It may know the leader only as a learner, or not at all, and can only
+//! learn otherwise by following it. Such a caller presents endorsements ([`crate::Endorsed`]). They count only on
+//! followers whose registry is older than the endorsement, because all others have newer information.
 
 use crate::{
     adapt::engine::RaftStatus,
@@ -25,15 +25,16 @@ use std::{
 use tokio::{sync::watch, time::Instant};
 use tonic::{Request, Status};
 
-/// Each election adds one to the term. A vote that is further ahead than this comes from damage or an attack: once followed, a vote of
-/// the last term there is would leave no term for a later election, on disk too.
+/// Maximum accepted jump in term. Each election adds one, so a larger jump indicates corruption or an attack. Following
+/// a vote with the highest possible term would leave no term for later elections, and that vote would be persisted.
 const TERM_STEP_MAX: u64 = 1 << 20;
 
-/// A learner can end a leadership by its answers at most this often. It must be able to: one that was a candidate before it was demoted
-/// takes entries only of a later term than that. More often, it could keep the cluster from having a leader.
+/// A learner's response may depose the leader at most once in this interval. This must be possible, because a learner
+/// that was a candidate before its demotion accepts entries only from a later term. Without the limit, a learner could
+/// keep the cluster leaderless.
 const LEARNER_DEPOSES_EVERY: Duration = Duration::from_secs(600);
 
-/// A node that calls, as its certificate proves it.
+/// A calling node, authenticated by its certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct AuthenticatedNode {
     pub(crate) node: NodeId,
@@ -53,7 +54,7 @@ impl AuthenticatedNode {
         Self { node, endorsed_at: endorsed.map_or(0, |Endorsed(revision)| revision) }
     }
 
-    /// Refuses a peer that speaks in another's name.
+    /// Rejects a peer that claims to be another node.
     pub(crate) fn speaks_for(self, node: NodeId) -> Result<(), Status> {
         if self.node == node {
             return Ok(());
@@ -62,12 +63,12 @@ impl AuthenticatedNode {
     }
 }
 
-/// What this node knows of who may lead.
+/// This node's knowledge of which nodes may lead.
 pub(crate) struct Electorate {
     applied: watch::Receiver<Arc<AppliedState>>,
-    /// Set once raft runs.
+    /// Set once Raft is running.
     raft_status: OnceLock<watch::Receiver<Arc<RaftStatus>>>,
-    /// When a learner's answer was last believed against this node's own lead.
+    /// When a learner's response was last allowed to depose this node.
     deposed: Mutex<Option<Instant>>,
 }
 
@@ -76,13 +77,14 @@ impl Electorate {
         Self { applied, raft_status: OnceLock::new(), deposed: Mutex::default() }
     }
 
-    /// Follows raft's own membership and term from now on.
+    /// Starts tracking Raft's membership and term.
     pub(crate) fn follow(&self, raft_status: watch::Receiver<Arc<RaftStatus>>) {
         // Raft is opened once for each node.
         let _: Result<_, _> = self.raft_status.set(raft_status);
     }
 
-    /// Refuses a call that asks this node to follow or vote for a node that may not lead.
+    /// Rejects a call that asks this node to follow or vote for a node that may not lead, or whose term is too far
+    /// ahead.
     pub(crate) fn check_call(&self, caller: AuthenticatedNode, vote: VoteForm) -> Result<(), Status> {
         caller.speaks_for(vote.node)?;
         self.check_caller(caller)?;
@@ -99,7 +101,7 @@ impl Electorate {
         Err(Status::invalid_argument(format!("term {} is too far ahead of term {term}", vote.term)))
     }
 
-    /// Refuses a node that may not lead.
+    /// Rejects a node that may not lead.
     pub(crate) fn check_caller(&self, caller: AuthenticatedNode) -> Result<(), Status> {
         let applied = self.applied.borrow();
         let raft_status = self.raft_status.get().map(|raft_status| Arc::clone(&raft_status.borrow()));
@@ -107,7 +109,8 @@ impl Electorate {
         check(&applied.state.registry, raft_status.as_ref().map_or(&none, |raft_status| &raft_status.voters), caller)
     }
 
-    /// Whether a peer's answer may end this node's lead or candidacy by naming this vote; otherwise why not.
+    /// Checks whether a peer's response with this vote may end this node's leadership or candidacy. The error says why
+    /// not.
     pub(crate) fn check_answer(&self, peer: NodeId, vote: VoteForm) -> Result<(), String> {
         let Some(raft_status) = self.raft_status.get().map(|raft_status| Arc::clone(&raft_status.borrow())) else {
             return Ok(());
@@ -136,7 +139,7 @@ impl Electorate {
 
 fn check(registry: &Registry, voters: &BTreeSet<NodeId>, caller: AuthenticatedNode) -> Result<(), Status> {
     use member::MemberStanding::{Eligible, Learner, Leaving};
-    // Before the first entry there is nothing to go by.
+    // Before the cluster is initialized there is no registry to check against.
     if !registry.is_initialized() {
         return Ok(());
     }
@@ -145,9 +148,9 @@ fn check(registry: &Registry, voters: &BTreeSet<NodeId>, caller: AuthenticatedNo
     let standing = |node: &NodeId| registry.members.get(node).map(|member| member.standing);
     let may_lead = match standing(&node) {
         Some(Eligible) => true,
-        // A voter that was demoted hands over before raft takes its vote.
+        // A demoted voter hands over leadership before Raft removes its vote.
         Some(Learner) => knows_less || voters.contains(&node),
-        // The only voter stays until another one can take over.
+        // A leaving voter may lead until an eligible voter can take over.
         Some(Leaving) => voters.contains(&node) && !voters.iter().any(|voter| standing(voter) == Some(Eligible)),
         None if node < registry.next_member => return Err(removed(node)),
         None => knows_less,
@@ -159,7 +162,7 @@ fn check(registry: &Registry, voters: &BTreeSet<NodeId>, caller: AuthenticatedNo
     }
 }
 
-/// By this code a node learns that it is to stop.
+/// The `NotFound` code tells a node that it has been removed and must stop.
 fn removed(node: NodeId) -> Status {
     Status::not_found(format!("node {node} has been removed"))
 }

@@ -1,28 +1,29 @@
-//! What a node stands on: threads for work that blocks, and files. Both are the operating system's, or a simulation's, in which everything
-//! happens on the executor's one thread, so that a seed decides the order of all of it.
+//! A node's runtime environment: threads for blocking work, and a file system. Both come either from the operating
+//! system or from a simulation. In a simulation everything runs on the executor's single thread, so a seed determines
+//! the order of all events.
 
 use std::{fmt, io, sync::Arc, time::Duration};
 use storage::fs::Fs;
 
-/// What a node stands on.
+/// A node's runtime environment.
 #[derive(Clone, Debug, Default)]
 pub enum Environment {
     /// The operating system.
     #[default]
     System,
-    /// No threads, and other files. There is no checkpoint: the state comes back from snapshot and log.
+    /// No threads, and a simulated file system. There is no checkpoint: the state is restored from snapshot and log.
     Simulated(SimulatedEnvironment),
 }
 
-/// How long the disk takes for the next write and its sync.
+/// Returns the latency of the next write and its sync.
 pub type DiskPause = Arc<dyn Fn() -> Duration + Send + Sync>;
 
 /// The environment of a simulated node.
 #[derive(Clone)]
 pub struct SimulatedEnvironment {
-    /// Its disk.
+    /// The simulated disk.
     pub files: Arc<dyn Fs>,
-    /// How slow it is.
+    /// The disk's latency.
     pub pause: DiskPause,
 }
 
@@ -33,7 +34,7 @@ impl fmt::Debug for SimulatedEnvironment {
 }
 
 impl Environment {
-    /// Where work that blocks is done.
+    /// Where blocking work runs.
     pub(crate) fn blocking(&self) -> Blocking {
         match self {
             Self::System => Blocking::Threads,
@@ -42,18 +43,18 @@ impl Environment {
     }
 }
 
-/// Where work that blocks is done.
+/// Where blocking work runs.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) enum Blocking {
-    /// On threads that may block.
+    /// On tokio's blocking threads.
     #[default]
     Threads,
-    /// At once: what it waits for is in memory.
+    /// Inline, because the simulated disk is in memory.
     Here,
 }
 
 impl Blocking {
-    /// Does something that blocks.
+    /// Runs blocking work.
     pub(crate) async fn run<T: Send + 'static>(self, work: impl FnOnce() -> T + Send + 'static) -> io::Result<T> {
         match self {
             Self::Threads => tokio::task::spawn_blocking(work).await.map_err(io::Error::other),

@@ -1,6 +1,6 @@
-//! From any node to the leader: finds it, asks it, and asks again when it changes, within the caller's time. The
-//! leader may be this node. A proposal keeps its request id over all attempts, so that it is done once; as soon as one
-//! attempt may have been taken, an answer that says nothing of it is not believed to mean "not done".
+//! Forwards requests from any node to the leader, which may be this node, and retries when the leader changes, within
+//! the caller's timeout. A proposal keeps its request id across attempts, so it is applied at most once. Once an
+//! attempt may have been accepted, a later failure is reported as an unknown outcome, never as "not applied".
 
 use crate::{
     adapt::engine::RaftStatus,
@@ -24,34 +24,34 @@ use std::{collections::BTreeMap, sync::Arc, time::Duration};
 use tokio::time::Instant;
 use tonic::{Code, Status, transport::Channel};
 
-/// How long to wait before the same leader is asked again.
+/// Delay before retrying the same leader.
 const PAUSE: Duration = Duration::from_millis(25);
 
-/// The answer to a remote attempt may take this much longer than the work: the network's share.
+/// Extra time allowed for the network on a remote attempt.
 const GRACE: Duration = Duration::from_millis(500);
 
-/// Buckets that one look for those which are nearly used up takes in: some 50 ms.
+/// Maximum buckets scanned when looking for nearly exhausted ones. The scan takes about 50 ms.
 const BUCKETS_LOOKED_AT: usize = 100_000;
 
-/// How long a node that stops tries to leave the cluster. An election fits.
+/// How long a stopping node tries to leave the cluster. Long enough to cover an election.
 const DEPART_PATIENCE: Duration = Duration::from_secs(5);
 
-/// What is asked of the leader.
+/// A request to the leader.
 #[derive(Clone)]
 enum LeaderRequest {
-    /// To have a proposal done.
+    /// Commit a proposal.
     Propose { proposal: Box<Proposal>, encoded: Bytes, within: Duration, fence: Duration },
-    /// Up to where a read must have applied.
+    /// Get the index that a read must have applied.
     ReadIndex,
-    /// What it knows of the members.
+    /// Get the leader's information about the members.
     Observe,
-    /// To hand over.
+    /// Transfer leadership.
     Transfer(Option<NodeId>),
-    /// To remove this node, which stops.
+    /// Remove this node, which is stopping.
     Depart,
 }
 
-/// What the leader says.
+/// The leader's response.
 enum LeaderReply {
     Proposed(Result<Committed, LeaderError>),
     Index(u64),
@@ -60,17 +60,17 @@ enum LeaderReply {
     Departed(bool),
 }
 
-/// What became of one attempt.
+/// The result of one attempt.
 enum ForwardAttempt {
-    /// Answered.
+    /// The leader responded.
     Done(LeaderReply),
-    /// The one who was asked does not lead, or could not be reached. Nothing happened there.
+    /// The node is not the leader, could not be reached or rejected this node. The request had no effect.
     Elsewhere,
-    /// It was asked, and did not answer.
+    /// The request was sent but got no response, so it may have had an effect.
     Lost,
 }
 
-/// Whether only a node that votes may propose this: what operators want, and new operators.
+/// Whether only a voter may submit this proposal: operators' commands, and the creation of operators.
 pub(crate) const fn needs_vote(proposal: &Proposal) -> bool {
     matches!((&proposal.actor, &proposal.command), (Actor::Operator(_), _) | (_, Command::CreateOperator { .. }))
 }
@@ -116,7 +116,7 @@ impl Node {
             Fence::Within(within) => within,
         };
         let mut deadline = began + self.timing.propose;
-        // Set once an attempt may have been taken; and once it is known to be done, though not fenced.
+        // `perhaps`: an attempt may have been accepted. `done`: the write is committed, but its fence is not settled.
         let (mut perhaps, mut done) = (false, None);
         while Instant::now() < deadline {
             if !perhaps && done.is_none() && !self.may_propose(&proposal) {
@@ -169,11 +169,12 @@ impl Node {
         }
     }
 
-    /// Whether a leader would take a proposal of this node, as far as it knows itself. The leader may always propose.
+    /// Whether a leader would accept this proposal from this node, according to the local state. The leader may always
+    /// propose.
     fn may_propose(&self, proposal: &Proposal) -> bool {
         let registry = &self.view().registry;
         let is_known = registry.is_initialized() && self.id < registry.next_member;
-        // Right after a start consensus has not said yet who votes.
+        // Right after startup, Raft has not reported the voters yet.
         let standing = self.raft_status();
         let votes = standing.voters.is_empty() || standing.voters.contains(&self.id);
         !is_known || (self.is_eligible(self.id) && (votes || !needs_vote(proposal))) || self.leader_state().is_some()
@@ -224,7 +225,7 @@ impl Node {
             let of_node = outstanding.entry(allowance.node).or_default();
             *of_node = of_node.saturating_add(allowance.left());
         }
-        // What is in a share only its node knows: at most all that it can hold.
+        // Only its node knows how much is left in a standing share, so count the share as full.
         for share in bucket.shares().iter() {
             let of_node = outstanding.entry(share.node).or_default();
             *of_node = of_node.saturating_add(share.burst.into());
@@ -258,7 +259,7 @@ impl Node {
         }
     }
 
-    /// Has the cluster remove this node, which is stopping. Whether it has.
+    /// Asks the cluster to remove this node, which is stopping. Returns whether it was removed.
     pub(crate) async fn depart(&self) -> bool {
         let deadline = Instant::now() + DEPART_PATIENCE;
         while Instant::now() < deadline {
@@ -279,7 +280,7 @@ impl Node {
         if self.is_stopping() || self.raft_status().failed.is_some() { ReadError::Stopped } else { ReadError::NoLeader }
     }
 
-    /// Asks until there is an answer: for questions that do no harm when they are asked twice.
+    /// Retries until there is a response or the deadline passes. Only for idempotent requests.
     async fn ask_until(&self, deadline: Instant, question: LeaderRequest) -> Option<LeaderReply> {
         while Instant::now() < deadline && !self.is_stopping() {
             if let ForwardAttempt::Done(answer) = self.ask(deadline, question.clone()).await {
@@ -290,12 +291,12 @@ impl Node {
         None
     }
 
-    /// Asks the present leader, once; gives up when another node leads.
+    /// Makes one attempt with the current leader. Gives up if the leader changes.
     async fn ask(&self, deadline: Instant, question: LeaderRequest) -> ForwardAttempt {
         let mut standing = self.watch_raft_status();
         let Some(leader) = standing.borrow_and_update().leader else { return ForwardAttempt::Elsewhere };
         if leader == self.id {
-            // Ends by itself: the leader's own work is bounded, and it knows best when its time is over.
+            // No timeout needed: the leader's own work is bounded, and it notices when its leadership ends.
             return self.ask_here(question).await.map_or(ForwardAttempt::Elsewhere, ForwardAttempt::Done);
         }
         let link = match self.peers.link(leader).await {
@@ -310,7 +311,7 @@ impl Node {
             .max_encoding_message_size(crate::adapt::network::MESSAGE_BYTES_MAX);
         let another = async {
             let moved = |now: &Arc<RaftStatus>| now.leader.is_some_and(|now| now != leader) || now.failed.is_some();
-            // An error means that raft has ended here: this node then knows of no leader.
+            // An error means that Raft has stopped on this node, which then knows of no leader.
             let _: Result<_, _> = standing.wait_for(moved).await.map(drop);
         };
         tokio::select! {
@@ -332,7 +333,7 @@ impl Node {
         }
     }
 
-    /// Waits for another leader, or a moment.
+    /// Waits for a new leader, or for the retry delay.
     async fn pause(&self, deadline: Instant) {
         let mut standing = self.watch_raft_status();
         let until = deadline.min(Instant::now() + PAUSE);
@@ -340,15 +341,15 @@ impl Node {
         let another = async {
             let found = standing.wait_for(|now| now.leader.is_some() && now.leader != leader).await.is_ok();
             if !found {
-                // Raft has ended here: this node will never learn of another leader.
+                // Raft has stopped on this node, so it will never learn of another leader.
                 std::future::pending::<()>().await;
             }
         };
-        // Either way there is something new to try.
+        // Retry in either case.
         let _: Result<_, _> = tokio::time::timeout_at(until, another).await;
     }
 
-    /// Asks this node itself; `None` if it does not lead.
+    /// Handles the request locally; `None` if this node is not the leader.
     async fn ask_here(&self, question: LeaderRequest) -> Option<LeaderReply> {
         match question {
             LeaderRequest::Propose { proposal, encoded, within, fence } => {
@@ -364,7 +365,7 @@ impl Node {
         }
     }
 
-    /// Asks another node; `None` if it does not lead.
+    /// Sends the request to another node; `None` if that node is not the leader.
     async fn ask_there(
         &self,
         mut client: LeaderClient<Channel>,
@@ -415,7 +416,7 @@ impl Node {
             }
             LeaderRequest::Depart => {
                 let reply = match client.depart(DepartRequest {}).await {
-                    // An earlier try was done, and the cluster has forgotten this node since.
+                    // An earlier attempt succeeded, and the cluster has since forgotten this node.
                     Err(status) if status.code() == Code::NotFound => return Ok(Some(LeaderReply::Departed(true))),
                     reply => reply?.into_inner(),
                 };
@@ -427,7 +428,7 @@ impl Node {
         }
     }
 
-    /// Notes where the leader is, if one who does not lead has said so.
+    /// Returns `not_leader`. If it is set, records the leader's address from the response.
     fn leads_not(&self, not_leader: bool, leader: NodeId, address: &str) -> bool {
         if not_leader {
             self.peers.tell(leader, address.to_owned());

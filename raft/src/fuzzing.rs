@@ -1,5 +1,5 @@
-//! Doors for fuzzing: bytes from a log, a snapshot or a peer, taken through everything that reads them here, and back.
-//! Only built with the feature `fuzzing`; the targets, and what they check of what comes out, are in `chaos/fuzz`.
+//! Entry points for fuzzing: they pass bytes from a log, a snapshot or a peer through every decoder in this crate, and
+//! encode the result again. Only built with the feature `fuzzing`. The targets and their checks are in `chaos/fuzz`.
 
 use crate::{
     codec::{
@@ -22,30 +22,30 @@ use serde::{Serialize, de::DeserializeOwned};
 use std::{fmt::Debug, sync::Arc, time::Duration};
 use storage::snapshot::Reader;
 
-/// A whole record around a content: mutated bytes would nearly always end at the checksum.
+/// Wraps content in a valid record. Otherwise mutated bytes would nearly always fail at the checksum.
 #[must_use]
 pub fn record(content: &[u8]) -> Vec<u8> {
     codec::record_of(content)
 }
 
-/// What a record holds, if its content can be read. What was read is written and read again: the same.
+/// Decodes a record's content, if possible, and checks that the value survives a round trip.
 ///
 /// # Panics
-/// If it is not the same.
+/// If the round trip changes the value.
 pub fn value<T: DeserializeOwned + Serialize + PartialEq + Debug>(content: &[u8]) -> Option<T> {
     let value: T = codec::decode(&record(content)).ok()?;
     match codec::encode(&value) {
         Ok(written) => assert_eq!(codec::decode::<T>(&written).as_ref(), Ok(&value), "it is read as something else"),
-        // A form of fewer bytes than the record it came from cannot be too large.
+        // A value that was decoded from a record cannot be too large to encode.
         Err(error) => assert_eq!(error.to_string(), "", "what was read cannot be written"),
     }
     Some(value)
 }
 
-/// The proposals in an entry of the log, if these bytes are one.
+/// The proposals in a log entry, if the bytes decode to one.
 ///
 /// # Panics
-/// If the entry that raft gets is not the one that was written.
+/// If converting the entry to openraft's type and back changes it.
 #[must_use]
 pub fn log_entry(content: &[u8]) -> Option<Arc<Entry>> {
     let form: EntryForm = value(content)?;
@@ -59,13 +59,13 @@ pub fn log_entry(content: &[u8]) -> Option<Arc<Entry>> {
     }
 }
 
-/// How many kinds of messages [`raft_message`] knows.
+/// The number of message kinds that [`raft_message`] knows.
 pub const RAFT_MESSAGES: u8 = 8;
 
-/// A message between nodes in raft's own protocol, of the kind with this number.
+/// Decodes a Raft message of the given kind.
 ///
 /// # Panics
-/// If what raft gets is not what was sent.
+/// If converting the message to openraft's type and back changes it.
 pub fn raft_message(kind: u8, content: &[u8]) {
     match kind % RAFT_MESSAGES {
         0 => {
@@ -91,7 +91,7 @@ pub fn raft_message(kind: u8, content: &[u8]) {
         6 => same(content, |form: &VoteForm| VoteForm::from(&Vote::from(*form))),
         _ => {
             let Some(head) = value::<SnapshotHeadForm>(content) else { return };
-            // A membership that raft does not take is refused before the snapshot is installed.
+            // A membership that Raft does not accept is rejected before the snapshot is installed.
             let _: Result<SnapshotMeta, _> = head.place.try_into();
         }
     }
@@ -103,21 +103,21 @@ fn same<F: DeserializeOwned + Serialize + PartialEq + Debug>(content: &[u8], the
     }
 }
 
-/// A leader's answer to a proposal.
+/// Decodes a leader's response to a proposal.
 pub fn proposed(reply: &ProposeReply) {
     drop(forward::proposed(reply));
 }
 
-/// What the leader says of a member.
+/// Converts the leader's status of a member.
 ///
 /// # Panics
-/// If it changes on its way.
+/// If a round trip changes it.
 pub fn observed(message: peer::Observed) {
     let observed = Observed::from(message);
     assert_eq!(Observed::from(peer::Observed::from(observed.clone())), observed);
 }
 
-/// What members report, one after the other, as the leader's table takes it.
+/// Feeds a sequence of member reports into the leader's member table.
 pub fn reports(reports: Vec<Report>) {
     let mut table = MemberTable::open(1, Duration::from_secs(1));
     for report in reports {
@@ -138,7 +138,7 @@ pub fn reports(reports: Vec<Report>) {
     }
 }
 
-/// The state in a snapshot file, if a node would take it in.
+/// The state in a snapshot file, if a node would accept the file.
 #[must_use]
 pub fn snapshot(reader: Reader) -> Option<State> {
     let place: PlaceForm = codec::decode(reader.head()).ok()?;

@@ -1,5 +1,5 @@
-//! What the rest of the gateway holds of consensus. Every method works on any node: what only the leader can do is
-//! forwarded to it.
+//! The handle through which the rest of the gateway uses consensus. Every method works on any node: operations that
+//! need the leader are forwarded to it.
 
 use crate::{
     adapt::server::RaftService,
@@ -31,60 +31,61 @@ use tonic::Status;
 /// How long a write waits, once committed, for the nodes to enforce it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fence {
-    /// Not at all.
+    /// Do not wait.
     None,
-    /// Until every reachable member enforces it, at most so long.
+    /// Wait until every member enforces the write or can no longer hold a lease from before it, for at most this long.
     Within(Duration),
 }
 
 /// A proposal that was committed and applied.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CommittedWrite {
-    /// What became of it: a refusal is an outcome too.
+    /// The outcome, which may be a rejection.
     pub outcome: Outcome,
-    /// The number of the log entry that applied it (of the retry's entry, where an earlier try had applied it).
+    /// The index of the log entry that applied the proposal. For a retry, this is the entry that applied it first.
     pub index: u64,
-    /// What each member said; empty without a fence, and for a refusal, which changes nothing.
+    /// Each member's fence state. Empty without a fence, and for a rejection, which changes nothing.
     pub fence: Vec<(NodeId, FenceState)>,
-    /// How long all of it took.
+    /// Total duration, including the fence.
     pub elapsed_ms: u64,
 }
 
-/// Why there is no outcome.
+/// Why a proposal has no outcome.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProposeError {
-    /// No leader took it in time. It was not done, and will not be.
+    /// No leader accepted the proposal in time. It was not applied, and will not be.
     #[error("no leader could be reached: a majority of the voters must be up and connected")]
     NoLeader,
-    /// A leader may have taken it, and did not answer in time. Sending the same request id again tells.
+    /// A leader may have accepted the proposal but did not respond in time. A retry with the same request id returns
+    /// the outcome.
     #[error("the outcome is unknown: it may have been done; repeating the same request is safe")]
     Unknown,
-    /// This node is a learner, or was removed: it may propose nothing. It was not done.
+    /// This node is a learner or was removed, so it may not propose. The proposal was not applied.
     #[error("this node is a learner and changes nothing: ask a voter")]
     Learner,
-    /// The leader has more proposals waiting than it takes. It was not done.
+    /// The leader's proposal queue is full. The proposal was not applied.
     #[error("the leader is overloaded: try again later")]
     Overloaded,
-    /// A disk has less room than the low watermark. It was not done.
+    /// A disk's free space is below the low watermark. The proposal was not applied.
     #[error("a disk is nearly full: admin writes are refused until there is room")]
     DiskFull,
-    /// It is larger than a log entry may be. It was not done.
+    /// The proposal is too large for a log entry. It was not applied.
     #[error("the request has {bytes} bytes, more than the {max} that a log entry may have")]
     TooLarge {
-        /// What it has.
+        /// The proposal's size in bytes.
         bytes: u64,
-        /// The most.
+        /// The maximum size in bytes.
         max: u64,
     },
-    /// This node is stopping, or its raft has failed. It was not done through this node.
+    /// This node is stopping, or Raft has failed on it. The proposal was not applied through this node.
     #[error("this node is stopping or has failed")]
     Stopped,
 }
 
-/// Why a read could not be answered.
+/// Why a read failed.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ReadError {
-    /// No leader confirmed in time that it leads.
+    /// No leader confirmed its leadership in time.
     #[error("no leader could be reached: a majority of the voters must be up and connected")]
     NoLeader,
     /// This node did not apply the log in time.
@@ -93,7 +94,7 @@ pub enum ReadError {
     /// The snapshot could not be written or read.
     #[error("snapshot: {0}")]
     Snapshot(String),
-    /// This node is stopping, or its raft has failed.
+    /// This node is stopping, or Raft has failed on it.
     #[error("this node is stopping or has failed")]
     Stopped,
 }
@@ -101,26 +102,26 @@ pub enum ReadError {
 /// Why leadership was not handed over.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TransferError {
-    /// No leader could be asked.
+    /// No leader could be reached.
     #[error("no leader could be reached: a majority of the voters must be up and connected")]
     NoLeader,
-    /// The leader would not, and says why.
+    /// The leader declined, for this reason.
     #[error("{0}")]
     Refused(String),
     /// The leader agreed, but no other node became leader in time.
     #[error("the other node did not take the lead in time; the cluster goes on under its leader")]
     TimedOut,
-    /// This node is stopping, or its raft has failed.
+    /// This node is stopping, or Raft has failed on it.
     #[error("this node is stopping or has failed")]
     Stopped,
 }
 
-/// A part of the audit log.
+/// A page of the audit log.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AuditPage {
     /// Entries by number, in order.
     pub entries: Vec<(u64, Arc<AuditEntry>)>,
-    /// The number of the oldest entry that is kept: what is before it is gone.
+    /// The number of the oldest retained entry. Earlier ones have been deleted.
     pub oldest: u64,
     /// The number that the next entry will get.
     pub next: u64,
@@ -129,28 +130,29 @@ pub struct AuditPage {
 /// A snapshot of the whole state, as the bytes of a snapshot file.
 #[derive(Debug)]
 pub struct Backup {
-    /// The number of the last log entry in it.
+    /// The index of the last log entry in the snapshot.
     pub index: u64,
-    /// The cluster revision in it.
+    /// The cluster revision in the snapshot.
     pub revision: u64,
-    /// The cluster's time in it.
+    /// The cluster's time in the snapshot.
     pub at: At,
     /// The size of the file.
     pub bytes: u64,
-    /// Its bytes, in order. An error, or fewer bytes than announced, means that the backup is no good.
+    /// The file's bytes, in order. After an error, or fewer bytes than announced, the backup is unusable.
     pub pieces: mpsc::Receiver<Result<Bytes, ReadError>>,
 }
 
-/// A limit's bucket as it stands.
+/// The current state of a limit's bucket.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Usage {
-    /// The most that it can hold: the burst of a rate, the amount of a quota. 0 if there is no such limit.
+    /// The bucket's capacity: the burst of a rate, or the amount of a quota. 0 if there is no such limit.
     pub limit_value: u64,
-    /// Whole tokens that are there.
+    /// Whole tokens available in the bucket.
     pub available: u64,
-    /// Tokens that nodes hold and are not known to have spent, by node: at most so many, for a standing share counts as full.
+    /// Tokens that each node holds and has not reported as spent. An upper bound, because a standing share counts as
+    /// full.
     pub outstanding: Vec<(NodeId, u64)>,
-    /// Of a quota: where its present window ends.
+    /// The end of a quota's current window; `None` for a rate.
     pub window_end: Option<Wall>,
 }
 
@@ -159,11 +161,11 @@ pub struct Usage {
 pub struct Services {
     /// Raft between peers.
     pub raft: RaftServer<RaftService>,
-    /// What nodes ask of the leader.
+    /// Requests from nodes to the leader.
     pub leader: LeaderServer<LeaderService>,
 }
 
-/// A running member. Clones are the same member.
+/// A handle to a running member. Clones refer to the same member.
 #[derive(Clone)]
 pub struct Handle {
     node: Arc<Node>,
@@ -176,11 +178,11 @@ impl std::fmt::Debug for Handle {
 }
 
 impl Handle {
-    /// Makes a new cluster with this node as its only voter. Done again with the same values it does nothing; on the
-    /// data of another cluster it is refused.
+    /// Creates a new cluster with this node as its only voter. Repeating the call with the same values does nothing. On
+    /// the data of another cluster it is rejected.
     ///
     /// # Errors
-    /// [`ProposeError`]; the refusal is an outcome.
+    /// [`ProposeError`]. A rejection is returned as an outcome, not as an error.
     pub async fn bootstrap(&self, initialize: Initialize) -> Result<Outcome, ProposeError> {
         self.node.bootstrap(initialize).await
     }
@@ -191,26 +193,26 @@ impl Handle {
         self.node.view()
     }
 
-    /// The Views that this node applies; some are skipped when they come fast.
+    /// Watches the Views that this node applies. A slow receiver skips intermediate ones.
     #[must_use]
     pub fn watch(&self) -> watch::Receiver<Arc<View>> {
         self.node.watch()
     }
 
-    /// This node's lease to admit requests, for its workers to read with each.
+    /// This node's lease to admit requests, which workers check for each request.
     #[must_use]
     pub fn lease(&self) -> Arc<allowances::Lease> {
         self.node.lease()
     }
 
-    /// What this node may spend of the cluster's limits, for its workers.
+    /// The allowances that this node's workers may spend.
     #[must_use]
     pub fn allowances(&self) -> Arc<Allowances> {
         self.node.allowances()
     }
 
-    /// A bucket with everything that was booked before this call. What nodes spend of their allowances is booked when
-    /// they report it, about once a second.
+    /// A bucket's state, including all spending that was booked before this call. Spending from allowances is booked
+    /// when nodes report it, about once a second.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -218,40 +220,40 @@ impl Handle {
         self.node.usage(id).await
     }
 
-    /// Buckets of which a fifth or less is left, the emptiest first, by the state that this node has applied. Of more than some 100,000
-    /// buckets only the first are looked at. Blocks for some milliseconds.
+    /// Up to `most` buckets with a fifth or less of their tokens left, emptiest first, according to this node's applied
+    /// state. Scans only the first 100,000 buckets. Blocks for some milliseconds.
     #[must_use]
     pub fn nearly_used(&self, most: usize) -> Vec<(BucketId, Usage)> {
         self.node.nearly_used(most)
     }
 
-    /// What these nodes hold of the cluster's limits, by the state that this node has applied. Of more than some 100,000 buckets only the
-    /// first are looked at. Blocks for some milliseconds.
+    /// The tokens that these nodes hold, by limit, according to this node's applied state. Scans only the first 100,000
+    /// buckets. Blocks for some milliseconds.
     #[must_use]
     pub fn held_by(&self, nodes: &BTreeSet<NodeId>) -> Holdings {
         self.node.held_by(nodes)
     }
 
-    /// How fast consensus beats.
+    /// The timing settings of consensus.
     #[must_use]
     pub fn timing(&self) -> &Timing {
         &self.node.timing
     }
 
-    /// The cluster's time, as this node reckons it: what the leader said last, plus what has passed here since.
+    /// This node's estimate of the cluster's time: the leader's last value plus the local time elapsed since.
     #[must_use]
     pub fn time(&self) -> At {
         self.node.time()
     }
 
-    /// The cluster's calendar, if a leader has told it to this node, or this node leads.
+    /// The cluster's wall clock, if this node is the leader or has received it from one.
     #[must_use]
     pub fn heard_wall(&self) -> Option<machine::Wall> {
         self.node.heard_wall()
     }
 
-    /// Has a command done: commits it through the leader, and waits for the fence. The request id makes retries safe;
-    /// retries over changes of leader happen in here, within the profile's time.
+    /// Commits a command through the leader, and waits for the fence. The request id makes retries safe. This method
+    /// retries across leader changes, within the profile's timeout.
     ///
     /// # Errors
     /// [`ProposeError`].
@@ -265,7 +267,7 @@ impl Handle {
         self.node.propose(request, actor, command, fence).await
     }
 
-    /// A View that has everything that was acknowledged before this call, by any node.
+    /// A linearizable read: a View that includes every write acknowledged by any node before this call.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -273,7 +275,7 @@ impl Handle {
         self.node.read().await
     }
 
-    /// What the leader knows of the members.
+    /// The leader's information about the members.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -281,24 +283,24 @@ impl Handle {
         self.node.observe().await
     }
 
-    /// Who votes, as far as this node's log says.
+    /// The voters, according to this node's log.
     #[must_use]
     pub fn voters(&self) -> BTreeSet<NodeId> {
         self.node.raft_status().voters.clone()
     }
 
-    /// Resolves within about two elections when this node reaches too few voters to elect a leader. Never resolves
-    /// while there is a leader.
+    /// Resolves within about two election timeouts when this node reaches too few voters to elect a leader. Never
+    /// resolves while there is a leader.
     pub async fn majority_lost(&self) -> NoMajority {
         self.node.majority_lost().await
     }
 
-    /// Members that do not answer this node now.
+    /// Members that currently do not respond to this node.
     pub async fn silent_peers(&self) -> Vec<NodeId> {
         self.node.silent_peers().await
     }
 
-    /// What this node knows of itself.
+    /// This node's own status.
     #[must_use]
     pub fn local(&self) -> LocalStatus {
         self.node.local()
@@ -312,7 +314,7 @@ impl Handle {
         self.node.transfer_leader(to).await
     }
 
-    /// Refuses a node that this one must not follow or vote for. Raft's services ask it again at each message.
+    /// Rejects a node that this one must not follow or vote for. The Raft service repeats this check for each message.
     ///
     /// # Errors
     /// `NotFound` for a node that was removed, `PermissionDenied` for one without a vote.
@@ -326,7 +328,7 @@ impl Handle {
         self.node.services()
     }
 
-    /// The bytes of a snapshot that has everything that was acknowledged before this call.
+    /// Streams a snapshot that includes every write acknowledged before this call.
     ///
     /// # Errors
     /// [`ReadError`].
@@ -334,70 +336,71 @@ impl Handle {
         self.node.snapshot().await
     }
 
-    /// Audit entries of the state that this node has applied, from number `from` on, at most `limit`. After a
-    /// [`Handle::read`] it has everything acknowledged.
+    /// Up to `limit` audit entries from this node's applied state, starting at number `from`. After a [`Handle::read`],
+    /// that state includes every acknowledged write.
     #[must_use]
     pub fn audit(&self, from: u64, limit: usize) -> AuditPage {
         self.node.audit(from, limit)
     }
 
-    /// The registry with the resources of a time of the past, by the state that this node has applied.
+    /// The registry with the resources as they were at `at`, according to this node's applied state.
     ///
     /// # Errors
-    /// It is not known what they were; if there is a time from which on it is, that.
+    /// The history does not reach back to `at`. The error holds the time at which the history begins, if there is one.
     pub fn registry_at(&self, at: Wall) -> Result<PastRegistry, Option<Wall>> {
         self.node.registry_at(at)
     }
 
-    /// Digests of the replicated state at the last indexes at which it was set aside, and of the one applied last if that
-    /// was the last when it was asked for before; `None` if [`crate::Maintenance::digest_entries`] asks for none. Blocks for as
-    /// long as it takes to read whole states.
+    /// Digests of the replicated state at the most recent indexes where it was retained. Also includes the digest at
+    /// the last applied index, if that index is unchanged since the previous call. `None` if
+    /// [`crate::Maintenance::digest_entries`] is 0. Blocks while it reads whole states.
     ///
     /// # Errors
-    /// A record that cannot be written down: there is none.
+    /// A record cannot be encoded, which should never happen.
     pub fn digests(&self) -> io::Result<Option<Vec<(u64, Digest)>>> {
         self.node.digests()
     }
 
-    /// The digest of the replicated state behind the log entry with this number, if that was the last one with a
-    /// [`Command::Nothing`]: the same on every node. Blocks for as long as it takes to read the whole state, the first time.
+    /// The digest of the replicated state after the log entry at `index`, if that is the last entry with a
+    /// [`Command::Nothing`]. It is the same on every node. The first call blocks while it reads the whole state.
     ///
     /// # Errors
-    /// A record that cannot be written down: there is none.
+    /// A record cannot be encoded, which should never happen.
     pub fn proof(&self, index: u64) -> io::Result<Option<Digest>> {
         self.node.proof(index)
     }
 
-    /// Resolves when raft has failed on this node, with the reason: the process must end, so that it is restarted.
+    /// Resolves with the reason when Raft has failed on this node. The process must then exit so that it is restarted.
     pub async fn failed(&self) -> String {
         self.node.failed().await
     }
 
-    /// A member has proved that it is at this address. It is dialed there until the registry has a new address for it.
-    /// Returns whether it was thought to be elsewhere.
+    /// Records that a member has been authenticated at this address. It is dialed there until the registry has a new
+    /// address for it. Returns whether this differs from the address known so far.
     #[must_use]
     pub fn found_peer(&self, node: NodeId, address: &str) -> bool {
         self.node.peers.found(node, address)
     }
 
-    /// Tells the cluster that what this node is has changed (a new address, a new release).
+    /// Reports a change in this node's description (a new address, a new release) to the cluster.
     pub fn set_spec(&self, spec: MemberSpec) {
         self.node.set_spec(spec);
     }
 
-    /// Hands over leadership, gives this node's lease up, writes a checkpoint, and ends everything that runs. Workers
-    /// must have been drained before. Within seconds; never fails.
+    /// Transfers leadership, gives up this node's lease, writes a checkpoint, and stops all tasks. Workers must have
+    /// been drained first. Completes within seconds and never fails.
     pub async fn stop(&self) {
         self.node.stop(false).await;
     }
 
-    /// Whether this node came by the join token of a pool: then it leaves the cluster when it stops.
+    /// Whether this node joined with a pool's token. Such a node leaves the cluster when it stops.
     #[must_use]
     pub fn is_of_pool(&self) -> bool {
         self.node.is_of_pool()
     }
 
-    /// Stops as [`Handle::stop`] does, and has the cluster remove this node. Whether it has: then the node's data are worth nothing.
+    /// Stops like [`Handle::stop`], and asks the cluster to remove this node. Returns whether it was removed, in which
+    /// case the node's data is no longer usable.
     pub async fn leave(&self) -> bool {
         self.node.stop(true).await
     }

@@ -1,38 +1,40 @@
-//! What nodes hold of the cluster's limits, and how long it would be missing if they were lost: for those who ask beforehand.
+//! The tokens that given nodes hold, and how long those tokens would be unavailable if the nodes were lost. Used to
+//! assess such a loss in advance.
 
 use crate::node::Node;
 use ::session::with_drift;
 use machine::{Name, limit::Rule, member::NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Buckets that one look takes in: some 50 ms.
+/// Maximum buckets scanned per call. The scan takes about 50 ms.
 const BUCKETS_LOOKED_AT: usize = 100_000;
 
-/// What some nodes hold of one limit.
+/// The tokens that a set of nodes holds of one limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HeldTokens {
-    /// Which limit.
+    /// The limit's name.
     pub limit: Name,
-    /// Buckets of which they hold something.
+    /// Number of buckets in which the nodes hold tokens.
     pub buckets: u64,
-    /// Tokens, of all these buckets together: at most so many, for what is spent meanwhile is reported later.
+    /// Total tokens across these buckets. An upper bound, because spending is reported with a delay.
     pub tokens: u64,
-    /// The most of them that are of one bucket.
+    /// The most tokens held in any single bucket.
     pub of_one_bucket: u64,
-    /// The most that a bucket can hold.
+    /// The capacity of a bucket.
     pub limit_value: u64,
-    /// Whether they count as spent until the window of a quota ends. Those of a rate flow back by that rate.
+    /// Whether the limit is a quota, whose lost tokens count as spent until its window ends. A rate's tokens refill at
+    /// that rate.
     pub is_quota: bool,
-    /// For how long no other node can use them.
+    /// How long the tokens would be unavailable to other nodes.
     pub missing_ms: u64,
 }
 
-/// What some nodes hold, by limit.
+/// The tokens that a set of nodes holds, by limit.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Holdings {
-    /// Limits of which they hold something.
+    /// The limits in which the nodes hold tokens.
     pub limits: Vec<HeldTokens>,
-    /// Whether there are more buckets than were looked at.
+    /// Whether there are more buckets than were scanned.
     pub is_partial: bool,
 }
 
@@ -42,7 +44,7 @@ impl Node {
         let applied = self.applied();
         let state = &applied.state;
         let at = state.at.max(self.time());
-        // A standing share ends with the lease of its node.
+        // A standing share expires with the lease of its node.
         let lease_ms = with_drift(self.timing.lease_us()) / 1000;
         let mut found: BTreeMap<Name, HeldTokens> = BTreeMap::new();
         for id in state.buckets.buckets.keys().take(BUCKETS_LOOKED_AT) {

@@ -1,4 +1,5 @@
-//! An offline look at a snapshot file: what it is of, and whether a node could take it in. It reads every byte, and writes nothing.
+//! Offline inspection of a snapshot file: what it contains, and whether a node could install it. Reads every byte and
+//! writes nothing.
 
 use crate::{
     codec::{self, form::PlaceForm},
@@ -8,16 +9,16 @@ use machine::{At, audit::AuditEntry, member::NodeId, resource::Kind};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
 use storage::snapshot::{FORMAT, Reader};
 
-/// What a snapshot file holds. It was read to its end, every checksum fitted, and the records are those of a state.
+/// A summary of a valid snapshot file: it was read to the end, every checksum matched, and its records form a state.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Inspected {
     /// The format of the file.
     pub format: u32,
     /// The size of the file.
     pub bytes: u64,
-    /// The cluster whose state it is.
+    /// The cluster's id.
     pub cluster: [u8; 16],
-    /// The number of the last log entry in it.
+    /// The index of the last log entry in the snapshot.
     pub index: u64,
     /// The term of that entry.
     pub term: u64,
@@ -25,36 +26,36 @@ pub struct Inspected {
     pub revision: u64,
     /// The cluster's time.
     pub at: At,
-    /// The behaviour of `apply` in force.
+    /// The feature level, which selects the behaviour of `apply`.
     pub feature_level: u32,
-    /// The nodes, by number: those of the registry, and those that only raft knew.
+    /// The nodes, ordered by id: those in the registry, and those only in Raft's membership.
     pub members: Vec<InspectedMember>,
-    /// How many there are of each kind of object, named in the plural.
+    /// The number of objects of each kind, with the kind's plural name.
     pub counts: Vec<(&'static str, u64)>,
 }
 
 /// A node in a snapshot.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InspectedMember {
-    /// Its number.
+    /// The node's id.
     pub node: NodeId,
     /// Its name; empty if the registry does not know it.
     pub name: String,
-    /// Where it was.
+    /// Its address at the time of the snapshot.
     pub address: String,
-    /// Whether it had a vote.
+    /// Whether it was a voter.
     pub voter: bool,
-    /// Whether it was on its way out.
+    /// Whether it was leaving the cluster.
     pub leaving: bool,
 }
 
-/// Why a file is not a snapshot that a node could take in.
+/// Why a node could not install a file as a snapshot.
 #[derive(Debug, thiserror::Error)]
 pub enum InspectError {
-    /// It cannot be read, it is damaged (which file, and at which byte), or a newer release wrote it.
+    /// The file cannot be read, is damaged (the error names file and offset), or was written by a newer release.
     #[error(transparent)]
     File(#[from] storage::Error),
-    /// Its bytes are whole, and do not mean what they should.
+    /// The checksums match, but the content is not a valid snapshot.
     #[error("{file}: its bytes are whole, but they are no snapshot of a cluster: {what}")]
     Content {
         /// The file.
@@ -73,19 +74,19 @@ impl InspectError {
     }
 }
 
-/// The audit log in a snapshot file, by number. Reads the file whole, as [`inspect`] does.
+/// The audit log in a snapshot file, ordered by number. Reads the whole file, as [`inspect`] does.
 ///
 /// # Errors
-/// [`InspectError`]: no node would take it in.
+/// [`InspectError`] if no node would accept the file.
 pub fn audit_log(file: &Path) -> Result<Vec<(u64, Arc<AuditEntry>)>, InspectError> {
     let state = state_of(Reader::open(file)?).map_err(|error| InspectError::of(file, error))?;
     Ok(state.audit.into_iter().collect())
 }
 
-/// Reads a snapshot file whole. Blocks, and takes as much memory as a node takes for the state.
+/// Reads a whole snapshot file. Blocks, and uses as much memory as a node needs for the state.
 ///
 /// # Errors
-/// [`InspectError`]: no node would take it in.
+/// [`InspectError`] if no node would accept the file.
 pub fn inspect(file: &Path) -> Result<Inspected, InspectError> {
     let content = |error: StateStoreError| InspectError::of(file, error);
     let reader = Reader::open(file)?;

@@ -1,4 +1,4 @@
-//! What only the leader can answer. Each of these is asked by this node's own handle and by other nodes' alike.
+//! Operations that only the leader can perform. They serve this node's own handle and requests from other nodes alike.
 
 use crate::{
     batch::{ACQUIRE_BYTES_MAX, BatchError, PROPOSAL_BYTES_MAX},
@@ -20,11 +20,11 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// A voter may be handed leadership if so few entries of the log are missing there.
+/// A voter may receive leadership if it lags by at most this many log entries.
 pub(crate) const NEARLY_THERE: u64 = 256;
 
-/// A node whose UTC is off by more does not lead while another can: the cluster's calendar would rest on the others' word
-/// about it alone.
+/// A node whose UTC is off by more than this does not lead while another node can. Otherwise the cluster's wall clock
+/// would depend entirely on the other nodes' reports.
 const OFF_MS_MAX: u64 = 1_000;
 
 /// A proposal that was committed and applied.
@@ -33,40 +33,40 @@ pub(crate) struct Committed {
     pub(crate) outcome: Outcome,
     pub(crate) index: u64,
     pub(crate) fence: Vec<(NodeId, FenceState)>,
-    /// This node has ceased to lead before the fence was settled: the next leader can settle it.
+    /// Whether this node lost leadership before the fence was settled. The next leader can settle it.
     pub(crate) fence_lost: bool,
 }
 
-/// Why leadership stays where it is.
+/// Why leadership was not transferred.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum LeadershipKept {
-    /// It was not this node's to give.
+    /// This node is not the leader.
     NotLeader,
-    /// It would be wrong, and why.
+    /// The transfer was declined, for this reason.
     Refused(String),
     /// No other node became leader in time.
     TimedOut,
 }
 
-/// A lease, as the leader answers it.
+/// A lease, as the leader grants it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct LeaseGrant {
     pub(crate) ttl_us: u64,
     pub(crate) read_index: u64,
 }
 
-/// Why a leader has no outcome.
+/// Why the leader has no outcome for a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum LeaderError {
-    /// This node does not lead, or no longer. Not done.
+    /// This node is not, or no longer, the leader. Not applied.
     NotLeader,
-    /// Not done.
+    /// The proposal queue is full. Not applied.
     Overloaded,
-    /// Not done.
+    /// Disk space is low. Not applied.
     DiskFull,
-    /// Not done.
+    /// The request exceeds the size limit. Not applied.
     TooLarge,
-    /// Perhaps done.
+    /// The request may have been applied.
     Unknown,
 }
 
@@ -82,7 +82,7 @@ impl From<BatchError> for LeaderError {
 }
 
 impl Node {
-    /// Has a proposal done, and waits for the fence.
+    /// Commits a proposal, and waits for the fence.
     pub(crate) async fn lead_propose(
         &self,
         proposal: Proposal,
@@ -111,10 +111,11 @@ impl Node {
         inject_bug!(AcknowledgesBeforeTheFence, return Ok(bugs::unfenced(self, committed.outcome, index)));
         if !fence_within.is_zero() && !matches!(committed.outcome, Outcome::Refused(_)) {
             let began = Instant::now();
-            // The leader state after the commit. One that ended before the commit lacks the grants that were made since
-            // its end and before the write.
+            // Fetch the leader state again after the commit. A leader state that ended before the commit lacks the
+            // grants made between its end and the write.
             let now = self.leader_state();
-            // All members, leaving ones too. A node that joins later starts from a state that has this entry.
+            // The fence covers all members, including leaving ones. A node that joins later starts from a state that
+            // has this entry.
             let members: Vec<_> = self.view().registry.members.keys().copied().collect();
             let mut leader_states = self.watch_leader_state();
             let states = match &now {
@@ -136,13 +137,13 @@ impl Node {
         Ok(committed)
     }
 
-    /// Whether a command takes this node's own vote. Another node is to lead when it is done: followers take nothing from a leader that is
-    /// removed, and would have to find out by silence.
+    /// Whether a command removes this node's own vote. Another node should be leading when it is applied: followers
+    /// accept nothing from a removed leader, and would have to wait for an election timeout.
     fn ends_own_vote(&self, command: &Command) -> bool {
         matches!(command, Command::SetStanding { id, standing } if *id == self.id && *standing != MemberStanding::Eligible)
     }
 
-    /// Serves what a node asks of the limits.
+    /// Serves a node's allowance request.
     pub(crate) async fn lead_acquire(&self, acquire: Acquire, bytes: usize) -> Result<AcquireReply, LeaderError> {
         if bytes > ACQUIRE_BYTES_MAX {
             return Err(LeaderError::TooLarge);
@@ -151,8 +152,8 @@ impl Node {
         Ok(self.batcher.acquire(acquire, bytes).await?)
     }
 
-    /// Grants a member a lease for what it reported just now, or `None` if it is to have none or no majority says that
-    /// this node leads. The order of the steps is what the guarantee rests on.
+    /// Grants a member a lease in response to the report that just arrived. `None` if the member must not get one, or
+    /// if no majority confirms this node's leadership. The guarantee depends on the order of the steps.
     pub(crate) async fn lead_grant(
         &self,
         leader_state: &LeaderState,
@@ -168,41 +169,43 @@ impl Node {
         if !stays() {
             return None;
         }
-        // Book the grant first: a fence that begins later waits for it, or is for a write that `read_index` covers.
+        // Record the grant first: any later fence either waits for this lease or is for a write that `read_index`
+        // covers.
         if !leader_state.grant(session, member, process) {
             return None;
         }
-        // Check again: if the member has not begun to leave by now, a later request to forget it finds the grant.
+        // Check again: if the member is still not leaving, any later decision to forget it will see the recorded grant.
         if !stays() {
             return None;
         }
-        // Then the index, confirmed by a round that begins after the report has arrived.
+        // Then get the read index, confirmed by a quorum round that starts after the report arrived.
         let patience = self.timing.silence / 2;
         let confirmed = async {
             inject_bug!(GrantsWithoutAMajority, return Some(self.applied().index()));
             self.engine.read_index().await.ok()
         };
         let read_index = tokio::time::timeout(patience, confirmed).await.ok()??;
-        // A leader whose time has ended grants no more leases: the next one assumes grants up to its own beginning alone.
+        // Grant nothing once this leadership has ended: the next leader only assumes grants made up to its own start.
         let lasts = self.leader_state().is_some_and(|now| now.leader_term == leader_state.leader_term);
         lasts.then(|| LeaseGrant { ttl_us: leader_state.lease_us(), read_index })
     }
 
-    /// Whether so many voters' disks are nearly full that the others are no majority, or this node's own is.
+    /// Whether this node's disk is nearly full, or so many voters' disks are that the remaining voters are not a
+    /// majority.
     fn disks_full(&self, leader_state: &LeaderState) -> bool {
         let voters = self.raft_status().voters.clone();
         let full = |node: &NodeId| leader_state.heard(*node).is_some_and(|heard| heard.said.disk_low);
         self.disk_low() || voters.iter().filter(|node| full(node)).count() * 2 >= voters.len().max(1)
     }
 
-    /// The index that a read must have applied; `None` if no majority says that this node leads.
+    /// The index that a read must have applied; `None` if no majority confirms this node's leadership.
     pub(crate) async fn lead_read_index(&self) -> Option<u64> {
         self.leader_state()?;
         self.engine.read_index().await.ok()
     }
 
-    /// What this node knows of the members as their leader. A leader that was cut off knows nothing of them any more,
-    /// and may have a successor.
+    /// The leader's information about the members. `None` if this node is not the leader or has lost contact with a
+    /// majority: its information is then stale, and it may have a successor.
     pub(crate) fn lead_observe(&self) -> Option<Observation> {
         let leader_state = self.leader_state()?;
         self.engine.quorum_heard_ms().filter(|ms| u128::from(*ms) <= self.timing.silence.as_millis())?;
@@ -223,7 +226,7 @@ impl Node {
         })
     }
 
-    /// Hands leadership over and waits until another leads.
+    /// Transfers leadership and waits until another node is the leader.
     pub(crate) async fn lead_transfer(&self, to: Option<NodeId>) -> Result<NodeId, LeadershipKept> {
         let leader_state = self.leader_state().ok_or(LeadershipKept::NotLeader)?;
         let to = match to {
@@ -245,7 +248,7 @@ impl Node {
         }
     }
 
-    /// Why leadership cannot be handed to this node, if it cannot.
+    /// Checks that leadership can be transferred to `to`. The error gives the reason if not.
     fn fit(&self, leader_state: &LeaderState, to: NodeId) -> Result<(), String> {
         let standing = self.raft_status();
         if to == self.id {
@@ -264,7 +267,8 @@ impl Node {
         Ok(())
     }
 
-    /// Removes a member of a pool that stops, as it asks itself. Whether it is removed: other members stay until an operator removes them.
+    /// Removes a stopping pool member at its own request. Returns whether the member is removed. Members outside a pool
+    /// stay until an operator removes them.
     pub(crate) async fn lead_depart(&self, member: NodeId) -> Result<bool, LeaderError> {
         let leader_state = self.leader_state().ok_or(LeaderError::NotLeader)?;
         match self.view().registry.members.get(&member) {
@@ -280,13 +284,13 @@ impl Node {
         Ok(!matches!(committed.outcome, Outcome::Refused(_)))
     }
 
-    /// Whether a member's date is wrong, by what a majority of the voters says.
+    /// Whether a member's UTC is too far from the median that a majority of the voters reports.
     fn is_off(&self, leader_state: &LeaderState, node: NodeId) -> bool {
         let off_by_ms = leader_state.off_by_ms(node, &self.raft_status().voters);
         off_by_ms.is_some_and(|off_by_ms| off_by_ms.unsigned_abs() > OFF_MS_MAX)
     }
 
-    /// Hands leadership over if this node leads with a wrong date and another voter has the right one.
+    /// Transfers leadership if this leader's UTC is wrong and another voter's is right.
     pub(crate) async fn lead_with_right_date(&self) {
         let Some(leader_state) = self.leader_state().filter(|leader_state| self.is_off(leader_state, self.id)) else {
             return;
@@ -298,7 +302,7 @@ impl Node {
         }
     }
 
-    /// The voter that may best take over.
+    /// The best voter to take over leadership.
     pub(crate) fn heir(&self, leader_state: &LeaderState) -> Option<NodeId> {
         let standing = self.raft_status();
         let view = self.view();

@@ -1,32 +1,34 @@
 //! Consensus: one replicated [`machine::State`] on all nodes, through Raft.
 //!
-//! What the rest of the gateway sees is [`start()`] and the [`Handle`] that it returns: propose a command from any node,
-//! read what was committed, watch the [`machine::View`], ask who the members are. openraft is spoken in `adapt` and
-//! `types` alone; everything else here would survive another engine. HTTP, certificates and configuration are not
-//! here: the caller supplies how to dial a peer, what the time is, and what to do with a new View.
+//! The rest of the gateway sees only [`start()`] and the [`Handle`] that it returns: propose a command from any node,
+//! read committed state, watch the [`machine::View`], list the members. openraft is used only in `adapt` and `types`,
+//! so everything else would work with another engine. HTTP, certificates and configuration are not here: the caller
+//! supplies a dialer for peers, a clock, and a callback for new Views.
 //!
-//! **The life of a write.** `forward` finds the leader and asks it, over the network or in place, and asks again when it
-//! changes, always with the same request id. On the leader `batch` gathers what arrives together, stamps the cluster's
-//! time on it (`session/leader_state`) and appends it as one log entry. openraft replicates it (`adapt/network`,
-//! `adapt/server`), every node syncs it (`adapt/log`) and applies it once a majority has (`adapt/machine`), and the
-//! leader's answer goes back. On every node `publish` hands the new View to the workers, and when they all have it
-//! `session/report` tells the leader, whose table (`session/table`) the fence of the write is waiting at (`lead`).
+//! **The life of a write.** `forward` sends the proposal to the leader, over the network or locally, and retries with
+//! the same request id when the leader changes. On the leader, `batch` collects proposals that arrive together, stamps
+//! them with the cluster's time (`session/leader_state`) and appends them as one log entry. openraft replicates the
+//! entry (`adapt/network`, `adapt/server`). Every node syncs it (`adapt/log`) and applies it once a majority has it
+//! (`adapt/machine`), and the leader returns the outcome. On every node, `publish` hands the new View to the workers.
+//! When they all have it, `session/report` reports that to the leader's member table (`session/table`), on which the
+//! write's fence is waiting (`lead`).
 //!
-//! **The life of a read.** The leader asks a majority whether it still leads (ReadIndex, never a lease of its own), and
-//! the node that was asked waits until it has applied the log up to there.
+//! **The life of a read.** The leader confirms its leadership with a majority (ReadIndex, never a leader lease). The
+//! node that serves the read then waits until it has applied the log up to that index.
 //!
-//! **What rests on disk.** The log and the vote are the truth. The applied state rests in a checkpoint, which may be
-//! lost, and in snapshot files, behind which alone the log is cut (`state_store`, `maintenance`). A node whose log is gone does not
-//! start: it may have voted, and promised what it no longer knows.
+//! **On disk.** The log and the vote are the source of truth. The applied state is stored in a checkpoint, which may be
+//! lost, and in snapshot files. The log is purged only up to a snapshot file (`state_store`, `maintenance`). A node
+//! whose log is gone does not start, because it may have cast votes and acknowledged entries that it no longer
+//! remembers.
 //!
-//! **Who is a member** is decided by commands in the replicated state; `membership` makes raft's own membership follow.
+//! **Membership** is decided by commands in the replicated state. `membership` makes Raft's own membership follow.
 //!
-//! **Time** is an argument everywhere: the clocks are the caller's ([`Clock`]), and what is shared of them is the
+//! **Time** is always passed in. The caller supplies the clocks ([`Clock`]). The cluster's shared time is part of the
 //! leader's state, which ends with its leadership.
 //!
-//! **The life of a token.** A worker spends what the node holds (`allowances`). `session/refresher` asks for more before it
-//! is gone, `session/report` carries it to the leader, where `batch` puts what all nodes ask into one entry, and apply
-//! answers each of them.
+//! **The life of a token.** A worker spends from the allowances that the node holds (`allowances`). `session/refresher`
+//! asks for more before they run out, and `session/report` carries the request to the leader. There `batch` puts the
+//! requests of all nodes into one entry, and apply produces a reply for each node.
 
 mod adapt;
 mod applied;

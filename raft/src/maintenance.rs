@@ -1,28 +1,28 @@
-//! What goes on beside the log: checkpoints, snapshot files (behind which openraft cuts the log), the watch over the
-//! disk's room, and the gauges. Writing happens on blocking threads; one such task at a time.
+//! Background maintenance: checkpoints, snapshot files (up to which openraft purges the log), free disk space checks,
+//! and gauges. Writes run on blocking threads, one at a time.
 
 use crate::{node::Node, state_store::StateStoreError, status::RaftRole, timing::Maintenance};
 use machine::At;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// How often to look.
+/// Interval of the maintenance loop.
 const LOOK: Duration = Duration::from_millis(500);
 
-/// The disk is asked for its room this often.
+/// Interval between checks of free disk space.
 const DISK_LOOK: Duration = Duration::from_secs(2);
 
-/// A leader looks this often whether its date is right.
+/// Interval at which a leader checks its own UTC against the other voters'.
 const CLOCK_LOOK: Duration = Duration::from_secs(2);
 
-/// What has gathered since the last checkpoint and the last snapshot.
+/// The log's byte count at the last checkpoint and the last snapshot, and the time of the last checkpoint.
 struct UnsavedChanges {
     checkpoint_bytes: u64,
     checkpoint_at: Instant,
     snapshot_bytes: u64,
 }
 
-/// Keeps house until the node stops.
+/// Runs maintenance until the node stops.
 pub(crate) async fn keep(node: Arc<Node>) {
     let mut stopping = node.watch_stopping();
     let mut gathered = UnsavedChanges { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0 };
@@ -56,13 +56,13 @@ async fn checkpoint_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
         gathered.checkpoint_bytes = appended;
         gathered.checkpoint_at = Instant::now();
         if let Err(error) = checkpoint(node).await {
-            // It may fail: the log is the truth. The next one is written whole.
+            // A failure is harmless, because the log is the source of truth. The next checkpoint is written in full.
             tracing::warn!(%error, "no checkpoint could be written");
         }
     }
 }
 
-/// Writes what has changed since the last checkpoint.
+/// Writes the changes since the last checkpoint.
 pub(crate) async fn checkpoint(node: &Arc<Node>) -> Result<(), StateStoreError> {
     let (state_store, applied) = (Arc::clone(&node.state_store), node.applied());
     let began = Instant::now();

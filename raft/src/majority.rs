@@ -1,5 +1,5 @@
-//! Whether this node reaches a majority of the voters. Checked only while a caller waits for a leader: it is worth
-//! waiting for an election, but not for machines that are gone.
+//! Checks whether this node reaches a majority of the voters. Runs only while a caller waits for a leader: an election
+//! is worth waiting for, machines that are gone are not.
 
 use crate::node::Node;
 use futures::future::join_all;
@@ -8,18 +8,18 @@ use proto::peer::{ObserveRequest, leader_client::LeaderClient};
 use std::time::Duration;
 use tonic::Code;
 
-/// How often to look whether this node still has a lease.
+/// How often to check whether this node still has a lease.
 const LOOK: Duration = Duration::from_millis(50);
 
-/// How long a voter may take to say anything. A node whose process is stopped accepts connections and is silent.
+/// Timeout for a voter's response. A paused process accepts connections but never responds.
 const PATIENCE: Duration = Duration::from_secs(1);
 
 /// This node reaches too few voters to elect a leader.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct NoMajority {
-    /// Voters that do not answer this node.
+    /// Voters that do not respond to this node.
     pub silent: Vec<NodeId>,
-    /// How many voters there are.
+    /// The total number of voters.
     pub voters: usize,
 }
 
@@ -33,7 +33,7 @@ impl Node {
                 tokio::time::sleep(LOOK).await;
                 continue;
             }
-            // Nodes that have only just started elect a leader in this time.
+            // Nodes that have only just started need this long to elect a leader.
             let ((), mut silent) = tokio::join!(tokio::time::sleep(self.timing.election_max * 2), self.silent_peers());
             let voters = self.raft_status().voters.clone();
             silent.retain(|peer| voters.contains(peer));
@@ -43,7 +43,7 @@ impl Node {
         }
     }
 
-    /// Nodes of raft's membership that do not answer this one now.
+    /// Nodes in Raft's membership that currently do not respond to this one.
     pub(crate) async fn silent_peers(&self) -> Vec<NodeId> {
         let standing = self.raft_status();
         let others = standing.peers.keys().copied().filter(|peer| *peer != self.id);
@@ -51,7 +51,7 @@ impl Node {
         join_all(asked).await.into_iter().filter(|(_, answers)| !answers).map(|(peer, _)| peer).collect()
     }
 
-    /// Whether a node answers at all, be it with a refusal.
+    /// Whether a node responds at all, even with a rejection.
     async fn answers(&self, node: NodeId) -> bool {
         let ask = async {
             let link = self.peers.link(node).await.ok()?;

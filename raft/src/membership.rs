@@ -1,9 +1,9 @@
-//! The membership loop: on the leader, it brings raft's membership to what the registry wants, one step at a time, and
-//! tells the registry what follows from it. The next step is decided by [`plan`], a plain function; the loop only does
-//! it and looks again.
+//! The membership loop. On the leader, it reconciles Raft's membership with the registry, one step at a time, and
+//! proposes the registry changes that follow. [`plan`], a pure function, decides the next step. The loop only executes
+//! it and plans again.
 //!
-//! Nothing here takes a quorum away: no step leaves voters of whom a majority is not heard of. A removal that would
-//! waits, and says so in the log, until more nodes are up or the operator has decided otherwise.
+//! No step gives up the quorum: a majority of the resulting voters must be reachable. A removal that would break this
+//! rule waits, with a logged warning, until more nodes are up or the operator decides otherwise.
 
 use crate::{adapt::engine::ChangeError, lead::NEARLY_THERE, node::Node, session::leader_state::LeaderState};
 use machine::{
@@ -16,70 +16,70 @@ use std::{
     time::Duration,
 };
 
-/// How often to look. Not at every entry: most have nothing to do with members, and members fall silent and catch up
-/// without any.
+/// Planning interval. The loop polls instead of reacting to entries: most entries do not concern membership, and
+/// members go silent or catch up without any entry.
 const LOOK: Duration = Duration::from_millis(100);
 
-/// After a step that was taken: what it has changed must be seen before the next.
+/// Delay after a successful step, so that its effect is visible before the next one is planned.
 const SETTLE: Duration = Duration::from_millis(20);
 
-/// After a step that failed.
+/// Delay after a failed step.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// What the leader sees of its cluster.
+/// The leader's view of the cluster: the input to planning.
 #[derive(Clone, Debug, Default)]
 struct ClusterView {
     me: NodeId,
-    /// What the operator wants, by member.
+    /// Each member's standing in the registry, which is the desired state.
     wanted: BTreeMap<NodeId, MemberStanding>,
     addresses: BTreeMap<NodeId, String>,
     /// The failure domains of members that name one.
     zones: BTreeMap<NodeId, String>,
-    /// How many shall vote.
+    /// The desired number of voters.
     voters_wanted: usize,
-    /// A silent learner is removed after this; 0 for never.
+    /// A learner is removed after being silent for this long; 0 for never.
     learner_expiry_ms: u64,
-    /// Who votes.
+    /// The current voters.
     voters: BTreeSet<NodeId>,
-    /// Whom raft knows at all.
+    /// All nodes in Raft's membership.
     known: BTreeSet<NodeId>,
-    /// Two sets of voters, one about to replace the other.
+    /// Whether Raft is in joint consensus: one set of voters is replacing another.
     joint: bool,
-    /// Raft's membership is committed.
+    /// Whether Raft's membership is committed.
     settled: bool,
-    /// How many log entries each of raft's nodes lacks.
+    /// How many log entries each node in Raft's membership lacks.
     behind: BTreeMap<NodeId, u64>,
     reachable: BTreeSet<NodeId>,
-    /// Members that followers which lag would believe that they lead.
+    /// Members with a current endorsement, which lagging followers would accept as leader.
     endorsed: BTreeSet<NodeId>,
     silent_ms: BTreeMap<NodeId, u64>,
-    /// Members that can hold no lease any more.
+    /// Members that can no longer hold a lease.
     over: BTreeSet<NodeId>,
-    /// What members say that they are, where it differs from the registry.
+    /// Members whose self-reported spec differs from the registry.
     respecified: Vec<(NodeId, MemberSpec)>,
 }
 
-/// The next step towards what is wanted.
+/// The next step towards the desired membership.
 #[derive(Clone, Debug, PartialEq, Eq)]
 #[expect(clippy::large_enum_variant, reason = "there is one at a time")]
 enum Step {
-    /// End a change of voters that was left half done.
+    /// Complete a voter change that was left in joint consensus.
     Settle,
-    /// Let a newcomer follow.
+    /// Add a new member as a learner.
     Follow(NodeId),
     /// Make these the voters.
     Vote(BTreeSet<NodeId>),
-    /// Let go of these, who have no vote any more.
+    /// Remove these non-voters from Raft's membership.
     LetGo(BTreeSet<NodeId>),
-    /// This leader is not to vote any more: another must lead first.
+    /// Transfer leadership to this node, because the current leader is about to lose its vote.
     HandOver(NodeId),
-    /// Propose, in the name of the node.
+    /// Propose a command on behalf of this node.
     Propose(NodeId, Command),
-    /// Wait: the step would leave no majority that is heard of.
+    /// Wait, for this reason: the step would leave no reachable majority, or no node to lead.
     Hold(&'static str),
 }
 
-/// Follows the registry until raft ends.
+/// Reconciles Raft's membership with the registry until Raft stops.
 pub(crate) async fn follow(node: Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
     loop {
@@ -176,7 +176,7 @@ fn differs(registry: &Registry, id: NodeId, spec: &MemberSpec) -> bool {
 
 /// The next step, if any.
 fn plan(cluster: &ClusterView) -> Option<Step> {
-    // Before the first entry there is nothing to follow; and one change at a time.
+    // There is nothing to reconcile before the cluster is initialized, and only one change may run at a time.
     if !cluster.wanted.contains_key(&cluster.me) || !cluster.settled {
         return None;
     }
@@ -194,7 +194,7 @@ fn plan(cluster: &ClusterView) -> Option<Step> {
     voters(cluster).or_else(|| forget(cluster)).or_else(|| expire(cluster))
 }
 
-/// Who shall vote, and who shall be let go.
+/// Plans changes to the set of voters, and the removal of leaving non-voters.
 fn voters(cluster: &ClusterView) -> Option<Step> {
     let eligible = |id: &NodeId| cluster.wanted.get(id) == Some(&MemberStanding::Eligible);
     let leaves = |id: &NodeId| cluster.wanted.get(id).is_none_or(|is| *is == MemberStanding::Leaving);
@@ -205,7 +205,7 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
             && cluster.reachable.contains(id)
             && cluster.behind.get(id).is_some_and(|lack| *lack <= NEARLY_THERE)
     };
-    // Without an endorsement, followers that lag would refuse it as leader, and a majority may need one of them.
+    // Without an endorsement, lagging followers would reject the node as leader, and a majority may need one of them.
     let is_fresh = |id: &NodeId| !cluster.voters.contains(id) && ready(id) && cluster.endorsed.contains(id);
     let fresh: Vec<NodeId> = cluster.known.iter().copied().filter(is_fresh).collect();
     let voters = spread(cluster, &fresh, choose(cluster, &fresh, choose(cluster, &keep, BTreeSet::new())));
@@ -224,7 +224,7 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
     if let Some(heir) = voters.iter().copied().find(|id| cluster.voters.contains(id) && ready(id)) {
         return Some(Step::HandOver(heir));
     }
-    // The heir must get a vote before this leader can hand over to it.
+    // The successor must become a voter before this leader can transfer leadership to it.
     let with_me: BTreeSet<NodeId> = voters.into_iter().chain([cluster.me]).collect();
     if with_me == cluster.voters {
         return Some(Step::Hold("no other voter is up to date and can take the lead"));
@@ -232,8 +232,8 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
     Some(change(cluster, with_me))
 }
 
-/// Adds candidates until there are as many voters as are wanted: the leader before others, then those that are heard of, then those
-/// whose zone has the fewest.
+/// Adds candidates until there are enough voters. Prefers the leader, then reachable nodes, then nodes whose zone has
+/// the fewest voters.
 fn choose(cluster: &ClusterView, candidates: &[NodeId], mut chosen: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     while chosen.len() < cluster.voters_wanted {
         let left = candidates.iter().copied().filter(|id| !chosen.contains(id));
@@ -245,14 +245,15 @@ fn choose(cluster: &ClusterView, candidates: &[NodeId], mut chosen: BTreeSet<Nod
     chosen
 }
 
-/// How many of these nodes are in the zone of a node. Nodes that name no zone have none in common.
+/// How many of `nodes` are in the same zone as `id`. Nodes without a zone share no zone.
 fn in_zone_of(cluster: &ClusterView, nodes: &BTreeSet<NodeId>, id: NodeId) -> usize {
     let Some(zone) = cluster.zones.get(&id) else { return 0 };
     nodes.iter().filter(|other| cluster.zones.get(other) == Some(zone)).count()
 }
 
-/// If one zone has most of the votes, and a candidate elsewhere could have one of them, gives it that: the loss of one zone must not stop
-/// the cluster where that can be helped. Each such step leaves fewer votes in the fullest zone, so there is an end.
+/// If one zone has a majority of the voters, moves one of its votes to a candidate in a zone with fewer. Where
+/// possible, the loss of one zone must not stop the cluster. Each such step reduces the votes in the fullest zone, so
+/// the process terminates.
 fn spread(cluster: &ClusterView, fresh: &[NodeId], mut voters: BTreeSet<NodeId>) -> BTreeSet<NodeId> {
     let fullest = voters.iter().copied().filter(|id| *id != cluster.me);
     let rank = |id: &NodeId| (in_zone_of(cluster, &voters, *id), !cluster.reachable.contains(id), *id);
@@ -268,7 +269,7 @@ fn spread(cluster: &ClusterView, fresh: &[NodeId], mut voters: BTreeSet<NodeId>)
     voters
 }
 
-/// The change, unless fewer than a majority of the voters after it are heard of.
+/// The step that changes the voters, or a hold if no majority of the new voters is reachable.
 fn change(cluster: &ClusterView, voters: BTreeSet<NodeId>) -> Step {
     let heard = voters.intersection(&cluster.reachable).count();
     if heard * 2 <= voters.len() {
@@ -277,7 +278,7 @@ fn change(cluster: &ClusterView, voters: BTreeSet<NodeId>) -> Step {
     Step::Vote(voters)
 }
 
-/// A member on its way out that can do no harm any more.
+/// Plans to forget a leaving member that is out of Raft's membership and can no longer hold a lease.
 fn forget(cluster: &ClusterView) -> Option<Step> {
     let harmless = |id: &NodeId| !cluster.known.contains(id) && cluster.over.contains(id);
     let (gone, _) =
@@ -285,7 +286,7 @@ fn forget(cluster: &ClusterView) -> Option<Step> {
     Some(Step::Propose(cluster.me, Command::ForgetMember { id: *gone }))
 }
 
-/// A learner that has vanished.
+/// Plans to remove a non-voter that has been silent for longer than the learner expiry.
 fn expire(cluster: &ClusterView) -> Option<Step> {
     if cluster.learner_expiry_ms == 0 {
         return None;
@@ -322,7 +323,7 @@ async fn take(node: &Node, leader_state: &LeaderState, cluster: &ClusterView, st
             match node.lead_propose(proposal, bytes, node.timing.propose, Duration::ZERO).await {
                 Ok(committed) => match committed.outcome {
                     Outcome::Refused(refusal) => {
-                        // What a member says of itself and cannot be taken in must not hold up everything else.
+                        // Drop a rejected member spec, so that it does not block all other steps.
                         leader_state.forget_spec(actor);
                         Err(ChangeError(refusal.to_string()))
                     }

@@ -1,5 +1,5 @@
-//! A running member: everything that it holds, its tasks, and its beginning and end. Requests are served in `forward`
-//! (through any node), `lead` (on the leader) and here (about this node).
+//! A running member: its state, its tasks, startup and shutdown. Requests are served in `forward` (through any node),
+//! `lead` (on the leader) and here (about this node).
 
 use crate::{
     adapt::{
@@ -56,16 +56,16 @@ use std::{
 };
 use tokio::{sync::watch, task::JoinSet, time::Instant};
 
-/// How long a stopping node waits for its own tasks and for the log to be let go.
+/// How long a stopping node waits for its tasks to end and for the log to be released.
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
-/// How long a stopping node waits for its session to begin or end: only so that others need not find out by silence.
+/// How long a stopping node waits for its session to open or close. This only spares the leader a timeout.
 const SESSION_PATIENCE: Duration = Duration::from_millis(500);
 
 /// A running member.
 pub(crate) struct Node {
     pub(crate) id: NodeId,
-    /// Which process of the node this is.
+    /// Identifies this process among the node's restarts.
     pub(crate) incarnation: Incarnation,
     pub(crate) timing: Timing,
     pub(crate) maintenance: Maintenance,
@@ -81,7 +81,7 @@ pub(crate) struct Node {
     applied: watch::Receiver<Arc<AppliedState>>,
     views: watch::Receiver<Arc<View>>,
     enforced: watch::Sender<u64>,
-    /// What workers read before they admit a request, and its keeper.
+    /// The lease that workers check before admitting a request. `lease_keeper` updates it.
     lease: Arc<Lease>,
     lease_keeper: Arc<Mutex<LeaseKeeper>>,
     allowances: Arc<Allowances>,
@@ -95,12 +95,12 @@ pub(crate) struct Node {
     tasks: Mutex<JoinSet<()>>,
 }
 
-/// What this node heard of its leader.
+/// This node's last contact with its leader.
 struct LeaderContact {
     session: SessionStatus,
     time: FollowerClock,
     at_us: Option<u64>,
-    /// What was committed when the present session began.
+    /// The commit index when the current session began.
     committed: Option<u64>,
 }
 
@@ -191,7 +191,7 @@ impl Node {
         Ok(node)
     }
 
-    /// Every task that this node runs. They end with it, at the latest in [`Node::stop`].
+    /// Spawns all tasks of this node. They end in [`Node::stop`] at the latest.
     fn spawn(self: &Arc<Self>, publish: crate::start::Publish, intake: batch::BatchReceiver) {
         let (heard, clock) = (Arc::clone(&self.heard), Arc::clone(&self.clock));
         let heard_wall = move || {
@@ -211,7 +211,8 @@ impl Node {
         let (allowances, mut limits) = (Arc::clone(&self.allowances), OrdMap::new());
         let id = self.id;
         let put_in_force = move |applied: &AppliedState| {
-            // First what this state ends of what the node holds, then the lease that waits for it.
+            // First drop the allowances and shares that this state ends, then activate a lease that waits for this
+            // index.
             allowances.enforce(id, &limits, &applied.state);
             limits.clone_from(&applied.state.registry.limits);
             lock(&keeper).enforced(&lease, applied.index());
@@ -251,7 +252,7 @@ impl Node {
         let outcome = self.propose(request, Actor::Bootstrap, command, Fence::None).await?.outcome;
         let registry = &self.view().registry;
         if outcome == Outcome::Refused(ProposalRejection::AlreadyInitialized) && registry.cluster == cluster {
-            // An earlier try was done after all.
+            // An earlier attempt succeeded after all.
             return Ok(Outcome::Done { revision: registry.revision });
         }
         Ok(outcome)
@@ -303,17 +304,17 @@ impl Node {
         Arc::clone(&self.lease)
     }
 
-    /// What this node may spend of the cluster's limits.
+    /// The allowances that this node may spend.
     pub(crate) fn allowances(&self) -> Arc<Allowances> {
         Arc::clone(&self.allowances)
     }
 
-    /// What this node asks of the limits.
+    /// This node's pending allowance request.
     pub(crate) fn request_queue(&self) -> &RequestQueue {
         &self.request_queue
     }
 
-    /// The leader has answered what this node asked of the limits.
+    /// Delivers the leader's reply to an allowance request.
     pub(crate) fn answered(&self, request: u64, answer: &AcquireReply) {
         let deliver =
             |answer: &AcquireReply| self.request_queue.answered(&self.allowances, &*self.clock, request, answer);
@@ -321,12 +322,12 @@ impl Node {
         deliver(answer);
     }
 
-    /// The leader wants standing shares back.
+    /// Handles the leader's recall of standing shares.
     pub(crate) fn recalled(&self, recalls: &[Recall]) {
         self.allowances.recall(recalls, self.clock.boot_us());
     }
 
-    /// The leader has granted this. `sent_us` is from before the report was sent that asked for it.
+    /// Records a lease grant. `sent_us` must have been read before the report that requested it was sent.
     pub(crate) fn granted(&self, sent_us: u64, grant: LeaseGrant) {
         let LeaseGrant { mut ttl_us, mut read_index } = grant;
         inject_bug!(ShortLeases, ttl_us /= 8);
@@ -366,7 +367,7 @@ impl Node {
         lock(&self.log).as_ref().map_or(0, RaftLog::appended_bytes)
     }
 
-    /// Whether the registry or raft knows this node and it is not gone for good.
+    /// Whether `node` is a member that is not leaving, or is still in Raft's membership.
     pub(crate) fn is_member(&self, node: NodeId) -> bool {
         use machine::member::MemberStanding;
         let known_to_raft = self.raft_status().peers.contains_key(&node);
@@ -381,7 +382,7 @@ impl Node {
         self.view().registry.members.get(&self.id).is_some_and(|member| member.pool.is_some())
     }
 
-    /// Whether a member may vote, as far as this node knows: such a node is worth an admin.
+    /// Whether a member is eligible to vote, according to this node. Such a node is as trusted as an admin.
     pub(crate) fn is_eligible(&self, node: NodeId) -> bool {
         let view = self.view();
         view.registry
@@ -390,7 +391,7 @@ impl Node {
             .is_some_and(|member| member.standing == machine::member::MemberStanding::Eligible)
     }
 
-    /// Who leads and where, for one who asked the wrong node; 0 and nothing if that is not known.
+    /// The leader's id and address, for a caller that asked the wrong node; 0 and empty if unknown.
     pub(crate) fn leader_hint(&self) -> (NodeId, String) {
         let standing = self.raft_status();
         let Some(leader) = standing.leader.filter(|leader| *leader != self.id) else { return (0, String::new()) };
@@ -401,17 +402,18 @@ impl Node {
         (leader, address)
     }
 
-    /// Why a change of members waits, from now on; returns why it did until now.
+    /// Sets the reason why a membership change is on hold, and returns the previous reason.
     pub(crate) fn hold(&self, why: &'static str) -> &'static str {
         std::mem::replace(&mut *lock(&self.held), why)
     }
 
-    /// Why a change of members waits; empty if none does.
+    /// Why a membership change is on hold; empty if none is.
     pub(crate) fn held(&self) -> &'static str {
         *lock(&self.held)
     }
 
-    /// The leader has answered a report that was sent then. When the session began, this much was committed.
+    /// Records the leader's reply to a report sent at `sent_us`. `committed` is the commit index at the session's
+    /// start.
     pub(crate) fn hear(&self, at: At, sent_us: u64, committed: u64) {
         let mut heard = lock(&self.heard);
         heard.time.hear(at, self.clock.boot_us());
@@ -422,7 +424,7 @@ impl Node {
     pub(crate) fn session_is(&self, session: SessionStatus) {
         let mut heard = lock(&self.heard);
         match (heard.session, session) {
-            // A removed node must stay `Removed`: soon there is no member left that tells it so again.
+            // A removed node must stay `Removed`: soon no member will be left to tell it again.
             (SessionStatus::Removed, SessionStatus::Seeking | SessionStatus::Removed) => return,
             (_, SessionStatus::Removed) => tracing::warn!("the cluster has removed this node"),
             _ => {}
@@ -446,8 +448,8 @@ impl Node {
         if heard.is_heard() {
             return heard.now(self.clock.boot_us());
         }
-        // No leader has reported the time yet: take the time in the log, or this machine's own date if that is later.
-        // So even a node that comes up alone refuses an expired key.
+        // No leader has reported the time yet. Use the time in the log, or this machine's UTC if that is later, so that
+        // even a node that starts alone rejects an expired key.
         let last = self.view().at;
         At { tick: last.tick, wall: last.wall.max(Wall(self.clock.utc_ms())) }
     }
@@ -533,9 +535,9 @@ impl Node {
         }
     }
 
-    /// See [`crate::Handle::stop`] and [`crate::Handle::leave`]. Whether the cluster has removed this node.
+    /// See [`crate::Handle::stop`] and [`crate::Handle::leave`]. Returns whether the cluster has removed this node.
     pub(crate) async fn stop(self: &Arc<Self>, departs: bool) -> bool {
-        // While there is a leader who can take it. The caller has drained its workers.
+        // Return the allowances while there is still a leader to take them. The caller has drained its workers.
         refresher::give_back(self).await;
         if let Some(leader_state) = self.leader_state()
             && let Some(heir) = self.heir(&leader_state)
@@ -543,20 +545,21 @@ impl Node {
             match self.lead_transfer(Some(heir)).await {
                 Ok(leader) => {
                     tracing::info!(leader, "leadership is handed over");
-                    // The new leader must know this node before it can be told goodbye.
+                    // The new leader must have a session with this node to receive its goodbye.
                     self.wait_for_session(|session| session == SessionStatus::Open).await;
                 }
                 Err(why) => tracing::warn!(?why, "leadership could not be handed over: an election will"),
             }
         }
-        // Before the goodbye says so.
+        // Give up the lease before the goodbye reports that it is given up.
         lock(&self.lease_keeper).give_up(&self.lease);
         if self.stopping.send_replace(true) {
             return false;
         }
-        // The goodbye goes out first; then raft ends, and with it every task that watches it.
+        // The goodbye is sent first. Then Raft stops, and with it every task that watches it.
         self.wait_for_session(|session| session != SessionStatus::Open).await;
-        // After the goodbye, which ends the lease: so the cluster need not wait for that to forget this node.
+        // Leave after the goodbye, which ends the lease, so the cluster can forget this node without waiting for
+        // expiry.
         let is_removed = departs && self.depart().await;
         self.engine.stop().await;
         if let Err(error) = maintenance::checkpoint(self).await {
@@ -576,7 +579,7 @@ impl Node {
         is_removed
     }
 
-    /// Waits for the session to be like this, for a moment.
+    /// Waits briefly for the session status to satisfy `wanted`.
     async fn wait_for_session(&self, wanted: impl Fn(SessionStatus) -> bool) {
         let until = Instant::now() + SESSION_PATIENCE;
         while !wanted(lock(&self.heard).session) && Instant::now() < until {
@@ -585,27 +588,27 @@ impl Node {
     }
 }
 
-/// A number for this process that none before it had: random, as the keys of the standard library's hash maps are.
+/// A random number that identifies this process, drawn from the standard library's hash map keys.
 fn incarnation() -> Incarnation {
     RandomState::new().hash_one(std::process::id())
 }
 
-/// What the disk holds.
+/// The log and state loaded from disk.
 struct Opened {
     log: RaftLog,
-    /// What writes the log, if it has no thread for that.
+    /// The task that writes the log, if the log has no I/O thread.
     stepping: Option<BoxFuture<'static, ()>>,
     state_store: Arc<StateStore>,
     applied: AppliedState,
 }
 
-/// Reads what the disk holds, and whether it fits together.
+/// Loads the log and the state from disk, and checks that they are consistent.
 fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Result<Opened, StartError> {
     let settings = storage::LogSettings::default();
     let (store, stepper) = match environment {
         Environment::System => (storage::Log::open(&folders.log, settings).map_err(StateStoreError::from)?, None),
         Environment::Simulated(environment) => {
-            // Small segments: otherwise nothing would ever be removed.
+            // Small segments, because otherwise a simulation would never purge one.
             let settings = storage::LogSettings { segment_bytes: 64 << 10, reserve_bytes: 0, ..settings };
             let files = Arc::clone(&environment.files);
             let (store, stepper) =
@@ -635,7 +638,7 @@ fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Resu
     Ok(Opened { log, stepping, state_store: Arc::new(state_store), applied })
 }
 
-/// Tells the dialer where peers are, as the registry and raft's membership change.
+/// Updates the peers' addresses as the registry and Raft's membership change.
 async fn addresses(
     peers: Arc<Peers>,
     mut applied: watch::Receiver<Arc<AppliedState>>,

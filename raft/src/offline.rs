@@ -1,8 +1,8 @@
-//! The data of a node that is stopped: reads everything that it knows, and makes it the data of a cluster's only member. For
-//! disaster recovery; what a cluster forgets or keeps on that occasion is decided by the caller. Everything here blocks.
+//! Disaster recovery on a stopped node: reads everything that the node knows, and rewrites it as the data of a
+//! single-member cluster. The caller decides what the cluster keeps or forgets. Everything here blocks.
 //!
-//! An entry that this node holds may have been acknowledged, and no other node is left to show that it was not. So all
-//! entries of the log count, also those that this node does not know to be committed.
+//! Any entry in this node's log may have been acknowledged, and no other node is left to show otherwise. So all entries
+//! are applied, including those that this node does not know to be committed.
 
 use crate::{
     applied::AppliedState,
@@ -27,21 +27,21 @@ use storage::snapshot::Reader;
 /// Bytes of log entries that are read at a time.
 const READ_BYTES_MAX: usize = 8 * 1024 * 1024;
 
-/// A replicated state, and the place in Raft's log that it had.
+/// A replicated state and its position in the Raft log.
 #[derive(Clone, Debug)]
 pub struct Recovered {
     /// The state after the last entry.
     pub state: State,
-    /// The members that had a vote.
+    /// The members that were voters.
     pub voters: BTreeSet<NodeId>,
     last: Option<LogIdForm>,
 }
 
 impl Recovered {
-    /// Everything that a stopped node knows: its newest state on disk, and what its log holds beyond that.
+    /// Reads everything that a stopped node knows: its newest state on disk, plus all later entries in its log.
     ///
     /// # Errors
-    /// The data are damaged, or the disk refuses; the text names the file.
+    /// The data is damaged, or a disk operation fails. The message names the file.
     pub fn read(folders: &Folders) -> Result<Self, StartError> {
         let log = storage::Log::open(&folders.log, settings()).map_err(StateStoreError::from)?;
         let (state_store, mut applied) = StateStore::open(folders, &Environment::System)?;
@@ -76,10 +76,10 @@ impl Recovered {
         Ok(Self::new(state, last, &membership.membership))
     }
 
-    /// What a snapshot file holds, read whole.
+    /// Reads the whole state from a snapshot file.
     ///
     /// # Errors
-    /// [`InspectError`]: no node would take it in.
+    /// [`InspectError`] if no node would accept the file.
     pub fn from_snapshot(file: &Path) -> Result<Self, InspectError> {
         let content = |error: StateStoreError| InspectError::of(file, error);
         let reader = Reader::open(file)?;
@@ -92,35 +92,36 @@ impl Recovered {
         Self { state, voters: membership.voters.iter().flatten().copied().collect(), last }
     }
 
-    /// The number of the last log entry in it.
+    /// The index of the last log entry in the state.
     #[must_use]
     pub fn index(&self) -> u64 {
         index(self.last)
     }
 
-    /// Applies a command behind the last entry, as if it had been committed. The cluster's time does not go back by it.
+    /// Applies a command as the next entry, as if it had been committed. The cluster's time never goes back as a
+    /// result.
     pub fn apply(&mut self, request: RequestId, actor: Actor, command: Command) -> Outcome {
         let at = At { wall: request.issued, ..self.state.at };
         self.last = Some(self.next());
         self.state.apply(self.index(), at, &Proposal { request, actor, command }).outcome
     }
 
-    /// The entry behind the last one. It has the term of that: the next election begins a higher one.
+    /// The id of the next entry. It keeps the last entry's term: the next election starts a higher one.
     fn next(&self) -> LogIdForm {
         let last = self.last.unwrap_or(LogIdForm { term: 1, node: 0, index: 0 });
         LogIdForm { index: last.index.saturating_add(1), ..last }
     }
 
-    /// Writes the state as that of a cluster whose only member is this node, behind everything that these folders held. Done
-    /// again after an interruption it leads to the same end.
+    /// Writes the state as that of a cluster whose only member is this node, at an index after everything that these
+    /// folders held. Repeating it after an interruption gives the same result.
     ///
     /// # Errors
-    /// The disk refuses.
+    /// A disk operation fails.
     pub fn become_only_member(self, folders: &Folders, node: NodeId, address: &str) -> Result<(), StartError> {
         let log = storage::Log::open(&folders.log, settings()).map_err(StateStoreError::from)?;
         let last = self.next();
         if log.vote().is_none() {
-            // The vote of a node that never took part; without one the node would take its log for lost.
+            // Write a vote for a node that never participated. Without one, the node would consider its log lost.
             let vote =
                 codec::encode(&VoteForm { term: last.term, node, committed: false }).map_err(StateStoreError::from)?;
             durable(|done| log.save_vote(vote, done))?;
@@ -132,7 +133,8 @@ impl Recovered {
         let membership = StoredMembershipForm { set_by: Some(last), membership };
         let (state_store, _) = StateStore::open(folders, &Environment::System)?;
         state_store.snapshot(&AppliedState::new(self.state, Some(last), membership))?;
-        // The state first: a log that ends before its state goes on behind it, and a state that ends before its log is damaged.
+        // Purge only after the snapshot is written. A log that ends before the state continues after it, but a state
+        // that ends before the log begins counts as damage.
         let marker: Bytes = codec::encode(&last).map_err(StateStoreError::from)?;
         durable(|done| log.purge_to(last.index, marker, done))
     }

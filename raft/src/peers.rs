@@ -1,6 +1,5 @@
-//! How peers are reached: one channel to each, dialed when it is needed, shared by all who need it, and dialed again
-//! after it broke. Who is where is known from the registry; until there is one, from raft's membership and from what
-//! the join reply listed.
+//! Connections to peers: one shared channel per peer, dialed on demand and again after a failure. Addresses come from
+//! the registry. Until there is one, they come from Raft's membership and from the join response.
 
 use crate::start::{Dial, DialError};
 use futures::{
@@ -19,10 +18,10 @@ use std::{
 use tokio::time::Instant;
 use tonic::{Code, Status, transport::Channel};
 
-/// After a failed dial the next is refused for so long, twice as long each time.
+/// Initial backoff after a failed dial. It doubles with each failure.
 const BACKOFF_MIN: Duration = Duration::from_millis(50);
 
-/// At most so long: a peer that comes back is found within this.
+/// Maximum backoff, so a peer that comes back is found within this time.
 const BACKOFF_MAX: Duration = Duration::from_secs(1);
 
 /// The channels to all peers.
@@ -30,7 +29,7 @@ pub(crate) struct Peers {
     dial: Dial,
     patience: Duration,
     inner: Mutex<PeersState>,
-    /// Whether it was logged that a member refuses this node as a removed one.
+    /// Whether the warning that a member rejects this node as removed has been logged.
     is_removal_logged: AtomicBool,
 }
 
@@ -40,13 +39,13 @@ struct PeersState {
     lines: BTreeMap<NodeId, PeerChannel>,
 }
 
-/// Where peers are, by how well it is known.
+/// Peer addresses, by source.
 #[derive(Default)]
 struct PeerAddresses {
     registry: BTreeMap<NodeId, String>,
     membership: BTreeMap<NodeId, String>,
     told: BTreeMap<NodeId, String>,
-    /// Where a peer has answered since the registry's address for it was written.
+    /// Addresses at which peers were authenticated since their registry address last changed.
     found: BTreeMap<NodeId, String>,
 }
 
@@ -61,14 +60,14 @@ type Dialing = Shared<BoxFuture<'static, Result<Channel, DialError>>>;
 /// The channel to one peer, or the attempt to get one.
 struct PeerChannel {
     address: String,
-    /// Tells a channel from the one before it: a late complaint must not cut a new channel.
+    /// The channel's generation, so that a late failure report for an old channel does not close a new one.
     number: u64,
     dialing: Option<Dialing>,
     failures: u32,
     not_before: Option<Instant>,
 }
 
-/// A channel, and which one it is.
+/// A channel, with its peer and generation.
 #[derive(Clone)]
 pub(crate) struct Link {
     pub(crate) channel: Channel,
@@ -83,7 +82,7 @@ impl Peers {
         Self { dial, patience, inner, is_removal_logged: AtomicBool::new(false) }
     }
 
-    /// A member refuses this node because it has been removed. One member's word does not end a node. But if the
+    /// Logs, once, that a member rejects this node as removed. One member's claim does not stop a node. But if the
     /// cluster has no leader, this warning may be all that the operator sees.
     pub(crate) fn says_removed(&self, link: &Link, status: &Status) {
         if !self.is_removal_logged.swap(true, Ordering::Relaxed) {
@@ -95,15 +94,15 @@ impl Peers {
         }
     }
 
-    /// The registry's members, as they are now.
+    /// Updates the addresses from the registry.
     pub(crate) fn set_registry(&self, members: BTreeMap<NodeId, String>) {
         let addresses = &mut self.lock().addresses;
         addresses.found.retain(|node, _| addresses.registry.get(node) == members.get(node));
         addresses.registry = members;
     }
 
-    /// A peer has proved that it is at this address. Holds until the registry says something new of it. Returns whether
-    /// the peer was thought to be elsewhere.
+    /// Records that a peer has been authenticated at this address. It is used until the peer's registry address
+    /// changes. Returns whether this differs from the address known so far.
     pub(crate) fn found(&self, node: NodeId, address: &str) -> bool {
         let addresses = &mut self.lock().addresses;
         if addresses.of(node).is_some_and(|known| known == address) {
@@ -113,19 +112,19 @@ impl Peers {
         true
     }
 
-    /// Raft's members, as they are now.
+    /// Updates the addresses from Raft's membership.
     pub(crate) fn set_membership(&self, members: BTreeMap<NodeId, String>) {
         self.lock().addresses.membership = members;
     }
 
-    /// Notes the address of a peer, as another node has given it.
+    /// Records a peer's address as reported by another node.
     pub(crate) fn tell(&self, node: NodeId, address: String) {
         if node != 0 && !address.is_empty() {
             self.lock().addresses.told.insert(node, address);
         }
     }
 
-    /// The channel to a peer. At most as long as dialing may take.
+    /// The channel to a peer, dialed if necessary. Takes at most the dial timeout.
     pub(crate) async fn link(&self, node: NodeId) -> Result<Link, DialError> {
         let (dialing, number) = self.dialing(node)?;
         let dialed = dialing.await;
@@ -134,14 +133,15 @@ impl Peers {
             match &dialed {
                 Ok(_) => line.failures = 0,
                 Err(_) if line.dialing.is_some() => line.fail(),
-                // Another caller that waited for the same attempt has noted the failure.
+                // Another caller that waited for the same attempt has already recorded the failure.
                 Err(_) => {}
             }
         }
         Ok(Link { channel: dialed?, node, number })
     }
 
-    /// A call over this channel has failed. If that was not the peer's own answer, a new channel may cure it.
+    /// Handles a failed call. Unless the status is the peer's own response, the channel is dropped, since a new one may
+    /// work.
     pub(crate) fn blame(&self, link: &Link, status: &Status) {
         use Code::{
             DataLoss, FailedPrecondition, InvalidArgument, NotFound, PermissionDenied, ResourceExhausted,
@@ -154,7 +154,7 @@ impl Peers {
         }
     }
 
-    /// The peer does not answer over this channel.
+    /// Drops a channel over which the peer does not respond, and starts the backoff.
     pub(crate) fn complain(&self, link: &Link) {
         let mut inner = self.lock();
         if let Some(line) = inner.lines.get_mut(&link.node).filter(|line| line.number == link.number) {

@@ -1,13 +1,15 @@
-//! From applied to enforced: hands each new View to the caller's workers, and notes how far they enforce. Applying does
-//! not wait for it, and a View is skipped when a newer one is there. Entries that only serve allowances, many a second,
-//! change nothing that workers decide by: they count as enforced without notifying the tasks that wait.
+//! From applied to enforced: hands each new View to the caller's workers, and records the index that they enforce.
+//! Apply does not wait for this, and a View is skipped if a newer one exists. Entries that only serve allowances arrive
+//! many times a second and change nothing that workers decide by, so they count as enforced without notifying waiting
+//! tasks.
 
 use crate::{applied::AppliedState, bugs, start::Publish};
 use allowances::inject_bug;
 use std::sync::Arc;
 use tokio::sync::watch;
 
-/// Publishes until the state ends. `enforced` moves only once every worker has the View, and so does what waits for it.
+/// Publishes Views until the state machine stops. `enforced` advances, and `put_in_force` runs, only once every worker
+/// has the View.
 pub(crate) async fn publish(
     mut applied: watch::Receiver<Arc<AppliedState>>,
     publish: Publish,

@@ -1,9 +1,9 @@
-//! The session of a node with the leader: one stream, on which reports and requests for allowances go up, and the
-//! leader's advice and answers come down. Neither kind waits for the other.
+//! A node's session with the leader: one bidirectional stream. The node sends reports and allowance requests, and the
+//! leader replies to each. Neither kind of message waits for the other.
 //!
-//! [`report`] is the node's side, [`server`] and [`leader_state`] the leader's: what it keeps for its time as leader, with the table of
-//! members, the lease book and the clocks that belong to it and end with it. [`table`] and the clocks are plain values.
-//! [`refresher`] says what the node asks of the cluster's limits.
+//! [`report`] is the node's side. [`server`] and [`leader_state`] are the leader's side: the member table, the lease
+//! table and the clocks, which all last for one leadership. [`table`] and the clocks are plain values. [`refresher`]
+//! decides which allowances the node requests.
 
 pub(crate) mod clock;
 pub(crate) mod leader_state;

@@ -1,4 +1,4 @@
-//! What a node must bring along to take part, and the start itself.
+//! The inputs that a node needs to run consensus, and the function that starts it.
 
 use crate::{
     environment::Environment,
@@ -15,11 +15,11 @@ use std::{fmt, path::PathBuf, sync::Arc};
 use tokio::sync::watch;
 use tonic::transport::Channel;
 
-/// Dials the node with this number at this address (`host:port`), and proves that it is that node.
+/// Dials the node with this id at this address (`host:port`), and verifies that the peer is that node.
 pub type Dial = Arc<dyn Fn(NodeId, String) -> BoxFuture<'static, Result<Channel, DialError>> + Send + Sync>;
 
-/// Takes a new View. When the future resolves, every worker of this node enforces it. Called in order; a View may be
-/// skipped when a newer one is there.
+/// Publishes a new View. When the future resolves, every worker of this node enforces it. Called in order; a View may
+/// be skipped if a newer one exists.
 pub type Publish = Arc<dyn Fn(Arc<View>) -> BoxFuture<'static, ()> + Send + Sync>;
 
 /// Why a peer could not be dialed.
@@ -27,18 +27,18 @@ pub type Publish = Arc<dyn Fn(Arc<View>) -> BoxFuture<'static, ()> + Send + Sync
 #[error("{0}")]
 pub struct DialError(pub String);
 
-/// The certificate that this node shows to its peers, for the leader's table of members.
+/// The certificate that this node presents to its peers, as reported to the leader's member table.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ShownCertificate {
-    /// SHA-256 of the DER of the authority that signed it.
+    /// SHA-256 of the DER of the CA certificate that signed it.
     pub authority_sha256: Vec<u8>,
-    /// When it ends.
+    /// Expiry, in milliseconds since the Unix epoch.
     pub not_after_ms: u64,
-    /// The newest endorsement that the node shows with it: see [`Endorsed`]; 0 for none.
+    /// The revision of the newest endorsement presented with it (see [`Endorsed`]); 0 for none.
     pub endorsed_at: u64,
 }
 
-/// Where the data lies; the caller holds the lock on all of it for as long as the handle lives.
+/// The data folders. The caller must hold the lock on them for as long as the handle lives.
 #[derive(Clone, Debug)]
 pub struct Folders {
     /// The write-ahead log and the vote.
@@ -49,18 +49,19 @@ pub struct Folders {
     pub snapshots: PathBuf,
 }
 
-/// Who a peer request comes from, proved by its certificate. The server that mounts [`crate::Services`] puts it into the
-/// extensions of each request; one without it is refused.
+/// The node that sent a peer request, authenticated by its certificate. The server that mounts [`crate::Services`] puts
+/// it into each request's extensions. A request without it is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct PeerIdentity(pub NodeId);
 
-/// That members whom this node knows as eligible say the same of the caller, and the revision of the registry by which they said it. In
-/// the extensions of a request too, beside [`PeerIdentity`]. It lets a node lead others that lag too far to know that it may.
+/// Evidence that the caller is eligible to vote, attested by members that this node knows as eligible. Holds the
+/// registry revision of that attestation. It is in a request's extensions, beside [`PeerIdentity`]. It lets a node lead
+/// followers that lag too far to know that it may.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Endorsed(pub u64);
 
 impl Endorsed {
-    /// What a member that has this View may say of a node; `None` if the node may not vote.
+    /// The endorsement that a member with this View may give `node`; `None` if that node is not eligible to vote.
     #[must_use]
     pub fn by(view: &View, node: NodeId) -> Option<Self> {
         let member = view.registry.members.get(&node)?;
@@ -68,20 +69,20 @@ impl Endorsed {
     }
 }
 
-/// What a node brings along.
+/// The inputs for starting a node.
 pub struct Start {
-    /// Its number, for life.
+    /// The node's id, which never changes.
     pub node: NodeId,
-    /// What it tells the cluster of itself.
+    /// The description that the node reports to the cluster.
     pub spec: MemberSpec,
-    /// Where its data lies.
+    /// The node's data folders.
     pub folders: Folders,
-    /// Whether this node has been in a cluster before: then an empty log means that data was lost, and it must not
-    /// start, because it may have voted.
+    /// Whether this node has been in a cluster before. If so, an empty log means that data was lost, and the node must
+    /// not start, because it may have voted.
     pub expect_data: bool,
-    /// Peers to ask until the node's own state names the members: as the join reply listed them.
+    /// The peers from the join response, used until the node's own state lists the members.
     pub peers: Vec<(NodeId, String)>,
-    /// Durations.
+    /// Intervals and timeouts.
     pub timing: Timing,
     /// Checkpoints, snapshots, disk.
     pub maintenance: Maintenance,
@@ -89,11 +90,11 @@ pub struct Start {
     pub dial: Dial,
     /// This machine's clocks.
     pub clock: Arc<dyn Clock>,
-    /// What to do with a new View.
+    /// The callback for each new View.
     pub publish: Publish,
     /// The certificate in use.
     pub certificate: watch::Receiver<ShownCertificate>,
-    /// What it stands on.
+    /// The runtime environment: real or simulated.
     pub environment: Environment,
 }
 
@@ -106,21 +107,21 @@ impl fmt::Debug for Start {
 /// Why a node could not start.
 #[derive(Debug, thiserror::Error)]
 pub enum StartError {
-    /// The disk refused: no room, no permission, an I/O error.
+    /// A disk operation failed: no space, no permission, or an I/O error.
     #[error("{0}")]
     Disk(String),
-    /// The data are damaged or do not fit together: which file, where, and what to do. The node must rejoin.
+    /// The data is damaged or inconsistent. The message says which file, where, and what to do. The node must rejoin.
     #[error("{0}")]
     Damaged(String),
-    /// A setting makes no sense.
+    /// A setting is invalid.
     #[error("{0}")]
     Settings(String),
 }
 
-/// Opens the data and takes part in the cluster.
+/// Opens the data and starts participating in the cluster.
 ///
 /// # Errors
-/// [`StartError`]: nothing has been changed, and nothing runs.
+/// [`StartError`]: nothing has been changed, and nothing is running.
 pub async fn start(start: Start) -> Result<Handle, StartError> {
     Handle::start(start).await
 }

@@ -1,12 +1,13 @@
-//! Where the applied state rests on disk: the checkpoint, which is quick to write and may be lost, and snapshot files,
-//! which may not. Everything here blocks; callers bring their own thread.
+//! Persists the applied state: in the checkpoint, which is quick to write and may be lost, and in snapshot files, which
+//! must not be lost. Everything here blocks, so callers must use a blocking thread.
 //!
-//! INVARIANT: the log is cut only up to the newest snapshot file that was read back whole after it was written, and the
-//! checkpoint is never behind that file. So a node whose checkpoint folder is gone or damaged comes back from the file
-//! and the log, and one whose snapshot file is damaged comes back from the checkpoint. `tests/restart.rs` watches both.
+//! INVARIANT: the log is purged only up to the newest snapshot file that was verified in full after it was written, and
+//! the checkpoint is never behind that file. So a node whose checkpoint folder is missing or damaged recovers from the
+//! file and the log, and a node whose snapshot file is damaged recovers from the checkpoint. `tests/restart.rs` checks
+//! both.
 //!
-//! A snapshot of a large state is dear, so it is written only when at least as much log has gathered as the last one
-//! was large (see `maintenance`); checkpoints are written often, and hold only what has changed.
+//! A snapshot of a large state is expensive, so it is written only when the log has grown by at least the size of the
+//! last snapshot (see `maintenance`). Checkpoints are written often, and only their changes are written.
 
 use crate::{
     applied::AppliedState,
@@ -30,31 +31,32 @@ use storage::{
     snapshot::{Incoming, Reader, Snapshots, Stored},
 };
 
-/// Records that are handed over to be decoded at a time.
+/// Records per batch sent to the decoding thread.
 const BATCH_RECORDS: usize = 1024;
 
-/// Batches that may wait to be decoded.
+/// Maximum batches queued for decoding.
 const BATCHES_WAITING: usize = 8;
 
-/// Why the store cannot go on.
+/// Errors of the state store.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StateStoreError {
-    /// The disk refused, or holds damage.
+    /// A disk operation failed, or a file is damaged.
     #[error(transparent)]
     Storage(#[from] storage::Error),
-    /// A record is not one.
+    /// A record cannot be encoded or decoded.
     #[error(transparent)]
     Codec(#[from] codec::CodecError),
-    /// The records are not those of a state.
+    /// The records do not form a valid state.
     #[error(transparent)]
     Records(#[from] machine::record::InvalidRecords),
-    /// A newer release has raised the cluster's feature level: this one would apply the log in another way than the other nodes.
+    /// A newer release has raised the cluster's feature level. This release would apply the log differently from the
+    /// other nodes.
     #[error(
         "the cluster uses feature level {level}, and this release knows those up to {FEATURE_LEVEL_MAX}: run the release that was here \
          before, or a newer one"
     )]
     NewerRelease {
-        /// What the cluster uses.
+        /// The cluster's feature level.
         level: u32,
     },
     /// The snapshot is not the one that was announced.
@@ -74,14 +76,14 @@ impl From<StateStoreError> for std::io::Error {
     }
 }
 
-/// A snapshot file, and where the state in it stands.
+/// A snapshot file and the log position of its state.
 #[derive(Clone, Debug)]
 pub(crate) struct CurrentSnapshot {
     pub(crate) stored: Stored,
     pub(crate) place: PlaceForm,
 }
 
-/// A snapshot on its way in: a file of ours, or bytes that have just arrived and are not verified yet.
+/// A snapshot to install: a local file, or received bytes that are not verified yet.
 #[derive(Debug)]
 pub(crate) enum IncomingSnapshot {
     Held(CurrentSnapshot),
@@ -92,24 +94,25 @@ pub(crate) enum IncomingSnapshot {
 pub(crate) struct StateStore {
     snapshots: Snapshots,
     newest: Mutex<Option<CurrentSnapshot>>,
-    /// Held while a snapshot file is written: one at a time.
+    /// Held while a snapshot file is written, so that only one is written at a time.
     writing: Mutex<()>,
-    /// The newest snapshot has just been written for openraft, which is about to ask for it.
+    /// Whether the newest snapshot was just written for openraft, which is about to ask for it.
     ordered: AtomicBool,
-    /// `None` once it is closed.
+    /// `None` once the checkpoint is closed, and in a simulation.
     checkpoint: Mutex<Option<CheckpointSlot>>,
     blocking: Blocking,
 }
 
-/// The checkpoint, and the state in it: what the next one is compared with. `None` if it must be written whole.
+/// The checkpoint, and the state it holds, against which the next one is diffed. `last` is `None` if the next one must
+/// be written in full.
 struct CheckpointSlot {
     store: Checkpoint,
     last: Option<(State, Option<LogIdForm>)>,
 }
 
 impl StateStore {
-    /// Opens the folders and reads the checkpoint. Without one the state is empty, and openraft takes in the newest
-    /// snapshot before it goes on with the log.
+    /// Opens the folders and loads the checkpoint. Without a checkpoint the state is empty, and openraft installs the
+    /// newest snapshot before it continues with the log.
     pub(crate) fn open(folders: &Folders, environment: &Environment) -> Result<(Self, AppliedState), StateStoreError> {
         let snapshots = match environment {
             Environment::System => Snapshots::open(&folders.snapshots)?,
@@ -146,12 +149,12 @@ impl StateStore {
         Ok((Self { snapshots, newest, writing, ordered, checkpoint, blocking }, applied))
     }
 
-    /// Where to do what blocks.
+    /// Where blocking work runs.
     pub(crate) fn blocking(&self) -> Blocking {
         self.blocking
     }
 
-    /// The bytes of a snapshot file.
+    /// Opens a snapshot file for reading its raw bytes.
     pub(crate) fn file(&self, held: &CurrentSnapshot) -> Result<Box<dyn File>, StateStoreError> {
         Ok(self.snapshots.file(&held.stored)?)
     }
@@ -161,7 +164,7 @@ impl StateStore {
         lock(&self.newest).clone()
     }
 
-    /// Writes what has changed since the last checkpoint. Returns how many records that were.
+    /// Writes the changes since the last checkpoint. Returns the number of records written.
     pub(crate) fn checkpoint(&self, applied: &AppliedState) -> Result<usize, StateStoreError> {
         let mut slot = lock(&self.checkpoint);
         let Some(slot) = slot.as_mut() else { return Ok(0) };
@@ -170,7 +173,8 @@ impl StateStore {
             return Ok(0);
         }
         let marker = codec::encode(&applied.place())?;
-        // Taken out: after an error there is nothing on disk to build on, and the next one is written whole.
+        // `take` clears `last`: after an error there is nothing on disk to build on, so the next checkpoint is written
+        // in full.
         let written = match slot.last.take() {
             Some((before, _)) => {
                 let changes = applied
@@ -191,7 +195,7 @@ impl StateStore {
         Ok(written)
     }
 
-    /// Writes a snapshot file of this state, reads it back, and removes older ones.
+    /// Writes a snapshot file of this state, verifies it by reading it back, and removes older ones.
     pub(crate) fn snapshot(&self, applied: &AppliedState) -> Result<CurrentSnapshot, StateStoreError> {
         let _writing = lock(&self.writing);
         if let Some(held) = self.newest().filter(|held| held.place.last == applied.last && applied.last.is_some())
@@ -211,15 +215,15 @@ impl StateStore {
         Ok(held)
     }
 
-    /// Writes a snapshot file for openraft to take note of. Written before it is asked for: a failure in there would
-    /// stop the node, and a full disk must not.
+    /// Writes a snapshot file before openraft asks for it. A failure inside openraft's request would stop the node, and
+    /// a full disk must not do that.
     pub(crate) fn order(&self, applied: &AppliedState) -> Result<CurrentSnapshot, StateStoreError> {
         let held = self.snapshot(applied)?;
         self.ordered.store(true, Ordering::Release);
         Ok(held)
     }
 
-    /// The snapshot that was ordered, or else one that is written now.
+    /// The snapshot that `order` wrote, or else a newly written one.
     pub(crate) fn deliver(&self, applied: &AppliedState) -> Result<CurrentSnapshot, StateStoreError> {
         match self.newest().filter(|_| self.ordered.swap(false, Ordering::AcqRel)) {
             Some(held) => Ok(held),
@@ -227,17 +231,17 @@ impl StateStore {
         }
     }
 
-    /// Closes the checkpoint: then its folder may be opened again.
+    /// Closes the checkpoint, so that its folder can be opened again.
     pub(crate) fn close(&self) {
         *lock(&self.checkpoint) = None;
     }
 
-    /// A place for the bytes of a snapshot file from elsewhere.
+    /// Creates a temporary file for a snapshot received from another node.
     pub(crate) fn receive(&self) -> Result<Incoming, StateStoreError> {
         Ok(self.snapshots.receive()?)
     }
 
-    /// Takes in a snapshot: verifies it, makes it this node's newest, and puts it into the checkpoint.
+    /// Installs a snapshot: verifies it, makes it this node's newest, and writes it to the checkpoint.
     pub(crate) fn install(
         &self,
         offered: IncomingSnapshot,
@@ -254,14 +258,15 @@ impl StateStore {
         self.keep(&CurrentSnapshot { stored, place });
         let mut slot = lock(&self.checkpoint);
         let Some(slot) = slot.as_mut() else { return Ok(applied) };
-        // Whole, and not compared with what is there: that may belong to entries that were never committed.
+        // Write in full instead of diffing: the existing checkpoint may reflect entries that were never committed.
         slot.last = None;
         replace(&mut slot.store, &applied, codec::encode(&applied.place())?)?;
         slot.last = Some((applied.state.clone(), applied.last));
         Ok(applied)
     }
 
-    /// Reads a snapshot file whole, and says whether it is sound. A damaged one is replaced by one of this state.
+    /// Verifies a whole snapshot file and returns whether it is intact. A damaged file is replaced by a snapshot of
+    /// `applied`.
     pub(crate) fn renew_if_damaged(
         &self,
         held: &CurrentSnapshot,
@@ -303,7 +308,7 @@ pub(crate) fn state_of(mut reader: Reader) -> Result<State, StateStoreError> {
     })
 }
 
-/// The newest snapshot file whose head can be read. Its records are verified when they are needed.
+/// The newest snapshot file with a readable header. Its records are verified when they are needed.
 fn newest(snapshots: &Snapshots) -> Result<Option<CurrentSnapshot>, StateStoreError> {
     for stored in snapshots.list()?.into_iter().rev() {
         let head = snapshots.read(&stored).map_err(StateStoreError::from);
@@ -327,8 +332,8 @@ fn load(store: &mut Checkpoint) -> Result<Option<AppliedState>, StateStoreError>
     loaded.transpose()
 }
 
-/// The state that records make, decoded on a thread of its own while the next ones are read: a node with a million keys starts in
-/// little more than half the time. `read` adds a batch of records; the first empty one is the end.
+/// Builds a state from records, decoding them on a separate thread while the next ones are read. This nearly halves the
+/// startup time of a node with a million keys. `read` adds one batch of records; an empty batch marks the end.
 fn decode_aside(
     mut read: impl FnMut(&mut Vec<KeyValue>) -> Result<(), StateStoreError>,
 ) -> Result<State, StateStoreError> {
@@ -349,7 +354,7 @@ fn decode_aside(
         let failed = loop {
             let mut batch = Vec::with_capacity(BATCH_RECORDS);
             let failed = read(&mut batch).err();
-            // Sending fails after a record that cannot be decoded: the receiver has ended.
+            // Sending fails if the receiver has stopped at a record that cannot be decoded.
             if failed.is_some() || batch.is_empty() || hand_over.send(batch).is_err() {
                 break failed;
             }
@@ -381,7 +386,8 @@ fn value(record: &Record) -> Result<Vec<u8>, StateStoreError> {
     Ok(codec::encode(record)?.into())
 }
 
-/// The cluster's own record comes first: what a newer release has written behind it need not be readable.
+/// Decodes a record. The cluster record comes first, so its feature level is checked before any record that a newer
+/// release may have made unreadable.
 fn decode(key: &[u8], value: &[u8]) -> Result<(RecordKey, Record), StateStoreError> {
     match (codec::decode_plain(key)?, codec::decode(value)?) {
         (_, Record::Cluster(cluster)) if cluster.feature_level > FEATURE_LEVEL_MAX => {

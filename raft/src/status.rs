@@ -1,8 +1,8 @@
-//! What is said about nodes: by a node of itself, and by the leader of every member.
+//! Status types: a node's own status, and the leader's status of every member.
 
 use machine::{At, member::NodeId};
 
-/// What a node does in raft.
+/// A node's role in Raft.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RaftRole {
     /// Leads.
@@ -15,108 +15,110 @@ pub enum RaftRole {
     Learner,
 }
 
-/// How a node stands with its leader.
+/// The status of a node's session with the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SessionStatus {
-    /// No leader is known, or it does not answer.
+    /// No leader is known, or it does not respond.
     Seeking,
-    /// Reports go up and advice comes down.
+    /// The leader is replying to this node's reports.
     Open,
-    /// The cluster has removed this node. It will not come back under this number.
+    /// The cluster has removed this node. It cannot come back under this id.
     Removed,
 }
 
-/// What a node knows of itself, without asking other nodes.
+/// A node's own status, obtained without asking other nodes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LocalStatus {
-    /// Its number.
+    /// The node's id.
     pub node: NodeId,
-    /// What it does in raft.
+    /// Its role in Raft.
     pub role: RaftRole,
     /// Its term.
     pub term: u64,
-    /// Who leads, as far as it knows.
+    /// The leader, as far as this node knows.
     pub leader: Option<NodeId>,
-    /// Whether it has a vote.
+    /// Whether it is a voter.
     pub voter: bool,
-    /// The number of the last entry in its log.
+    /// The index of the last entry in its log.
     pub last_index: u64,
-    /// The number of the last entry that it knows to be committed.
+    /// The index of the last entry that it knows to be committed.
     pub committed: u64,
-    /// The number of the last entry that it has applied.
+    /// The index of the last entry that it has applied.
     pub applied: u64,
-    /// The number of the last entry whose View all its workers enforce.
+    /// The index of the last entry whose View all its workers enforce.
     pub enforced: u64,
-    /// The number of the last entry in its newest snapshot file; 0 for none.
+    /// The index of the last entry in its newest snapshot file; 0 for none.
     pub snapshot: u64,
-    /// How it stands with the leader.
+    /// The status of its session with the leader.
     pub session: SessionStatus,
-    /// Since the leader last answered it; `None` if it never did. On a leader: since a majority last answered.
+    /// Time since it sent the last report that the leader replied to; `None` if there is none. On a leader: time since
+    /// a majority last responded.
     pub leader_heard_ms: Option<u64>,
-    /// What is left of its lease to admit requests; 0 while it is isolated.
+    /// The time left on its lease to admit requests; 0 while it is isolated.
     pub authority_ms: u64,
-    /// Whether its workers enforce everything that was committed when its present session began. A node that has just
-    /// come up is not ready before: it may still decide by what it knew when it went down.
+    /// Whether its workers enforce everything that was committed when its current session began. Until then a newly
+    /// started node is not ready, because it may still decide by the state from before it went down.
     pub caught_up: bool,
-    /// The cluster's time, as this node reckons it.
+    /// This node's estimate of the cluster's time.
     pub at: At,
-    /// Its disk has less room than the low watermark.
+    /// Whether its free disk space is below the low watermark.
     pub disk_low: bool,
-    /// Why raft has stopped on this node, if it has: a disk error, for instance. Only a restart helps.
+    /// Why Raft has stopped on this node, if it has: a disk error, for instance. Only a restart helps.
     pub failed: Option<String>,
 }
 
-/// What the leader knows of the members.
+/// The leader's information about the members.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Observation {
-    /// Who says so.
+    /// The leader that reports this.
     pub leader: NodeId,
-    /// In which term.
+    /// The leader's term.
     pub term: u64,
-    /// The number of the last entry in the leader's log.
+    /// The index of the last entry in the leader's log.
     pub last_index: u64,
     /// The cluster's time.
     pub at: At,
-    /// Whether no change of voters is under way: while one is, a majority of the old voters and one of the new are needed.
+    /// Whether no voter change is in progress. During one, a majority of both the old and the new voters is needed.
     pub settled: bool,
-    /// Why a change of members that is wanted waits; empty if none does.
+    /// Why a desired membership change is on hold; empty if none is.
     pub held: String,
-    /// Members and raft's own members, by number.
+    /// All nodes in the registry or in Raft's membership, ordered by id.
     pub members: Vec<Observed>,
 }
 
-/// What the leader knows of one member.
+/// The leader's information about one member.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Observed {
-    /// Its number.
+    /// The member's node id.
     pub node: NodeId,
-    /// Heard of lately.
+    /// Whether it has reported recently and is not stopping.
     pub reachable: bool,
-    /// The number of the last entry whose View all its workers enforce.
+    /// The index of the last entry whose View all its workers enforce.
     pub enforced: u64,
-    /// Whether it has a vote.
+    /// Whether it is a voter.
     pub voter: bool,
-    /// Its UTC minus the cluster's, if it has reported since this leader leads.
+    /// Its UTC minus the cluster's, if it has reported to this leader.
     pub clock_offset_ms: Option<i64>,
-    /// SHA-256 of the authority that signed its certificate; empty if it has not reported.
+    /// SHA-256 of the CA that signed its certificate; empty if it has not reported.
     pub certificate_authority_sha256: Vec<u8>,
-    /// When its certificate ends; 0 if it has not reported.
+    /// When its certificate expires; 0 if it has not reported.
     pub certificate_not_after_ms: u64,
-    /// Since it was last heard of; `None` if this leader never did.
+    /// Time since its last report; `None` if it has never reported to this leader.
     pub silent_ms: Option<u64>,
-    /// How long it may hold a lease yet, at most; `None` if it surely holds none.
+    /// The longest that it may still hold a lease; `None` if it certainly holds none.
     pub authority_ms: Option<u64>,
 }
 
 /// Whether a node enforces a write.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FenceState {
-    /// All its workers enforce it.
+    /// All the node's workers enforce the write.
     Applied,
-    /// It can hold no lease from before the write: its lease is over, or it gave it up when it stopped.
+    /// The node cannot hold a lease from before the write: the lease has expired, or the node gave it up when it
+    /// stopped.
     Expired,
-    /// It can hold no lease, but routes that opted out of it may still be served there by the old state.
+    /// The node cannot hold a lease, but may still serve routes with `when_isolated: serve` from the old state.
     ServingIsolated,
-    /// It did not enforce the write in time, and may still hold a lease from before it.
+    /// The node did not enforce the write in time, and may still hold a lease from before it.
     Pending,
 }

@@ -1,14 +1,14 @@
-//! Ends the tenancies of processes that can hold no lease any more: on the leader, one small entry for all standing shares of
-//! a node. What was in them counts as spent.
+//! Ends the tenancies of processes that can no longer hold a lease. The leader writes one small entry that ends all
+//! standing shares of a node. The tokens left in them count as spent.
 
 use crate::{node::Node, session::leader_state::LeaderState};
 use machine::{Actor, Command, Entry, Proposal, member::NodeId};
 use std::{sync::Arc, time::Duration};
 
-/// How often to look. A tenancy that ends later only keeps a part of some limits unused for longer.
+/// Check interval. Ending a tenancy late only leaves part of some limits unused for longer.
 const LOOK: Duration = Duration::from_millis(200);
 
-/// Follows the leases until raft ends.
+/// Watches the leases until Raft stops.
 pub(crate) async fn follow(node: Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
     loop {
@@ -26,8 +26,8 @@ pub(crate) async fn follow(node: Arc<Node>) {
     }
 }
 
-/// INVARIANT: written for the leader state in which the leases were looked at, or not at all: another leader may have granted new ones
-/// (watched by the simulation's `end-in-another-term`).
+/// INVARIANT: the entry is written only under the leadership that checked the leases, because another leader may have
+/// granted new ones (checked by the simulation's `end-in-another-term`).
 async fn end(node: &Node, leader_state: &LeaderState, over: &[(NodeId, u32)]) {
     let voters = node.raft_status().voters.clone();
     if !leader_state.knows_time(&voters) || node.disk.is_short() {
@@ -40,7 +40,7 @@ async fn end(node: &Node, leader_state: &LeaderState, over: &[(NodeId, u32)]) {
     };
     let proposals = over.iter().map(propose).collect();
     let entry = Entry { at, terms: node.timing.terms(), proposals, acquires: Vec::new() };
-    // It is tried again for as long as this node leads, and does nothing the second time.
+    // A failure is retried for as long as this node is the leader. The command is idempotent.
     match node.engine.write(leader_state.leader_term, entry).await.await {
         Ok(_) => tracing::info!(?over, "what these nodes held of limits has ended with their leases"),
         Err(error) => tracing::debug!(?error, "the end of tenancies was not written"),

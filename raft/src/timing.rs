@@ -1,12 +1,12 @@
-//! Every duration and size that consensus works with, in two profiles. Heartbeats, elections and sessions are set
-//! together, because they only make sense together.
+//! All durations and sizes that consensus uses, in two profiles. Heartbeat, election and session timings depend on each
+//! other, so they are set together.
 
 use crate::start::StartError;
 use ::session::ledger::RefreshSettings;
 use machine::bucket::Terms;
 use std::time::Duration;
 
-/// What lies between the nodes.
+/// The kind of network between the nodes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Profile {
     /// One site: round trips of a few milliseconds.
@@ -16,21 +16,21 @@ pub enum Profile {
     Wan,
 }
 
-/// How fast consensus beats, and how long its callers wait.
+/// The intervals and timeouts of consensus.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// How often a leader shows that it lives.
+    /// Interval between a leader's heartbeats.
     pub heartbeat: Duration,
-    /// The shortest silence after which a voter seeks election.
+    /// Minimum election timeout: the silence after which a voter starts an election.
     pub election_min: Duration,
-    /// The longest.
+    /// Maximum election timeout.
     pub election_max: Duration,
-    /// How often a node reports to the leader, at least.
+    /// Maximum interval between a node's reports to the leader.
     pub report: Duration,
-    /// How long a lease lasts: for so long can a node that was cut off hold a write up. It must outlast a
-    /// change of leader, see [`Timing::check`].
+    /// Duration of a lease, and therefore how long a partitioned node can delay a write. It must outlast a change of
+    /// leader, see [`Timing::check`].
     pub lease: Duration,
-    /// A member that the leader has not heard of for longer is unreachable.
+    /// A member that has not reported to the leader for longer than this is unreachable.
     pub silence: Duration,
     /// How long a proposal may take to commit, forwarding and retries included.
     pub propose: Duration,
@@ -87,24 +87,24 @@ impl Timing {
         micros(self.lease)
     }
 
-    /// How long allowances last: as long as a lease does, so that a node that was cut off takes neither along for
-    /// longer.
+    /// The terms of allowances. They last as long as a lease, so a partitioned node holds neither for longer than the
+    /// other.
     pub(crate) fn terms(&self) -> Terms {
-        // Cluster time is slowed by the assumed drift, so the margin has only to cover rounding.
+        // Cluster time is already slowed by the assumed drift, so the margin only has to cover rounding.
         Terms { ttl_us: self.lease_us(), margin_us: 1_000 }
     }
 
-    /// How this node asks for allowances.
+    /// The settings for requesting allowances.
     pub(crate) fn pace(&self) -> RefreshSettings {
         let lease_us = self.lease_us();
         RefreshSettings {
             cycle_us: 5_000,
             renew_us: 1_000_000.min(lease_us / 2),
-            // The election itself, and then the session with the new leader.
+            // Covers the election and then opening a session with the new leader.
             election_us: micros(self.election_max * 3 / 2),
-            // Before it ends by itself: of a rate, what was left then counts as spent.
+            // Return an idle allowance before it expires: for a rate, tokens left at expiry count as spent.
             idle_us: lease_us / 4 * 3,
-            // What is granted after that could not be spent any more.
+            // An allowance granted later than this would already have expired.
             patience_us: lease_us,
             return_us: lease_us / 10,
             share_idle_us: 300_000_000,
@@ -122,24 +122,24 @@ impl Default for Timing {
     }
 }
 
-/// When the state goes to disk, and when the log is cut.
+/// Settings for when the state is written to disk and when the log is purged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Maintenance {
-    /// A checkpoint is written after so many bytes of applied log.
+    /// A checkpoint is written after this many bytes have been appended to the log.
     pub checkpoint_bytes: u64,
     /// A checkpoint is written this long after the last one, if anything has changed.
     pub checkpoint_every: Duration,
-    /// A snapshot file is written after so many bytes of applied log, or as many as the last snapshot had if that is
-    /// more: then a large state is not written again for a small change.
+    /// A snapshot file is written after this many bytes have been appended to the log, or after the size of the last
+    /// snapshot if that is larger. This avoids rewriting a large state for a small change.
     pub snapshot_bytes: u64,
-    /// A snapshot file is written after so many applied entries, whatever their size: bounds the replay at start.
+    /// A snapshot file is written after this many applied entries, whatever their size. Bounds the replay at startup.
     pub snapshot_entries: u64,
-    /// So many entries before the last snapshot stay in the log, so that a node that was away for a moment catches up
+    /// This many entries before the last snapshot stay in the log, so that a node that was briefly offline can catch up
     /// from the log.
     pub keep_entries: u64,
-    /// Every so many entries the state is set aside, so that its digest can be asked for; 0 for never.
+    /// The state is retained every this many entries, so that its digest can be queried; 0 for never.
     pub digest_entries: u64,
-    /// Writes are refused while the disk has less room than this.
+    /// The low watermark: admin writes are rejected while free disk space is below it.
     pub disk_low_bytes: u64,
 }
 

@@ -1,4 +1,4 @@
-//! openraft's types, spelled for this cluster. With `adapt`, the only file that names them.
+//! openraft's types, instantiated for this cluster. Apart from `adapt`, this is the only file that names them.
 
 use machine::{
     Outcome,
@@ -18,19 +18,19 @@ openraft::declare_raft_types!(
         Node = Peer,
 );
 
-/// What one log entry carries: the proposals and the acquires that a leader gathered. Shared, because the log's cache, replication and
-/// apply all hold it.
+/// The payload of one log entry: the proposals and acquires that the leader batched. Shared, because the log's cache,
+/// replication and apply all hold it.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EntryBatch(pub(crate) Arc<machine::Entry>);
 
-/// What became of an entry.
+/// The result of applying an entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct EntryResult {
-    /// Of each proposal, and where in the log it was done: for a retry, the first time.
+    /// Each proposal's outcome, and the log index that applied it. For a retry, the index of the first application.
     pub(crate) outcomes: Vec<(Outcome, u64)>,
-    /// To each node that asked for allowances.
+    /// The reply to each node that requested allowances.
     pub(crate) answers: Vec<AcquireReply>,
-    /// Standing shares that the leader wants back.
+    /// Standing shares that the leader recalls.
     pub(crate) recalls: Vec<Recall>,
 }
 
@@ -46,7 +46,7 @@ impl fmt::Debug for EntryBatch {
     }
 }
 
-/// What raft's own membership says of a node: where it was when it joined. The registry knows where it is now.
+/// A node in Raft's own membership, with its address when it joined. The registry has the current address.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Peer {
     /// `host:port` of the cluster listener.
@@ -63,7 +63,7 @@ pub(crate) type StoredMembership = openraft::type_config::alias::StoredMembershi
 pub(crate) type SnapshotMeta = openraft::type_config::alias::SnapshotMetaOf<TypeConfig>;
 pub(crate) type Raft = openraft::Raft<TypeConfig, crate::adapt::machine::Machine>;
 
-/// Locks, whatever happened to others who held it: every value behind a lock here is replaced whole.
+/// Locks a mutex, ignoring poisoning. This is safe because every value behind a lock here is replaced as a whole.
 pub(crate) fn lock<T>(mutex: &std::sync::Mutex<T>) -> std::sync::MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(std::sync::PoisonError::into_inner)
 }

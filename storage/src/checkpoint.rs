@@ -1,16 +1,19 @@
-//! The checkpoint: the applied state as key and value records in sled, written by changes, so that a restart need not replay the log.
+//! The checkpoint: the applied state as key-value records in sled, written incrementally, so that a restart need not
+//! replay the log.
 //!
-//! **What it promises: nothing but honesty.** sled 0.34 loses data on power cuts (its `flush` is no `fdatasync`, and it rewrites its
-//! segments in place), panics on damaged files, and cannot be asked whether it is whole. So each commit is one atomic batch with a
-//! marker that counts the records and sums their checksums; it is flushed, and the files are synced from here. What [`Checkpoint::load`]
-//! gives back has been proved by a full scan against that marker. Whatever is missing, damaged, incomplete or makes sled panic is
-//! deleted, and the caller rebuilds it from a snapshot and the log. A power cut at a bad moment may cost the checkpoint that had been
-//! committed before: so what only the checkpoint holds is not safe. Purge the log no further than the newest snapshot file.
+//! **It guarantees integrity, not durability.** sled 0.34 loses data on power cuts (its `flush` is not an `fdatasync`,
+//! and it rewrites its segments in place), panics on damaged files, and has no integrity check. So each commit is one
+//! atomic batch with a marker that counts the records and sums their checksums. The batch is flushed, and this module
+//! syncs the files. [`Checkpoint::load`] verifies the data against that marker with a full scan. A checkpoint that is
+//! missing, damaged, incomplete or makes sled panic is deleted, and the caller rebuilds it from a snapshot and the log.
+//! A power cut at a bad moment may destroy even a previously committed checkpoint, so data that only the checkpoint
+//! holds is not safe. Purge the log no further than the newest snapshot file.
 //!
-//! The keys in sled: `0` the marker, `1 key` a record with its checksum and the first part of its value, `2 length key part` the other
-//! parts. Values are split because sled puts large ones into files of their own.
+//! The keys in sled: `0` is the marker, `1 key` is a record with its checksum and the first part of its value, and `2
+//! length key part` holds the other parts. Values are split because sled stores large ones in separate files.
 //!
-//! **Not here**: what keys and values mean, when to commit, snapshots. Calls block; keep them off the threads that serve.
+//! **Not here**: what keys and values mean, when to commit, snapshots. Calls block, so keep them off the threads that
+//! serve requests.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -25,12 +28,12 @@ use tree::{SledTree, Writes, add};
 mod records;
 mod tree;
 
-/// A state on its way out of the checkpoint. It is proved complete when its records have been read to the end, and not before.
+/// A checkpoint being loaded. It is only known to be complete once all its records have been read.
 #[derive(Debug)]
 pub struct Loading {
-    /// What the caller committed with it.
+    /// The marker that the caller committed with the records.
     pub marker: Bytes,
-    /// How many records there should be.
+    /// The expected number of records.
     pub count: u64,
     /// The records, by ascending key.
     pub records: Records,
@@ -39,14 +42,14 @@ pub struct Loading {
 /// The checkpoint in its directory.
 pub struct Checkpoint {
     dir: PathBuf,
-    /// None: there is no checkpoint (any more) to build on.
+    /// `None` if there is no checkpoint to build on.
     tree: Option<SledTree>,
-    /// What the tree holds; None until it has been loaded or replaced.
+    /// The totals of the tree's records; `None` until it has been loaded or replaced.
     total: Option<Total>,
     discarded: Option<String>,
 }
 
-/// What the checkpoint takes.
+/// The size of a checkpoint.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct CheckpointSize {
     /// Records.
@@ -58,7 +61,7 @@ pub struct CheckpointSize {
 }
 
 impl Checkpoint {
-    /// Opens what is there. Whatever sled cannot open is deleted; [`Checkpoint::discarded`] says why.
+    /// Opens the existing checkpoint, if any. One that sled cannot open is deleted; [`Checkpoint::discarded`] says why.
     pub fn open(dir: &Path) -> Result<Checkpoint, Error> {
         let mut checkpoint = Checkpoint { dir: dir.to_owned(), tree: None, total: None, discarded: None };
         if tree::exists(dir) {
@@ -70,9 +73,10 @@ impl Checkpoint {
         Ok(checkpoint)
     }
 
-    /// Gives out the checkpoint while it is read, once, and proves it by that. What `read` made of it comes back only if it was all
-    /// there and whole. `None`: there is none, or it was deleted just now because it could not be proved ([`Checkpoint::discarded`] says
-    /// why); rebuild the state and [`Checkpoint::replace`] it.
+    /// Passes the checkpoint to `read`, verifying it in the same single scan. The result of `read` is returned only if
+    /// the checkpoint was complete and intact. `None` means that there is no checkpoint, or that it failed verification
+    /// and was deleted ([`Checkpoint::discarded`] says why). In that case rebuild the state and [`Checkpoint::replace`]
+    /// it.
     pub fn load<T>(&mut self, read: impl FnOnce(&mut Loading) -> T) -> Result<Option<T>, Error> {
         let Some(tree) = &self.tree else {
             return Ok(None);
@@ -97,21 +101,22 @@ impl Checkpoint {
         Ok(None)
     }
 
-    /// Why the checkpoint that was here had to be deleted, for the operator's log.
+    /// Why the previous checkpoint was deleted, for the operator's log.
     pub fn discarded(&self) -> Option<&str> {
         self.discarded.as_deref()
     }
 
-    /// Changes records (`None` removes one) and the marker on top of what was loaded or replaced. Of several changes to one key the last
-    /// counts. When this returns, sled has written it and its files are synced.
+    /// Applies changes to the records (`None` removes one) and sets the marker, on top of a loaded or replaced
+    /// checkpoint. The last change to a key wins. On return, sled has written the commit and its files are synced.
     ///
-    /// A commit of up to 20,000 writes and 16 MiB is one atomic batch: after a crash in it the checkpoint is what it was before. A
-    /// larger one is written in slices, and a crash in it costs the checkpoint. After an error there is no checkpoint any more, and nothing else is lost: go on without, and replace it.
+    /// A commit of up to 20,000 writes and 16 MiB is one atomic batch, so a crash during it leaves the previous
+    /// checkpoint. A larger commit is written in slices, and a crash during it loses the checkpoint. After an error the
+    /// checkpoint is gone, but nothing else is lost: continue without it, and replace it.
     pub fn commit(&mut self, changes: Vec<(Vec<u8>, Option<Vec<u8>>)>, marker: Bytes) -> Result<(), Error> {
         let (Some(tree), Some(total)) = (&self.tree, self.total) else {
             return Err(Error::refused("there is no complete checkpoint to change: replace it first"));
         };
-        // Of several changes to one key the last; looked up in the order of sled's pages.
+        // Keeps the last change to each key, and sorts the lookups into the order of sled's pages.
         let changes: BTreeMap<_, _> = changes.into_iter().collect();
         let written = (|| {
             let mut total = total;
@@ -135,7 +140,7 @@ impl Checkpoint {
         }
     }
 
-    /// Replaces everything. Each key comes once. Until this returns, there is no checkpoint.
+    /// Replaces the whole checkpoint. Each key must occur once. Until this returns, there is no checkpoint.
     pub fn replace(&mut self, records: impl IntoIterator<Item = KeyValue>, marker: Bytes) -> Result<(), Error> {
         self.clear()?;
         let tree = match SledTree::open(&self.dir)? {
@@ -164,14 +169,14 @@ impl Checkpoint {
         }
     }
 
-    /// What it takes; `None` without a complete checkpoint.
+    /// The checkpoint's size; `None` without a complete checkpoint.
     pub fn size(&self) -> Option<CheckpointSize> {
         let (tree, total) = (self.tree.as_ref()?, self.total?);
         Some(CheckpointSize { records: total.count, live_bytes: total.bytes, disk_bytes: tree.disk_bytes() })
     }
 
     fn give_up(&mut self, error: Error) -> Result<(), Error> {
-        // The first error is the one that explains; deleting is tried again when the directory is opened.
+        // Report the first error, which is the cause. Deletion is retried when the directory is next opened.
         drop(self.discard(error.to_string()));
         Err(error)
     }

@@ -1,18 +1,20 @@
-//! What can go wrong with bytes on a disk, told apart by what the caller does next. No recovery lives here.
+//! Storage errors, distinguished by what the caller does next. No recovery lives here.
 
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// A failure of this machine's storage. Cloneable, because one failed batch is reported to everyone who waited for it.
+/// A failure of this machine's storage. Cloneable, because one failed batch is reported to every caller that waited for
+/// it.
 #[derive(Debug, Clone, thiserror::Error)]
 pub enum Error {
-    /// The bytes on disk are not those that were written. The node stops; its operator replaces the disk and lets it join again.
+    /// The bytes on disk differ from those that were written. The node stops; the operator replaces the disk and
+    /// rejoins the node.
     #[error("{}: damaged at byte {offset}: {what}", file.display())]
     Corrupt {
         /// The damaged file.
         file: PathBuf,
-        /// Where in it, counted from its start.
+        /// The offset from the start of the file.
         offset: u64,
         /// What was expected there.
         what: String,
@@ -25,14 +27,14 @@ pub enum Error {
         file: PathBuf,
     },
 
-    /// The operating system refused.
+    /// An operating system call failed.
     #[error("{}: cannot {action}: {source}", file.display())]
     Io {
         /// The file or directory concerned.
         file: PathBuf,
-        /// What was being done to it.
+        /// The operation that failed.
         action: &'static str,
-        /// Why not.
+        /// The underlying error.
         source: Arc<io::Error>,
     },
 
@@ -41,7 +43,7 @@ pub enum Error {
     Locked {
         /// The data directory.
         dir: PathBuf,
-        /// Its owner, if it has said so.
+        /// The owner's process id, if the lock file has it.
         pid: Option<u32>,
     },
 
@@ -56,15 +58,15 @@ pub enum Error {
         supported: u32,
     },
 
-    /// An earlier write or sync failed. What the kernel then still holds in memory may never reach the disk, even if a later sync
-    /// succeeds, so nothing is acknowledged any more until the directory has been opened again.
+    /// An earlier write or sync failed. Data that the kernel still holds in memory may never reach the disk, even if a
+    /// later sync succeeds, so nothing is acknowledged until the directory is reopened.
     #[error("stopped after an earlier failure: {cause}")]
     Poisoned {
         /// The first failure.
         cause: Arc<Error>,
     },
 
-    /// The caller asked for what cannot be stored: a gap in the log, a record above its limit. Nothing was written.
+    /// The request is invalid, such as a gap in the log or an oversized record. Nothing was written.
     #[error("refused: {what}")]
     Refused {
         /// What is wrong with the request.
@@ -88,7 +90,7 @@ impl Error {
         Error::Refused { what: what.into() }
     }
 
-    /// The failure as everyone after the first one sees it.
+    /// The error that all operations after this failure return.
     pub(crate) fn poison(&self) -> Error {
         match self {
             Error::Poisoned { .. } => self.clone(),

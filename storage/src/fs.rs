@@ -18,15 +18,15 @@ pub use wrong::{DiskFault, go_wrong};
 
 /// A file system. Names are durable only after [`Fs::sync_dir`], contents only after [`File::sync`].
 pub trait Fs: Debug + Send + Sync + 'static {
-    /// Makes the directory and its missing parents; an existing one is fine.
+    /// Creates the directory and its missing parents; an existing one is fine.
     fn create_dir(&self, dir: &Path) -> io::Result<()>;
     /// The names of the files in a directory, in no order.
     fn list(&self, dir: &Path) -> io::Result<Vec<String>>;
-    /// Makes an empty file for reading and writing; an existing one is emptied.
+    /// Creates an empty file for reading and writing; an existing one is truncated.
     fn create(&self, path: &Path) -> io::Result<Box<dyn File>>;
     /// Opens an existing file for reading and writing.
     fn open(&self, path: &Path) -> io::Result<Box<dyn File>>;
-    /// Gives a file another name, atomically replacing what had it.
+    /// Renames a file, atomically replacing any file with the new name.
     fn rename(&self, from: &Path, to: &Path) -> io::Result<()>;
     /// Removes a file's name; open handles still work.
     fn remove(&self, path: &Path) -> io::Result<()>;
@@ -34,7 +34,7 @@ pub trait Fs: Debug + Send + Sync + 'static {
     fn sync_dir(&self, dir: &Path) -> io::Result<()>;
 }
 
-/// An open file, read and written at positions, by several threads at once.
+/// An open file with positional reads and writes, usable from several threads at once.
 #[expect(clippy::len_without_is_empty, reason = "the length of a file on disk; emptiness has no use here")]
 pub trait File: Debug + Send + Sync {
     /// Reads up to `into.len()` bytes; fewer only at the end of the file.
@@ -43,15 +43,15 @@ pub trait File: Debug + Send + Sync {
     fn write_at(&self, bytes: &[u8], offset: u64) -> io::Result<()>;
     /// Makes the contents (and the length) durable.
     fn sync(&self) -> io::Result<()>;
-    /// Lets go of what is held in memory and is not waiting to be written, so that the next reads tell what is on the disk.
+    /// Drops the file's clean pages from the page cache, so that the next reads show what is on the disk.
     fn forget(&self) -> io::Result<()>;
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
-    /// Shortens the file, durably. What is reserved behind its new end is given back.
+    /// Truncates the file durably. Space reserved beyond the new end is released.
     fn cut(&self, len: u64) -> io::Result<()>;
-    /// Holds room for so many bytes from this offset on: writing them will not meet a full disk. The length stays as it is. Not every
-    /// file system can.
+    /// Preallocates `bytes` bytes from `offset`, so that writing them cannot fail on a full disk. The file's length
+    /// does not change. Not every file system supports this.
     fn reserve(&self, offset: u64, bytes: u64) -> io::Result<()>;
-    /// Gives back what is reserved behind the end of the file.
+    /// Releases the space reserved beyond the end of the file.
     fn release(&self) -> io::Result<()>;
 }

@@ -1,4 +1,4 @@
-//! The map of the data directory, and its lock. What the files hold is known elsewhere.
+//! The layout of the data directory, and its lock. The contents of the files are defined elsewhere.
 //!
 //! ```text
 //! LOCK         locked while a process runs here; holds its pid
@@ -22,7 +22,7 @@ use crate::Error;
 
 /// The format that this release writes, and the newest that it reads.
 const FORMAT: u32 = 1;
-/// A pid or a version fits well; anything longer is not ours.
+/// Maximum bytes read from the pid and version files. Valid contents are far shorter.
 const SMALL_FILE_BYTES: u64 = 64;
 
 /// A data directory that this process owns. Clones share the lock; it is released with the last one.
@@ -33,7 +33,8 @@ pub struct DataDir {
 }
 
 impl DataDir {
-    /// Makes the directory if it is missing (for its owner alone), locks it, and checks that this release may use it.
+    /// Creates the directory if it is missing (accessible only to its owner), locks it, and checks that this release
+    /// may use it.
     pub fn open(path: impl AsRef<Path>) -> Result<DataDir, Error> {
         let path = path.as_ref().to_owned();
         let new: Vec<&Path> = path.ancestors().take_while(|dir| !dir.as_os_str().is_empty() && !dir.exists()).collect();
@@ -111,12 +112,12 @@ impl DataDir {
     }
 }
 
-/// Where a data directory has keys and certificates: for callers that do not own the directory.
+/// The path of a data directory's keys and certificates, for callers that do not own the directory.
 pub fn pki(dir: &Path) -> PathBuf {
     dir.join("pki")
 }
 
-/// Where a data directory has the node's identity: for callers that do not own the directory.
+/// The path of a data directory's node identity, for callers that do not own the directory.
 pub fn identity(dir: &Path) -> PathBuf {
     dir.join("node.json")
 }

@@ -1,13 +1,14 @@
-//! Bytes and files: the write-ahead log, the checkpoint in sled, snapshot files and the map of the data directory.
+//! Bytes and files: the write-ahead log, the checkpoint in sled, snapshot files and the layout of the data directory.
 //!
 //! Nothing here knows consensus, the replicated state or an async runtime: keys, values and markers are opaque bytes, calls block,
 //! and the caller chooses the thread. What is promised about durability:
 //!
-//! - [`Log`] is the truth. What it has acknowledged survives `kill -9` and power loss.
-//! - [`Checkpoint`] is a cache of the applied state that makes a restart quick. It is either proved complete when it is loaded, or thrown away.
-//! - [`snapshot`] files are whole or refused, naming file and offset.
+//! - [`Log`] is the source of truth. Acknowledged writes survive `kill -9` and power loss.
+//! - [`Checkpoint`] is a cache of the applied state that makes a restart quick. On load it is either verified as
+//!   complete or discarded.
+//! - [`snapshot`] files are either intact or rejected with an error that names file and offset.
 //!
-//! Damage is never served: it is an [`Error::Corrupt`] that says where.
+//! Damaged data is never served: it yields an [`Error::Corrupt`] with its location.
 
 pub mod checkpoint;
 mod error;

@@ -1,31 +1,41 @@
-//! The write-ahead log: entries, vote, committed, truncations and purges in one stream of synced segments. The truth of this node.
+//! The write-ahead log: entries, the vote, the committed marker, truncations and purges, in one stream of synced
+//! segments. It is this node's source of truth.
 //!
-//! **What it promises.** A completion that reports success means: this, and everything queued before it, is on the disk. It survives
-//! `kill -9` and power loss. What was queued and not acknowledged may survive as well, always as a prefix of the queue. Damage is an
-//! [`Error::Corrupt`] with file and offset, when the log is opened or an entry is read; it is never skipped and never served.
+//! **Guarantees.** A successful completion means that this write, and everything queued before it, is on the disk and
+//! survives `kill -9` and power loss. Writes that were queued but not acknowledged may survive as well, always as a
+//! prefix of the queue. Damage yields an [`Error::Corrupt`] with file and offset, when the log is opened or an entry is
+//! read. It is never skipped and never served.
 //!
-//! **How.** One I/O thread takes everything queued, writes it behind the last segment and makes it durable with one `fdatasync`, so
-//! waiting writers share the price of a sync. A segment is written aside with the vote and the markers at its head, synced, renamed and
-//! its directory synced; from then on the one before is complete, and only the newest may have a torn tail. That tail is cut when the
-//! log is opened, but only where no later record proves that it had once been synced (`log/format.rs`). After a failed write or sync
-//! nothing is acknowledged any more: the kernel may have dropped the pages and call the next sync a success. Purging removes whole
-//! segments, oldest first, after the record of the purge is durable.
+//! **How.** One I/O thread takes everything queued, appends it to the last segment and makes it durable with one
+//! `fdatasync`, so waiting writers share the cost of a sync. A new segment is written under a temporary name with the
+//! vote and the markers at its head, then synced and renamed, and its directory is synced. From then on the previous
+//! segment is complete, so only the newest may have a torn tail. That tail is truncated when the log is opened, unless
+//! a later record proves that it had once been synced (`log/format.rs`). After a failed write or sync nothing more is
+//! acknowledged, because the kernel may have dropped the pages and report the next sync as a success. Purging removes
+//! whole segments, oldest first, after the purge record is durable.
 //!
-//! **A disk that runs full.** Room behind the newest segment is held in advance ([`LogSettings::reserve_bytes`], allocated in the file and
-//! not part of its length). While the disk has room, the reserve is kept whole; once it cannot be, the log is *short* ([`Shortage`]):
-//! it goes on from the reserve, begins no new segment, and its callers are to give it nothing that they can refuse. So what they had
-//! decided before they could know finds room, and so do votes and marks, for as long as it takes to make room.
+//! **A full disk.** Space beyond the end of the newest segment is preallocated ([`LogSettings::reserve_bytes`],
+//! allocated in the file but not part of its length). While the disk has space, this reserve is kept topped up. When
+//! that fails, the log is *short* ([`Shortage`]): it writes into the reserve and starts no new segment, and its callers
+//! must reject every write that they can. This leaves space for writes accepted before the shortage was known, and for
+//! votes and markers, until space is freed.
 //!
-//! **Not here**: what the bytes mean, when to purge, elections. Clones share the log; the last one dropped finishes the queue.
+//! **Not here**: what the bytes mean, when to purge, elections. Clones share the log. Dropping the last one finishes
+//! the queue.
 //!
-//! **Why not `raft-log` 0.4** (with `chunked-wal` 0.2), which was judged first. It does sync file data before it completes, sync the
-//! directory on create and unlink, group commits, keeps vote and purge marker in each chunk, and stops after a failed sync. But: (1) it
-//! calls `std::fs` on concrete files throughout, so no simulated disk can be put under it. (2) Its records have no checked header:
-//! any record in the newest chunk that decodes to an unexpected end of file is taken for a torn tail, so one damaged length cuts off all
-//! acknowledged records after it, and in a chunk's first record it deletes the chunk (`handle_record_error`,
-//! `remove_incomplete_tail_chunks`). (3) Conversely a torn batch whose later page reached the disk without the earlier one is "damaged"
-//! and the log does not open again after an honest power cut. (4) Errors are `io::Error` with text: no file, no offset, no full disk to
-//! match on; completions still queued behind a failure are dropped. (5) By default each batch first waits a millisecond for company.
+//! **Why not `raft-log` 0.4** (with `chunked-wal` 0.2), which was evaluated first. It does sync file data before it
+//! completes, syncs the directory on create and unlink, groups commits, keeps vote and purge marker in each chunk, and
+//! stops after a failed sync. But:
+//!
+//! 1. It calls `std::fs` on concrete files throughout, so it cannot run on a simulated disk.
+//! 2. Its record headers have no checksum. Any record in the newest chunk that decodes to an unexpected end of file is
+//!    treated as a torn tail. One damaged length therefore cuts off all acknowledged records after it, and in a chunk's
+//!    first record it deletes the chunk (`handle_record_error`, `remove_incomplete_tail_chunks`).
+//! 3. Conversely, a torn batch whose later page reached the disk without the earlier one counts as damage, so the log
+//!    does not reopen after an ordinary power cut.
+//! 4. Errors are `io::Error` with text: there is no file, offset or full-disk case to match on. Completions still
+//!    queued behind a failure are dropped.
+//! 5. By default each batch first waits a millisecond for more writes.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
@@ -57,24 +67,25 @@ pub use stepper::Stepper;
 /// One entry.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct LogRecord {
-    /// Its place in the log; each is one more than the one before.
+    /// The entry's index, one more than that of the previous entry.
     pub index: u64,
-    /// What the caller stores.
+    /// The caller's payload.
     pub bytes: Bytes,
 }
 
 /// The limits of a log.
 #[derive(Debug, Clone)]
 pub struct LogSettings {
-    /// A segment that has reached this size is followed by a new one. Disk space is freed in these steps.
+    /// A new segment is started when the current one reaches this size. Disk space is freed one segment at a time.
     pub segment_bytes: u64,
-    /// Latest entries kept in memory; older ones are read from their files.
+    /// Bytes of the latest entries kept in memory. Older entries are read from their files.
     pub cache_bytes: usize,
-    /// Bytes queued for the I/O thread. Above it, callers wait: a disk that is slower than its callers must not fill the memory.
+    /// Maximum bytes queued for the I/O thread. Above it callers block, so that a slow disk cannot exhaust memory.
     pub queue_bytes: usize,
-    /// An idle log notes after this time how much of it is durable, so that later damage to its very end is told from a torn tail.
+    /// After being idle for this long, the log records how much of it is durable. Later damage to its very end can then
+    /// be distinguished from a torn tail.
     pub idle_mark: Duration,
-    /// Room held behind the newest entry, so that a full disk does not stop the log at once; 0 for none.
+    /// Space preallocated after the newest entry, so that a full disk does not stop the log immediately; 0 for none.
     pub reserve_bytes: u64,
 }
 
@@ -90,29 +101,29 @@ impl Default for LogSettings {
     }
 }
 
-/// The longest entry, vote or marker.
+/// Maximum size of an entry, vote or marker.
 pub const RECORD_BYTES_MAX: usize = format::BODY_BYTES_MAX;
 
-/// The highest index of an entry: one less than there are numbers, so that there is always a next one.
+/// The highest index of an entry. Below `u64::MAX`, so that the next index never overflows.
 const INDEX_MAX: u64 = u64::MAX - 1;
 
-/// What a log takes on disk, for metrics and for deciding when to purge.
+/// The log's size on disk, for metrics and for deciding when to purge.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct LogSize {
     /// Entries that can be read.
     pub entries: u64,
-    /// Files.
+    /// Number of segment files.
     pub segments: u64,
-    /// Bytes in them.
+    /// Total bytes in the segment files.
     pub bytes: u64,
 }
 
-/// Whether the disk has no room left to keep the log's reserve whole.
+/// A flag that is set while the disk is too full to keep the log's reserve topped up.
 #[derive(Debug, Clone, Default)]
 pub struct Shortage(Arc<AtomicBool>);
 
 impl Shortage {
-    /// Whether it is so now. Nothing should be appended that can be refused.
+    /// Whether the log is short of space now. If so, callers should reject every append that they can.
     pub fn is_now(&self) -> bool {
         self.0.load(Ordering::Relaxed)
     }
@@ -134,7 +145,7 @@ enum Job {
 }
 
 impl Job {
-    /// Bytes that it will write, roughly.
+    /// The approximate number of bytes that the job will write.
     fn weight(&self) -> usize {
         let overhead = format::RECORD_HEADER as usize;
         match self {
@@ -157,12 +168,12 @@ impl Job {
     }
 }
 
-/// What callers and the I/O thread share.
+/// State shared by the callers and the I/O thread.
 struct SharedLog {
     inner: Mutex<LogState>,
-    /// There is something to write, or the end has come.
+    /// Signalled when a job is queued or the log is closing.
     work: Condvar,
-    /// The queue has room again.
+    /// Signalled when the queue has capacity again.
     room: Condvar,
 }
 
@@ -173,7 +184,7 @@ struct LogState {
     bytes: u64,
     queue: VecDeque<Job>,
     queued_bytes: usize,
-    /// Distinguishes entries that had the same index in turn.
+    /// The next ticket. Tickets distinguish successive entries that had the same index.
     tickets: u64,
     failure: Option<Error>,
     closing: bool,
@@ -185,7 +196,7 @@ impl SharedLog {
     }
 }
 
-/// The log. See the head of this file.
+/// The write-ahead log. See the module documentation.
 #[derive(Clone)]
 pub struct Log {
     owner: Arc<LogOwner>,
@@ -200,12 +211,12 @@ struct LogOwner {
 }
 
 impl Log {
-    /// Opens the log in this directory, or begins one if it has no segments.
+    /// Opens the log in this directory, or creates one if there are no segments.
     pub fn open(dir: &Path, settings: LogSettings) -> Result<Log, Error> {
         Log::open_on(Arc::new(Real), dir, settings)
     }
 
-    /// Opens the log on another file system than the real one.
+    /// Opens the log on the given file system.
     pub fn open_on(fs: Arc<dyn Fs>, dir: &Path, settings: LogSettings) -> Result<Log, Error> {
         let (writer, mut owner) = LogOwner::open(fs, dir, settings)?;
         let thread = std::thread::Builder::new()
@@ -223,10 +234,11 @@ impl Log {
         Ok((Log { owner: Arc::new(owner) }, Stepper::new(writer)))
     }
 
-    /// Adds entries at the end; `done` runs once they are durable, in the order of calls.
+    /// Appends entries. `done` runs once they are durable, in the order of the calls.
     ///
-    /// They can be read as soon as this returns. It returns at once, unless more than [`LogSettings::queue_bytes`] are queued. `done`
-    /// runs on the I/O thread (or, if the log has failed, on the caller's): it must be short and must not call the log.
+    /// The entries can be read as soon as this returns. It returns immediately, unless more than
+    /// [`LogSettings::queue_bytes`] are queued. `done` runs on the I/O thread (or on the caller's, if the log has
+    /// failed), so it must be short and must not call the log.
     pub fn append(&self, records: Vec<LogRecord>, done: impl FnOnce(Result<(), Error>) + Send + 'static) {
         let mut inner = self.room();
         let first = records.first().map(|record| record.index);
@@ -263,7 +275,7 @@ impl Log {
         self.lock().contents.markers.vote.clone()
     }
 
-    /// Replaces the note of how far the log is committed. Not synced by itself: a crash may bring back an older one.
+    /// Replaces the committed marker. It triggers no sync, so a crash may bring back an older marker.
     pub fn save_committed(&self, committed: Bytes) {
         let mut inner = self.room();
         if inner.failure.is_none() {
@@ -272,12 +284,13 @@ impl Log {
         self.queue(inner, Job::Committed { committed });
     }
 
-    /// The last committed note.
+    /// The last committed marker.
     pub fn committed(&self) -> Option<Bytes> {
         self.lock().contents.markers.committed.clone()
     }
 
-    /// The entries of this range that are held, from its start, at most about this many bytes but at least one entry.
+    /// Reads the entries of this range that the log holds, from its start, up to about `bytes_max` bytes but at least
+    /// one entry.
     ///
     /// A range that begins before [`Log::first_index`] is read from there.
     pub fn read(&self, range: Range<u64>, bytes_max: usize) -> Result<Vec<LogRecord>, Error> {
@@ -346,8 +359,9 @@ impl Log {
         self.queue(inner, Job::Truncate { index, done: Box::new(done) });
     }
 
-    /// Removes the entries up to and including this index, and remembers the caller's marker for it. The index may lie beyond the last
-    /// entry: the log then goes on behind it. `done` runs once the purge is durable and the segments no longer needed are removed.
+    /// Removes the entries up to and including this index, and stores the caller's marker for it. The index may be
+    /// beyond the last entry, in which case the log continues after that index. `done` runs once the purge is durable
+    /// and the obsolete segments are removed.
     pub fn purge_to(&self, index: u64, marker: Bytes, done: impl FnOnce(Result<(), Error>) + Send + 'static) {
         let mut inner = self.room();
         if let Some((purged, _)) = inner.contents.markers.purged.as_ref().filter(|(purged, _)| index < *purged) {
@@ -400,18 +414,19 @@ impl Log {
         self.lock().failure.clone()
     }
 
-    /// Tells at any time whether the log lives on its reserve. On a file system that cannot hold room it never says so.
+    /// The flag that is set while the log is writing into its reserve. It is never set on a file system without
+    /// preallocation.
     pub fn shortage(&self) -> Shortage {
         self.owner.shortage.clone()
     }
 
-    /// What the log takes on disk, without its reserve.
+    /// The log's size on disk, without its reserve.
     pub fn size(&self) -> LogSize {
         let inner = self.lock();
         LogSize { entries: inner.contents.len() as u64, segments: inner.segments.len() as u64, bytes: inner.bytes }
     }
 
-    /// Bytes of an unacknowledged batch that a crash had left at the end and that opening has cut off.
+    /// Size of the torn tail that was truncated on opening: the remains of an unacknowledged batch after a crash.
     pub fn torn_bytes(&self) -> u64 {
         self.owner.torn_bytes
     }
@@ -472,7 +487,7 @@ impl Drop for LogOwner {
         self.shared.work.notify_one();
         // A completion may own the last clone; the I/O thread cannot wait for itself.
         if let Some(thread) = self.thread.take().filter(|thread| thread.thread().id() != std::thread::current().id()) {
-            // It reports its failures to those who wait for it, never by panicking.
+            // The thread reports failures through completions, never by panicking.
             drop(thread.join());
         }
     }

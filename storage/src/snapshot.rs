@@ -1,7 +1,7 @@
-//! Snapshot files: a whole state as (key, value) records, for newcomers, for backups and for rebuilding a checkpoint.
+//! Snapshot files: a whole state as (key, value) records, for new nodes, for backups and for rebuilding a checkpoint.
 //!
-//! A file is written (or received) under another name, synced, renamed, and its directory synced: under its final name it is whole.
-//! Format 1, little endian:
+//! A file is written (or received) under a temporary name, synced and renamed, and its directory is synced. A file with
+//! its final name is therefore complete. Format 1, little endian:
 //!
 //! ```text
 //! file    = header, blocks, trailer
@@ -11,7 +11,7 @@
 //! trailer = 0 u32 | records u64 | crc u32 of every byte before the trailer | crc u32 of the trailer before it
 //! ```
 //!
-//! When to take one, and what keys and values mean, is not known here.
+//! Not here: when to take a snapshot, and what keys and values mean.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -35,7 +35,7 @@ const SUFFIX: &str = ".snapshot";
 const UNFINISHED: &str = ".partial";
 /// A block is written once it holds this much.
 const BLOCK_BYTES: usize = 128 << 10;
-/// The longest key and value together, and the longest head: a length above it is damage.
+/// Maximum size of a key and value together, and of the head. A greater length indicates damage.
 pub const RECORD_BYTES_MAX: usize = 64 << 20;
 const BLOCK_HEADER: usize = 12;
 const TRAILER: usize = 20;
@@ -45,28 +45,28 @@ const TRAILER: usize = 20;
 pub struct Snapshots {
     fs: Arc<dyn Fs>,
     dir: PathBuf,
-    /// Keeps the names of unfinished files apart.
+    /// A counter that makes the names of temporary files unique.
     unfinished: Arc<AtomicU64>,
 }
 
-/// A whole snapshot file.
+/// A complete snapshot file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stored {
     /// The log index whose state it holds.
     pub index: u64,
-    /// Where it is.
+    /// The file's path.
     pub path: PathBuf,
-    /// How long it is.
+    /// The file's size.
     pub bytes: u64,
 }
 
 impl Snapshots {
-    /// Opens the directory, and removes what an earlier process did not finish.
+    /// Opens the directory, and removes unfinished files left by an earlier process.
     pub fn open(dir: &Path) -> Result<Snapshots, Error> {
         Snapshots::open_on(Arc::new(Real), dir)
     }
 
-    /// The same on another file system than the real one.
+    /// Like `open`, on the given file system.
     pub fn open_on(fs: Arc<dyn Fs>, dir: &Path) -> Result<Snapshots, Error> {
         fs.create_dir(dir).map_err(|error| Error::io(dir, "create", error))?;
         for name in fs.list(dir).map_err(|error| Error::io(dir, "list", error))? {
@@ -78,12 +78,13 @@ impl Snapshots {
         Ok(Snapshots { fs, dir: dir.to_owned(), unfinished: Arc::default() })
     }
 
-    /// Begins a snapshot of the state at this index. The head is the caller's, and can be read without the records.
+    /// Starts a snapshot of the state at this index. `head` is the caller's metadata, which can be read without the
+    /// records.
     pub fn write(&self, index: u64, head: Bytes) -> Result<Writer, Error> {
         Writer::begin(self.aside()?, index, &head)
     }
 
-    /// Begins to take in the bytes of a snapshot file from elsewhere.
+    /// Starts receiving a snapshot file from another node.
     pub fn receive(&self) -> Result<Incoming, Error> {
         Ok(Incoming::begin(self.aside()?))
     }
@@ -93,7 +94,7 @@ impl Snapshots {
         Reader::open_on(self.fs.as_ref(), &stored.path)
     }
 
-    /// The bytes of a snapshot, as they are.
+    /// Opens a snapshot file for reading its raw bytes.
     pub fn file(&self, stored: &Stored) -> Result<Box<dyn File>, Error> {
         self.fs.open(&stored.path).map_err(|error| Error::io(&stored.path, "open", error))
     }
@@ -114,7 +115,7 @@ impl Snapshots {
         Ok(found)
     }
 
-    /// The snapshot of the highest index.
+    /// The snapshot with the highest index.
     pub fn latest(&self) -> Result<Option<Stored>, Error> {
         Ok(self.list()?.pop())
     }
@@ -143,7 +144,7 @@ impl Snapshots {
     }
 }
 
-/// A file that does not have its final name yet. Dropped unfinished, it is removed.
+/// A file that does not have its final name yet. It is removed if dropped unfinished.
 #[derive(Debug)]
 struct TemporaryFile {
     fs: Arc<dyn Fs>,
@@ -175,7 +176,7 @@ impl TemporaryFile {
 impl Drop for TemporaryFile {
     fn drop(&mut self) {
         if !self.finished {
-            // If this fails, opening the directory the next time removes it.
+            // If this fails, the file is removed when the directory is next opened.
             drop(self.fs.remove(&self.path));
         }
     }

@@ -1,5 +1,5 @@
-//! From a gRPC status to what it means for a command: a refusal that stands, or a reason to ask another node. The
-//! texts for people come from the cluster's problem details where there are any.
+//! Classifies a gRPC status as a final rejection or a reason to try another node. User-facing messages come from the
+//! cluster's problem details when present.
 
 use crate::exit::{Exit, Failure};
 use prost::Message;
@@ -10,35 +10,36 @@ use tonic::{Code, Status};
 /// What a failed call means for the command.
 #[derive(Debug)]
 pub enum CallOutcome {
-    /// The cluster has answered, and the answer stands.
+    /// The cluster rejected the call; do not retry.
     Final(Failure),
-    /// The request is too old or too new for the cluster's clock, which this is.
+    /// The request's timestamp is too far from the cluster's clock. The number is the cluster's time in Unix
+    /// milliseconds.
     Outdated(Failure, u64),
-    /// This node could not answer, another one may.
+    /// This node could not serve the call; another node may.
     Elsewhere {
-        /// Why.
+        /// The cause.
         failure: Failure,
-        /// Whether the write may have happened all the same.
+        /// Whether the write may have been applied anyway.
         doubt: bool,
-        /// Whether the connection is to be given up.
+        /// Whether to drop the connection.
         broken: bool,
-        /// Nodes that can, as this one says.
+        /// Addresses that this node suggests trying instead.
         ask: Vec<String>,
     },
-    /// This node does not accept the operator's certificate. Nothing has happened.
+    /// This node rejects the operator's certificate. Nothing was applied.
     Unwelcome(Failure),
 }
 
-/// The problem of a node that cannot reach a majority of the voters.
+/// Problem type: the node cannot reach a majority of the voters.
 pub const NO_MAJORITY: &str = "no_majority";
 
-/// The problem of a node for which no voter vouches that the context knows.
+/// Problem type: no voter known to the context vouches for the node.
 pub const NOT_VOUCHED: &str = "not_vouched";
 
-/// Problems by which a node says that it cannot act now and that it has done nothing.
+/// Problem types that mean the node cannot act now and has applied nothing.
 const NOTHING_DONE: [&str; 7] = ["learner", "no_leader", NO_MAJORITY, "overloaded", "stopping", "behind", "disk_full"];
 
-/// What a status means.
+/// Classifies a status.
 pub fn verdict(status: &Status) -> CallOutcome {
     if let Some(alert) = certificate_refused(status) {
         return CallOutcome::Unwelcome(alert);
@@ -63,7 +64,8 @@ pub fn verdict(status: &Status) -> CallOutcome {
                 ask: problem.map(|problem| problem.ask).unwrap_or_default(),
             }
         }
-        // Without the cluster's details these come from the connection: it broke while the answer was awaited.
+        // Without problem details, these codes come from the transport: the connection broke before the response
+        // arrived.
         Code::Unknown | Code::Internal | Code::Cancelled if problem.is_none() => {
             CallOutcome::Elsewhere { failure, doubt: true, broken: true, ask: Vec::new() }
         }
@@ -71,7 +73,7 @@ pub fn verdict(status: &Status) -> CallOutcome {
     }
 }
 
-/// A status as a failure, whatever it means.
+/// Converts any status into a failure, without classifying it.
 pub fn failure(status: &Status) -> Failure {
     let code = status.code();
     let problem = problem(status);
@@ -135,8 +137,9 @@ fn kind_of(code: Code) -> &'static str {
     }
 }
 
-/// A certificate is refused after this side's handshake is over: the answer to the first call is an alert. The alert is
-/// buried in the library's errors; there is no other way to tell it from a broken connection.
+/// Detects a rejected client certificate. The rejection arrives as a TLS alert after the client's handshake has
+/// finished, in response to the first call. Searching the library's error chain for that alert is the only way to
+/// distinguish it from a broken connection.
 pub fn certificate_refused(error: &(dyn Error + 'static)) -> Option<Failure> {
     let mut next = Some(error);
     while let Some(error) = next {
@@ -166,7 +169,7 @@ pub fn certificate_refused(error: &(dyn Error + 'static)) -> Option<Failure> {
             ));
         }
         next = match io {
-            // The standard library's wrapper skips its inner error when asked for a source.
+            // `io::Error::source` skips the wrapped error, so descend into it explicitly.
             Some(inner) => Some(inner as &(dyn Error + 'static)),
             None => error.source(),
         };

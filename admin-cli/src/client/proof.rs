@@ -1,6 +1,6 @@
-//! What a node must prove before it is told or believed anything: that it may vote now. Its certificate does not prove that, because a removed
-//! node keeps it for up to 30 days, and may be able to make others. The context knows the voters' keys, and another voter must sign for
-//! the one that answers.
+//! Membership proofs. A node must prove that it is currently a voter before the client sends it requests or trusts its
+//! responses. Its certificate is not enough: a removed node keeps that for up to 30 days and may be able to issue
+//! others. The context stores the voters' keys, and another voter must sign for the responding node.
 
 use aws_lc_rs::digest::{SHA256, digest};
 use aws_lc_rs::signature::{ECDSA_P256_SHA256_ASN1, UnparsedPublicKey};
@@ -10,15 +10,15 @@ use proto::admin::{MembershipStatement, ProveMembershipReply};
 use std::collections::BTreeSet;
 use std::fmt::Write;
 
-/// Random bytes that a statement must repeat, so that no older one counts.
+/// Length of the random challenge that a statement must echo, which prevents replay.
 pub const CHALLENGE_BYTES: usize = 32;
-/// Voters that a node may name: a cluster has seven at most.
+/// Maximum voters in a statement. A cluster has at most seven.
 const VOTERS_MAX: usize = 64;
 
-/// Keys of voters: SHA-256 of the public key, in hex.
+/// Voter key fingerprints: SHA-256 of the public key, in hex.
 pub type Voters = BTreeSet<String>;
 
-/// How a context names a public key (SubjectPublicKeyInfo in DER).
+/// The fingerprint by which a context identifies a public key (SubjectPublicKeyInfo in DER).
 pub fn fingerprint(public_key: &[u8]) -> String {
     sha256(public_key)
 }
@@ -32,7 +32,8 @@ pub fn sha256(bytes: &[u8]) -> String {
     })
 }
 
-/// The voters that there are now, if the proof holds for this node; otherwise why not. Who knows no voter yet believes any.
+/// Verifies the proof for `node` and returns the current voters, or the reason for rejection. If `known` is empty, any
+/// signer is accepted.
 pub fn check(
     proof: &ProveMembershipReply,
     challenge: &[u8],
@@ -43,7 +44,7 @@ pub fn check(
     if !known.is_empty() && !known.contains(&signer) {
         return Err("who signs for it is no voter that this context knows");
     }
-    // A node can speak for itself only where there was no other voter.
+    // A node may sign for itself only if no other voter is known.
     if signer == node && known.iter().any(|voter| voter != node) {
         return Err("no other voter signs for it");
     }

@@ -1,4 +1,4 @@
-//! One connection to one node: TCP, mutual TLS, HTTP/2. Which node to ask and how often is `client.rs`'s business.
+//! One connection to one node: TCP, mutual TLS, HTTP/2. Node selection and retries are in `client.rs`.
 
 use super::{problem, proof};
 use crate::context::Context;
@@ -19,21 +19,22 @@ use tokio_rustls::TlsConnector;
 use tokio_rustls::client::TlsStream;
 use tonic::transport::{Channel, Endpoint};
 
-/// The name that every node's certificate carries for its clients.
+/// The server name in every node's certificate.
 const SERVER_NAME: &str = "node.quorate.internal";
-/// A node that stops answering is noticed after two of these, while a call is under way.
+/// Keep-alive interval and timeout. During a call, an unresponsive node is detected after twice this time.
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
-/// HTTP/2 lets a server speak first, and nodes do at once; one that does not is spoken to after this.
+/// How long to wait for the server's first bytes before sending anyway. HTTP/2 lets a server send first, and nodes do
+/// so immediately.
 const FIRST_WORD: Duration = Duration::from_secs(1);
-/// What rustls says to bytes of another protocol means nothing to people.
+/// Replaces the cryptic error that rustls reports when the peer does not speak TLS.
 const NO_TLS: &str = "no TLS is spoken there: it must be the port of a node's cluster listener, by default 7400";
-/// Refusals travel in headers, and one that names many places in a file is long.
+/// Large because gRPC errors travel in headers and may list many positions in a file.
 const HEADER_BYTES_MAX: u32 = 1024 * 1024;
 
-/// Where nodes listen for each other and for operators, unless their settings say otherwise.
+/// The default port on which nodes listen for peers and operators.
 const CLUSTER_PORT: &str = "7400";
 
-/// `host:port` as people write it, the port being left out mostly.
+/// Normalizes a user-supplied endpoint to `host:port`, adding the default port if it is missing.
 pub fn endpoint(text: &str) -> Result<String, Failure> {
     if text.contains('/') || text.is_empty() {
         return Err(Failure::usage(
@@ -45,7 +46,7 @@ pub fn endpoint(text: &str) -> Result<String, Failure> {
     if after_address.contains(':') { Ok(text.to_owned()) } else { Ok(format!("{text}:{CLUSTER_PORT}")) }
 }
 
-/// What a context needs to speak TLS.
+/// Builds the mutual TLS connector for a context.
 pub fn tls(context: &Context) -> Result<TlsConnector, Failure> {
     let config = trusting(&context.path, &context.authorities)?
         .with_client_auth_cert(context.certificates.clone(), context.key.clone_key())
@@ -56,7 +57,7 @@ pub fn tls(context: &Context) -> Result<TlsConnector, Failure> {
     Ok(speaking(config))
 }
 
-/// The same for who has no certificate yet.
+/// Builds a TLS connector for a client that has no certificate yet.
 pub fn tls_without_certificate(path: &Path, authorities: &[CertificateDer<'static>]) -> Result<TlsConnector, Failure> {
     Ok(speaking(trusting(path, authorities)?.with_no_client_auth()))
 }
@@ -66,7 +67,7 @@ fn speaking(mut config: ClientConfig) -> TlsConnector {
     TlsConnector::from(Arc::new(config))
 }
 
-/// Believes nodes that these authorities have signed.
+/// Starts a TLS configuration that trusts nodes signed by these CAs.
 fn trusting(
     path: &Path,
     authorities: &[CertificateDer<'static>],
@@ -88,7 +89,7 @@ fn trusting(
     Ok(config.with_webpki_verifier(verifier))
 }
 
-/// Connects to one node, and says by which key it proved itself. `within` covers the name, TCP and TLS.
+/// Connects to one node and returns the channel and the node's key fingerprint. `within` covers DNS, TCP and TLS.
 pub async fn connect(address: &str, tls: &TlsConnector, within: Duration) -> Result<(Channel, String), Failure> {
     let key = Arc::new(OnceLock::new());
     let dial = {
@@ -100,7 +101,7 @@ pub async fn connect(address: &str, tls: &TlsConnector, within: Duration) -> Res
                 tcp.set_nodelay(true)?;
                 let name = ServerName::try_from(SERVER_NAME).map_err(io::Error::other)?;
                 let stream = tls.connect(name, tcp).await?;
-                // The library connects again by itself if the connection breaks: what was proved is true of this key alone.
+                // The library reconnects automatically, but the membership proof holds only for this key.
                 let shown = key_of(&stream)?;
                 if *key.get_or_init(|| shown.clone()) != shown {
                     return Err(io::Error::other("another node answers there than a moment ago"));
@@ -109,7 +110,7 @@ pub async fn connect(address: &str, tls: &TlsConnector, within: Duration) -> Res
             }
         }
     };
-    // TLS is below; to the library the connection is plain, and the name is only a label.
+    // The connector handles TLS, so the library sees a plain connection and the host name is only a label.
     let endpoint = Endpoint::from_static("http://node.quorate.internal")
         .http2_keep_alive_interval(KEEP_ALIVE)
         .keep_alive_timeout(KEEP_ALIVE)
@@ -146,7 +147,7 @@ fn unreachable(address: &str, why: &str) -> Failure {
     Failure::new(Exit::Unreachable, "unreachable", format!("{address}: {why}"), "")
 }
 
-/// The first cause says the most.
+/// Returns the root cause's message, which is the most informative.
 fn deepest(error: &(dyn Error + 'static)) -> String {
     let mut text = error.to_string();
     let mut next = error.source();

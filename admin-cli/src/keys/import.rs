@@ -1,6 +1,6 @@
-//! `quoratectl keys import`: keys of which only the SHA-256 is known, from CSV or JSON lines. The whole file is read and
-//! checked, by the cluster too, before any key is imported. What stops half way can be repeated: keys that are there are
-//! left as they are.
+//! `quoratectl keys import`: imports keys by their SHA-256 hashes, from CSV or JSON lines. The whole file is validated,
+//! locally and by the cluster, before any key is imported. An interrupted import can be repeated: existing keys are
+//! left unchanged.
 
 use super::{keys, users};
 use crate::exit::{Exit, Failure};
@@ -15,22 +15,22 @@ use serde::{Deserialize, Serialize};
 use std::collections::HashMap;
 use std::path::Path;
 
-/// Two million keys, each on a line of this length, are as many as a cluster holds.
+/// Enough for one line for each of the two million keys that a cluster can hold.
 const FILE_BYTES_MAX: u64 = 512 * 1024 * 1024;
-/// Keys a write. A cluster takes more, but a log entry should be short.
+/// Keys per write. The cluster accepts more, but log entries should be small.
 const BATCH_KEYS: usize = 2_000;
-/// Mistakes that are told at once; after so many, the file is of another kind.
+/// Maximum errors reported at once. A file with more is probably in a different format.
 const PLACES_MAX: usize = 100;
-/// What to do when an import stopped half way.
+/// The hint for an interrupted import.
 const AGAIN: &str = "repeat the same import: keys that are there already are left as they are";
 const COLUMNS: [&str; 5] = ["sha256", "consumer", "name", "scopes", "expires"];
 
-/// A key, and where in the file it stands.
+/// A key and its position in the file.
 #[derive(Debug)]
 struct Row {
     key: ImportKey,
     line: u32,
-    /// The columns, in characters from 1, at which its fields begin.
+    /// The column at which each field begins, in characters, 1-based.
     columns: Vec<(&'static str, u32)>,
 }
 
@@ -50,7 +50,7 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
     }
     let rows = parse(&text, &name)?;
     if rows.len() > BATCH_KEYS {
-        // Several writes: a mistake in the last must be found before the first.
+        // The import takes several writes, so validate all batches before writing the first.
         for batch in rows.chunks(BATCH_KEYS) {
             session.client.restart();
             let request = ImportKeysRequest { dry_run: true, ..request(batch) };
@@ -92,7 +92,7 @@ fn request(rows: &[Row]) -> ImportKeysRequest {
     ImportKeysRequest { keys: rows.iter().map(|row| row.key.clone()).collect(), ..ImportKeysRequest::default() }
 }
 
-/// A refusal that names keys by their number in the request, with their places in the file.
+/// Maps a rejection's key numbers, which count within the request, to positions in the file.
 fn placed(mut failure: Failure, file: &str, rows: &[Row]) -> Failure {
     for place in &mut failure.places {
         let Some(row) = usize::try_from(place.line).ok().and_then(|number| rows.get(number.checked_sub(1)?)) else {
@@ -119,7 +119,7 @@ fn partly(failure: Failure, done: usize, total: usize) -> Failure {
     failure.with_hint(&format!("the first {done} of {total} keys of the file are imported; {AGAIN}"))
 }
 
-/// Reads either format: JSON lines begin with a brace.
+/// Parses either format. JSON lines are recognized by a leading brace.
 fn parse(text: &str, file: &str) -> Result<Vec<Row>, Failure> {
     let text = text.strip_prefix('\u{feff}').unwrap_or(text);
     let mut places = Vec::new();
@@ -140,7 +140,7 @@ fn parse(text: &str, file: &str) -> Result<Vec<Row>, Failure> {
     Err(Failure { places, ..Failure::new(Exit::Usage, "invalid", message, hint) })
 }
 
-/// Names rows with the key of an earlier one: two programs would share a key that can only be revoked for both.
+/// Reports rows that repeat an earlier key: two programs would share a key that could only be revoked for both.
 fn find_doubles(rows: &[Row], places: &mut Vec<Place>) {
     let mut seen: HashMap<&str, u32> = HashMap::with_capacity(rows.len());
     for row in rows {
@@ -263,14 +263,14 @@ fn checked(line: KeyRecord, number: u32, columns: Vec<(&'static str, u32)>, plac
     good.then_some(Row { key, line: number, columns })
 }
 
-/// A field of a CSV text, and the column at which it begins, in characters from 1.
+/// A CSV field and the column at which it begins, in characters, 1-based.
 #[derive(Debug)]
 pub(super) struct Cell {
     pub(super) text: String,
     column: u32,
 }
 
-/// The column of what follows this beginning of a line.
+/// The 1-based column that follows this line prefix.
 fn column_after(begin: &str) -> u32 {
     u32::try_from(begin.chars().count()).unwrap_or(u32::MAX).saturating_add(1)
 }
@@ -282,7 +282,7 @@ pub(super) fn csv_records(mut text: &str, places: &mut Vec<Place>) -> Vec<(u32, 
     let mut field = vec![0; text.len() + 1];
     let (mut line, mut column, mut began) = (1, 1, 1);
     while !(text.trim_start().is_empty() && record.is_empty()) {
-        // Blanks may stand before a quote.
+        // Allow whitespace before an opening quote.
         let rest = if record.is_empty() { text.trim_start() } else { text.trim_start_matches([' ', '\t']) };
         let blanks = text.len() - rest.len();
         let (result, read, written) = reader.read_field(rest.as_bytes(), &mut field);
@@ -293,7 +293,7 @@ pub(super) fn csv_records(mut text: &str, places: &mut Vec<Place>) -> Vec<(u32, 
             }
             (line, column) = if letter == '\n' { (line + 1, 1) } else { (line, column + 1) };
         }
-        // The reader accepts this, and the field would swallow the rest of the file.
+        // The CSV reader accepts an unterminated quote, and the field would swallow the rest of the file.
         if result == ReadFieldResult::InputEmpty && rest.starts_with('"') && rest.matches('"').count() % 2 == 1 {
             places.push(Place { line: began, message: "a quoted field does not end".into(), ..Place::default() });
         }

@@ -1,5 +1,5 @@
-//! `quoratectl keys renew`: new secrets for all keys that end soon. The schedule is that of the machine that runs it (cron, a
-//! pipeline), because that is where the new secrets are handed to their clients: the cluster keeps only hashes.
+//! `quoratectl keys renew`: rotates all keys that expire soon. The caller does the scheduling (cron, a pipeline)
+//! because it must hand the new secrets to their clients: the cluster stores only hashes.
 
 use super::{all, rotate};
 use crate::command_line::RenewKeys;
@@ -17,11 +17,11 @@ struct RenewedData {
     name: String,
     key: String,
     expires_at: Option<String>,
-    /// Until when the secret before is good.
+    /// When the previous secret expires.
     previous_expires_at: Option<String>,
 }
 
-/// Prints each new secret as soon as it is there: whatever stops the command, none is lost.
+/// Prints each new secret immediately, so that none is lost if the command is interrupted.
 pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOutput, Failure> {
     let RenewKeys { ending_within, expires, consumer } = which;
     let until = moment::now_ms().saturating_add(duration::millis(ending_within));
@@ -34,7 +34,7 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
         let request = RotateKeyRequest {
             write: None,
             id: key.id.clone(),
-            // Never longer than it would have been.
+            // The overlap never extends the old secret beyond its original expiry.
             overlap_ms: duration::millis(ending_within),
             password: String::new(),
             ttl_ms: duration::millis(expires),

@@ -1,5 +1,5 @@
-//! `quoratectl keys import` with a list of users, as `quorate import htpasswd` writes it: each gets a new password, which is printed
-//! once. The hashes of another gateway are not taken over.
+//! `quoratectl keys import` for a user list written by `quorate import htpasswd`. Each user gets a new password, which
+//! is printed once. Password hashes from other gateways are not imported.
 
 use super::{all, import, keys};
 use crate::exit::{Exit, Failure};
@@ -19,12 +19,12 @@ struct UserData {
     password: String,
 }
 
-/// Whether a file lists users, and no keys.
+/// Whether a file lists users rather than keys.
 pub(super) fn is_list(text: &str) -> bool {
     text.trim_start_matches('\u{feff}').lines().next().is_some_and(|header| header.trim() == COLUMNS.join(","))
 }
 
-/// Prints each password as soon as it is made: whatever stops the command, none is lost, and it can be repeated.
+/// Prints each new password immediately, so that none is lost if the command is interrupted. Safe to repeat.
 pub(super) async fn run(session: &Session, text: &str, file: &str) -> Result<CommandOutput, Failure> {
     let users = parse(text, file)?;
     let there = all(session, ListKeysRequest::default(), usize::MAX).await?;
@@ -54,7 +54,7 @@ pub(super) async fn run(session: &Session, text: &str, file: &str) -> Result<Com
     Ok(CommandOutput::printed(vec![format!("new passwords: {made}{there}")]))
 }
 
-/// User names with their consumers.
+/// Parses the list into pairs of user name and consumer.
 fn parse(text: &str, file: &str) -> Result<Vec<(String, String)>, Failure> {
     let mut places = Vec::new();
     let records = import::csv_records(text, &mut places);

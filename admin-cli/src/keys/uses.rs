@@ -1,4 +1,4 @@
-//! When a key was last used, over all nodes, and the end of a rotation once the secret before is not used any more.
+//! Reports a key's last use across all nodes, and finishes a rotation once the previous secret is no longer used.
 
 use super::keys;
 use crate::exit::Failure;
@@ -10,20 +10,20 @@ use proto::admin::{FinishRotationRequest, KeyUsesRequest, NodeKeyUses};
 use serde::Serialize;
 use std::time::Duration;
 
-/// What the nodes know of the use of a key.
+/// A key's usage, aggregated over all nodes.
 #[derive(Serialize)]
 pub(super) struct ClusterKeyUses {
-    /// When its secret was last shown to a node; none if none knows of a use.
+    /// When the current secret was last presented to any node; `None` if no node has recorded a use.
     last_used_at: Option<String>,
-    /// The same of the secret before, while it overlaps.
+    /// The same for the previous secret, during a rotation's overlap.
     previous_last_used_at: Option<String>,
-    /// Since when all nodes know; none if one does not say.
+    /// The time since which all nodes have usage records; `None` if a node is unreachable.
     known_since: Option<String>,
-    /// Nodes that do not say.
+    /// Names of unreachable nodes.
     silent: Vec<String>,
 }
 
-/// Asks the nodes.
+/// Fetches the key's usage from the nodes.
 pub(super) async fn ask(session: &Session, id: &str) -> Result<ClusterKeyUses, Failure> {
     let request = KeyUsesRequest { id: id.to_owned() };
     let reply = session.client.read(async |channel| keys(channel).uses(request.clone()).await).await?;
@@ -43,7 +43,7 @@ impl ClusterKeyUses {
         }
     }
 
-    /// For people.
+    /// Label and value pairs for human-readable output.
     pub(super) fn pairs(&self) -> Vec<(&'static str, String)> {
         let unused = match (&self.known_since, self.silent.as_slice()) {
             (Some(since), _) => format!("not since {since}"),
@@ -55,7 +55,7 @@ impl ClusterKeyUses {
     }
 }
 
-/// Ends the secret before the last rotation.
+/// Expires the secret that the last rotation replaced.
 pub(super) async fn finish_rotation(
     session: &Session,
     id: &str,

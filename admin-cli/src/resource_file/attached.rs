@@ -1,5 +1,6 @@
-//! Files that a resource file names: `schemas: { order: { file: order.json } }`, `certificates: { shop: { chain: { file: shop.pem } } }`. They are read here, because the cluster cannot,
-//! and stand beside the resource file.
+//! Files that a resource file references: `schemas: { order: { file: order.json } }`, `certificates: { shop: { chain: {
+//! file: shop.pem } } }`. Paths are relative to the resource file. The files are read here because the cluster has no
+//! access to them.
 
 use crate::exit::Failure;
 use crate::file;
@@ -9,7 +10,7 @@ use serde_json::Value;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
-/// The part of a resource file that can name others.
+/// The sections of a resource file that can reference other files.
 #[derive(Deserialize)]
 struct FileReferences {
     #[serde(default)]
@@ -20,7 +21,7 @@ struct FileReferences {
     certificates: BTreeMap<String, Value>,
 }
 
-/// Reads all files that a resource file names, at most `left` bytes.
+/// Reads all files that a resource file references, up to `left` bytes in total.
 pub fn read(resource_file: &Path, text: &str, left: &mut u64) -> Result<Vec<AttachedFile>, Failure> {
     let folder = resource_file.parent().unwrap_or(Path::new(""));
     let mut files = Vec::new();
@@ -32,9 +33,9 @@ pub fn read(resource_file: &Path, text: &str, left: &mut u64) -> Result<Vec<Atta
     Ok(files)
 }
 
-/// None if the text cannot be read: the cluster says what is wrong with it.
+/// The referenced paths. Empty if the text does not parse: the cluster reports that error.
 fn named(text: &str) -> BTreeSet<String> {
-    // Most files name none, and reading a large one takes a while.
+    // Most files reference none, and parsing a large file is slow.
     if !text.contains("file") || !["schemas", "apis", "certificates"].iter().any(|section| text.contains(section)) {
         return BTreeSet::new();
     }

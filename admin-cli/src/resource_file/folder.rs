@@ -1,17 +1,16 @@
-//! Which files the paths on a command line mean: a folder is every resource file in it and below it, in the order of their
-//! names.
+//! Expands command-line paths into files. A folder expands recursively to its resource files, sorted by name.
 
 use crate::exit::Failure;
 use std::path::{Path, PathBuf};
 
-/// Files of one command: as many as a cluster takes.
+/// Maximum files per command, equal to the cluster's limit.
 const FILES_MAX: usize = 1_000;
-/// Folders in folders. Links can lead in a circle.
+/// Maximum folder depth, because symbolic links can form a cycle.
 const DEPTH_MAX: usize = 16;
-/// What resource files are called in a folder; a file that is named itself may be called anything.
+/// Extensions of the resource files in a folder. A file named explicitly may have any name.
 const EXTENSIONS: [&str; 3] = ["yaml", "yml", "json"];
 
-/// All files that are meant, `-` as it is.
+/// Expands the paths into files. `-` is passed through.
 pub fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
     let mut files = Vec::new();
     for path in paths {
@@ -21,7 +20,7 @@ pub fn files(paths: &[PathBuf]) -> Result<Vec<PathBuf>, Failure> {
         }
         let before = files.len();
         add_folder(path, DEPTH_MAX, &mut files)?;
-        // A checkout that failed looks like this, and with --prune it would mean "delete everything".
+        // An empty folder may be a failed checkout, and with --prune it would mean "delete everything".
         if files.len() == before {
             let message = format!("{} holds no resource files (*.yaml, *.yml, *.json)", path.display());
             return Err(Failure::usage(message, ""));
@@ -40,7 +39,7 @@ fn add_folder(folder: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, _>>().map_err(unreadable)?;
     paths.sort();
     for path in paths {
-        // What editors, git and Kubernetes keep beside the files.
+        // Skip the hidden files that editors, git and Kubernetes create.
         if path.file_name().is_some_and(|name| name.to_string_lossy().starts_with('.')) {
             continue;
         }

@@ -1,5 +1,5 @@
-//! What a resource file can hold, each thing as a resource of its own: `quorate_route` and the like. `spec` is what stands in the file, and
-//! the cluster decides whether two ways to write it are the same.
+//! One Terraform resource type for each kind in a resource file: `quorate_route` and so on. `spec` holds the same value
+//! as the file would. The cluster decides whether two spellings are equivalent.
 
 use super::{Provider, remark};
 use crate::exit::Failure;
@@ -13,15 +13,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use terraform::value::{from_json, get, is_known, object, text, to_json, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
-/// A kind of thing in resource files.
+/// A kind of resource that resource files can hold.
 pub struct DocumentKind {
-    /// As the admin API names it.
+    /// The kind's name in the admin API.
     pub kind: &'static str,
     /// The section of a resource file.
     section: &'static str,
-    /// For people.
+    /// The description in the provider's schema.
     pub description: &'static str,
-    /// What a configuration says of it.
+    /// The attributes in the provider's schema.
     pub attributes: &'static [Attribute],
 }
 
@@ -29,7 +29,7 @@ const fn kind(kind: &'static str, section: &'static str, description: &'static s
     DocumentKind { kind, section, description, attributes: &[NAME, SPEC] }
 }
 
-/// All of them.
+/// All kinds.
 pub const KINDS: &[DocumentKind] = &[
     kind("consumer", "consumers", "A caller: its roles, attributes and certificates."),
     kind("upstream", "upstreams", "Where requests go."),
@@ -44,7 +44,7 @@ pub const KINDS: &[DocumentKind] = &[
     DocumentKind { kind: DEFAULTS, section: DEFAULTS, description: "What routes inherit.", attributes: &[SPEC] },
 ];
 
-/// The one that is there once, and has no name of its own.
+/// The singleton kind, whose resource has no name.
 const DEFAULTS: &str = "defaults";
 
 const SPEC: Attribute = Attribute {
@@ -68,9 +68,9 @@ impl DocumentKind {
     }
 }
 
-/// What a resource of Terraform's stands for.
+/// The cluster object that a Terraform resource type manages.
 pub enum ResourceType {
-    /// A thing of a resource file.
+    /// One resource from a resource file.
     Document(&'static DocumentKind),
     /// Whole resource files.
     Set,
@@ -85,7 +85,7 @@ pub enum ResourceType {
 }
 
 impl ResourceType {
-    /// By its name in configurations.
+    /// Looks up a type by its name in Terraform configurations.
     pub fn of(name: &str) -> Result<Self, Failure> {
         let name = name.strip_prefix("quorate_").unwrap_or_default();
         Ok(match name {
@@ -102,7 +102,7 @@ impl ResourceType {
     }
 }
 
-/// A resource file with these.
+/// Builds a resource file that contains these resources.
 fn file<'a>(things: impl Iterator<Item = (&'a (&'static str, String), &'a Json)>) -> ResourceFile {
     let mut sections = Map::new();
     for ((section, name), spec) in things {
@@ -118,12 +118,13 @@ fn file<'a>(things: impl Iterator<Item = (&'a (&'static str, String), &'a Json)>
     ResourceFile { name: "terraform".to_owned(), text: Json::Object(sections).to_string(), attached: Vec::new() }
 }
 
-/// What a state says of a thing.
+/// Extracts `spec` from a Terraform state as JSON.
 fn spec(state: &Value) -> Result<Json, Failure> {
     to_json(get(state, "spec")).ok_or_else(|| Failure::usage("spec is null, or of a type that JSON does not have", ""))
 }
 
-/// Puts something in the place of secrets that are yet to be set, without which the cluster refuses what refers to them.
+/// Replaces references to secrets that are not set yet with a placeholder. The cluster would otherwise reject the
+/// resource.
 fn stand_in(spec: &mut Json, secrets: &BTreeSet<String>) {
     match spec {
         Json::String(text) if text.strip_prefix("secret:").is_some_and(|name| secrets.contains(name)) => {
@@ -135,7 +136,7 @@ fn stand_in(spec: &mut Json, secrets: &BTreeSet<String>) {
     }
 }
 
-/// What files would change, or have changed.
+/// Sends an apply request: as a read for a dry run, otherwise as a write.
 pub async fn ask(session: &Session, request: &ApplyRequest) -> Result<ApplyReply, Failure> {
     let call = async |channel, write: Option<WriteOptions>| {
         resources(channel).apply(ApplyRequest { write, ..request.clone() }).await
@@ -159,7 +160,8 @@ fn parsed(info: &ResourceInfo) -> Result<Value, Failure> {
     Ok(from_json(&json))
 }
 
-/// As it is, in the words of the state if these still say it. `private` is what the cluster made of them.
+/// Refreshes the state, keeping its spelling of `spec` if that is still equivalent. `private` is the cluster's
+/// canonical JSON for that spelling.
 pub async fn read(
     session: &Session,
     kind: &'static DocumentKind,
@@ -172,7 +174,7 @@ pub async fn read(
     if now == private {
         return Ok(ProviderResponse::state(state.clone()).keep(now));
     }
-    // A later release may write the same thing in another way.
+    // A later release may serialize the same resource differently.
     let things = BTreeMap::from([((kind.section, name), spec(state)?)]);
     let request = ApplyRequest { files: vec![file(things.iter())], dry_run: true, ..ApplyRequest::default() };
     let is_same = ask(session, &request).await.is_ok_and(|reply| reply.changes.is_empty());
@@ -181,7 +183,7 @@ pub async fn read(
 }
 
 impl Provider {
-    /// Has the cluster say what would change, with everything that this run has planned already.
+    /// Plans a change with a dry run on the cluster that includes everything planned so far in this run.
     pub(super) async fn plan_document(
         &self,
         kind: &'static DocumentKind,
@@ -205,7 +207,8 @@ impl Provider {
             self.planned.borrow_mut().insert(thing, spec);
         }
         let field = if kind.kind == DEFAULTS { DEFAULTS.to_owned() } else { format!("{}.{name}", kind.section) };
-        // What is new is not complete yet: of a limit that the next resource refers to, the cluster says that nothing does.
+        // Skip warnings for new resources, because the plan is incomplete: a limit that only the next resource
+        // references would be reported as unused.
         let of_this = reply.warnings.iter().filter(|place| !prior.is_nil() && place.field.starts_with(&field));
         let remarks = of_this.map(remark).collect();
         let is_changed = reply.changes.iter().any(|change| change.kind == kind.kind && change.name == name);
@@ -214,7 +217,7 @@ impl Provider {
     }
 }
 
-/// Creates or replaces it.
+/// Creates or replaces the resource.
 pub async fn apply(
     session: &Session,
     kind: &'static DocumentKind,
@@ -227,7 +230,7 @@ pub async fn apply(
     Ok(ProviderResponse::state(planned).keep(now))
 }
 
-/// Deletes it.
+/// Deletes the resource.
 pub async fn delete(session: &Session, kind: &'static DocumentKind, prior: &Value) -> Result<(), Failure> {
     let (kind, name) = (kind.kind.to_owned(), kind.name(prior));
     let call = async |channel, write| {
@@ -237,7 +240,7 @@ pub async fn delete(session: &Session, kind: &'static DocumentKind, prior: &Valu
     session.client.write("terraform plan", call).await.map(drop)
 }
 
-/// Finds one that is there.
+/// Imports an existing resource.
 pub async fn import(session: &Session, kind: &'static DocumentKind, id: &str) -> Result<ProviderResponse, Failure> {
     let name = if kind.kind == DEFAULTS { DEFAULTS } else { id };
     let info = find(session, kind, name).await?;

@@ -1,5 +1,5 @@
-//! `quorate_key`: an API key. Its secret is in Terraform's state, marked as sensitive. A key that was revoked or has expired is gone, so the
-//! next change makes another one.
+//! `quorate_key`: an API key. Its secret is stored in Terraform's state, marked as sensitive. A revoked or expired key
+//! counts as deleted, so the next apply creates a new one.
 
 use super::{IMPORTED, told};
 use crate::exit::Failure;
@@ -10,7 +10,7 @@ use proto::admin::{CreateKeyRequest, KeyInfo, RevokeKeyRequest, ShowKeyRequest};
 use terraform::value::{object, text, texts, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
-/// For people.
+/// The description in the provider's schema.
 pub const DESCRIPTION: &str = "An API key of a consumer. Whatever changes of it, another one is made.";
 
 const fn attribute(
@@ -22,7 +22,7 @@ const fn attribute(
     Attribute { name, kind, description, said_by, is_sensitive: false }
 }
 
-/// What a configuration says of it.
+/// The attributes in the provider's schema.
 pub const ATTRIBUTES: &[Attribute] = &[
     attribute("consumer", "\"string\"", AttributeSource::Configuration, "Who calls with it."),
     attribute("name", "\"string\"", AttributeSource::ConfigurationMaybe, "What people call it."),
@@ -62,7 +62,7 @@ fn with_info(state: Value, key: KeyInfo) -> Value {
     with(state, "expires_at", moment::text(key.expires_at_ms).map_or(Value::Nil, Value::from))
 }
 
-/// As it is.
+/// Refreshes the state from the cluster.
 pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<ProviderResponse, Failure> {
     let found = find(session, text(state, "id")).await?;
     Ok(found.map_or(ProviderResponse::state(Value::Nil), |key| {
@@ -70,7 +70,7 @@ pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<Pr
     }))
 }
 
-/// Makes it.
+/// Creates the key.
 pub async fn create(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
     let lasts = match text(&planned, "lasts") {
         "" => 0,
@@ -100,7 +100,7 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
     )))
 }
 
-/// Ends it, on every node.
+/// Revokes the key on every node.
 pub async fn revoke(session: &Session, prior: &Value) -> Result<(), Failure> {
     let id = text(prior, "id");
     let call = async |channel, write| {
@@ -109,7 +109,7 @@ pub async fn revoke(session: &Session, prior: &Value) -> Result<(), Failure> {
     session.client.write(&format!("quoratectl keys show {id}"), call).await.map(drop)
 }
 
-/// Finds one by its id.
+/// Imports a key by its id.
 pub async fn import(session: &Session, id: &str) -> Result<ProviderResponse, Failure> {
     let key =
         find(session, id).await?.ok_or_else(|| Failure::usage(format!("there is no key {id:?} that is valid"), ""))?;

@@ -1,5 +1,5 @@
-//! `quorate_operator`: who may administer. Its private key is made elsewhere and never here: the configuration has the request for a
-//! certificate.
+//! `quorate_operator`: an identity that may administer the cluster. The provider never generates the private key: the
+//! configuration supplies a certificate signing request.
 
 use super::{IMPORTED, told};
 use crate::exit::Failure;
@@ -10,7 +10,7 @@ use proto::admin::{CreateOperatorRequest, ListOperatorsRequest, OperatorInfo, Re
 use terraform::value::{object, text, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
-/// For people.
+/// The description in the provider's schema.
 pub const DESCRIPTION: &str =
     "An operator. The cluster keeps the names of operators that are gone, so another one needs another name.";
 
@@ -18,7 +18,7 @@ const fn text_attribute(name: &'static str, said_by: AttributeSource, descriptio
     Attribute { name, kind: "\"string\"", description, said_by, is_sensitive: false }
 }
 
-/// What a configuration says of it.
+/// The attributes in the provider's schema.
 pub const ATTRIBUTES: &[Attribute] = &[
     text_attribute("name", AttributeSource::Configuration, "As the audit log shows it."),
     text_attribute("role", AttributeSource::Configuration, "viewer, operator or admin."),
@@ -40,7 +40,7 @@ pub const ATTRIBUTES: &[Attribute] = &[
 async fn find(session: &Session, name: &str) -> Result<Option<OperatorInfo>, Failure> {
     let call = async |channel| OperatorsClient::new(channel).list(ListOperatorsRequest {}).await;
     let operators = session.client.read(call).await?.operators;
-    // One whose certificate has ended keeps its name, and can be given another certificate.
+    // An operator with an expired certificate keeps its name and can be issued a new certificate.
     Ok(operators.into_iter().find(|operator| operator.name == name && operator.state != "revoked"))
 }
 
@@ -49,7 +49,7 @@ fn with_info(state: Value, operator: OperatorInfo) -> Value {
     with(state, "expires_at", moment::text(operator.expires_at_ms).map_or(Value::Nil, Value::from))
 }
 
-/// As it is.
+/// Refreshes the state from the cluster.
 pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<ProviderResponse, Failure> {
     let found = find(session, text(state, "name")).await?;
     Ok(found.map_or(ProviderResponse::state(Value::Nil), |one| {
@@ -57,7 +57,7 @@ pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<Pr
     }))
 }
 
-/// Gives it a certificate.
+/// Creates the operator and issues its certificate.
 pub async fn create(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
     let lasts = match text(&planned, "lasts") {
         "" => 0,
@@ -86,7 +86,7 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
     )))
 }
 
-/// Takes its access.
+/// Revokes the operator.
 pub async fn revoke(session: &Session, prior: &Value) -> Result<(), Failure> {
     let name = text(prior, "name");
     let call = async |channel, write| {
@@ -95,7 +95,7 @@ pub async fn revoke(session: &Session, prior: &Value) -> Result<(), Failure> {
     session.client.write("quoratectl operators list", call).await.map(drop)
 }
 
-/// Finds one by its name.
+/// Imports an operator by its name.
 pub async fn import(session: &Session, id: &str) -> Result<ProviderResponse, Failure> {
     let found = find(session, id).await?.ok_or_else(|| Failure::usage(format!("there is no operator {id:?}"), ""))?;
     let nothing = || Value::Nil;

@@ -1,4 +1,5 @@
-//! `quorate_secret`: a secret that resources refer to. The cluster does not give it back, so its revision tells whether it was set by others.
+//! `quorate_secret`: a secret that resources reference. The cluster never returns the value, so changes made outside
+//! Terraform are detected by revision.
 
 use crate::exit::Failure;
 use crate::session::Session;
@@ -7,10 +8,10 @@ use proto::admin::{DeleteSecretRequest, ListSecretsRequest, Secret, SetSecretReq
 use terraform::value::{get, object, text, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
-/// For people.
+/// The description in the provider's schema.
 pub const DESCRIPTION: &str = "A secret that resources refer to as `secret:NAME`.";
 
-/// What a configuration says of it.
+/// The attributes in the provider's schema.
 pub const ATTRIBUTES: &[Attribute] = &[
     Attribute {
         name: "name",
@@ -33,7 +34,7 @@ async fn find(session: &Session, name: &str) -> Result<Option<Secret>, Failure> 
     Ok(session.client.read(call).await?.secrets.into_iter().find(|secret| secret.name == name))
 }
 
-/// Whether it is there, and still what Terraform has set.
+/// Checks that the secret exists and still has the revision that Terraform wrote.
 pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<ProviderResponse, Failure> {
     let Some(secret) = find(session, text(state, "name")).await? else {
         return Ok(ProviderResponse::state(Value::Nil));
@@ -43,7 +44,7 @@ pub async fn read(session: &Session, state: &Value, private: &[u8]) -> Result<Pr
     Ok(ProviderResponse::state(state).keep(private))
 }
 
-/// Another value is set in place.
+/// Plans a change. A new value is updated in place; a new name replaces the secret.
 pub fn plan(prior: &Value, proposed: Value, private: &[u8]) -> ProviderResponse {
     let is_renamed = !prior.is_nil() && get(prior, "name") != get(&proposed, "name");
     ProviderResponse {
@@ -52,7 +53,7 @@ pub fn plan(prior: &Value, proposed: Value, private: &[u8]) -> ProviderResponse 
     }
 }
 
-/// Sets it.
+/// Sets the secret.
 pub async fn set(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
     let (name, value) = (text(&planned, "name"), text(&planned, "value"));
     let call = async |channel, write| {
@@ -63,7 +64,7 @@ pub async fn set(session: &Session, planned: Value) -> Result<ProviderResponse, 
     Ok(ProviderResponse::state(planned).keep(revision.to_string()))
 }
 
-/// Deletes it.
+/// Deletes the secret.
 pub async fn delete(session: &Session, prior: &Value) -> Result<(), Failure> {
     let name = text(prior, "name");
     let call = async |channel, write| {
@@ -72,7 +73,7 @@ pub async fn delete(session: &Session, prior: &Value) -> Result<(), Failure> {
     session.client.write("quoratectl secrets list", call).await.map(drop)
 }
 
-/// Finds one by its name. What it is has to be set again.
+/// Imports a secret by its name. Its value has to be set again.
 pub async fn import(session: &Session, id: &str) -> Result<ProviderResponse, Failure> {
     match find(session, id).await? {
         Some(_) => Ok(ProviderResponse::state(object([("name", id.into()), ("value", Value::Nil)]))),

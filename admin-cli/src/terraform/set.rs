@@ -1,5 +1,5 @@
-//! `quorate_resources`: whole resource files, of which all changes are one revision. Its plan is what `quoratectl diff` says, resource by
-//! resource; what the files no longer name is deleted with the rest.
+//! `quorate_resources`: whole resource files, applied as one revision. The plan shows the same per-resource changes as
+//! `quoratectl diff`. Resources removed from the files are deleted in the same revision.
 
 use super::document::{KINDS, ask};
 use super::remark;
@@ -11,10 +11,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use terraform::value::{get, is_known, object, texts, unknown, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
-/// For people.
+/// The description in the provider's schema.
 pub const DESCRIPTION: &str = "Resource files, applied as one revision or not at all.";
 
-/// What a configuration says of it.
+/// The attributes in the provider's schema.
 pub const ATTRIBUTES: &[Attribute] = &[
     Attribute {
         name: "files",
@@ -49,7 +49,8 @@ fn described(reply: &ApplyReply) -> ResourcesByName {
     reply.resources.iter().map(|one| (format!("{}.{}", one.kind, one.name), one.json.clone())).collect()
 }
 
-/// Applies the files of a state, and deletes what they no longer name of what was held.
+/// Builds a request that applies the state's files and deletes the resources in `before` that the files no longer
+/// contain.
 fn request(state: &Value, before: &ResourcesByName, dry_run: bool) -> ApplyRequest {
     let files = texts(state, "files").into_iter().enumerate();
     let files = files.map(|(place, text)| ResourceFile { name: format!("files[{place}]"), text, attached: Vec::new() });
@@ -58,7 +59,7 @@ fn request(state: &Value, before: &ResourcesByName, dry_run: bool) -> ApplyReque
         .filter_map(|held| held.split_once('.'))
         .map(|(kind, name)| ResourceName { kind: kind.to_owned(), name: name.to_owned() })
         .collect();
-    // Terraform has shown what goes.
+    // Terraform's plan has already shown the deletions.
     let deletions_agreed = u64::try_from(delete.len()).unwrap_or(u64::MAX);
     ApplyRequest {
         files: files.collect(),
@@ -70,7 +71,7 @@ fn request(state: &Value, before: &ResourcesByName, dry_run: bool) -> ApplyReque
     }
 }
 
-/// What there is still of what was held, as it is now.
+/// Refreshes the managed resources from the cluster and drops those that no longer exist.
 pub async fn read(session: &Session, state: &Value) -> Result<ProviderResponse, Failure> {
     let mut now = held(state);
     let kinds: BTreeSet<String> = now.keys().filter_map(|held| Some(held.split_once('.')?.0.to_owned())).collect();
@@ -85,7 +86,7 @@ pub async fn read(session: &Session, state: &Value) -> Result<ProviderResponse, 
     Ok(ProviderResponse::state(with(state.clone(), "resources", resources_value(now))))
 }
 
-/// What would change.
+/// Plans the change with a dry run.
 pub async fn plan(session: &Session, prior: &Value, proposed: Value) -> Result<ProviderResponse, Failure> {
     if !is_known(get(&proposed, "files")) {
         return Ok(ProviderResponse::state(with(proposed, "resources", unknown())));
@@ -93,7 +94,7 @@ pub async fn plan(session: &Session, prior: &Value, proposed: Value) -> Result<P
     let before = held(prior);
     let reply = ask(session, &request(&proposed, &before, true)).await?;
     let after = described(&reply);
-    // Written in another way, or in other files, it is the same.
+    // Reformatting resources or moving them between files is not a change.
     let state = if !prior.is_nil() && after == before && reply.changes.is_empty() {
         prior.clone()
     } else {
@@ -102,19 +103,19 @@ pub async fn plan(session: &Session, prior: &Value, proposed: Value) -> Result<P
     Ok(ProviderResponse { remarks: reply.warnings.iter().map(remark).collect(), ..ProviderResponse::state(state) })
 }
 
-/// Changes all of it at once.
+/// Applies all changes atomically.
 pub async fn apply(session: &Session, prior: &Value, planned: Value) -> Result<ProviderResponse, Failure> {
     let reply = ask(session, &request(&planned, &held(prior), false)).await?;
     Ok(ProviderResponse::state(with(planned, "resources", resources_value(described(&reply)))))
 }
 
-/// Deletes all of it at once.
+/// Deletes all managed resources atomically.
 pub async fn delete(session: &Session, prior: &Value) -> Result<(), Failure> {
     let nothing = object([("files", vec![Value::from("{}")].into())]);
     ask(session, &request(&nothing, &held(prior), false)).await.map(drop)
 }
 
-/// Everything that the cluster holds.
+/// Imports all resources in the cluster.
 pub async fn import(session: &Session) -> Result<ProviderResponse, Failure> {
     let export = session.client.read(async |channel| resources(channel).export(ExportRequest {}).await).await?;
     let mut held = ResourcesByName::new();

@@ -1,4 +1,4 @@
-//! `quorate_settings`: the cluster's settings. There is one set of them; what a configuration leaves out stays as it is.
+//! `quorate_settings`: the cluster's settings, a singleton. Settings omitted from the configuration are left unchanged.
 
 use crate::duration;
 use crate::exit::Failure;
@@ -8,10 +8,10 @@ use proto::admin::{GetSettingsRequest, PutSettingsRequest, Settings};
 use terraform::value::{get, object, text, unknown, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
-/// For people.
+/// The description in the provider's schema.
 pub const DESCRIPTION: &str = "The settings of the cluster. When this is destroyed, they stay as they are.";
 
-/// What a configuration says of it.
+/// The attributes in the provider's schema.
 pub const ATTRIBUTES: &[Attribute] = &[
     Attribute {
         name: "voters",
@@ -58,18 +58,18 @@ async fn with_settings(session: &Session, state: Value) -> Result<ProviderRespon
     )))
 }
 
-/// As they are.
+/// Refreshes the state from the cluster.
 pub async fn read(session: &Session, state: &Value) -> Result<ProviderResponse, Failure> {
     with_settings(session, state.clone()).await
 }
 
-/// What is left out is known once the cluster was asked.
+/// Marks omitted attributes as unknown until they are read from the cluster.
 pub fn plan(proposed: Value) -> ProviderResponse {
     let open = ATTRIBUTES.iter().filter(|attribute| get(&proposed, attribute.name).is_nil());
     ProviderResponse::state(open.fold(proposed.clone(), |state, attribute| with(state, attribute.name, unknown())))
 }
 
-/// Changes them.
+/// Updates the settings.
 pub async fn put(session: &Session, planned: Value) -> Result<ProviderResponse, Failure> {
     let request = PutSettingsRequest {
         write: None,
@@ -84,7 +84,7 @@ pub async fn put(session: &Session, planned: Value) -> Result<ProviderResponse, 
     with_settings(session, planned).await
 }
 
-/// There is one set of them, whatever it is called.
+/// Imports the settings. They are a singleton, so the import id is ignored.
 pub async fn import(session: &Session) -> Result<ProviderResponse, Failure> {
     let nothing = [("voters", Value::Nil), ("learner_expiry", Value::Nil), ("audit_entries_max", Value::Nil)];
     with_settings(session, object(nothing)).await

@@ -1,15 +1,16 @@
-//! The picture as lines of a terminal of any size. What is most urgent stands first, and a section that finds no room is left out.
+//! Lays out the picture for a terminal of any size. The most urgent information comes first, and sections that do not
+//! fit are omitted.
 
 use super::picture::{NodePicture, Picture};
 
-/// A line and what it means.
+/// A line of text and its tone.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ScreenLine {
     pub tone: Tone,
     pub text: String,
 }
 
-/// What a line means, for terminals with colours.
+/// Selects a line's colour and style.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Tone {
     Plain,
@@ -18,19 +19,19 @@ pub enum Tone {
     Bad,
 }
 
-/// A section: its title and columns, and its rows. Numbers stand on the right.
+/// A section with its title, columns and rows. Numeric columns, marked by a leading `>`, are right-aligned.
 struct ScreenSection {
     title: String,
     columns: &'static [&'static str],
     rows: Vec<(Tone, Vec<String>)>,
-    /// What stands there without rows.
+    /// The text shown when there are no rows.
     empty: &'static str,
 }
 
-/// Lines that a section takes at the least: an empty one, its title, and a row.
+/// Minimum lines per section: a blank line, the title and one row.
 const SECTION_MIN: usize = 3;
 
-/// A frame while the screen lasts: what was seen last, and why there is nothing newer.
+/// Builds a frame of the live view: the latest picture, and the error if the last poll failed.
 pub fn live(picture: Option<&Picture>, trouble: Option<&str>, width: usize, height: usize) -> Vec<ScreenLine> {
     let mut all = Vec::new();
     if let Some(trouble) = trouble {
@@ -50,7 +51,7 @@ pub fn live(picture: Option<&Picture>, trouble: Option<&str>, width: usize, heig
     all
 }
 
-/// The picture in at most so many lines, none of them wider.
+/// Lays out the picture in at most `height` lines of at most `width` characters.
 pub fn lines(picture: &Picture, width: usize, height: usize) -> Vec<ScreenLine> {
     let leader = picture.nodes.iter().find(|node| Some(node.id) == picture.leader);
     let led = leader.map_or_else(|| "no leader".to_owned(), |node| format!("{} leads", node.name));
@@ -66,7 +67,7 @@ pub fn lines(picture: &Picture, width: usize, height: usize) -> Vec<ScreenLine> 
         if left < SECTION_MIN {
             break;
         }
-        // Those that follow get their least.
+        // Reserve the minimum height for each of the remaining sections.
         let behind = (sections.len() - place - 1).saturating_mul(SECTION_MIN);
         let room = left.saturating_sub(behind).max(SECTION_MIN);
         let shown = section.lines(width, room);
@@ -162,7 +163,7 @@ fn sections(picture: &Picture) -> [ScreenSection; 5] {
 }
 
 impl ScreenSection {
-    /// At most so many lines, at least [`SECTION_MIN`].
+    /// Lays out the section in at most `room` lines. `room` is at least [`SECTION_MIN`].
     fn lines(&self, width: usize, room: usize) -> Vec<ScreenLine> {
         let mut all = vec![line(Tone::Plain, "", width)];
         if self.rows.is_empty() {
@@ -206,7 +207,7 @@ impl ScreenSection {
     }
 }
 
-/// A text that fits, without what a terminal would obey.
+/// Truncates text to `width` and replaces control characters, which a terminal would interpret.
 fn line(tone: Tone, text: &str, width: usize) -> ScreenLine {
     let shown = text.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
     ScreenLine { tone, text: shown.take(width).collect() }

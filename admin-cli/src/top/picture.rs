@@ -1,4 +1,5 @@
-//! What the answers of the cluster mean: rates of what was counted at two times, the targets that are sick, and what a write waits for.
+//! Interprets the cluster's responses: rates from two counter samples, unhealthy targets, and the causes of blocked
+//! writes.
 
 use proto::admin::{MetricValue, NodeStatus, NodeTraffic, StatusReply, TrafficReply, UpstreamHealthReply};
 use serde::Serialize;
@@ -8,13 +9,13 @@ const REQUESTS: &str = "quorate_requests_total";
 const REFUSALS: &str = "quorate_refusals_total";
 const IN_FLIGHT: &str = "quorate_requests_in_flight";
 
-/// What is asked for.
+/// The metrics to request.
 pub const METRICS: [&str; 3] = [REQUESTS, REFUSALS, IN_FLIGHT];
 
-/// Log entries that a node may be behind: while there is traffic, there always are some.
+/// Lag in log entries that is not reported, because nodes always lag slightly under traffic.
 const LAG_MAX: u64 = 100;
 
-/// The same counters at two times.
+/// Two samples of the same counters.
 pub struct CounterInterval<'a> {
     pub now: &'a TrafficReply,
     pub before: &'a TrafficReply,
@@ -29,12 +30,12 @@ pub struct Picture {
     pub term: u64,
     pub revision: u64,
     pub nodes: Vec<NodePicture>,
-    /// Why an admin write takes long, or does not go; empty if nothing holds it up.
+    /// Reasons why admin writes are slow or blocked; empty if there are none.
     pub writes_wait_for: Vec<String>,
     pub routes: Vec<RoutePicture>,
     pub refusals: Vec<RejectionPicture>,
     pub limits: Vec<LimitPicture>,
-    /// Those that some node passes over.
+    /// Targets that at least one node skips as unhealthy.
     pub targets: Vec<TargetPicture>,
 }
 
@@ -47,7 +48,7 @@ pub struct NodePicture {
     pub lag: u64,
     pub authority_ms: Option<u64>,
     pub version: String,
-    /// None if it did not say.
+    /// `None` if the node did not report.
     pub requests_per_second: Option<f64>,
     pub refused_per_second: Option<f64>,
     pub in_flight: Option<u64>,
@@ -55,11 +56,11 @@ pub struct NodePicture {
 
 #[derive(Clone, Debug, Default, Serialize)]
 pub struct RoutePicture {
-    /// Empty where no route took the request.
+    /// Empty for requests that matched no route.
     pub route: String,
     pub per_second: f64,
     pub refused_per_second: f64,
-    /// Permitted requests that were answered with 5xx.
+    /// Rate of admitted requests that got a 5xx response.
     pub failed_per_second: f64,
 }
 
@@ -83,9 +84,9 @@ pub struct TargetPicture {
     pub upstream: String,
     pub target: String,
     pub reason: String,
-    /// For how long, by the node that has passed it over the longest.
+    /// The longest time for which any node has been skipping the target.
     pub for_ms: u64,
-    /// The nodes that pass it over.
+    /// The nodes that skip the target.
     pub nodes: Vec<u64>,
 }
 
@@ -135,14 +136,14 @@ fn node_picture(node: &NodeStatus, counted: &CounterInterval<'_>) -> NodePicture
 }
 
 impl CounterInterval<'_> {
-    /// What a node has counted now and before. None if it did not say now.
+    /// A node's current and previous counters. `None` if the node is missing from the current sample.
     fn of(&self, node: u64) -> Option<(&NodeTraffic, Option<&NodeTraffic>)> {
         let find = |reply: &TrafficReply| reply.nodes.iter().position(|one| one.node == node && !one.unreachable);
         let now = self.now.nodes.get(find(self.now)?)?;
         Some((now, find(self.before).and_then(|place| self.before.nodes.get(place))))
     }
 
-    /// How much a second each counter of a node has grown.
+    /// The per-second rate of each of a node's counters.
     fn rate<'r>(
         &self,
         (now, before): (&'r NodeTraffic, Option<&'r NodeTraffic>),
@@ -151,7 +152,7 @@ impl CounterInterval<'_> {
         now.values.iter().filter(|value| value.metric != IN_FLIGHT).map(move |value| {
             let same = |old: &&MetricValue| old.metric == value.metric && old.labels == value.labels;
             let old = before.and_then(|before| before.values.iter().find(same));
-            // Who was not there before has nothing to compare with; who was restarted counts from 0.
+            // A node missing from the previous sample has no baseline. A restarted node counts from 0.
             let grown = match (before, old) {
                 (None, _) => 0.0,
                 (_, Some(old)) if old.value <= value.value => value.value - old.value,
@@ -161,7 +162,7 @@ impl CounterInterval<'_> {
         })
     }
 
-    /// Of all nodes together, the most first.
+    /// Route and rejection rates summed over all nodes, highest first.
     fn rates(&self) -> (Vec<RoutePicture>, Vec<RejectionPicture>) {
         let mut routes: BTreeMap<&str, RoutePicture> = BTreeMap::new();
         let mut refusals: BTreeMap<(&str, &str), f64> = BTreeMap::new();
@@ -193,7 +194,8 @@ impl CounterInterval<'_> {
     }
 }
 
-/// What holds up an admin write: it needs a majority of the voters, and then every node that may still admit requests.
+/// Lists what delays an admin write. A write needs a majority of the voters, and then every node that may still admit
+/// requests.
 fn writes_wait_for(status: &StatusReply) -> Vec<String> {
     let voters: Vec<&NodeStatus> =
         status.nodes.iter().filter(|node| ["leader", "voter"].contains(&&*node.role)).collect();

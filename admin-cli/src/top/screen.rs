@@ -1,5 +1,5 @@
-//! A terminal that is drawn on as a whole, and given back as it was. The only file that writes to one: everything else is printed by
-//! `render.rs`.
+//! Full-screen terminal output, with the terminal restored afterwards. This is the only file that draws on the
+//! terminal; all other output goes through `render.rs`.
 
 use super::frame::{ScreenLine, Tone};
 use crate::exit::Failure;
@@ -13,20 +13,20 @@ use crossterm::{execute, queue};
 use std::io::{self, Write};
 use tokio::sync::mpsc;
 
-/// Keys that wait: more than a person presses between two frames.
+/// Capacity of the input queue: more keys than a user presses between two frames.
 const KEYS_MAX: usize = 64;
 
-/// The terminal while it is drawn on.
+/// The terminal in full-screen mode.
 pub struct Screen {
     keys: mpsc::Receiver<UserInput>,
     has_colours: bool,
 }
 
-/// What the user did.
+/// An input event.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UserInput {
     Quit,
-    /// Another key, or another size.
+    /// Any other key, or a resize.
     Other,
 }
 
@@ -38,12 +38,12 @@ pub fn size() -> Option<(u16, u16)> {
 impl Screen {
     pub fn open() -> Result<Self, Failure> {
         let (pressed, keys) = mpsc::channel(KEYS_MAX);
-        // From here on it is given back when it is dropped.
+        // Create the `Screen` first, so that dropping it restores the terminal if a later step fails.
         let has_colours = std::env::var_os("NO_COLOR").is_none_or(|value| value.is_empty());
         let screen = Self { keys, has_colours };
         enable_raw_mode().map_err(|error| unusable(&error))?;
         execute!(io::stdout(), EnterAlternateScreen, Hide).map_err(|error| unusable(&error))?;
-        // Reading cannot be interrupted: the thread ends with the program.
+        // `event::read` cannot be interrupted, so the thread runs until the program exits.
         std::thread::spawn(move || {
             while let Ok(event) = event::read() {
                 if pressed.blocking_send(meaning(&event)).is_err() {
@@ -54,12 +54,12 @@ impl Screen {
         Ok(screen)
     }
 
-    /// Waits for the user. A terminal that is gone is one that was left.
+    /// Waits for input. A closed terminal counts as quitting.
     pub async fn pressed(&mut self) -> UserInput {
         self.keys.recv().await.unwrap_or(UserInput::Quit)
     }
 
-    /// Draws what is made for the size that the terminal has now.
+    /// Builds a frame for the terminal's current size and draws it.
     pub fn draw(&self, frame: impl FnOnce(usize, usize) -> Vec<ScreenLine>) -> Result<(), Failure> {
         let (width, height) = size().unwrap_or((80, 24));
         let lines = frame(usize::from(width), usize::from(height));
@@ -89,13 +89,13 @@ impl Screen {
 
 impl Drop for Screen {
     fn drop(&mut self) {
-        // If the terminal is gone, there is nothing to give back.
+        // If the terminal is gone, there is nothing to restore.
         let _ = execute!(io::stdout(), Show, LeaveAlternateScreen);
         let _ = disable_raw_mode();
     }
 }
 
-/// In raw mode Ctrl-C is a key like others.
+/// Maps a terminal event to user input. In raw mode Ctrl-C arrives as an ordinary key.
 fn meaning(event: &Event) -> UserInput {
     match event {
         Event::Key(KeyEvent { code, modifiers, kind: KeyEventKind::Press, .. }) => match code {

@@ -1,5 +1,6 @@
-//! How Terraform starts a provider: it runs the program with a certificate in the environment, reads one line from its standard output, and
-//! connects by mutual TLS. Both sides pin the other's certificate, so no other program of the machine is let in.
+//! The provider's startup handshake. Terraform runs the program with a certificate in the environment, reads one line
+//! from its standard output, and connects over mutual TLS. Each side pins the other's certificate, so no other local
+//! process can connect.
 
 use crate::{
     ProviderCall, Schemas, plugin::grpc_controller_server::GrpcControllerServer,
@@ -31,32 +32,33 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::transport::{Server, server::Connected};
 
-/// By which a provider knows that Terraform starts it. No secret: it keeps people from running the program by hand.
+/// The environment variable that tells a provider it was started by Terraform. Not a secret: it only stops users from
+/// running the provider by hand.
 const COOKIE: (&str, &str) =
     ("TF_PLUGIN_MAGIC_COOKIE", "d602bf8f470bc67ca7faa0386276bbdd4330efaf76d1a219cb4d6991ca9872b2");
-/// Of the handshake, and of what is spoken after it.
+/// The versions of the handshake and of the plugin protocol.
 const VERSIONS: (u8, u8) = (1, 6);
-/// Values can be whole configurations.
+/// Large because a value can be a whole configuration.
 const MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
-/// For calls that are on their way when Terraform ends the provider.
+/// Grace period for calls in flight when Terraform shuts the provider down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// Why a provider cannot be served.
+/// Why the provider could not be served.
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
-    /// There is no certificate of Terraform's.
+    /// Terraform passed no valid client certificate.
     #[error("Terraform has given no certificate to know it by: this provider needs Terraform 0.15 or OpenTofu")]
     NoCertificate,
-    /// The own certificate.
+    /// Generating the provider's certificate failed.
     #[error("a certificate cannot be made: {0}")]
     Certificate(#[from] rcgen::Error),
-    /// TLS.
+    /// TLS setup failed.
     #[error("TLS cannot be set up: {0}")]
     Tls(#[from] rustls::Error),
-    /// The socket, or standard output.
+    /// I/O on the socket or standard output failed.
     #[error(transparent)]
     Io(#[from] io::Error),
-    /// The server.
+    /// The gRPC server failed.
     #[error(transparent)]
     Server(#[from] tonic::transport::Error),
 }
@@ -67,10 +69,10 @@ pub fn is_asked_for() -> bool {
     std::env::var(COOKIE.0).is_ok_and(|value| value == COOKIE.1)
 }
 
-/// Serves Terraform until it has no more questions.
+/// Serves Terraform until it requests a shutdown.
 ///
 /// # Errors
-/// It cannot connect.
+/// If the handshake or the server fails.
 pub async fn serve(schemas: Schemas, questions: mpsc::Sender<ProviderCall>) -> Result<(), ServeError> {
     let client = std::env::var("PLUGIN_CLIENT_CERT").map_err(|_| ServeError::NoCertificate)?;
     let client = CertificateDer::from_pem_slice(client.as_bytes()).map_err(|_| ServeError::NoCertificate)?;
@@ -93,7 +95,7 @@ pub async fn serve(schemas: Schemas, questions: mpsc::Sender<ProviderCall>) -> R
     let (ready, incoming) = mpsc::channel(1);
     let accepting = tokio::spawn(async move {
         while let Ok((stream, _)) = listener.accept().await {
-            // One that cannot shake hands is not Terraform.
+            // A client that fails the TLS handshake is not Terraform.
             if let Ok(stream) = tls.accept(stream).await {
                 let _ = ready.send(Ok::<_, io::Error>(TerraformStream(stream))).await;
             }
@@ -133,7 +135,8 @@ fn tls(
     Ok(config)
 }
 
-/// Lets the one client in whose certificate came in the environment. It is an authority of its own, which the usual checks refuse for a client.
+/// Accepts only the client certificate passed in the environment. That certificate is itself a CA, which standard
+/// verification rejects for a client.
 #[derive(Debug)]
 struct PinnedClient {
     client: CertificateDer<'static>,
@@ -181,7 +184,7 @@ impl ClientCertVerifier for PinnedClient {
     }
 }
 
-/// A connection of Terraform's.
+/// A TLS connection from Terraform.
 struct TerraformStream(TlsStream<TcpStream>);
 
 impl Connected for TerraformStream {

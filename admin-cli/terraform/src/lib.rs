@@ -1,5 +1,6 @@
-//! Terraform's plugin protocol, version 6: how a provider is started, proves itself, is asked and answers. What resources there are and what
-//! they do is not here: questions go to who serves them, one by one or side by side.
+//! Terraform's plugin protocol, version 6: provider startup, authentication, requests and responses. Resource types and
+//! their behaviour are not defined here. Requests are passed to the caller, which may handle them sequentially or
+//! concurrently.
 
 mod handshake;
 mod service;
@@ -20,113 +21,113 @@ mod plugin {
     tonic::include_proto!("plugin");
 }
 
-/// Who says what an attribute is.
+/// Where an attribute's value comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum AttributeSource {
-    /// The configuration, always.
+    /// Required in the configuration.
     Configuration,
-    /// The configuration, if it wants to.
+    /// Optional in the configuration.
     ConfigurationMaybe,
-    /// The configuration if it wants to, otherwise the provider.
+    /// Optional in the configuration, otherwise computed by the provider.
     Both,
-    /// The provider.
+    /// Computed by the provider.
     Provider,
 }
 
 /// An attribute of a resource, or of the provider.
 #[derive(Clone, Copy, Debug)]
 pub struct Attribute {
-    /// As configurations name it.
+    /// The name used in configurations.
     pub name: &'static str,
     /// A type in JSON: `"string"`, `["list","string"]`, `"dynamic"`.
     pub kind: &'static str,
-    /// For people.
+    /// The description shown to users.
     pub description: &'static str,
-    /// Who says what it is.
+    /// Where the value comes from.
     pub said_by: AttributeSource,
     /// Whether Terraform must not print it.
     pub is_sensitive: bool,
 }
 
-/// What a provider has.
+/// The schemas of a provider and its resource types.
 #[derive(Clone, Debug, Default)]
 pub struct Schemas {
-    /// How it is configured.
+    /// The provider's own attributes.
     pub provider: &'static [Attribute],
-    /// Its resources by type, each with what it is.
+    /// The description and attributes of each resource type, by type name.
     pub resources: BTreeMap<String, (&'static str, &'static [Attribute])>,
 }
 
-/// What Terraform wants to know, or to be done. States are objects; one that is null stands for a resource that is not there. Private bytes are
-/// the provider's own: Terraform keeps them with the state.
+/// A request from Terraform. States are objects; a null state means that the resource does not exist. Private bytes
+/// belong to the provider, and Terraform stores them with the state.
 #[derive(Clone, Debug)]
 pub enum ProviderRequest {
-    /// Comes first.
+    /// Configures the provider. Sent before the other requests.
     Configure {
         /// The attributes of the provider.
         config: Value,
     },
-    /// How a resource is now.
+    /// Reads a resource's current state.
     Read {
-        /// Its type.
+        /// The type of the resource.
         kind: String,
-        /// How it was.
+        /// The last known state.
         state: Value,
-        /// As they were kept.
+        /// The stored private bytes.
         private: Vec<u8>,
     },
-    /// What a change would do. It does nothing.
+    /// Plans a change without applying it.
     Plan {
         /// The type of the resource.
         kind: String,
-        /// How it is.
+        /// The current state.
         prior: Value,
-        /// How the configuration wants it; what only the provider says is as it is, or null.
+        /// The state that the configuration asks for. Computed attributes keep their current value or are null.
         proposed: Value,
-        /// As they were kept.
+        /// The stored private bytes.
         private: Vec<u8>,
     },
-    /// Do what was planned.
+    /// Applies a planned change.
     Apply {
         /// The type of the resource.
         kind: String,
-        /// How it is.
+        /// The current state.
         prior: Value,
-        /// What was planned, with all that is known by now.
+        /// The planned state, with all values that are known by now.
         planned: Value,
-        /// As they were planned.
+        /// The private bytes from the plan.
         private: Vec<u8>,
     },
-    /// Find what is there already.
+    /// Imports an existing resource.
     Import {
         /// The type of the resource.
         kind: String,
-        /// As the user names it.
+        /// The id that the user gave.
         id: String,
     },
 }
 
-/// What a provider answers.
+/// The provider's response to a request.
 #[derive(Clone, Debug)]
 pub struct ProviderResponse {
-    /// How the resource is, or will be.
+    /// The resource's current or planned state.
     pub state: Value,
-    /// For Terraform to keep.
+    /// Private bytes for Terraform to store.
     pub private: Vec<u8>,
-    /// Of a plan: attributes that cannot be changed, so that the resource must be made again.
+    /// For a plan: changed attributes that force the resource to be replaced.
     pub replace: Vec<&'static str>,
-    /// For the user.
+    /// Errors and warnings for the user.
     pub remarks: Vec<ProviderDiagnostic>,
 }
 
 impl ProviderResponse {
-    /// The resource is, or will be, like this.
+    /// Creates a response with only a state.
     #[must_use]
     pub const fn state(state: Value) -> Self {
         Self { state, private: Vec::new(), replace: Vec::new(), remarks: Vec::new() }
     }
 
-    /// Keeps these bytes with it.
+    /// Sets the private bytes.
     #[must_use]
     pub fn keep(mut self, private: impl Into<Vec<u8>>) -> Self {
         self.private = private.into();
@@ -137,26 +138,26 @@ impl ProviderResponse {
 /// An error or a warning.
 #[derive(Clone, Debug)]
 pub struct ProviderDiagnostic {
-    /// Whether something was not done.
+    /// True for an error, false for a warning.
     pub is_error: bool,
-    /// In one line.
+    /// A one-line summary.
     pub summary: String,
     /// What to do about it; may be empty.
     pub detail: String,
-    /// The attribute that it is about.
+    /// The attribute that the diagnostic refers to.
     pub attribute: Option<&'static str>,
 }
 
-/// A question of Terraform's. One that is dropped is answered with an error.
+/// A pending call from Terraform. Dropping it returns an error to Terraform.
 #[derive(Debug)]
 pub struct ProviderCall {
-    /// What it wants.
+    /// The request.
     pub ask: ProviderRequest,
     answer: oneshot::Sender<ProviderResponse>,
 }
 
 impl ProviderCall {
-    /// Splits it into what is asked and where the answer goes.
+    /// Splits the call into its request and a function that sends the response.
     pub fn split(self) -> (ProviderRequest, impl FnOnce(ProviderResponse)) {
         let Self { ask, answer } = self;
         // Terraform may have stopped waiting.

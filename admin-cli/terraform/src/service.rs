@@ -1,4 +1,4 @@
-//! The calls of the protocol, turned into questions and back.
+//! Translates the protocol's gRPC calls into provider requests, and the responses back.
 
 use crate::{
     Attribute, AttributeSource, ProviderCall, ProviderDiagnostic, ProviderRequest, ProviderResponse, Schemas,
@@ -16,7 +16,7 @@ use tokio::sync::{mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-/// Answers Terraform.
+/// The gRPC service that Terraform calls.
 #[derive(Clone)]
 pub(crate) struct Service {
     pub schemas: Arc<Schemas>,
@@ -33,7 +33,7 @@ impl Service {
     }
 }
 
-/// A value as it came. Terraform always sends MessagePack.
+/// Decodes a value. Terraform always sends MessagePack.
 fn read(value: Option<DynamicValue>) -> Result<Value, Status> {
     let Some(value) = value.filter(|value| !value.msgpack.is_empty()) else { return Ok(Value::Nil) };
     rmpv::decode::read_value(&mut value.msgpack.as_slice())
@@ -95,7 +95,7 @@ impl Provider for Service {
         Ok(Response::new(ValidateProviderReply::default()))
     }
 
-    /// Types are checked by Terraform, the rest by the plan.
+    /// Nothing to do: Terraform checks the types, and planning checks the rest.
     async fn validate_resource_config(
         &self,
         _: Request<ValidateResourceRequest>,
@@ -103,7 +103,7 @@ impl Provider for Service {
         Ok(Response::new(ValidateReply::default()))
     }
 
-    /// There is one version of each schema, so the state is as it was.
+    /// Each schema has only one version, so the state is returned unchanged.
     async fn upgrade_resource_state(&self, request: Request<UpgradeRequest>) -> Result<Response<UpgradeReply>, Status> {
         let json = request.into_inner().raw_state.unwrap_or_default().json;
         let upgraded_state = Some(DynamicValue { msgpack: Vec::new(), json });
@@ -161,7 +161,7 @@ impl Provider for Service {
         Ok(Response::new(ImportReply { imported_resources: imported, diagnostics: diagnostics(answer.remarks) }))
     }
 
-    /// What is on its way is short, and better finished.
+    /// Cancels nothing: calls in flight are short and should finish.
     async fn stop_provider(&self, _: Request<StopRequest>) -> Result<Response<StopReply>, Status> {
         Ok(Response::new(StopReply::default()))
     }

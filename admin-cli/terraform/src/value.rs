@@ -1,31 +1,31 @@
-//! Values of configurations and states. Terraform sends them in MessagePack by the schema; a value whose type the schema leaves open comes
-//! with its type, and what is only known after the change is an extension.
+//! Values in configurations and states. Terraform encodes them as MessagePack according to the schema. A dynamically
+//! typed value carries its type, and a value that is unknown until apply is a MessagePack extension.
 
 use rmpv::Value;
 use serde_json::{Map, Value as Json};
 
 static NULL: Value = Value::Nil;
 
-/// What will be known once it is done.
+/// Terraform's "known after apply" value.
 #[must_use]
 pub fn unknown() -> Value {
     Value::Ext(0, vec![0])
 }
 
-/// An attribute; null if it is not there.
+/// An attribute's value; null if it is absent.
 #[must_use]
 pub fn get<'a>(object: &'a Value, name: &str) -> &'a Value {
     let entries = object.as_map().map(Vec::as_slice).unwrap_or_default();
     entries.iter().find(|(key, _)| key.as_str() == Some(name)).map_or(&NULL, |(_, value)| value)
 }
 
-/// A text attribute; empty if it is not there.
+/// A string attribute; empty if it is absent.
 #[must_use]
 pub fn text<'a>(object: &'a Value, name: &str) -> &'a str {
     get(object, name).as_str().unwrap_or_default()
 }
 
-/// The texts of a list attribute.
+/// The strings of a list attribute.
 #[must_use]
 pub fn texts(object: &Value, name: &str) -> Vec<String> {
     let listed = get(object, name).as_array().map(Vec::as_slice).unwrap_or_default();
@@ -38,7 +38,7 @@ pub fn object<const N: usize>(attributes: [(&str, Value); N]) -> Value {
     Value::Map(attributes.into_iter().map(|(name, value)| (name.into(), value)).collect())
 }
 
-/// The object with another value of an attribute.
+/// Returns the object with one attribute set to `value`.
 #[must_use]
 pub fn with(mut object: Value, name: &str, value: Value) -> Value {
     if let Value::Map(entries) = &mut object {
@@ -50,7 +50,7 @@ pub fn with(mut object: Value, name: &str, value: Value) -> Value {
     object
 }
 
-/// Whether all of it is known already.
+/// Whether the value contains no unknowns.
 #[must_use]
 pub fn is_known(value: &Value) -> bool {
     match value {
@@ -61,7 +61,7 @@ pub fn is_known(value: &Value) -> bool {
     }
 }
 
-/// A value whose type the schema leaves open, as JSON. Nothing if it is null or not all known.
+/// Converts a dynamically typed value to JSON. `None` if it is null or contains unknowns.
 #[must_use]
 pub fn to_json(value: &Value) -> Option<Json> {
     let [Value::Binary(kind), value] = value.as_array()?.as_slice() else { return None };
@@ -79,7 +79,7 @@ fn typed(value: &Value, kind: &Json) -> Option<Json> {
     Some(match name {
         "string" => value.as_str()?.into(),
         "bool" => value.as_bool()?.into(),
-        // What no floating-point number is exactly comes as text.
+        // Numbers that a float cannot represent exactly arrive as strings.
         "number" => match value {
             Value::String(text) => Json::Number(text.as_str()?.parse().ok()?),
             Value::F32(_) | Value::F64(_) => value.as_f64()?.into(),
@@ -95,7 +95,7 @@ fn typed(value: &Value, kind: &Json) -> Option<Json> {
                 let name = key.as_str()?;
                 Some((name.to_owned(), typed(value, if kind.get(0)? == "map" { of } else { of.get(name)? })?))
             });
-            // An attribute that is null is one that is not there: HCL has no other way to leave it out by a condition.
+            // Treat null attributes as absent: HCL has no other way to omit one conditionally.
             let entries = entries.collect::<Option<Vec<_>>>()?.into_iter().filter(|(_, value)| !value.is_null());
             Json::Object(entries.collect::<Map<_, _>>())
         }
@@ -104,7 +104,7 @@ fn typed(value: &Value, kind: &Json) -> Option<Json> {
     })
 }
 
-/// JSON as a value whose type the schema leaves open.
+/// Converts JSON to a dynamically typed value.
 #[must_use]
 pub fn from_json(json: &Json) -> Value {
     Value::Array(vec![Value::Binary(kind(json).to_string().into_bytes()), plain(json)])

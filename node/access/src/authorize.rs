@@ -1,5 +1,5 @@
-//! Whether the caller may: the policies that can apply to the route decide, and nothing is permitted by default. A
-//! decision that reads nothing of the request is remembered until a document or consumer changes.
+//! Authorization: the policies that can apply to the route decide, and the default is to deny. A decision that reads
+//! nothing from the request is cached until a document or consumer changes.
 
 use crate::{
     decide::AccessRequest,
@@ -17,10 +17,11 @@ use std::{
 };
 use tokens::Claims;
 
-/// Decisions that one worker remembers. Beyond it all are forgotten, which costs a few microseconds each.
+/// Maximum decisions cached per worker. A full cache is cleared; each lost entry costs a few microseconds to evaluate
+/// again.
 const REMEMBERED_MAX: usize = 65_536;
 
-/// What policies may read of a request.
+/// The request attributes that policies can read.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct RequestFacts<'a> {
     pub(crate) method: &'a Method,
@@ -30,11 +31,11 @@ pub(crate) struct RequestFacts<'a> {
     pub(crate) client: IpAddr,
 }
 
-/// Decisions that were made before.
+/// Cached policy decisions.
 #[derive(Default)]
 pub struct DecisionCache {
     by_consumer: HashMap<Name, Vec<CachedDecision>>,
-    /// By what they read of a token: [`KnownToken::read_by`].
+    /// Keyed by a digest of the token data that the decision read: [`KnownToken::read_by`].
     by_token: HashMap<[u8; 32], Vec<CachedDecision>>,
     count: usize,
 }
@@ -42,12 +43,12 @@ pub struct DecisionCache {
 struct CachedDecision {
     route: usize,
     method: Method,
-    /// What the decision read of an API key.
+    /// The API key's scopes, if the decision depends on them.
     scopes: Option<Arc<BTreeSet<Name>>>,
     is_permitted: bool,
 }
 
-/// Whether a caller may use a route, and what the policies said if they were evaluated for it.
+/// Returns whether a caller may use a route, plus the policy decision if policies were evaluated for this call.
 pub(crate) fn is_permitted(
     cache: Option<&Mutex<DecisionCache>>,
     route: &CompiledRoute,
@@ -59,7 +60,7 @@ pub(crate) fn is_permitted(
         CredentialRef::Key { key, .. } if policies.context() == ContextUse::Credential => key.scopes(),
         _ => None,
     };
-    // Of several credentials together each would have to be in the cache's key.
+    // Combined credentials are not cached: the cache key would have to include each of them.
     let is_single = !matches!(identity.credential, CredentialRef::All(_));
     let cache = cache.filter(|_| is_single && policies.context() != ContextUse::Request);
     let of_token = identity.token().map(|known| known.read_by(policies.context()));
@@ -91,7 +92,7 @@ pub(crate) fn is_permitted(
     (decision.allowed, Some(Box::new(decision)))
 }
 
-/// Whether policies permit a caller an action that is no method of a request, such as seeing what is masked.
+/// Whether policies permit a caller an action other than an HTTP method, such as seeing masked values.
 #[must_use]
 pub fn may(policies: &RoutePolicies, identity: &Identity, action: &str, request: &AccessRequest<'_>) -> bool {
     let key_id = identity.key_id();
@@ -107,13 +108,13 @@ pub fn may(policies: &RoutePolicies, identity: &Identity, action: &str, request:
     policies.evaluate(&principal(identity), action, &attributes).allowed
 }
 
-/// What a token claims, if policies ask.
+/// The token's claims, if the policies read the context.
 fn claims<'i>(identity: &'i Identity, policies: &RoutePolicies) -> Option<&'i Claims> {
     let token = identity.token().filter(|_| policies.context() != ContextUse::Nothing)?;
     Some(token.token.claims.members())
 }
 
-/// The caller as policies see it. Whom a token names has the attributes `issuer` and `subject`.
+/// The caller as a policy principal. A token subject has the attributes `issuer` and `subject`.
 fn principal(identity: &Identity) -> Principal<'_> {
     match &identity.caller {
         Caller::Consumer(consumer) => Principal { roles: identity.roles(), ..principal_of(consumer) },
@@ -125,7 +126,7 @@ fn principal(identity: &Identity) -> Principal<'_> {
     }
 }
 
-/// A consumer as policies see it, whatever its credential is.
+/// A consumer as a policy principal, independent of its credential.
 pub(crate) fn principal_of(consumer: &Consumer) -> Principal<'_> {
     let attributes = consumer.attributes.iter().map(|(name, value)| (name.as_str(), value.as_str()));
     Principal {

@@ -1,5 +1,5 @@
-//! Who calls, as a short token that the cluster signs for an upstream: one that does not trust its network can verify it, where a header
-//! could be of anyone who reaches it.
+//! Short-lived tokens, signed by the cluster, that identify the caller to an upstream. An upstream that does not trust
+//! its network can verify such a token, whereas any host that reaches it could forge a plain header.
 
 use crate::{identify::Identity, recent::RecentMap};
 use http::HeaderValue;
@@ -9,28 +9,29 @@ use sha2::{Digest, Sha256};
 use std::{collections::BTreeSet, sync::Arc};
 use tokens::{Claims, IssuerSettings, SigningError, SigningKeys};
 
-/// How long such a token lives. It is used again for half of that, so an upstream always gets one that is good for the other half.
+/// Token lifetime. A token is reused for the first half of it, so an upstream always gets one with at least the other
+/// half left.
 const LIFE_MS: u64 = 5 * 60 * 1000;
 /// Bytes of tokens in each half of a [`CallerTokens`].
 const CACHED_BYTES_MAX: usize = 1 << 20;
-/// What kind of token it is. Gateways refuse it as a credential, so an upstream cannot call as its callers.
+/// The token type. Gateways reject it as a credential, so an upstream cannot impersonate its callers.
 const KIND: &str = "caller+jwt";
 
-/// The tokens that one worker has signed, by what they say: signing takes longer than most of a request.
+/// One worker's signed tokens, cached by their claims, because signing takes longer than most of a request.
 pub struct CallerTokens(RecentMap<SignedToken>);
 
 struct SignedToken {
     text: HeaderValue,
     renewed_from: Wall,
-    /// Others may have replaced them since.
+    /// The keys that signed the token. They may have been replaced since.
     keys: Arc<SigningKeys>,
 }
 
 impl CallerTokens {
-    /// The token that tells this upstream who calls.
+    /// Returns the token that identifies the caller to this upstream.
     ///
     /// # Errors
-    /// It could not be signed.
+    /// Signing failed.
     pub fn token(
         &mut self,
         identity: &Identity,
@@ -66,9 +67,9 @@ impl Default for CallerTokens {
     }
 }
 
-/// What it says besides its times.
+/// The token's claims, except `iat` and `exp`.
 fn said(identity: &Identity, issuer: &IssuerSettings, upstream: &Name) -> Claims {
-    // A consumer and its token may both have a role.
+    // A set, because a consumer and its token may have the same role.
     let (roles, scopes): (BTreeSet<_>, _) = (identity.roles().into_iter().collect(), identity.scopes());
     let said = [
         ("iss", Some(json!(*issuer.issuer))),

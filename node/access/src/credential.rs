@@ -1,6 +1,7 @@
-//! The text of an API key: `qk_<id>_<secret>`. Sixteen characters name the key and are safe to log; the secret carries
-//! 256 random bits and a checksum over both parts, so that a typo (or what a scanner finds in a log) is told from a
-//! wrong key without asking the cluster. Only hashes leave this file; which keys exist is the registry's business.
+//! The text form of an API key: `qk_<id>_<secret>`. The 16-character id names the key and is safe to log. The secret
+//! carries 256 random bits and a checksum over both parts, so a typo (or a scanner's match in a log) can be
+//! distinguished from a wrong key without asking the cluster. Only hashes leave this file. The registry knows which
+//! keys exist.
 
 use aws_lc_rs::rand;
 use data_encoding::{Encoding, Specification};
@@ -10,7 +11,7 @@ use std::{borrow::Cow, fmt, sync::LazyLock};
 use subtle::ConstantTimeEq;
 use zeroize::{Zeroize, ZeroizeOnDrop, Zeroizing};
 
-/// What every key begins with.
+/// The prefix of every key.
 pub const PREFIX: &str = "qk_";
 /// Random bytes of a secret.
 const SECRET_BYTES: usize = 32;
@@ -23,14 +24,14 @@ const TAIL_CHARS: usize = 58;
 /// Characters of a whole key.
 pub const TEXT_CHARS: usize = PREFIX.len() + ID_CHARS + 1 + TAIL_CHARS;
 
-/// RFC 4648 base32 in lower case without padding: the alphabet of ids too, and one that a double click selects whole.
+/// RFC 4648 base32, lower case, without padding. Ids use the same alphabet, and a double click selects the whole text.
 static BASE32: LazyLock<Option<Encoding>> = LazyLock::new(|| {
     let mut specification = Specification::new();
     specification.symbols.push_str("abcdefghijklmnopqrstuvwxyz234567");
     specification.encoding().ok()
 });
 
-/// A whole credential, as it is made or presented. Its secret is wiped when it is dropped and never printed.
+/// A complete credential, generated or presented. Its secret is zeroed on drop and never printed.
 #[derive(Zeroize, ZeroizeOnDrop)]
 pub struct Credential {
     #[zeroize(skip)]
@@ -38,13 +39,13 @@ pub struct Credential {
     secret: [u8; SECRET_BYTES],
 }
 
-/// A text that is not a key of ours.
+/// Why a text is not a key in the Quorate format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum Malformed {
-    /// It does not look like one at all: it may be an imported key, or another kind of token.
+    /// The text has another format. It may be an imported key or another kind of token.
     #[error("this is not a key of the form qk_<id>_<secret>")]
     Foreign,
-    /// It looks like one, but its length, alphabet or checksum is wrong: a typo, or a part is missing.
+    /// The text has the prefix, but its length, alphabet or checksum is wrong: it is mistyped or truncated.
     #[error("this key is mistyped or cut off: its checksum does not fit")]
     Mistyped,
 }
@@ -55,30 +56,30 @@ pub enum Malformed {
 pub struct NoRandomness;
 
 impl Credential {
-    /// Makes a new credential with a random id and secret.
+    /// Generates a credential with a random id and secret.
     ///
     /// # Errors
-    /// [`NoRandomness`] if the system gives none.
+    /// [`NoRandomness`] if the system's random source fails.
     pub fn generate() -> Result<Self, NoRandomness> {
         let mut id = [0; 10];
         rand::fill(&mut id).map_err(|_| NoRandomness)?;
         Self::generate_for(KeyId(id))
     }
 
-    /// Makes a new secret for a key that exists: a rotation.
+    /// Generates a new secret for an existing key, to rotate it.
     ///
     /// # Errors
-    /// [`NoRandomness`] if the system gives none.
+    /// [`NoRandomness`] if the system's random source fails.
     pub fn generate_for(id: KeyId) -> Result<Self, NoRandomness> {
         let mut secret = [0; SECRET_BYTES];
         rand::fill(&mut secret).map_err(|_| NoRandomness)?;
         Ok(Self { id, secret })
     }
 
-    /// Reads a presented text.
+    /// Parses a presented key.
     ///
     /// # Errors
-    /// [`Malformed`] tells a typo from something else; a client is told neither.
+    /// [`Malformed`] distinguishes a typo from a foreign format. Clients never see the difference.
     pub fn parse(text: &str) -> Result<Self, Malformed> {
         let rest = text.strip_prefix(PREFIX).ok_or(Malformed::Foreign)?;
         let (id_text, tail) = rest.split_once('_').ok_or(Malformed::Mistyped)?;
@@ -102,7 +103,7 @@ impl Credential {
         self.id
     }
 
-    /// What the cluster stores: SHA-256 of the secret.
+    /// The SHA-256 of the secret, which is what the cluster stores.
     #[must_use]
     pub fn hash(&self) -> SecretHash {
         SecretHash(Sha256::digest(self.secret).into())
@@ -125,7 +126,7 @@ impl fmt::Debug for Credential {
     }
 }
 
-/// A text for logs: of everything that looks like a key, nothing is left behind its id.
+/// Redacts a text for logging: everything that looks like a key is cut off after its id.
 #[must_use]
 pub fn without_secrets(text: &str) -> Cow<'_, str> {
     if !text.contains(PREFIX) {
@@ -134,14 +135,14 @@ pub fn without_secrets(text: &str) -> Cow<'_, str> {
     let (mut cut, mut rest) = (String::new(), text);
     while let Some(at) = rest.find(PREFIX) {
         let (before, found) = rest.split_at(at);
-        // To the end of the key, whatever it holds: its id may end with the letters of the prefix.
+        // Skip to the end of the key, whatever it contains: its id may end with the letters of the prefix.
         let end = found.find(|character: char| !character.is_ascii_alphanumeric() && character != '_');
         let (key, after) = found.split_at(end.unwrap_or(found.len()));
         cut.push_str(before);
         match key.strip_prefix(PREFIX) {
             Some(key) if key.len() > ID_CHARS => {
                 cut.push_str(PREFIX);
-                // A mistyped key may have lost what stands between its parts.
+                // A mistyped key may lack the separator between id and secret.
                 cut.extend(key.chars().take(ID_CHARS).take_while(|character| *character != '_'));
                 cut.push_str("_…");
             }
@@ -153,16 +154,16 @@ pub fn without_secrets(text: &str) -> Cow<'_, str> {
     Cow::Owned(cut)
 }
 
-/// What finds an imported key: SHA-256 of the whole text.
+/// The lookup hash of an imported key: the SHA-256 of its whole text.
 #[must_use]
 pub fn hash_of_text(text: &str) -> SecretHash {
     SecretHash(Sha256::digest(text.as_bytes()).into())
 }
 
-/// Whether two hashes are the same, in a time that does not tell where they differ.
+/// Compares two hashes in constant time.
 #[must_use]
 pub fn same(one: &SecretHash, other: &SecretHash) -> bool {
-    // By words: each comparison is a call that the compiler cannot see through.
+    // Compare 64-bit words rather than bytes: each comparison is a call that the compiler cannot optimize.
     let words = |hash: &SecretHash| -> [u64; 4] {
         std::array::from_fn(|word| hash.0.as_chunks().0.get(word).copied().map_or(0, u64::from_ne_bytes))
     };

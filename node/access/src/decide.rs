@@ -1,4 +1,4 @@
-//! The decision on one request.
+//! The access decision for one request.
 
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
@@ -16,52 +16,53 @@ use resources::compile::{Compiled, CompiledRoute};
 use std::{net::IpAddr, sync::Arc};
 use tokens::{TokenError, dpop::Replays};
 
-/// Where a request stands. The last stage that it reached is where it was decided.
+/// A stage of request processing. The last stage that a request reaches is the one that decided it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stage {
-    /// Which route takes it.
+    /// Matching a route.
     Route,
-    /// Who calls.
+    /// Identifying the caller.
     Identify,
-    /// Whether they may.
+    /// Evaluating policies.
     Authorize,
-    /// Whether its rate limits have room.
+    /// Checking rate limits.
     Limit,
-    /// Whether its body is what the route takes.
+    /// Validating the body against the route's requirements.
     Validate,
-    /// Whether firewall rules find an attack in it.
+    /// Searching for attacks with the firewall rules.
     Firewall,
-    /// It is admitted.
+    /// The request is admitted.
     Forward,
 }
 
-/// What decides requests: a snapshot of the cluster's state, and what was compiled from it.
+/// The state that requests are decided against: a snapshot of the cluster state and its compiled form.
 #[derive(Clone, Copy)]
 pub struct Rules<'s> {
     /// Keys and consumers.
     pub view: &'s View,
     /// Routes and their policies.
     pub compiled: &'s Compiled,
-    /// Decisions made before. Without it every policy is evaluated, and [`Access::policy`] tells the result.
+    /// The decision cache. With `None`, policies are always evaluated and [`Access::policy`] holds the result.
     pub cache: Option<&'s Mutex<DecisionCache>>,
-    /// Tokens verified before. Without it every signature is checked.
+    /// The cache of verified tokens. With `None`, every signature is checked.
     pub tokens: Option<&'s Mutex<TokenCache>>,
-    /// What was found out about credentials that cannot be judged at once. Without it they are refused.
+    /// Results for credentials that cannot be checked synchronously. With `None`, such credentials are rejected.
     pub resolved: Option<&'s ResolvedCredentials>,
-    /// Proofs of possession that were used. Without it none is accepted.
+    /// Proofs of possession that were already used. With `None`, no proof is accepted.
     pub proofs: Option<&'s Mutex<Replays>>,
-    /// Whether the credential came in the body of an exchange, where it may be a SAML assertion.
+    /// Whether the credential came in the body of a token exchange, where it may be a SAML assertion.
     pub is_exchange: bool,
-    /// Whether the node held a valid lease when the request began. Without one it decides only for routes that allow it.
+    /// Whether the node held a valid lease when the request began. Without a lease it serves only routes that allow
+    /// this.
     pub has_lease: bool,
 }
 
-/// What the decision reads of a request.
+/// The parts of a request that the decision reads.
 #[derive(Clone, Copy)]
 pub struct AccessRequest<'r> {
-    /// Where it goes.
+    /// The host and path.
     pub target: &'r RequestTarget<'r>,
-    /// Its method.
+    /// The HTTP method.
     pub method: &'r Method,
     /// The credential.
     pub presented: Presented<'r>,
@@ -69,44 +70,44 @@ pub struct AccessRequest<'r> {
     pub scheme: &'r str,
     /// The client's address.
     pub client: IpAddr,
-    /// The certificate that the client showed in the TLS handshake.
+    /// The certificate that the client presented in the TLS handshake.
     pub certificate: Option<&'r Arc<ClientCertificate>>,
 }
 
-/// A request that may pass.
+/// A permitted request.
 #[derive(Debug)]
 pub struct Access<'s> {
-    /// The route that takes it.
+    /// The matched route.
     pub route: &'s CompiledRoute,
-    /// Who calls; none on a route that is open.
+    /// The caller, or `None` on an open route.
     pub identity: Option<Identity>,
-    /// Where the credential stood.
+    /// Where in the request the credential was found.
     pub credential: CredentialPlace<'s>,
-    /// What the policies said, if they were evaluated.
+    /// The policy decision, if policies were evaluated.
     pub policy: Option<Box<PolicyDecision>>,
 }
 
-/// A request that may not pass, with what was known by then.
+/// A rejected request, with what was known about it at that point.
 #[derive(Debug)]
 pub struct Denied {
-    /// Where it was decided.
+    /// The stage that rejected the request.
     pub stage: Stage,
-    /// What the client is told.
+    /// The rejection to send to the client.
     pub rejection: Rejection,
-    /// The route, by its place in [`Compiled::routes`].
+    /// Index into [`Compiled::routes`], if a route matched.
     pub route: Option<usize>,
-    /// Who calls.
+    /// The caller, if identified.
     pub identity: Option<Identity>,
-    /// What is wrong with the token, if one was shown.
+    /// The token error, if a token was presented and rejected.
     pub token: Option<TokenError>,
-    /// What must be found out before the caller can be identified, if that is why. Then this is no decision yet.
+    /// A credential that must be resolved before the caller can be identified. If set, the rejection is not final.
     pub pending: Option<Box<PendingCredential>>,
-    /// What the policies said, if they were evaluated.
+    /// The policy decision, if policies were evaluated.
     pub policy: Option<Box<PolicyDecision>>,
 }
 
 impl Stage {
-    /// Its name in logs and in `explain`.
+    /// The stage's name in logs and in `explain`.
     #[must_use]
     pub const fn name(self) -> &'static str {
         match self {
@@ -121,10 +122,11 @@ impl Stage {
     }
 }
 
-/// Decides a request: route, authenticate, authorize. `now` is the cluster's time; it is asked for only where a credential ends.
+/// Decides a request: route, authenticate, authorize. `now` returns the cluster time and is called only for credentials
+/// that can expire.
 ///
 /// # Errors
-/// [`Denied`] says why, and what was known of the request by then.
+/// [`Denied`] holds the reason and what was known about the request at that point.
 pub fn decide<'s>(
     rules: Rules<'s>,
     request: AccessRequest<'_>,
@@ -141,7 +143,7 @@ pub fn decide<'s>(
         policy: None,
     };
     let index = match target::find(compiled, request.target, request.method) {
-        // That there is no route is only as certain as the snapshot.
+        // Without a lease the snapshot may be stale, so the route might exist after all.
         Err(_) if !rules.has_lease && !compiled.serves_isolated => return Err(denied.into()),
         Err(rejection) => return Err(denied.because(rejection)),
         Ok(index) => index,
@@ -201,7 +203,7 @@ pub fn decide<'s>(
     }
 }
 
-/// A node without a lease does not know whether what it has still holds.
+/// A node without a lease cannot know whether its state is still current.
 const ISOLATED: Rejection = Rejection::new(ProblemType::Isolated, "no-lease");
 
 impl Denied {

@@ -1,5 +1,5 @@
-//! What would become of a request, without sending it. [`crate::decide()`] decides it as it decides real requests; this file
-//! puts the result into words. For operators alone: it tells what clients must never learn.
+//! Explains how a request would be handled, without sending it. [`crate::decide()`] decides it like a real request, and
+//! this file describes the result. For operators only: explanations reveal details that clients must never learn.
 
 mod assumed;
 mod counted;
@@ -34,42 +34,43 @@ use suspended::ExplainedCaller;
 /// A request that is not sent.
 #[derive(Clone, Copy, Debug)]
 pub struct HypotheticalRequest<'a> {
-    /// What would be presented.
+    /// The credential that would be presented.
     pub credential: Presented<'a>,
     /// The client's certificate.
     pub certificate: Option<&'a Arc<ClientCertificate>>,
-    /// `GET`.
+    /// The HTTP method, such as `GET`.
     pub method: &'a str,
     /// A whole URL, or a path.
     pub url: &'a str,
-    /// The client's address; loopback if nothing is said.
+    /// The client's address. Defaults to loopback.
     pub client: Option<IpAddr>,
 }
 
-/// What would become of a request.
+/// How a request would be handled.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Explanation {
-    /// Whether it would be forwarded.
+    /// Whether the request would be forwarded.
     pub allowed: bool,
-    /// The stage that decides: `route`, `identify`, `authorize` or `forward`. What is left of a limit is not looked at.
+    /// The deciding stage: `route`, `identify`, `authorize` or `forward`. The remaining capacity of limits is not
+    /// checked.
     pub stage: &'static str,
-    /// Why, for an operator.
+    /// The reason, worded for an operator.
     pub reason: String,
-    /// The route that takes it.
+    /// The matched route.
     pub route: Option<Name>,
-    /// The consumer who calls.
+    /// The calling consumer.
     pub consumer: Option<Name>,
-    /// Whom the token names, `corp/alice`, if one is shown.
+    /// The token's subject, such as `corp/alice`, if a token is presented.
     pub subject: Option<String>,
-    /// The policies that decide.
+    /// The policies that determined the decision.
     pub policies: Vec<String>,
-    /// The limits that count it, if it comes so far.
+    /// The limits that would count the request, if it gets that far.
     pub limits: Vec<AppliedLimit>,
-    /// Where it would go.
+    /// The upstream that the request would go to.
     pub upstream: Option<Name>,
 }
 
-/// Says what would become of a request, without sending it.
+/// Explains how a request would be handled, without sending it.
 #[must_use]
 pub fn explain(registry: &Registry, now: Wall, request: &HypotheticalRequest<'_>) -> Explanation {
     let compiled = Compiled::new(registry, &Compiled::default());
@@ -77,11 +78,11 @@ pub fn explain(registry: &Registry, now: Wall, request: &HypotheticalRequest<'_>
     explained(&compiled, &view, None, now, request).unwrap_or_else(Explanation::none)
 }
 
-/// Where requests come from if nothing is said.
+/// The default client address.
 const LOOPBACK: IpAddr = IpAddr::V4(Ipv4Addr::LOCALHOST);
 
 /// # Errors
-/// Why the request is none.
+/// The URL or method is invalid.
 fn explained(
     compiled: &Compiled,
     view: &View,
@@ -135,7 +136,7 @@ fn explained(
 }
 
 impl Explanation {
-    /// Of what is no request.
+    /// The explanation for an invalid request.
     fn none(reason: String) -> Self {
         Self { stage: Stage::Route.name(), reason, ..Self::default() }
     }
@@ -163,7 +164,7 @@ fn permitted(view: &View, access: &Access<'_>, target: &RequestTarget<'_>, query
     }
 }
 
-/// What a route without an upstream answers: `308 to https://www.example.com/new`.
+/// Describes the response of a route without an upstream: `308 to https://www.example.com/new`.
 fn own_answer(route: &CompiledRoute, target: &RequestTarget<'_>, query: Option<&str>) -> Option<String> {
     match route.destination() {
         Destination::Upstream(_) | Destination::Split(_) => None,

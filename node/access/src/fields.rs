@@ -1,16 +1,16 @@
-//! One look at the names of a request's fields, so that later stages search only for what is there.
+//! A single pass over a request's header names, so that later stages look up only headers that are present.
 
 use http::{HeaderMap, HeaderName, header};
 
-/// Which proxies a request has passed (RFC 8586).
+/// Lists the proxies that a request has passed through (RFC 8586).
 pub const CDN_LOOP: HeaderName = HeaderName::from_static("cdn-loop");
-/// To which trace a request belongs (W3C Trace Context).
+/// Identifies the trace that a request belongs to (W3C Trace Context).
 pub const TRACEPARENT: HeaderName = HeaderName::from_static("traceparent");
 
-/// What the fields of a request are, as far as several stages ask. Most requests have none of those that are named here.
+/// A summary of the request headers that several stages need. Most requests have none of the headers named here.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct FieldsSeen {
-    /// Bytes of all names and values, with what separates them in HTTP/1.
+    /// Total bytes of all names and values, including the HTTP/1 separators.
     pub bytes: usize,
     /// `Authorization`.
     pub authorization: bool,
@@ -29,7 +29,7 @@ pub struct FieldsSeen {
 }
 
 impl FieldsSeen {
-    /// Looks at all fields once.
+    /// Scans all headers once.
     #[must_use]
     pub fn of(headers: &HeaderMap) -> Self {
         let mut seen = Self::default();

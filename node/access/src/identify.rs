@@ -1,5 +1,5 @@
-//! Who calls. One file for each way to authenticate; this one tries those that the route names, in their order, and takes the
-//! first that identifies the caller.
+//! Identifies the caller. Each authentication method has its own file. This one tries the route's methods in order and
+//! uses the first that succeeds.
 
 mod api_key;
 mod basic;
@@ -25,25 +25,25 @@ use resources::{compile::CompiledRoute, document::Method};
 use std::{fmt, sync::Arc};
 use tokens::TokenError;
 
-/// The header in which API keys stand unless a resource file names another one.
+/// The header that carries API keys, unless a resource file names another.
 pub const API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 
-/// Who calls, as a credential proved it.
+/// A caller and the credential that identified it.
 #[derive(Clone, Debug)]
 pub struct Identity {
-    /// Who it is.
+    /// The caller.
     pub caller: Caller,
-    /// What proved it. A revocation finds the request by it.
+    /// The credential that identified the caller. A revocation finds in-flight requests by it.
     pub credential: CredentialRef,
 }
 
-/// A caller who is identified.
+/// An identified caller.
 #[derive(Clone, Debug)]
 pub enum Caller {
     /// A consumer.
     Consumer(Arc<Consumer>),
-    /// Whom a token names who is no consumer: `corp/alice`, the name of the issuer and the token's subject. No consumer can
-    /// be called so.
+    /// A token subject that is not a consumer, written as issuer name and subject: `corp/alice`. No consumer can have
+    /// such a name.
     Subject(Arc<str>),
 }
 
@@ -54,27 +54,28 @@ pub enum CredentialRef {
     Key {
         /// The key.
         key: Key,
-        /// The secret that was shown: while a rotation overlaps, two are valid.
+        /// The secret that was presented. During a rotation overlap, two secrets are valid.
         shown: Secret,
     },
     /// A token of an issuer.
     Token(Arc<KnownToken>),
-    /// One of which nothing else reads anything.
+    /// A credential whose contents no other code reads.
     Other(Arc<dyn ProvenCredential>),
-    /// Several that had to be shown together. The first says who calls.
+    /// Several credentials that are required together. The first identifies the caller.
     All(Vec<CredentialRef>),
 }
 
-/// What every credential says of itself. A way to authenticate implements it in its own file, and needs no variant of
-/// [`CredentialRef`] unless policies or limits read what the credential says.
+/// The interface common to all verified credentials. An authentication method implements it in its own file, and needs
+/// a variant of [`CredentialRef`] only if policies or limits read the credential's contents.
 pub trait ProvenCredential: fmt::Debug + Send + Sync {
-    /// When it ends by itself, as far as is known now.
+    /// When the credential expires, as currently known.
     fn not_after(&self) -> Option<Wall>;
-    /// Whether it still stands for its caller in a newer view. Requests in flight end when it does not.
+    /// Whether the credential is still valid for its caller in a newer view. If not, its in-flight requests are
+    /// cancelled.
     fn still_holds(&self, view: &View, now: Wall) -> bool;
 }
 
-/// Why operators are told that a caller is not identified. Those of tokens are [`TokenError::reason`].
+/// Reasons for failed identification, as reported to operators. Token failures use [`TokenError::reason`].
 pub(crate) mod reason {
     use tokens::TokenError;
 
@@ -96,7 +97,7 @@ pub(crate) mod reason {
     pub(crate) const UNKNOWN_USER: &str = "unknown-user";
     pub(crate) const PENDING: &str = "pending-credential";
 
-    /// Those of credentials that may have been guessed or made up.
+    /// The reasons that indicate a guessed or forged credential.
     pub(crate) const GUESSES: [&str; 12] = [
         MISTYPED,
         UNKNOWN,
@@ -113,14 +114,14 @@ pub(crate) mod reason {
     ];
 }
 
-/// A caller who is not identified.
+/// A failure to identify the caller.
 #[derive(Debug)]
 pub(crate) struct Unidentified {
-    /// One of [`reason`], or that of a token.
+    /// One of [`reason`], or the reason of a token error.
     reason: &'static str,
-    /// What is wrong with the token, if one was shown.
+    /// The token error, if a token was presented.
     pub(crate) token: Option<TokenError>,
-    /// What must be found out first.
+    /// A credential that must be resolved first.
     pub(crate) pending: Option<Box<PendingCredential>>,
 }
 
@@ -131,16 +132,16 @@ pub enum Presented<'a> {
     Headers(&'a HeaderMap),
     /// A whole credential.
     Text(&'a str),
-    /// The public part of a key, taken as if its newest secret had been shown.
+    /// The id of a key, treated as if its newest secret had been presented.
     Id(KeyId),
-    /// None.
+    /// No credential.
     Nothing,
 }
 
-/// Where a credential stood, so that it can be kept from the upstream.
+/// Where a credential was found, so that it can be removed before forwarding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum CredentialPlace<'p> {
-    /// There was none, or it was not read from headers.
+    /// There was no credential, or it did not come from a header.
     Nowhere,
     /// `X-Api-Key`.
     ApiKey,
@@ -160,7 +161,7 @@ pub(crate) fn identify<'r>(
     request: &AccessRequest<'_>,
     now: impl Fn() -> Wall,
 ) -> Result<(Option<Identity>, CredentialPlace<'r>), Unidentified> {
-    // On an open route a credential that is shown all the same is removed before the request is forwarded.
+    // On an open route, a credential that is presented anyway is removed before the request is forwarded.
     if route.authenticate.is_open() {
         return Ok((None, CredentialPlace::Nowhere));
     }
@@ -211,8 +212,8 @@ impl Unidentified {
         Self { reason: reason::PENDING, token: None, pending: Some(Box::new(pending)) }
     }
 
-    /// How much it says: that nothing was shown, that this is no credential of the kind, what is wrong with one that is, or that
-    /// one may be right.
+    /// Ranks errors by how informative they are. From lowest to highest: no credential, not a credential of this kind,
+    /// an invalid credential of this kind, a credential that may still prove valid.
     fn weight(&self) -> u8 {
         match (self.reason, self.token) {
             (reason::PENDING, _) => 3,
@@ -222,7 +223,7 @@ impl Unidentified {
         }
     }
 
-    /// What the client is told: the same for all.
+    /// The rejection for the client: the same problem type for every reason.
     pub(crate) const fn rejection(&self) -> Rejection {
         Rejection::new(ProblemType::Unauthenticated, self.reason)
     }
@@ -241,7 +242,7 @@ impl From<TokenError> for Unidentified {
 }
 
 impl Caller {
-    /// Its name: `acme` of a consumer, `corp/alice` of another.
+    /// The caller's name: `acme` for a consumer, `corp/alice` for a token subject.
     #[must_use]
     pub fn name(&self) -> &str {
         match self {
@@ -250,7 +251,7 @@ impl Caller {
         }
     }
 
-    /// The name of the consumer, if it is one.
+    /// The consumer's name, if the caller is a consumer.
     #[must_use]
     pub fn consumer(&self) -> Option<&Name> {
         match self {
@@ -276,7 +277,7 @@ impl Identity {
         })
     }
 
-    /// The roles that policies find: those of the consumer, and those that the token lists.
+    /// The roles that policies see: the consumer's roles plus those listed in the token.
     #[must_use]
     pub fn roles(&self) -> Vec<&str> {
         let own = match &self.caller {
@@ -287,7 +288,7 @@ impl Identity {
         own.into_iter().flatten().map(Name::as_str).chain(listed).collect()
     }
 
-    /// What the credential is restricted to; none if it is not.
+    /// The scopes that the credential is restricted to. Empty if it is unrestricted.
     pub(crate) fn scopes(&self) -> Vec<&str> {
         let mut scopes = Vec::new();
         for credential in self.credential.each() {
@@ -304,7 +305,7 @@ impl Identity {
 }
 
 impl CredentialRef {
-    /// Every credential that was shown.
+    /// Every credential that was presented.
     pub(crate) fn each(&self) -> &[Self] {
         match self {
             Self::All(credentials) => credentials,
@@ -312,7 +313,7 @@ impl CredentialRef {
         }
     }
 
-    /// The API key, if one was shown, and the secret that was shown of it.
+    /// The API key, if one was presented, and the secret that was used.
     #[must_use]
     pub fn key(&self) -> Option<(&Key, &Secret)> {
         self.each().iter().find_map(|credential| match credential {
@@ -321,7 +322,7 @@ impl CredentialRef {
         })
     }
 
-    /// When the credential ends by itself, as far as is known now.
+    /// When the credential expires, as currently known.
     #[must_use]
     pub fn not_after(&self) -> Option<Wall> {
         match self {
@@ -332,7 +333,7 @@ impl CredentialRef {
         }
     }
 
-    /// Looks whether the credential still holds in a newer view, and gives it as it stands there.
+    /// Checks the credential against a newer view. Returns its state in that view, or `None` if it is no longer valid.
     #[must_use]
     pub fn renewed(&self, view: &View, now: Wall) -> Option<Self> {
         match self {

@@ -1,5 +1,5 @@
-//! Who gains and who loses which routes when resources change: for each consumer and route the decision before and after. A
-//! decision that reads the request itself is not guessed: it is said to depend on the request.
+//! Finds which consumers gain or lose access to which routes when resources change, by comparing each decision before
+//! and after. A decision that reads the request is not guessed: it is reported as depending on the request.
 
 use crate::authorize;
 use machine::{Name, Registry, consumer::Consumer, resource::Kind};
@@ -14,38 +14,38 @@ use std::{
     sync::Arc,
 };
 
-/// Consumers that are compared. Of more, every n-th by name, and those that change themselves.
+/// Maximum consumers sampled. With more, every n-th by name is compared, plus every consumer that itself changes.
 const CONSUMERS_MAX: usize = 1_000;
-/// Pairs of a consumer and a route that are compared: each costs some ten microseconds for each method.
+/// Maximum consumer and route pairs compared. Each costs on the order of 10 microseconds per method.
 const PAIRS_MAX: usize = 50_000;
-/// Differences that are told.
+/// Maximum differences reported.
 const DIFFERENCES_MAX: usize = 1_000;
-/// What is asked of a route that takes every method.
+/// The methods that are tested on a route that accepts every method.
 const METHODS: [&str; 5] = ["GET", "POST", "PUT", "PATCH", "DELETE"];
 
-/// What a change does to who may use which routes.
+/// The effect of a change on who may use which routes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct AccessImpact {
-    /// By route and consumer.
+    /// Sorted by route, then consumer.
     pub differences: Vec<AccessDifference>,
-    /// What was not compared, and why.
+    /// Notes on what was not compared, and why.
     pub notes: Vec<String>,
 }
 
-/// What a change means for one consumer on one route.
+/// The effect of a change on one consumer and one route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AccessDifference {
-    /// Who calls.
+    /// The consumer.
     pub consumer: Name,
-    /// What it calls.
+    /// The route.
     pub route: Name,
-    /// Methods that it may use from then on.
+    /// Methods that the consumer may use only after the change.
     pub gains: Vec<String>,
-    /// Methods that it may no longer use.
+    /// Methods that the consumer may no longer use.
     pub loses: Vec<String>,
-    /// Methods of which the decision changes for some requests.
+    /// Methods whose decision changes for some requests.
     pub depends: Vec<String>,
-    /// The policies that make the difference.
+    /// The policies that cause the difference.
     pub policies: Vec<String>,
 }
 
@@ -56,7 +56,8 @@ pub(crate) struct RouteVersion {
     outlook: Option<PolicyOutlook>,
 }
 
-/// Compares what consumers may do by one state and by another. `stop` is asked now and then whether the answer is still wanted.
+/// Compares consumers' access in two states. `stop` is polled periodically and cancels the comparison if it returns
+/// true.
 #[must_use]
 pub fn access_impact(before: &Registry, after: &Registry, stop: impl Fn() -> bool) -> AccessImpact {
     let old = Compiled::new(before, &Compiled::default());
@@ -101,7 +102,7 @@ pub fn access_impact(before: &Registry, after: &Registry, stop: impl Fn() -> boo
 
 type Pair<'c> = (&'c Arc<Consumer>, &'c Arc<Consumer>);
 
-/// A sample of the consumers that are there before and after, and all of them that differ.
+/// Returns a sample of the consumers that exist in both states, and all of those that changed.
 fn consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut Vec<String>) -> (Vec<Pair<'r>>, Vec<Pair<'r>>) {
     let both = move || before.consumers.iter().filter_map(move |(name, was)| Some((was, after.consumers.get(name)?)));
     let differs = |(was, is): &Pair<'_>| was.spec() != is.spec() || was.enabled != is.enabled;
@@ -140,7 +141,7 @@ fn changed_policies<'r>(before: &'r Registry, after: &'r Registry) -> BTreeSet<&
     only_in(before, after).chain(only_in(after, before)).collect()
 }
 
-/// Whether a route can be decided otherwise for a consumer that stays the same.
+/// Whether a route's decision can change for a consumer that is itself unchanged.
 fn differ(
     before: &Registry,
     after: &Registry,
@@ -189,7 +190,7 @@ fn compare(
             _ => &mut difference.depends,
         };
         list.push(method.to_owned());
-        // What no policy permits any more was permitted by one before.
+        // If no policy applies any more, name the ones that applied before.
         difference.policies.extend(if new_policies.is_empty() { old_policies } else { new_policies });
     }
     difference.policies.sort();
@@ -204,7 +205,7 @@ impl AccessDifference {
 }
 
 impl RouteVersion {
-    /// `None` if the route cannot serve: then no request passes.
+    /// Returns `None` if the route is unavailable, so that no request passes.
     pub(crate) fn new(registry: &Registry, route: &Arc<CompiledRoute>) -> Option<Self> {
         route.upstream.as_ref().ok()?;
         let stored = resource_set::stored(Kind::Route, &route.name, registry.document(Kind::Route, &route.name)?);
@@ -235,12 +236,13 @@ impl RouteVersion {
         self.judge(&authorize::principal_of(consumer), method)
     }
 
-    /// What policies say of a caller who is identified.
+    /// Evaluates the policies for an identified caller.
     pub(crate) fn judge(&self, principal: &Principal<'_>, method: &str) -> (Outlook, Vec<String>) {
         self.outlook.as_ref().map_or((Outlook::Allowed, Vec::new()), |outlook| outlook.of(principal, method))
     }
 
-    /// Whether the consumer can show what the route asks for. That it has a key, or that a token names it, is assumed.
+    /// Whether the consumer can present a credential that the route accepts. Assumes that it has a key and that a token
+    /// can name it.
     fn identifies(&self, consumer: &Consumer) -> bool {
         let authenticate = &self.route.authenticate;
         let can_show = |method: &Method| match method {

@@ -1,7 +1,9 @@
-//! The access decision: which route takes a request, who calls, and whether they may. [`decide()`] is one synchronous
-//! function, used by the gateway for real requests and by [`explain`] for hypothetical ones, so that both always agree.
+//! The access decision: which route matches a request, who the caller is, and whether the caller is permitted.
+//! [`decide()`] is one synchronous function, used by the gateway for real requests and by [`explain`] for hypothetical
+//! ones, so that both always agree.
 //!
-//! Nothing here does I/O or reads a clock. Rate limits are not part of the decision: they spend something, and come after it.
+//! Nothing here does I/O or reads a clock. Rate limits spend tokens, so they are applied after the decision and are not
+//! part of it.
 
 mod authorize;
 mod caller_token;

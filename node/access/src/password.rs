@@ -1,7 +1,7 @@
-//! Passwords of callers who can show nothing better (RFC 7617). A password belongs to a key: it is made, rotated and revoked
-//! as keys are. The cluster stores its argon2id hash, of which the id of the key is the salt.
+//! Passwords, for callers that support nothing better (RFC 7617). A password belongs to a key and is created, rotated
+//! and revoked like one. The cluster stores its argon2id hash, salted with the key's id.
 //!
-//! A hash takes some 30 ms and 12 MiB by design, so a request never waits for one on a worker: see [`crate::pending`].
+//! By design a hash takes about 30 ms and 12 MiB, so it is never computed on a worker thread: see [`crate::pending`].
 
 use crate::credential::NoRandomness;
 use argon2::{Algorithm, Argon2, Params, Version};
@@ -9,28 +9,28 @@ use aws_lc_rs::rand;
 use machine::key::{KeyId, SecretHash};
 use zeroize::Zeroizing;
 
-/// Characters of the shortest password that an operator may choose (NIST SP 800-63B).
+/// Minimum characters in a password that an operator chooses (NIST SP 800-63B).
 pub const CHARS_MIN: usize = 8;
-/// Bytes of the longest password.
+/// Maximum bytes in a password.
 pub const BYTES_MAX: usize = 256;
-/// Bytes of the longest user name.
+/// Maximum bytes in a user name.
 pub const USER_BYTES_MAX: usize = 256;
 
-/// Characters of a password that the cluster makes: 130 random bits.
+/// Characters in a generated password: 130 random bits.
 const GENERATED_CHARS: usize = 26;
-/// Letters and digits that people do not mistake for one another, 32 of them.
+/// 32 letters and digits that are not easily confused with one another.
 const ALPHABET: &[u8; 32] = b"abcdefghijkmnpqrstuvwxyz23456789";
 
-/// KiB of memory, passes and lanes of a hash: one of the settings that OWASP recommends, with the least memory of those that
-/// are near 30 ms. Stored hashes say none of this. Other values need an origin of keys of their own.
+/// Argon2 memory in KiB, passes and lanes. Of the OWASP-recommended settings near 30 ms, this one uses the least
+/// memory. Stored hashes do not record these parameters, so other values need a new key origin.
 const COST: (u32, u32, u32) = (12 * 1024, 3, 1);
-/// What comes before the id of the key in a salt.
+/// The salt's prefix, followed by the key's id.
 const SALT: &[u8] = b"quorate password";
 
-/// Makes a password. It goes through any client, form and shell as it is.
+/// Generates a password that needs no escaping in any client, form or shell.
 ///
 /// # Errors
-/// [`NoRandomness`] if the system gives none.
+/// [`NoRandomness`] if the system's random source fails.
 pub fn generate() -> Result<Zeroizing<String>, NoRandomness> {
     let mut random = Zeroizing::new([0; GENERATED_CHARS]);
     rand::fill(random.as_mut()).map_err(|_| NoRandomness)?;
@@ -38,10 +38,10 @@ pub fn generate() -> Result<Zeroizing<String>, NoRandomness> {
     Ok(Zeroizing::new(letters.collect()))
 }
 
-/// Whether a text can be the user name of a password, and if not, why.
+/// Validates a user name.
 ///
 /// # Errors
-/// A sentence about it.
+/// A message that states the violated rule.
 pub fn check_user(user: &str) -> Result<(), &'static str> {
     if user.is_empty() || user.len() > USER_BYTES_MAX {
         return Err("a user name has 1 to 256 bytes");
@@ -53,10 +53,10 @@ pub fn check_user(user: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// Whether an operator may choose a password, and if not, why.
+/// Validates a password that an operator chose.
 ///
 /// # Errors
-/// A sentence about it, without the password.
+/// A message that states the violated rule. It never contains the password.
 pub fn check_chosen(password: &str) -> Result<(), &'static str> {
     if password.chars().count() < CHARS_MIN || password.len() > BYTES_MAX {
         return Err("a password has at least 8 characters and at most 256 bytes");
@@ -67,7 +67,8 @@ pub fn check_chosen(password: &str) -> Result<(), &'static str> {
     Ok(())
 }
 
-/// What the cluster stores of a password. Takes a processor for some 30 ms: not for threads that serve requests.
+/// Computes the hash that the cluster stores. Uses a CPU for about 30 ms, so do not call it on threads that serve
+/// requests.
 #[must_use]
 pub fn hash(key: KeyId, password: &[u8]) -> Option<SecretHash> {
     let (memory, passes, lanes) = COST;

@@ -1,8 +1,9 @@
-//! What must be found out before some credentials can be judged: [`crate::decide()`] neither waits nor asks. It says in
-//! [`crate::Denied::pending`] what it does not know. The caller finds that out, notes it in [`ResolvedCredentials`], and decides
-//! again.
+//! Credentials that need slow work before they can be checked. [`crate::decide()`] never blocks or makes network calls.
+//! It reports the missing information in [`crate::Denied::pending`]. Its caller obtains that information, records it in
+//! [`ResolvedCredentials`], and decides again.
 //!
-//! What is noted says nothing about whether a credential is in force. That is decided each time, by the newest view.
+//! A recorded result does not mean that the credential is still valid. That is checked on every request, against the
+//! newest view.
 
 use crate::{credential::same, identify::KnownToken, password, recent::RecentMap};
 use aws_lc_rs::rand;
@@ -17,85 +18,86 @@ use std::{fmt, sync::Arc, time::Duration};
 use tokens::TokenError;
 use zeroize::Zeroizing;
 
-/// Bytes of the passwords that a node remembers, in each half of the memory: of those that were right, and as many of those that were
-/// not. About 10,000 passwords.
+/// Bytes in each half of a node's password caches, one for correct passwords and one for wrong ones. About 10,000
+/// passwords.
 const PASSWORDS_BYTES_MAX: usize = 1 << 20;
-/// Bytes that one of them takes.
+/// Bytes counted for one cached password.
 const PASSWORD_BYTES: usize = 100;
 
-/// Bytes of what issuers have answered, in each half of the memory. What a token says takes about three times as much.
+/// Bytes of introspection responses in each half of the cache. A parsed token takes about three times as much memory.
 const TOKENS_BYTES_MAX: usize = 8 << 20;
-/// The same of tokens that were refused.
+/// The same limit for rejected tokens.
 const REFUSED_BYTES_MAX: usize = 1 << 20;
-/// Bytes that a remembered token takes beside its answer.
+/// Bytes counted for a cached token in addition to its introspection response.
 const TOKEN_BYTES: usize = 128;
-/// How long a refused token is not asked about again: a token can be shown before its issuer knows it everywhere.
+/// How long a rejection is cached. Short, because a token can be presented before all of its issuer's servers know it.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 
-/// What must be found out.
+/// The information needed to check a credential.
 #[derive(Debug)]
 pub enum PendingCredential {
     /// The hash of a password.
     Password(PasswordCheck),
-    /// What an issuer says of a token that only it can read.
+    /// The issuer's introspection response for an opaque token.
     Token(TokenQuestion),
 }
 
-/// A token about which its issuer must be asked.
+/// A token that must be introspected.
 pub struct TokenQuestion {
-    /// How to ask.
+    /// The issuer's introspection settings.
     pub introspection: Arc<CompiledIntrospection>,
     /// The token.
     pub token: Zeroizing<String>,
     digest: [u8; 32],
 }
 
-/// A password that was shown and whose hash is not known yet.
+/// A presented password whose hash is not cached.
 pub struct PasswordCheck {
-    /// The key of the user. There is none of an unknown user, for whom a hash is made as well: the time must not tell.
+    /// The user's key. `None` for an unknown user, whose password is hashed anyway so that timing reveals nothing.
     key: Option<Key>,
     password: Zeroizing<Vec<u8>>,
     digest: [u8; 32],
 }
 
-/// What was found out on this node, for all its workers.
+/// This node's cache of password hashes and introspection results, shared by all workers.
 pub struct ResolvedCredentials {
-    /// Makes digests that are worth nothing outside this process.
+    /// Mixed into digests, so that they are useless outside this process.
     secret: [u8; 16],
     passwords: Mutex<Passwords>,
     tokens: Mutex<Tokens>,
 }
 
-/// Hashes of passwords, by the digest of user name and password. Right ones are apart, so that guesses do not push them out.
+/// Password hashes, keyed by the digest of user name and password. Correct passwords are kept separately so that
+/// guesses cannot evict them.
 struct Passwords {
     right: RecentMap<HashedPassword>,
     wrong: RecentMap<HashedPassword>,
 }
 
-/// The hash that a password has with the id of a key as its salt.
+/// A password's hash, salted with the id of `key`.
 #[derive(Clone, Copy)]
 struct HashedPassword {
     key: KeyId,
     hash: SecretHash,
 }
 
-/// What issuers have said. Active tokens are apart, so that others do not push them out.
+/// Introspection results. Active tokens are kept separately so that rejected ones cannot evict them.
 struct Tokens {
     active: RecentMap<IntrospectedToken>,
     refused: RecentMap<IntrospectedToken>,
 }
 
-/// What an issuer has said of a token.
+/// The introspection result for one token.
 struct IntrospectedToken {
-    /// By which settings it was asked. With others it could say something else.
+    /// The settings that were used. Other settings could give a different result.
     introspection: Arc<CompiledIntrospection>,
     said: Result<Arc<KnownToken>, TokenError>,
-    /// From then on it is asked again.
+    /// When the result expires and the token is introspected again.
     until: Wall,
 }
 
 impl PendingCredential {
-    /// Tells what is shown by two requests at the same time and need be found out only once.
+    /// Identifies the credential, so that concurrent requests that present it resolve it only once.
     #[must_use]
     pub const fn digest(&self) -> &[u8; 32] {
         match self {
@@ -110,7 +112,7 @@ impl PasswordCheck {
         Self { key, password, digest }
     }
 
-    /// Makes the hash. Takes a processor for some 30 ms: not for threads that serve requests.
+    /// Computes the hash. Uses a CPU for about 30 ms, so do not call it on threads that serve requests.
     #[must_use]
     pub fn hash(&self) -> Option<SecretHash> {
         password::hash(id_of(self.key.as_ref()), &self.password)
@@ -120,7 +122,7 @@ impl PasswordCheck {
 impl Default for ResolvedCredentials {
     fn default() -> Self {
         let mut secret = [0; 16];
-        // Without randomness the digests are plain SHA-256, which is still no password.
+        // Without randomness the digests are plain SHA-256, which is still not the password itself.
         let _ = rand::fill(&mut secret);
         let passwords =
             Passwords { right: RecentMap::new(PASSWORDS_BYTES_MAX), wrong: RecentMap::new(PASSWORDS_BYTES_MAX) };
@@ -135,17 +137,17 @@ impl ResolvedCredentials {
         Sha256::new().chain_update(self.secret).chain_update(shown).finalize().into()
     }
 
-    /// The hash of a password, if it was made before for this key.
+    /// The cached hash of a password, if it was computed for this key.
     pub(crate) fn hash_of(&self, digest: &[u8; 32], key: Option<&Key>) -> Option<SecretHash> {
         let mut passwords = self.passwords.lock();
         let Passwords { right, wrong } = &mut *passwords;
-        // The user may have had another key, of which the same password was right.
+        // The entry may belong to an earlier key of the user, for which the same password was correct.
         let is_of_key = |known: &&HashedPassword| known.key == id_of(key);
         let known = right.get(digest).filter(is_of_key).or_else(|| wrong.get(digest).filter(is_of_key));
         known.map(|known| known.hash)
     }
 
-    /// Notes the hash of a password.
+    /// Caches the hash of a password.
     pub fn note_password(&self, check: &PasswordCheck, hash: SecretHash) {
         let is_right = check.key.as_ref().is_some_and(|key| key.secrets().any(|secret| same(&secret.hash, &hash)));
         let mut passwords = self.passwords.lock();
@@ -161,12 +163,12 @@ impl TokenQuestion {
 }
 
 impl ResolvedCredentials {
-    /// The digest of a token and the issuer that is asked about it.
+    /// The digest of a token and the issuer that introspects it.
     pub(crate) fn token_digest(&self, issuer: &Name, token: &str) -> [u8; 32] {
         self.digest(&[issuer.as_str().as_bytes(), b"\0", token.as_bytes()].concat())
     }
 
-    /// What an issuer has said of a token, as long as that holds.
+    /// The cached introspection result for a token, if it is still valid.
     pub(crate) fn said_of(
         &self,
         digest: &[u8; 32],
@@ -180,7 +182,7 @@ impl ResolvedCredentials {
         holds.then(|| known.said.clone())
     }
 
-    /// Notes what an issuer has answered.
+    /// Caches an issuer's introspection response.
     pub fn note_token(&self, question: &TokenQuestion, answer: &[u8], now: Wall) {
         let TokenQuestion { introspection, digest, .. } = question;
         let said = tokens::introspected(answer, &introspection.issuer, now)
@@ -190,7 +192,7 @@ impl ResolvedCredentials {
         let bytes = if said.is_ok() { answer.len() + TOKEN_BYTES } else { TOKEN_BYTES };
         let mut tokens = self.tokens.lock();
         let Tokens { active, refused } = &mut *tokens;
-        // An answer of before, of the other kind, holds no more.
+        // Remove any earlier result with the opposite outcome.
         let (known, other) = if said.is_ok() { (active, refused) } else { (refused, active) };
         other.remove(digest);
         known.insert(*digest, IntrospectedToken { introspection: Arc::clone(introspection), said, until }, bytes);
@@ -205,7 +207,7 @@ impl fmt::Debug for TokenQuestion {
     }
 }
 
-/// The salt of an unknown user's hash is that of no key.
+/// The key id used as salt. An unknown user gets an id that no key has.
 fn id_of(key: Option<&Key>) -> KeyId {
     key.map_or(KeyId([0; 10]), |key| key.id)
 }

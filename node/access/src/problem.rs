@@ -1,5 +1,5 @@
-//! Rejections: what a client is told when the gateway answers by itself. `application/problem+json` (RFC 9457) with a
-//! stable `type`; never internals, and never whether a key exists.
+//! Rejections: the error responses that the gateway itself sends. They are `application/problem+json` (RFC 9457) with a
+//! stable `type`, and never reveal internals or whether a key exists.
 
 use crate::identify::reason;
 use bytes::Bytes;
@@ -7,80 +7,81 @@ use http::{HeaderValue, Response, StatusCode, header};
 use resources::document::{Authenticate, Method};
 use std::borrow::Cow;
 
-/// A situation in which the gateway answers by itself. The names are public and stable.
+/// A reason for the gateway to send its own error response. The names are public and stable.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum ProblemType {
-    /// The request breaks a rule of HTTP, or of paths.
+    /// The request violates HTTP or the rules for paths.
     BadRequest,
-    /// No credential that is accepted.
+    /// The request has no acceptable credential.
     Unauthenticated,
-    /// The issuer of its token, which alone can read it, does not answer.
+    /// The issuer that must introspect the token does not respond.
     IdentityUnavailable,
-    /// No policy permits it, or one forbids it.
+    /// No policy permits the request, or one forbids it.
     Forbidden,
-    /// No route takes it.
+    /// No route matches the request.
     NoRoute,
-    /// The path is there, but not for this method.
+    /// The path matches, but the method does not.
     MethodNotAllowed,
     /// The body is over its limit.
     RequestTooLarge,
-    /// The body is of a media type or coding that the route does not take.
+    /// The route does not accept the body's media type or coding.
     UnsupportedMediaType,
-    /// The body is not what the route's schema describes.
+    /// The body does not match the route's schema.
     InvalidBody,
-    /// A parameter in path, query or header fields is not what the route's API describes.
+    /// A path, query or header parameter does not match the route's API description.
     InvalidParameter,
     /// The request target is over its limit.
     UriTooLong,
-    /// The header fields are over their limits.
+    /// The headers are over their limits.
     HeadersTooLarge,
-    /// The client expects something that the gateway does not do.
+    /// The client sent an unsupported `Expect`.
     ExpectationFailed,
     /// The TLS connection was made for another host.
     Misdirected,
-    /// The request has passed this gateway before, too often.
+    /// The request has already passed through this gateway too many times.
     LoopDetected,
     /// A document that the route needs cannot be read by this release.
     RouteUnavailable,
-    /// The node holds no lease: it has lost the cluster.
+    /// The node has lost contact with the cluster and holds no lease.
     Isolated,
     /// A limit of the route is used up.
     RateLimited,
-    /// Too many requests of the caller were refused, so all are for a while.
+    /// The caller is temporarily suspended after too many rejected requests.
     Suspended,
-    /// The cluster, not the caller, is at fault: the node holds no allowance of a limit, and none came in time.
+    /// The node holds no allowance for a limit and received none in time. This is the cluster's fault, not the
+    /// caller's.
     LimitUnavailable,
-    /// The node, or the upstream's connections from it, are at their limit.
+    /// The node, or its connections to the upstream, are at capacity.
     Overloaded,
-    /// The upstream could not be reached (503: nothing was sent), or failed while it answered (502).
+    /// The upstream could not be reached (503: nothing was sent), or failed while responding (502).
     UpstreamUnavailable {
-        /// Whether something of the request may have reached it.
+        /// Whether any part of the request may have reached the upstream.
         sent: bool,
     },
-    /// The upstream did not answer in time.
+    /// The upstream did not respond in time.
     UpstreamTimeout,
 }
 
 /// A request that is not forwarded, or whose forwarding failed.
 #[derive(Clone, Debug)]
 pub struct Rejection {
-    /// What the client is told.
+    /// The problem type that the client sees.
     pub problem: ProblemType,
-    /// What the client is told beside the name.
+    /// The `detail` text that the client sees.
     detail: Cow<'static, str>,
-    /// What may be asked here, for 405.
+    /// The `Allow` header, for 405.
     allow: Option<HeaderValue>,
-    /// Seconds after which it may be asked again; 0 if that would not help.
+    /// Seconds until the client may retry; 0 if a retry would not help.
     retry_after: u64,
-    /// Places of the request that are wrong: a list.
+    /// A JSON list of the invalid parts of the request.
     errors: Option<Box<serde_json::Value>>,
-    /// What the client is asked for, for 401.
+    /// The authentication challenge, for 401.
     challenge: Challenge,
-    /// Why, in one word, for the access log and the metrics alone.
+    /// A one-word reason, only for the access log and metrics.
     pub reason: &'static str,
 }
 
-/// The schemes of `Authorization` that a route takes.
+/// The `Authorization` schemes that a route accepts.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Challenge {
     /// Keys and tokens.
@@ -91,7 +92,8 @@ enum Challenge {
     Either,
 }
 
-/// RFC 7617, section 2: user names and passwords are UTF-8. One realm, because a password is good for all routes.
+/// RFC 7617, section 2: user names and passwords are UTF-8. There is one realm, because a password is valid for all
+/// routes.
 const BASIC: HeaderValue = HeaderValue::from_static("Basic realm=\"gateway\", charset=\"UTF-8\"");
 
 impl ProblemType {
@@ -125,7 +127,7 @@ impl ProblemType {
         }
     }
 
-    /// The status code of the answer.
+    /// The status code of the response.
     #[must_use]
     pub const fn status(self) -> StatusCode {
         match self {
@@ -153,7 +155,7 @@ impl ProblemType {
         }
     }
 
-    /// A short text for people.
+    /// A short human-readable summary.
     #[must_use]
     pub const fn title(self) -> &'static str {
         match self {
@@ -188,26 +190,27 @@ impl Rejection {
     /// `reason` is for operators; the client sees the problem's name and title.
     #[must_use]
     pub const fn new(problem: ProblemType, reason: &'static str) -> Self {
-        // For those that say so at all: another node may answer at once, this one as soon as a majority does.
+        // Where `Retry-After` is sent, the default is 1 s: another node may serve at once, and this one as soon as a
+        // majority responds.
         let (detail, challenge) = (Cow::Borrowed(""), Challenge::Bearer);
         Self { problem, detail, allow: None, retry_after: 1, errors: None, challenge, reason }
     }
 
-    /// With something that the client may know.
+    /// Sets the detail text, which must be safe to show to the client.
     #[must_use]
     pub fn telling(mut self, detail: impl Into<Cow<'static, str>>) -> Self {
         self.detail = detail.into();
         self
     }
 
-    /// With places of the request that are wrong, which the client gets as `errors`.
+    /// Sets the invalid parts of the request, which the client gets as `errors`.
     #[must_use]
     pub fn listing(mut self, errors: serde_json::Value) -> Self {
         self.errors = Some(Box::new(errors));
         self
     }
 
-    /// With what the route takes as a credential.
+    /// Sets the challenge from the route's authentication methods.
     #[must_use]
     pub fn challenging(mut self, authenticate: &Authenticate) -> Self {
         let mut methods = authenticate.methods().iter().flat_map(Method::each);
@@ -218,21 +221,21 @@ impl Rejection {
         self
     }
 
-    /// With the time after which it may be asked again; a second at the least.
+    /// Sets the retry delay, to at least one second.
     #[must_use]
     pub fn retrying_after(mut self, seconds: u64) -> Self {
         self.retry_after = seconds.max(1);
         self
     }
 
-    /// Of a request that will never be let pass as it is.
+    /// Marks the rejection as permanent: the same request will never be admitted.
     #[must_use]
     pub const fn for_good(mut self) -> Self {
         self.retry_after = 0;
         self
     }
 
-    /// With the methods that the path has.
+    /// Sets the methods that the path allows.
     #[must_use]
     pub fn allowing<'m>(mut self, methods: impl Iterator<Item = &'m http::Method>) -> Self {
         let list: Vec<&str> = methods.map(http::Method::as_str).collect();
@@ -240,33 +243,33 @@ impl Rejection {
         self
     }
 
-    /// What the client is told beside the name; may be empty.
+    /// The detail text for the client; may be empty.
     #[must_use]
     pub fn detail(&self) -> &str {
         &self.detail
     }
 
-    /// The methods that the path has, for 405.
+    /// The methods that the path allows, for 405.
     #[must_use]
     pub fn allowed_methods(&self) -> &str {
         self.allow.as_ref().and_then(|allow| allow.to_str().ok()).unwrap_or_default()
     }
 
-    /// Whether a credential was shown and not accepted, whatever is wrong with it.
+    /// Whether a credential was presented and rejected, for any reason.
     #[must_use]
     pub fn is_of_a_credential(&self) -> bool {
         let is_unauthenticated = self.problem == ProblemType::Unauthenticated;
         is_unauthenticated && ![reason::NONE, reason::SEVERAL].contains(&self.reason)
     }
 
-    /// Whether the credential may have been guessed or made up. One that has expired or was revoked was once good, and one of
-    /// another issuer is good elsewhere.
+    /// Whether the credential may have been guessed or forged. Expired or revoked credentials were once valid, and
+    /// those of another issuer are valid elsewhere, so neither counts.
     #[must_use]
     pub fn is_a_guess(&self) -> bool {
         self.problem == ProblemType::Unauthenticated && reason::GUESSES.contains(&self.reason)
     }
 
-    /// What the client gets, but for the headers that every response carries.
+    /// Builds the response, without the headers that every response carries.
     #[must_use]
     pub fn response(self, request_id: &str) -> Response<Bytes> {
         let problem = self.problem;
@@ -289,7 +292,7 @@ impl Rejection {
         headers.insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
         match problem {
             ProblemType::Unauthenticated => {
-                // RFC 6750, 3.1: no error where nothing was shown. RFC 9449, 7.1.
+                // RFC 6750, 3.1: no error code if no credential was presented. For DPoP, see RFC 9449, 7.1.
                 let challenge = match self.reason {
                     reason::NONE => "Bearer",
                     reason::PROOF | reason::REPLAYED_PROOF => "DPoP error=\"invalid_dpop_proof\"",

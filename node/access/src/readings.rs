@@ -1,6 +1,6 @@
-//! Paths that upstreams read in different ways (`%2F`, `;`, `//`). They are refused unless the route permits them, and then
-//! whatever an upstream may take them for is judged as well: otherwise `/admin%2Fkeys` would come to an upstream that
-//! decodes it by the route of `/{*rest}`, past the one of `/admin/{*rest}`.
+//! Ambiguous paths, which upstreams interpret in different ways (`%2F`, `;`, `//`). They are rejected unless the route
+//! permits them. If it does, every possible interpretation is authorized as well. Otherwise `/admin%2Fkeys` could reach
+//! an upstream that decodes it through the route `/{*rest}`, bypassing the route `/admin/{*rest}`.
 
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
@@ -13,20 +13,21 @@ use parking_lot::Mutex;
 use resources::{compile::Compiled, table::RouteMatch};
 use strict_http::path::{self, PathError, ambiguity};
 
-/// Longer paths are not read in several ways: each of about a dozen costs a search for its route and its policies.
+/// Longer ambiguous paths are rejected: each of about a dozen interpretations costs a route lookup and a policy
+/// evaluation.
 const PATH_BYTES_MAX: usize = 4096;
 
-/// What else a path may be taken for.
+/// Another possible interpretation of a path.
 pub(crate) struct PathReading {
     path: String,
-    /// The route that judges it, by its place.
+    /// Index of the route that authorizes this interpretation.
     route: usize,
 }
 
-/// Everything else that the path of a request may be taken for. Nothing, nearly always.
+/// Returns all other interpretations of a request's path. Almost always there are none.
 ///
 /// # Errors
-/// If the route does not permit such a path, or if one of the readings belongs to another route that does not.
+/// The route does not permit the ambiguity, or an interpretation matches another route that does not.
 pub(crate) fn find(
     compiled: &Compiled,
     target: &RequestTarget<'_>,
@@ -45,7 +46,7 @@ pub(crate) fn find(
         let holds = path::canonical(&path)?.holds;
         let route = match compiled.find(&target.host, &path, method) {
             RouteMatch::Route(route) => route,
-            // Nothing but this route leads there.
+            // No route matches this interpretation, so only the request's own route leads there.
             RouteMatch::Nothing => index,
             RouteMatch::OtherMethods(_) => return Err(PathError::OtherRoute),
         };
@@ -59,7 +60,7 @@ pub(crate) fn find(
     ambiguity::readings(&target.path).into_iter().map(read).collect()
 }
 
-/// Rejects a request if one of the readings of its path is not permitted to the caller.
+/// Rejects a request if the caller is not permitted one of the interpretations of its path.
 pub(crate) fn authorize(
     compiled: &Compiled,
     cache: Option<&Mutex<DecisionCache>>,

@@ -1,20 +1,20 @@
-//! A map that holds so many bytes and then forgets what was not asked for lately.
+//! A map with a byte limit that evicts entries that were not used recently.
 
 // The keys are digests, which no client can choose: a fast hash with a random seed is enough.
 use foldhash::HashMap;
 use std::mem;
 
-/// What is known by a digest. When the newer half is full it becomes the older one, and what was in that and has not been
-/// asked for since is forgotten.
+/// A cache keyed by digest, in two halves. When the newer half is full it becomes the older one, and the entries that
+/// remained in the previous older half are dropped. A lookup moves an entry to the newer half.
 pub(crate) struct RecentMap<V> {
     newer: HashMap<[u8; 32], Weighed<V>>,
     older: HashMap<[u8; 32], Weighed<V>>,
     newer_bytes: usize,
-    /// Of each half.
+    /// The byte limit of each half.
     bytes_max: usize,
 }
 
-/// A value, and how many bytes it counts.
+/// A value and its size in bytes.
 struct Weighed<V>(V, usize);
 
 impl<V> RecentMap<V> {
@@ -32,7 +32,7 @@ impl<V> RecentMap<V> {
 
     pub(crate) fn insert(&mut self, digest: [u8; 32], value: V, bytes: usize) {
         if self.newer_bytes + bytes > self.bytes_max {
-            // The table is used again, so that it need not grow again.
+            // Reuse the table's allocation, so that it need not grow again.
             mem::swap(&mut self.older, &mut self.newer);
             self.newer.clear();
             self.newer_bytes = 0;

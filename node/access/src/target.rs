@@ -1,5 +1,5 @@
-//! What is asked for, and which route takes it. Here a request becomes one host, one path and one method; what is
-//! ambiguous about them is refused before anything else looks at it.
+//! Determines the request target and its route. A request is reduced to one host, one path and one method. Ambiguous
+//! requests are rejected before any other stage sees them.
 
 use crate::{
     fields::FieldsSeen,
@@ -16,25 +16,25 @@ use strict_http::{
 /// Bounds on the head of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeadLimits {
-    /// Header fields.
+    /// Maximum number of headers.
     pub fields_max: usize,
-    /// Bytes of the request line and the header fields.
+    /// Maximum bytes of the request line and headers.
     pub bytes_max: usize,
 }
 
-/// Where a request goes.
+/// The host and path of a request.
 pub struct RequestTarget<'r> {
-    /// As the client named it, port included.
+    /// The authority as the client sent it, including the port.
     pub authority: HeaderValue,
-    /// Lower case, without port: what routes are found by.
+    /// Lower case, without the port. Used for route matching.
     pub host: Cow<'r, str>,
-    /// The one form of the path.
+    /// The canonical path.
     pub path: Cow<'r, str>,
-    /// What the path holds that the route must permit.
+    /// The ambiguities in the path, which the route must permit.
     pub holds: Ambiguities,
 }
 
-/// Reads what is asked for. `seen` are the fields of the request.
+/// Validates the request head and extracts its target. `seen` summarizes the request's headers.
 pub fn read<'r>(parts: &'r Parts, seen: FieldsSeen, limits: HeadLimits) -> Result<RequestTarget<'r>, Rejection> {
     check_size(parts, seen.bytes, limits)?;
     if seen.framing {
@@ -52,12 +52,12 @@ pub fn read<'r>(parts: &'r Parts, seen: FieldsSeen, limits: HeadLimits) -> Resul
     Ok(RequestTarget { authority, host, path, holds })
 }
 
-/// What is said of a path that is not taken.
+/// The rejection for an invalid path.
 pub fn rejected_path(error: PathError) -> Rejection {
     Rejection::new(ProblemType::BadRequest, "path").telling(error.to_string())
 }
 
-/// What is said of a message that must not be read.
+/// The rejection for a malformed message.
 pub fn malformed(fault: Fault) -> Rejection {
     let problem = match fault {
         Fault::TargetTooLong => ProblemType::UriTooLong,
@@ -84,7 +84,7 @@ pub fn find(compiled: &Compiled, target: &RequestTarget<'_>, method: &Method) ->
     }
 }
 
-/// What the upstream is asked for: the path that was routed, and the query as it came.
+/// The URI to send upstream: the canonical path that was routed, and the unchanged query.
 #[must_use]
 pub fn upstream_uri(uri: &Uri, canonical: &str) -> Option<Uri> {
     let path_and_query = uri.path_and_query()?;
@@ -112,8 +112,8 @@ fn check_size(parts: &Parts, fields: usize, limits: HeadLimits) -> Result<(), Re
     Ok(())
 }
 
-/// Requests whose length or end two readers could see differently are refused. hyper has refused differing
-/// `Content-Length`s before, and reads a chunked body as chunked whatever else is said.
+/// Rejects requests whose length or end two parsers could see differently. hyper has already rejected conflicting
+/// `Content-Length`s, and reads a chunked body as chunked regardless of other headers.
 fn check_framing(headers: &HeaderMap) -> Result<(), Rejection> {
     let bad = |reason, detail: &'static str| Err(Rejection::new(ProblemType::BadRequest, reason).telling(detail));
     let mut encodings = headers.get_all(header::TRANSFER_ENCODING).iter();
@@ -132,9 +132,9 @@ fn check_framing(headers: &HeaderMap) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// What the wire has checked of HTTP/1 already, and the parser of HTTP/2 has not.
+/// Checks that the HTTP/1 parser has already made, but the HTTP/2 parser has not.
 fn check_form(parts: &Parts) -> Result<(), Rejection> {
-    // It would be a target without a path.
+    // Such a target has no path.
     if parts.uri.path_and_query().is_some_and(|target| target.as_str().starts_with('?')) {
         return Err(malformed(Fault::Target));
     }
@@ -154,7 +154,7 @@ fn check_form(parts: &Parts) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// There is one thing that a client may expect.
+/// The only supported expectation is `100-continue`.
 fn check_expectation(headers: &HeaderMap) -> Result<(), Rejection> {
     let is_known = |value: &HeaderValue| value.as_bytes().eq_ignore_ascii_case(b"100-continue");
     if headers.get_all(header::EXPECT).iter().all(is_known) {
@@ -181,7 +181,7 @@ fn authority(parts: &Parts) -> Result<(HeaderValue, Cow<'_, str>), Rejection> {
         }
         (Some(authority), _) => authority.as_str(),
         (None, Some(text)) => text,
-        // HTTP/1.0 may leave it out.
+        // HTTP/1.0 may omit `Host`.
         (None, None) if parts.version == Version::HTTP_10 => "",
         (None, None) => return Err(bad("Host is missing")),
     };
@@ -195,7 +195,7 @@ fn authority(parts: &Parts) -> Result<(HeaderValue, Cow<'_, str>), Rejection> {
     Ok((value, host_of(text).ok_or_else(|| bad("Host is not a host"))?))
 }
 
-/// The host of an authority: lower case, without its port and without the dot that ends an absolute name.
+/// The host of an authority: lower case, without the port and without a trailing dot.
 pub fn host_of(text: &str) -> Option<Cow<'_, str>> {
     let is_usual = |byte| matches!(byte, b'a'..=b'z' | b'0'..=b'9' | b'.' | b'-');
     let (name, rest) = text.split_at_checked(text.bytes().take_while(|byte| is_usual(*byte)).count())?;
@@ -208,7 +208,7 @@ pub fn host_of(text: &str) -> Option<Cow<'_, str>> {
     let host = if is_plain {
         text
     } else {
-        // The rare forms, such as an IPv6 address. Neither user names nor escapes.
+        // Rare forms, such as an IPv6 address. User info and percent escapes are rejected.
         let authority: Authority = text.parse().ok()?;
         let end = authority.host().len();
         let rest = text.get(end..)?;

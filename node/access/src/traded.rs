@@ -1,5 +1,6 @@
-//! Credentials that are traded for a token of the cluster (RFC 8693): what that token says of its caller, and the credential
-//! behind it. A token that the cluster signed ends with that credential: a revocation would else leave it alive for an hour.
+//! Token exchange (RFC 8693): the claims of a cluster-signed token, and the credentials that were exchanged for it.
+//! Such a token is valid only as long as those credentials are. Otherwise it would outlive a revocation by up to an
+//! hour.
 
 use crate::{
     identify::{Caller, CredentialRef, Identity},
@@ -20,28 +21,28 @@ use tokens::{Claims, IssuerSettings, SIGNED_LIFE_MAX, TokenClaims};
 /// The claim that names the credentials behind a token.
 const SOURCES: &str = "quorate_sources";
 
-/// What a client asks of the token that it gets.
+/// The client's options for the requested token.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ExchangeOptions {
-    /// For whom it is to be; without any, for all audiences of the issuer.
+    /// The requested audiences. Empty means all of the issuer's audiences.
     pub audiences: Vec<String>,
-    /// What it is to be restricted to; without it, to what the credential is.
+    /// The requested scope. `None` means the credential's scopes.
     pub scope: Option<String>,
 }
 
-/// A credential for which a token was given.
+/// A credential that was exchanged for a token.
 #[derive(Clone, Debug)]
 pub(crate) enum TradedSource {
-    /// An API key, and which of its secrets was shown, if it can have several.
+    /// An API key and, if it can have several secrets, the fingerprint of the one that was presented.
     Key(KeyId, Option<String>),
     /// A token of this issuer.
     Token(Name, RevocableToken),
 }
 
-/// What the cluster's token says of this caller; `id` is its `jti`.
+/// Builds the claims of the cluster's token for this caller. `id` is its `jti`.
 ///
 /// # Errors
-/// The client asks for more than its credential has, or the credential cannot be traded.
+/// The client requests more than its credential grants, or the credential cannot be exchanged.
 pub fn traded_claims(
     identity: &Identity,
     issuer: &IssuerSettings,
@@ -59,7 +60,7 @@ pub fn traded_claims(
                 sources.push(json!({ "key": key.id.to_string(), "secret": secret }));
             }
             CredentialRef::Token(known) => match known.token.claims.get(SOURCES) {
-                // Of a token that was traded itself, what stood behind that.
+                // A token that itself came from an exchange passes on its own sources.
                 Some(Value::Array(of_token)) => sources.extend(of_token.iter().cloned()),
                 _ => sources.push(json!({
                     "issuer": known.token.issuer, "iss": *known.token.issuer_url, "sub": known.token.subject.as_deref(),
@@ -91,7 +92,7 @@ pub fn traded_claims(
         ("iss", json!(*issuer.issuer)),
         ("aud", if let [one] = audiences.as_slice() { json!(one) } else { json!(audiences) }),
         ("sub", json!(name)),
-        // No consumer is called as a subject is, `corp/alice`: there is a slash in it.
+        // A subject such as `corp/alice` contains a slash, so it cannot collide with a consumer name.
         ("client_id", json!(name)),
         ("jti", json!(id)),
         ("iat", json!(now.0 / 1000)),
@@ -102,28 +103,29 @@ pub fn traded_claims(
     if !scope.is_empty() {
         claims.insert("scope".to_owned(), json!(scope));
     }
-    // Of a consumer, roles are those that it has when the token is shown, if the issuer's tokens name consumers.
+    // If the issuer's tokens name consumers, a consumer's roles are looked up when the token is presented, not stored
+    // in it.
     let roles = identity.roles();
     if !roles.is_empty() && (issuer.consumer.is_none() || matches!(identity.caller, Caller::Subject(_))) {
         claims.insert("roles".to_owned(), json!(roles));
     }
-    // What the credential is bound to, its successor is bound to.
+    // The new token inherits the credential's binding.
     if let Some(bound) = identity.token().and_then(|known| known.token.claims.get("cnf")) {
         claims.insert("cnf".to_owned(), bound.clone());
     }
     Ok(claims)
 }
 
-/// Tells the secrets of a key apart. Their hashes are of 256 random bits, so a part of a hash of one says nothing of it.
+/// Distinguishes the secrets of a key. A secret has 256 random bits, so a truncated hash reveals nothing about it.
 fn fingerprint(secret: &SecretHash) -> String {
     HEXLOWER.encode(Sha256::digest(secret.0).get(..8).unwrap_or_default())
 }
 
 impl TradedSource {
-    /// The credentials behind a token; none if it was given for none.
+    /// Parses the credentials behind a token. Empty if the token did not come from an exchange.
     ///
     /// # Errors
-    /// It names one that makes no sense.
+    /// A source is malformed.
     pub(crate) fn read(claims: &TokenClaims) -> Result<Vec<Self>, ()> {
         let Some(sources) = claims.get(SOURCES) else { return Ok(Vec::new()) };
         sources.as_array().ok_or(())?.iter().map(|source| Self::of(source).ok_or(())).collect()
@@ -140,7 +142,7 @@ impl TradedSource {
         Some(Self::Token(issuer, RevocableToken::new(&url, text("sub"), text("jti"), issued_at)))
     }
 
-    /// Whether the credential still holds.
+    /// Whether the credential is still valid.
     pub(crate) fn holds(&self, view: &View, now: Wall) -> bool {
         let registry = &view.registry;
         match self {

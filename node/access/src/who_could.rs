@@ -1,5 +1,6 @@
-//! Who could call a route at a time of the past: each consumer with the keys that were good then, and the roles with which a token of a
-//! caller without a name here got in. Decided by the same policies as real requests; what depends on the request is said to.
+//! Finds who could call a route at a past time: each consumer with the keys that were valid then, and the token roles
+//! that admitted callers who are not consumers. Uses the same policies as real requests. Decisions that depend on the
+//! request are reported as such.
 
 use crate::{authorize, impact::RouteVersion};
 use machine::{
@@ -17,53 +18,54 @@ use resources::{
 };
 use std::collections::BTreeSet;
 
-/// Consumers that are judged: each costs some ten microseconds for each method.
+/// Maximum consumers evaluated. Each costs on the order of 10 microseconds per method.
 const CONSUMERS_MAX: usize = 100_000;
-/// Keys of one consumer that are told.
+/// Maximum keys reported per consumer.
 const KEYS_MAX: usize = 100;
-/// Callers that are told.
+/// Maximum callers reported.
 const CALLERS_MAX: usize = 10_000;
-/// Roles of tokens that are judged.
+/// Maximum token roles evaluated.
 const ROLES_MAX: usize = 1_000;
 
-/// Who could call a route.
+/// The callers that had access to a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RouteAccess {
-    /// Everyone could, without a credential.
+    /// Whether the route was open to everyone without a credential.
     pub is_open: bool,
-    /// Consumers, by name.
+    /// Consumers, sorted by name.
     pub callers: Vec<RouteCaller>,
-    /// Callers whom only a token named, by their role; `None` stands for those without one that counts.
+    /// Token subjects that were not consumers, by role. `None` stands for those without a relevant role.
     pub tokens: Vec<(Option<Name>, MethodsAllowed)>,
-    /// What was not judged, and why.
+    /// Notes on what was not evaluated, and why.
     pub notes: Vec<String>,
 }
 
 /// A consumer that could call a route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteCaller {
-    /// Who.
+    /// The consumer's name.
     pub consumer: Name,
-    /// How.
+    /// The HTTP methods that the consumer could use.
     pub methods: MethodsAllowed,
-    /// What the route takes of those things that this consumer had: `api_key`, `client_certificate`…
+    /// The route's authentication methods that this consumer could satisfy: `api_key`, `client_certificate`…
     pub by: Vec<String>,
-    /// Its keys that were good.
+    /// The consumer's keys that were valid at the time.
     pub keys: Vec<KeyId>,
-    /// It was deleted since, and its keys with it: they are not known.
+    /// Whether the consumer has since been deleted. Its keys were deleted with it, so they are unknown.
     pub is_deleted: bool,
 }
 
-/// With which methods a caller got in.
+/// The HTTP methods that a caller was permitted.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct MethodsAllowed {
-    /// Whatever the rest of the request was.
+    /// Permitted for every request.
     pub always: Vec<String>,
-    /// With some requests, or with some credentials.
+    /// Permitted only for some requests or credentials.
     pub depends: Vec<String>,
 }
 
-/// Who could call this route; `None` if there was no such route. `stop` is asked now and then whether the answer is still wanted.
+/// Finds who could call this route, or `None` if it did not exist. `stop` is polled periodically and cancels the search
+/// if it returns true.
 #[must_use]
 pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() -> bool) -> Option<RouteAccess> {
     let registry = &past.registry;
@@ -112,14 +114,14 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
     Some(access)
 }
 
-/// Whether a key was accepted at this time. One that had ended could not be rotated, so its present end tells.
+/// Whether a key was valid at this time. An expired key cannot be rotated, so its current expiry is enough to tell.
 fn was_good(key: &Key, at: Wall) -> bool {
     key.created_at() <= at
         && key.revoked_at().is_none_or(|revoked| revoked > at)
         && key.secrets().any(|secret| !secret.has_ended(at))
 }
 
-/// The ways of a route by which a consumer could show who it is. That a token names it is assumed.
+/// The route's authentication methods that a consumer could satisfy. Assumes that a token can name the consumer.
 fn ways(authenticate: &Authenticate, consumer: &Consumer, keys: &[&Key], is_deleted: bool) -> Vec<String> {
     let has = |method: &Method| match method {
         Method::ApiKey => is_deleted || keys.iter().any(|key| key.origin != KeyOrigin::Password),
@@ -131,7 +133,7 @@ fn ways(authenticate: &Authenticate, consumer: &Consumer, keys: &[&Key], is_dele
     ways.map(ToString::to_string).collect()
 }
 
-/// What tokens of callers who are no consumers could do, by role.
+/// The access that token subjects who are not consumers had, by role.
 fn tokens(side: &RouteVersion, past: &PastRegistry) -> Vec<(Option<Name>, MethodsAllowed)> {
     let judge = |role: Option<&Name>| {
         let id = PrincipalId::Subject("");
@@ -139,7 +141,7 @@ fn tokens(side: &RouteVersion, past: &PastRegistry) -> Vec<(Option<Name>, Method
     };
     let without = judge(None);
     let roles = roles(past).into_iter().take(ROLES_MAX);
-    // A role that changes nothing needs no line.
+    // Omit roles that make no difference.
     let by_role = roles.map(|role| (judge(Some(&role)), role)).filter(|(methods, _)| *methods != without);
     let by_role: Vec<_> = by_role.map(|(methods, role)| (Some(role), methods)).collect();
     std::iter::once((None, without.clone())).chain(by_role).filter(|(_, methods)| !methods.is_none()).collect()

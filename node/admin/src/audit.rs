@@ -1,4 +1,5 @@
-//! Who changed what, and who could call what. What rules say of the configuration is in `compliance.rs`.
+//! The audit service: the log of changes, and which callers had access to a route in the past. Rule checks of the
+//! configuration are in `compliance.rs`.
 
 use super::{Admin, caller, cluster::now, name};
 use access::{MethodsAllowed, RouteAccess};
@@ -16,11 +17,11 @@ use tokio_stream::wrappers::ReceiverStream;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-/// Entries that are read at a time.
+/// Audit entries read per page.
 const PAGE: usize = 500;
-/// How far the clock of a client may be ahead that asks for the present.
+/// Tolerated clock skew: how far in the future a client's requested time may be.
 const AHEAD_MAX_MS: u64 = 60_000;
-/// Entries on their way to a client that is slow.
+/// Entries buffered for a slow client.
 const QUEUE: usize = 64;
 
 #[tonic::async_trait]
@@ -31,7 +32,7 @@ impl Audit for Admin {
         let wanted = request.into_inner();
         self.read().await?;
         let (sender, receiver) = mpsc::channel(QUEUE);
-        // It ends with the client's interest, or with the log's end.
+        // The task stops when the client disconnects or, unless it follows the log, at the end of the log.
         tokio::spawn(send(self.raft().clone(), wanted, sender));
         Ok(Response::new(ReceiverStream::new(receiver).boxed()))
     }
@@ -61,7 +62,7 @@ impl Audit for Admin {
     }
 }
 
-/// What to do where the log does not reach back far enough.
+/// The error for a time earlier than the recorded history, with a hint on what to do.
 fn unknown_past(begins: Option<Wall>) -> Problem {
     let message = match begins {
         Some(begins) => format!("what resources were is known from {} on", text(begins)),

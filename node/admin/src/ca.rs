@@ -1,6 +1,6 @@
-//! The cluster's certificate authorities, and how one follows another: the new one is trusted first, on every node that is
-//! reachable; its key goes to every voter; then it signs, and nodes renew by it; at last the one before is forgotten.
-//! Each step looks at where the rotation stands, so that a rotation that was interrupted is taken up where it was.
+//! The cluster's certificate authorities (CAs) and their rotation. First every reachable node trusts the new CA. Then
+//! its key goes to every voter. Then it becomes the signing CA and nodes renew their certificates with it. Finally the
+//! old CA is removed. Each step checks the current phase, so an interrupted rotation resumes where it stopped.
 
 use super::{
     Admin, CallingOperator, caller,
@@ -96,20 +96,21 @@ impl Ca for Admin {
     }
 }
 
-/// A fingerprint that no authority has. A request that finds nothing left to do proposes its command with this one. If
-/// the request was done before and its answer was lost, the cluster repeats that answer; otherwise it refuses.
+/// A fingerprint that matches no CA. A request that finds nothing left to do proposes its command with this
+/// fingerprint. If the request already completed and its response was lost, the cluster repeats that response.
+/// Otherwise it rejects the command.
 const NO_AUTHORITY: [u8; 32] = [0; 32];
 
-/// What adding an authority came to.
+/// The result of adding a CA.
 enum AuthorityAdded {
-    /// This one was added.
+    /// The CA with this fingerprint was added.
     Added([u8; 32]),
-    /// An earlier try of the same request did all there was to do.
+    /// An earlier attempt of the same request already completed the rotation.
     DoneBefore(CompletedWrite),
 }
 
 impl Admin {
-    /// Makes an authority and has every reachable node trust it.
+    /// Creates a CA and makes every reachable node trust it.
     async fn add_authority(&self, caller: &CallingOperator, write: &Write) -> Result<AuthorityAdded, Problem> {
         let certificate_pem = self.registrar.prepare_authority().await?;
         let prepared = authorities_from_pem(&certificate_pem)
@@ -122,7 +123,7 @@ impl Admin {
         if view.registry.authorities.contains_key(&prepared) {
             return Ok(AuthorityAdded::Added(prepared));
         }
-        // The request had been tried before: whatever that try added is what counts.
+        // This is a retry: continue with the CA that the earlier attempt added.
         let view = Self::read(self).await?;
         Ok(in_phase(&view, Phase::Incoming)
             .map_or(AuthorityAdded::DoneBefore(done), |incoming| AuthorityAdded::Added(incoming.sha256)))
@@ -159,7 +160,7 @@ impl Admin {
         .hint("the new authority is trusted and does not sign yet: rotate again to go on"))
     }
 
-    /// Refuses while some node still shows a certificate of an authority that is to be forgotten.
+    /// Fails while any node may still present a certificate from a CA that is about to be removed.
     async fn refuse_while_in_use(&self, view: &View) -> Result<(), Problem> {
         let active = active_sha256(view).ok_or_else(|| Problem::internal("the cluster has no authority"))?;
         let observation = self.led(self.raft().observe()).await?;
@@ -189,7 +190,7 @@ impl Admin {
 
     async fn reply(&self, done: &CompletedWrite) -> Result<CaRotateReply, Problem> {
         let view = self.applied(done.index).await?;
-        // It is done: that the status cannot be had this moment must not look otherwise.
+        // The write succeeded, so a failure to get the status must not fail the call.
         let observation = self.raft().observe().await.ok();
         Ok(CaRotateReply {
             result: Some(done.result()),

@@ -1,4 +1,5 @@
-//! Stored answers of upstreams. Nodes have them, the replicated state says which may not be used any more.
+//! Purges cached upstream responses. Each node has its own cache. The replicated state only records which responses are
+//! no longer valid.
 
 use super::{Admin, caller, name, write::Write};
 use machine::{Command, Registry, resource::Kind};
@@ -27,7 +28,7 @@ impl Cache for Admin {
     }
 }
 
-/// The path as requests for it are routed.
+/// The canonical form of a path, as used for routing.
 fn canonical(asked: &str) -> Result<std::sync::Arc<str>, Problem> {
     let wrong = |reason: String| Problem::invalid(format!("the path {asked:?}: {reason}"));
     if asked.contains(['?', '#']) {
@@ -36,7 +37,7 @@ fn canonical(asked: &str) -> Result<std::sync::Arc<str>, Problem> {
     path::canonical(asked).map(|canonical| canonical.path.into()).map_err(|error| wrong(error.to_string()))
 }
 
-/// What an operator may have mistaken.
+/// A notice for the operator if the purged route has no cache.
 fn notice(registry: &Registry, route: &machine::Name) -> Option<String> {
     let document = registry.document(Kind::Route, route)?;
     match resource_set::stored(Kind::Route, route, document) {

@@ -1,5 +1,5 @@
-//! What there is to say of a certificate for the HTTPS listener beside its document: its names, its end, and what keeps the cluster from
-//! getting another one.
+//! The status of a certificate for the HTTPS listener, beyond its document: its names, its expiry, and why its last
+//! order failed.
 
 use super::Admin;
 use machine::{Name, Registry, resource::Kind, secret};
@@ -13,7 +13,7 @@ use resources::{
 use rustls_pki_types::CertificateDer;
 
 impl Admin {
-    /// Adds it to certificates; other resources stay as they are.
+    /// Adds the status to each certificate in `resources`. Other resources are unchanged.
     pub(super) fn add_certificate_state(&self, registry: &Registry, resources: &mut [ResourceInfo]) {
         let mut resources = resources.iter_mut().filter(|one| one.kind == Kind::Certificate.as_str()).peekable();
         if resources.peek().is_none() {
@@ -40,7 +40,7 @@ impl Admin {
         }
     }
 
-    /// The server's own certificate; none if it has not been issued, or this node cannot open its secret.
+    /// The leaf certificate, or `None` if it has not been issued or this node cannot unseal its secret.
     fn leaf(
         &self,
         registry: &Registry,

@@ -25,16 +25,16 @@ use raft::{Observation, Observed};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
-/// Changes of settings that crossed another one are made again so often.
+/// Attempts for a write that must be redone, such as a settings change that conflicted with another one.
 const ATTEMPTS_MAX: usize = 8;
 
 #[tonic::async_trait]
 impl Cluster for Admin {
     async fn status(&self, _: Request<StatusRequest>) -> Result<Response<StatusReply>, Status> {
-        // A leader that was cut off still answers itself for a while.
+        // A partitioned leader still responds to its own queries for a while, so check the lease.
         let is_cut_off = self.reads == ReadFrom::ThisNode && self.raft().local().authority_ms == 0;
         let observation = if is_cut_off { None } else { self.led(self.raft().observe()).await.ok() };
-        // Asked without a majority it says what this node knows, instead of nothing.
+        // Without a majority, report this node's local state instead of failing.
         let view = match &observation {
             Some(_) => self.raft().read().await.unwrap_or_else(|_| self.raft().view()),
             None => self.raft().view(),
@@ -104,8 +104,8 @@ impl Cluster for Admin {
                 nodes_max => Command::CreatePoolToken { spec, nodes_max },
             };
             let done = self.write(&caller, &write, command).await?;
-            // If this token is not registered, an earlier try of the request made another one and its answer was lost.
-            // No client has that one, and it expires by itself: make a new one.
+            // If this token is not registered, an earlier attempt of the request created another one and its response
+            // was lost. No client has that token and it expires by itself, so create a new one.
             if self.applied(done.index).await?.registry.join_tokens.contains_key(&token.public_key()) {
                 return Ok(Response::new(CreateJoinTokenReply {
                     result: Some(done.result()),
@@ -168,8 +168,8 @@ impl Cluster for Admin {
                 learner_expiry_ms: request.learner_expiry_ms.unwrap_or(present.learner_expiry_ms),
                 audit_entries_max: request.audit_entries_max.unwrap_or(present.audit_entries_max),
             };
-            // Settings that the client left out keep their present values. The precondition makes sure that this does
-            // not undo a change that another operator made in between.
+            // Settings that the client left out keep their current values. The precondition ensures that this does not
+            // undo a concurrent change by another operator.
             let expected = write.if_revision.unwrap_or(view.registry.settings_revision);
             let command = Command::PutSettings { settings, precondition: Precondition::Revision(expected) };
             match self.write(&caller, &write, command).await {
@@ -203,13 +203,13 @@ impl Cluster for Admin {
     }
 }
 
-/// The refusal of a change that crossed others again and again.
+/// The error for a write that conflicted with concurrent changes on every attempt.
 pub(super) fn crossed(object: ObjectKind) -> Problem {
     Problem::from(ProposalRejection::Conflict { object, expected: 0, actual: 0 })
         .message(format!("the {object} changed again and again while this was being done: try again"))
 }
 
-/// As the leader sees it.
+/// A member's status as the leader sees it.
 fn observed_status(member: &Arc<Member>, observation: &Observation) -> NodeStatus {
     let unknown = Observed { node: member.id, ..Observed::default() };
     let observed = observation.members.iter().find(|observed| observed.node == member.id).unwrap_or(&unknown);
@@ -229,7 +229,7 @@ fn observed_status(member: &Arc<Member>, observation: &Observation) -> NodeStatu
     }
 }
 
-/// As a node sees it that hears of no leader.
+/// A member's status as seen by a node that cannot reach a leader.
 fn lonely_status(member: &Arc<Member>, local: &raft::LocalStatus, reachable: bool) -> NodeStatus {
     let is_self = member.id == local.node;
     let voter = if is_self { local.voter } else { member.standing == MemberStanding::Eligible };
@@ -249,7 +249,7 @@ fn lonely_status(member: &Arc<Member>, local: &raft::LocalStatus, reachable: boo
     }
 }
 
-/// As the protocol names it.
+/// A member's role, as named in the admin API.
 pub(super) fn role(member: &Member, leader: u64, voter: bool) -> &'static str {
     if member.is_leaving() {
         "leaving"
@@ -262,7 +262,7 @@ pub(super) fn role(member: &Member, leader: u64, voter: bool) -> &'static str {
     }
 }
 
-/// The cluster's time, where the state has one that is later than what this node reckons.
+/// The current cluster time: the later of the view's timestamp and this node's estimate.
 pub(super) fn now(view: &View, raft: &raft::Handle) -> Wall {
     view.at.wall.max(raft.time().wall)
 }

@@ -1,5 +1,6 @@
-//! `audit policy`: the configuration of the cluster, or as resource files would leave it, held against rules. It is judged here and not by
-//! `quoratectl`, because the rules are Cedar and read what the cluster holds: keys, consumers, and what files leave as it is.
+//! `audit policy`: checks the cluster's configuration against rules, optionally with resource files applied on top. The
+//! check runs here and not in `quoratectl`, because the rules are Cedar and read cluster state: keys, consumers, and
+//! resources that the files do not change.
 
 use super::{Admin, CallingOperator, cluster::now};
 use machine::{ProposalRejection, View, Wall, resource::Change};
@@ -9,13 +10,13 @@ use resources::compliance::{self, ComplianceRules, PolicyTextError};
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Bytes of a file of rules.
+/// Maximum size of a rules file.
 const RULES_BYTES_MAX: usize = 256 * 1024;
-/// Findings that are told; more are counted.
+/// Maximum findings reported. Further findings are only counted.
 const FINDINGS_MAX: usize = 10_000;
 
 impl Admin {
-    /// Holds the configuration against rules.
+    /// Checks the configuration against rules.
     pub(super) async fn audit_configuration(
         &self,
         caller: &CallingOperator,
@@ -57,7 +58,7 @@ fn judge(
             findings.push(finding);
         }
     };
-    // What cannot be judged has not passed.
+    // A resource that cannot be read counts as a failure.
     for message in unreadable {
         find(BrokenRule { rule: "unreadable".to_owned(), is_error: true, message, ..BrokenRule::default() });
     }
@@ -90,7 +91,7 @@ fn judge(
     })
 }
 
-/// The mistakes of a file of rules, each with its line.
+/// The errors in a rules file, each with its line number.
 fn wrong(name: &str, text: &str, errors: &[PolicyTextError]) -> Problem {
     let place = |error: &PolicyTextError| {
         let before = error.offset.and_then(|offset| text.get(..offset)).unwrap_or_default();

@@ -1,5 +1,5 @@
-//! Requests of the admin API, as bytes, turned into what they ask of the core: all that the services do with them before
-//! the cluster is asked. Only built with the feature `fuzzing`.
+//! Turns raw admin API requests into commands for the core, covering all that the services do before they contact the
+//! cluster. Only built with the feature `fuzzing`.
 
 use super::{keys, members, name, resource_files, usage, write::Write};
 use access::{Presented, explain::HypotheticalRequest};
@@ -27,7 +27,8 @@ use proto::{
 /// How many verbs [`admin_command`] knows.
 pub const ADMIN_VERBS: u8 = 14;
 
-/// What a request asks of the core, by the verb with this number; nothing, if it is refused before or only reads.
+/// Decodes `message` as a request of the given verb and returns its command. `None` if the request is rejected or is
+/// read-only.
 #[must_use]
 pub fn admin_command(verb: u8, message: &[u8], view: &View) -> Option<(RequestId, Command)> {
     let asked = match verb % ADMIN_VERBS {
@@ -101,7 +102,7 @@ fn create_operator(message: &[u8], view: &View) -> DecodedCommand {
     if request.certificate_pem.is_empty() {
         requested_key(&request.certificate_request_pem).map_err(|error| Problem::invalid(error.to_string()))?;
     } else if request.certificate_pem.len() <= PEM_BYTES_MAX {
-        // Nothing that is made up here was signed by an authority of the cluster.
+        // Fuzzed input is never signed by one of the cluster's CAs.
         let taken = Holder::Operator(&name).take(&request.certificate_pem, None, &authorities_pem(view), 0);
         taken.map_err(|error| Problem::invalid(error.to_string()))?;
     }
@@ -154,7 +155,7 @@ fn create_join_token(message: &[u8]) -> DecodedCommand {
     Ok(Some((write.request, command)))
 }
 
-/// The request of a newcomer, which the cluster does not know yet.
+/// The join request of a node that the cluster does not know yet.
 fn join(message: &[u8]) -> DecodedCommand {
     let request: JoinRequest = decode(message)?;
     let token = request.token.as_ref().try_into().map_err(|_| Problem::invalid("no token"))?;
@@ -169,7 +170,7 @@ fn join(message: &[u8]) -> DecodedCommand {
     Ok(Some((id, Command::AdmitMember { token, spec, public_key, learner: request.learner })))
 }
 
-/// What only reads: that it can be answered.
+/// Runs a read-only request, to check that it can be served.
 fn read(verb: u8, message: &[u8], view: &View) -> Result<(), Problem> {
     match verb {
         10 => {

@@ -1,5 +1,6 @@
-//! Administration's own heavy work (reading, checking and planning resource files, exports, long lists), on threads where
-//! that does not hold up requests, and bounded: the same machine serves traffic, and a viewer may ask for most of it.
+//! Runs heavy admin work (parsing, validating and planning resource files, exports, long lists) on blocking threads, so
+//! that it does not delay requests. The work is bounded, because the same machine serves traffic and even a viewer can
+//! trigger most of it.
 
 use super::CallingOperator;
 use machine::Name;
@@ -10,15 +11,14 @@ use tokio::sync::{OwnedSemaphorePermit, Semaphore};
 use tokio_util::sync::CancellationToken;
 use tonic::Code;
 
-/// Jobs that run at the same time on a node. One operator has one of them at most, so that another is never kept out by a
-/// single one.
+/// Concurrent jobs per node. Each operator runs at most one, so a single operator can never starve the others.
 const RUNNING_MAX: usize = 2;
 
-/// Jobs of one operator, the running one included: a pipeline that checks some files side by side gets through, and what
-/// their requests hold in memory stays bounded.
+/// Jobs per operator, including the running one. Enough for a pipeline that checks several files in parallel, while
+/// bounding the memory that their requests hold.
 const ADMITTED_MAX: usize = 8;
 
-/// Runs jobs. Clones share the bounds.
+/// Runs jobs. Clones share the limits.
 #[derive(Clone)]
 pub(super) struct Jobs {
     running: Arc<Semaphore>,
@@ -26,11 +26,11 @@ pub(super) struct Jobs {
     operators: Arc<Mutex<HashMap<Name, OperatorShare>>>,
 }
 
-/// What one operator may have.
+/// One operator's job permits.
 struct OperatorShare {
     /// One permit for each job, running or waiting.
     admitted: Arc<Semaphore>,
-    /// The one permit to run.
+    /// A single permit, held by the operator's running job.
     turn: Arc<Semaphore>,
 }
 
@@ -47,7 +47,7 @@ impl Default for OperatorShare {
 }
 
 impl Jobs {
-    /// Runs a job when it is its turn. Its token is cancelled when the client has gone.
+    /// Runs a job once it gets its permits. The job's token is cancelled when the client disconnects.
     ///
     /// # Errors
     /// The operator has too many jobs on this node already.
@@ -63,7 +63,7 @@ impl Jobs {
         let abandoned = CancellationToken::default();
         let _waiting = abandoned.clone().drop_guard();
         let job = tokio::task::spawn_blocking(move || {
-            // Given back when the work ends, which can be after its client has gone.
+            // Released when the work finishes, which can be after the client has disconnected.
             let _permits = (admitted, turn, running);
             work(&abandoned)
         });

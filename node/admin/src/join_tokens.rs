@@ -1,4 +1,4 @@
-//! Join tokens that are there: which still let nodes in, and taking one back.
+//! Lists and revokes join tokens.
 
 use super::{Admin, caller, cluster::now, write::Write};
 use machine::{
@@ -11,7 +11,7 @@ use proto::admin::{JoinTokenInfo, ListJoinTokensReply, RevokeJoinTokenRequest, W
 use tonic::Request;
 
 impl Admin {
-    /// Those that still let nodes in.
+    /// Lists the tokens that can still admit a node.
     pub(super) async fn join_tokens(&self) -> Result<ListJoinTokensReply, Problem> {
         let view = self.read().await?;
         let (registry, now) = (&view.registry, now(&view, self.raft()));
@@ -26,7 +26,7 @@ impl Admin {
         Ok(ListJoinTokensReply { tokens: registry.join_tokens.values().filter(is_good).map(told).collect() })
     }
 
-    /// No further node joins with it.
+    /// Revokes a token, so that no further node can join with it.
     pub(super) async fn revoke_token(&self, request: Request<RevokeJoinTokenRequest>) -> Result<WriteResult, Problem> {
         let caller = caller(&request)?;
         let request = request.into_inner();
@@ -39,7 +39,7 @@ impl Admin {
     }
 }
 
-/// Refuses what nodes of the release before could not read in the log.
+/// Rejects commands that nodes of the previous release could not read from the log.
 pub(super) fn check_level(registry: &Registry) -> Result<(), Problem> {
     if registry.feature_level < POOLS_LEVEL {
         return Err(ProposalRejection::NeedsFeatureLevel { needed: POOLS_LEVEL }.into());

@@ -1,6 +1,7 @@
-//! The admin API as JSON over HTTP, for scripts without gRPC. A layer before everything else on the cluster port: it turns a request into
-//! the gRPC call that means the same, and the answer into JSON. So roles, preconditions, fences and bounds are those of gRPC, and a
-//! method that a protocol file gets is here too. `reader.rs` and `writer.rs` translate messages, `openapi.rs` describes them.
+//! The admin API as JSON over HTTP, for scripts without gRPC. This is the outermost layer on the cluster port: it
+//! translates a request into the equivalent gRPC call, and the response into JSON. Roles, preconditions, fences and
+//! size limits are therefore the same as for gRPC, and a method added to a proto file appears here automatically.
+//! `reader.rs` and `writer.rs` translate messages, `openapi.rs` describes them.
 
 mod openapi;
 mod problem;
@@ -35,15 +36,15 @@ use tonic::{Code, Status, body::Body};
 use tower::{Layer, Service};
 use unread::UnreadBody;
 
-/// Where the description of the API is.
+/// The path of the OpenAPI document.
 const DOCUMENT: &str = "/openapi.json";
 const JSON: HeaderValue = HeaderValue::from_static("application/json");
 const LINES: HeaderValue = HeaderValue::from_static("application/x-ndjson");
 const OCTETS: HeaderValue = HeaderValue::from_static("application/octet-stream");
-/// Before each message of gRPC: whether it is compressed, which none here is, and its length.
+/// The prefix of each gRPC message: a compression flag (never set here) and the length.
 const FRAME_HEAD_BYTES: usize = 5;
 
-/// Puts the JSON form of the admin API before the services. Clones are the same.
+/// The layer that adds the JSON API in front of the admin services. Clones share state.
 #[derive(Clone)]
 pub struct JsonApi(Arc<JsonApiState>);
 
@@ -56,8 +57,9 @@ struct JsonApiState {
 }
 
 impl JsonApi {
-    /// For this node. `role` is what the port asks of operators for a method, and `has_certificate` whether the client of a request has
-    /// shown a certificate that the cluster trusts: the description is for them alone, as everything else.
+    /// Creates the layer for this node. `role` returns the role that the cluster port requires for a method.
+    /// `has_certificate` returns whether a request's client presented a certificate that the cluster trusts, which the
+    /// OpenAPI document requires like every other path.
     #[must_use]
     pub fn new(
         raft: raft::Handle,
@@ -76,7 +78,7 @@ impl JsonApi {
         }))
     }
 
-    /// The call that a request means, or what is answered at once.
+    /// Translates a request into a gRPC call, or returns an immediate response as the error.
     fn translate(
         &self,
         request: Request<UnreadBody>,
@@ -94,7 +96,8 @@ impl JsonApi {
         if !allowed.contains(&parts.method) {
             return Err(Box::new(HttpProblem::method(allowed).response()));
         }
-        // Browsers send certificates along with what other sites have them post, but no JSON without asking first.
+        // CSRF defence: browsers attach client certificates to cross-site POSTs, but do not send JSON without a
+        // preflight.
         if !method.is_safe && !is_json(&parts.headers) {
             return Err(Box::new(HttpProblem::media_type().response()));
         }
@@ -107,7 +110,7 @@ impl JsonApi {
         parts.method = http::Method::POST;
         parts.headers = HeaderMap::from_iter([(header::CONTENT_TYPE, HeaderValue::from_static("application/grpc"))]);
         let raft = this.raft.clone();
-        // Not read before the port has let the caller in.
+        // Lazy: the body is not read until the cluster port has authorized the caller.
         let message = async move {
             let message = if method.is_safe {
                 reader::from_query(method.request, &query)?
@@ -160,7 +163,7 @@ fn is_grpc(headers: &HeaderMap) -> bool {
     headers.get(header::CONTENT_TYPE).is_some_and(|value| value.as_bytes().starts_with(b"application/grpc"))
 }
 
-/// Bytes of JSON that a method takes: as many as of its messages.
+/// Maximum size of a method's JSON body: the same as for its gRPC messages.
 fn text_bytes_max(method: &MethodDescription) -> usize {
     let holds_files = method.request.fields.iter().any(|field| field.name == "files");
     if holds_files { FILES_REQUEST_BYTES_MAX } else { REQUEST_BYTES_MAX }
@@ -173,7 +176,8 @@ fn unreadable(error: &(dyn std::error::Error + Send + Sync + 'static), most: usi
     Problem::new(Code::Cancelled, "cancelled", "the request broke off")
 }
 
-/// Gives a write an id and a date if the client has not. Who wants to be able to repeat a write makes them itself.
+/// Gives a write a request id and timestamp if the client sent none. A client that wants safe retries must set them
+/// itself.
 fn identified(request: &MessageDescription, message: Vec<u8>, raft: &raft::Handle) -> Result<Vec<u8>, Problem> {
     let is_options = |kind| matches!(kind, FieldKind::Message(message) if message.name == "WriteOptions");
     let Some(field) = request.fields.iter().find(|field| is_options(field.kind)) else { return Ok(message) };
@@ -188,7 +192,7 @@ fn identified(request: &MessageDescription, message: Vec<u8>, raft: &raft::Handl
         request_issued_ms: raft.time().wall.0,
         ..WriteOptions::default()
     };
-    // A message that is there twice counts as one with the fields of both.
+    // Protobuf merges repeated occurrences of a message field, so appending the options is enough.
     let mut whole = message;
     reader::put_bytes(&mut whole, field.number, &made.encode_to_vec());
     Ok(whole)
@@ -199,7 +203,7 @@ fn frame(message: &[u8]) -> Result<Bytes, Problem> {
     Ok([&[0], length.to_be_bytes().as_slice(), message].concat().into())
 }
 
-/// The next message of a stream, if all of it has come.
+/// Takes the next message off a stream's buffer, if it is complete.
 fn take_message(buffer: &mut BytesMut) -> Option<Bytes> {
     let head: [u8; 4] = buffer.get(1..FRAME_HEAD_BYTES)?.try_into().ok()?;
     let length = usize::try_from(u32::from_be_bytes(head)).ok()?;
@@ -210,7 +214,7 @@ fn take_message(buffer: &mut BytesMut) -> Option<Bytes> {
     Some(buffer.split_to(length).freeze())
 }
 
-/// How a call that failed says so, in the fields before or after the messages.
+/// The error status of a failed call, from its headers or trailers.
 fn failure(fields: &HeaderMap) -> Option<Status> {
     Status::from_header_map(fields).filter(|status| status.code() != Code::Ok)
 }
@@ -223,7 +227,7 @@ fn answer(status: StatusCode, kind: HeaderValue, body: Body) -> Response<Body> {
     response
 }
 
-/// The answer of a call, as JSON.
+/// Translates a gRPC response into JSON.
 async fn respond(method: &'static MethodDescription, response: Response<Body>) -> Response<Body> {
     let (parts, body) = response.into_parts();
     if let Some(status) = failure(&parts.headers) {
@@ -247,7 +251,8 @@ async fn respond(method: &'static MethodDescription, response: Response<Body>) -
     }
 }
 
-/// A stream of messages: JSON by lines, or the bytes that they hold. One that fails breaks off, so that it is not taken for whole.
+/// Translates a stream of messages into JSON lines, or into the raw bytes that they carry. A failure aborts the body,
+/// so that the client does not mistake it for complete.
 fn messages(description: &'static MessageDescription, body: Body) -> Body {
     let next = move |(mut body, mut buffer): (Body, BytesMut)| async move {
         loop {
@@ -284,7 +289,7 @@ impl<S> Layer<S> for JsonApi {
     }
 }
 
-/// Services that can also be called by JSON.
+/// Services that can also be called with JSON.
 #[derive(Clone)]
 pub struct WithJson<S> {
     api: JsonApi,
@@ -309,7 +314,7 @@ where
             return Either::Left(self.inner.call(request));
         }
         let request = request.map(UnreadBody::new);
-        // The node waits for no client without a certificate.
+        // Only wait for the unread body if the client presented a certificate.
         let unread = (self.api.0.has_certificate)(request.extensions()).then(|| request.body().clone());
         let called = self.api.translate(request).map(|(method, call)| (method, self.inner.call(call)));
         Either::Right(Box::pin(async move {

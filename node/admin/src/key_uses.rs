@@ -1,4 +1,4 @@
-//! When keys were last used, over all nodes, and the end of a rotation that depends on it.
+//! Reports when keys were last used on any node, and finishes a key rotation based on that.
 
 use super::{Admin, caller, cluster::now, keys::key_id, write::Write};
 use futures::future::BoxFuture;
@@ -14,25 +14,26 @@ use proto::admin::{FinishRotationReply, FinishRotationRequest, KeyUsesReply, Key
 use std::{fmt::Debug, time::Duration};
 use tonic::{Request, Response, Status};
 
-/// Knows when secrets of keys were last shown: the gateways of all nodes.
+/// Reports when key secrets were last presented to the gateways of all nodes.
 pub trait KeyUseSource: Debug + Send + Sync + 'static {
-    /// What each member says of these secrets.
+    /// Asks each member about these secrets.
     fn ask(&self, secrets: Vec<SecretHash>) -> BoxFuture<'static, Vec<NodeKeyUse>>;
 }
 
-/// What a node says of some secrets.
+/// One node's report on some secrets.
 #[derive(Clone, Debug)]
 pub struct NodeKeyUse {
-    /// Which node.
+    /// The reporting node.
     pub node: NodeId,
-    /// Its name.
+    /// The node's name.
     pub name: Name,
-    /// How long ago it began to notice, and how long ago each secret was last shown; none if it did not answer.
+    /// How long ago the node began tracking uses, and how long ago each secret was last presented. `None` if the node
+    /// did not respond.
     pub known: Option<(Duration, Vec<Option<Duration>>)>,
 }
 
 impl NodeKeyUse {
-    /// How long the first of the secrets has not been shown to the node; none if it does not say.
+    /// How long the first secret is known to have been unused on this node. `None` if the node did not respond.
     fn unused(&self) -> Option<Duration> {
         self.known.as_ref().map(|(known, used)| used.first().copied().flatten().unwrap_or(*known))
     }
@@ -71,7 +72,8 @@ impl Admin {
         let view = self.read().await?;
         let key = view.registry.keys.get(&id).ok_or_else(|| Problem::not_found(ObjectKind::Key, &request.id))?;
         let Some(previous) = previous(key, now(&view, self.raft())) else {
-            // Also the answer to a retry whose first try has done it: it is remembered by its request id.
+            // This also handles a retry whose first attempt finished the rotation: the outcome is remembered by request
+            // id.
             let nothing = self.write(&caller, &write, Command::ImportKeys(Vec::new())).await?;
             return Ok(Response::new(FinishRotationReply { result: Some(nothing.result()), unused_since_ms: 0 }));
         };
@@ -82,7 +84,8 @@ impl Admin {
         let unused = nodes.iter().map(NodeKeyUse::unused).min().flatten();
         let unused_ms = unused.map(|unused| u64::try_from(unused.as_millis()).unwrap_or(u64::MAX));
         let unused_since_ms = unused_ms.map_or(0, |ms| now(&view, self.raft()).0.saturating_sub(ms));
-        // The same secret again, without an overlap: the one before it ends. Not if the key was rotated meanwhile.
+        // Rotating to the current secret with no overlap expires the previous one. The precondition fails if the key
+        // was rotated in the meantime.
         let command = Command::RotateKey {
             id,
             hash: key.current().hash,
@@ -95,12 +98,12 @@ impl Admin {
     }
 }
 
-/// The secret before the last rotation, if it is still good.
+/// The secret from before the last rotation, if it is still valid.
 fn previous(key: &Key, now: Wall) -> Option<&Secret> {
     key.previous().filter(|previous| key.revoked_at().is_none() && !previous.has_ended(now))
 }
 
-/// Refuses to end a secret of which some node does not know that it was not shown for so long.
+/// Fails unless every node confirms that the secret has been unused for at least `wanted`.
 fn check_unused(nodes: &[NodeKeyUse], wanted: Duration) -> Result<(), Problem> {
     const HINT: &str = "to end it all the same: --unused-for 0s";
     for node in nodes {

@@ -1,5 +1,5 @@
-//! API keys. Secrets are made here, shown once, and only their hashes go on. What of a key may be known (its id) follows
-//! from the request id, so that a retry whose first answer was lost finds the key that the first try made.
+//! API keys. Secrets are generated here and shown once. Only their hashes are replicated. A key's id is public and is
+//! derived from the request id, so a retry after a lost response finds the key that the first attempt created.
 
 use super::{
     Admin, caller,
@@ -26,9 +26,9 @@ use std::collections::BTreeSet;
 use tonic::{Request, Response, Status};
 use zeroize::Zeroizing;
 
-/// Keys in one answer.
+/// Maximum keys per response.
 const PAGE_MAX: usize = 1_000;
-/// The longest that two secrets of a key overlap.
+/// Maximum overlap between a key's old and new secrets.
 const OVERLAP_MAX_MS: u64 = 366 * 24 * 60 * 60 * 1000;
 
 #[tonic::async_trait]
@@ -58,7 +58,7 @@ impl Keys for Admin {
         if holds(&view, &credential) {
             return Ok(Response::new(created(&done, &credential, &view)));
         }
-        // An earlier try made the key, but its answer was lost. No client has that secret, so it is replaced.
+        // An earlier attempt created the key, but its response was lost. No client has that secret, so replace it.
         let again =
             write.step(&hex::encode(pki::random::<16>().map_err(|error| Problem::internal(error.to_string()))?));
         let command = Command::RotateKey {
@@ -96,7 +96,7 @@ impl Keys for Admin {
             return Err(Problem::not_found(ObjectKind::Consumer, consumer.as_str()).into());
         }
         let now = now(&view, self.raft());
-        // With a rare state, all keys are looked at.
+        // Runs as a job, because filtering by a rare state scans all keys.
         let page = move |_: &_| page(&view, now, consumer.as_ref(), wanted, after, limit);
         let reply = self.jobs.run(&caller, page).await?;
         Ok(Response::new(reply))
@@ -159,7 +159,7 @@ impl Keys for Admin {
     async fn import(&self, request: Request<ImportKeysRequest>) -> Result<Response<ImportKeysReply>, Status> {
         let caller = caller(&request)?;
         let request = request.into_inner();
-        // A dry run makes no keys, so the ids that are derived from this request id are never used.
+        // A dry run creates no keys, so the ids derived from this request id are never used.
         let nothing = || WriteOptions { request_random: vec![0; 16], ..WriteOptions::default() };
         let write = Write::new(request.write.or_else(|| request.dry_run.then(nothing)))?;
         if request.keys.len() > cap::KEYS_PER_IMPORT_MAX {
@@ -190,7 +190,7 @@ impl Keys for Admin {
         let result = if request.dry_run {
             WriteResult { revision: view.registry.revision, ..WriteResult::default() }
         } else {
-            // With nothing new too: the answer says that every node takes the keys.
+            // Write even if no key is new: the fence confirms that every node accepts the keys.
             self.write(&caller, &write, Command::ImportKeys(keys)).await?.result()
         };
         Ok(Response::new(ImportKeysReply { result: Some(result), ids, existing, revoked }))
@@ -212,7 +212,7 @@ fn generate(id: KeyId) -> Result<Credential, Problem> {
     Credential::generate_for(id).map_err(|error| Problem::internal(error.to_string()))
 }
 
-/// Whether the secret in force is this one.
+/// Whether `credential` is the key's current secret.
 fn holds(view: &View, credential: &NewSecret) -> bool {
     view.registry.keys.get(&credential.id()).is_some_and(|key| same(&key.current().hash, &credential.hash()))
 }
@@ -229,7 +229,7 @@ fn created(done: &CompletedWrite, credential: &NewSecret, view: &View) -> Create
     }
 }
 
-/// A field of a key that is wrong, and why.
+/// The name of a key's invalid field, and the problem with it.
 type WrongField = (&'static str, Problem);
 
 pub(super) fn imported(write: &Write, place: usize, key: ImportKey) -> Result<ImportedKey, WrongField> {
@@ -252,7 +252,7 @@ pub(super) fn imported(write: &Write, place: usize, key: ImportKey) -> Result<Im
     })
 }
 
-/// The key of an earlier import, if this is the same one again.
+/// The existing key, if this key was already imported.
 fn there_already<'v>(view: &'v View, key: &ImportedKey) -> Result<Option<&'v Key>, WrongField> {
     let registry = &view.registry;
     if !registry.consumers.contains_key(&key.consumer) {
@@ -280,7 +280,7 @@ pub(super) fn scopes(texts: &[String]) -> Result<BTreeSet<Name>, Problem> {
 }
 
 pub(super) fn key_id(text: &str) -> Result<KeyId, Problem> {
-    // People paste the whole key: that must not end up in a message.
+    // People paste the whole key, so the error message must not quote the input.
     text.parse().map_err(|error: machine::key::InvalidKeyId| Problem::invalid(error.to_string()))
 }
 

@@ -1,7 +1,7 @@
-//! The admin API: one file for each kind of object, named as in the command line, the protocol and the replicated state. A service
-//! turns a request into a command (everything random or secret is made and hashed here), proposes it, and says what came
-//! of it. Who calls has been proved by the cluster port, and whether the role reaches; the replicated state checks the role
-//! again.
+//! The admin API: one file for each kind of object, named as in the command line, the protocol and the replicated
+//! state. A service turns a request into a command (all random and secret values are generated and hashed here),
+//! proposes it, and reports the outcome. The cluster port has already authenticated the caller and checked its role.
+//! The replicated state checks the role again.
 
 mod audit;
 mod ca;
@@ -46,28 +46,28 @@ use proto::admin::{
 use std::sync::Arc;
 use tonic::{Code, Request, service::Routes};
 
-/// Bytes of a request: an import.
+/// Maximum size of a request, sized for a key import.
 const REQUEST_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// Bytes of a request with resource files, whose names come on top.
+/// Maximum size of a request with resource files: their text, plus space for their names.
 const FILES_REQUEST_BYTES_MAX: usize = resources::TEXT_BYTES_MAX + 1024 * 1024;
 
-/// The operator who calls: in the extensions of every admin request.
+/// The calling operator. Stored in the extensions of every admin request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CallingOperator {
-    /// As the registry names it.
+    /// The operator's name in the registry.
     pub name: Name,
-    /// What it may do.
+    /// The operator's role.
     pub role: Role,
-    /// SHA-256 of the certificate that it has shown.
+    /// SHA-256 of the certificate that the operator presented.
     pub certificate_sha256: [u8; 32],
 }
 
 impl CallingOperator {
-    /// Whether the operator may still do what needs this role.
+    /// Checks that the operator is still valid and has at least the role `needed`.
     ///
     /// # Errors
-    /// It is revoked or has expired, or its role does not reach.
+    /// The operator is unknown, revoked or expired, or its role is insufficient.
     pub fn check(&self, registry: &Registry, now: Wall, needed: Role) -> Result<(), Problem> {
         let unknown = |message: String| {
             Problem::new(Code::Unauthenticated, "unauthenticated", message)
@@ -92,16 +92,16 @@ impl CallingOperator {
     }
 }
 
-/// What the answers of the services are worth.
+/// The read consistency of the services.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ReadFrom {
-    /// They have everything that was acknowledged before the call. That needs a leader.
+    /// Reads include every write acknowledged before the call. This needs a leader.
     Cluster,
-    /// They have what this node has applied, and never wait for more.
+    /// Reads return what this node has applied, and never wait.
     ThisNode,
 }
 
-/// What every service works on. Clones are the same.
+/// The state shared by all admin services. Clones share it.
 #[derive(Clone)]
 struct Admin {
     reads: ReadFrom,
@@ -116,7 +116,7 @@ impl Admin {
         self.registrar.raft()
     }
 
-    /// Everything that was acknowledged before now, or what this node has of it.
+    /// The state to read from: every acknowledged write or only the locally applied ones, depending on `reads`.
     async fn read(&self) -> Result<Arc<View>, Problem> {
         match self.reads {
             ReadFrom::Cluster => self.led(self.raft().read()).await,
@@ -125,12 +125,12 @@ impl Admin {
     }
 }
 
-/// What resources may ask of the nodes, by this node's settings.
+/// The features that this node's settings allow resources to use.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct NodeAllows {
     /// Whether upstreams may be link-local.
     pub link_local_upstreams: bool,
-    /// Whether it has rules for routes with a firewall.
+    /// Whether the node has firewall rules, which routes with a firewall need.
     pub firewall: bool,
 }
 
@@ -145,8 +145,8 @@ pub fn add_services(
     add(routes, registrar, (settings, ReadFrom::Cluster), uses)
 }
 
-/// Adds the same services for readers that must not wait for the cluster: they answer by what this node has applied. Not for
-/// writes, which are checked against what is read.
+/// Adds the same services for readers that must not wait for the cluster: they respond from this node's applied state.
+/// Do not use them for writes, which are validated against the state that is read.
 #[must_use]
 pub fn add_local_services(
     routes: Routes,
@@ -179,7 +179,7 @@ fn add(
         .add_service(AuditServer::new(admin).max_decoding_message_size(FILES_REQUEST_BYTES_MAX))
 }
 
-/// The operator who calls.
+/// The calling operator.
 fn caller<T>(request: &Request<T>) -> Result<CallingOperator, Problem> {
     request
         .extensions()
@@ -188,7 +188,7 @@ fn caller<T>(request: &Request<T>) -> Result<CallingOperator, Problem> {
         .ok_or_else(|| Problem::new(Code::Unauthenticated, "unauthenticated", "this needs an operator certificate"))
 }
 
-/// A name that a client sent.
+/// Parses a name that a client sent.
 fn name(text: &str) -> Result<Name, Problem> {
     Name::new(text).map_err(|error| Problem::invalid(format!("{text:?}: {error}")))
 }

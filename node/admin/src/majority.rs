@@ -1,5 +1,5 @@
-//! What needs a leader, while there can be none: said at once, with the nodes that are missing, in place of an answer that
-//! comes too late.
+//! Fails calls that need a leader as soon as the majority is lost, naming the unreachable nodes, instead of letting
+//! them time out.
 
 use super::Admin;
 use machine::View;
@@ -8,8 +8,7 @@ use raft::NoMajority;
 use tonic::Code;
 
 impl Admin {
-    /// Waits for something that needs a leader, and no longer than there can be one. Only for what does no harm when it is
-    /// given up.
+    /// Awaits a call that needs a leader, and fails as soon as the majority is lost. The call must be safe to cancel.
     pub(super) async fn led<T, E: Into<Problem>>(
         &self,
         call: impl Future<Output = Result<T, E>> + Send,

@@ -79,7 +79,7 @@ impl Admin {
         Ok(Response::new(WriteResult { notices, ..done.result() }))
     }
 
-    /// What is left to do by hand for a node that is removed.
+    /// The manual steps that remain after a node is removed.
     fn after_removal(&self, registry: &Registry, id: NodeId) -> Vec<String> {
         let Some(member) = registry.members.get(&id) else { return Vec::new() };
         let mut notices = vec![format!("take {} out of the endpoints of context files", member.address)];
@@ -95,7 +95,7 @@ impl Admin {
     }
 }
 
-/// A member by its number or name. One that is leaving gives way to another of the same name.
+/// Finds a member by id or name. If several share the name, prefers one that is not leaving.
 pub(super) fn find(registry: &Registry, text: &str) -> Result<NodeId, Problem> {
     if let Ok(id) = text.parse::<NodeId>()
         && registry.members.contains_key(&id)
@@ -107,7 +107,7 @@ pub(super) fn find(registry: &Registry, text: &str) -> Result<NodeId, Problem> {
     found.map(|member| member.id).ok_or_else(|| Problem::not_found(machine::outcome::ObjectKind::Member, text))
 }
 
-/// As the protocol names it.
+/// A member's standing, as named in the admin API.
 const fn standing(standing: MemberStanding) -> &'static str {
     match standing {
         MemberStanding::Eligible => "eligible",

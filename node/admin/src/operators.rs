@@ -1,5 +1,5 @@
-//! Who may administer. The client makes the key pair; here its certificate is signed, or looked at if it was signed
-//! outside, and made known.
+//! Operator accounts. The client generates the key pair. This service signs the certificate, or validates it if it was
+//! signed externally, and registers it.
 
 use super::{Admin, caller, cluster::now, name, write::Write};
 use machine::{
@@ -46,7 +46,7 @@ impl Operators for Admin {
         let view = self.applied(done.index).await?;
         let known = view.registry.operators.get(&name);
         if known.is_none_or(|operator| operator.certificate_sha256 != signed.sha256) {
-            // A retry of a request whose answer was lost: the certificate of then is gone, and signatures differ.
+            // A retry after a lost response: the first certificate is gone, and signing again gives a different one.
             return Err(Problem::refused(
                 "unknown_secret",
                 format!("an earlier try of this request made operator {name}, and its certificate was lost on the way"),
@@ -96,7 +96,7 @@ impl Operators for Admin {
 
     async fn renew(&self, request: Request<RenewOperatorRequest>) -> Result<Response<RenewOperatorReply>, Status> {
         let caller = caller(&request)?;
-        // How long the certificate that the operator has shown was made to last.
+        // The lifetime of the certificate that the operator presented.
         let life = request.extensions().get::<OperatorLife>().copied();
         let request = request.into_inner();
         let write = Write::new(request.write)?;
@@ -132,7 +132,7 @@ impl Operators for Admin {
         let view = self.applied(done.index).await?;
         let known = view.registry.operators.get(&caller.name);
         if known.is_none_or(|operator| operator.end_of(&signed.sha256).is_none()) {
-            // A retry of a request whose answer was lost: signatures differ, and the certificate of then is gone.
+            // A retry after a lost response: the first certificate is gone, and signing again gives a different one.
             return Err(Problem::refused(
                 "unknown_secret",
                 "an earlier try of this request was done, and its answer lost",
@@ -147,11 +147,11 @@ impl Operators for Admin {
     }
 }
 
-/// The shortest that an operator's certificate may last.
+/// Minimum lifetime of an operator's certificate.
 const LIFE_MIN: Duration = Duration::from_secs(1);
 
 impl Admin {
-    /// The certificate of a new operator, by its request.
+    /// Signs a new operator's certificate request.
     async fn signed_here(&self, request: &CreateOperatorRequest, name: &Name) -> Result<Signed, Problem> {
         let life = match request.ttl_ms {
             0 => OPERATOR_LIFE.duration(),
@@ -164,7 +164,7 @@ impl Admin {
         Ok(self.registrar.sign_operator(&request.certificate_request_pem, name, life).await?)
     }
 
-    /// The certificate of a new operator that was signed elsewhere, by an authority that the cluster trusts.
+    /// Validates a new operator's certificate that was signed externally, by a CA that the cluster trusts.
     async fn signed_outside(&self, certificate_pem: &str, name: &Name) -> Result<Signed, Problem> {
         if certificate_pem.len() > PEM_BYTES_MAX {
             return Err(Problem::invalid("the certificate is too large"));
@@ -183,7 +183,7 @@ pub fn admins_end(registry: &Registry) -> Option<Wall> {
     admins.filter(|operator| operator.revoked_at.is_none()).map(|operator| operator.not_after).max()
 }
 
-/// As the protocol names it.
+/// An operator's state, as named in the admin API.
 fn state(operator: &Operator, now: Wall) -> &'static str {
     if operator.revoked_at.is_some() {
         "revoked"

@@ -1,5 +1,5 @@
-//! Keys that are passwords, for clients that can show nothing better (RFC 7617). They are listed, rotated and revoked as keys are:
-//! see [`super::keys`].
+//! Keys that are passwords, for clients that only support HTTP Basic (RFC 7617). They are listed, rotated and revoked
+//! like other keys: see [`super::keys`].
 
 use super::{Admin, CallingOperator};
 use access::{credential::Credential, password};
@@ -11,17 +11,17 @@ use pki::problem::Problem;
 use tonic::Code;
 use zeroize::Zeroizing;
 
-/// What a key is given: a secret that the cluster makes, or a password.
+/// A key's new secret: a generated API key, or a password.
 pub(super) enum NewSecret {
     /// The text of an API key.
     Key(Credential),
     /// A password.
     Password {
-        /// Of its key.
+        /// The id of the password's key.
         id: KeyId,
-        /// What the operator is told; empty if the operator has chosen it.
+        /// The password to show to the operator. Empty if the operator chose it.
         told: Zeroizing<String>,
-        /// Its hash, whose salt is the id.
+        /// The password's hash, salted with the id.
         hash: SecretHash,
     },
 }
@@ -35,7 +35,7 @@ impl NewSecret {
         }
     }
 
-    /// What the cluster stores of it.
+    /// The hash that the cluster stores.
     pub(super) fn hash(&self) -> SecretHash {
         match self {
             Self::Key(credential) => credential.hash(),
@@ -43,7 +43,7 @@ impl NewSecret {
         }
     }
 
-    /// What the operator is told, once.
+    /// The text that is shown to the operator, once.
     pub(super) fn text(&self) -> Zeroizing<String> {
         match self {
             Self::Key(credential) => credential.text(),
@@ -53,7 +53,7 @@ impl NewSecret {
 }
 
 impl Admin {
-    /// Refuses a user name that a new password cannot have, before anything is hashed. `id` is that of its key.
+    /// Rejects an invalid or taken user name before the password is hashed. `id` is the id of the new key.
     pub(super) fn check_user(&self, id: KeyId, user: &str) -> Result<(), Problem> {
         password::check_user(user).map_err(Problem::invalid)?;
         let view = self.raft().view();
@@ -71,7 +71,7 @@ impl Admin {
         }
     }
 
-    /// Hashes the password that an operator has chosen, or makes one.
+    /// Hashes the password that the operator chose, or a generated one if `chosen` is empty.
     pub(super) async fn password(
         &self,
         caller: &CallingOperator,

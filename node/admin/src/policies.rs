@@ -1,5 +1,5 @@
-//! What policies decide, without any request: cases of assumed callers, by the cluster's resources or by files that are not applied
-//! yet, and what a change means for the consumers that there are.
+//! Evaluates policies without real traffic: test cases with assumed callers, against the cluster's resources or against
+//! files that are not applied yet, and the effect of a change on existing consumers.
 
 use super::{
     Admin, CallingOperator,
@@ -17,15 +17,15 @@ use proto::admin::{ExplainReply, PolicyCase, TestPoliciesReply, TestPoliciesRequ
 use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 
-/// Cases of one request. Each is decided in some ten microseconds, after the resources were compiled once.
+/// Maximum test cases per request. Each takes roughly ten microseconds, after the resources have been compiled once.
 const CASES_MAX: usize = 1_000;
-/// Changes of which it is still worth knowing what they mean for each consumer: more are an import.
+/// Maximum changes for which the effect on each consumer is computed. A larger set is a bulk import.
 const COMPARED_MAX: usize = 10_000;
-/// Bytes of the cases of one request, resource files aside.
+/// Maximum total size of a request's test cases, excluding resource files.
 const CASES_BYTES_MAX: usize = 1024 * 1024;
 
 impl Admin {
-    /// Decides cases without sending anything.
+    /// Evaluates test cases without sending any traffic.
     pub(super) async fn decide_cases(
         &self,
         caller: &CallingOperator,
@@ -42,7 +42,7 @@ impl Admin {
         Ok(TestPoliciesReply { results: self.jobs.run(caller, decide).await??, warnings: remarks })
     }
 
-    /// Which consumers gain or lose which routes by a change.
+    /// Computes which consumers gain or lose access to which routes through a change.
     pub(super) async fn access_impact(
         &self,
         caller: &CallingOperator,

@@ -1,6 +1,6 @@
-//! Consumers and documents. The crate `resources` knows what they mean. Here a file is planned against the registry and
-//! applied as one command, which names the revision that it was planned against. If another write changed the resources
-//! first, the file is planned again.
+//! Consumers and documents. The crate `resources` defines their meaning. Here a file is planned against the registry
+//! and applied as one command, which names the revision that it was planned against. If another write changed the
+//! resources first, the file is planned again.
 
 use super::{
     Admin, CallingOperator, NodeAllows, caller,
@@ -28,14 +28,15 @@ use std::sync::Arc;
 use tokio_util::sync::CancellationToken;
 use tonic::{Request, Response, Status};
 
-/// A change of resources that crossed another one is planned again so often. One gets through in each round, so this many can be made at
-/// the same time.
+/// Attempts for a resource change that conflicts with concurrent ones. One change wins each round, so this many
+/// concurrent changes all succeed.
 pub(super) const ATTEMPTS_MAX: usize = 32;
-/// Bytes of the changes in one log entry; more are staged. Half of what an entry may have leaves room for their names.
+/// Maximum bytes of changes in one log entry. Larger sets are staged in parts. Half the entry limit leaves space for
+/// their names.
 const PART_BYTES_MAX: usize = cap::APPLY_BYTES_MAX / 2;
-/// Files of a request: one for each team, with room to spare.
+/// Maximum files per request: enough for one per team, with a wide margin.
 const FILES_MAX: usize = 1_000;
-/// Bytes of a URL to explain.
+/// Maximum length of a URL to explain.
 pub(super) const URL_BYTES_MAX: usize = 64 * 1024;
 
 #[tonic::async_trait]
@@ -92,7 +93,7 @@ impl Resources for Admin {
     async fn export(&self, request: Request<ExportRequest>) -> Result<Response<ExportReply>, Status> {
         let caller = caller(&request)?;
         let view = self.read().await?;
-        // Two exports are the same if no resource has changed in between.
+        // Use the resources revision, so that two exports are identical if no resource changed between them.
         let revision = view.registry.resources_revision;
         let text = self.jobs.run(&caller, move |_| resources::export(&view.registry)).await?;
         Ok(Response::new(ExportReply { text, revision }))
@@ -129,7 +130,7 @@ impl Resources for Admin {
         let name = name(&request.name)?;
         let write = Write::new(request.write)?;
         let expected = write.if_revision;
-        // The precondition is on the one resource; that nothing else changed in between is what planning again is for.
+        // The precondition applies to this one resource. Concurrent changes to others are handled by planning again.
         let write = write.without_precondition();
         let (done, ()) = self
             .apply_planned(&caller, write, |view| {
@@ -142,7 +143,7 @@ impl Resources for Admin {
                         let actual = described.revision;
                         return Err(ProposalRejection::Conflict { object: subject(object), expected, actual }.into());
                     }
-                    // Looks through whatever could need it.
+                    // Runs as a job, because it scans every resource that could refer to this one.
                     let delete = move |_: &_| deleted(&view.registry, object, &name);
                     let changes = self.jobs.run(caller, delete).await??;
                     Ok((changes, ()))
@@ -224,7 +225,8 @@ impl Resources for Admin {
 }
 
 impl Admin {
-    /// Refuses targets that no node would connect to, and routes that need rules which the node does not have.
+    /// Rejects targets that no node would connect to, and routes that need firewall rules which this node does not
+    /// have.
     fn check_targets(&self, file: &resources::ResourceFile) -> Result<(), Problem> {
         let NodeAllows { link_local_upstreams, firewall } = self.settings;
         let mut refused = if link_local_upstreams { Vec::new() } else { resources::link_local::targets(file) };
@@ -234,7 +236,7 @@ impl Admin {
         if refused.is_empty() { Ok(()) } else { Err(wrong(refused)) }
     }
 
-    /// Plans changes against the state and applies them if it has not changed since; plans again if it has.
+    /// Plans changes against the current state and applies them. Plans again if the resources changed in between.
     async fn apply_planned<T, F>(
         &self,
         caller: &CallingOperator,
@@ -265,7 +267,7 @@ impl Admin {
         Err(crossed(ObjectKind::Resources))
     }
 
-    /// Has changes applied in one revision or not at all, however many they are.
+    /// Applies any number of changes atomically, in one revision.
     async fn apply_changes(
         &self,
         caller: &CallingOperator,
@@ -278,7 +280,8 @@ impl Admin {
             let changes = parts.pop().unwrap_or_default();
             return self.write(caller, write, Command::ApplyResources { validated_against, changes }).await;
         }
-        // A retry plans the same again if it finds the same resources, and only then may it go on with what is staged.
+        // The stage id includes the revision: a retry may reuse staged parts only if it found the same resources, and
+        // so produced the same plan.
         let name = |part: u32| format!("part {part} against {validated_against}");
         let stage = u128::from_be_bytes(write.derive(&name(0)));
         let mut count = 0;
@@ -320,7 +323,7 @@ impl Admin {
         Ok(Arc::new(file))
     }
 
-    /// What files that are not applied would change, and what is to be said of them; nothing if there are none.
+    /// The changes that applying `files` would make, and their warnings. Both are empty if there are no files.
     pub(super) async fn changes_by(
         &self,
         caller: &CallingOperator,
@@ -359,7 +362,7 @@ impl Admin {
     }
 }
 
-/// What a request deletes beside what its files change.
+/// The resources that a request deletes, in addition to the changes in its files.
 fn removal(prune: bool, delete: &[ResourceName]) -> Result<Removal, Problem> {
     match (prune, delete) {
         (false, []) => Ok(Removal::Nothing),
@@ -372,7 +375,7 @@ fn removal(prune: bool, delete: &[ResourceName]) -> Result<Removal, Problem> {
     }
 }
 
-/// What files name, as the cluster will hold it.
+/// The resources in the files, in the form that the cluster will store.
 fn described(file: &resources::ResourceFile) -> Vec<DescribedResource> {
     let resources = file.resources.iter().map(|((resource_kind, name), resource)| DescribedResource {
         kind: resource_kind.as_str().to_owned(),
@@ -382,7 +385,7 @@ fn described(file: &resources::ResourceFile) -> Vec<DescribedResource> {
     resources.collect()
 }
 
-/// The changes that delete a resource, if nothing needs it.
+/// The changes that delete a resource. Fails if another resource refers to it.
 fn deleted(registry: &Registry, object: ResourceKind, name: &Name) -> Result<Vec<Change>, Problem> {
     resources::delete(registry, object, name.as_str()).map_err(|error| match error {
         DeleteError::NotFound => Problem::not_found(subject(object), name.as_str()),
@@ -400,7 +403,7 @@ fn deleted(registry: &Registry, object: ResourceKind, name: &Name) -> Result<Vec
     })
 }
 
-/// Parts that fit a log entry each.
+/// Splits changes into parts that each fit in one log entry.
 fn divide(changes: Vec<Change>) -> Vec<Vec<Change>> {
     let mut parts: Vec<Vec<Change>> = Vec::new();
     let mut bytes = 0;
@@ -426,7 +429,7 @@ fn wrong(places: Vec<resources::Diagnostic>) -> Problem {
     Problem::invalid_places(message, places.into_iter().map(place).collect())
 }
 
-/// Refuses a prune that deletes most of the resources, and more of them than the client has agreed to.
+/// The error for a prune that deletes most of the resources, and more of them than the client agreed to.
 fn deletes_most(plan: &ChangePlan) -> Problem {
     let gone = plan.listing.iter().filter(|listing| listing.action == Action::Delete);
     let places = gone.map(|listing| Place {
@@ -452,7 +455,7 @@ fn deletes_most(plan: &ChangePlan) -> Problem {
     .hint("if the files are complete, repeat it with --yes; `quoratectl diff --prune` shows everything that changes")
 }
 
-/// Remarks about files, as many as people read.
+/// Warnings about files, truncated to `PLACES_MAX`.
 pub(super) fn warnings(warnings: Vec<resources::Diagnostic>) -> Vec<Place> {
     let more = warnings.len().saturating_sub(PLACES_MAX);
     let rest = (more > 0).then(|| Place { message: format!("and {more} more"), ..Place::default() });

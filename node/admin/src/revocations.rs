@@ -1,4 +1,4 @@
-//! Tokens and client certificates that others issued, refused before they end.
+//! Revokes externally issued tokens and client certificates before they expire.
 
 use super::{Admin, caller, write::Write};
 use machine::{Command, Name, Registry, Wall, resource::Kind, revocation::Revoked};
@@ -53,7 +53,7 @@ impl Revocations for Admin {
     }
 }
 
-/// The `iss` of an issuer that is named by it or by what the resource files call it, and whether it is trusted now.
+/// Resolves an issuer, given by resource name or by `iss`, to its `iss` and whether it is currently trusted.
 fn issuer(registry: &Registry, written: &str) -> Result<(Arc<str>, bool), Problem> {
     let trusted = registry.documents_of(Kind::Issuer).filter_map(|(name, document)| {
         match resource_set::stored(Kind::Issuer, name, document) {

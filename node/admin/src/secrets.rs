@@ -27,7 +27,7 @@ impl Secrets for Admin {
         }
         let view = self.read().await?;
         if view.registry.feature_level < SECRETS_LEVEL {
-            // Older nodes have no keys to give or take.
+            // Older nodes cannot exchange sealing keys.
             return Err(Problem::from(ProposalRejection::NeedsFeatureLevel { needed: SECRETS_LEVEL }).into());
         }
         let key = self.registrar.key_to_seal_with(&view).await.map_err(no_key)?;
@@ -73,7 +73,7 @@ impl Secrets for Admin {
                 precondition: write.precondition(),
             };
             match self.write(&caller, &write, command).await {
-                // Resources have changed since they were looked through.
+                // The resources changed after the check for references.
                 Err(problem) if problem.is_conflict() && write.if_revision.is_none() => {
                     write = write.step(&format!("delete {attempt}"));
                 }
@@ -88,7 +88,7 @@ impl Secrets for Admin {
         let write = Write::new(request.into_inner().write)?;
         let view = self.read().await?;
         let sealing = self.registrar.sealing();
-        // All of them are opened before any is written.
+        // Unseal all secrets before writing any.
         let open =
             |name| sealing.value(&view.registry, name).map_err(|error| Problem::refused("closed", error.to_string()));
         let secrets = view.registry.secrets.iter().map(|(name, secret)| Ok((name, secret.revision, open(name)?)));
@@ -97,10 +97,10 @@ impl Secrets for Admin {
         let mut last = None;
         for (name, revision, value) in secrets {
             let sealed = key.seal(name, &value).map_err(|error| no_key(error.into()))?;
-            // If an operator sets one meanwhile, that value stays, and this is to be repeated.
+            // If an operator sets this secret concurrently, that value is kept and the reseal must be repeated.
             let precondition = Precondition::Revision(revision);
             let command = Command::SetSecret { name: name.clone(), key: key.id(), sealed, precondition };
-            // No node decides otherwise by it: the values are the same.
+            // No fence is needed: the values are unchanged, so no node behaves differently.
             last = Some(self.write(&caller, &write.step(name.as_str()).without_fence(), command).await?);
         }
         let nothing = || Problem::refused("no_secrets", "there are no secrets to seal again");
@@ -109,14 +109,14 @@ impl Secrets for Admin {
 }
 
 impl Admin {
-    /// Looks through all upstreams.
+    /// Scans all upstreams for references to secrets.
     async fn secrets_in_use(&self, caller: &CallingOperator, view: &Arc<View>) -> Result<Vec<(Name, String)>, Problem> {
         let view = Arc::clone(view);
         self.jobs.run(caller, move |_| resources::secrets_in_use(&view.registry)).await
     }
 }
 
-/// The name, unless it is that of a secret which the cluster keeps for itself.
+/// Returns the name, unless it is reserved for one of the cluster's own secrets.
 fn own(name: Name) -> Result<Name, Problem> {
     if !resources::is_clusters_own(&name) {
         return Ok(name);
@@ -126,7 +126,7 @@ fn own(name: Name) -> Result<Name, Problem> {
     Err(if signs { problem.hint("`quoratectl secrets reseal` replaces these keys") } else { problem })
 }
 
-/// Fields that a refusal names.
+/// Maximum referring fields listed in an error.
 const SHOWN_MAX: usize = 10;
 
 fn no_key(error: SealingKeyError) -> Problem {

@@ -14,7 +14,7 @@ impl Snapshots for Admin {
     async fn save(&self, _: Request<SaveSnapshotRequest>) -> Result<Response<Self::SaveStream>, Status> {
         let backup = self.led(self.raft().snapshot()).await?;
         let announced = backup.bytes;
-        // Fewer bytes than were announced must not look like a good end.
+        // Count the bytes, so that a truncated stream ends with an error.
         let pieces = ReceiverStream::new(backup.pieces).scan(0_u64, |sent, piece| {
             let piece = piece.inspect(|data| {
                 *sent = sent.saturating_add(u64::try_from(data.len()).unwrap_or(u64::MAX));

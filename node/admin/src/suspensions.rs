@@ -1,4 +1,4 @@
-//! Callers who are suspended, and how they are let in again.
+//! Lists and lifts suspensions of callers.
 
 use super::{Admin, caller, write::Write};
 use machine::{Command, ProposalRejection, SUSPENSIONS_LEVEL};

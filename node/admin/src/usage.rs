@@ -1,4 +1,5 @@
-//! What is left of a limit for one subject. Buckets live beside the registry, so this asks consensus and no View.
+//! Reports how much of a limit is left for one subject. Buckets are stored outside the registry, so this queries
+//! consensus and not a `View`.
 
 use super::{Admin, cluster::now, name};
 use allowances::CallTokens;
@@ -23,9 +24,9 @@ use std::{collections::BTreeMap, time::Duration};
 use tokio::time::timeout;
 use tonic::Status;
 
-/// A node that does not say so soon what its calls have reserved is left out.
+/// Timeout for a node to report what its calls have reserved. A slower node is left out.
 const PATIENCE: Duration = Duration::from_secs(1);
-/// What people read in place of a subject.
+/// The text shown as the subject of the overflow bucket.
 const OVERFLOW: &str = "(overflow)";
 
 impl Admin {
@@ -37,11 +38,11 @@ impl Admin {
         let id = BucketId { limit: name.clone(), subject: subject.bytes.into() };
         let usage = self.led(self.raft().usage(&id)).await?;
         if usage.limit_value == 0 {
-            // Deleted since it was found.
+            // The limit was deleted after the lookup above.
             return Err(missing(&name));
         }
         let now = now(&view, self.raft());
-        // Asked afterwards: what a node has reported meanwhile counts as held then, and not as spent twice.
+        // Query the nodes second: tokens that a node reports in between then count as held, not as spent twice.
         let calls = self.calls(&view, &id).await;
         let mut outstanding: BTreeMap<u64, Outstanding> = BTreeMap::new();
         for (node, amount) in usage.outstanding {
@@ -67,7 +68,7 @@ impl Admin {
 }
 
 impl Admin {
-    /// What each node knows of a bucket that the cluster does not.
+    /// Each node's local token counts for a bucket, which the replicated state does not have.
     async fn calls(&self, view: &View, id: &BucketId) -> Vec<(NodeId, CallTokens)> {
         let nodes = view.registry.members.values().map(|member| async move {
             let calls = timeout(PATIENCE, self.calls_of(member, id)).await.ok()?.ok()?;
@@ -103,7 +104,7 @@ pub(super) fn find(registry: &Registry, name: &Name) -> Result<LimitDocument, Pr
     }
 }
 
-/// Which bucket of a limit is meant.
+/// Resolves which bucket of a limit the request refers to.
 pub(super) fn bucket_of(
     name: &Name,
     limit: &LimitDocument,

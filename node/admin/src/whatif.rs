@@ -1,5 +1,5 @@
-//! What a loss would cost: of nodes, of zones, or of links between them. It follows from who votes and leads now, and from what the nodes
-//! hold now of leases and limits. Nothing is tried out.
+//! Predicts the effect of losing nodes, zones, or links between them. The prediction is computed from the current
+//! voters and leader, and from the leases and allowances that nodes hold now. No fault is injected.
 
 use super::{Admin, members};
 use machine::{Registry, member::NodeId};
@@ -12,24 +12,24 @@ use std::{
 
 type NodeSet = BTreeSet<NodeId>;
 
-/// What is lost.
+/// The nodes and links that are lost.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct Outage {
     nodes: NodeSet,
-    /// Links: no node of the one side hears one of the other.
+    /// Cut links: no node on one side can reach a node on the other.
     links: Vec<(NodeSet, NodeSet)>,
 }
 
-/// Who could go on.
+/// The state of the cluster after an outage.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Survivors {
-    /// Who leads then; none if no node reaches a majority.
+    /// The leader after the outage, or `None` if no node reaches a majority.
     leader: Option<NodeId>,
-    /// The voters that it reaches, itself included.
+    /// The number of voters that this leader reaches, including itself.
     voters_left: usize,
-    /// Nodes that run and do not hear that leader.
+    /// Running nodes that cannot reach this leader.
     isolated: NodeSet,
-    /// A voter that would reach more nodes than that leader.
+    /// A voter that would reach more nodes than this leader.
     better_leader: Option<NodeId>,
 }
 
@@ -40,7 +40,7 @@ impl Admin {
         let observation = self.led(self.raft().observe()).await?;
         let voters: NodeSet =
             observation.members.iter().filter(|member| member.voter).map(|member| member.node).collect();
-        // Who is not heard of is lost already.
+        // Nodes that are already unreachable count as lost.
         let silent = observation.members.iter().filter(|member| !member.reachable).map(|member| member.node);
         let gone: NodeSet = loss.nodes.iter().copied().chain(silent).collect();
         let members = view.registry.members.values().filter(|member| !member.is_leaving()).map(|member| member.id);
@@ -68,7 +68,7 @@ impl Admin {
             leader: after.leader.unwrap_or(0),
             voters: count(voters.len()),
             voters_left: count(after.voters_left),
-            // Twice the longest election: what the guarantees say of a leader that is lost.
+            // Twice the longest election timeout: the guaranteed bound after losing a leader.
             writes_pause_ms: match after.leader {
                 Some(leader) if leader != observation.leader => millis(timing.election_max * 2),
                 _ => 0,
@@ -82,7 +82,7 @@ impl Admin {
 }
 
 impl Outage {
-    /// Reads `NODE`, `zone:NAME`, and `link:A/B` between two of these.
+    /// Parses `NODE`, `zone:NAME`, and `link:A/B` between two of these.
     fn read(registry: &Registry, texts: &[String]) -> Result<Self, Problem> {
         let mut loss = Self::default();
         for text in texts {
@@ -110,7 +110,7 @@ impl Outage {
     }
 }
 
-/// A node, or those of a zone.
+/// Resolves one node, or all nodes of a zone.
 fn nodes(registry: &Registry, text: &str) -> Result<NodeSet, Problem> {
     let Some(zone) = text.strip_prefix("zone:") else { return Ok(NodeSet::from([members::find(registry, text)?])) };
     let of_zone = registry.members.values().filter(|member| member.zone.as_deref() == Some(zone));
@@ -132,7 +132,7 @@ fn aftermath(loss: &Outage, running: &NodeSet, voters: &NodeSet, leader: NodeId)
     let reached = |by: NodeId, of: &NodeSet| of.iter().filter(|other| loss.connects(by, **other)).count();
     let running_voters: NodeSet = voters.intersection(running).copied().collect();
     let can_lead = |id: &NodeId| running_voters.contains(id) && reached(*id, &running_voters) * 2 > voters.len();
-    // A leader that reaches a majority goes on, whom else it may lose.
+    // A leader that still reaches a majority stays leader, even if it loses other nodes.
     let next = Some(leader).filter(can_lead).or_else(|| running_voters.iter().copied().find(can_lead));
     let Some(next) = next else {
         return Survivors {

@@ -1,4 +1,4 @@
-//! How a write is made: the client's request id, its precondition and its fence, and what the client is told.
+//! Performs writes: the client's request id, precondition and fence, and the result that the client gets.
 
 use super::{Admin, CallingOperator};
 use machine::{Actor, Command, RequestId, View, Wall, command::Precondition};
@@ -11,19 +11,19 @@ use raft::{CommittedWrite, Fence, FenceState};
 
 use std::{sync::Arc, time::Duration};
 
-/// How long a write waits for the nodes unless the client says otherwise.
+/// Default time that a write waits for the nodes to enforce it.
 const FENCE_TIMEOUT: Duration = Duration::from_secs(10);
-/// The longest that a client may make it wait.
+/// Maximum fence timeout that a client may request.
 const FENCE_TIMEOUT_MAX: Duration = Duration::from_secs(60);
 /// How long this node may take to apply what the leader has committed.
 const APPLY_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// How a write is to be made.
+/// The options of a write.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Write {
-    /// The client's id of it.
+    /// The client's id for this write.
     pub request: RequestId,
-    /// What it expects.
+    /// The revision that the client expects, if any.
     pub if_revision: Option<u64>,
     fence: Fence,
 }
@@ -47,17 +47,17 @@ impl Write {
         })
     }
 
-    /// What the client expects of the thing.
+    /// The client's precondition on the object.
     pub(super) fn precondition(&self) -> Precondition {
         self.if_revision.map_or(Precondition::Any, Precondition::Revision)
     }
 
-    /// Another step of the same write. The same step of a retry has the same id.
+    /// Derives another step of the same write. A retry gets the same request id for the same step.
     pub(super) fn step(&self, name: &str) -> Self {
         Self { request: RequestId { random: u128::from_be_bytes(self.derive(name)), ..self.request }, ..*self }
     }
 
-    /// Bytes that a retry derives again. They follow from what is stored of a request, so they are no secret.
+    /// Derives bytes that are the same on every retry. They follow from the stored request id, so they are not secret.
     pub(super) fn derive<const N: usize>(&self, purpose: &str) -> [u8; N] {
         let mut text = self.request.random.to_be_bytes().to_vec();
         text.extend_from_slice(&self.request.issued.0.to_be_bytes());
@@ -67,29 +67,29 @@ impl Write {
         bytes
     }
 
-    /// This write, answered as soon as it is committed: where nodes have nothing to enforce yet.
+    /// This write, returning as soon as it is committed. For commands that give nodes nothing to enforce yet.
     pub(super) const fn without_fence(self) -> Self {
         Self { fence: Fence::None, ..self }
     }
 
-    /// This write, whatever the thing's revision is: where the caller has checked that itself.
+    /// This write without its revision check. For callers that check the revision themselves.
     pub(super) const fn without_precondition(self) -> Self {
         Self { if_revision: None, ..self }
     }
 }
 
-/// A write that was done.
+/// A write that succeeded.
 #[derive(Debug)]
 pub(super) struct CompletedWrite {
-    /// The cluster's revision after it.
+    /// The cluster's revision after the write.
     pub revision: u64,
-    /// The log entry that did it.
+    /// The index of the write's log entry.
     pub index: u64,
     written: CommittedWrite,
 }
 
 impl CompletedWrite {
-    /// For the client.
+    /// The result to send to the client.
     pub(super) fn result(&self) -> WriteResult {
         WriteResult {
             revision: self.revision,
@@ -106,7 +106,7 @@ impl CompletedWrite {
 }
 
 impl Admin {
-    /// Has an operator's command done.
+    /// Proposes an operator's command and waits for its outcome.
     pub(super) async fn write(
         &self,
         caller: &CallingOperator,
@@ -115,7 +115,8 @@ impl Admin {
     ) -> Result<CompletedWrite, Problem> {
         let actor = Actor::Operator(caller.name.clone());
         if self.raft().local().authority_ms == 0 {
-            // Fails while nothing has been done: once a leader without a majority has the proposal, it may yet happen.
+            // Without a lease, try a read first, so that a failure is definite. Once a leader without a majority has
+            // the proposal, it may still commit later.
             self.read().await?;
         }
         let before = self.raft().view();
@@ -125,7 +126,8 @@ impl Admin {
             _ = self.raft().majority_lost() => return Err(Problem::from(raft::ProposeError::Unknown)),
         };
         if written.fence.iter().any(|(_, state)| *state == FenceState::Expired) {
-            // A node without a lease serves what the state that it has lets it serve: that of before, or this one.
+            // A node without a lease serves whatever its own state allows. That can be the state before or after this
+            // write.
             let states = [before, self.raft().view()];
             if states.iter().any(|view| resources::serves_isolated(&view.registry)) {
                 let expired = written.fence.iter_mut().filter(|(_, state)| *state == FenceState::Expired);
@@ -136,7 +138,7 @@ impl Admin {
         Ok(CompletedWrite { revision, index: written.index, written })
     }
 
-    /// The state once this node has applied a log entry.
+    /// Waits until this node has applied the log entry at `index`, and returns the state.
     pub(super) async fn applied(&self, index: u64) -> Result<Arc<View>, Problem> {
         let mut views = self.raft().watch();
         match tokio::time::timeout(APPLY_TIMEOUT, views.wait_for(|view| view.index >= index)).await {
@@ -146,7 +148,7 @@ impl Admin {
     }
 }
 
-/// As the protocol names it.
+/// A fence state, as named in the admin API.
 const fn fence_state(state: FenceState) -> &'static str {
     match state {
         FenceState::Applied => "applied",

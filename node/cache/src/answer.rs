@@ -1,44 +1,45 @@
-//! What a client gets of a stored answer: all of it, a part, or that it has it already (RFC 9110, sections 13 and 14; RFC 9111,
-//! section 4.3.2).
+//! Builds a client's response from a cached one: the whole body, a range, or a 304 (RFC 9110, sections 13 and 14; RFC
+//! 9111, section 4.3.2).
 
 use crate::{CachedResponse, control::seconds, date};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, StatusCode, header};
 
-/// An answer to one request.
+/// A response to one request, served from the cache.
 #[derive(Clone, Debug)]
 pub struct CachedAnswer {
-    /// Its status.
+    /// The status code.
     pub status: StatusCode,
-    /// Its fields, with the present `Age`.
+    /// The headers, with the current `Age`.
     pub headers: HeaderMap,
-    /// Its body.
+    /// The body.
     pub body: Bytes,
 }
 
-/// What of the body is wanted.
+/// The part of the body that the client requested.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum RequestedRange {
     Whole,
-    /// From the first byte up to before the second.
+    /// Byte offsets: the start (inclusive) and the end (exclusive).
     Part(usize, usize),
-    /// A range that the body does not have.
+    /// A range outside the body.
     Beyond,
 }
 
 impl CachedResponse {
-    /// The answer to a client that has it already; none if it does not. The body is not looked at.
+    /// Returns a 304 if the client already has this response, otherwise `None`. Does not need the body.
     #[must_use]
     pub fn answer_if_known(&self, conditions: &HeaderMap, now_ms: u64) -> Option<CachedAnswer> {
         let is_known = self.status == StatusCode::OK && self.is_known(conditions);
         is_known.then(|| self.answer(Some(conditions), now_ms))
     }
 
-    /// The answer to a request. `conditions` are the client's fields; without them it gets everything.
+    /// Builds the response to a request. `conditions` are the client's conditional and range headers; with `None` the
+    /// client gets the whole response.
     #[must_use]
     pub fn answer(&self, conditions: Option<&HeaderMap>, now_ms: u64) -> CachedAnswer {
         let mut headers = self.headers.clone();
-        // The nearest whole number: the cluster's clock is corrected by some milliseconds now and then.
+        // Round to the nearest second: the cluster clock is occasionally corrected by a few milliseconds.
         headers.insert(header::AGE, HeaderValue::from(self.lifetime.age_ms(now_ms).saturating_add(500) / 1000));
         let (mut status, mut body) = (self.status, self.body.clone());
         let Some(conditions) = conditions.filter(|_| status == StatusCode::OK) else {
@@ -72,7 +73,7 @@ impl CachedResponse {
         CachedAnswer { status, headers, body }
     }
 
-    /// Whether the client has this answer. An entity tag decides alone where the client names some.
+    /// Whether the client already has this response. If it sends entity tags, they alone decide.
     fn is_known(&self, conditions: &HeaderMap) -> bool {
         if conditions.contains_key(header::IF_NONE_MATCH) {
             let Some(etag) = self.headers.get(header::ETAG).map(|etag| opaque(etag.as_bytes())) else { return false };
@@ -82,12 +83,12 @@ impl CachedResponse {
                 .any(|line| line == "*" || each_tag(line.as_bytes()).any(|tag| opaque(tag) == etag));
         }
         let Some(since_ms) = date::field(conditions, &header::IF_MODIFIED_SINCE) else { return false };
-        // Without its own date, what was made after that date counts as changed since.
+        // Without `Last-Modified`, a response whose `Date` is later counts as modified.
         let changed_ms = [header::LAST_MODIFIED, header::DATE].iter().find_map(|name| date::field(&self.headers, name));
         changed_ms.is_some_and(|changed_ms| changed_ms <= since_ms)
     }
 
-    /// The one range that is asked for. Several, or one that cannot be read, are answered with everything.
+    /// The single requested range. Multiple ranges, or an unparsable one, get the whole body.
     fn wanted(&self, conditions: &HeaderMap) -> RequestedRange {
         let Some(range) = conditions.get(header::RANGE).filter(|_| self.is_same_as_part(conditions)) else {
             return RequestedRange::Whole;
@@ -95,7 +96,7 @@ impl CachedResponse {
         read_range(range.as_bytes(), self.body.len())
     }
 
-    /// Whether `If-Range` names this answer, without doubt (RFC 9110, section 13.1.5).
+    /// Whether `If-Range` is absent or matches this response by strong comparison (RFC 9110, section 13.1.5).
     fn is_same_as_part(&self, conditions: &HeaderMap) -> bool {
         let Some(wanted) = conditions.get(header::IF_RANGE) else { return true };
         let is_strong = !wanted.as_bytes().starts_with(b"W/");
@@ -104,7 +105,7 @@ impl CachedResponse {
     }
 }
 
-/// `bytes=0-1`, `bytes=5-` or `bytes=-5` of so many bytes.
+/// Parses `bytes=0-1`, `bytes=5-` or `bytes=-5` for a body of `length` bytes.
 fn read_range(range: &[u8], length: usize) -> RequestedRange {
     let unit = range.get(..6).unwrap_or_default();
     let Some(range) = range.get(6..).filter(|_| unit.eq_ignore_ascii_case(b"bytes=")).map(<[u8]>::trim_ascii) else {
@@ -124,7 +125,7 @@ fn read_range(range: &[u8], length: usize) -> RequestedRange {
     if from < length { RequestedRange::Part(from, to) } else { RequestedRange::Beyond }
 }
 
-/// Entity tags of a list. A comma within quotes belongs to its tag.
+/// Splits a list of entity tags. A comma within quotes belongs to its tag.
 fn each_tag(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     let mut is_quoted = false;
     line.split(move |byte| {
@@ -134,7 +135,7 @@ fn each_tag(line: &[u8]) -> impl Iterator<Item = &[u8]> {
     .map(<[u8]>::trim_ascii)
 }
 
-/// What two tags are compared by where a weak one is as good (RFC 9110, section 8.8.3.2).
+/// The part of an entity tag that weak comparison uses (RFC 9110, section 8.8.3.2).
 fn opaque(tag: &[u8]) -> &[u8] {
     tag.strip_prefix(b"W/").unwrap_or(tag)
 }

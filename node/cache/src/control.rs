@@ -1,16 +1,16 @@
-//! The field `Cache-Control` (RFC 9111, section 5.2). What a reader could understand in two ways counts as the
-//! way that stores less.
+//! Parses `Cache-Control` (RFC 9111, section 5.2). Ambiguous input is read in the way that caches less.
 
 use http::{HeaderMap, header};
 
-/// What an answer says of being stored. Durations are seconds; one that cannot be read, or is said twice in different ways, is 0
-/// (section 4.2.1).
+/// The cache directives of a response. Durations are in seconds. A duration that is unparsable, or repeated with
+/// different values, is 0 (section 4.2.1).
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ResponseDirectives {
     pub(crate) no_store: bool,
-    /// Also if it names single fields: the whole answer is then validated before each use, as section 5.2.2.4 permits.
+    /// Also set if the directive lists header names: the whole response is then revalidated before each use, as section
+    /// 5.2.2.4 permits.
     pub(crate) no_cache: bool,
-    /// Also if it names single fields.
+    /// Also set if the directive lists header names.
     pub(crate) private: bool,
     pub(crate) public: bool,
     pub(crate) must_revalidate: bool,
@@ -32,7 +32,7 @@ impl ResponseDirectives {
 
     fn note(&mut self, name: &[u8], value: Option<&[u8]>) {
         let is = |known: &str| name.eq_ignore_ascii_case(known.as_bytes());
-        // A space before `=` is no syntax, but it shows what was meant: not to be taken for an answer that says nothing.
+        // A space before `=` is invalid but shows the intent, so the duration counts as 0 rather than as absent.
         let is_duration = |known: &str| name.trim_ascii_end().eq_ignore_ascii_case(known.as_bytes());
         let duration = if name.ends_with(b" ") { 0 } else { value.and_then(seconds).unwrap_or(0) };
         let set = |place: &mut Option<u64>| *place = Some(place.map_or(duration, |before| same_or_0(before, duration)));
@@ -60,18 +60,18 @@ impl ResponseDirectives {
     }
 }
 
-/// What a client asks of caches and gets. The rest of what it can say (section 5.2.1) would let any client send all its requests
-/// to the upstream, and caches need not heed it.
+/// The request directives that this cache honours. The others (section 5.2.1) are optional for caches, and would let
+/// any client force all its requests through to the upstream.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct RequestDirectives {
-    /// That the answer is not stored.
+    /// The response must not be stored.
     pub no_store: bool,
-    /// That the upstream is not asked.
+    /// The upstream must not be contacted.
     pub only_if_cached: bool,
 }
 
 impl RequestDirectives {
-    /// Reads them from the fields of a request.
+    /// Parses the directives from the request headers.
     #[must_use]
     pub fn of(headers: &HeaderMap) -> Self {
         let mut all = Self::default();
@@ -89,15 +89,14 @@ const fn same_or_0(before: u64, now: u64) -> u64 {
     if before == now { now } else { 0 }
 }
 
-/// Seconds (section 1.2.2). More than can be counted is the most.
+/// Parses delta-seconds (section 1.2.2). Saturates on overflow.
 pub(crate) fn seconds(digits: &[u8]) -> Option<u64> {
     let is_number = !digits.is_empty() && digits.iter().all(u8::is_ascii_digit);
     is_number
         .then(|| digits.iter().fold(0_u64, |sum, digit| sum.saturating_mul(10).saturating_add(u64::from(digit - b'0'))))
 }
 
-/// Calls `note` with the name and value of each directive; a quoted value without its quotes. Commas within quotes separate
-/// nothing.
+/// Calls `note` with the name and unquoted value of each directive. Commas within quotes are not separators.
 fn each_directive(line: &[u8], mut note: impl FnMut(&[u8], Option<&[u8]>)) {
     let mut rest = line;
     while !rest.is_empty() {
@@ -111,7 +110,7 @@ fn each_directive(line: &[u8], mut note: impl FnMut(&[u8], Option<&[u8]>)) {
         };
         if let Some(quoted) = value.strip_prefix(b"\"") {
             let (text, after) = unquoted(quoted);
-            // What stands between the quotes and the next comma belongs to no directive.
+            // Text between the closing quote and the next comma belongs to no directive.
             let comma = after.iter().position(|byte| *byte == b',');
             let is_clean = after.get(..comma.unwrap_or(after.len())).unwrap_or_default().trim_ascii().is_empty();
             note(name, Some(if is_clean { &text } else { b"" }));
@@ -125,7 +124,7 @@ fn each_directive(line: &[u8], mut note: impl FnMut(&[u8], Option<&[u8]>)) {
     }
 }
 
-/// The text up to the closing quote, and what follows that. Without one, everything is text.
+/// Returns the text up to the closing quote, and the remainder. Without a closing quote, all input is text.
 fn unquoted(quoted: &[u8]) -> (Vec<u8>, &[u8]) {
     let mut text = Vec::new();
     let mut bytes = quoted.iter().enumerate();
@@ -160,7 +159,7 @@ mod tests {
             ("public , max-age=003600,", Some(3600)),
             ("max-age=99999999999999999999999", Some(u64::MAX)),
             ("max-age=3600, max-age=3600", Some(3600)),
-            // These say something that cannot be taken for a duration, so the answer is stale.
+            // These values are not valid durations, so the response is stale.
             ("max-age=1, max-age=3600", Some(0)),
             ("max-age=-1", Some(0)),
             ("max-age='3600'", Some(0)),

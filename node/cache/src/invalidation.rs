@@ -1,21 +1,21 @@
-//! Which stored answers a write makes invalid (RFC 9111, section 4.4).
+//! Finds the cached responses that a write invalidates (RFC 9111, section 4.4).
 
 use http::{HeaderMap, Method, StatusCode, header};
 use url::Url;
 
-/// Something whose stored answers are no longer valid, on the host of the request.
+/// A URL on the request's host whose cached responses are no longer valid.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct InvalidatedTarget {
-    /// The path, as a URL has it.
+    /// The path, in URL form.
     pub path: String,
     /// The query, if there is one.
     pub query: Option<String>,
 }
 
-/// What a request makes invalid beside its own target: what the answer names as changed in `Location` and `Content-Location`,
-/// if it is on the same host. None if the request changes nothing, or failed.
+/// The URLs that a request invalidates besides its own target: those in the response's `Location` and
+/// `Content-Location`, if they are on the same host. `None` if the method is safe or the request failed.
 ///
-/// `path_and_query` is the target of the request, against which these fields are resolved.
+/// `path_and_query` is the request target, against which these headers are resolved.
 #[must_use]
 pub fn invalidated_by(
     method: &Method,

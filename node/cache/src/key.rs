@@ -1,38 +1,38 @@
-//! Under what an answer is stored: the target of its request, and for whom it is. Both are digests, so that long addresses cost no
-//! memory and no comparison. They are made with a secret of the process: two targets with one digest cannot be searched for.
+//! Cache keys: the request target and the audience of the response. Both are digests, so long URLs cost no extra memory
+//! or comparison time. The digests are keyed with a per-process secret, so an attacker cannot search for collisions.
 
 use sha2::{Digest, Sha256};
 
-/// Bytes of a digest that are kept: 2^64 guesses against the running process for one collision.
+/// Digests are truncated to this length. A collision takes 2^64 guesses against the running process.
 const DIGEST_BYTES: usize = 16;
 
-/// What is asked for: host, path and query. Writes to a target find all answers under it by this.
+/// Digest of host, path and query. A write to a target uses it to find all cached responses for that target.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct TargetDigest([u8; DIGEST_BYTES]);
 
-/// The place of an answer, and of its variants.
+/// The key of a cached response and its variants.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct CacheKey {
-    /// What is asked for.
+    /// The request target.
     pub target: TargetDigest,
-    /// For whom, and by which rules it was fetched.
+    /// Digest of the callers that may get the response, and of the rules under which it was fetched.
     audience: [u8; DIGEST_BYTES],
 }
 
-/// Makes keys.
+/// Creates cache keys.
 #[derive(Debug)]
 pub struct CacheKeys {
     secret: [u8; 32],
 }
 
 impl CacheKeys {
-    /// `secret` is random, and made for each process.
+    /// `secret` must be random and generated per process.
     #[must_use]
     pub const fn new(secret: [u8; 32]) -> Self {
         Self { secret }
     }
 
-    /// The target of a request. The host is in lower case and without its port.
+    /// The digest of a request target. `host` is in lower case and without a port.
     #[must_use]
     pub fn target(&self, host: &str, path: &str, query: Option<&str>) -> TargetDigest {
         // `/a` and `/a?` are two targets.
@@ -40,7 +40,7 @@ impl CacheKeys {
         TargetDigest(self.digest(kind, [host.as_bytes(), path.as_bytes(), query.unwrap_or_default().as_bytes()]))
     }
 
-    /// The place of the answers to a target for one audience: all requests for which these parts are the same.
+    /// The key for a target and one audience. An audience is all requests whose `audience` parts are equal.
     #[must_use]
     pub fn key<'a>(&self, target: TargetDigest, audience: impl IntoIterator<Item = &'a [u8]>) -> CacheKey {
         CacheKey { target, audience: self.digest(b"audience", audience) }
@@ -50,7 +50,7 @@ impl CacheKeys {
         let mut hash = Sha256::new();
         hash.update(self.secret);
         for part in std::iter::once(kind).chain(parts) {
-            // With its length, or `ab, c` would be `a, bc`.
+            // Prefix the length, or `ab, c` would collide with `a, bc`.
             hash.update((part.len() as u64).to_le_bytes());
             hash.update(part);
         }
@@ -61,7 +61,7 @@ impl CacheKeys {
 }
 
 impl CacheKey {
-    /// From the first key that a target can have to the last.
+    /// The range of all keys that a target can have.
     #[must_use]
     pub const fn all_of(target: TargetDigest) -> std::ops::RangeInclusive<Self> {
         Self { target, audience: [0; DIGEST_BYTES] }..=Self { target, audience: [u8::MAX; DIGEST_BYTES] }

@@ -1,12 +1,13 @@
-//! Which HTTP answers may be stored and used again (RFC 9111, as a shared cache), and a bounded store for them.
+//! Decides which HTTP responses may be cached and reused (RFC 9111, as a shared cache), and provides a bounded store
+//! for them.
 //!
-//! Everything here is a plain value. There is no I/O, no lock and no clock: the time is an argument, in milliseconds since
-//! 1970. Who waits for whom, and what is sent to an upstream, is decided by the gateway.
+//! Everything here is a plain value. There is no I/O, no lock and no clock: the time is an argument, in milliseconds
+//! since 1970. The gateway decides which requests wait for each other and what is sent to an upstream.
 //!
-//! A request comes in as a [`CacheKey`] and its header fields. [`ResponseStore::find`] gives a [`CachedResponse`], whose
-//! [`CachedResponse::condition`] says whether it answers as it is, and [`CachedResponse::answer`] what the client gets. What an
-//! upstream answers becomes a `CachedResponse` by [`CachedResponse::new`], which refuses what must not be stored; a 304 renews
-//! one by [`CachedResponse::renewed`].
+//! A request is represented by a [`CacheKey`] and its headers. [`ResponseStore::find`] returns a [`CachedResponse`].
+//! [`CachedResponse::condition`] says whether it can be served as it is, and [`CachedResponse::answer`] builds the
+//! client's response. [`CachedResponse::new`] turns an upstream response into a `CachedResponse`, or rejects it if it
+//! must not be stored. [`CachedResponse::renewed`] updates one from a 304.
 
 mod answer;
 mod control;
@@ -28,16 +29,16 @@ pub use store::{ResponseStore, RouteUsage};
 
 use http::HeaderName;
 
-/// What a route says of the answers that it stores.
+/// A route's cache settings.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct CacheRules {
-    /// How long an answer is fresh that does not say so itself, in milliseconds. None if such an answer has to be validated
-    /// each time, or is not stored at all.
+    /// The freshness lifetime of responses that state none, in milliseconds. With `None`, such responses are
+    /// revalidated on each use or not stored at all.
     pub ttl_ms: Option<u64>,
-    /// The same for `stale-while-revalidate` (RFC 5861), in milliseconds.
+    /// The default for `stale-while-revalidate` (RFC 5861), in milliseconds.
     pub stale_while_revalidate_ms: u64,
-    /// The same for `stale-if-error` (RFC 5861), in milliseconds.
+    /// The default for `stale-if-error` (RFC 5861), in milliseconds.
     pub stale_if_error_ms: u64,
-    /// Fields of the request on which answers depend, beside those that `Vary` names.
+    /// Request headers on which responses depend, besides those that `Vary` names.
     pub vary: Vec<HeaderName>,
 }

@@ -1,4 +1,5 @@
-//! A stored answer: whether there may be one (RFC 9111, section 3), and what a validation makes of it (sections 3.2 and 4.3.4).
+//! A cached response: whether it may be stored (RFC 9111, section 3), and how revalidation updates it (sections 3.2 and
+//! 4.3.4).
 
 use crate::{
     CacheCondition, CacheRules,
@@ -10,15 +11,15 @@ use crate::{
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 
-/// What an answer takes of memory beside its texts.
+/// Memory overhead per response, besides its headers and body.
 const OVERHEAD_BYTES: usize = 512;
-/// The same for one header field.
+/// Memory overhead per header.
 const FIELD_BYTES: usize = 48;
 
-/// How long an answer is kept that is not fresh any more and can be validated: a day.
+/// How long a stale response that has a validator is kept: one day.
 const STALE_KEPT_MS: u64 = 24 * 60 * 60 * 1000;
 
-/// Fields by which a client makes its request depend on what it has.
+/// Headers that make a request conditional or partial.
 const CONDITIONS: [HeaderName; 6] = [
     header::IF_MATCH,
     header::IF_MODIFIED_SINCE,
@@ -28,7 +29,7 @@ const CONDITIONS: [HeaderName; 6] = [
     header::RANGE,
 ];
 
-/// Fields that are not stored: they are of one connection or one exchange (section 3.1). `Age` is counted on.
+/// Headers that are not stored because they belong to one connection or exchange (section 3.1). `Age` is recomputed.
 const NOT_STORED: [HeaderName; 5] = [
     header::AGE,
     header::TRAILER,
@@ -37,7 +38,7 @@ const NOT_STORED: [HeaderName; 5] = [
     HeaderName::from_static("warning"),
 ];
 
-/// Fields that describe the stored body. A 304 does not change them: it says that the body is still right.
+/// Headers that describe the stored body. A 304 does not change them, since it confirms that the body is still valid.
 const OF_BODY: [HeaderName; 5] = [
     header::CONTENT_ENCODING,
     header::CONTENT_LENGTH,
@@ -46,28 +47,28 @@ const OF_BODY: [HeaderName; 5] = [
     HeaderName::from_static("content-md5"),
 ];
 
-/// An answer as the upstream gave it, without its body.
+/// An upstream response as received, without its body.
 #[derive(Clone, Copy, Debug)]
 pub struct FetchedResponse<'a> {
-    /// The fields of the request, as the upstream got them.
+    /// The request headers, as sent to the upstream.
     pub request: &'a HeaderMap,
-    /// Its status.
+    /// The response status.
     pub status: StatusCode,
-    /// Its fields, but for those of one connection.
+    /// The response headers, without hop-by-hop headers.
     pub headers: &'a HeaderMap,
     /// When the request was sent, in milliseconds since 1970.
     pub asked_ms: u64,
-    /// When the answer came.
+    /// When the response arrived.
     pub received_ms: u64,
-    /// The revision of the cluster that the request saw: what is purged later makes the answer invalid.
+    /// The cluster revision that the request saw. A purge at a later revision invalidates the response.
     pub revision: u64,
 }
 
-/// Why an answer is not stored, in one word.
+/// A one-word reason why a response is not stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct NotStorable(pub &'static str);
 
-/// An answer that can be used again.
+/// A response that can be reused.
 #[derive(Clone, Debug)]
 pub struct CachedResponse {
     pub(crate) status: StatusCode,
@@ -80,16 +81,16 @@ pub struct CachedResponse {
 }
 
 impl CachedResponse {
-    /// The answer without its body: see [`CachedResponse::with_body`].
+    /// Creates the cached response without its body: see [`CachedResponse::with_body`].
     ///
     /// # Errors
-    /// If it must not be stored, or would be of no use.
+    /// If the response must not be stored, or could never be reused.
     pub fn new(rules: &CacheRules, fetched: FetchedResponse<'_>) -> Result<Self, NotStorable> {
         let (response, refusal) = Self::build(rules, fetched, storable_fields(&fetched), Bytes::new());
         refusal.map_or(Ok(response), Err)
     }
 
-    /// The same with this body, which must be whole.
+    /// Attaches the body, which must be complete.
     #[must_use]
     pub fn with_body(mut self, body: Bytes) -> Self {
         if !matches!(self.status, StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED) {
@@ -99,7 +100,8 @@ impl CachedResponse {
         self
     }
 
-    /// What a 304 makes of it, and whether that may be stored. It answers the present request in either case.
+    /// Returns the response as updated by a 304, and whether it may be stored. It serves the current request in either
+    /// case.
     #[must_use]
     pub fn renewed(&self, rules: &CacheRules, fetched: FetchedResponse<'_>) -> (Self, bool) {
         let mut headers = self.headers.clone();
@@ -115,7 +117,7 @@ impl CachedResponse {
         (response, refusal.is_none())
     }
 
-    /// The answer with these fields, and why it may not be stored, if so.
+    /// Builds the response with these headers. Also returns the reason if it may not be stored.
     fn build(
         rules: &CacheRules,
         fetched: FetchedResponse<'_>,
@@ -133,7 +135,8 @@ impl CachedResponse {
         (Self { status, headers, body, lifetime, selecting, is_public, revision }, refusal.map(NotStorable))
     }
 
-    /// Whether it says that it is the same for all callers. An answer that depends on a credential is not, whatever it says.
+    /// Whether the response is marked `public`. A response that varies on a credential is never public, whatever it
+    /// says.
     #[must_use]
     pub fn is_public(&self, credentials: impl IntoIterator<Item = HeaderName>) -> bool {
         self.is_public && !credentials.into_iter().any(|name| self.selecting.names(&name))
@@ -145,50 +148,52 @@ impl CachedResponse {
         self.revision
     }
 
-    /// Whether a request gets this answer, by the fields on which it depends.
+    /// Whether a request matches the headers on which this response varies.
     #[must_use]
     pub fn matches(&self, request: &HeaderMap) -> bool {
         self.selecting.matches(request)
     }
 
-    /// Whether another answer is for the same requests.
+    /// Whether another response matches the same requests.
     pub(crate) fn is_same_variant(&self, other: &Self) -> bool {
         self.selecting == other.selecting
     }
 
-    /// Whether it can be used now.
+    /// Whether the response can be served now.
     #[must_use]
     pub const fn condition(&self, now_ms: u64) -> CacheCondition {
         self.lifetime.condition(now_ms)
     }
 
-    /// Whether it has to be validated before each use.
+    /// Whether the response must be revalidated before each use.
     #[must_use]
     pub const fn is_never_fresh(&self) -> bool {
         self.lifetime.fresh_ms == 0
     }
 
-    /// Whether it may be used in place of an error of the upstream (RFC 5861, section 4).
+    /// Whether the response may be served in place of an upstream error (RFC 5861, section 4).
     #[must_use]
     pub const fn may_replace_error(&self, now_ms: u64) -> bool {
         self.lifetime.may_replace_error(now_ms)
     }
 
-    /// For how many seconds it is still fresh; negative if it is not.
+    /// The remaining freshness lifetime in seconds; negative if the response is stale.
     #[must_use]
     pub fn ttl_s(&self, now_ms: u64) -> i64 {
         let seconds = |ms: u64| i64::try_from(ms / 1000).unwrap_or(i64::MAX);
         seconds(self.lifetime.fresh_ms).saturating_sub(seconds(self.lifetime.age_ms(now_ms)))
     }
 
-    /// Whether it is of no use any more: not fresh, and there is nothing to validate it by.
+    /// Whether the response can be discarded: it is too stale to serve, and either has no validator or has been stale
+    /// for over a day.
     pub(crate) fn is_spent(&self, now_ms: u64) -> bool {
         let is_stale = self.condition(now_ms) == CacheCondition::Stale && !self.may_replace_error(now_ms);
         is_stale
             && (!has_validator(&self.headers) || self.lifetime.age_ms(now_ms) > STALE_KEPT_MS + self.lifetime.fresh_ms)
     }
 
-    /// Makes a request one that asks whether this answer is still right (section 4.3.1). False if it has nothing to ask by.
+    /// Turns a request into a revalidation of this response (section 4.3.1). Returns false if the response has no
+    /// validator.
     pub fn validate(&self, request: &mut HeaderMap) -> bool {
         remove_conditions(request);
         for (condition, validator) in
@@ -201,7 +206,7 @@ impl CachedResponse {
         has_validator(&self.headers)
     }
 
-    /// What it takes of memory.
+    /// The memory that the response uses.
     #[must_use]
     pub fn bytes(&self) -> usize {
         let fields: usize =
@@ -210,7 +215,7 @@ impl CachedResponse {
     }
 }
 
-/// Makes a request one for the whole answer. Gives back what is removed; none if there was nothing.
+/// Strips conditional and range headers from a request. Returns the removed headers, or `None` if there were none.
 pub fn remove_conditions(request: &mut HeaderMap) -> Option<HeaderMap> {
     let mut removed = HeaderMap::new();
     for name in CONDITIONS {
@@ -227,7 +232,7 @@ fn has_validator(headers: &HeaderMap) -> bool {
     headers.contains_key(header::ETAG) || headers.contains_key(header::LAST_MODIFIED)
 }
 
-/// What is stored of the fields of an answer, and when it was made if it does not say so (RFC 9110, section 6.6.1).
+/// The response headers to store. Adds `Date` if it is missing (RFC 9110, section 6.6.1).
 fn storable_fields(fetched: &FetchedResponse<'_>) -> HeaderMap {
     let mut headers = fetched.headers.clone();
     for name in NOT_STORED {
@@ -241,7 +246,7 @@ fn storable_fields(fetched: &FetchedResponse<'_>) -> HeaderMap {
     headers
 }
 
-/// Why an answer must not be stored, or is not worth it.
+/// The reason why a response must not be stored, or is not worth storing.
 fn refusal(
     directives: &ResponseDirectives,
     status: StatusCode,
@@ -249,7 +254,7 @@ fn refusal(
     lifetime: &Lifetime,
 ) -> Option<&'static str> {
     let is_understood = status.canonical_reason().is_some();
-    // Who says must-understand says no-store for caches that do not know the directive (section 5.2.2.3).
+    // With must-understand, no-store is meant only for caches that do not know the directive (section 5.2.2.3).
     let no_store = if directives.must_understand { !is_understood } else { directives.no_store };
     if no_store {
         return Some("no-store");
@@ -257,11 +262,11 @@ fn refusal(
     if directives.private {
         return Some("private");
     }
-    // It was made for one caller, and would give the same session to the next.
+    // The cookie is for one caller. Caching it would give the same session to the next.
     if headers.contains_key(header::SET_COOKIE) {
         return Some("set-cookie");
     }
-    // It has no end that could be waited for.
+    // An event stream has no end to wait for.
     let media = headers.get(header::CONTENT_TYPE).map_or(b"".as_slice(), |media| media.as_bytes());
     if media.get(..17).is_some_and(|media| media.eq_ignore_ascii_case(b"text/event-stream")) {
         return Some("stream");

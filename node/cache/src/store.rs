@@ -1,5 +1,5 @@
-//! The stored answers: bounded in memory, and fair between routes. When the store is full, the route that holds the most loses
-//! what it has not used for a while. So a route that many fill with answers costs the others nothing of their share.
+//! The response store: bounded in memory, and fair between routes. When the store is full, the route that holds the
+//! most bytes loses its least recently used responses. So a busy route cannot take away the other routes' share.
 
 use crate::{CacheKey, CachedResponse, TargetDigest};
 use http::HeaderMap;
@@ -12,25 +12,25 @@ use std::{
     },
 };
 
-/// Answers of one place that depend on fields of the request. The oldest makes room for one more.
+/// Maximum variants per key. A further variant evicts the oldest.
 const VARIANTS_MAX: usize = 32;
-/// The part of the store that one answer may take.
+/// One response may use at most 1/32 of the store.
 const LARGEST_PART: usize = 32;
-/// Places in a queue that hold nothing any more, beside as many as hold something.
+/// An eviction queue is compacted when its dead entries exceed its live ones by more than this.
 const LEFT_OVER_MAX: usize = 64;
 
-/// The answers that a node has stored.
+/// A node's cached responses.
 #[derive(Debug)]
 pub struct ResponseStore {
     bytes_max: usize,
     bytes: usize,
     places: BTreeMap<CacheKey, Vec<Variant>>,
     routes: HashMap<Arc<str>, RouteShare>,
-    /// The routes that hold something, by how much.
+    /// The routes that have cached responses, ordered by bytes used.
     by_size: BTreeSet<(usize, Arc<str>)>,
     /// The next variant's number.
     next: u64,
-    /// Up to where the last sweep came.
+    /// The key at which the last sweep stopped.
     swept: Option<CacheKey>,
 }
 
@@ -39,35 +39,35 @@ struct Variant {
     number: u64,
     route: Arc<str>,
     response: Arc<CachedResponse>,
-    /// Whether it was used since it was last looked at.
+    /// Whether the variant was used since eviction last checked it.
     is_used: AtomicBool,
 }
 
-/// What a route has in the store.
+/// A route's share of the store.
 #[derive(Debug, Default)]
 struct RouteShare {
     bytes: usize,
     responses: usize,
     evicted: u64,
-    /// In the order in which they will be looked at when there is no room.
+    /// The route's variants, in the order in which eviction checks them.
     queue: VecDeque<(CacheKey, u64)>,
 }
 
-/// What a route has in the store, for the metrics.
+/// A route's use of the store, for metrics.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RouteUsage {
     /// The name of the route.
     pub route: Arc<str>,
-    /// Memory that its answers take.
+    /// Memory used by the route's responses.
     pub bytes: usize,
-    /// Answers that it has.
+    /// Number of cached responses.
     pub responses: usize,
-    /// Answers that had to make room since the store was made.
+    /// Responses evicted since the store was created.
     pub evicted: u64,
 }
 
 impl ResponseStore {
-    /// A store that holds at most so many bytes.
+    /// Creates a store that holds at most `bytes_max` bytes.
     #[must_use]
     pub fn new(bytes_max: usize) -> Self {
         Self {
@@ -81,28 +81,29 @@ impl ResponseStore {
         }
     }
 
-    /// Bytes of the largest answer that is stored.
+    /// The size of the largest response that can be stored.
     #[must_use]
     pub const fn response_bytes_max(&self) -> usize {
         self.bytes_max / LARGEST_PART
     }
 
-    /// The newest answer to a request with these fields, if it was asked for at this revision or later. Whether it is fresh is
-    /// not looked at.
+    /// Finds the newest response that matches the request headers and was fetched at `since_revision` or later. Does
+    /// not check freshness.
     #[must_use]
     pub fn find(&self, key: &CacheKey, request: &HeaderMap, since_revision: u64) -> Option<Arc<CachedResponse>> {
         let is_it =
             |variant: &&Variant| variant.response.revision() >= since_revision && variant.response.matches(request);
         let variant = self.places.get(key)?.iter().rev().find(is_it)?;
-        // Read first: a write to what threads share costs more.
+        // Read first: writing to memory shared between threads costs more.
         if !variant.is_used.load(Ordering::Relaxed) {
             variant.is_used.store(true, Ordering::Relaxed);
         }
         Some(Arc::clone(&variant.response))
     }
 
-    /// Stores an answer in place of the one before, unless that was asked for after a purge and this one before it. What had to
-    /// go is given back, to be dropped where no one waits for the store; an answer that is too large is given back itself.
+    /// Stores a response, replacing the same variant unless that was fetched at a later revision (possibly after a
+    /// purge). Returns the removed responses, so that the caller can drop them outside the lock. A response that is too
+    /// large or outdated is itself returned.
     pub fn insert(&mut self, key: CacheKey, route: &str, response: Arc<CachedResponse>) -> Vec<Arc<CachedResponse>> {
         let bytes = response.bytes();
         if bytes > self.response_bytes_max() {
@@ -133,14 +134,14 @@ impl ResponseStore {
         dropped
     }
 
-    /// Removes all answers to a target.
+    /// Removes all responses for a target.
     pub fn invalidate(&mut self, target: TargetDigest) -> Vec<Arc<CachedResponse>> {
         let keys: Vec<CacheKey> = self.places.range(CacheKey::all_of(target)).map(|(key, _)| *key).collect();
         keys.iter().flat_map(|key| self.remove(key, |_| true)).collect()
     }
 
-    /// Looks at some of the places, and goes on there the next time. Removes what is of no use any more: by its age, or because it
-    /// `is_purged`, which is asked with the name of the route and the revision that the answer was asked for at.
+    /// Checks up to `places` keys, resuming where the last sweep stopped, and removes expired and purged responses.
+    /// `is_purged` is called with the route name and the revision at which the response was fetched.
     pub fn sweep(
         &mut self,
         now_ms: u64,
@@ -157,7 +158,7 @@ impl ResponseStore {
         keys.iter().flat_map(|key| self.remove(key, is_gone)).collect()
     }
 
-    /// What each route has that ever had something.
+    /// The usage of each route that has ever stored a response.
     pub fn usage(&self) -> impl Iterator<Item = RouteUsage> {
         self.routes.iter().map(|(route, share)| RouteUsage {
             route: Arc::clone(route),
@@ -181,8 +182,8 @@ impl ResponseStore {
             .collect()
     }
 
-    /// Removes the answer that the route which holds the most has not used for the longest time, or nearly so: one that was used
-    /// since it was last looked at gets a second chance.
+    /// Evicts a response of the route that holds the most bytes. Approximates LRU: a response that was used since it
+    /// was last checked gets a second chance.
     fn evict(&mut self) -> Option<Arc<CachedResponse>> {
         let route = self.by_size.last().map(|(_, route)| Arc::clone(route))?;
         loop {

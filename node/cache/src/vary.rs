@@ -1,22 +1,22 @@
-//! On which fields of the request an answer depends (RFC 9111, section 4.1).
+//! The request headers on which a response varies (RFC 9111, section 4.1).
 
 use crate::CacheRules;
 use http::{HeaderMap, HeaderName, header};
 
-/// Bytes of all fields on which one answer depends. More is kept by no answer that is worth storing.
+/// Maximum total size of the headers on which one response varies. A response that needs more is not worth storing.
 const SELECTING_BYTES_MAX: usize = 8 * 1024;
 
-/// The fields on which an answer depends, as they were in its request.
+/// The headers on which a response varies, with their values in the original request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct VaryFields(Vec<(HeaderName, Option<Box<[u8]>>)>);
 
 impl VaryFields {
-    /// None if no other request can be known to get the same answer.
+    /// Returns `None` if no other request can be known to get the same response.
     pub(crate) fn of(rules: &CacheRules, by_ttl: bool, request: &HeaderMap, answer: &HeaderMap) -> Option<Self> {
         let mut names = rules.vary.clone();
         for line in answer.get_all(header::VARY) {
             for name in line.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
-                // `*` is no name of a field either.
+                // `*` is treated like an invalid header name.
                 match HeaderName::from_bytes(name) {
                     Ok(name) if name != "*" => names.push(name),
                     Err(_) if name.is_empty() => {}
@@ -38,7 +38,7 @@ impl VaryFields {
         (selecting.bytes() <= SELECTING_BYTES_MAX).then_some(selecting)
     }
 
-    /// Whether a request gets the same answer.
+    /// Whether a request would get the same response.
     pub(crate) fn matches(&self, request: &HeaderMap) -> bool {
         self.0.iter().all(|(name, value)| normalized(name, request) == *value)
     }
@@ -52,7 +52,8 @@ impl VaryFields {
     }
 }
 
-/// What answers depend on that do not say so. Upstreams behind which no cache was before often leave it out.
+/// Headers on which a response is assumed to vary even without `Vary`. Upstreams that never had a cache in front of
+/// them often omit it.
 fn implied(by_ttl: bool, answer: &HeaderMap) -> impl Iterator<Item = HeaderName> {
     let is_coded = answer.contains_key(header::CONTENT_ENCODING);
     let for_origin = answer.get(header::ACCESS_CONTROL_ALLOW_ORIGIN).is_some_and(|origin| origin != "*");
@@ -66,7 +67,7 @@ fn implied(by_ttl: bool, answer: &HeaderMap) -> impl Iterator<Item = HeaderName>
     .filter_map(|(is_implied, name)| is_implied.then_some(name))
 }
 
-/// A field in one form, however it is spread over lines and spaces; none if it is missing.
+/// A header's value, normalized across lines and whitespace. `None` if the header is missing.
 fn normalized(name: &HeaderName, headers: &HeaderMap) -> Option<Box<[u8]>> {
     let mut lines = headers.get_all(name).iter().peekable();
     lines.peek()?;
@@ -83,7 +84,7 @@ fn normalized(name: &HeaderName, headers: &HeaderMap) -> Option<Box<[u8]>> {
     Some(value.into())
 }
 
-/// Leaves out spaces at both ends and around commas; within quotes they mean something.
+/// Appends `line` without whitespace at its ends and around commas. Whitespace within quotes is kept.
 fn add_without_spaces(value: &mut Vec<u8>, line: &[u8]) {
     let is_space = |byte: u8| matches!(byte, b' ' | b'\t');
     let (mut is_quoted, mut is_escaped) = (false, false);

@@ -1,6 +1,6 @@
-//! The only file that reads a clock. Everything else is handed the time.
+//! The only file that reads a clock. All other code receives the time from its caller.
 //!
-//! A test may make these clocks wrong (`faults`): nothing else can.
+//! Only tests can skew these clocks (`faults`).
 
 use parking_lot::RwLock;
 use rustix::time::{ClockId, clock_gettime};
@@ -10,16 +10,16 @@ use std::sync::atomic::{AtomicBool, Ordering};
 #[derive(Clone, Copy, Debug, Default)]
 pub struct SystemClock;
 
-/// How wrong the clocks are. Not at all, outside of tests.
+/// The skew applied to the clocks. Zero outside of tests.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ClockOffsets {
-    /// What the calendar is ahead.
+    /// How far the wall clock is ahead, in milliseconds.
     pub utc_offset_ms: i64,
-    /// How much faster durations pass, in millionths.
+    /// How much faster the boot clock runs, in parts per million.
     pub boot_rate_ppm: i64,
 }
 
-/// Since when they have been so wrong, by the true clock and by the wrong one: a clock whose rate changes does not jump.
+/// The current skew and when it began, by the true and by the skewed clock, so that a rate change causes no jump.
 #[derive(Clone, Copy)]
 struct SkewStart {
     wrong: ClockOffsets,
@@ -27,21 +27,21 @@ struct SkewStart {
     shown_us: u64,
 }
 
-/// Whether the clocks were ever made wrong: all that a request pays for it.
+/// Whether the clocks were ever skewed. Loading this flag is the only cost of the feature to a request.
 static EVER_WRONG: AtomicBool = AtomicBool::new(false);
 static SINCE: RwLock<SkewStart> =
     RwLock::new(SkewStart { wrong: ClockOffsets { utc_offset_ms: 0, boot_rate_ppm: 0 }, true_us: 0, shown_us: 0 });
 
 impl SystemClock {
-    /// Microseconds since the machine started, counting the time it was suspended: for deadlines and leases.
+    /// Microseconds since boot, including time spent suspended. Used for deadlines and leases.
     #[must_use]
     pub fn boot_us(self) -> u64 {
         let now_us = true_boot_us();
         if EVER_WRONG.load(Ordering::Relaxed) { since().boot_us(now_us) } else { now_us }
     }
 
-    /// Milliseconds since the Unix epoch, by this machine's calendar: for certificates, logs and messages. What expires
-    /// in the cluster goes by the cluster's own clock.
+    /// Milliseconds since the Unix epoch, by this machine's wall clock. Used for certificates, logs and messages.
+    /// Expiry in the cluster uses the cluster's own clock instead.
     #[must_use]
     pub fn utc_ms(self) -> u64 {
         let now_ms = true_utc_ms();
@@ -52,13 +52,13 @@ impl SystemClock {
         }
     }
 
-    /// Microseconds of processor time that this process has used.
+    /// Microseconds of CPU time that this process has used.
     #[must_use]
     pub fn processor_us(self) -> u64 {
         read_us(ClockId::ProcessCPUTime)
     }
 
-    /// Makes the clocks of this process wrong: for tests.
+    /// Skews the clocks of this process. For tests.
     pub fn go_wrong(wrong: ClockOffsets) {
         let mut since = SINCE.write();
         let now_us = true_boot_us();
@@ -67,7 +67,7 @@ impl SystemClock {
         EVER_WRONG.store(true, Ordering::Relaxed);
     }
 
-    /// How far the clocks are ahead (the calendar in milliseconds, durations in microseconds); `None` if
+    /// How far the clocks are ahead (wall clock in milliseconds, boot clock in microseconds), or `None` if
     /// [`Self::go_wrong`] was never called.
     #[must_use]
     pub fn wrong_by(self) -> Option<(i64, i64)> {
@@ -127,7 +127,7 @@ mod tests {
         let clock = SystemClock;
         let earlier = clock.boot_us();
         assert!(clock.boot_us() >= earlier);
-        // 2025-01-01: a machine whose calendar is before it would fail every certificate anyway.
+        // 2025-01-01: a machine with an earlier wall clock would reject every certificate anyway.
         assert!(clock.utc_ms() > 1_735_689_600_000);
     }
 

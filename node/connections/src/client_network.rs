@@ -1,9 +1,9 @@
-//! What counts as one client where clients are counted by their address: connections, and limits `per: ip`. Whose
-//! address it is, and whom to believe about it, is decided elsewhere.
+//! Defines one client wherever clients are counted by address: connection caps and limits `per: ip`. The client's
+//! address, and which proxies to trust about it, are determined elsewhere.
 
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 
-/// The network prefix that every customer with IPv6 has at least (RFC 6177): all its addresses are one client.
+/// Every IPv6 customer has at least a /64 (RFC 6177), so all addresses in one count as one client.
 pub const IPV6_PREFIX_BITS: u8 = 64;
 
 /// The address that stands for a client: an IPv4 address itself, or the first address of an IPv6 /64. Otherwise one
@@ -18,8 +18,8 @@ pub fn client_network(address: IpAddr) -> IpAddr {
     }
 }
 
-/// The IPv4 address behind an address of 64:ff9b::/96 (RFC 6052). In front of servers that have IPv6 alone a translator
-/// brings all clients with IPv4 from there: as one /64 they would share one count.
+/// The IPv4 address embedded in an address of 64:ff9b::/96 (RFC 6052). A translator in front of IPv6-only servers maps
+/// all IPv4 clients into that prefix. Treated as one /64, they would share one count.
 pub const fn translated(address: Ipv6Addr) -> Option<Ipv4Addr> {
     match address.segments() {
         [0x64, 0xff9b, 0, 0, 0, 0, high, low] => Some(Ipv4Addr::from_bits((high as u32) << 16 | low as u32)),

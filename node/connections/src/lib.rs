@@ -1,9 +1,9 @@
-//! Bounds how many connections a listener holds, so that no client can keep the others out. All listeners of the node
-//! use it. If there are too many, the new connection is accepted, and a connection without a request in progress is
-//! closed instead, from the client that has the most of them. A new connection is refused only if all others have a
-//! request in progress.
+//! Limits how many connections a listener holds, so that no client can lock the others out. All listeners of the node
+//! use it. At the limit, the new connection is accepted and idle connections (those without a request in progress) are
+//! evicted, starting with the client that has the most. A new connection is rejected only if all others have a request
+//! in progress.
 //!
-//! How a connection is accepted, and what closes it for its own sake (timeouts), is the listeners' affair.
+//! Accepting connections and timing them out is left to the listeners.
 
 use parking_lot::Mutex;
 pub mod client_network;
@@ -25,17 +25,17 @@ use std::{
     time::Duration,
 };
 
-/// How soon the first bytes of a TLS handshake must come. A client sends them together with the last packet of the TCP
-/// handshake; this leaves time to repeat a lost one.
+/// Timeout for the first bytes of a TLS handshake. A client sends them with the last packet of the TCP handshake; this
+/// leaves time to retransmit a lost packet.
 pub const FIRST_BYTES_TIMEOUT: Duration = Duration::from_secs(2);
-/// Connections are kept behind as many locks, so that workers seldom wait for one another.
+/// Number of shards, each with its own lock, so that workers rarely contend.
 const SHARDS: usize = 16;
-/// One in so many connections is closed at a time to make room. All of them must be looked at for it; so the newcomers
-/// that find room until the next time share that cost.
+/// Eviction closes 1/64 of the limit at a time. It has to scan all connections, so batching spreads that cost over the
+/// new connections that take the freed slots.
 const CLOSED_SHARE: usize = 64;
 
-/// Lets the process open as many files as the system allows, for every connection is one: many shells and containers begin
-/// with 1,024. The bounds of the listeners, not the descriptors, are to say when there are too many.
+/// Raises the open file limit to the system's hard limit. Every connection is a file descriptor, and many shells and
+/// containers start with 1,024. The listeners' limits should be reached before descriptors run out.
 pub fn raise_file_limit() {
     let Rlimit { maximum, .. } = getrlimit(Resource::Nofile);
     if let Err(error) = setrlimit(Resource::Nofile, Rlimit { current: maximum, maximum }) {
@@ -43,7 +43,7 @@ pub fn raise_file_limit() {
     }
 }
 
-/// Whose connections are counted together.
+/// Identifies a client whose connections are counted together.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct ClientKey(NonZeroU64);
 
@@ -51,13 +51,13 @@ impl ClientKey {
     /// The client at this address. All addresses of an IPv6 /64 are one client.
     pub fn at(address: IpAddr) -> Self {
         match client_network(address) {
-            // Below a prefix that no network of IPv6 has.
+            // Maps IPv4 into a prefix that no IPv6 network uses.
             IpAddr::V4(address) => Self::of(0xffff_0000_0000 | u64::from(address.to_bits())),
             IpAddr::V6(network) => Self::of((network.to_bits() >> 64) as u64),
         }
     }
 
-    /// The holder of a certificate, from wherever it connects.
+    /// The holder of a certificate, regardless of its address.
     pub fn with_certificate(sha256: &[u8; 32]) -> Self {
         Self::of(sha256.first_chunk().copied().map_or(0, u64::from_be_bytes))
     }
@@ -67,26 +67,26 @@ impl ClientKey {
     }
 }
 
-/// What a connection is doing. Up to `Idle` it may be closed to make room; within one client, what stands first here is
-/// closed first.
+/// The phase of a connection. Phases up to `Idle` may be evicted. Within one client, the phase listed first is evicted
+/// first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 #[repr(u8)]
 pub enum ConnectionPhase {
-    /// Nothing has come from the client.
+    /// The client has sent nothing.
     Silent,
-    /// Something has come, but no whole request.
+    /// The client has sent bytes, but no complete request.
     Started,
-    /// It has served a request, and waits for the next one.
+    /// The connection has served a request and waits for the next one.
     Idle,
     /// A request is in progress.
     Active,
-    /// It has made room for others: it closes, and may say so first.
+    /// The connection was evicted: it is closing, and may notify the client first.
     Evicted,
-    /// It is closing, whatever is in progress.
+    /// The connection is closing, even if a request is in progress.
     Ended,
 }
 
-/// The side of a connection that others can reach: what it is doing, and a way to end it.
+/// The state of a connection that other tasks can access: its phase, and a way to close it.
 pub struct ConnectionState {
     phase: AtomicU8,
     waker: Mutex<Option<Waker>>,
@@ -99,12 +99,12 @@ impl Default for ConnectionState {
 }
 
 impl ConnectionState {
-    /// Goes on to another phase, unless the connection has been ended.
+    /// Sets the phase, unless the connection has been ended.
     pub fn set(&self, phase: ConnectionPhase) {
         let _ = self.change(phase, ConnectionPhase::Evicted);
     }
 
-    /// Ends the connection: its task is woken, and must look at [`Self::is_ended`].
+    /// Ends the connection and wakes its task, which must check [`Self::is_ended`].
     pub fn end(&self) {
         self.phase.store(ConnectionPhase::Ended as u8, Ordering::SeqCst);
         self.wake();
@@ -115,7 +115,7 @@ impl ConnectionState {
         self.phase.load(Ordering::Relaxed) >= ConnectionPhase::Evicted as u8
     }
 
-    /// Whether it is to end only because others need its place.
+    /// Whether the connection must close only because it was evicted.
     pub fn is_evicted(&self) -> bool {
         self.phase.load(Ordering::Relaxed) == ConnectionPhase::Evicted as u8
     }
@@ -125,7 +125,7 @@ impl ConnectionState {
         self.phase.load(Ordering::Relaxed) == ConnectionPhase::Active as u8
     }
 
-    /// Names the task to be woken.
+    /// Registers the task to wake.
     pub fn is_driven_by(&self, waker: &Waker) {
         let mut known = self.waker.lock();
         if known.as_ref().is_none_or(|known| !known.will_wake(waker)) {
@@ -133,7 +133,7 @@ impl ConnectionState {
         }
     }
 
-    /// Has the connection's task look at it again.
+    /// Wakes the connection's task.
     pub fn wake(&self) {
         let waker = self.waker.lock().clone();
         if let Some(waker) = waker {
@@ -144,7 +144,7 @@ impl ConnectionState {
     /// Resolves when the connection has been ended.
     pub async fn ended(&self) {
         std::future::poll_fn(|cx| {
-            // In this order: who ends it afterwards finds the waker.
+            // Register before checking, so that a later `end` finds the waker.
             self.is_driven_by(cx.waker());
             if self.is_ended() { Poll::Ready(()) } else { Poll::Pending }
         })
@@ -160,7 +160,7 @@ impl ConnectionState {
         ended
     }
 
-    /// Sets the phase if the present one comes before `limit`.
+    /// Sets the phase if the current one comes before `limit`.
     fn change(&self, phase: ConnectionPhase, limit: ConnectionPhase) -> bool {
         let next = |now: u8| (now < limit as u8).then_some(phase as u8);
         self.phase.fetch_update(Ordering::SeqCst, Ordering::SeqCst, next).is_ok()
@@ -173,18 +173,18 @@ impl fmt::Debug for ConnectionState {
     }
 }
 
-/// Counts what a limiter does for one listener.
+/// A limiter's metrics for one listener.
 pub struct ConnectionMeter {
-    /// Newcomers refused, because all were active.
+    /// New connections rejected because all others were active.
     full: Counter,
-    /// The same, where their client had as many as one may.
+    /// New connections rejected because their client was at its limit.
     client_full: Counter,
-    /// Connections closed to make room.
+    /// Connections evicted.
     closed: Counter,
 }
 
 impl ConnectionMeter {
-    /// `reason` names what there is too much of.
+    /// `reason` names the limit that was reached.
     pub fn new(listener: &'static str, reason: &'static str) -> Self {
         Self {
             full: refused(listener, reason),
@@ -194,7 +194,7 @@ impl ConnectionMeter {
     }
 }
 
-/// Connections that a listener has refused.
+/// The counter of connections that a listener has rejected.
 pub fn refused(listener: &'static str, reason: &'static str) -> Counter {
     counter!("quorate_connections_refused_total", "listener" => listener, "reason" => reason)
 }
@@ -210,9 +210,9 @@ pub struct ConnectionLimiter {
 
 #[derive(Default)]
 struct Shard {
-    /// By their ids, which grow with time.
+    /// Keyed by id. Ids increase over time.
     connections: HashMap<u64, TrackedConnection>,
-    /// Connections of each client that has any.
+    /// The connection count of each client that has any.
     clients: HashMap<ClientKey, usize>,
 }
 
@@ -229,7 +229,7 @@ struct IdleConnection {
     phase: u8,
 }
 
-/// A connection that counts, until this is dropped.
+/// Counts a connection against the limits until dropped.
 pub struct ConnectionPermit {
     limiter: Arc<ConnectionLimiter>,
     id: u64,
@@ -237,7 +237,7 @@ pub struct ConnectionPermit {
 }
 
 impl ConnectionLimiter {
-    /// So many connections in all, and so many of one client.
+    /// Allows `max` connections in total and `per_client_max` per client.
     pub fn new(max: usize, per_client_max: usize) -> Arc<Self> {
         Arc::new(Self {
             max,
@@ -248,13 +248,13 @@ impl ConnectionLimiter {
         })
     }
 
-    /// Connections that count.
+    /// The number of connections that count against the limit.
     pub fn open(&self) -> usize {
         self.open.load(Ordering::SeqCst)
     }
 
-    /// Counts one more connection, and closes others if there are too many. `None` if all of them are active. A
-    /// connection without a client (of a proxy, which brings everybody's) counts only towards the sum.
+    /// Admits a connection, evicting others if a limit is reached. Returns `None` if all candidates are active. A
+    /// connection without a `client` (from a proxy, which carries many clients) counts only towards the total.
     pub fn admit(
         self: &Arc<Self>,
         client: Option<ClientKey>,
@@ -295,7 +295,7 @@ impl ConnectionLimiter {
         Some(permit)
     }
 
-    /// Closes some connections without a request in progress, but not the newcomer. Returns how many.
+    /// Evicts a batch of idle connections, never `newcomer`. Returns how many.
     pub fn make_room(&self, newcomer: Option<u64>) -> usize {
         let mut idle = Vec::new();
         for shard in &self.shards {
@@ -304,7 +304,7 @@ impl ConnectionLimiter {
         self.close(choose(idle, self.max.div_ceil(CLOSED_SHARE)), None)
     }
 
-    /// Closes these, as far as they are still idle. All of them are in the shard, if one is given.
+    /// Closes the chosen connections that are still idle. If `held` is given, all of them are in that shard.
     fn close(&self, chosen: Vec<IdleConnection>, mut held: Option<&mut Shard>) -> usize {
         let close = |one: &IdleConnection, shard: &mut Shard| {
             let ends = shard.connections.get(&one.id).is_some_and(|entry| entry.state.end_if_idle());
@@ -317,13 +317,13 @@ impl ConnectionLimiter {
                 None => close(one, &mut self.shard(one.id, one.client).lock()),
             })
             .count();
-        // They do not wait for their tasks: what these still hold is little, and gone in a moment.
+        // Uncount them without waiting for their tasks, which hold little and exit promptly.
         self.open.fetch_sub(closed, Ordering::SeqCst);
         closed
     }
 
     fn shard(&self, id: u64, client: Option<ClientKey>) -> &Mutex<Shard> {
-        // Neighbours differ in the last bits of an IPv4 address, and in the middle of an IPv6 one.
+        // Neighbouring clients differ in the last bits of an IPv4 address, and in the middle of an IPv6 one.
         let bits = client.map_or(id, |client| client.0.get() ^ (client.0.get() >> 16));
         let [first, ..] = &self.shards;
         self.shards.get(bits as usize % SHARDS).unwrap_or(first)
@@ -363,7 +363,7 @@ fn choose(mut idle: Vec<IdleConnection>, count: usize) -> Vec<IdleConnection> {
     let mut kept_first = 0_usize;
     let mut ranked: Vec<(Reverse<usize>, u8, u64, IdleConnection)> = Vec::with_capacity(idle.len());
     for one in idle {
-        // Without a client each is on its own.
+        // A connection without a client counts as its own client.
         kept_first = if one.client.is_some() && one.client == before { kept_first + 1 } else { 0 };
         before = one.client;
         ranked.push((Reverse(kept_first), one.phase, one.id, one));
@@ -374,7 +374,7 @@ fn choose(mut idle: Vec<IdleConnection>, count: usize) -> Vec<IdleConnection> {
 
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
-        // One that was closed to make room has gone before.
+        // An evicted connection has already been removed.
         if self.limiter.shard(self.id, self.client).lock().remove(self.id, self.client) {
             self.limiter.open.fetch_sub(1, Ordering::SeqCst);
         }

@@ -1,5 +1,5 @@
-//! Calls of the admin services, as the operator who is signed in. Every call has a deadline: a page that says what it does
-//! not know is better than one that does not come.
+//! Calls the admin services as the signed-in operator. Every call has a deadline: a page that reports missing data is
+//! better than one that never loads.
 
 use crate::{GatedService, GatedServices, OperatorProof, html::Html, html::html, parts::notice};
 use futures::future::BoxFuture;
@@ -17,13 +17,13 @@ use std::{
 use tonic::{Code, Response, Status, body::Body};
 use tower::Service;
 
-/// How long a page waits for a service. Without a majority the services say so themselves, within two elections.
+/// How long a page waits for a service. Without a majority, the services return their own error within two elections.
 const READ_TIMEOUT: Duration = Duration::from_secs(8);
-/// How long a write may take: its fence, and two elections before it.
+/// How long a write may take: two elections plus its fence.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(15);
-/// How long a write waits for nodes that do not enforce it. A lease ends sooner.
+/// How long a write waits for nodes to enforce it. Longer than a lease.
 const FENCE_TIMEOUT_MS: u32 = 8_000;
-/// An answer may be a list of everything.
+/// Large, because a response may list every resource.
 const ANSWER_BYTES_MAX: usize = 256 * 1024 * 1024;
 
 /// The admin services for one operator.
@@ -55,12 +55,12 @@ impl Service<http::Request<Body>> for AsOperator {
     }
 }
 
-/// Where a call reads.
+/// The read consistency of a call.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum ReadAt {
-    /// What this node has applied.
+    /// The state that this node has applied.
     Here,
-    /// Everything that was acknowledged.
+    /// Every acknowledged write.
     Cluster,
 }
 
@@ -91,12 +91,12 @@ impl Api {
     }
 }
 
-/// Waits for an answer, and not for long.
+/// Awaits a read, for at most `READ_TIMEOUT`.
 pub(crate) async fn read<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, ApiFailure> {
     within(READ_TIMEOUT, call, "The overview says which nodes are missing").await
 }
 
-/// The same of something that changes the cluster.
+/// Awaits a write, for at most `WRITE_TIMEOUT`.
 pub(crate) async fn write<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, ApiFailure> {
     let unknown = "It may have been done all the same. Send the form again: what it asks for is done once";
     within(WRITE_TIMEOUT, call, unknown).await
@@ -113,7 +113,7 @@ async fn within<T>(
     }
 }
 
-/// How a write is to be made. The id was made with the form, so a form that is sent twice does its work once.
+/// The options of a write. The request id was generated with the form, so a form submitted twice is applied once.
 pub(crate) fn write_options(random: &str, issued_ms: u64, if_revision: Option<u64>) -> WriteOptions {
     WriteOptions {
         request_random: hex::decode(random).unwrap_or_default(),
@@ -124,15 +124,15 @@ pub(crate) fn write_options(random: &str, issued_ms: u64, if_revision: Option<u6
     }
 }
 
-/// Why there is no answer, for people.
+/// A failed call, described for the operator.
 #[derive(Clone, Debug, PartialEq)]
 pub(crate) struct ApiFailure {
     pub status: StatusCode,
     pub title: String,
     pub hint: String,
-    /// Where in a resource file.
+    /// The locations of errors in a resource file.
     pub places: Vec<Place>,
-    /// Whether another change came first.
+    /// Whether the call conflicted with a concurrent change.
     pub is_conflict: bool,
 }
 
@@ -141,7 +141,7 @@ impl ApiFailure {
         Self { status, title: title.to_owned(), hint: hint.to_owned(), places: Vec::new(), is_conflict: false }
     }
 
-    /// There is no such thing.
+    /// The error for an object that does not exist.
     pub(crate) fn not_found(what: &str) -> Self {
         Self::new(
             StatusCode::NOT_FOUND,
@@ -150,7 +150,7 @@ impl ApiFailure {
         )
     }
 
-    /// As a notice on a page.
+    /// Renders the failure as a notice on a page.
     pub(crate) fn to_html(&self) -> Html {
         let place = |place: &Place| {
             let at = if place.line > 0 { format!("line {}", place.line) } else { String::new() };
@@ -162,7 +162,7 @@ impl ApiFailure {
     }
 }
 
-/// With a capital and a full stop: services write fragments.
+/// Adds a capital letter and a full stop, because the services return sentence fragments.
 pub(crate) fn sentence(text: &str) -> String {
     let mut letters = text.trim().chars();
     let Some(first) = letters.next() else { return String::new() };

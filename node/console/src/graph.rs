@@ -1,5 +1,5 @@
-//! Graphs of what was counted: inline SVG, drawn by the server. The numbers stand beside it in words, so nothing is lost to who
-//! does not see it.
+//! Graphs of request counts, rendered on the server as inline SVG. The numbers also appear as text, for readers who
+//! cannot see the graph.
 
 use crate::{
     history::INTERVAL,
@@ -9,13 +9,13 @@ use crate::{
 const WIDTH: u64 = 600;
 const HEIGHT: u64 = 96;
 
-/// A graph of one number over time. `kind` is its colour; `places` is how many points there are when it is full.
+/// A graph of one count over time. `kind` selects its colour. `places` is the number of points in a full graph.
 pub(crate) fn graph(title: &str, kind: &'static str, counts: &[u64], places: usize) -> Html {
     let now = counts.last().copied().unwrap_or(0);
     let most = counts.iter().copied().max().unwrap_or(0);
     let minutes = counts.len() as u64 * INTERVAL.as_secs() / 60;
     let summary = format!("{title}: {} a second now, {} at most in the last {minutes} min", rate(now), rate(most));
-    // Above the highest point there is some air, and the line of an idle node lies at the bottom.
+    // Leave headroom above the peak. The minimum scale keeps an idle node's line at the bottom.
     let scale = (most + most / 8).max(10);
     let x = |place: usize| (place + places.saturating_sub(counts.len())) as u64 * WIDTH / (places.max(2) - 1) as u64;
     let y = |count: u64| HEIGHT - 1 - count * (HEIGHT - 2) / scale;
@@ -35,7 +35,7 @@ pub(crate) fn graph(title: &str, kind: &'static str, counts: &[u64], places: usi
     )
 }
 
-/// A bar that is full to some part, for what is left or used.
+/// A partly filled bar, for amounts that are left or used.
 pub(crate) fn bar(parts: &[(&'static str, u64)], whole: u64) -> Html {
     let mut from = 0;
     let pieces: Html = parts
@@ -53,7 +53,7 @@ pub(crate) fn bar(parts: &[(&'static str, u64)], whole: u64) -> Html {
     )
 }
 
-/// A count of one interval as a rate: `0.4`, `12`, `3100`.
+/// Formats one interval's count as a rate per second: `0.4`, `12`, `3100`.
 pub(crate) fn rate(count: u64) -> String {
     let tenths = count * 10 / INTERVAL.as_secs();
     if tenths >= 100 || tenths.is_multiple_of(10) {

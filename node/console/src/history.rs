@@ -1,4 +1,4 @@
-//! What this node has counted in the last minutes, so that a graph shows what came before the page was opened.
+//! This node's request counts for the last minutes, so that a graph can show the time before the page was opened.
 
 use crate::{Console, RequestCounts};
 use parking_lot::Mutex;
@@ -7,21 +7,21 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Between two samples.
+/// The time between two samples.
 pub(crate) const INTERVAL: Duration = Duration::from_secs(5);
-/// A quarter of an hour.
+/// 15 minutes of samples.
 const SAMPLES_MAX: usize = 180;
-/// Routes and reasons are counted since one of two marks, so for this time at least and twice as long at most.
+/// Counts by route and reason start at the older of two marks, so they cover between one and two of these intervals.
 const MARK_INTERVAL: Duration = Duration::from_secs(5 * 60);
 
 /// Requests in one interval.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Sample {
-    /// That were admitted.
+    /// Requests that were admitted.
     pub admitted: u64,
-    /// That the gateway refused.
+    /// Requests that the gateway rejected.
     pub refused: u64,
-    /// That were admitted and answered with a status from 500 on.
+    /// Admitted requests that got a 5xx response.
     pub failed: u64,
 }
 
@@ -33,17 +33,17 @@ pub(crate) struct History(Mutex<SampleHistory>);
 struct SampleHistory {
     samples: VecDeque<Sample>,
     last: RequestCounts,
-    /// The older one first.
+    /// Snapshots of the counters, oldest first.
     marks: VecDeque<(Instant, RequestCounts)>,
 }
 
-/// What was counted lately.
+/// Request counts since the older mark.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RecentCounts {
     pub since: Duration,
     /// By route.
     pub routes: BTreeMap<String, Sample>,
-    /// By problem and reason.
+    /// Rejections by problem type and reason.
     pub refusals: BTreeMap<(String, String), u64>,
 }
 
@@ -54,7 +54,7 @@ pub(crate) async fn keep(Console(console): Console) {
     loop {
         every.tick().await;
         let of = std::sync::Arc::clone(&console);
-        // It renders every metric of the node.
+        // Blocking, because it renders every metric of the node.
         let Ok(counts) = tokio::task::spawn_blocking(move || of.host.counts()).await else { return };
         console.history.add(counts, Instant::now());
     }
@@ -80,7 +80,7 @@ impl History {
         kept.last = counts;
     }
 
-    /// From the oldest.
+    /// The samples, oldest first.
     pub(crate) fn samples(&self) -> Vec<Sample> {
         self.0.lock().samples.iter().copied().collect()
     }

@@ -1,13 +1,13 @@
-//! Text that browsers read. Whatever is put into a template is escaped unless it is [`Html`] itself, so a name that a
-//! client chose cannot become markup. A template cannot name variables: `{name}` would show itself.
+//! HTML templates. Every value put into a template is escaped unless it is [`Html`] itself, so a name that a client
+//! chose cannot become markup. Templates have no named variables: `{name}` is output literally.
 
 /// Markup that is safe to send.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Html(String);
 
-/// What can be put into a template.
+/// A value that can be put into a template.
 pub(crate) trait Show: Sync {
-    /// Appends it, escaped.
+    /// Appends the value, escaped.
     fn show(&self, to: &mut String);
 }
 
@@ -36,12 +36,12 @@ impl Html {
         Self(text)
     }
 
-    /// Appends more.
+    /// Appends a value.
     pub(crate) fn push(&mut self, more: &dyn Show) {
         more.show(&mut self.0);
     }
 
-    /// Whether there is nothing in it.
+    /// Whether the markup is empty.
     pub(crate) fn is_empty(&self) -> bool {
         self.0.is_empty()
     }
@@ -98,7 +98,7 @@ impl<T: Show> Show for Option<T> {
     }
 }
 
-/// Whole numbers, in groups of three.
+/// Integers are shown with their digits in groups of three.
 impl Show for u64 {
     fn show(&self, to: &mut String) {
         let digits = self.to_string();

@@ -1,4 +1,4 @@
-//! What is around every page: who and where one is, how the cluster is, and the way to the other pages.
+//! The frame around every page: the operator and node, the cluster's state, and the navigation.
 
 use crate::{
     html::{Html, html},
@@ -7,10 +7,10 @@ use crate::{
     parts::notice,
 };
 
-/// A page that costs little, for the state of the cluster that stands on all of them.
+/// A cheap page, polled in place of a form's result to refresh the cluster state in the header.
 const REFRESHED: &str = "/policies";
 
-/// A page for an operator who is signed in. `path` marks its place in the list of pages.
+/// A page for a signed-in operator. `path` selects the current entry in the navigation.
 pub(crate) fn inside(visit: &Visit, path: &str, title: &str, outlook: &WriteOutlook, content: &Html) -> Html {
     let mut group = "";
     let mut pages = Html::default();
@@ -45,12 +45,13 @@ pub(crate) fn inside(visit: &Visit, path: &str, title: &str, outlook: &WriteOutl
     document(&format!("{title} · {}", visit.here.name), "inside", refresh, &body)
 }
 
-/// A page for who is not signed in.
+/// A page for a visitor who is not signed in.
 pub(crate) fn outside(content: &Html) -> Html {
     document("Quorate", "outside", "", &html!("<main>{}<p><a href=\"/\">Go to the console</a></p></main>", content))
 }
 
-/// Where a code becomes a session. The script takes the code out of the address and sends it; without scripts people copy it.
+/// The sign-in page, which exchanges a code for a session. The script reads the code from the URL and submits it.
+/// Without scripts, the operator pastes it.
 pub(crate) fn sign_in(node: &str, said: &str) -> Html {
     let said = if said.is_empty() { Html::default() } else { notice("warn", said, &"") };
     let body = html!(
@@ -65,7 +66,7 @@ pub(crate) fn sign_in(node: &str, said: &str) -> Html {
     document("Sign in · Quorate", "outside", "", &body)
 }
 
-/// `refresh` is the page from which the script learns what is new, if it is not this one.
+/// The HTML document. `refresh` is the page that the script polls for updates, or empty for the page itself.
 fn document(title: &str, kind: &'static str, refresh: &'static str, body: &Html) -> Html {
     html!(
         "<!doctype html><html lang=\"en\"><head><meta charset=\"utf-8\"><title>{}</title>\

@@ -1,14 +1,13 @@
-//! The web console: pages over the admin services, rendered on the server, on a listener of its own. It has no way of its
-//! own to read or change anything: every page calls the services that `quoratectl` calls, through the same gate, as the
-//! operator who has signed in.
+//! The web console: server-rendered pages over the admin services, on a separate listener. It has no access path of its
+//! own: every page calls the same services as `quoratectl`, through the same gate, as the signed-in operator.
 //!
-//! It is opened when something is wrong. So no page waits for the cluster: lists come from what this node has applied, and
-//! what other nodes must be asked for is shown as it was last known, with its age (`recent`).
+//! Operators open the console during incidents, so no page waits for the cluster. Lists come from this node's applied
+//! state. Data from other nodes is shown as last known, with its age (`recent`).
 //!
-//! - `sessions`: codes, and who is signed in.
-//! - `serve`: the listener. `request`: what browsers send. `respond`: what they get, and the headers that protect it.
-//! - `api`: calls of the admin services. `recent`: their last answers, for all who look.
-//! - `history`: what the node has counted in the last minutes. `graph` draws it.
+//! - `sessions`: sign-in codes and sessions.
+//! - `serve`: the listener. `request`: parses browser requests. `respond`: builds responses and their security headers.
+//! - `api`: calls to the admin services. `recent`: their latest responses, shared by all viewers.
+//! - `history`: the node's request counts for the last minutes. `graph` draws them.
 //! - `html`, `parts`, `layout`: markup, from values to the whole page.
 //! - `pages`: one file for each page, and the list of them.
 
@@ -40,50 +39,50 @@ pub use serve::ConsoleTls;
 /// The admin services behind their gate, for callers inside the process.
 pub type GatedService = BoxCloneSyncService<Request<Body>, Response<Body>, Infallible>;
 
-/// The admin services, twice.
+/// The admin services, at two levels of read consistency.
 #[derive(Clone, Debug)]
 pub struct GatedServices {
-    /// Reads see everything that was acknowledged, and need a leader for it. For writes, and what they are checked against.
+    /// Reads see every acknowledged write, which needs a leader. Used for writes and for the reads that validate them.
     pub cluster: GatedService,
     /// Reads see what this node has applied, and never wait for others.
     pub local: GatedService,
 }
 
-/// What the gate judges an operator by, as it was when the operator asked for the console.
+/// The credentials by which the gate authenticates an operator, captured when the operator requested the console.
 #[derive(Clone, Debug)]
 pub struct OperatorProof(pub http::Extensions);
 
 /// An operator, as the cluster knows it now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SignedInOperator {
-    /// Its name.
+    /// The operator's name.
     pub name: String,
     /// viewer, operator or admin.
     pub role: &'static str,
-    /// Whether the role reaches for keys and resources.
+    /// Whether the role may change keys and resources.
     pub may_write: bool,
 }
 
-/// The node that serves the console, as it knows itself.
+/// The local status of the node that serves the console.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct LocalNode {
-    /// Its number.
+    /// The node's id.
     pub id: u64,
-    /// Its name.
+    /// The node's name.
     pub name: String,
-    /// Who leads, as far as it knows.
+    /// The leader, as far as this node knows.
     pub leader: Option<u64>,
-    /// Since a leader last answered it, or, on the leader, a majority.
+    /// Time since this node last heard from a leader or, on the leader, from a majority.
     pub leader_heard_ms: Option<u64>,
-    /// What is left of its lease to admit requests.
+    /// Time left on the node's lease to admit requests.
     pub authority_ms: u64,
-    /// The revision that it has applied.
+    /// The revision that the node has applied.
     pub revision: u64,
-    /// The cluster's calendar, as it reckons it.
+    /// The node's estimate of the cluster's wall-clock time.
     pub now_ms: u64,
     /// Why consensus has stopped here, if it has.
     pub failed: Option<String>,
-    /// Its disk has less room than the low watermark.
+    /// Whether free disk space is below the low watermark.
     pub disk_low: bool,
 }
 
@@ -92,24 +91,24 @@ pub struct LocalNode {
 pub struct RequestCounts {
     /// By route, status and whether they were admitted.
     pub requests: Vec<(String, String, bool, u64)>,
-    /// Refusals by problem and reason.
+    /// Rejections by problem type and reason.
     pub refusals: Vec<(String, String, u64)>,
 }
 
-/// What the console needs of the node that serves it.
+/// The interface that the console needs from the node that serves it.
 pub trait ConsoleHost: Send + Sync + 'static {
-    /// The node, without asking others.
+    /// The node's local status. Contacts no other node.
     fn here(&self) -> LocalNode;
-    /// Who an operator is now.
+    /// Looks up the operator's current name and role.
     ///
     /// # Errors
-    /// Why it may do nothing any more.
+    /// The reason why the operator no longer has access.
     fn operator(&self, proof: &OperatorProof) -> Result<SignedInOperator, String>;
-    /// What was counted so far. May block for some milliseconds.
+    /// The request counts since the node started. May block for a few milliseconds.
     fn counts(&self) -> RequestCounts;
 }
 
-/// The console of a node. Clones are the same.
+/// The console of a node. Clones share state.
 #[derive(Clone)]
 pub struct Console(Arc<ConsoleState>);
 
@@ -131,16 +130,16 @@ impl Console {
         Self(Arc::new(ConsoleState { host, services, address, sessions, recent, history }))
     }
 
-    /// An address that signs a browser in as this operator, once, and how long it is good for. `None` if the system gives
-    /// no random bytes.
+    /// Creates a single-use URL that signs a browser in as this operator, and returns it with its lifetime. `None` if
+    /// the system provides no random bytes.
     #[must_use]
     pub fn sign_in_address(&self, operator: &str, proof: OperatorProof) -> Option<(String, Duration)> {
         let code = self.0.sessions.code(operator, proof, Instant::now())?;
-        // Behind `#`, because browsers send no fragment: the code comes into no log and no proxy.
+        // The code goes in the fragment, which browsers do not send, so it reaches no log or proxy.
         Some((format!("{}/sign-in#{code}", self.0.address), sessions::CODE_LIFE))
     }
 
-    /// Serves on a listener that is bound, until the tasks are aborted.
+    /// Serves on a bound listener until the returned tasks are aborted.
     #[must_use]
     pub fn serve(&self, listener: TcpListener, tls: Option<ConsoleTls>) -> [JoinHandle<()>; 2] {
         let counting = tokio::spawn(history::keep(self.clone()));

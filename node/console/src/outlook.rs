@@ -1,44 +1,44 @@
-//! What holds a write up: the question that people have while part of the cluster is down. A write needs a majority of the
-//! voters; then it waits for every node that may still admit requests by the state before it.
+//! Explains what would delay a write, which operators need to know while part of the cluster is down. A write needs a
+//! majority of the voters. Then it waits for every node that may still admit requests under the previous state.
 
 use crate::{LocalNode, recent::Dated};
 use proto::admin::{NodeStatus, StatusReply};
 
-/// Entries that a node may be behind at any moment.
+/// The number of log entries that a healthy node may lag behind.
 pub(crate) const LAG_USUAL: u64 = 32;
-/// A leader that is silent this long is gone: it sends heartbeats several times a second.
+/// A leader that is silent this long counts as lost: it normally sends heartbeats several times a second.
 const SILENCE_MS: u64 = 2_000;
 
-/// What becomes of a write now.
+/// The expected result of a write made now.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) enum WriteOutlook {
-    /// It is enforced everywhere at once.
+    /// The write is enforced on all nodes at once.
     Flows,
-    /// It is enforced by the nodes that answer; the others have no lease left.
+    /// The write is enforced by the reachable nodes. The listed nodes are unreachable and have no lease left.
     FlowsWithout(Vec<String>),
-    /// It waits for these nodes.
+    /// The write waits for these nodes.
     Waits(Vec<HeldBy>),
     /// Nothing can be written.
     Impossible {
-        /// Voters that do not answer.
+        /// The unreachable voters.
         silent: Vec<String>,
-        /// How many nodes vote.
+        /// The total number of voters.
         voters: usize,
     },
-    /// No node has been asked yet.
+    /// No cluster status has been fetched yet.
     Unknown,
 }
 
-/// A node for which a write waits.
+/// A node that a write waits for.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct HeldBy {
     pub node: String,
-    /// At most this long, if it does not answer; else it is behind.
+    /// The remaining lease of an unreachable node, which bounds the wait. `None` if the node is reachable but lagging.
     pub lease_ms: Option<u64>,
 }
 
 impl WriteOutlook {
-    /// By what the node knows of itself, and what was last heard of the others.
+    /// Derives the outlook from the local status and the last known cluster status.
     pub(crate) fn new(here: &LocalNode, status: Option<&Dated<StatusReply>>) -> Self {
         let Some(status) = status.map(|dated| &dated.answer) else { return Self::Unknown };
         let is_cut_off = here.leader.is_none() || here.leader_heard_ms.is_none_or(|ms| ms > SILENCE_MS);
@@ -70,7 +70,7 @@ impl WriteOutlook {
         }
     }
 
-    /// In a few words, for the head of every page, and how bad it is.
+    /// A severity and a short summary, for the header of every page.
     pub(crate) fn state(&self) -> (&'static str, String) {
         match self {
             Self::Flows => ("good", "Healthy".to_owned()),
@@ -84,7 +84,7 @@ impl WriteOutlook {
         }
     }
 
-    /// In sentences.
+    /// The outlook in full sentences.
     pub(crate) fn explanation(&self) -> String {
         match self {
             Self::Flows => "Writes are enforced by every node at once.".to_owned(),

@@ -1,4 +1,4 @@
-//! The pages, and the forms that change something. A new page is its file and its line here.
+//! The table of pages and forms. A new page needs its own file and one entry here.
 
 mod audit;
 mod change;
@@ -28,20 +28,20 @@ use futures::future::BoxFuture;
 use http::StatusCode;
 use std::sync::Arc;
 
-/// What a page is made from.
+/// The context of one page request.
 pub(crate) struct Visit {
     pub console: Arc<ConsoleState>,
     pub here: LocalNode,
     pub operator: SignedInOperator,
     pub admin: Api,
-    /// Of the query or the form.
+    /// The fields of the query string or the submitted form.
     pub fields: FormFields,
-    /// Whether it answers a form.
+    /// Whether the request is a form submission.
     pub is_form: bool,
 }
 
 impl Visit {
-    /// What nodes are called, as far as this one has heard.
+    /// Returns a lookup from node id to name, based on the last known cluster status.
     async fn node_names(&self) -> impl Fn(u64) -> String + Send + Sync {
         let status = self.console.recent.status(&self.admin).await;
         move |id| {
@@ -51,9 +51,9 @@ impl Visit {
     }
 }
 
-/// What a page shows.
+/// The content of a page.
 pub(crate) struct PageContent {
-    /// In place of the title in the list of pages: a page of one thing is called by it.
+    /// Overrides the title from the page table, so that a detail page is named after its object.
     title: Option<String>,
     content: Html,
 }
@@ -70,14 +70,14 @@ impl From<Html> for PageContent {
     }
 }
 
-/// A page on its way.
+/// A page that is being rendered.
 type PageFuture<'a> = BoxFuture<'a, Result<PageContent, ApiFailure>>;
 
 /// A page.
 pub(crate) struct Page {
     pub path: &'static str,
     pub title: &'static str,
-    /// Under which heading it is listed.
+    /// The navigation heading that the page is listed under.
     pub group: &'static str,
     show: fn(&Visit) -> PageFuture<'_>,
 }
@@ -86,14 +86,14 @@ pub(crate) struct Page {
 struct SubPage {
     path: &'static str,
     title: &'static str,
-    /// The page in the list to which it belongs.
+    /// The path of the navigation entry that this page belongs to.
     of: &'static str,
-    /// Whether it takes a form.
+    /// Whether the page handles a form submission.
     is_form: bool,
     show: fn(&Visit) -> PageFuture<'_>,
 }
 
-/// In the order in which they are listed.
+/// The pages, in navigation order.
 pub(crate) const PAGES: &[Page] = &[
     Page { path: "/", title: "Overview", group: "Now", show: |visit| Box::pin(overview::show(visit)) },
     Page { path: "/traffic", title: "Traffic", group: "Now", show: |visit| Box::pin(traffic::show(visit)) },
@@ -151,7 +151,7 @@ const STEPS: &[SubPage] = &[
     SubPage { path: "/apply", title: "Apply", of: "", is_form: true, show: |visit| Box::pin(edit::apply(visit)) },
 ];
 
-/// Finds the page, and puts it together with how the cluster is.
+/// Renders the page at `path`, together with the cluster's state.
 pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
     let is_form = visit.is_form;
     let listed = PAGES.iter().find(|page| page.path == path && !is_form).map(|page| (page.title, page.path, page.show));

@@ -1,30 +1,30 @@
-//! The pieces that pages are made of. Status stands in words as well as in colour; every table has a caption and names its
-//! rows; on a telephone each cell says its column.
+//! The components that pages are built from. Status is given in words as well as in colour. Every table has a caption
+//! and row headers. On a phone, each cell is labelled with its column.
 
 use crate::html::{Html, Show, html};
 use jiff::Timestamp;
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, utf8_percent_encode};
 
-/// Everything else has a meaning somewhere in a URL.
+/// Escapes all but the unreserved characters, since every other one is special somewhere in a URL.
 const QUERY: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'_').remove(b'.').remove(b'~');
 
-/// What people are told: `good`, `warn`, `bad` or `idle`.
+/// A message box. `kind` is `good`, `warn`, `bad` or `idle`.
 pub(crate) fn notice(kind: &'static str, title: &str, text: &dyn Show) -> Html {
     let role = if kind == "bad" { "alert" } else { "status" };
     html!("<div class=\"notice {}\" role=\"{}\"><strong>{}</strong><div>{}</div></div>", kind, role, title, text)
 }
 
-/// A state in a word.
+/// A short status label.
 pub(crate) fn badge(kind: &'static str, word: &str) -> Html {
     html!("<span class=\"badge {}\">{}</span>", kind, word)
 }
 
-/// Another page of the console.
+/// A link to another page of the console.
 pub(crate) fn link(path: &str, query: &[(&str, &str)], text: &str) -> Html {
     html!("<a href=\"{}\">{}</a>", url(path, query), text)
 }
 
-/// The same as a button that leads to a form.
+/// A link styled as a button, leading to a form.
 pub(crate) fn button(path: &str, query: &[(&str, &str)], text: &str) -> Html {
     html!("<a class=\"button\" href=\"{}\">{}</a>", url(path, query), text)
 }
@@ -38,22 +38,23 @@ pub(crate) fn url(path: &str, query: &[(&str, &str)]) -> String {
     url
 }
 
-/// Code or a name that must be read letter by letter.
+/// Code or an identifier, in monospace.
 pub(crate) fn code(text: &str) -> Html {
     html!("<code>{}</code>", text)
 }
 
-/// What there is nothing of, and what to do about it.
+/// An empty-state message, with advice on what to do.
 pub(crate) fn empty(title: &str, text: &dyn Show) -> Html {
     html!("<div class=\"empty\"><strong>{}</strong><p>{}</p></div>", title, text)
 }
 
-/// A table whose heading says already what it is: the caption is for who does not see it. The first cell names its row.
+/// A table that the section heading already describes, so its caption is only for screen readers. The first cell of
+/// each row is the row header.
 pub(crate) fn table(caption: &str, columns: &[&'static str], rows: &[Vec<Html>], none: &Html) -> Html {
     captioned("unseen", caption, columns, rows, none)
 }
 
-/// A table with a caption that says something.
+/// A table with a visible caption.
 pub(crate) fn told_table(caption: &str, columns: &[&'static str], rows: &[Vec<Html>], none: &Html) -> Html {
     captioned("told", caption, columns, rows, none)
 }
@@ -80,14 +81,14 @@ fn captioned(kind: &'static str, caption: &str, columns: &[&'static str], rows: 
     )
 }
 
-/// Names and values.
+/// A list of names and values. Empty values are left out.
 pub(crate) fn facts(facts: &[(&str, Html)]) -> Html {
     let each = facts.iter().filter(|(_, value)| !value.is_empty());
     let each: Html = each.map(|(name, value)| html!("<div><dt>{}</dt><dd>{}</dd></div>", name, value)).collect();
     html!("<dl class=\"facts\">{}</dl>", each)
 }
 
-/// Part of a page under a heading. With an id the script keeps it up to date.
+/// A section with a heading. The script finds it by its id and keeps it up to date.
 pub(crate) fn section(id: &'static str, title: &str, content: &dyn Show) -> Html {
     html!(
         "<section id=\"{}\" data-live aria-labelledby=\"{}-title\"><h2 id=\"{}-title\">{}</h2>{}</section>",
@@ -99,7 +100,7 @@ pub(crate) fn section(id: &'static str, title: &str, content: &dyn Show) -> Html
     )
 }
 
-/// The same of what must not change under a person's hands: forms.
+/// A section that the script does not refresh. For forms, which must not change while the operator types.
 pub(crate) fn still(id: &'static str, title: &str, content: &dyn Show) -> Html {
     html!("<section aria-labelledby=\"{}-title\"><h2 id=\"{}-title\">{}</h2>{}</section>", id, id, title, content)
 }
@@ -115,7 +116,7 @@ pub(crate) fn input(label: &str, name: &'static str, value: &str, hint: &str) ->
     )
 }
 
-/// A choice: values and what people read for them.
+/// A drop-down list. `options` are pairs of value and label.
 pub(crate) fn choice(label: &str, name: &'static str, chosen: &str, options: &[(&str, &str)]) -> Html {
     let option = |(value, text): &(&str, &str)| match *value == chosen {
         true => html!("<option value=\"{}\" selected>{}</option>", value, text),
@@ -125,14 +126,14 @@ pub(crate) fn choice(label: &str, name: &'static str, chosen: &str, options: &[(
     html!("<label>{}<select name=\"{}\">{}</select></label>", label, name, options)
 }
 
-/// A field that people do not see.
+/// A hidden form field.
 pub(crate) fn hidden(name: &'static str, value: &str) -> Html {
     html!("<input type=\"hidden\" name=\"{}\" value=\"{}\">", name, value)
 }
 
-/// A unified diff, with what is added and removed told apart by its sign as well as its colour.
+/// A unified diff. Added and removed lines are marked by sign as well as by colour.
 pub(crate) fn diff(text: &str) -> Html {
-    // Names of files, and the place of the first piece, say nothing here.
+    // Drop the file names and the first hunk header, which add nothing here.
     let lines =
         text.lines().filter(|line| !["---", "+++", "@@ -1,", "@@ -0,"].iter().any(|noise| line.starts_with(noise)));
     let lines = lines.map(|line| match line.chars().next() {
@@ -144,7 +145,7 @@ pub(crate) fn diff(text: &str) -> Html {
     html!("<pre class=\"diff\" tabindex=\"0\">{}</pre>", lines.collect::<Html>())
 }
 
-/// A time, as people say it, with the exact one for who points at it. Nothing for 0.
+/// A relative time, with the exact time as a tooltip. Empty for 0.
 pub(crate) fn ago(then_ms: u64, now_ms: u64) -> Html {
     if then_ms == 0 {
         return Html::default();
@@ -170,7 +171,7 @@ fn exact(at_ms: u64) -> String {
     time.unwrap_or(Timestamp::MAX).to_string()
 }
 
-/// In its largest unit that has two of it: `90 s`, `3 min`, `5 days`.
+/// Formats a duration in the largest unit that gives at least 2: `90 s`, `3 min`, `5 days`.
 pub(crate) fn span(ms: u64) -> String {
     let seconds = ms / 1_000;
     match seconds {

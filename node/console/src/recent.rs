@@ -1,5 +1,6 @@
-//! What other nodes said last. Asking them takes as long as the slowest, and a dead one never answers; so one question is on
-//! its way at a time, for all who look, and pages show the last answer with its age.
+//! Caches the latest responses from other nodes. A query takes as long as the slowest node, and a dead node never
+//! responds. So only one query of each kind is in flight at a time, shared by all viewers, and pages show the latest
+//! response with its age.
 
 use crate::api::{Api, ReadAt};
 use proto::admin::{StatusReply, StatusRequest, UpstreamHealthReply, UpstreamHealthRequest};
@@ -13,36 +14,36 @@ use std::{
 use tokio::{sync::watch, time::timeout};
 use tonic::Response;
 
-/// An answer that is younger is not asked for again.
+/// A response younger than this is not refreshed.
 const FRESH: Duration = Duration::from_millis(900);
-/// One that is younger than this is shown at once; the next page has the newer one.
+/// A response younger than this is shown at once and refreshed in the background, for the next page.
 const RECENT: Duration = Duration::from_secs(3);
-/// How long a page waits for a newer answer while it has an old one.
+/// How long a page waits for a refresh when it has an old response.
 const PATIENCE: Duration = Duration::from_millis(400);
-/// The same while it has none.
+/// How long a page waits when it has no response yet.
 const PATIENCE_FIRST: Duration = Duration::from_millis(2_500);
 
-/// After this time a question is given up. Without a majority a node asks the others one after the other.
+/// Timeout for a query. It is long because a node without a majority asks the others one by one.
 const ASK_TIMEOUT: Duration = Duration::from_secs(8);
 
-/// The last answers about other nodes.
+/// The latest responses about other nodes.
 #[derive(Default)]
 pub(crate) struct RecentAnswers {
     status: Arc<RecentAnswer<StatusReply>>,
     targets: Arc<RecentAnswer<UpstreamHealthReply>>,
 }
 
-/// An answer, and how old it is.
+/// A response and its age.
 #[derive(Clone, Debug)]
 pub(crate) struct Dated<T> {
     pub answer: Arc<T>,
     pub age: Duration,
 }
 
-/// One kind of answer.
+/// The cache for one kind of response.
 struct RecentAnswer<T> {
     last: watch::Sender<Option<(Instant, Arc<T>)>>,
-    /// Whether a question is on its way.
+    /// Whether a query is in flight.
     is_asked: AtomicBool,
 }
 
@@ -53,13 +54,13 @@ impl<T> Default for RecentAnswer<T> {
 }
 
 impl RecentAnswers {
-    /// How the cluster is.
+    /// The cluster's status.
     pub(crate) async fn status(&self, admin: &Api) -> Option<Dated<StatusReply>> {
         let mut client = admin.cluster(ReadAt::Here);
         self.status.get(async move { client.status(StatusRequest {}).await.ok().map(Response::into_inner) }).await
     }
 
-    /// How every node sees the servers behind it.
+    /// The health of upstream targets, as each node sees it.
     pub(crate) async fn targets(&self, admin: &Api) -> Option<Dated<UpstreamHealthReply>> {
         let mut client = admin.upstreams(ReadAt::Here);
         self.targets
@@ -69,7 +70,8 @@ impl RecentAnswers {
 }
 
 impl<T: Send + Sync + 'static> RecentAnswer<T> {
-    /// The last answer. Asks for a newer one if no question is on its way, and waits a moment for it.
+    /// Returns the latest response. If it is stale, starts a refresh unless one is in flight, and may wait briefly for
+    /// it.
     async fn get(self: &Arc<Self>, ask: impl Future<Output = Option<T>> + Send + 'static) -> Option<Dated<T>> {
         let mut answers = self.last.subscribe();
         let known = answers.borrow_and_update().as_ref().map(|(at, _)| at.elapsed());

@@ -1,48 +1,49 @@
-//! What browsers send: a path, fields, a session; and for what changes something, proof that one of our own pages sent it.
+//! Parses browser requests: path, fields and session. A POST must also prove that one of the console's own pages sent
+//! it.
 
 use http::{HeaderMap, Method, Request, Uri, header};
 use http_body_util::{BodyExt, Limited};
 use hyper::body::Incoming;
 use percent_encoding::percent_decode_str;
 
-/// A form with a resource file. Larger ones are for `quoratectl apply`.
+/// Maximum size of a form, which may contain a resource file. Larger files need `quoratectl apply`.
 const BODY_BYTES_MAX: usize = 2 * 1024 * 1024;
-/// A form with a code, all that a browser may send that is not signed in.
+/// Maximum size of a form from a browser that is not signed in, which only needs to send a code.
 const SIGN_IN_BYTES_MAX: usize = 4 * 1024;
-/// Fields of a form or query; ours have a handful.
+/// Maximum fields in a form or query. Ours have only a few.
 const FIELDS_MAX: usize = 64;
 
 /// The fields of a query or form.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct FormFields(Vec<(String, String)>);
 
-/// A request of a browser.
+/// A parsed browser request.
 #[derive(Debug)]
 pub(crate) struct PageRequest {
     pub path: String,
     pub fields: FormFields,
-    /// The token of the session, if it sent one.
+    /// The session token, if the browser sent one.
     pub session: Option<String>,
-    /// Whether it is one that may change something.
+    /// Whether the request is a POST, and so may change something.
     pub is_post: bool,
-    /// The hash of the version of a file that it has.
+    /// The `If-None-Match` header: the hash of the browser's cached copy of an asset.
     pub etag: Option<String>,
 }
 
-/// A request that is not answered by a page.
+/// Why a request is rejected before it reaches a page.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BadRequest {
     /// Only GET, HEAD and POST are served.
     Method,
-    /// The body is too large or broke off.
+    /// The body is too large or incomplete.
     Body,
-    /// Another site's page sent it, or no browser.
+    /// The request came from another site's page, or not from a browser.
     CrossSite,
 }
 
 impl PageRequest {
-    /// Reads a request. `scheme` is how the browser reached us, `cookie` the name of ours, and `is_known` says whether a
-    /// session is one.
+    /// Parses a request. `scheme` is the scheme that the browser used, `cookie` is the name of the session cookie, and
+    /// `is_known` returns whether a session token is valid.
     pub(crate) async fn read(
         request: Request<Incoming>,
         scheme: &str,
@@ -53,7 +54,7 @@ impl PageRequest {
         let is_post = parts.method == Method::POST;
         let session = session(&parts.headers, cookie);
         let fields = if is_post {
-            // Before the body is read: a stranger's is not worth the memory.
+            // Check the origin first, so that no memory is spent on a cross-site body.
             if !is_same_origin(&parts.headers, &parts.uri, scheme) {
                 return Err(BadRequest::CrossSite);
             }
@@ -70,8 +71,8 @@ impl PageRequest {
     }
 }
 
-/// Whether a page of this very origin sent the request. Browsers say so in headers that pages cannot set. A request without
-/// them is not one that a person has sent by our pages.
+/// Whether a page of this same origin sent the request. Browsers report that in headers that pages cannot set. A
+/// request without `Origin` was not sent from the console's pages.
 fn is_same_origin(headers: &HeaderMap, uri: &Uri, scheme: &str) -> bool {
     let text = |name| headers.get(name).and_then(|value: &http::HeaderValue| value.to_str().ok());
     let host = text(header::HOST).or_else(|| uri.authority().map(http::uri::Authority::as_str));
@@ -99,17 +100,17 @@ impl FormFields {
         )
     }
 
-    /// A field without the blanks around it; empty if it is not there.
+    /// A field's value with surrounding whitespace trimmed. Empty if the field is absent.
     pub(crate) fn get(&self, name: &str) -> &str {
         self.raw(name).trim()
     }
 
-    /// A field as it was sent.
+    /// A field's value, untrimmed.
     pub(crate) fn raw(&self, name: &str) -> &str {
         self.0.iter().find(|(of, _)| of == name).map_or("", |(_, value)| value)
     }
 
-    /// A field that is a number.
+    /// A field's value, parsed as a number.
     pub(crate) fn number(&self, name: &str) -> Option<u64> {
         self.get(name).parse().ok()
     }

@@ -1,4 +1,4 @@
-//! What browsers get: pages, the files that they need, and the headers that keep other sites and injected markup out.
+//! Builds responses: pages, static assets, and the security headers against other sites and injected markup.
 
 use crate::html::Html;
 use aws_lc_rs::digest::{SHA256, digest};
@@ -10,15 +10,15 @@ use http::{
 use http_body_util::Full;
 use std::sync::LazyLock;
 
-/// An answer of the console.
+/// A response of the console.
 pub(crate) type PageResponse = Response<Full<Bytes>>;
 
-/// Nothing runs, loads or is sent but by our own files: no inline script, no inline style.
+/// The Content Security Policy: only same-origin scripts, styles, images and requests. No inline script or style.
 const POLICY: &str = "default-src 'none'; script-src 'self'; style-src 'self'; connect-src 'self'; img-src 'self'; form-action 'self'; \
                       base-uri 'none'; frame-ancestors 'none'";
 
-/// Sent with every answer. The referrer goes to our own pages alone; with `no-referrer` browsers would leave out the origin
-/// by which our own forms are known.
+/// Headers sent with every response. The referrer policy is `same-origin` because with `no-referrer` browsers would
+/// withhold the `Origin` that identifies the console's own forms.
 const PROTECTION: [(HeaderName, &str); 6] = [
     (header::CONTENT_SECURITY_POLICY, POLICY),
     (header::X_CONTENT_TYPE_OPTIONS, "nosniff"),
@@ -28,7 +28,7 @@ const PROTECTION: [(HeaderName, &str); 6] = [
     (HeaderName::from_static("cross-origin-resource-policy"), "same-origin"),
 ];
 
-/// A file that pages name.
+/// A static file that pages refer to.
 struct Asset {
     path: &'static str,
     kind: &'static str,
@@ -45,21 +45,21 @@ const ASSETS: [Asset; 3] = [
     Asset { path: "/icon.svg", kind: "image/svg+xml", bytes: include_bytes!("../assets/icon.svg") },
 ];
 
-/// Hashes of the files, in their order: browsers keep them, and ask whether they have changed.
+/// The `ETag` of each asset, in the same order. Browsers cache assets and revalidate them.
 static ETAGS: LazyLock<[String; 3]> = LazyLock::new(|| {
     ASSETS.map(|asset| {
         format!("\"{}\"", hex::encode(digest(&SHA256, asset.bytes).as_ref().first_chunk::<8>().unwrap_or(&[0; 8])))
     })
 });
 
-/// A page.
+/// An HTML response.
 pub(crate) fn page(status: StatusCode, page: Html) -> PageResponse {
     let mut response = protected(status, "text/html; charset=utf-8", Bytes::from(page.into_string()));
     response.headers_mut().insert(header::CACHE_CONTROL, HeaderValue::from_static("no-store"));
     response
 }
 
-/// Sends the browser on, with a cookie if there is one to set.
+/// A 303 redirect, optionally setting a cookie.
 pub(crate) fn see_other(path: &'static str, cookie: Option<&str>) -> PageResponse {
     let mut response = page(StatusCode::SEE_OTHER, Html::default());
     response.headers_mut().insert(header::LOCATION, HeaderValue::from_static(path));
@@ -69,7 +69,7 @@ pub(crate) fn see_other(path: &'static str, cookie: Option<&str>) -> PageRespons
     response
 }
 
-/// A file, if this is the path of one.
+/// The response for the asset at `path`, if there is one.
 pub(crate) fn asset(path: &str, known: Option<&str>) -> Option<PageResponse> {
     let (asset, etag) = ASSETS.iter().zip(ETAGS.iter()).find(|(asset, _)| asset.path == path)?;
     let mut response = if known == Some(etag) {

@@ -1,5 +1,5 @@
-//! The listener: HTTP/1.1, over TLS wherever others than this machine can reach it. Decides who is signed in before any page
-//! is asked for.
+//! The console's listener: HTTP/1.1, over TLS unless it is bound to loopback. Checks the session before any page is
+//! rendered.
 
 use crate::{
     Console, ConsoleState,
@@ -31,29 +31,29 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-/// Connections at a time: a browser opens six, and operators are few.
+/// Maximum concurrent connections. A browser opens six, and there are few operators.
 const CONNECTIONS_MAX: usize = 256;
-/// Of these, from one address: many operators may share one.
+/// Maximum connections from one address, which many operators may share.
 const CONNECTIONS_PER_ADDRESS_MAX: usize = 64;
-/// How long a browser may take to send the head of a request.
+/// How long a browser may take to send the request headers.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long a handshake may take.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a request may take in all, its body and a write's fence included.
+/// Total timeout for a request, including its body and a write's fence.
 const REQUEST_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// What the console is served with. Clones are the same, so certificates can be replaced while it runs.
+/// The console's TLS configuration. Clones share it, so certificates can be replaced at runtime.
 #[derive(Clone)]
 pub struct ConsoleTls(Arc<Mutex<Arc<ServerConfig>>>);
 
 impl ConsoleTls {
-    /// With these certificates.
+    /// Wraps the initial TLS configuration.
     #[must_use]
     pub fn new(config: Arc<ServerConfig>) -> Self {
         Self(Arc::new(Mutex::new(config)))
     }
 
-    /// New connections get these certificates.
+    /// Replaces the TLS configuration for new connections.
     pub fn replace(&self, config: Arc<ServerConfig>) {
         *self.0.lock() = config;
     }
@@ -65,11 +65,12 @@ impl fmt::Debug for ConsoleTls {
     }
 }
 
-/// Accepts browsers until the task is aborted.
+/// Accepts connections until the task is aborted.
 pub(crate) async fn serve(listener: TcpListener, tls: Option<ConsoleTls>, console: Console) {
     let limiter = ConnectionLimiter::new(CONNECTIONS_MAX, CONNECTIONS_PER_ADDRESS_MAX);
     let meter = ConnectionMeter::new("console", "connections");
-    // Cookies are not kept apart by port, and the nodes of `quorate dev` share an address.
+    // The cookie name includes the port: browsers do not separate cookies by port, and the nodes of `quorate dev` share
+    // an address.
     let port = listener.local_addr().map_or(0, |address| address.port());
     let origin = Arc::new(ConsoleOrigin::new(tls.is_some(), port));
     loop {
@@ -87,7 +88,7 @@ pub(crate) async fn serve(listener: TcpListener, tls: Option<ConsoleTls>, consol
         let (console, origin, tls) = (console.clone(), Arc::clone(&origin), tls.clone());
         tokio::spawn(async move {
             tokio::select! {
-                // A browser that breaks off is its own affair.
+                // Connection errors, such as a browser disconnecting, are ignored.
                 _ = serve_connection(stream, tls, &state, &console, &origin) => {}
                 () = state.ended() => {}
             }
@@ -138,7 +139,7 @@ async fn speak(
     connection.await.map_err(io::Error::other)
 }
 
-/// How browsers know this console.
+/// The scheme and cookie name that browsers use for this console.
 struct ConsoleOrigin {
     scheme: &'static str,
     cookie: String,
@@ -146,7 +147,7 @@ struct ConsoleOrigin {
 
 impl ConsoleOrigin {
     fn new(has_tls: bool, port: u16) -> Self {
-        // With this prefix browsers take the cookie over TLS alone, and from this host alone.
+        // With this prefix, browsers accept the cookie only over TLS and only from this host.
         let (scheme, prefix) = if has_tls { ("https", "__Host-") } else { ("http", "") };
         Self { scheme, cookie: format!("{prefix}quorate-{port}") }
     }
@@ -183,7 +184,7 @@ async fn answer(request: Request<Incoming>, Console(console): &Console, origin: 
     let operator = match console.host.operator(&proof) {
         Ok(operator) => operator,
         Err(why) => {
-            // Its access will not come back for this certificate.
+            // This certificate can never regain access, so drop the session.
             console.sessions.sign_out(token);
             return sign_in_page(console, StatusCode::UNAUTHORIZED, &format!("You are signed out: {why}."));
         }

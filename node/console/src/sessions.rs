@@ -1,9 +1,10 @@
-//! Who is signed in, on this node alone. An operator gets a code over the admin API, by the certificate that the cluster
-//! port has checked; a browser turns the code into a session, once. A session holds what was checked, and every request is
-//! judged by it again, so a session ends when its operator's access does, on whatever node. Nothing of it is replicated:
-//! signing out ends the session everywhere because it is nowhere else.
+//! Console sessions, local to this node. An operator gets a code over the admin API, using a certificate that the
+//! cluster port has verified. A browser exchanges the code for a session, once. The session stores the verified
+//! credentials, and every request checks them again, so revoking the operator on any node ends the session. Sessions
+//! are not replicated, so signing out on this node is enough.
 //!
-//! Codes and sessions are kept by their SHA-256: what is in memory opens nothing, and a lookup tells nothing by its time.
+//! Codes and session tokens are stored as SHA-256 hashes: the values in memory grant no access, and lookup timing leaks
+//! nothing.
 
 use crate::OperatorProof;
 use aws_lc_rs::{
@@ -17,19 +18,19 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// From the terminal to the browser.
+/// Long enough to get a code from the terminal to the browser.
 pub(crate) const CODE_LIFE: Duration = Duration::from_secs(60);
 /// A working day.
 pub(crate) const SESSION_LIFE: Duration = Duration::from_secs(8 * 60 * 60);
-/// Codes of one operator that wait: more than one has hands to use.
+/// Maximum pending codes per operator: more than a person can use at once.
 const CODES_PER_OPERATOR_MAX: usize = 4;
-/// Sessions of one operator: a few browsers, and those that were forgotten.
+/// Maximum sessions per operator: a few browsers, plus abandoned sessions.
 const SESSIONS_PER_OPERATOR_MAX: usize = 16;
 
 /// SHA-256 of a code or a session's token.
 type TokenHash = [u8; 32];
 
-/// Codes that wait for a browser, and browsers that are signed in.
+/// The pending codes and the active sessions.
 #[derive(Default)]
 pub(crate) struct Sessions(Mutex<SessionTable>);
 
@@ -47,7 +48,8 @@ struct SessionEntry {
 }
 
 impl Sessions {
-    /// A code with which a browser signs in as this operator, once and soon. `None` without random bytes.
+    /// Creates a short-lived, single-use code that signs a browser in as this operator. `None` if no random bytes are
+    /// available.
     pub(crate) fn code(&self, operator: &str, proof: OperatorProof, now: Instant) -> Option<String> {
         let (text, hash) = token()?;
         let entry = SessionEntry { operator: operator.to_owned(), proof, end: now + CODE_LIFE };
@@ -55,7 +57,7 @@ impl Sessions {
         Some(text)
     }
 
-    /// Turns a code into a session. The code is good for nothing afterwards.
+    /// Exchanges a code for a session token. The code is consumed.
     pub(crate) fn sign_in(&self, code: &str, now: Instant) -> Option<String> {
         let mut kept = self.0.lock();
         let entry = kept.codes.remove(&hash(code)).filter(|entry| entry.end > now)?;
@@ -65,7 +67,7 @@ impl Sessions {
         Some(text)
     }
 
-    /// What the operator of a session is judged by.
+    /// The credentials of a session's operator, or `None` if the session is unknown or expired.
     pub(crate) fn proof(&self, token: &str, now: Instant) -> Option<OperatorProof> {
         let kept = self.0.lock();
         kept.sessions.get(&hash(token)).filter(|entry| entry.end > now).map(|entry| entry.proof.clone())
@@ -77,8 +79,8 @@ impl Sessions {
     }
 }
 
-/// Keeps an entry, in place of the oldest of its operator if that has too many. So the number of all is bounded by that of
-/// operators, and none can push out another's.
+/// Inserts an entry, evicting the operator's oldest one if the operator already has `most`. The total is therefore
+/// bounded by the number of operators, and no operator can evict another's entries.
 fn keep(
     entries: &mut HashMap<TokenHash, SessionEntry>,
     hash: TokenHash,

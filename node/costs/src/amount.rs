@@ -1,42 +1,42 @@
-//! Amounts as a route says them: `max_tokens or 4096`, `bytes/4`, `usage.total_tokens`, `header:x-cost`.
+//! Cost expressions as written in a route: `max_tokens or 4096`, `bytes/4`, `usage.total_tokens`, `header:x-cost`.
 
 use crate::price::Decimal;
 use http::HeaderName;
 use std::{fmt, num::NonZeroU64, str::FromStr};
 
-/// Names of one path.
+/// Maximum number of names in one path.
 const NAMES_MAX: usize = 16;
-/// What one quantity may be written with.
+/// Maximum length of the text of one quantity.
 const TEXT_BYTES_MAX: usize = 256;
-/// Quantities of one term.
+/// Maximum number of alternative quantities in one term.
 const ALTERNATIVES_MAX: usize = 8;
 
 /// A sum of terms.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Amount(pub Vec<Term>);
 
-/// The first of these quantities that is known.
+/// Alternatives joined by `or`: the first quantity with a known value is used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term(Vec<Quantity>);
 
-/// Something that can be counted.
+/// A source of a number.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Quantity {
     /// A fixed number.
     Number(u64),
-    /// A number in a JSON body. Of several, the last.
+    /// A number in a JSON body. If it occurs several times, the last one is used.
     Field(ValuePath),
     /// A number in a header.
     Header(HeaderName),
-    /// A number in a trailer of an answer.
+    /// A number in a response trailer.
     Trailer(HeaderName),
-    /// The length of the body, divided by this.
+    /// The length of the body, divided by this number.
     Bytes(NonZeroU64),
-    /// Events of a stream that have data, `[DONE]` included.
+    /// The number of stream events that carry data, including `[DONE]`.
     Events,
 }
 
-/// Where a value stands in JSON: `usage.total_tokens`. Elements of an array are where the array is.
+/// The path of a JSON value: `usage.total_tokens`. Array elements have the same path as their array.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ValuePath(Vec<String>);
 
@@ -47,12 +47,12 @@ impl ValuePath {
 }
 
 impl Amount {
-    /// All quantities that it is made of.
+    /// All quantities in the amount.
     pub fn quantities(&self) -> impl Iterator<Item = &Quantity> {
         self.0.iter().flat_map(|term| &term.0)
     }
 
-    /// The fields of JSON that it is made of.
+    /// The JSON fields that the amount reads.
     pub fn fields(&self) -> impl Iterator<Item = &ValuePath> {
         self.quantities().filter_map(|quantity| match quantity {
             Quantity::Field(path) => Some(path),
@@ -60,10 +60,11 @@ impl Amount {
         })
     }
 
-    /// The amount, rounded up, with the price of each term; without prices, one each. `known` gives what is known of a quantity.
+    /// Evaluates the amount, rounded up. Each term is multiplied by its price, or by 1 without prices. `known` returns
+    /// the value of a quantity, if it is known.
     ///
     /// # Errors
-    /// The first term of which nothing is known.
+    /// The first term that has no known value.
     pub fn value(
         &self,
         prices: Option<&[Decimal]>,
@@ -76,14 +77,14 @@ impl Amount {
         Ok(sum.rounded_up())
     }
 
-    /// What it is whatever is counted: the sum of its terms that are numbers.
+    /// The lower bound of the amount: the sum of its constant terms.
     #[must_use]
     pub fn least(&self) -> u64 {
         let number = |term: &Term| if let [Quantity::Number(number)] = term.0.as_slice() { *number } else { 0 };
         self.0.iter().map(number).fold(0, u64::saturating_add)
     }
 
-    /// What is known of the amount so far: terms of which nothing is known are left out.
+    /// Evaluates the amount so far, skipping terms that have no known value.
     pub fn so_far(&self, prices: Option<&[Decimal]>, known: impl Fn(&Quantity) -> Option<Decimal>) -> u64 {
         let terms = self.0.iter().enumerate();
         let values = terms.filter_map(|(place, term)| Some(term.known(&known)?.times(price(prices, place))));
@@ -91,7 +92,7 @@ impl Amount {
     }
 }
 
-/// The price of a term. If there are fewer prices than terms, the last holds for the rest.
+/// The price of a term. If there are fewer prices than terms, the last price applies to the rest.
 fn price(prices: Option<&[Decimal]>, place: usize) -> Decimal {
     let price = prices.and_then(|prices| prices.get(place).or(prices.last()));
     price.copied().unwrap_or(Decimal::ONE)
@@ -107,7 +108,7 @@ impl Term {
 }
 
 impl Quantity {
-    /// A length of so many bytes in the unit of [`Quantity::Bytes`], rounded up.
+    /// Converts a length in bytes to the unit of [`Quantity::Bytes`], rounded up.
     #[must_use]
     pub const fn length(bytes: u64, per: NonZeroU64) -> Decimal {
         Decimal::whole(bytes.div_ceil(per.get()))

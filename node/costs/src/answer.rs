@@ -1,5 +1,5 @@
-//! Answers while they stream: JSON, several values of it one after the other, or events (`text/event-stream` of the HTML
-//! standard) with JSON in them.
+//! Scans streaming responses: a JSON value, a sequence of JSON values, or server-sent events (`text/event-stream` of
+//! the HTML standard) that contain JSON.
 
 use crate::{
     amount::{Quantity, ValuePath},
@@ -9,7 +9,7 @@ use crate::{
 
 const DATA: &[u8] = b"data:";
 
-/// Counts what of an answer can tell its cost.
+/// Collects the quantities of a response that can determine its cost.
 #[derive(Clone, Debug)]
 pub struct AnswerScanner {
     scanner: ValueScanner,
@@ -22,18 +22,18 @@ pub struct AnswerScanner {
 enum AnswerFormat {
     Json,
     Events(EventPosition),
-    /// Only its length is looked at.
+    /// Only the length is counted.
     Opaque,
 }
 
-/// Where in an event stream the next byte stands.
+/// The parser's position in an event stream.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 struct EventPosition {
-    /// Bytes of the line that are those of [`DATA`]; none if it is another line.
+    /// How many bytes of [`DATA`] the line has matched, or `None` if it is not a data line.
     matched: Option<usize>,
     /// Whether the event has data.
     has_data: bool,
-    /// Whether the line has any byte.
+    /// Whether the line has at least one byte.
     is_begun: bool,
     after_cr: bool,
 }
@@ -41,7 +41,8 @@ struct EventPosition {
 const BEGIN: EventPosition = EventPosition { matched: Some(0), has_data: false, is_begun: false, after_cr: false };
 
 impl AnswerScanner {
-    /// Looks for values at these places. An answer that is not of such a media type, or compressed, tells only its length.
+    /// Creates a scanner for the values at `paths`. If the response is compressed or is neither JSON nor an event
+    /// stream, only its length is counted.
     pub fn new<'p>(paths: impl IntoIterator<Item = &'p ValuePath>, content_type: &str, is_readable: bool) -> Self {
         let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
         let form = match essence.as_str() {
@@ -54,7 +55,7 @@ impl AnswerScanner {
         Self { scanner: ValueScanner::new(paths), form, bytes: 0, events: 0 }
     }
 
-    /// Takes the next piece.
+    /// Scans the next chunk.
     pub fn push(&mut self, piece: &[u8]) {
         self.bytes = self.bytes.saturating_add(piece.len() as u64);
         match self.form {
@@ -64,12 +65,12 @@ impl AnswerScanner {
         }
     }
 
-    /// Takes the end.
+    /// Signals the end of the body.
     pub fn finish(&mut self) {
         self.scanner.finish();
     }
 
-    /// What is known of a quantity so far; of headers and trailers nothing.
+    /// The value of a quantity so far, if known. Always `None` for headers and trailers.
     #[must_use]
     pub fn known(&self, quantity: &Quantity) -> Option<Decimal> {
         match quantity {

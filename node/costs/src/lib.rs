@@ -1,8 +1,10 @@
-//! What a call costs, where the call itself tells: tokens of a language model, rows, bytes, money. An amount is a sum of terms:
-//! numbers, fields of JSON, headers, lengths. The same form says what a request reserves and what its answer settles.
+//! Metered costs, which are read from the call itself: language model tokens, rows, bytes, money. An amount is a sum of
+//! terms: numbers, JSON fields, headers, lengths. The same syntax describes what a request reserves and what its
+//! response settles.
 //!
-//! [`Amount`] is what a route says, [`PriceTable`] turns it into money, [`ValueScanner`] finds the fields in JSON while it
-//! streams, and [`AnswerScanner`] does so in answers, events included. Nothing here knows requests or limits.
+//! [`Amount`] is the expression in a route, [`PriceTable`] converts it to money, [`ValueScanner`] finds fields in
+//! streaming JSON, and [`AnswerScanner`] applies that to responses, including event streams. This crate knows nothing
+//! of requests or limits.
 
 mod amount;
 mod answer;

@@ -2,10 +2,10 @@
 
 use std::{fmt, str::FromStr};
 
-/// Parts of one: what is smaller is rounded up.
+/// The fixed-point scale. Anything smaller than one part is rounded up.
 const PARTS: u64 = 1_000_000;
 
-/// A number with up to six decimal places; never negative. What is larger than it can say is the largest that it can.
+/// A non-negative number with up to six decimal places. Saturates on overflow.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Decimal(u64);
 
@@ -36,13 +36,13 @@ impl Decimal {
         Self(self.0.saturating_add(other.0))
     }
 
-    /// The next whole number that is not smaller.
+    /// Rounds up to a whole number.
     #[must_use]
     pub const fn rounded_up(self) -> u64 {
         self.0.div_ceil(PARTS)
     }
 
-    /// Reads up to 12 digits, and up to 6 more behind a point. None for anything else.
+    /// Parses up to 12 digits, optionally followed by a point and up to 6 more. Returns `None` for anything else.
     #[must_use]
     #[inline]
     pub fn read(text: &[u8]) -> Option<Self> {
@@ -58,7 +58,7 @@ impl Decimal {
         Some(whole.plus(Self((places.len()..6).fold(number(places, 6)?, |parts, _| parts * 10))))
     }
 
-    /// Reads a number as JSON writes it. One below zero counts as zero.
+    /// Parses a JSON number. A negative number counts as zero.
     pub(crate) fn of_json(text: &str) -> Option<Self> {
         if let Ok(number) = text.parse::<u64>() {
             return Some(Self::whole(number));
@@ -91,24 +91,24 @@ impl fmt::Display for Decimal {
     }
 }
 
-/// What a unit of each term costs, by model. A name may end with `*`, which stands for any ending.
+/// The unit price of each term, by model. A trailing `*` in a model name matches any suffix.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PriceTable(Vec<(String, Vec<Decimal>)>);
 
 impl PriceTable {
-    /// Prices by model, in any order.
+    /// Creates the table from prices by model, in any order.
     #[must_use]
     pub fn new(mut prices: Vec<(String, Vec<Decimal>)>) -> Self {
         prices.sort();
         Self(prices)
     }
 
-    /// All of them, by name.
+    /// All entries, sorted by model name.
     pub fn iter(&self) -> impl Iterator<Item = (&str, &[Decimal])> {
         self.0.iter().map(|(model, prices)| (model.as_str(), prices.as_slice()))
     }
 
-    /// The prices of a model: by its name, else by the longest beginning that is there.
+    /// The prices of a model: the exact name if it is listed, otherwise the longest matching prefix.
     #[must_use]
     pub fn of(&self, model: &str) -> Option<&[Decimal]> {
         let fit = |name: &str| match name.strip_suffix('*') {

@@ -1,65 +1,65 @@
-//! Finds values in JSON while it streams. Nothing is held but the name or value that is being read, and only as much of it as
-//! can matter. It does not check the form: what is no JSON yields no values, or wrong ones, and its sender must be trusted
-//! with that, or be checked elsewhere.
+//! Finds values in streaming JSON. Only the current name or value is buffered, and only as much of it as can matter.
+//! The syntax is not validated: malformed JSON yields no values or wrong ones, so the sender must be trusted or the
+//! input validated elsewhere.
 
 use crate::{amount::ValuePath, price::Decimal};
 use memchr::memchr2;
 
-/// What is held of a name or value: longer ones are nothing that a path names, or a price is listed for.
+/// Maximum buffered length of a name or value. Anything longer cannot be a name in a path or a model with a price.
 const HELD_BYTES_MAX: usize = 256;
-/// Values in values: beyond it nothing is found any more.
+/// Maximum nesting depth. The scanner stops finding values once it is exceeded.
 const LEVELS_MAX: u32 = 128;
 
 /// A value that was found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum FoundValue {
-    /// A number, or a text that is one.
+    /// A number, or a string that contains a number.
     Number(Decimal),
-    /// Another text.
+    /// Any other string.
     Text(String),
 }
 
-/// Looks for values at some places.
+/// Scans JSON for the values at a set of paths.
 #[derive(Clone, Debug)]
 pub struct ValueScanner {
     places: Vec<PathProgress>,
-    /// Of several numbers at one place the largest counts, and not the last.
+    /// Whether the largest of several numbers at one path is used instead of the last.
     takes_largest: bool,
-    /// A bit for each open value: whether it is an object.
+    /// One bit for each open array or object, set for an object.
     kinds: u128,
     levels: u32,
-    /// Objects among them.
+    /// How many of the open levels are objects.
     objects: usize,
     state: ScanState,
     is_escaped: bool,
     held: Vec<u8>,
-    /// The text is longer than what is held of it.
+    /// Whether the current value was too long to buffer.
     is_over: bool,
 }
 
 #[derive(Clone, Debug)]
 struct PathProgress {
     path: ValuePath,
-    /// Names of the path, from its beginning, that lead to what is being read.
+    /// How many leading names of the path match the current position.
     matched: usize,
     found: Option<FoundValue>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ScanState {
-    /// Before a name of an object, or its end.
+    /// Before a member name or the end of the object.
     Name,
-    /// Before a value, a comma or an end.
+    /// Before a value, a comma or a closing bracket.
     Value,
     NameText,
     Text,
     Scalar,
-    /// Nested too deep.
+    /// The input is nested too deeply.
     Lost,
 }
 
 impl ValueScanner {
-    /// Looks for the values at these places. Of several at one place the last counts.
+    /// Creates a scanner for the values at `paths`. Of several values at one path, the last is used.
     pub fn new<'p>(paths: impl IntoIterator<Item = &'p ValuePath>) -> Self {
         let mut places: Vec<PathProgress> = Vec::new();
         for path in paths {
@@ -80,21 +80,21 @@ impl ValueScanner {
         }
     }
 
-    /// The same where of several numbers at one place the largest counts: a client must not be able to hide one behind another
-    /// of the same name.
+    /// Uses the largest of several numbers at one path, so that a client cannot hide a number behind another with the
+    /// same name.
     #[must_use]
     pub const fn taking_largest(mut self) -> Self {
         self.takes_largest = true;
         self
     }
 
-    /// What was found at a place so far.
+    /// The value found at `path` so far.
     #[must_use]
     pub fn found(&self, path: &ValuePath) -> Option<&FoundValue> {
         self.places.iter().find(|place| place.path == *path)?.found.as_ref()
     }
 
-    /// The number that was found at a place so far.
+    /// The number found at `path` so far.
     #[must_use]
     pub fn number(&self, path: &ValuePath) -> Option<Decimal> {
         match self.found(path)? {
@@ -103,7 +103,7 @@ impl ValueScanner {
         }
     }
 
-    /// Begins another document; what was found stays.
+    /// Starts another document, keeping the values found so far.
     pub fn restart(&mut self) {
         self.end_scalar();
         (self.kinds, self.levels, self.objects) = (0, 0, 0);
@@ -111,7 +111,7 @@ impl ValueScanner {
         self.forget();
     }
 
-    /// Takes the next piece.
+    /// Scans the next chunk.
     pub fn push(&mut self, piece: &[u8]) {
         let mut rest = piece;
         while let Some((byte, behind)) = rest.split_first() {
@@ -164,7 +164,7 @@ impl ValueScanner {
         }
     }
 
-    /// Whether the value that is being read is at one of the places.
+    /// Whether the current value is at one of the paths.
     fn is_wanted(&self) -> bool {
         self.places.iter().any(|place| place.is_reached(self.objects))
     }
@@ -184,7 +184,7 @@ impl ValueScanner {
         self.is_over = false;
     }
 
-    /// Takes more of a text. What is behind it.
+    /// Consumes more of a string. Returns the bytes after the string.
     fn text<'b>(&mut self, bytes: &'b [u8]) -> &'b [u8] {
         let mut end = usize::from(std::mem::take(&mut self.is_escaped));
         loop {
@@ -260,7 +260,7 @@ impl ValueScanner {
         }
     }
 
-    /// Takes the end of the document: a number at its very end has ended.
+    /// Signals the end of the document, which completes a number at its very end.
     pub fn finish(&mut self) {
         self.end_scalar();
     }
@@ -272,7 +272,7 @@ impl PathProgress {
     }
 }
 
-/// A byte of a number or of `true`, `false` or `null`.
+/// Whether a byte can be part of a number, `true`, `false` or `null`.
 const fn is_scalar(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.')
 }
@@ -294,7 +294,7 @@ mod tests {
         text.parse().unwrap()
     }
 
-    /// What is found at a place of a text that comes in pieces of so many bytes.
+    /// The value found at a path when the text arrives in chunks of the given size.
     fn found(text: &str, at: &str, piece: usize) -> Option<String> {
         let at = path(at);
         let mut scanner = ValueScanner::new([&path("other.place"), &at]);

@@ -1,5 +1,5 @@
-//! Reads bodies into the arguments that rules look at. What cannot be read as what it says it is has an error, for which the
-//! rules refuse it: an upstream that is more lenient would see what we did not.
+//! Parses bodies into the arguments that rules inspect. A body that does not parse as its declared type sets an error,
+//! and the rules then reject the request. Otherwise a more lenient upstream would see content that was never inspected.
 
 mod json;
 mod multipart;

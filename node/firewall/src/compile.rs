@@ -1,8 +1,8 @@
-//! Directives to rules that can be evaluated: by phase, in their order, each with the values that it looks at.
+//! Compiles directives into rules: grouped by phase, in order, each with the values that it inspects.
 //!
-//! Rules look at the same few variables after the same few transformations. Each such pair is a *view*; it is computed once a
-//! request, with the patterns that may match any of its texts, so that a rule that cannot match costs a comparison for each of its
-//! variables.
+//! Many rules inspect the same few variables after the same few transformations. Each such pair is a *view*. A view is
+//! computed once per request, together with the set of patterns that may match any of its texts. A rule that cannot
+//! match then costs one comparison per variable.
 
 use crate::{
     RuleFiles, RulePlace, RulesError, UnsupportedRule,
@@ -17,23 +17,24 @@ use crate::{
 };
 use std::{collections::HashMap, sync::Arc};
 
-/// What a program looks at. Each has rules of its own, so that what one searches for costs the other nothing.
+/// The kind of message that a program inspects. Each side has its own program, so that its patterns cost the other side
+/// nothing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Side {
     /// Phases: before and after the body is read.
     Requests,
-    /// Phases: what the configuration says, then before and after the body is read.
+    /// Phases: configuration, then before and after the body is read.
     Responses,
 }
 
-/// The phases of a program, at most.
+/// Maximum phases in a program.
 pub(crate) const PHASES: usize = 3;
 
 /// All rules, ready to be evaluated.
 #[derive(Debug)]
 pub(crate) struct Program {
     pub(crate) rules: Vec<CompiledRule>,
-    /// For each phase the rules by their number.
+    /// The rule indexes of each phase.
     pub(crate) phases: [Vec<u32>; PHASES],
     pub(crate) sources: Vec<ValueSource>,
     pub(crate) views: Vec<TransformedSource>,
@@ -42,7 +43,7 @@ pub(crate) struct Program {
     pub(crate) slots: VariableSlots,
 }
 
-/// A rule, with those that are chained to it.
+/// A rule, including the rules chained to it.
 #[derive(Debug)]
 pub(crate) struct CompiledRule {
     pub(crate) id: u32,
@@ -50,20 +51,20 @@ pub(crate) struct CompiledRule {
     pub(crate) message: Arc<str>,
     pub(crate) logs: bool,
     pub(crate) verdict: RuleDecision,
-    /// Where the phase goes on if it matches.
+    /// The position in the phase at which evaluation continues after a match.
     pub(crate) skip_to: Option<usize>,
-    /// Values that it never looks at, by `SecRuleUpdateTargetById`.
+    /// Values excluded by `SecRuleUpdateTargetById`.
     pub(crate) excluded: Vec<RuleTarget>,
     pub(crate) links: Vec<RuleCondition>,
 }
 
-/// What a rule decides if it matches.
+/// The effect of a matching rule.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum RuleDecision {
-    /// Nothing: it scores.
+    /// No decision: the rule only scores.
     None,
     Deny,
-    /// The rest of the rules does not matter.
+    /// Skip all remaining rules.
     Allow,
 }
 
@@ -80,29 +81,29 @@ pub(crate) struct RuleCondition {
 /// How a condition finds its values.
 #[derive(Debug)]
 pub(crate) enum ValueLookup {
-    /// `SecAction`: it has none and always holds.
+    /// `SecAction`: has no values and always matches.
     None,
-    /// One for each variable that the rule names.
+    /// One view index for each variable that the rule names.
     Views(Vec<usize>),
-    /// One variable of the rules.
+    /// A single `TX` variable.
     Slot(usize, ChainId),
-    /// How many there are of it: none or one.
+    /// The count of a single `TX` variable: 0 or 1.
     SlotCount(usize),
-    /// Variables that rules change.
+    /// Includes variables that rules modify, so the values are looked up each time.
     Own(CompiledSelection, Steps),
 }
 
-/// Some values of some variables.
+/// Selected values from several variables.
 #[derive(Debug)]
 pub(crate) struct CompiledSelection {
     pub(crate) targets: Vec<RuleTarget>,
     pub(crate) excluded: Vec<RuleTarget>,
 }
 
-/// Some values of one variable of the request.
+/// Selected values from one request variable.
 #[derive(Debug)]
 pub(crate) struct ValueSource {
-    /// As it is written in the rules.
+    /// The variable as written in the rules.
     name: String,
     pub(crate) target: RuleTarget,
     pub(crate) excluded: Vec<RuleTarget>,
@@ -115,18 +116,18 @@ pub(crate) struct TransformedSource {
     pub(crate) steps: Steps,
 }
 
-/// What is done to values before rules see them.
+/// The transformations applied to values before a rule sees them.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(crate) struct Steps {
     pub(crate) chain: ChainId,
-    /// Whether the values between the transformations count as well.
+    /// Whether intermediate results are checked too (`multiMatch`).
     pub(crate) each: bool,
 }
 
-/// What a rule does for each value that matches.
+/// An action that runs for each matching value.
 #[derive(Debug)]
 pub(crate) enum RuleAction {
-    /// Sets, adds to or removes a variable of the rules.
+    /// Sets, increments or removes a `TX` variable.
     Set {
         name: VariableName,
         change: VariableChange,
@@ -135,7 +136,7 @@ pub(crate) enum RuleAction {
     Exclude(RuleExclusion),
     Processor(BodyProcessor),
     ForceBody,
-    /// The rules only report from here on.
+    /// Switches to report-only mode for the rest of the evaluation.
     Report,
 }
 
@@ -155,7 +156,7 @@ pub(crate) enum VariableChange {
 }
 
 impl Program {
-    /// The number of a view, which is a new one if no rule has it so far.
+    /// Returns a view's index, adding the view if no rule uses it yet.
     fn view(&mut self, source: ValueSource, steps: Steps) -> usize {
         let known = self.sources.iter().position(|known| known.name == source.name);
         let view = TransformedSource { source: known.unwrap_or(self.sources.len()), steps };
@@ -170,14 +171,14 @@ impl Program {
     }
 }
 
-/// Rules in their order, and what has no equivalent here.
+/// Collects rules in order and records unsupported constructs.
 pub(crate) struct Compiler<'f> {
     side: Side,
     files: &'f RuleFiles,
     program: Program,
     required: Vec<Option<Vec<Vec<u8>>>>,
     markers: HashMap<String, [usize; PHASES]>,
-    /// Rules that go on behind a marker which may be below them.
+    /// Rules with `skipAfter`. They are resolved at the end, because the marker may come later.
     skips: Vec<(usize, usize, String, RulePlace)>,
     /// For each phase whether `block` denies.
     denies: [bool; PHASES],
@@ -185,12 +186,12 @@ pub(crate) struct Compiler<'f> {
     pub(crate) unsupported: Vec<UnsupportedRule>,
 }
 
-/// A chain that is not complete.
+/// A rule chain that is still being read.
 struct OpenChain {
     rule: Result<CompiledRule, String>,
     id: u32,
     place: RulePlace,
-    /// None for phases of the other side.
+    /// `None` if the phase belongs to the other side.
     phase: Option<usize>,
     skip_after: Option<String>,
 }
@@ -235,7 +236,7 @@ impl<'f> Compiler<'f> {
     }
 
     /// # Errors
-    /// If a rule skips to a marker that there is not.
+    /// If a rule skips to a marker that does not exist.
     pub(crate) fn finish(mut self) -> Result<(Program, Vec<UnsupportedRule>), RulesError> {
         for (rule, phase, marker, place) in &self.skips {
             let Some(positions) = self.markers.get(marker) else {
@@ -280,7 +281,8 @@ impl<'f> Compiler<'f> {
                 let ids = name.ends_with("id");
                 for argument in &arguments {
                     let selector = if ids { Selector::ids(argument)? } else { Selector::tag(argument) };
-                    // A rule that is not there is not evaluated; its place in the phase stays, for those that skip.
+                    // A removed rule is not evaluated, but keeps its position in the phase so that skip targets stay
+                    // valid.
                     for rule in self.program.rules.iter_mut().filter(|rule| selector.covers(rule.id, &rule.tags)) {
                         rule.links.clear();
                     }
@@ -301,7 +303,7 @@ impl<'f> Compiler<'f> {
                     }
                 }
             }
-            // What these say the route says, or it concerns other parts of ModSecurity.
+            // These are either configured on the route or concern other parts of ModSecurity.
             "seccomponentsignature"
             | "seccollectiontimeout"
             | "secruleengine"
@@ -342,7 +344,7 @@ impl<'f> Compiler<'f> {
                 OpenChain { rule: Ok(rule), id, place, phase, skip_after: value("skipafter").map(str::to_owned) }
             }
         };
-        // Of the rules for requests those of the configuration count for answers too: they look at nothing else.
+        // Phase 1 rules also run for responses, but only configuration rules, which inspect nothing but `TX` variables.
         if self.side == Side::Responses
             && open.phase == Some(0)
             && condition.is_some_and(|(variables, _)| !is_of_configuration(variables))
@@ -363,7 +365,7 @@ impl<'f> Compiler<'f> {
         }
         let Some(phase) = open.phase else { return Ok(()) };
         match open.rule {
-            // The other side has told of it.
+            // The request side has already reported this rule.
             Err(_) if self.side == Side::Responses && phase == 0 => {}
             Err(reason) => self.unsupported.push(UnsupportedRule { rule: open.id, place: open.place, reason }),
             Ok(rule) => {
@@ -376,7 +378,7 @@ impl<'f> Compiler<'f> {
         Ok(())
     }
 
-    /// What the last of its actions that decide says. `block` means what the defaults say.
+    /// The decision of the rule's last disruptive action. `block` uses the phase's default action.
     fn verdict(&self, phase: Option<usize>, actions: &[ActionText]) -> RuleDecision {
         let verdict = actions.iter().rev().find_map(|action| match action.name.as_str() {
             "deny" | "drop" | "redirect" => Some(RuleDecision::Deny),
@@ -399,7 +401,7 @@ impl<'f> Compiler<'f> {
                     let next = next.ok_or_else(|| format!("the transformation `{value}` is not supported"))?;
                     chain = self.program.chains.then(chain, next);
                 }
-                // What lasts longer than a request is not kept: rules that read it are not supported.
+                // Persistent collections are not stored. Rules that read them are unsupported.
                 "setvar" if is_of_collection(value) => {}
                 "expirevar" | "deprecatevar" => {}
                 "setvar" => done.push(self.set_variable(value)?),
@@ -453,7 +455,7 @@ impl<'f> Compiler<'f> {
         Ok(ValueLookup::Views(views.collect()))
     }
 
-    /// Reads `tx.score=+5`.
+    /// Parses `tx.score=+5`.
     fn set_variable(&mut self, text: &str) -> Result<RuleAction, String> {
         let slots = &mut self.program.slots;
         let (name, value) = text.split_once('=').map_or((text, None), |(name, value)| (name, Some(value)));
@@ -482,13 +484,13 @@ fn name_shown(name: &str) -> String {
     name.chars().take(40).collect()
 }
 
-/// Whether a variable is one that ModSecurity keeps for an address, a session or a user.
+/// Whether a variable belongs to one of ModSecurity's persistent collections, such as per address, session or user.
 fn is_of_collection(variable: &str) -> bool {
     let collection = variable.trim_start_matches('!').split('.').next().unwrap_or_default().to_ascii_lowercase();
     ["ip", "global", "session", "user", "resource"].contains(&collection.as_str())
 }
 
-/// Whether only variables are looked at that rules have set.
+/// Whether all the variables are `TX` variables, which rules set.
 fn is_of_configuration(variables: &str) -> bool {
     seclang::variables(variables).into_iter().all(|variable| {
         let name = variable.trim_start_matches(['!', '&']);
@@ -496,7 +498,7 @@ fn is_of_configuration(variables: &str) -> bool {
     })
 }
 
-/// The phase of a rule. None for those of the other side, and for those that only write logs.
+/// A rule's phase index. `None` for phases of the other side and for the logging phase.
 fn phase(side: Side, actions: &[ActionText]) -> Result<Option<usize>, String> {
     let phase = actions.iter().rev().find(|action| action.name == "phase").map_or("2", |phase| phase.value.as_str());
     Ok(match (side, phase) {
@@ -509,7 +511,7 @@ fn phase(side: Side, actions: &[ActionText]) -> Result<Option<usize>, String> {
     })
 }
 
-/// Reads `ruleRemoveById=1`. None for what concerns other parts of ModSecurity.
+/// Parses a `ctl` action such as `ruleRemoveById=1`. `None` for controls that concern other parts of ModSecurity.
 fn control(text: &str) -> Result<Option<RuleAction>, String> {
     let (name, value) = text.split_once('=').unwrap_or((text, ""));
     let targets = || {

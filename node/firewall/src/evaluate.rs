@@ -1,4 +1,4 @@
-//! Runs the rules over one request or answer, in their order.
+//! Evaluates the rules, in order, against one request or response.
 
 use crate::{
     FirewallMode, FirewallProfile, RuleHit, SearchBudget, SearchOutcome, SearchResult, SearchedRequest,
@@ -17,16 +17,16 @@ use crate::{
 };
 use std::{borrow::Cow, net::IpAddr, ops::Range};
 
-/// Rules that are told of one request.
+/// Maximum rule hits reported per request.
 const HITS_MAX: usize = 32;
-/// Variables that rules make for values of the request, such as a counter for each argument.
+/// Maximum variables with names computed from the request, such as a counter per argument.
 const MADE_VARIABLES_MAX: usize = 2_000;
-/// What a rule costs beside the texts that it reads, in bytes.
+/// Fixed cost of a rule, in bytes, on top of the text that it reads.
 const RULE_COST: u64 = 4;
-/// What a value costs that a rule looks at.
+/// Fixed cost of each value that a rule inspects.
 const VALUE_COST: u64 = 8;
 
-/// The value of a variable of the rules.
+/// The value of a `TX` variable.
 #[derive(Clone, Copy)]
 enum VariableValue {
     Number(i64),
@@ -36,28 +36,28 @@ enum VariableValue {
 /// The values of a source, or of a view of it.
 #[derive(Clone, Copy, Default)]
 struct SourceValues {
-    /// Where they begin and end among the items.
+    /// Start and end index into `items`.
     items: (usize, usize),
     candidates: Candidates,
-    /// The kinds of bytes that they have together.
+    /// The union of the values' byte classes.
     classes: Classes,
 }
 
 struct Evaluation<'a, 'b> {
     program: &'a Program,
     profile: &'a FirewallProfile,
-    /// For each rule whether the profile leaves it out.
+    /// For each rule, whether the profile excludes it.
     removed_rules: &'a [bool],
     budget: &'b SearchBudget<'b>,
     texts: Texts<'a>,
     variables: Variables,
     slots: Vec<Option<VariableValue>>,
     made: Vec<(Vec<u8>, VariableValue)>,
-    /// What views and sources of this phase have, one after the other.
+    /// The values of this phase's views and sources, stored contiguously.
     items: Vec<Item>,
     sources: Vec<Option<SourceValues>>,
     views: Vec<Option<SourceValues>>,
-    /// What the conditions of this rule matched, as the rules see it.
+    /// The values that the current rule's conditions matched, exposed as `MATCHED_VARS`.
     matched: Vec<Item>,
     removed: Vec<Selector>,
     excluded: Vec<&'a RuleExclusion>,
@@ -75,7 +75,7 @@ enum PhaseResult {
     Denied,
 }
 
-/// Looks at a request.
+/// Inspects a request.
 pub(crate) fn inspect<'a>(
     program: &'a Program,
     profile: &'a FirewallProfile,
@@ -89,7 +89,7 @@ pub(crate) fn inspect<'a>(
     evaluation.verdict(outcome, ["blocking_inbound_anomaly_score", "anomaly_score"])
 }
 
-/// Looks at an answer.
+/// Inspects a response.
 pub(crate) fn inspect_response<'a>(
     program: &'a Program,
     profile: &'a FirewallProfile,
@@ -138,7 +138,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         evaluation
     }
 
-    /// `scores` are the variables that the sum may stand in.
+    /// Builds the result. `scores` names the variables that may hold the anomaly score.
     fn verdict(self, outcome: SearchOutcome, scores: [&str; 2]) -> SearchResult {
         let score = scores.into_iter().filter_map(|name| {
             let value = self.slots.get(self.program.slots.find(name)?).copied().flatten()?;
@@ -167,7 +167,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         })
     }
 
-    /// `before` each phase it is made ready.
+    /// Runs the phases, calling `before` to prepare each one.
     fn run_phases(&mut self, phases: Range<usize>, before: impl Fn(&mut Self, usize)) -> SearchOutcome {
         let mut denied = false;
         for phase in phases {
@@ -277,7 +277,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         }
     }
 
-    /// Whether a variable of the rules is what a condition asks for.
+    /// Whether a `TX` variable satisfies a condition.
     fn variable_holds(
         &mut self,
         rule: &'a CompiledRule,
@@ -285,7 +285,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         value: VariableValue,
         chain: ChainId,
     ) -> bool {
-        // Most rules of this kind only ask for the paranoia level.
+        // Fast path: most rules of this kind only test the paranoia level.
         if let (VariableValue::Number(number), RuleOperator::Number { relation, with }) = (value, &link.operator)
             && chain == ChainId::default()
         {
@@ -300,7 +300,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         self.check(rule, link, Item { collection: Collection::Tx, name: None, value })
     }
 
-    /// Checks values one by one. All of them: each may set variables.
+    /// Checks every value without stopping at the first match, because each match may set variables.
     fn check_all(&mut self, rule: &'a CompiledRule, link: &'a RuleCondition, (start, end): (usize, usize)) -> bool {
         let mut any = false;
         for at in start..end {
@@ -313,7 +313,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         any
     }
 
-    /// The values of a view, computed when the first rule asks.
+    /// A view's values, computed on first use.
     fn view(&mut self, number: usize) -> SourceValues {
         if let Some(Some(seen)) = self.views.get(number) {
             return *seen;
@@ -333,7 +333,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
             }
             _ => return SourceValues::default(),
         };
-        // Most values have nothing that most transformations change.
+        // Most transformations leave most values unchanged.
         let seen = if program.chains.keeps(steps.chain, selected.classes) {
             selected
         } else {
@@ -345,7 +345,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         seen
     }
 
-    /// What is known of the last items together: which patterns may match any of them.
+    /// Summarizes the items from `start` on: their byte classes, and the patterns that may match any of them.
     fn seen(&mut self, start: usize) -> SourceValues {
         let items = self.items.get(start..).unwrap_or_default();
         let values = items.iter().map(|item| item.value);
@@ -353,7 +353,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         SourceValues { items: (start, self.items.len()), candidates: self.texts.common_candidates(values), classes }
     }
 
-    /// Adds the values that a target means to the items.
+    /// Appends the values that a target selects to `items`.
     fn look_up(&mut self, target: &'a RuleTarget, excluded: &'a [RuleTarget]) {
         let start = self.items.len();
         match target.collection {
@@ -383,7 +383,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         self.texts.cost += VALUE_COST * (self.items.len() - start) as u64;
     }
 
-    /// Adds these items as they are after transformations.
+    /// Appends transformed copies of the items in `range`.
     fn transform(&mut self, range: Range<usize>, steps: Steps) {
         self.texts.cost += VALUE_COST * range.len() as u64;
         for at in range {
@@ -397,7 +397,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         }
     }
 
-    /// Adds an item, as it is between the transformations too: each value once among the items from `start` on.
+    /// Appends an item and the result of each transformation step. Skips values that already occur from `start` on.
     fn each_step(&mut self, item: Item, chain: ChainId, start: usize) {
         let chains = &self.program.chains;
         if chains.keeps(chain, self.texts.classes(item.value)) {
@@ -413,7 +413,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         }
     }
 
-    /// Adds variables that rules have set, by name or pattern.
+    /// Appends the `TX` variables that a target selects by name or pattern.
     fn made_items(&mut self, target: &RuleTarget) {
         let program = self.program;
         for slot in &target.slots {
@@ -433,7 +433,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         self.items.push(Item { collection: Collection::Tx, name, value });
     }
 
-    /// Whether a value is what a condition asks for; if so, does what the condition says.
+    /// Checks a value against a condition, and runs the condition's actions if it matches.
     fn check(&mut self, rule: &'a CompiledRule, link: &'a RuleCondition, item: Item) -> bool {
         let answer = self.ask(link, item.value);
         if answer == link.negated || self.is_excluded(rule, item) {
@@ -462,7 +462,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
             RuleOperator::Pattern { regex, .. } => {
                 self.texts.cost += 2 * length;
                 let text = self.texts.bytes(value);
-                // That it matches is found out sooner than where, and most do not.
+                // `is_match` is faster than `captures`, and most values do not match.
                 let matches = regex.is_match(text);
                 let captures = if matches && link.captures { regex.captures(text) } else { None };
                 let Some(captures) = captures else { return matches };
@@ -569,7 +569,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
                 None => {}
             },
         }
-        // Those that are made are looked for one after the other.
+        // Variables with computed names are found by linear search.
         self.texts.cost += VALUE_COST + self.made.len() as u64;
     }
 
@@ -615,7 +615,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         }
     }
 
-    /// A text with the values of its variables.
+    /// Expands the variables in a template.
     fn template<'t>(&'t self, template: &'t Template) -> Cow<'t, [u8]> {
         if let [piece] = template.pieces.as_slice() {
             return self.piece(piece);
@@ -650,7 +650,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
     }
 }
 
-/// The number that a text begins with, like C's `atoi`.
+/// Parses a text's leading number, like C's `atoi`.
 fn number_of(text: &[u8]) -> i64 {
     let text = text.trim_ascii_start();
     let (negative, digits) = match text.split_first() {

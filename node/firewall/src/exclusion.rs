@@ -1,21 +1,21 @@
-//! Which rules do not look at which values: false alarms of one application are no reason to switch the firewall off.
+//! Rule exclusions, so that one application's false positives do not force the firewall to be switched off.
 
 use crate::{
     texts::Texts,
     variable::{Item, RuleTarget},
 };
 
-/// Some rules.
+/// Selects a set of rules.
 #[derive(Clone, Debug)]
 pub(crate) enum Selector {
     All,
-    /// The first and the last.
+    /// Inclusive id ranges.
     Ids(Vec<(u32, u32)>),
     Tag(String),
 }
 
 impl Selector {
-    /// Reads `942100` or `942100-942199`, or several.
+    /// Parses `942100`, `942100-942199`, or a list of these.
     pub(crate) fn ids(text: &str) -> Result<Self, String> {
         let read = |part: &str| {
             let (from, to) = part.split_once('-').unwrap_or((part, part));
@@ -41,20 +41,21 @@ impl Selector {
     }
 }
 
-/// Rules that are left out: altogether, or for some values.
+/// Excludes rules, either entirely or for specific values.
 #[derive(Clone, Debug)]
 pub struct RuleExclusion {
     pub(crate) rules: Vec<Selector>,
-    /// None for all values.
+    /// Empty means all values.
     pub(crate) targets: Vec<RuleTarget>,
 }
 
 impl RuleExclusion {
-    /// Leaves out the rules with these ids (`942100`, `942100-942199`) or tags (`attack-sqli`): for the values of these variables
-    /// (`ARGS:comment`, `REQUEST_COOKIES:/^_ga/`), or altogether if none are named. Without ids and tags it means all rules.
+    /// Excludes the rules with these ids (`942100`, `942100-942199`) or tags (`attack-sqli`). The exclusion applies to
+    /// the given variables (`ARGS:comment`, `REQUEST_COOKIES:/^_ga/`), or to everything if none are given. Without ids
+    /// and tags it selects all rules.
     ///
     /// # Errors
-    /// If there is neither a rule nor a variable, or one of them cannot be read: what is wrong, for people.
+    /// If neither rules nor variables are given, or one of them is invalid. The message is meant for users.
     pub fn new<'t>(
         ids: impl IntoIterator<Item = &'t str>,
         tags: impl IntoIterator<Item = &'t str>,

@@ -1,15 +1,15 @@
-//! The files of a rule set: a folder like that of the Core Rule Set, or Debian's package of it.
+//! The files of a rule set: a folder laid out like the Core Rule Set or its Debian package.
 
 use crate::RulesError;
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeMap, path::Path};
 
-/// Bytes of one file, and of all: the Core Rule Set has one megabyte.
+/// Maximum size of one file. The whole Core Rule Set is about one megabyte.
 const FILE_BYTES_MAX: u64 = 16 * 1024 * 1024;
-/// Files of a folder.
+/// Maximum files in a rule set.
 const FILES_MAX: usize = 1_000;
 
-/// Files by their names within the folder, `rules/a.conf`.
+/// File contents by relative path, such as `rules/a.conf`.
 #[derive(Clone, Debug, Default)]
 pub struct RuleFiles(BTreeMap<String, String>);
 
@@ -54,12 +54,12 @@ impl RuleFiles {
         Ok(Self(files))
     }
 
-    /// Adds a file, in the place of one with this name.
+    /// Adds a file, replacing any with the same name.
     pub fn insert(&mut self, name: &str, text: String) {
         self.0.insert(name.to_owned(), text);
     }
 
-    /// What tells whether two nodes have the same rules: the first half of a SHA-256.
+    /// A digest that shows whether two nodes have the same rules: the first 8 bytes of a SHA-256.
     pub(crate) fn digest(&self) -> String {
         let mut digest = Sha256::new();
         for (name, text) in &self.0 {
@@ -71,13 +71,13 @@ impl RuleFiles {
         digest.finalize().iter().take(8).map(|byte| format!("{byte:02x}")).collect()
     }
 
-    /// The configuration of the rule set; as it is delivered if there is no other.
+    /// The rule set's configuration. Falls back to the shipped example.
     pub(crate) fn setup(&self) -> Option<(&str, &str)> {
         let names = ["crs-setup.conf", "crs-setup.conf.example"];
         names.into_iter().find_map(|name| self.0.get_key_value(name)).map(|(name, text)| (name.as_str(), text.as_str()))
     }
 
-    /// The rules in their order: plugins say whether they stand before or after the others.
+    /// The rule files in load order. A plugin's file name says whether it loads before or after the main rules.
     pub(crate) fn rules(&self) -> impl Iterator<Item = (&str, &str)> {
         let ends = [
             ("plugins/", "-config.conf"),
@@ -91,7 +91,7 @@ impl RuleFiles {
         })
     }
 
-    /// A list that rules name.
+    /// A data file that rules reference.
     pub(crate) fn data(&self, name: &str) -> Option<&str> {
         let found = ["rules/", "plugins/"].into_iter().find_map(|folder| self.0.get(&format!("{folder}{name}")));
         found.map(String::as_str)

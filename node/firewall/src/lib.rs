@@ -1,12 +1,13 @@
-//! A web application firewall: looks for attacks in requests by the rules of the OWASP Core Rule Set, which come as a folder of
-//! files in the language of ModSecurity, and for what must not leave in answers.
+//! A web application firewall. Inspects requests for attacks and responses for data leaks, using the OWASP Core Rule
+//! Set: a folder of files in ModSecurity's rule language.
 //!
-//! [`FirewallRules::compile`] reads them once. [`FirewallRules::inspect`] then looks at one request as a whole: the line, the headers and the
-//! body, and [`FirewallRules::inspect_response`] at its answer. Neither has a clock nor a thread; who calls gives it a [`SearchBudget`], and a request that takes more is not passed.
+//! [`FirewallRules::compile`] compiles the rules once. [`FirewallRules::inspect`] then inspects a whole request:
+//! request line, headers and body. [`FirewallRules::inspect_response`] inspects its response. Neither uses a clock or a
+//! thread. The caller passes a [`SearchBudget`], and a request that exceeds it does not pass.
 //!
-//! What makes it fast: each transformation of each value is computed once (`texts`), each value is searched once for the strings
-//! without which the patterns of all rules cannot match (`literals`), and a rule asks a view of values, not each value
-//! (`compile`, `evaluate`).
+//! Three things make it fast. Each transformation of each value is computed once (`texts`). Each value is searched once
+//! for the required literals of all patterns (`literals`). A rule first tests a whole view of values instead of each
+//! value (`compile`, `evaluate`).
 
 mod body;
 mod compile;
@@ -32,12 +33,12 @@ pub use files::RuleFiles;
 use compile::{Compiler, Program, Side};
 use std::{fmt, net::IpAddr, sync::Arc};
 
-/// Says to the rules what the route's paranoia level is.
+/// The `TX` variable that passes the route's paranoia level to the rules.
 const PARANOIA_VARIABLE: &str = "quorate_paranoia";
-/// The paranoia levels of the Core Rule Set.
+/// The highest paranoia level of the Core Rule Set.
 pub const PARANOIA_MAX: u8 = 4;
 
-/// A place in the rules.
+/// A file and line in the rules.
 #[derive(Clone, Debug)]
 pub struct RulePlace {
     file: Arc<str>,
@@ -56,40 +57,40 @@ impl fmt::Display for RulePlace {
     }
 }
 
-/// Why there are no rules.
+/// Why the rules could not be loaded.
 #[derive(Debug, thiserror::Error)]
 pub enum RulesError {
-    /// A file cannot be read or understood. It names the line if there is one.
+    /// A file cannot be read or parsed.
     #[error("{file}: {told}")]
     File {
-        /// Its name, and the line.
+        /// The file name, with the line if known.
         file: String,
         /// What is wrong.
         told: String,
     },
-    /// The folder is not one of the Core Rule Set.
+    /// The folder does not contain a Core Rule Set.
     #[error("{folder} has no rules: name the folder of the OWASP Core Rule Set, which has a folder `rules`")]
     NoRules {
-        /// Its path.
+        /// The folder's path.
         folder: String,
     },
-    /// There is more than a rule set has.
+    /// The rule set exceeds a size limit.
     #[error("the rules are too large")]
     TooLarge,
 }
 
-/// A rule that is not evaluated, since something in it has no equivalent here.
+/// A rule that is skipped because it uses an unsupported feature.
 #[derive(Clone, Debug)]
 pub struct UnsupportedRule {
-    /// Its id. 0 for directives that are no rules.
+    /// The rule's id; 0 for directives other than rules.
     pub rule: u32,
-    /// Where it stands.
+    /// Where the rule is defined.
     pub place: RulePlace,
     /// What is not supported.
     pub reason: String,
 }
 
-/// Rules, ready to look at requests.
+/// A compiled rule set.
 #[derive(Debug)]
 pub struct FirewallRules {
     program: Program,
@@ -99,14 +100,14 @@ pub struct FirewallRules {
 }
 
 impl FirewallRules {
-    /// Compiles the rules. It takes some hundred milliseconds.
+    /// Compiles the rules. Takes a few hundred milliseconds.
     ///
     /// # Errors
-    /// If a file has something else than directives, or a rule cannot stand where it does.
+    /// If a file contains anything but directives, or a rule is invalid in its position.
     pub fn compile(files: &RuleFiles) -> Result<Self, RulesError> {
         let (program, mut unsupported) = Self::program(files, Side::Requests)?;
         let (responses, more) = Self::program(files, Side::Responses)?;
-        // Directives that are no rules are told once.
+        // Report unsupported directives other than rules only once.
         unsupported.extend(more.into_iter().filter(|one| one.rule != 0));
         Ok(Self { program, responses, unsupported, digest: files.digest() })
     }
@@ -124,7 +125,7 @@ impl FirewallRules {
         compiler.finish()
     }
 
-    /// Rules that look at requests.
+    /// Number of request rules.
     pub fn len(&self) -> usize {
         self.program.rules.len()
     }
@@ -134,7 +135,7 @@ impl FirewallRules {
         self.program.rules.is_empty()
     }
 
-    /// Rules that look at responses.
+    /// Number of response rules.
     pub fn response_rules(&self) -> usize {
         let [_, phases @ ..] = &self.responses.phases;
         phases.iter().map(Vec::len).sum()
@@ -145,12 +146,12 @@ impl FirewallRules {
         &self.unsupported
     }
 
-    /// Equal on two nodes if their rules are.
+    /// A digest that is equal on two nodes if their rules are equal.
     pub fn digest(&self) -> &str {
         &self.digest
     }
 
-    /// Looks at a request.
+    /// Inspects a request.
     pub fn inspect<'a>(
         &'a self,
         profile: &'a FirewallProfile,
@@ -160,7 +161,7 @@ impl FirewallRules {
         evaluate::inspect(&self.program, profile, request, budget)
     }
 
-    /// Looks at the answer to a request.
+    /// Inspects a response.
     pub fn inspect_response<'a>(
         &'a self,
         profile: &'a FirewallProfile,
@@ -174,9 +175,9 @@ impl FirewallRules {
 /// What happens to a request that the rules deny.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum FirewallMode {
-    /// It is refused, and no more rules are evaluated.
+    /// The request is rejected, and no further rules are evaluated.
     Block,
-    /// It is told, with all rules that it hits.
+    /// The request is only reported, with all the rules that it hits.
     Report,
 }
 
@@ -186,14 +187,14 @@ pub struct FirewallProfile {
     paranoia: u8,
     mode: FirewallMode,
     exclusions: Vec<RuleExclusion>,
-    /// For each rule whether it is left out.
+    /// For each request rule, whether it is excluded.
     removed: Vec<bool>,
-    /// The same for the rules for responses.
+    /// The same for response rules.
     removed_responses: Vec<bool>,
 }
 
 impl FirewallProfile {
-    /// `paranoia` is 1 to 4: higher levels find more, and more that is none.
+    /// `paranoia` is 1 to 4. Higher levels detect more attacks and cause more false positives.
     pub fn new(rules: &FirewallRules, paranoia: u8, mode: FirewallMode, exclusions: &[RuleExclusion]) -> Self {
         let (whole, partly): (Vec<RuleExclusion>, Vec<_>) =
             exclusions.iter().cloned().partition(|one| one.targets.is_empty());
@@ -205,7 +206,7 @@ impl FirewallProfile {
     }
 }
 
-/// A request as it came.
+/// A request as received.
 #[derive(Clone, Copy, Debug)]
 pub struct SearchedRequest<'a> {
     /// `GET`
@@ -214,66 +215,66 @@ pub struct SearchedRequest<'a> {
     pub target: &'a [u8],
     /// `HTTP/1.1`
     pub protocol: &'a [u8],
-    /// Names and values; HTTP/2 needs a `host` here too.
+    /// Header names and values. For HTTP/2 they must include a `host` too.
     pub headers: &'a [(&'a [u8], &'a [u8])],
-    /// All of it.
+    /// The complete body.
     pub body: &'a [u8],
-    /// The client.
+    /// The client's address.
     pub address: IpAddr,
 }
 
-/// An answer as it came.
+/// A response as received.
 #[derive(Clone, Copy, Debug)]
 pub struct SearchedResponse<'a> {
     /// `200`
     pub status: u16,
-    /// Names and values.
+    /// Header names and values.
     pub headers: &'a [(&'a [u8], &'a [u8])],
-    /// All of it, or its beginning. Not compressed.
+    /// The uncompressed body, or a prefix of it.
     pub body: &'a [u8],
 }
 
-/// What a request may take.
+/// Limits on the work and time for one inspection.
 pub struct SearchBudget<'b> {
-    /// In the unit of [`SearchResult::cost`].
+    /// Maximum cost, in the unit of [`SearchResult::cost`].
     pub cost_max: u64,
-    /// Asked before each rule: whether the time is over.
+    /// Called before each rule. Returns whether the deadline has passed.
     pub is_over: &'b dyn Fn() -> bool,
 }
 
-/// What the rules say.
+/// The outcome of an inspection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SearchOutcome {
-    /// It may pass.
+    /// The message may pass.
     Passed,
-    /// A rule denies it.
+    /// A rule denies the message.
     Denied,
-    /// It took more than its budget. What it is is not known, so it must not pass.
+    /// The inspection exceeded its budget. The message was not fully checked, so it must not pass.
     OverBudget,
 }
 
-/// What was found in a request.
+/// The result of an inspection.
 #[derive(Debug)]
 pub struct SearchResult {
-    /// Whether it may pass.
+    /// Whether the message may pass.
     pub outcome: SearchOutcome,
-    /// Whether a rule or the route says that it is only told.
+    /// Whether a rule or the route has selected report-only mode.
     pub reports: bool,
-    /// The sum of what the rules that matched count.
+    /// The anomaly score: the sum of the matching rules' scores.
     pub score: u32,
-    /// The rules that matched, in their order. Some dozens at most.
+    /// The rules that matched, in order. At most 32.
     pub hits: Vec<RuleHit>,
-    /// What was done, in bytes that were read: the same for the same request.
+    /// The work done, in bytes read. Deterministic for a given request.
     pub cost: u64,
 }
 
 /// A rule that matched.
 #[derive(Clone, Debug)]
 pub struct RuleHit {
-    /// Its id.
+    /// The rule's id.
     pub rule: u32,
     /// The variable that matched, `ARGS:comment`, without its value.
     pub variable: String,
-    /// What the rule says it found.
+    /// The rule's message.
     pub message: Arc<str>,
 }

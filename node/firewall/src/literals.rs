@@ -1,28 +1,29 @@
-//! Strings without which a pattern cannot match. One search for the strings of all patterns tells which patterns are worth
-//! running on a text; on ordinary texts that is next to none.
+//! Extracts required literals: strings without which a pattern cannot match. A single search for the literals of all
+//! patterns shows which patterns are worth running on a text. For ordinary text that is almost none.
 //!
-//! The idea is that of Google's code search and of RE2's `FilteredRE2`: every part of a pattern matches either few strings,
-//! which are known exactly, or many, of which it is only known that each contains one of some strings.
+//! The idea comes from Google Code Search and RE2's `FilteredRE2`. Each part of a pattern matches either a few strings,
+//! which are known exactly, or many. In the second case, only a set of strings is known of which every match contains
+//! one.
 
 use regex_syntax::hir::{Class, Hir, HirKind};
 use std::collections::BTreeSet;
 
-/// Strings that a part may match and still be known exactly.
+/// Maximum size of an exact set when concatenating parts.
 const EXACT_MAX: usize = 64;
-/// Strings of which a match contains one.
+/// Maximum size of a set of required strings.
 const REQUIRED_MAX: usize = 3_000;
 
 type Strings = BTreeSet<Vec<u8>>;
 
-/// What is known of a part of a pattern. All strings are in lower case.
+/// The literal analysis of one part of a pattern. All strings are lower case.
 struct PatternPart {
-    /// All that it matches, if that is little.
+    /// Every string that the part matches, if there are few.
     exact: Option<Strings>,
     /// Each match contains one of these.
     required: Option<Strings>,
 }
 
-/// Strings in lower case of which every match contains one, whatever its case. None if nothing useful can be said.
+/// Lower-case strings of which every match contains one, ignoring case. `None` if there is no useful set.
 pub(crate) fn required(pattern: &Hir) -> Option<Vec<Vec<u8>>> {
     part(pattern).best().map(|strings| strings.into_iter().collect())
 }
@@ -34,19 +35,19 @@ impl PatternPart {
         Self { exact: Some(strings), required: None }
     }
 
-    /// The more telling of what is known.
+    /// The more selective of the two sets.
     fn best(self) -> Option<Strings> {
         best_of(self.exact.filter(|strings| strings.iter().all(|one| is_useful(one))), self.required)
     }
 }
 
-/// One letter is in every text; one sign is not.
+/// A single letter or digit occurs in almost any text; a single symbol does not.
 fn is_useful(string: &[u8]) -> bool {
     string.len() >= 2 || string.first().is_some_and(|byte| !byte.is_ascii_alphanumeric())
 }
 
 fn best_of(one: Option<Strings>, other: Option<Strings>) -> Option<Strings> {
-    // The shortest string decides how often there is a false hit.
+    // The shortest string determines the false positive rate.
     let worth = |strings: &Strings| {
         let shortest = strings.iter().map(|string| string.len().min(4)).min().unwrap_or(0);
         (shortest, usize::MAX - strings.len())
@@ -96,7 +97,7 @@ fn class_part(class: &Class) -> PatternPart {
 }
 
 fn concatenation(parts: &[Hir]) -> PatternPart {
-    // What the parts since the last unknown one match together.
+    // The exact strings matched by the parts since the last inexact one.
     let mut run = Strings::from([Vec::new()]);
     let mut required = None;
     let mut is_exact = true;

@@ -1,5 +1,4 @@
-//! What rules ask of a value: the operators of the rule language. Patterns take time in proportion to the text, whatever the text
-//! is.
+//! The operators of the rule language. Pattern matching takes time linear in the length of the text, for any input.
 
 use crate::{
     literals,
@@ -12,15 +11,15 @@ use ipnet::IpNet;
 use regex::bytes::{Regex, RegexBuilder};
 use std::{borrow::Cow, net::IpAddr};
 
-/// Bytes of a compiled pattern.
+/// Maximum size of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// Bytes that a pattern may remember of the texts before, for each thread that runs it.
+/// Maximum size of a pattern's DFA cache, per thread.
 const PATTERN_CACHE_BYTES_MAX: usize = 1024 * 1024;
 
-/// A question about a value.
+/// A test on a value.
 #[derive(Debug)]
 pub(crate) enum RuleOperator {
-    /// `@rx`. Patterns and phrases have numbers, under which the prefilter knows them.
+    /// `@rx`. Patterns and phrase lists have a `number`, which identifies them in the prefilter.
     Pattern {
         regex: Box<Regex>,
         number: u32,
@@ -38,7 +37,7 @@ pub(crate) enum RuleOperator {
         relation: NumberRelation,
         with: Template,
     },
-    /// `@validateByteRange`: a byte that is not allowed.
+    /// `@validateByteRange`: true for each disallowed byte.
     Bytes(Box<[bool; 256]>),
     /// `@validateUrlEncoding`
     UrlEncoding,
@@ -60,7 +59,7 @@ pub(crate) enum TextRelation {
     Contains,
     Starts,
     Ends,
-    /// The other way round: the value is part of the argument.
+    /// The reverse of `Contains`: the argument contains the value.
     Within,
 }
 
@@ -98,20 +97,20 @@ impl NumberRelation {
     }
 }
 
-/// What operators are read with.
+/// The context for parsing operators.
 pub(crate) struct OperatorInputs<'c> {
     pub(crate) slots: &'c mut VariableSlots,
-    /// What each pattern so far needs, by its number.
+    /// The required literals of each pattern so far, by pattern number.
     pub(crate) required: &'c mut Vec<Option<Vec<Vec<u8>>>>,
-    /// The text of a file beside the rules.
+    /// Looks up a data file of the rule set.
     pub(crate) file: &'c dyn Fn(&str) -> Option<&'c str>,
 }
 
 impl RuleOperator {
-    /// Reads `!@rx pattern`. The flag says that it is negated.
+    /// Parses `!@rx pattern`. Returns the operator and whether it is negated.
     ///
     /// # Errors
-    /// If it is not supported, or its argument is none.
+    /// If the operator is unsupported or its argument is invalid.
     pub(crate) fn read(text: &str, context: &mut OperatorInputs<'_>) -> Result<(Self, bool), String> {
         let text = text.trim_start();
         let (negated, text) = text.strip_prefix('!').map_or((false, text), |text| (true, text.trim_start()));
@@ -165,7 +164,7 @@ impl RuleOperator {
         Ok((operator, negated))
     }
 
-    /// Its number if the prefilter knows it.
+    /// The operator's number in the prefilter, if it has one.
     pub(crate) fn number(&self) -> Option<u32> {
         match self {
             Self::Pattern { number, .. } | Self::Phrases { number, .. } => Some(*number),
@@ -179,7 +178,7 @@ fn pattern(pattern: &str, context: &mut OperatorInputs<'_>) -> Result<RuleOperat
         return Err("a pattern with a variable is not supported".to_owned());
     }
     let pattern = &portable(pattern);
-    // As ModSecurity runs them: bytes, the dot means line ends too, and lines have their own start and end.
+    // Same options as ModSecurity: match bytes, `.` matches newlines, and `^` and `$` match at each line.
     let mut parser = regex_syntax::ParserBuilder::new();
     let parsed = parser.unicode(false).utf8(false).dot_matches_new_line(true).multi_line(true).build().parse(pattern);
     let parsed = parsed.map_err(|error| match error {
@@ -224,7 +223,7 @@ fn networks(name: &str, argument: &str, context: &OperatorInputs<'_>) -> Result<
     parts.map(read).collect()
 }
 
-/// Reads `9,10,32-126`. True for each byte that is not in it.
+/// Parses `9,10,32-126`. The table is true for each byte outside these ranges.
 fn byte_range(text: &str) -> Result<[bool; 256], String> {
     let mut refused = [true; 256];
     for part in text.split(',').map(str::trim) {
@@ -238,21 +237,21 @@ fn byte_range(text: &str) -> Result<[bool; 256], String> {
     Ok(refused)
 }
 
-/// Whether a percent sign is followed by something else than two digits.
+/// Whether any percent sign is not followed by two hexadecimal digits.
 pub(crate) fn has_invalid_url_encoding(text: &[u8]) -> bool {
     memchr::memchr_iter(b'%', text)
         .any(|at| !text.get(at + 1..at + 3).is_some_and(|digits| digits.iter().all(u8::is_ascii_hexdigit)))
 }
 
-/// Whether it reads like part of an SQL statement.
+/// Whether the text looks like an SQL injection.
 pub(crate) fn is_sql(text: &[u8], classes: Classes) -> bool {
     classes & NOT_LETTER != 0
         && !is_word_or_number(text)
         && libinjectionrs::detect_sqli(&with_plain_words(text)).is_injection()
 }
 
-/// Whether it is one word, or digits with single dots, dashes or colons between them, like a date. Alone these never are a
-/// statement, and most values are one.
+/// Whether the text is a single word, or digits separated by single dots, dashes or colons, like a date. Most values
+/// are of this kind, and on their own they are never an SQL statement.
 fn is_word_or_number(text: &[u8]) -> bool {
     let is_word = |part: &[u8]| part.iter().all(|byte| byte.is_ascii_alphanumeric() || *byte == b'_');
     match text.first() {
@@ -265,10 +264,10 @@ fn is_word_or_number(text: &[u8]) -> bool {
     }
 }
 
-/// Makes letters of the dots and backticks deep within a word. They mean nothing there, but the library asks at each whether all
-/// before it is a keyword: time in proportion to the square of the length.
+/// Replaces dots and backticks deep inside a word with letters. They have no meaning there, but at each one
+/// libinjection checks whether the preceding text is a keyword, which takes quadratic time.
 fn with_plain_words(text: &[u8]) -> Cow<'_, [u8]> {
-    /// Twice what the library compares of a word.
+    /// Twice the word length that libinjection compares.
     const WORD_BYTES: usize = 64;
     const ENDS: [bool; 256] = bytes_of(b" []{}<>:\\?=@!#~+-*/&|^%(),';\t\n\x0b\x0c\r\"\xa0\0");
     if text.len() <= WORD_BYTES {
@@ -286,7 +285,7 @@ fn with_plain_words(text: &[u8]) -> Cow<'_, [u8]> {
     plain
 }
 
-/// True for each of these bytes.
+/// Builds a table that is true for each of these bytes.
 #[expect(clippy::indexing_slicing, reason = "it is evaluated by the compiler")]
 const fn bytes_of(bytes: &[u8]) -> [bool; 256] {
     let mut table = [false; 256];
@@ -298,7 +297,7 @@ const fn bytes_of(bytes: &[u8]) -> [bool; 256] {
     table
 }
 
-/// What asking that costs: little for a word, much for a sign, each of which is a token.
+/// The cost of `is_sql`: low for words, high for symbols, because each symbol is a token.
 pub(crate) fn sql_cost(text: &[u8]) -> u64 {
     if is_word_or_number(text) {
         return text.len() as u64;
@@ -307,7 +306,7 @@ pub(crate) fn sql_cost(text: &[u8]) -> u64 {
     8 * text.len() as u64 + 400 * signs as u64
 }
 
-/// Whether a browser would run it as part of a page.
+/// Whether the text looks like cross-site scripting.
 pub(crate) fn is_script(text: &[u8], classes: Classes) -> bool {
     classes & MARKUP != 0 && libinjectionrs::detect_xss(text).is_injection()
 }

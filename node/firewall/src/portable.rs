@@ -1,10 +1,10 @@
-//! The rules are written for PCRE, which runs them on bytes. Our patterns have the same syntax with some exceptions: what means a
-//! text there and something else here is written so that it means that text here too.
+//! Translates patterns from PCRE in byte mode, for which the rules are written, to the `regex` crate. The syntax is
+//! mostly the same. Constructs that are literals in PCRE but special in `regex` are rewritten to stay literals.
 
 use std::iter::Peekable;
 use std::str::Chars;
 
-/// A pattern of PCRE in our syntax. Look-around and back-references stay as they are, and are refused later.
+/// Translates a PCRE pattern. Look-around and back-references are left unchanged and rejected later.
 pub(crate) fn portable(pattern: &str) -> String {
     let mut out = String::with_capacity(pattern.len() + 16);
     let mut rest = pattern.chars().peekable();
@@ -12,7 +12,7 @@ pub(crate) fn portable(pattern: &str) -> String {
         match character {
             '\\' => escape(&mut rest, &mut out),
             '[' => class(&mut rest, &mut out),
-            // A brace that does not say how often is a brace.
+            // A brace that does not start a quantifier is a literal.
             '{' if !is_quantifier(rest.clone()) => out.push_str("\\{"),
             _ => push(character, &mut out),
         }
@@ -20,12 +20,12 @@ pub(crate) fn portable(pattern: &str) -> String {
     out
 }
 
-/// What stands behind a backslash.
+/// Translates the escape sequence after a backslash.
 fn escape(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
     match rest.next() {
-        // These would be the ends of words.
+        // In `regex`, `\<` and `\>` would be word boundaries.
         Some(sign @ ('<' | '>')) => out.push(sign),
-        // `\x{ff}` means a byte there, and a character here.
+        // `\x{ff}` is a byte in PCRE but a character in `regex`.
         Some('x') if rest.peek() == Some(&'{') => {
             let inside: String = rest.clone().skip(1).take_while(|character| *character != '}').collect();
             match u8::from_str_radix(&inside, 16) {
@@ -42,7 +42,7 @@ fn escape(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
     }
 }
 
-/// What stands in brackets, where another bracket is one, and two signs are no operation.
+/// Translates a character class. In PCRE, a nested `[` is a literal, and `&&` and `~~` are not set operations.
 fn class(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
     out.push('[');
     if rest.next_if_eq(&'^').is_some() {
@@ -86,7 +86,7 @@ fn is_quantifier(mut rest: Peekable<Chars<'_>>) -> bool {
     digits > 0 && rest.next() == Some('}')
 }
 
-/// A character that is not ASCII is several bytes.
+/// Appends a character. A non-ASCII character is written as its UTF-8 bytes.
 fn push(character: char, out: &mut String) {
     if character.is_ascii() {
         out.push(character);

@@ -1,4 +1,4 @@
-//! Takes a request or an answer apart into the variables that rules look at.
+//! Splits a request or response into the variables that rules inspect.
 
 use crate::{
     SearchedRequest, SearchedResponse,
@@ -9,12 +9,13 @@ use crate::{
 };
 use std::borrow::Cow;
 
-/// Arguments of a request, of its query and body together: ModSecurity's default. Each costs some microseconds.
+/// Maximum arguments per request, query and body together. This is ModSecurity's default. Each costs a few
+/// microseconds.
 pub(crate) const ARGUMENTS_MAX: usize = 1_000;
-/// Cookies and header lines that are looked at one by one; a gateway takes fewer.
+/// Maximum cookies and header lines that are inspected individually. The gateway's own limits are lower.
 const LINES_MAX: usize = 1_000;
 
-/// How a body is read.
+/// The parser for a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum BodyProcessor {
     Form,
@@ -24,7 +25,7 @@ pub(crate) enum BodyProcessor {
 }
 
 impl BodyProcessor {
-    /// By its name in `ctl:requestBodyProcessor`.
+    /// Looks up a processor by its name in `ctl:requestBodyProcessor`.
     pub(crate) fn named(name: &str) -> Option<Self> {
         Some(match name.to_ascii_uppercase().as_str() {
             "URLENCODED" => Self::Form,
@@ -45,14 +46,14 @@ impl BodyProcessor {
     }
 }
 
-/// All variables but those that rules change.
+/// All variables except those that rules modify.
 pub(crate) struct Variables {
     items: Vec<Vec<Item>>,
     arguments_bytes: usize,
 }
 
 impl Variables {
-    /// All that is known without the body.
+    /// Builds the request variables that do not depend on the body.
     pub(crate) fn new<'a>(request: &SearchedRequest<'a>, texts: &mut Texts<'a>) -> Self {
         let mut variables = Self { items: vec![Vec::new(); Collection::COUNT], arguments_bytes: 0 };
         let target = request.target;
@@ -94,7 +95,7 @@ impl Variables {
         variables
     }
 
-    /// All of an answer.
+    /// Builds all variables of a response.
     pub(crate) fn of_response<'a>(response: &SearchedResponse<'a>, texts: &mut Texts<'a>) -> Self {
         let mut variables = Self { items: vec![Vec::new(); Collection::COUNT], arguments_bytes: 0 };
         texts.cost += response.body.len() as u64;
@@ -116,7 +117,7 @@ impl Variables {
         variables
     }
 
-    /// What the header says the body is.
+    /// The default body processor for a content type.
     pub(crate) fn processor_of(content_type: &[u8]) -> Option<BodyProcessor> {
         let starts =
             |media: &[u8]| content_type.get(..media.len()).is_some_and(|start| start.eq_ignore_ascii_case(media));
@@ -134,7 +135,7 @@ impl Variables {
         self.set(Collection::BodyProcessor, name);
     }
 
-    /// Reads the body. What is wrong with it is a variable too, and a rule refuses it.
+    /// Parses the body. A parse error sets `REQBODY_ERROR`, on which a rule rejects the request.
     pub(crate) fn add_body<'a>(
         &mut self,
         request: &SearchedRequest<'a>,
@@ -152,7 +153,7 @@ impl Variables {
             _ if body.is_empty() => Ok(()),
             None => Ok(()),
             Some(BodyProcessor::Form) => {
-                // Beyond the most there are it is refused for their number.
+                // Stop at the argument limit: the request is then rejected for having too many arguments.
                 let _ = body::form(body).all(|(name, value)| self.argument(name, value, true, texts));
                 Ok(())
             }
@@ -262,7 +263,7 @@ impl Variables {
     }
 }
 
-/// `/a?b` of `http://host/a?b`.
+/// Strips the scheme and authority: `http://host/a?b` becomes `/a?b`.
 fn without_authority(target: &[u8]) -> &[u8] {
     let after = |scheme: &[u8]| {
         target.get(..scheme.len()).filter(|start| start.eq_ignore_ascii_case(scheme)).map(|_| scheme.len())

@@ -1,5 +1,5 @@
-//! Reads the rule language of ModSecurity, as far as the Core Rule Set and its exclusions use it: text to directives, each with
-//! the place where it stands. What they mean is the business of `compile`.
+//! Parses the subset of ModSecurity's rule language that the Core Rule Set and its exclusions use. Produces directives
+//! with their positions; `compile` interprets them.
 
 use crate::{RulePlace, RulesError};
 use std::sync::Arc;
@@ -19,10 +19,10 @@ pub(crate) struct ActionText {
     pub(crate) value: String,
 }
 
-/// Reads a file.
+/// Parses a file.
 ///
 /// # Errors
-/// If a line is no directive, or a quote does not end.
+/// If a line is not a directive, or a quote is unterminated.
 pub(crate) fn read(file: &str, text: &str) -> Result<Vec<SecLangDirective>, RulesError> {
     let file: Arc<str> = file.into();
     let mut directives = Vec::new();
@@ -34,7 +34,7 @@ pub(crate) fn read(file: &str, text: &str) -> Result<Vec<SecLangDirective>, Rule
         }
         let place = RulePlace { file: Arc::clone(&file), line: u32::try_from(number + 1).unwrap_or(u32::MAX) };
         let mut whole = line.to_owned();
-        // A backslash at its end continues a line.
+        // A trailing backslash continues the line.
         while let Some(unended) = whole.strip_suffix('\\').map(str::len) {
             whole.truncate(unended);
             let Some((_, next)) = lines.next() else { break };
@@ -80,7 +80,7 @@ fn words(line: &str) -> Option<Vec<String>> {
     Some(words)
 }
 
-/// The actions of a rule: `id:1,msg:'a, b',t:none`.
+/// Parses a rule's actions: `id:1,msg:'a, b',t:none`.
 pub(crate) fn actions(text: &str) -> Vec<ActionText> {
     let mut actions = Vec::new();
     let mut start = 0;
@@ -106,13 +106,13 @@ pub(crate) fn actions(text: &str) -> Vec<ActionText> {
     actions
 }
 
-/// Splits a list of variables, `ARGS|!ARGS:/a|b/`, where no bar in a pattern separates.
+/// Splits a list of variables such as `ARGS|!ARGS:/a|b/`. A `|` inside a pattern is not a separator.
 pub(crate) fn variables(text: &str) -> Vec<&str> {
     let mut parts = Vec::new();
     let mut rest = text.trim();
     while !rest.is_empty() {
         let pattern = rest.find(":/").filter(|at| !rest.get(..*at).is_some_and(|before| before.contains('|')));
-        // What XPath is written as has a slash too, and no end.
+        // An XPath selector also starts with a slash, but has no closing one.
         let pattern_end = pattern.and_then(|at| rest.get(at + 2..)?.find("/|").map(|end| at + 2 + end + 1));
         let end = match (pattern, pattern_end) {
             (Some(_), Some(end)) if !rest.starts_with("XML") => end,

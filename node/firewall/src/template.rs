@@ -1,12 +1,12 @@
-//! Texts with variables in them, `%{tx.1}`, as arguments of operators and values that rules set.
+//! Templates: text with variables such as `%{tx.1}`. Used in operator arguments and in values that rules set.
 
 use crate::variable::{RuleTarget, Selection};
 
-/// A text, or a variable whose value comes in its place.
+/// Literal text, or a variable to substitute.
 #[derive(Clone, Debug)]
 pub(crate) enum TemplatePiece {
     Text(Vec<u8>),
-    /// A variable of the rules, by its number.
+    /// A `TX` variable, by slot index.
     Slot(usize),
     Variable(RuleTarget),
 }
@@ -15,11 +15,12 @@ pub(crate) enum TemplatePiece {
 #[derive(Clone, Debug)]
 pub(crate) struct Template {
     pub(crate) pieces: Vec<TemplatePiece>,
-    /// If it is one.
+    /// The numeric value, if the whole template is a number.
     pub(crate) number: Option<i64>,
 }
 
-/// The variables that rules set, `TX:name`, have numbers: most are named in the rules, and looked up thousands of times a second.
+/// Assigns slot indexes to `TX:name` variables. Most names are known at compile time and are looked up thousands of
+/// times per second.
 #[derive(Debug, Default)]
 pub(crate) struct VariableSlots {
     numbers: std::collections::HashMap<String, usize>,
@@ -27,7 +28,7 @@ pub(crate) struct VariableSlots {
 }
 
 impl VariableSlots {
-    /// With the captures of patterns, `TX:0` to `TX:9`, as the first ten.
+    /// Reserves the first ten slots for the pattern captures `TX:0` to `TX:9`.
     pub(crate) fn new() -> Self {
         let mut slots = Self::default();
         for number in 0..10 {
@@ -46,22 +47,22 @@ impl VariableSlots {
         self.names.len() - 1
     }
 
-    /// Its number, if a rule names it.
+    /// A variable's slot, if any rule names it.
     pub(crate) fn find(&self, name: &str) -> Option<usize> {
         self.numbers.get(name).copied()
     }
 
-    /// Their names, by their numbers.
+    /// The variable names, by slot index.
     pub(crate) fn names(&self) -> &[String] {
         &self.names
     }
 }
 
 impl Template {
-    /// Reads a text.
+    /// Parses a template.
     ///
     /// # Errors
-    /// If it has a variable that there is not.
+    /// If it contains an unknown or unterminated variable.
     pub(crate) fn read(text: &str, slots: &mut VariableSlots) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut rest = text;
@@ -85,7 +86,7 @@ impl Template {
     }
 }
 
-/// The slot of a variable of the rules that is named in full.
+/// The slot for a target that selects a `TX` variable by its exact name.
 pub(crate) fn slot_of(target: &RuleTarget, slots: &mut VariableSlots) -> Option<usize> {
     match &target.selection {
         Selection::Name(name) if target.collection == crate::variable::Collection::Tx => {

@@ -1,19 +1,19 @@
-//! The texts of one request: what came, and what transformations make of it. Each transformation of each text is computed once,
-//! however many rules look at it, and each text is searched once for the strings of all patterns.
+//! The texts of one request, original and transformed. Each transformation of a text is computed once, however many
+//! rules use it. Each text is searched once for the required literals of all patterns.
 
 use crate::transform::{self, Classes, Transformation};
 use aho_corasick::AhoCorasick;
 use std::borrow::Cow;
 
-/// A text of the request that is inspected.
+/// Identifies one text of the request under inspection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct TextId(u32);
 
-/// Transformations one after the other. The first of [`Chains`] changes nothing.
+/// Identifies a sequence of transformations. The first entry of [`Chains`] is the identity.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct ChainId(u32);
 
-/// All sequences of transformations that rules ask for: each is a shorter one and one transformation more.
+/// All transformation sequences that rules use. Each is stored as a shorter sequence plus one transformation.
 #[derive(Debug)]
 pub(crate) struct Chains(Vec<TransformationChain>);
 
@@ -21,7 +21,7 @@ pub(crate) struct Chains(Vec<TransformationChain>);
 struct TransformationChain {
     before: ChainId,
     last: Transformation,
-    /// A text without any of these bytes stays as it is.
+    /// The chain cannot change a text that has none of these byte classes.
     touches: Classes,
 }
 
@@ -30,7 +30,7 @@ impl Chains {
         Self(vec![TransformationChain { before: ChainId(0), last: Transformation::Lowercase, touches: 0 }])
     }
 
-    /// The sequence that goes on with `next` after `before`.
+    /// Returns the chain that applies `next` after `before`, adding it if it is new.
     pub(crate) fn then(&mut self, before: ChainId, next: Transformation) -> ChainId {
         let known = self.0.iter().skip(1).position(|chain| chain.before == before && chain.last == next);
         let index = known.map_or(self.0.len(), |index| index + 1);
@@ -45,32 +45,32 @@ impl Chains {
         self.0.get(id.0 as usize)
     }
 
-    /// Whether it leaves texts with these kinds of bytes as they are.
+    /// Whether the chain leaves texts with these byte classes unchanged.
     pub(crate) fn keeps(&self, id: ChainId, classes: Classes) -> bool {
         self.get(id).is_none_or(|chain| chain.touches & classes == 0)
     }
 
-    /// What comes before the last transformation. None if there is none.
+    /// The chain without its last transformation. `None` for the empty chain.
     pub(crate) fn before(&self, id: ChainId) -> Option<ChainId> {
         (id.0 != 0).then(|| self.get(id).map(|chain| chain.before)).flatten()
     }
 }
 
-/// Searches for the strings without which patterns cannot match, for all patterns at once.
+/// Searches for the required literals of all patterns in one pass.
 #[derive(Debug)]
 pub(crate) struct Prefilter {
     automaton: AhoCorasick,
-    /// For each string the patterns that it may lead to: one bit each, in as many words as `always` has.
+    /// For each literal, a bit set of the patterns that it enables. Each set has as many words as `always`.
     patterns: Vec<u64>,
-    /// Patterns of which no such string is known: they must always run.
+    /// Bit set of the patterns without required literals, which must always run.
     always: Vec<u64>,
 }
 
 impl Prefilter {
-    /// For each pattern, by its number, the strings of which it needs one.
+    /// Builds the prefilter. `required` holds, by pattern number, the literals of which a match needs one.
     ///
     /// # Errors
-    /// If there are too many.
+    /// If there are too many literals.
     pub(crate) fn new(required: &[Option<Vec<Vec<u8>>>]) -> Result<Self, aho_corasick::BuildError> {
         let none = vec![0; required.len().div_ceil(64)];
         let mut always = none.clone();
@@ -91,7 +91,7 @@ impl Prefilter {
         let start = found.len();
         found.extend_from_slice(&self.always);
         let Some(bits) = found.get_mut(start..) else { return };
-        // One byte after the other: no string hides another one.
+        // Use an overlapping search, so that one literal cannot hide another.
         for string in self.automaton.find_overlapping_iter(text) {
             let patterns = self.patterns.get(string.pattern().as_usize() * bits.len()..).unwrap_or_default();
             add(bits, patterns);
@@ -109,7 +109,7 @@ fn add(bits: &mut [u64], more: &[u64]) {
     bits.iter_mut().zip(more).for_each(|(bits, more)| *bits |= more);
 }
 
-/// Where the patterns that may match a text, or several, are noted. At first there are none.
+/// The offset in `Texts::bits` of the set of patterns that may match one or more texts. The default is the empty set.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct Candidates(usize);
 
@@ -120,25 +120,25 @@ pub(crate) struct Texts<'a> {
     texts: Vec<Text<'a>>,
     transformed: Vec<Transformed>,
     bits: Vec<u64>,
-    /// What was done so far, in bytes that were read.
+    /// The work done so far, in bytes read.
     pub(crate) cost: u64,
 }
 
 struct Text<'a> {
     bytes: Cow<'a, [u8]>,
-    /// Zero until it is asked for.
+    /// Computed lazily; zero until then.
     classes: Classes,
     candidates: Option<Candidates>,
-    /// The last of those that were made of it.
+    /// Head of the linked list of this text's cached transformations.
     transformed: Option<u32>,
 }
 
-/// What transformations have made of a text.
+/// The cached result of transforming a text.
 #[derive(Clone, Copy)]
 struct Transformed {
     by: ChainId,
     to: TextId,
-    /// What was made of the same text before.
+    /// The previous cache entry for the same text.
     before: Option<u32>,
 }
 
@@ -172,7 +172,7 @@ impl<'a> Texts<'a> {
         text.classes
     }
 
-    /// What transformations make of a text.
+    /// Applies a transformation chain to a text, with caching.
     pub(crate) fn transformed(&mut self, id: TextId, chain: ChainId) -> TextId {
         let chains = self.chains;
         let Some(TransformationChain { before, last, touches }) = chains.get(chain) else { return id };
@@ -206,13 +206,13 @@ impl<'a> Texts<'a> {
     fn applied(&mut self, from: TextId, transformation: Transformation) -> TextId {
         let bytes = self.bytes(from);
         let (length, transformed) = (bytes.len() as u64, transformation.apply(bytes));
-        // Most changes change nothing: then nothing is searched again.
+        // Most transformations change nothing. Reusing the text then avoids a second search.
         let same = transformed == bytes;
         self.cost += 16 + 2 * length;
         if same {
             return from;
         }
-        // Strings are found whatever their case.
+        // The prefilter ignores case, so lower-casing keeps the same candidates.
         let known = (transformation == Transformation::Lowercase).then(|| self.candidates(from));
         let to = self.add(transformed);
         self.texts.last_mut().into_iter().for_each(|text| text.candidates = known);

@@ -1,18 +1,19 @@
-//! The transformations of the rule language (`t:lowercase`, `t:urlDecodeUni`): bytes to bytes, as ModSecurity does them, since
-//! the rules are written for its results. Each takes time in proportion to its input and makes at most six times as much of it.
+//! The transformations of the rule language (`t:lowercase`, `t:urlDecodeUni`). They map bytes to bytes as ModSecurity
+//! does, because the rules are written for its results. Each runs in linear time, and its output is at most six times
+//! the size of its input.
 //!
-//! [`Classes`] says of a text which of them could change it at all. An ordinary value has neither percent signs nor
-//! backslashes, so that most transformations of most values cost one comparison.
+//! A text's [`Classes`] show which transformations could change it. Ordinary values contain neither percent signs nor
+//! backslashes, so most transformations of most values cost one comparison.
 
 mod decode;
 mod normalize;
 
 use std::borrow::Cow;
 
-/// Which kinds of bytes a text has: one bit each.
+/// A bit set of the kinds of bytes in a text.
 pub(crate) type Classes = u32;
 
-/// Set for every text: what can change any text touches it.
+/// Set for every text. Used by transformations that can change any text.
 const ANY: Classes = 1;
 const UPPER: Classes = 1 << 1;
 const PERCENT_OR_PLUS: Classes = 1 << 2;
@@ -25,12 +26,12 @@ const SPACE: Classes = 1 << 7;
 const SLASH: Classes = 1 << 8;
 const DOT: Classes = 1 << 9;
 const DASH_OR_HASH: Classes = 1 << 10;
-/// What command lines are disguised with: quotes, carets, commas, semicolons.
+/// Characters used to obfuscate command lines: quotes, carets, commas, semicolons.
 const SHELL: Classes = 1 << 11;
 const PARENTHESIS: Classes = 1 << 12;
-/// `<` or `=`: without one of them no markup can run anything.
+/// `<` or `=`. Markup cannot run a script without one of them.
 pub(crate) const MARKUP: Classes = 1 << 13;
-/// All that is neither a letter nor an underscore.
+/// Any byte other than a letter or an underscore.
 pub(crate) const NOT_LETTER: Classes = 1 << 14;
 
 #[expect(clippy::indexing_slicing, reason = "it is evaluated by the compiler")]
@@ -62,7 +63,7 @@ const CLASS_OF: [Classes; 256] = {
     table
 };
 
-/// The kinds of bytes that a text has.
+/// Computes a text's byte classes.
 pub(crate) fn classes(text: &[u8]) -> Classes {
     text.iter().fold(ANY, |classes, byte| classes | CLASS_OF.get(usize::from(*byte)).copied().unwrap_or(ANY))
 }
@@ -97,7 +98,7 @@ pub(crate) enum Transformation {
 }
 
 impl Transformation {
-    /// By its name in the rules. None if it is not known.
+    /// Looks up a transformation by its name in the rules. `None` if it is unknown.
     pub(crate) fn named(name: &str) -> Option<Self> {
         Some(match name.to_ascii_lowercase().as_str() {
             "base64decode" | "base64decodeext" => Self::Base64Decode,
@@ -128,7 +129,7 @@ impl Transformation {
         })
     }
 
-    /// A text without any byte of these kinds stays as it is.
+    /// The byte classes that this transformation can change. A text without any of them stays unchanged.
     pub(crate) fn touches(self) -> Classes {
         match self {
             Self::Base64Decode | Self::HexDecode | Self::HexEncode | Self::Length | Self::Uppercase => ANY,
@@ -184,12 +185,12 @@ pub(crate) fn form_decoded(text: &[u8]) -> Cow<'_, [u8]> {
     if text.iter().any(|byte| matches!(byte, b'%' | b'+')) { decode::url(text, false).into() } else { text.into() }
 }
 
-/// Decodes a path: a plus sign there is one.
+/// Decodes a path. A plus sign stays a plus sign.
 pub(crate) fn path_decoded(text: &[u8]) -> Cow<'_, [u8]> {
     if text.contains(&b'%') { decode::percent(text).into() } else { text.into() }
 }
 
-/// Replaces the references of XML and HTML, such as `&lt;`.
+/// Decodes XML and HTML character references such as `&lt;`.
 pub(crate) fn entities_decoded(text: &[u8]) -> Cow<'_, [u8]> {
     if text.contains(&b'&') { decode::html(text).into() } else { text.into() }
 }

@@ -1,11 +1,11 @@
-//! What rules look at: the variables of the rule language, and which part of one a rule means (`ARGS:name`, `!ARGS:/^a/`).
+//! The variables of the rule language, and the selectors that pick values from them (`ARGS:name`, `!ARGS:/^a/`).
 
 use crate::texts::{TextId, Texts};
 use regex::bytes::{Regex, RegexBuilder};
 
 macro_rules! collections {
     ($($name:literal => $collection:ident,)*) => {
-        /// A variable. Those with one value alone are collections of one.
+        /// A variable. Single-valued variables are collections with one item.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub(crate) enum Collection { $($collection,)* }
 
@@ -68,7 +68,7 @@ collections! {
 }
 
 impl Collection {
-    /// Whether rules change it: such a variable is looked up each time.
+    /// Whether rules can modify this variable. Such variables are looked up on every use.
     pub(crate) fn changes(self) -> bool {
         matches!(self, Self::Tx | Self::MatchedVar | Self::MatchedVars | Self::MatchedVarName)
     }
@@ -83,7 +83,8 @@ pub(crate) struct Item {
 }
 
 impl Item {
-    /// As rules and people write it. The name comes from the client: it is cut, and shown without control characters.
+    /// The variable's name in rule syntax. The client controls the name, so it is truncated and control characters are
+    /// replaced.
     pub(crate) fn label(self, texts: &Texts<'_>) -> String {
         const NAME_CHARACTERS_MAX: usize = 64;
         let Some(name) = self.name else { return self.collection.name().to_owned() };
@@ -94,31 +95,31 @@ impl Item {
     }
 }
 
-/// Which values of a variable a rule means.
+/// The values of a variable that a rule selects.
 #[derive(Clone, Debug)]
 pub(crate) enum Selection {
     All,
-    /// In lower case.
+    /// An exact name, in lower case.
     Name(Vec<u8>),
     Pattern(Regex),
 }
 
-/// What a rule looks at.
+/// A variable and selector that a rule inspects.
 #[derive(Clone, Debug)]
 pub(crate) struct RuleTarget {
     pub(crate) collection: Collection,
     pub(crate) selection: Selection,
-    /// How many there are, not what they are.
+    /// Inspect the number of values instead of the values (`&ARGS`).
     pub(crate) counts: bool,
-    /// Of `TX` the variables that it means among those that rules name. The compiler knows them when it has read all rules.
+    /// For `TX`: the slots of the selected variables. The compiler fills this in after it has read all rules.
     pub(crate) slots: Vec<usize>,
 }
 
 impl RuleTarget {
-    /// Reads `ARGS`, `&ARGS`, `ARGS:name` or `ARGS:/pattern/`.
+    /// Parses `ARGS`, `&ARGS`, `ARGS:name` or `ARGS:/pattern/`.
     ///
     /// # Errors
-    /// If there is no such variable, or the pattern is none.
+    /// If the variable is unknown or the pattern is invalid.
     pub(crate) fn read(text: &str) -> Result<Self, String> {
         let (counts, text) = text.strip_prefix('&').map_or((false, text), |text| (true, text));
         if let Some(collection) = Collection::named(text).filter(|_| text.starts_with("XML")) {
@@ -137,7 +138,7 @@ impl RuleTarget {
         Ok(Self { collection, selection, counts, slots: Vec::new() })
     }
 
-    /// Whether it means a value with this name.
+    /// Whether the target selects a value with this name.
     pub(crate) fn selects(&self, name: Option<&[u8]>) -> bool {
         match &self.selection {
             Selection::All => true,
@@ -146,12 +147,13 @@ impl RuleTarget {
         }
     }
 
-    /// Whether an exclusion of this means the value. Who excludes an argument means its name as well.
+    /// Whether this target, used as an exclusion, covers the item.
     pub(crate) fn covers(&self, item: Item, texts: &Texts<'_>) -> bool {
         self.concerns(item.collection) && self.selects(item.name.map(|name| texts.bytes(name)))
     }
 
-    /// Whether an exclusion of this can mean a value of the variable.
+    /// Whether this target, used as an exclusion, applies to `collection`. `ARGS` and `ARGS_NAMES` include their `GET`
+    /// and `POST` variants.
     pub(crate) fn concerns(&self, collection: Collection) -> bool {
         let of = match collection {
             Collection::ArgsGet | Collection::ArgsPost => Collection::Args,

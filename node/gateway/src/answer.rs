@@ -1,5 +1,5 @@
-//! The answer as the client gets it: cleaned of what was between the gateway and the upstream, changed as the route says, and with the
-//! fields of the gateway.
+//! Builds the response for the client: removes hop-by-hop headers, applies the route's changes and adds the gateway's
+//! own headers.
 
 use crate::{
     caching::{self, CacheFetch, CacheOutcome},
@@ -23,10 +23,10 @@ use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::
 use resources::compile::CompiledRoute;
 use std::sync::Arc;
 
-/// What becomes of the upstream's answer, or of its failure.
+/// Turns the upstream's response, or its failure, into the response for the client.
 ///
 /// # Errors
-/// If there is no answer that the client may get.
+/// If there is no response that the client may receive.
 pub(crate) fn of_upstream(
     context: &mut RequestContext,
     routed: &mut RoutedRequest<'_>,
@@ -68,7 +68,7 @@ pub(crate) fn of_upstream(
             "the upstream changed the protocol unasked",
         ));
     }
-    // The upstream takes no more of the body than it has when it closes.
+    // An upstream that closes the connection reads no more of the request body.
     context.leaves_unread = context.is_uploading() && unread::says_close(answer.response.headers());
     headers::clean_answer(&mut answer.response)
         .map_err(|reason| Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason))?;
@@ -85,7 +85,8 @@ pub(crate) fn of_upstream(
     Ok(answer.into_response(filters))
 }
 
-/// Whether an answer needs nothing of [`of_upstream`]. Everything that looks up or changes its fields has a line here.
+/// Whether a response can skip [`of_upstream`]. Every feature that reads or changes response headers must be listed
+/// here.
 pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, answer: &UpstreamResponse) -> bool {
     let route = routed.route;
     let is_changed = !route.headers().response.is_empty()
@@ -97,7 +98,7 @@ pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, ans
         || routed.cache_target.is_some()
         || route.validation.is_some()
         || judged::are_judged(route);
-    // HTTP/2 has no lines, and to `HEAD` the length of a body is told that does not come.
+    // HTTP/2 has no header lines, and a response to `HEAD` declares the length of a body that is not sent.
     let has_lines = context.stream.is_none() && answer.response.version() != Version::HTTP_2;
     has_lines
         && context.method != Method::HEAD
@@ -106,7 +107,7 @@ pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, ans
         && headers::may_pass(answer.response.status(), &answer.fields)
 }
 
-/// An answer whose fields go on as the lines in which they came: see [`may_pass`].
+/// Builds a response whose headers are passed on as the raw lines received: see [`may_pass`].
 pub(crate) fn passed(
     context: &mut RequestContext,
     routed: &mut RoutedRequest<'_>,
@@ -128,12 +129,12 @@ pub(crate) fn passed(
     let mut response = Response::new(ResponseBody::answer(FilteredBody::new(body, AnswerFilters::default())));
     response.body_mut().lines = Some(lines);
     *response.status_mut() = upstream.status();
-    // The reason phrase, if it is not the usual one.
+    // Carries over a non-standard reason phrase.
     std::mem::swap(response.extensions_mut(), upstream.extensions_mut());
     response
 }
 
-/// The answer to a request that was refused, or whose forwarding failed.
+/// Builds the response to a request that was rejected or could not be forwarded.
 #[cold]
 pub(crate) fn of_rejection(
     context: &mut RequestContext,
@@ -151,7 +152,7 @@ pub(crate) fn of_rejection(
     }
 }
 
-/// Makes an answer the one that the route gives this caller. What its body goes through.
+/// Applies the route's response changes for this caller. Returns the filters for the body.
 fn change_answer<B: http_body::Body>(
     context: &RequestContext,
     route: &CompiledRoute,
@@ -170,7 +171,7 @@ fn change_answer<B: http_body::Body>(
     Ok(AnswerFilters { masker, check })
 }
 
-/// An answer of the cache, as the route gives it to this caller.
+/// Applies the route's response changes for this caller to a cached response.
 pub(crate) fn stored(
     context: &RequestContext,
     route: &CompiledRoute,
@@ -180,7 +181,7 @@ pub(crate) fn stored(
     Ok(answer.map(|body| ResponseBody::answer(FilteredBody::new(body, filters))))
 }
 
-/// The upstream has agreed to a WebSocket: the client hears so, and then the connection is theirs.
+/// Builds the response to a WebSocket upgrade that the upstream accepted. The connection then becomes a tunnel.
 fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Result<Response<ResponseBody>, Rejection> {
     let unavailable = |reason| Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason);
     let (head, body) = answer.response.into_parts();
@@ -198,7 +199,7 @@ fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Res
     Ok(response.map(|()| ResponseBody::text(Bytes::new())))
 }
 
-/// Adds the gateway's own fields, and hands the context to what carries the answer to its end.
+/// Adds the gateway's own headers and hands the context to the response body or tunnel, which keeps it until the end.
 pub(crate) fn finish(mut context: Box<RequestContext>, response: &mut Response<ResponseBody>) {
     let shared = &context.connection.worker.shared;
     let node = shared.settings.names_node.then_some(&shared.node_header);
@@ -229,7 +230,7 @@ pub(crate) fn finish(mut context: Box<RequestContext>, response: &mut Response<R
     if context.connection.is_ending() || (context.leaves_unread && context.stream.is_none()) {
         response.headers_mut().insert(header::CONNECTION, HeaderValue::from_static("close"));
     }
-    // A refused call of gRPC is a success to HTTP.
+    // A rejected gRPC call has HTTP status 200, so the status of the problem is recorded instead.
     context.status = context.problem.map_or(response.status(), ProblemType::status).as_u16();
     response.body_mut().carry(context);
 }

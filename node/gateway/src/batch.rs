@@ -1,13 +1,13 @@
-//! A busy worker sends in batches: first it prepares every request and answer that is ready, then it sends them all.
+//! A busy worker sends in batches: it first prepares every request and response that is ready, then sends them all.
 //!
-//! A `send` runs the kernel's whole TCP stack, which evicts the gateway's code from the processor's caches, and may have to
-//! wake the receiver. Sends that follow one another pay for both once (`docs/performance.md`). No timer is involved: a
-//! worker that has nothing else to do sends at once.
+//! A `send` runs the kernel's whole TCP stack, which evicts the gateway's code from the CPU caches, and may have to
+//! wake the receiver. Consecutive sends pay both costs only once (`docs/performance.md`). No timer is involved: a
+//! worker that has nothing else to do sends immediately.
 
 use std::task::Poll;
 
-/// Tasks that a worker runs before it asks the kernel for events again. With Tokio's default of 61, new requests would
-/// break up most batches. The price: on a saturated worker, timers and new events wait for so many tasks.
+/// Tasks that a worker runs before it polls the kernel for events again. With Tokio's default of 61, new requests would
+/// break up most batches. The cost: on a saturated worker, timers and new events wait for this many tasks.
 pub(crate) const TASKS_PER_POLL: u32 = 251;
 
 /// Lets the tasks that are ready run first. Call it when a message is prepared, before it is sent.

@@ -1,16 +1,18 @@
-//! The stage between the limits and the upstream, for routes with `cache`: an answer that was stored, or the fetch of a new one.
-//! What may be stored, and what a stored answer says, is decided by the crate `cache`; here is who gets it.
+//! The cache stage, between the limits and the upstream, for routes with `cache`. It serves a cached response or
+//! fetches a new one. The `cache` crate decides what may be stored and builds responses from it; this module decides
+//! which callers get them.
 //!
-//! **What is stored** is what the upstream sent, before the route changes or masks anything: each caller's own rules and masks are
-//! applied to it, as to a fresh answer. A caller whose answers are masked gets none that was fetched for one without masks, because
-//! such a request lets the upstream compress.
+//! **Content.** The cache stores what the upstream sent, before the route changes or masks anything. Each caller's own
+//! rules and masks are then applied, as to a fresh response. A caller whose responses are masked never gets one that
+//! was fetched for an unmasked caller, because such a request lets the upstream compress.
 //!
-//! **For whom.** Two callers share an answer only if it says `public`, or the route says that it is `shared`, or if neither shows the
-//! upstream who they are. All else that an upstream can tell callers apart by is part of the key: see [`audience`]. So is the
-//! revision of the route and the upstream, so that no answer outlives the rules by which it was fetched.
+//! **Audience.** Two callers share a response only if it is marked `public`, the route is `shared`, or neither caller
+//! is identified to the upstream. Everything else by which an upstream can tell callers apart is part of the key: see
+//! [`audience`]. So are the revisions of the route and the upstream, so that no response outlives the rules under which
+//! it was fetched.
 //!
-//! All workers share one store. What was purged is not searched for and removed: a request compares the revision that a stored
-//! answer was asked for at with what its own view says of purges.
+//! All workers share one store. A purge does not search the store: each request compares the revision at which a cached
+//! response was fetched with the purges in its own view.
 
 mod audience;
 mod filling;
@@ -52,26 +54,26 @@ use resources::compile::CompiledRoute;
 use std::{collections::HashMap, pin::pin, sync::Arc};
 use strict_http::path;
 
-/// What the stored answers of a node take, if it has memory enough.
+/// The size of a node's cache, if the node has enough memory.
 const BYTES_MAX: usize = 256 * 1024 * 1024;
-/// The part of the node's memory that they may take.
+/// The cache uses at most 1/8 of the node's memory.
 const MEMORY_PART: u64 = 8;
-/// How often a request waits for another one's fetch before it asks by itself.
+/// How many times a request waits for another request's fetch before it fetches on its own.
 const WAITS_MAX: usize = 3;
-/// For how long requests do not wait for one another where an answer could not be stored.
+/// How long requests for a key stop waiting for each other after its response could not be stored.
 const PASS_MS: u64 = 10_000;
-/// Places where that is remembered. Beyond it, all is forgotten.
+/// Maximum number of such keys remembered. When it is reached, all are forgotten.
 const PASSES_MAX: usize = 16 * 1024;
-/// Places that one sweep looks at, once a second: a million in about a quarter of an hour.
+/// Keys checked per sweep. At one sweep a second, a million keys take about 15 minutes.
 const SWEPT_PLACES: usize = 1_000;
 const CACHE_STATUS: HeaderName = HeaderName::from_static("cache-status");
 
-/// The stored answers of a node, and who fetches new ones.
+/// A node's cached responses, and the fetches in flight.
 pub(crate) struct NodeCache {
     keys: CacheKeys,
     store: RwLock<ResponseStore>,
     flights: Flights,
-    /// Places whose last answer could not be stored, and until when that counts.
+    /// Keys whose last response could not be stored, each with the time at which that mark expires.
     passes: Mutex<HashMap<CacheKey, u64>>,
     pub(crate) invalidations: InvalidationQueue,
 }
@@ -79,15 +81,15 @@ pub(crate) struct NodeCache {
 /// How the cache was used, for the access log and the metrics.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum CacheUse {
-    /// A stored answer that is fresh.
+    /// A fresh cached response.
     Hit,
-    /// A stored answer that is not, with leave to use it.
+    /// A stale cached response that was allowed to be served.
     Stale,
-    /// A stored answer of which the upstream said that it is still right.
+    /// A cached response that the upstream confirmed as still valid.
     Revalidated,
-    /// An answer of the upstream.
+    /// A response from the upstream.
     Miss,
-    /// The same, for a request that no stored answer could serve.
+    /// A response from the upstream, for a request that no cached response could serve.
     Bypass,
 }
 
@@ -98,13 +100,13 @@ pub(crate) struct CacheQuestion<'r> {
     pub(crate) target: &'r CacheTarget,
     pub(crate) caller: Option<&'r Caller>,
     pub(crate) method: &'r Method,
-    /// For the upstream.
+    /// The URI for the upstream.
     pub(crate) uri: &'r Uri,
-    /// What is asked of the upstream may change.
+    /// Mutable because the cache may change the conditions sent to the upstream.
     pub(crate) headers: &'r mut HeaderMap,
 }
 
-/// What a client asks for, as it names it.
+/// The request target, as the client named it.
 pub(crate) struct CacheTarget {
     digest: TargetDigest,
     host: Box<str>,
@@ -118,56 +120,56 @@ impl CacheTarget {
     }
 }
 
-/// What is to be done for a request.
+/// The result of a cache lookup.
 pub(crate) enum CacheDecision {
-    /// The client gets this.
+    /// Send this response to the client.
     Answer(Box<Response<AnswerBody>>),
-    /// The upstream is asked, and what comes of it goes through [`CacheFetch::settle`].
+    /// Forward the request, and pass the response to [`CacheFetch::settle`].
     Fetch(Box<CacheFetch>),
 }
 
-/// What became of an upstream's answer.
+/// The result of passing an upstream response through the cache.
 pub(crate) enum CacheOutcome {
-    /// The client gets this.
+    /// Send this response to the client.
     Answer(Response<AnswerBody>),
-    /// It goes on as it came.
+    /// The upstream response continues unchanged.
     Direct(UpstreamResponse),
 }
 
-/// A request that the upstream is asked.
+/// The cache's state for a request that goes to the upstream.
 pub(crate) struct CacheFetch {
     question: StoredQuestion,
     /// The client's own conditions, which the upstream does not get.
     conditions: Option<HeaderMap>,
-    /// What is validated.
+    /// The cached response being revalidated.
     stale: Option<Arc<CachedResponse>>,
-    /// None if no request waits for this one.
+    /// `None` if no other request can wait for this fetch.
     fetching: Option<FetchGuard>,
     may_store: bool,
 }
 
-/// What has to be known of a request when its answer is stored.
+/// The request data needed to store its response.
 struct StoredQuestion {
     rules: Arc<CacheRules>,
     route: Name,
-    /// For callers like this one alone.
+    /// The key for callers with the same identity.
     own: CacheKey,
-    /// For all callers.
+    /// The key for all callers.
     shared: CacheKey,
-    /// Fields by which callers show who they are.
+    /// The headers that carry credentials.
     credentials: Arc<[HeaderName]>,
-    /// As the upstream gets it, without conditions.
+    /// The request headers as sent to the upstream, without conditions.
     request: HeaderMap,
     asked_ms: u64,
     revision: u64,
 }
 
 impl NodeCache {
-    /// `memory_bytes_max` is what the node may use for everything.
+    /// `memory_bytes_max` is the node's total memory budget.
     pub(crate) fn new(memory_bytes_max: u64) -> Self {
         let part = usize::try_from(memory_bytes_max / MEMORY_PART).unwrap_or(usize::MAX);
         let mut secret = [0; 32];
-        // Without it, keys would be the same in each process, and no less distinct.
+        // If this fails, keys are the same in every process, but still distinct from each other.
         let _ = rand::fill(&mut secret);
         Self {
             keys: CacheKeys::new(secret),
@@ -178,7 +180,7 @@ impl NodeCache {
         }
     }
 
-    /// Removes what is of no use any more, and says what the rest takes.
+    /// Removes expired and purged responses, and updates the usage metrics.
     pub(crate) fn sweep(&self, registry: &Registry, now_ms: u64) {
         let is_purged = |route: &str, revision: u64| {
             let purges = Name::new(route).ok().and_then(|route| registry.purges.get(&route));
@@ -203,11 +205,11 @@ impl NodeCache {
 
     fn insert(&self, key: CacheKey, route: &str, response: CachedResponse) {
         let dropped = self.store.write().insert(key, route, Arc::new(response));
-        // Outside the lock: memory is given back here.
+        // Free the memory outside the lock.
         drop(dropped);
     }
 
-    /// Whether requests for this place need not wait for one another.
+    /// Whether requests for this key skip waiting for each other.
     fn passes(&self, key: &CacheKey, now_ms: u64) -> bool {
         self.passes.lock().get(key).is_some_and(|until_ms| now_ms < *until_ms)
     }
@@ -220,7 +222,7 @@ impl NodeCache {
         passes.insert(key, now_ms.saturating_add(PASS_MS));
     }
 
-    /// A write has changed what stands at a URL: here, or on another node.
+    /// Invalidates a URL after a write to it, on this node or another.
     pub(crate) fn outdate_url(&self, OutdatedUrl { host, path, query }: &OutdatedUrl) {
         self.invalidate(self.keys.target(host, path, query.as_deref()));
     }
@@ -237,10 +239,11 @@ const fn as_f64(number: usize) -> f64 {
     number as f64
 }
 
-/// Looks for a stored answer. While another request fetches the same, this one waits for it.
+/// Looks up a cached response. If another request is fetching the same one, waits for it.
 ///
 /// # Errors
-/// The upstream has failed the request that this one waited for, or the client wants a stored answer and there is none.
+/// If the fetch that this request waited for failed at the upstream, or the client sent `only-if-cached` and nothing is
+/// cached.
 pub(crate) async fn find(
     context: &mut RequestContext,
     question: CacheQuestion<'_>,
@@ -283,10 +286,10 @@ pub(crate) async fn find(
     if *method == Method::HEAD
         && let Some(conditions) = &mut conditions
     {
-        // It has no parts (RFC 9110, section 14.2).
+        // Ranges do not apply to HEAD (RFC 9110, section 14.2).
         conditions.remove(header::RANGE);
     }
-    // Of a masked answer the client has another one than the store, and its tag says nothing of it.
+    // With masking, the client's copy differs from the cached one, so its entity tag says nothing about the cached one.
     let own_conditions = conditions.as_ref().filter(|_| !is_masked);
 
     let (mut waits, mut is_alone) = (0, *method == Method::HEAD);
@@ -322,9 +325,9 @@ pub(crate) async fn find(
             let nothing = Rejection::new(ProblemType::UpstreamTimeout, "only-if-cached");
             return Err(nothing.telling("nothing is stored for it, and the upstream was not to be asked"));
         }
-        // A part of what is not stored is nothing that others could use.
+        // A range of an uncached response is of no use to other requests.
         is_alone |= match &stale {
-            // All that has to be validated each time is validated for each.
+            // A response that is never fresh must be revalidated for each request separately.
             Some(stale) => waits == WAITS_MAX || stale.is_never_fresh(),
             None => waits == WAITS_MAX || is_part,
         };
@@ -345,7 +348,7 @@ pub(crate) async fn find(
                             .map(CacheDecision::Answer)
                             .ok_or(Rejection::new(problem, reason));
                     }
-                    // What is stored now may be for another variant of the request.
+                    // The newly stored response may be for a different variant.
                     FlightResult::Stored | FlightResult::Alone => is_alone = true,
                     FlightResult::GivenUp => {}
                 }
@@ -360,7 +363,7 @@ pub(crate) async fn find(
     let conditions = if stale.is_some() || fetching.is_some() {
         conditions.filter(|_| !is_masked)
     } else {
-        // Nothing is known of the answer: what the client has may spare it.
+        // Nothing is known about the response, so forward the client's conditions: they may save the transfer.
         restore(headers, conditions);
         None
     };
@@ -368,7 +371,7 @@ pub(crate) async fn find(
     Ok(CacheDecision::Fetch(Box::new(CacheFetch { question, conditions, stale, fetching, may_store })))
 }
 
-/// A stored answer that may be used because the upstream has failed.
+/// Serves a stale response in place of an upstream failure, if that is allowed.
 fn in_place_of_error(
     context: &mut RequestContext,
     stale: &CachedResponse,
@@ -381,7 +384,7 @@ fn in_place_of_error(
     })
 }
 
-/// The answer of the store, with what became of the request (RFC 9211).
+/// Builds the client's response from a cached one, with `Cache-Status` (RFC 9211).
 fn answer(answer: CachedAnswer, status: &str) -> Response<AnswerBody> {
     let CachedAnswer { status: code, headers, body } = answer;
     let mut response = Response::new(AnswerBody::Stored(body));
@@ -391,7 +394,7 @@ fn answer(answer: CachedAnswer, status: &str) -> Response<AnswerBody> {
     response
 }
 
-/// Adds what this cache did to what others said.
+/// Appends this cache's `Cache-Status` to those of other caches.
 pub(crate) fn say(headers: &mut HeaderMap, status: &str) {
     if let Ok(status) = HeaderValue::from_str(status) {
         headers.append(CACHE_STATUS, status);
@@ -399,7 +402,7 @@ pub(crate) fn say(headers: &mut HeaderMap, status: &str) {
 }
 
 impl CacheFetch {
-    /// The upstream did not answer: what the client gets in place of an error, if there is something.
+    /// Handles an upstream failure. Returns a stale response to serve in place of the error, if there is one.
     pub(crate) fn failed(self, context: &mut RequestContext, rejection: &Rejection) -> Option<Response<AnswerBody>> {
         let is_of_upstream =
             matches!(rejection.problem, ProblemType::UpstreamUnavailable { .. } | ProblemType::UpstreamTimeout);
@@ -413,7 +416,8 @@ impl CacheFetch {
         in_place_of_error(context, self.stale.as_deref()?, self.conditions.as_ref(), now_ms)
     }
 
-    /// Looks at what the upstream has answered, whose head is that for the client: stores it, or renews what is stored by it.
+    /// Stores the upstream's response, or renews the cached one from it. The response head must already be cleaned for
+    /// the client.
     pub(crate) fn settle(self: Box<Self>, context: &mut RequestContext, answer: UpstreamResponse) -> CacheOutcome {
         let worker = Arc::clone(&context.connection.worker);
         let now_ms = worker.shared.clock.time().wall.0;
@@ -438,7 +442,7 @@ impl CacheFetch {
             StoreResult::Stored(response, mut answer) => {
                 let known = conditions.and_then(|conditions| response.answer_if_known(&conditions, now_ms));
                 if let Some(known) = known {
-                    // The answer is read to its end without the client.
+                    // The upstream body is read to its end without the client.
                     return CacheOutcome::Answer(self::answer(known, "quorate; fwd=miss; stored"));
                 }
                 say(answer.headers_mut(), "quorate; fwd=miss; stored");
@@ -456,7 +460,7 @@ impl CacheFetch {
         }
     }
 
-    /// Stores an answer, or renews what is stored.
+    /// Stores a response, or renews the cached one.
     fn keep(
         self,
         worker: &Arc<Worker>,
@@ -500,7 +504,7 @@ impl CacheFetch {
         let response = match stored {
             Ok(response) => response,
             Err(reason) => {
-                // An error says nothing of the answers that follow.
+                // A server error says nothing about whether later responses are cacheable.
                 if !answer.response.status().is_server_error() {
                     cache.pass(question.own, now_ms);
                 }
@@ -533,17 +537,17 @@ impl CacheFetch {
     }
 }
 
-/// What was done with an answer.
+/// The result of trying to store a response.
 enum StoreResult {
-    /// What was stored is still right, and whether it is stored as renewed.
+    /// The cached response is still valid. The flag says whether the renewed version was stored.
     Renewed(Box<CachedResponse>, bool),
-    /// It is stored when its body has come.
+    /// The response will be stored once its body has arrived.
     Stored(Box<CachedResponse>, Box<Response<AnswerBody>>),
-    /// Nothing: why, in one word, or an empty one if that was clear before.
+    /// Not stored, with a one-word reason. The reason is empty if storing was ruled out before the fetch.
     Nothing(&'static str, Box<UpstreamResponse>),
 }
 
-/// Reads an answer to its end and stores it.
+/// Reads a response to its end and stores it.
 async fn store(
     shared: Arc<Shared>,
     source: filling::FillSource,
@@ -570,15 +574,15 @@ async fn store(
 }
 
 impl StoredQuestion {
-    /// Where an answer is stored.
+    /// The key under which to store a response.
     fn place(&self, response: &CachedResponse) -> CacheKey {
         if response.is_public(self.credentials.iter().cloned()) { self.shared } else { self.own }
     }
 }
 
-/// A request that may have changed something. What its target and its answer name is not used any more.
+/// Handles a request that may have been a write: invalidates its target and the URLs that its response names.
 ///
-/// `answered` is none if the upstream did not answer: then it may have done what was asked.
+/// `answered` is `None` if the upstream did not respond. The write may have happened even then.
 pub(crate) fn written(
     shared: &Shared,
     method: &Method,
@@ -608,7 +612,7 @@ pub(crate) fn written(
 }
 
 impl CacheUse {
-    /// As the access log and the metrics name it.
+    /// The name used in the access log and the metrics.
     pub(crate) const fn name(self) -> &'static str {
         match self {
             Self::Hit => "hit",

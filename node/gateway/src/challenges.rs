@@ -1,5 +1,6 @@
-//! Answers to authorities that look whose a domain is, before they issue a certificate which the cluster has ordered (ACME). The leader
-//! writes the answers into the replicated state, so that any node can give them: which one is asked is up to a load balancer.
+//! Responds to the ACME challenges with which a CA validates a domain before it issues a certificate that the cluster
+//! has ordered. A load balancer may send the CA to any node, so the leader writes the responses into the replicated
+//! state.
 
 use crate::forward::ResponseBody;
 use bytes::Bytes;
@@ -20,17 +21,17 @@ use rustls::{
 use rustls_pki_types::PrivatePkcs8KeyDer;
 use std::{collections::HashMap, sync::Arc};
 
-/// Where HTTP-01 asks for its answers (RFC 8555, section 8.3).
+/// The path prefix of HTTP-01 challenges (RFC 8555, section 8.3).
 pub(crate) const PATH: &str = "/.well-known/acme-challenge/";
-/// What TLS-ALPN-01 offers in its handshake (RFC 8737), and no other client does.
+/// The ALPN protocol of TLS-ALPN-01 (RFC 8737). No other client offers it.
 pub(crate) const PROTOCOL: &[u8] = b"acme-tls/1";
 
-/// The answers that may be asked for now.
+/// The responses to the pending challenges.
 #[derive(Default)]
 pub(crate) struct AcmeChallenges {
-    /// By what is named behind [`PATH`].
+    /// HTTP-01 responses, by the token that follows [`PATH`].
     texts: HashMap<String, Bytes>,
-    /// None if no certificate is asked for.
+    /// `None` if no TLS-ALPN-01 challenge is pending.
     tls: Option<Arc<ServerConfig>>,
 }
 
@@ -57,7 +58,7 @@ impl AcmeChallenges {
         challenges
     }
 
-    /// The answer to a request for this path; none if it is not for the gateway.
+    /// The response to a request for `path`, or `None` if the path is not a pending challenge.
     pub(crate) fn answer(&self, path: &str) -> Option<Response<ResponseBody>> {
         let text = self.texts.get(path.strip_prefix(PATH)?)?;
         let mut response = Response::new(ResponseBody::text(text.clone()));
@@ -65,13 +66,13 @@ impl AcmeChallenges {
         Some(response)
     }
 
-    /// How to speak with a client that offers [`PROTOCOL`].
+    /// The TLS configuration for a client that offers [`PROTOCOL`].
     pub(crate) fn tls(&self) -> Option<Arc<ServerConfig>> {
         self.tls.clone()
     }
 }
 
-/// The certificates that prove whose domains are, by domain.
+/// The TLS-ALPN-01 challenge certificates, by domain.
 #[derive(Debug)]
 struct Proofs(HashMap<String, Arc<CertifiedKey>>);
 
@@ -81,7 +82,8 @@ impl ResolvesServerCert for Proofs {
     }
 }
 
-/// A certificate for the domain that holds a digest of the answer. Each node makes its own: the authority reads the digest alone.
+/// Creates a certificate for the domain that holds a digest of the key authorization. Each node creates its own,
+/// because the CA checks only the digest.
 fn proof(answer: &ChallengeAnswer) -> Result<CertifiedKey, String> {
     let digest = ::aws_lc_rs::digest::digest(&::aws_lc_rs::digest::SHA256, answer.key_authorization.as_bytes());
     let mut params = CertificateParams::new([answer.domain.clone()]).map_err(|error| error.to_string())?;
@@ -91,11 +93,11 @@ fn proof(answer: &ChallengeAnswer) -> Result<CertifiedKey, String> {
     let certificate = params.self_signed(&key).map_err(|error| error.to_string())?;
     let key = PrivatePkcs8KeyDer::from(key.serialize_der()).into();
     let key = aws_lc_rs::default_provider().key_provider.load_private_key(key).map_err(|error| error.to_string())?;
-    // Not checked as others are: the extension is critical, and known to authorities alone.
+    // Skips the usual certificate checks: the extension is critical, and only CAs understand it.
     Ok(CertifiedKey::new(vec![certificate.into()], key))
 }
 
-/// Without client certificates, whatever the gateway asks of others.
+/// The TLS configuration for challenges. It never requests a client certificate, whatever the listener requires.
 fn config(proofs: Proofs) -> Result<ServerConfig, rustls::Error> {
     let mut config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))
         .with_protocol_versions(&[&version::TLS13, &version::TLS12])?

@@ -1,5 +1,6 @@
-//! A socket that is written to in one piece wherever a message is short. Most are: a head and a kilobyte. For those, what
-//! the kernel does for `writev` beyond `send` costs more than copying does; what is longer is not copied.
+//! A socket wrapper that copies a short message into one buffer and sends it with a single write. Most messages are
+//! short: a head and a kilobyte. For those, copying is cheaper than the kernel's extra work for `writev` over `send`.
+//! Longer messages are not copied.
 
 use smallvec::SmallVec;
 use socket2::SockRef;
@@ -15,26 +16,26 @@ use tokio::{
 };
 use tokio_rustls::server::TlsStream;
 
-/// Up to so much is copied: two pages of a head and its body.
+/// Maximum size of a message, head and body together, that is copied.
 const COPIED_BYTES_MAX: usize = 4096;
 
 pub(crate) struct CoalescedWriter<S>(pub(crate) S);
 
-/// A connection that can end in a way that does not look like the end of a message.
+/// A connection that can be closed so that the peer cannot mistake the close for the end of a message.
 pub(crate) trait Abort {
-    /// When it is closed, the other side gets an error.
+    /// Makes the peer see an error when the connection is closed.
     fn abort_on_close(&self);
 }
 
 impl Abort for CoalescedWriter<TcpStream> {
     fn abort_on_close(&self) {
-        // A socket that does not linger is reset.
+        // With a linger time of zero, closing sends a reset.
         let _ = SockRef::from(&self.0).set_linger(Some(Duration::ZERO));
     }
 }
 
 impl<S> Abort for Box<TlsStream<S>> {
-    /// Nothing is to be done: it ends without the alert that closes TLS.
+    /// Does nothing: the connection ends without the TLS `close_notify` alert.
     fn abort_on_close(&self) {}
 }
 
@@ -87,7 +88,7 @@ mod tests {
     use futures::task::noop_waker;
     use proptest::prelude::*;
 
-    /// Takes so much at a time, and knows in how many pieces it was offered.
+    /// A writer that accepts `room` bytes per write and records the most slices it was offered.
     #[derive(Default)]
     struct Taker {
         room: usize,

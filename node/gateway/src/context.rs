@@ -1,5 +1,5 @@
-//! One request and its answer: what is learned on the way, kept for the record that is made when the exchange ends,
-//! however it ends.
+//! The state of one request and its response. The stages fill it in, and it is recorded when the request ends, whatever
+//! the outcome.
 
 use super::{
     caching::CacheUse,
@@ -37,96 +37,96 @@ use std::{
 };
 use tokens::TokenError;
 
-/// One request and its answer.
+/// The state of one request and its response.
 pub(crate) struct RequestContext {
     pub(crate) connection: Arc<Connection>,
-    /// Of HTTP/2.
+    /// The HTTP/2 stream, or `None` over HTTP/1.
     pub(crate) stream: Option<Arc<Stream>>,
     pub(crate) snapshot: Arc<Snapshot>,
-    /// Whether the node held a valid lease when the request began; the view was read after that was known.
+    /// Whether the node held a valid lease when the request began. The view was read after this check.
     pub(crate) has_lease: bool,
     pub(crate) stage: Stage,
-    /// Whether it is a call of gRPC, which reads refusals in its own way.
+    /// Whether the request is a gRPC call, which needs rejections in gRPC's format.
     pub(crate) is_grpc: bool,
-    /// Which fields it came with.
+    /// Which headers of interest the request arrived with.
     pub(crate) seen: FieldsSeen,
     /// Visible ASCII.
     pub(crate) request_id: SmallVec<[u8; 32]>,
-    /// The trace that it belongs to, recorded or not.
+    /// The trace that the request belongs to, sampled or not.
     pub(crate) trace_parent: Trace,
-    /// What its trace will tell, if it is recorded.
+    /// The data collected for the trace, if the request is sampled.
     pub(crate) trace: Option<Box<TraceNotes>>,
     pub(crate) client: IpAddr,
-    /// Of the page that sends it, if some route says which may.
+    /// The `Origin` header, if any route has a CORS policy.
     pub(crate) origin: Option<HeaderValue>,
     pub(crate) method: Method,
-    /// As it was asked for, until it is routed.
+    /// The URI as the client sent it.
     pub(crate) uri: Uri,
-    /// The one form that is routed, where it differs from what was asked for.
+    /// The normalized path used for routing, if it differs from the requested path.
     pub(crate) canonical: Option<Box<str>>,
-    /// Its place among the compiled routes.
+    /// Index into the compiled routes.
     pub(crate) route: Option<usize>,
     pub(crate) consumer: Option<Name>,
-    /// The issuer and subject of its token, `corp/alice`.
+    /// The issuer and subject of the caller's token: `corp/alice`.
     pub(crate) subject: Option<Arc<str>>,
     pub(crate) key: Option<KeyId>,
-    /// When the secret of the key ends, if that is soon.
+    /// When the key's secret expires, if that is within the notice period.
     pub(crate) key_end: Option<Wall>,
     pub(crate) upstream: Option<Arc<str>>,
-    /// 0 while there is no answer.
+    /// The response status, or 0 until there is a response.
     pub(crate) status: u16,
     pub(crate) problem: Option<ProblemType>,
-    /// Why it was refused, for operators.
+    /// Why the request was rejected, for operators.
     pub(crate) reason: &'static str,
     pub(crate) limited: LimitState,
-    /// What was wrong with the body of a request that passed all the same; empty if nothing was.
+    /// The validation failure of a request that passed in report mode, or empty if there was none.
     pub(crate) reported: &'static str,
-    /// How the cache was used, if its route has one.
+    /// How the cache was used, if the route has one.
     pub(crate) cached: Option<CacheUse>,
-    /// What the firewall's rules found, as the log has it; none if they found nothing.
+    /// The firewall's findings as JSON for the access log, or `None` if no rule matched.
     pub(crate) firewall: Option<Box<str>>,
-    /// The masks of its route that hold for the caller.
+    /// The route's masks that apply to the caller.
     pub(crate) masks: ActiveMasks,
-    /// What it tells of its cost, if its route asks for that.
+    /// The metering state, if the route has metered costs.
     pub(crate) call: Option<Box<MeteredCall>>,
-    /// What counts its messages, if it becomes a WebSocket and its route counts them.
+    /// The limits on WebSocket messages, if the route counts messages.
     pub(crate) messages: Option<Box<MessageLimits>>,
     pub(crate) upload: Option<Arc<Upload>>,
-    /// Its place among what a revocation cuts, once it is forwarded.
+    /// The request's entry in the list that a revocation cancels. Set once the request is forwarded.
     pub(crate) guard: Option<RevocationGuard>,
-    /// What the upstream has agreed to, if the request asked for a WebSocket.
+    /// The WebSocket upgrade that the upstream accepted, if any.
     pub(crate) agreed: Option<NegotiatedUpgrade>,
-    /// What the client asks of the token for which it trades its credential.
+    /// The options that the client requested in a token exchange.
     pub(crate) exchange: Option<Box<ExchangeOptions>>,
-    /// The stream of HTTP/2 that is to become one.
+    /// The HTTP/2 stream that is to become a WebSocket.
     pub(crate) upgrade: Option<Box<StreamUpgrade>>,
     pub(crate) bytes_out: u64,
-    /// The client among whose requests in flight it counts, if they are counted.
+    /// The client whose in-flight count includes this request, or `None` if the request is not counted.
     pub(crate) counted: Option<IpAddr>,
-    /// Whether a part of its body will never be read, so that the connection must end behind the answer.
+    /// Whether part of the request body will never be read, so that the connection must close after the response.
     pub(crate) leaves_unread: bool,
-    /// Whether the answer was given to its last byte.
+    /// Whether the response was sent completely.
     pub(crate) finished: bool,
-    /// How often its credential was looked into before it could be judged: see [`crate::resolve`].
+    /// How many times the request has waited for its credential to be resolved: see [`crate::resolve`].
     pub(crate) resolved: u8,
-    /// Cluster time of the decision, once there is one and if there is a log.
+    /// Cluster time of the decision. `None` before the decision, and if the access log is off.
     pub(crate) decided: Option<At>,
-    /// Microseconds on the boot clock: when the head was there, the decision was made and the upstream began to answer.
+    /// Boot clock microseconds: when the head arrived, the decision was made and the upstream began to respond.
     pub(crate) began_us: u64,
     pub(crate) decided_us: u64,
     pub(crate) answered_us: u64,
 }
 
 impl RequestContext {
-    /// Begins a request whose head has come.
+    /// Creates the context of a request whose head has arrived.
     pub(crate) fn begin(connection: Arc<Connection>, stream: Option<Arc<Stream>>, parts: &mut Parts) -> Box<Self> {
         let worker = &connection.worker;
         let upgrade = stream.as_ref().and_then(|_| StreamUpgrade::read(parts, &worker.random));
         let seen = FieldsSeen::of(&parts.headers);
         let shared = &worker.shared;
-        // The order matters to the letter: the real clock after the request has begun, then the lease, then the view. A view
-        // that was read before the lease can be older than a lease that was renewed in between, and a clock that was read
-        // before the request began can find a lease valid that had ended when it did.
+        // The order is essential: read the real clock after the request has begun, then the lease, then the view. A
+        // view read before the lease can be older than a lease that was renewed in between. A clock read before the
+        // request began can make a lease look valid that had already expired when the request began.
         let began_us = shared.clock.boot_us();
         let has_lease = shared.holds_lease(began_us);
         let snapshot = worker.snapshot();
@@ -198,7 +198,7 @@ impl RequestContext {
         })
     }
 
-    /// The path for the log: without its query, which may hold anything.
+    /// The path for the log. The query is omitted because it may contain anything.
     pub(crate) fn path(&self) -> &str {
         self.canonical.as_deref().unwrap_or_else(|| self.uri.path())
     }
@@ -207,7 +207,7 @@ impl RequestContext {
         str::from_utf8(&self.request_id).unwrap_or_default()
     }
 
-    /// Begins with the lease and the view that are in force now. The order matters as it does in [`Self::begin`].
+    /// Restarts the request with the current lease and view. The order matters as it does in [`Self::begin`].
     pub(crate) fn renew(&mut self) {
         let worker = &self.connection.worker;
         let shared = &worker.shared;
@@ -217,7 +217,7 @@ impl RequestContext {
         self.stage = Stage::Route;
     }
 
-    /// Notes for the log what was known of a request when it was refused.
+    /// Records for the log what was known about the request when it was rejected.
     pub(crate) fn denied(&mut self, denied: Denied) -> Rejection {
         if denied.token == Some(TokenError::UnknownKey) {
             self.connection.worker.shared.settings.unknown_key.notify_one();
@@ -230,7 +230,7 @@ impl RequestContext {
         denied.rejection
     }
 
-    /// Notes who calls.
+    /// Records the caller's identity.
     pub(crate) fn identified(&mut self, identity: &Identity) {
         self.consumer = identity.caller.consumer().cloned();
         self.subject = identity.token().and_then(|known| known.subject()).cloned();
@@ -247,56 +247,57 @@ impl RequestContext {
         }
     }
 
-    /// Whether the credential has ceased to hold.
+    /// Whether the request was cancelled because its credential is no longer valid.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.guard.as_ref().is_some_and(RevocationGuard::is_cancelled)
     }
 
-    /// Ready when the credential has ceased to hold.
+    /// Ready when the request is cancelled because its credential is no longer valid.
     pub(crate) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<()> {
         self.guard.as_ref().map_or(Poll::Pending, |guard| guard.poll(cx))
     }
 
-    /// Whether the client has not sent the whole body of a request that is forwarded.
+    /// Whether the client has yet to send the whole body of a forwarded request.
     pub(crate) fn is_uploading(&self) -> bool {
         self.upload.as_ref().is_some_and(|upload| !upload.is_received())
     }
 
-    /// Whom it is counted for where each client has a share. None if it comes from a proxy that does not say for whom.
+    /// The client network that per-client caps count this request against. `None` if the request comes from a trusted
+    /// proxy that does not name the client.
     pub(crate) fn counted_client(&self) -> Option<IpAddr> {
         let is_proxy = self.connection.is_trusted && self.client == self.connection.peer;
         (!is_proxy).then(|| client_network(self.client))
     }
 
-    /// Its route, once it has one.
+    /// The matched route, once there is one.
     pub(crate) fn route(&self) -> Option<&CompiledRoute> {
         self.route.and_then(|route| self.snapshot.plan.compiled.routes.get(route)).map(|route| &**route)
     }
 
-    /// The limits of its route.
+    /// The limits of the matched route.
     pub(crate) fn limits(&self) -> Option<&RouteLimits> {
         self.route.and_then(|route| self.snapshot.plan.route_states.get(route)).map(|route_state| &route_state.limits)
     }
 
-    /// The request is admitted: notes when, by this machine's clock and the cluster's. Both are read here and not later:
-    /// the access log is the witness of who was admitted when.
+    /// Records when the request was admitted, by this machine's clock and the cluster's. Both are read here and not
+    /// later, because the access log is the evidence of which caller was admitted when.
     pub(crate) fn decide(&mut self, worker: &Worker) {
         self.decided_us = match self.limited.admitted_us {
             0 => worker.shared.clock.boot_us(),
-            // Read a moment ago.
+            // The limit stage has just read the clock.
             admitted_us => admitted_us,
         };
         self.decided = worker.log.is_kept().then(|| worker.shared.clock.time());
     }
 
-    /// Whether the gateway let it pass.
+    /// Whether the gateway admitted the request.
     pub(crate) fn is_admitted(&self) -> bool {
         self.stage == Stage::Forward
     }
 }
 
 impl Drop for RequestContext {
-    /// An exchange ends when its answer has been given, or when the client has gone: either way it is recorded.
+    /// Records the request, whether its response was sent or its client disconnected.
     fn drop(&mut self) {
         if let Some(client) = self.counted {
             self.connection.worker.shared.client_requests.leave(client);

@@ -1,5 +1,5 @@
-//! Pages of other origins (CORS, <https://fetch.spec.whatwg.org/#http-cors-protocol>): which of them may read the answers of
-//! a route, refusals included, and what a browser hears that asks before it sends a request of such a page.
+//! CORS (<https://fetch.spec.whatwg.org/#http-cors-protocol>): which origins may read a route's responses, including
+//! rejections, and the responses to preflight requests.
 
 use crate::{context::RequestContext, forward::ResponseBody};
 use access::{
@@ -14,7 +14,7 @@ use resources::{
 };
 use std::sync::Arc;
 
-/// What an upstream says of all this is replaced.
+/// The upstream's CORS headers, which the gateway replaces.
 const OF_UPSTREAM: [HeaderName; 6] = [
     header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
     header::ACCESS_CONTROL_ALLOW_HEADERS,
@@ -23,11 +23,10 @@ const OF_UPSTREAM: [HeaderName; 6] = [
     header::ACCESS_CONTROL_EXPOSE_HEADERS,
     header::ACCESS_CONTROL_MAX_AGE,
 ];
-/// Why a request was answered that showed no credential, for the access log.
+/// The access log's reason for responding to a request that presented no credential.
 const PREFLIGHT: &str = "preflight";
 
-/// The answer to a browser that asks whether a page may send a request, if the route of that request says `cors`. Such a
-/// question carries no credential.
+/// Responds to a preflight request if the route of the actual request has `cors`. A preflight carries no credential.
 pub(crate) fn preflight(
     context: &mut RequestContext,
     target: &RequestTarget<'_>,
@@ -65,19 +64,19 @@ pub(crate) fn preflight(
     Some(response)
 }
 
-/// Removes what an upstream says.
+/// Removes the upstream's CORS headers.
 pub(crate) fn clean_answer(headers: &mut HeaderMap) {
     for name in &OF_UPSTREAM {
         headers.remove(name);
     }
 }
 
-/// Says whether the page that sent a request may read its answer.
+/// Adds the headers that tell the browser whether the requesting origin may read the response.
 pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, answer: &mut HeaderMap) {
     let compiled = &context.snapshot.plan.compiled;
     let found = match context.route {
         Some(route) => compiled.routes.get(route).and_then(|route| route.cors.as_deref()),
-        // Refused before its route was looked for: because the node is overloaded, say.
+        // The request was rejected before routing, for example because the node is overloaded.
         None if context.origin.is_some() => {
             let limits = context.connection.worker.shared.settings.caps.head_limits();
             let target = target::read(parts, seen, limits).ok();
@@ -87,7 +86,7 @@ pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, a
     };
     let Some(cors) = found else { return };
     let allowed = if cors.allows_any() {
-        // Said to programs as well: what a cache keeps of their answers may go to a page.
+        // Also sent to requests without an `Origin`, because a cache may serve the same response to a browser.
         Some(HeaderValue::from_static("*"))
     } else {
         add_vary(answer);
@@ -101,13 +100,14 @@ pub(crate) fn write(context: &RequestContext, parts: &Parts, seen: FieldsSeen, a
     }
 }
 
-/// The route that takes a request, if it says `cors`.
+/// The index and CORS policy of the matching route, if it has `cors`.
 fn policy<'c>(compiled: &'c Compiled, target: &RequestTarget<'_>, method: &Method) -> Option<(usize, &'c CorsPolicy)> {
     let RouteMatch::Route(index) = compiled.find(&target.host, &target.path, method) else { return None };
     Some((index, compiled.routes.get(index)?.cors.as_deref()?))
 }
 
-/// Tells caches that the answer depends on the page, also where no page asked: they would give it to one.
+/// Adds `Vary: origin`, even if the request had no `Origin`: a cache could otherwise serve the response to one that
+/// has.
 fn add_vary(answer: &mut HeaderMap) {
     let is_said = |value: &HeaderValue| {
         let mut names = value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii);

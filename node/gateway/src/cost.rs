@@ -1,9 +1,9 @@
-//! What a call costs, where the call tells it: tokens of a language model, rows, bytes, money. Before it is admitted it reserves
-//! the most that it may cost, by its headers or its body ([`assess()`]). When it has ended it settles by its answer, which is
-//! looked at while it streams: what it did not use comes back at once, what it used beyond that is owed.
+//! Metered costs, which are read from the call itself: language model tokens, rows, bytes, money. Before admission, a
+//! call reserves its maximum cost, computed from its headers or body ([`assess()`]). The response is scanned while it
+//! streams, and the call is settled when it ends: unused tokens are returned immediately, and any excess is owed.
 //!
-//! Of a call that breaks off what is known counts, else all that it had reserved. One that did not reach the upstream costs
-//! nothing, and neither does an error of the upstream (400 and above) that names no cost.
+//! An interrupted call is charged its cost if that is known, and otherwise its whole reservation. A call that did not
+//! reach the upstream costs nothing, and neither does an upstream error (400 and above) that reports no cost.
 
 use crate::{
     caching::CacheUse, context::RequestContext, filter, forward::UploadBody, in_flight::RevocationGuard,
@@ -28,34 +28,34 @@ use smallvec::SmallVec;
 use std::sync::Arc;
 use strict_http::http1::answer::FieldLines;
 
-/// What the calls of a route tell of their cost.
+/// The metered costs of a route, compiled for use on each request.
 pub(crate) struct RouteCosts {
     costs: Vec<LimitCost>,
-    /// The fields of requests that they read.
+    /// The JSON fields to read from request bodies.
     of_request: Vec<ValuePath>,
-    /// The fields of answers that they read.
+    /// The JSON fields to read from response bodies.
     of_answer: Vec<ValuePath>,
-    /// The headers and trailers of answers that they read.
+    /// The response headers and trailers to read.
     of_head: Vec<Quantity>,
-    /// Whether the body of a request matters, or how long it is.
+    /// Whether the content or length of the request body is needed.
     reads_request: bool,
-    /// Whether the form of answers matters, and whether their bodies do at all.
+    /// Whether the response body must be parsed. `counts_answer` is also set if only its length is needed.
     reads_answer: bool,
     counts_answer: bool,
     reads_trailers: bool,
     may_cut: bool,
 }
 
-/// What calls tell of one limit.
+/// How calls are metered against one limit.
 struct LimitCost {
-    /// Among the enforced limits of the route.
+    /// Index into the route's enforced limits.
     place: usize,
-    /// How the access log names it: `"tokens":`.
+    /// The JSON key in the access log: `"tokens":`.
     label: String,
     told: MeteredCost,
-    /// What every call reserves, if that depends on nothing.
+    /// The amount that every call reserves, if it is constant.
     reserves: Option<u64>,
-    /// If one header or trailer is the whole cost: its place in [`RouteCosts::of_head`].
+    /// Index into [`RouteCosts::of_head`], if a single header or trailer gives the whole cost.
     sole_field: Option<usize>,
     model: Option<ValuePath>,
     charged: Counter,
@@ -63,37 +63,37 @@ struct LimitCost {
     owed: Counter,
 }
 
-/// A call that tells what it costs.
+/// The metering state of one call.
 pub(crate) struct MeteredCall {
     costs: Arc<RouteCosts>,
-    /// In the order of the costs.
+    /// In the same order as the route's costs.
     reserved: SmallVec<[ReservedCost; 1]>,
     pub(crate) held: HeldCosts,
     answer: Option<SeenAnswer>,
 }
 
-/// What a call reserves of one limit.
+/// A call's reservation against one limit.
 struct ReservedCost {
-    /// Among the enforced limits of the route.
+    /// Index into the route's enforced limits.
     place: usize,
     tokens: u64,
-    /// What it has cost, once that is known.
+    /// The actual cost, once it is known.
     used: Option<u64>,
-    /// Of each term, if its model has prices.
+    /// The price of each term, if the limit has a price table.
     prices: Option<Box<[Decimal]>>,
 }
 
-/// What is known of an answer.
+/// The metering data collected from a response.
 struct SeenAnswer {
-    /// None if nothing of its body matters.
+    /// `None` if the body is not needed.
     scanner: Option<Box<AnswerScanner>>,
     is_error: bool,
-    /// What headers and trailers tell, by the places of [`RouteCosts::of_head`].
+    /// The numbers found in headers and trailers, each with its index into [`RouteCosts::of_head`].
     fields: SmallVec<[(usize, Decimal); 1]>,
 }
 
 impl RouteCosts {
-    /// None if all costs are fixed numbers. `enforced` are the limits of the route that refuse.
+    /// Returns `None` if all costs are fixed numbers. `enforced` lists the route's limits that can reject a request.
     pub(crate) fn of<'l>(cost: &Cost, enforced: impl Iterator<Item = &'l Name>) -> Option<Arc<Self>> {
         if cost.told().is_empty() {
             return None;
@@ -106,7 +106,7 @@ impl RouteCosts {
             let of = || name.to_string();
             Some(LimitCost {
                 place,
-                // The name of a limit needs no escape.
+                // A limit name needs no escaping.
                 label: format!("\"{name}\":"),
                 reserves: is_fixed(&told).then(|| told.reserve.value(None, |_| None).ok()).flatten(),
                 told,
@@ -144,7 +144,7 @@ impl RouteCosts {
         }))
     }
 
-    /// What reads the body of an answer with these fields.
+    /// Creates the scanner for the body of a response with these headers.
     #[inline(never)]
     fn scanner(&self, fields: &impl FieldValues) -> Box<AnswerScanner> {
         let (media, coding) = (header::CONTENT_TYPE, header::CONTENT_ENCODING);
@@ -153,7 +153,7 @@ impl RouteCosts {
         Box::new(AnswerScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable))
     }
 
-    /// How long the body of a request is, as far as that matters. None if it must be read before it is known what it may cost.
+    /// The length of the request body, or 0 if it is not needed. `None` if the body must be read to compute the cost.
     fn length(&self, incoming: Option<&ClientBody>) -> Option<u64> {
         match incoming.filter(|incoming| self.reads_request && !incoming.is_end_stream()) {
             Some(incoming) => incoming.size_hint().exact().filter(|_| self.of_request.is_empty()),
@@ -162,10 +162,10 @@ impl RouteCosts {
     }
 }
 
-/// Finds out what a request may cost at the most, and notes it in its context. Its body, if that had to be read.
+/// Computes the maximum cost of a request and stores it in the context. Returns the body if it had to be read.
 ///
 /// # Errors
-/// If the request does not tell, or its body cannot be held.
+/// If the request does not state its cost, or its body cannot be buffered.
 pub(crate) async fn assess(
     context: &mut RequestContext,
     costs: &Arc<RouteCosts>,
@@ -177,7 +177,7 @@ pub(crate) async fn assess(
         note(context, costs, headers, None, length)?;
         return Ok(None);
     }
-    // Boxed for those whose cost is known without it.
+    // Boxed so that the future stays small when the body is not needed.
     Box::pin(assess_body(context, costs, routed, headers, incoming)).await.map(Some)
 }
 
@@ -202,7 +202,8 @@ async fn assess_body(
     Ok(body)
 }
 
-/// Notes what a request may cost at the most. `scanner` has seen its body, if that was read, and `length` is how long that is.
+/// Stores the maximum cost of a request in its context. `scanner` has scanned the body, if that was read. `length` is
+/// the length of the body.
 fn note(
     context: &mut RequestContext,
     costs: &Arc<RouteCosts>,
@@ -238,7 +239,7 @@ fn note(
 }
 
 impl LimitCost {
-    /// The prices of the model that the request names, if there are prices.
+    /// The prices of the model that the request names, or `None` if the limit has no price table.
     fn prices(&self, scanner: Option<&ValueScanner>) -> Result<Option<Box<[Decimal]>>, Rejection> {
         let Some(table) = &self.told.prices else { return Ok(None) };
         let model = match self.model.as_ref().zip(scanner).and_then(|(path, scanner)| scanner.found(path)) {
@@ -253,7 +254,7 @@ impl LimitCost {
     }
 }
 
-/// Reads a body as a whole, within what the node has room for.
+/// Buffers a whole body, within the node's capacity.
 async fn read(
     context: &mut RequestContext,
     incoming: &mut Option<ClientBody>,
@@ -270,12 +271,12 @@ async fn read(
     }
 }
 
-/// Headers or trailers: a map, or the lines of an answer that never enter one.
+/// Headers or trailers: a map, or the raw lines of a response that are never parsed into a map.
 pub(crate) trait FieldValues {
-    /// The values of the fields with this name.
+    /// The values of all headers with this name.
     fn named<'f>(&'f self, name: &'f HeaderName) -> impl Iterator<Item = &'f [u8]>;
 
-    /// The largest number among them.
+    /// The largest number among the values with this name.
     #[inline]
     fn number(&self, name: &HeaderName) -> Option<Decimal> {
         self.named(name).fold(None, |largest, value| largest.max(Decimal::read(value)))
@@ -295,14 +296,14 @@ impl FieldValues for FieldLines {
 }
 
 impl MeteredCall {
-    /// What it reserves of a limit of its route, by its place; none if it costs a fixed number.
+    /// The tokens reserved against the route's limit at index `place`, or `None` if that limit has a fixed cost.
     pub(crate) fn reserved(&self, place: usize) -> Option<u64> {
         self.reserved.iter().find(|reserved| reserved.place == place).map(|reserved| reserved.tokens)
     }
 
-    /// Its limits have let it pass. What costs a fixed number is settled at once.
+    /// Called when the limits have admitted the call. Settles the fixed costs immediately.
     pub(crate) fn admitted(&mut self, worker: &Worker) {
-        // As many as tell their cost: none is fixed.
+        // Every held cost is metered, so none is fixed.
         if self.held.len() == self.reserved.len() {
             return;
         }
@@ -313,7 +314,7 @@ impl MeteredCall {
         }
     }
 
-    /// Asks the upstream for an answer that can tell the cost.
+    /// Sets request headers so that the cost can be read from the upstream's response.
     pub(crate) fn ask(&self, headers: &mut HeaderMap) {
         if self.costs.reads_answer {
             filter::ask_for_readable(headers);
@@ -324,9 +325,9 @@ impl MeteredCall {
         }
     }
 
-    /// The upstream has begun to answer, with these fields.
+    /// Called with the status and headers of the upstream's response.
     pub(crate) fn answered(&mut self, status: StatusCode, fields: &impl FieldValues) {
-        // What follows is another protocol, of which nothing is known.
+        // Another protocol follows, which cannot be metered.
         if status == StatusCode::SWITCHING_PROTOCOLS {
             return;
         }
@@ -335,7 +336,7 @@ impl MeteredCall {
         self.answer.insert(answer).note(&self.costs, fields, false);
     }
 
-    /// A piece of the answer's body has come. Whether the answer may go on.
+    /// Scans a chunk of the response body. Returns whether the response may continue.
     #[inline]
     pub(crate) fn see(&mut self, data: &Bytes) -> bool {
         let Some(answer) = &mut self.answer else { return true };
@@ -345,7 +346,7 @@ impl MeteredCall {
         !self.costs.may_cut || !self.is_overrun()
     }
 
-    /// Whether it has cost more than it had reserved of a limit that ends it then.
+    /// Whether the cost so far exceeds the reservation on a limit that cuts the response on overrun.
     fn is_overrun(&self) -> bool {
         let Some(answer) = &self.answer else { return false };
         self.costs.costs.iter().zip(&self.reserved).any(|(cost, reserved)| {
@@ -355,15 +356,15 @@ impl MeteredCall {
         })
     }
 
-    /// The answer's trailers have come.
+    /// Reads costs from the response trailers.
     pub(crate) fn see_trailers(&mut self, trailers: &HeaderMap) {
         if let Some(answer) = &mut self.answer {
             answer.note(&self.costs, trailers, true);
         }
     }
 
-    /// What it has cost, by limits; empty if it was not admitted, and until it has ended.
-    /// Each begins with the name of its limit, as a key of JSON.
+    /// The actual cost for each limit, labelled with the limit's name as a JSON key. Empty until the call has ended,
+    /// and if it was not admitted.
     pub(crate) fn used(&self) -> impl Iterator<Item = (&str, u64)> {
         self.costs
             .costs
@@ -372,7 +373,8 @@ impl MeteredCall {
             .filter_map(|(cost, reserved)| Some((cost.label.as_str(), reserved.used?)))
     }
 
-    /// The call has ended, before this reading of the boot clock. `reached` if something of it may have reached the upstream.
+    /// Settles a call that ended before boot clock time `now_us`. `reached` is set if any part of the request may have
+    /// reached the upstream.
     pub(crate) fn settle(&mut self, worker: &Worker, reached: bool, now_us: u64) {
         if self.held.is_empty() {
             return;
@@ -383,7 +385,7 @@ impl MeteredCall {
         while let Some(held) = self.held.pop() {
             let mut told = self.costs.costs.iter().zip(&mut self.reserved);
             let Some((cost, reserved)) = told.find(|(cost, _)| cost.place == held.place) else {
-                // A fixed cost of a call that was never admitted: the client has gone while it waited.
+                // A fixed cost of a call that was never admitted, because the client disconnected while it waited.
                 held.settle(0, worker, now_us);
                 continue;
             };
@@ -423,7 +425,7 @@ impl SeenAnswer {
         self.fields.iter().find(|(place, _)| is_at(*place)).map(|(_, number)| *number)
     }
 
-    /// Notes what headers or trailers tell.
+    /// Records the numbers found in headers or trailers.
     fn note(&mut self, costs: &RouteCosts, fields: &impl FieldValues, are_trailers: bool) {
         for (place, quantity) in costs.of_head.iter().enumerate() {
             let name = match quantity {
@@ -438,13 +440,13 @@ impl SeenAnswer {
     }
 }
 
-/// Whether something of a request that got no answer may have reached the upstream.
+/// Whether any part of a request that got no response may have reached the upstream.
 pub(crate) fn may_have_reached(context: &RequestContext) -> bool {
     context.stage == Stage::Forward
         && !matches!(context.cached, Some(CacheUse::Hit | CacheUse::Stale))
         && match context.problem {
             Some(ProblemType::Overloaded | ProblemType::UpstreamUnavailable { sent: false }) => false,
-            // It could not be connected to in time, unless the reason says that nothing was answered.
+            // A timeout with any other reason is a connect timeout.
             Some(ProblemType::UpstreamTimeout) => context.reason == "no-answer-in-time",
             _ => true,
         }

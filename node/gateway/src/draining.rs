@@ -1,9 +1,9 @@
-//! How far a node is on its way out, so that it can leave without losing a request. What that means for a listener or a
-//! connection is decided in `listen`; when each stage begins, in [`super::GatewayHandle`].
+//! The stages of a graceful shutdown, which let a node leave without losing a request. `listen` decides what a stage
+//! means for a listener or connection, and [`super::GatewayHandle`] decides when each stage begins.
 //!
-//! A request is lost where a connection closes while one is on its way. So the end is announced first: HTTP/1.1 answers
-//! say `connection: close`, HTTP/2 connections get a GOAWAY that names no stream yet, and a listener takes what the
-//! kernel has already accepted for it before it closes.
+//! A request is lost if its connection closes while the request is in transit. So the close is announced first:
+//! HTTP/1.1 responses carry `connection: close`, HTTP/2 connections get a GOAWAY that names no stream yet, and a
+//! listener empties the kernel's accept queue before it closes.
 
 use crate::listen::admission::ClientConnections;
 use std::{
@@ -12,30 +12,30 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// How far a node is on its way out.
+/// The stage of a node's graceful shutdown.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum DrainStage {
     Serving,
-    /// Load balancers look elsewhere. Connections that were there before are told to end with their next answer; a new
-    /// one may be used again for a while, or clients without a balancer would make one for every request.
+    /// Load balancers move traffic away. Existing connections are told to close with their next response. New
+    /// connections may still be reused in this stage, or clients without a balancer would open one for every request.
     Leaving,
-    /// Every answer over HTTP/1.1 is the last one of its connection.
+    /// Every HTTP/1.1 response is the last one on its connection.
     Parting,
-    /// Listeners close, and connections as soon as nothing is in flight on them.
+    /// Listeners close, and each connection closes as soon as nothing is in flight on it.
     Closing,
 }
 
-/// Where the node stands, and who waits for it.
+/// The current drain stage, and the signals that tasks wait on.
 #[derive(Default)]
 pub(crate) struct Draining {
     stage: AtomicU8,
-    /// How long a connection that has not been told that it ends may still be used, once the node closes.
+    /// How long after the closing stage begins a connection may still be used, if its close was not announced.
     last_call_ms: AtomicU64,
-    /// Told when the node closes.
+    /// Notified when the closing stage begins.
     closes: Notify,
-    /// Told when the last listener or connection of a closing node is gone.
+    /// Notified when the last listener or connection of a closing node is gone.
     emptied: Notify,
-    /// Listeners that still accept.
+    /// The number of listeners that still accept connections.
     listeners: AtomicUsize,
 }
 
@@ -53,7 +53,7 @@ impl Draining {
         self.stage() == DrainStage::Closing
     }
 
-    /// Goes on to a stage; never back.
+    /// Advances to a stage. The stage never moves back.
     pub(crate) fn reach(&self, stage: DrainStage) {
         self.stage.fetch_max(stage as u8, Ordering::SeqCst);
     }
@@ -69,7 +69,7 @@ impl Draining {
         Duration::from_millis(self.last_call_ms.load(Ordering::Relaxed))
     }
 
-    /// Resolves when the node closes.
+    /// Resolves when the closing stage begins.
     pub(crate) async fn closing(&self) {
         loop {
             let notified = self.closes.notified();
@@ -80,13 +80,13 @@ impl Draining {
         }
     }
 
-    /// Resolves when a connection that is only just beginning has had its chance.
+    /// Resolves when the grace period for new connections to send a request is over.
     pub(crate) async fn last_call_over(&self) {
         self.closing().await;
         tokio::time::sleep(self.last_call()).await;
     }
 
-    /// A listener is there that may still accept.
+    /// Registers a listener that may still accept connections.
     pub(crate) fn listener_opened(&self) {
         self.listeners.fetch_add(1, Ordering::SeqCst);
     }
@@ -96,18 +96,18 @@ impl Draining {
         self.emptied.notify_waiters();
     }
 
-    /// The last connection is gone.
+    /// Called when the last connection has closed.
     pub(crate) fn no_connection(&self) {
         if self.is_closing() {
             self.emptied.notify_waiters();
         }
     }
 
-    /// Resolves when no listener accepts and no connection is open any more.
+    /// Resolves when all listeners and connections have closed.
     pub(crate) async fn emptied(&self, connections: &ClientConnections) {
         loop {
             let notified = self.emptied.notified();
-            // In this order: a listener that has closed opens no more connections.
+            // Check listeners first: a closed listener opens no more connections.
             if self.listeners.load(Ordering::SeqCst) == 0 && connections.open() == 0 {
                 return;
             }

@@ -1,8 +1,9 @@
-//! Routes that trade a credential for a short token which the cluster signs (RFC 8693), and those that publish its keys.
+//! Routes that exchange a credential for a short-lived token signed by the cluster (RFC 8693), and routes that publish
+//! the cluster's keys.
 //!
-//! The credential stands in the body of the request. It is read only if nothing in the headers identifies the caller, and then
-//! put there: the request goes through its stages again, and the same methods, policies, limits and revocations judge it as
-//! anywhere else.
+//! The credential is in the request body. The body is read only if no header identifies the caller. The credential is
+//! then moved into a header and the request runs through its stages again, so the same methods, policies, limits and
+//! revocations apply as on any other route.
 
 use crate::{
     context::RequestContext,
@@ -32,21 +33,21 @@ use tokens::{SigningKeys, TrustedIssuer};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-/// Bytes of the form. A SAML assertion with its certificate has some 10 kB.
+/// Maximum size of the form. A SAML assertion with its certificate is about 10 kB.
 const FORM_BYTES_MAX: usize = 64 * 1024;
-/// How long a token lives if the route does not say.
+/// The token lifetime if the route sets none.
 const LIFETIME: Duration = Duration::from_secs(10 * 60);
-/// How long others may keep the keys: less than a new one is published before it signs.
+/// How long clients may cache the keys. Shorter than the time between publishing a new key and signing with it.
 const KEYS_KEPT: HeaderValue = HeaderValue::from_static("public, max-age=600");
 
 const GRANT: &str = "urn:ietf:params:oauth:grant-type:token-exchange";
 const ACCESS_TOKEN: &str = "urn:ietf:params:oauth:token-type:access_token";
 const JWT: &str = "urn:ietf:params:oauth:token-type:jwt";
 const SAML: &str = "urn:ietf:params:oauth:token-type:saml2";
-/// Keys are no tokens to the standard, which leaves room for types of others.
+/// The RFC has no token type for API keys, but allows custom types.
 const API_KEY_TYPE: &str = "urn:quorate:token-type:api-key";
 
-/// Whether the credential of a request that nothing identifies may stand in its body.
+/// Whether an unauthenticated request may carry its credential in its body.
 pub(crate) fn brings_credential(context: &RequestContext, rejection: &Rejection) -> bool {
     let route = context.route.and_then(|route| context.snapshot.plan.compiled.routes.get(route));
     rejection.problem == ProblemType::Unauthenticated
@@ -54,10 +55,10 @@ pub(crate) fn brings_credential(context: &RequestContext, rejection: &Rejection)
         && route.is_some_and(|route| matches!(route.destination(), Destination::Exchange(_)))
 }
 
-/// Reads the form, and shows the credential in it where credentials stand.
+/// Reads the form and puts its credential into the header where that kind of credential is expected.
 ///
 /// # Errors
-/// It is no request for an exchange.
+/// If the request is not a valid token exchange request.
 pub(crate) async fn read(
     context: &mut RequestContext,
     parts: &mut Parts,
@@ -80,7 +81,7 @@ pub(crate) async fn read(
     places.iter().for_each(|place| drop(parts.headers.remove(&place.name)));
     let (name, scheme) = match form.kind {
         SubjectKind::Key => {
-            // Where a key would stand by itself: `Basic` would need a user.
+            // Use a header that takes the key alone: `Basic` would also need a user name.
             let place = places.iter().find(|place| place.scheme.as_deref() != Some("basic"));
             let KeyHeader { name, scheme } = place.ok_or_else(|| malformed("keys are not taken here"))?;
             (name.clone(), scheme.clone())
@@ -97,7 +98,7 @@ pub(crate) async fn read(
     Ok(())
 }
 
-/// The answer of a route that needs the cluster's keys; none if it is another route.
+/// The response of a token exchange or key set route, or `None` for any other route.
 pub(crate) fn answer(
     context: &RequestContext,
     route: &CompiledRoute,
@@ -155,11 +156,11 @@ fn give(
     Ok(response)
 }
 
-/// Has the keys ready with which the cluster signs tokens. Those before stay if they cannot be had now.
+/// Loads the keys with which the cluster signs tokens. If they are unavailable, the previous keys stay in use.
 pub(crate) fn find_keys(shared: &Shared, registry: &Registry) {
     let Ok(name) = Name::new(SIGNING_SECRET) else { return };
     if !registry.secrets.contains_key(&name) {
-        // The leader makes them when it sees the issuer.
+        // The leader creates the keys when it sees the issuer.
         return;
     }
     let secret = shared.settings.secrets.value(registry, &SecretReference::Sealed(name));
@@ -169,19 +170,19 @@ pub(crate) fn find_keys(shared: &Shared, registry: &Registry) {
     }
 }
 
-/// A request for an exchange.
+/// A token exchange request.
 struct ExchangeForm {
     subject: Zeroizing<String>,
     kind: SubjectKind,
     wish: ExchangeOptions,
 }
 
-/// What is traded.
+/// The kind of credential being exchanged.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum SubjectKind {
     Key,
     Token,
-    /// Of SAML 2.0.
+    /// A SAML 2.0 assertion.
     Assertion,
 }
 

@@ -1,5 +1,5 @@
-//! What of an answer is changed on its way to the client: masks, where the route has some that hold for the caller. An answer that
-//! cannot be read is stopped: behind a mask nothing passes unseen.
+//! Filters a response on its way to the client by the route's masks that apply to the caller. A response that cannot be
+//! parsed is stopped: where a mask applies, nothing passes uninspected.
 
 use crate::{
     SecretSource,
@@ -26,7 +26,7 @@ use std::{
 };
 use zeroize::Zeroizing;
 
-/// Fields that say something of the whole body, and are wrong of a masked one.
+/// Headers that describe the whole body and become wrong when it is masked.
 const OF_BODY: [HeaderName; 8] = [
     header::ACCEPT_RANGES,
     header::CONTENT_LENGTH,
@@ -38,12 +38,12 @@ const OF_BODY: [HeaderName; 8] = [
     HeaderName::from_static("repr-digest"),
 ];
 
-/// The masks of a route that hold for a caller, a bit for each.
+/// The masks of a route that apply to a caller, one bit for each.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct ActiveMasks {
-    /// Those of bodies: with one of them, what cannot be read does not pass.
+    /// The masks that apply to bodies. If any is set, a body that cannot be parsed is stopped.
     pub(crate) bodies: u64,
-    /// All of them.
+    /// All masks that apply.
     all: u64,
 }
 
@@ -58,7 +58,7 @@ impl ActiveMasks {
         Self { bodies: all & rules.of_bodies(), all }
     }
 
-    /// Masks the fields of an answer's head, or of its trailers.
+    /// Masks the headers or trailers of a response.
     pub(crate) fn cover_headers(self, route: &CompiledRoute, headers: &mut HeaderMap) {
         let Some(rules) = route.masks.as_ref().filter(|_| self.all != 0) else { return };
         for (name, rule) in rules.headers(self.all) {
@@ -73,7 +73,7 @@ impl ActiveMasks {
     }
 }
 
-/// Finds the keys of all hashes. It may read files.
+/// Loads the keys of all hash masks. May read files.
 pub(crate) fn find_mask_keys(compiled: &Compiled, registry: &Registry, source: &dyn SecretSource) {
     for (route, rules) in compiled.routes.iter().filter_map(|route| Some((route, route.masks.as_ref()?))) {
         for (rule, reference) in route.mask_keys() {
@@ -95,17 +95,17 @@ pub(crate) fn find_mask_keys(compiled: &Compiled, registry: &Registry, source: &
     }
 }
 
-/// Asks the upstream for an answer that can be read: whole, and not compressed.
+/// Asks the upstream for a response that can be parsed: complete and uncompressed.
 pub(crate) fn ask_for_readable(headers: &mut HeaderMap) {
     headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
     headers.remove(header::RANGE);
     headers.remove(header::IF_RANGE);
 }
 
-/// What the body of an answer goes through; none if it has no body.
+/// The masker for a response body, or `None` if the response has no body.
 ///
 /// # Errors
-/// If it cannot be read. Of an error of the upstream the status passes, without the body.
+/// If the body cannot be parsed. An upstream error response keeps its status instead, and loses its body.
 pub(crate) fn masker<B: Body>(
     rules: &Arc<MaskRules>,
     active: u64,
@@ -133,18 +133,18 @@ pub(crate) fn masker<B: Body>(
     }
 }
 
-/// Pieces of a stored answer that is masked: what lies between two of them is time for other requests.
+/// The chunk size for masking a cached response. Other requests can run between two chunks.
 const PIECE_BYTES: usize = 64 * 1024;
 
-/// Where the body of an answer comes from.
+/// The source of a response body.
 pub(crate) enum AnswerBody {
     /// The upstream.
     Upstream(UpstreamBody),
-    /// The upstream, and its beginning has been read before.
+    /// The upstream, after the start of the body has already been read.
     Continued(Box<ContinuedBody>),
-    /// The upstream, and it is stored meanwhile.
+    /// The upstream, while the body is also written to the cache.
     Filling(FillingBody),
-    /// The store.
+    /// The cache.
     Stored(Bytes),
 }
 
@@ -181,16 +181,16 @@ impl Body for AnswerBody {
     }
 }
 
-/// What the body of an answer goes through.
+/// The filters that a response body passes through.
 #[derive(Default)]
 pub(crate) struct AnswerFilters {
-    /// What masks it.
+    /// Masks the body.
     pub(crate) masker: Option<Masker>,
-    /// What sees whether it is right.
+    /// Validates the body.
     pub(crate) check: Option<Box<AnswerCheck>>,
 }
 
-/// The body of an upstream's answer, masked where it has to be.
+/// The body of an upstream response, masked where required.
 pub(crate) struct FilteredBody {
     incoming: AnswerBody,
     masker: Option<Box<Masker>>,
@@ -200,13 +200,13 @@ pub(crate) struct FilteredBody {
 /// Why a body ends early.
 #[derive(Clone, Copy, Debug)]
 pub(crate) enum FilterError {
-    /// The upstream has broken it off.
+    /// The upstream aborted the body.
     Upstream,
-    /// Nothing has come for too long.
+    /// No data arrived within the idle timeout.
     Standstill,
-    /// It cannot be read, and so not be masked.
+    /// The body cannot be parsed, so it cannot be masked.
     Unreadable,
-    /// It has cost more than was reserved, and its route ends it then.
+    /// The cost exceeded the reservation, and the route cuts the response on overrun.
     Overrun,
 }
 
@@ -224,7 +224,7 @@ impl FilteredBody {
         if self.masker.is_some() { SizeHint::default() } else { self.incoming.size_hint() }
     }
 
-    /// The next piece as the client gets it. `call` sees it as it came.
+    /// Polls the next frame as the client gets it. `call` sees the frame before masking.
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -257,7 +257,7 @@ impl FilteredBody {
             }
             let Some(masker) = &mut self.masker else { return Poll::Ready(frame.map(Ok)) };
             let mut out = Vec::new();
-            // Trailers are dropped: they would say something of the body as it was.
+            // Trailers are dropped, because they would describe the unmasked body.
             let data = frame.and_then(|frame| frame.into_data().ok());
             let is_last = data.is_none() || self.incoming.is_end_stream();
             let pushed = data.map_or(Ok(()), |data| masker.push(&data, &mut out));

@@ -1,8 +1,8 @@
-//! Whether the node's firewall rules find an attack in a request. The request is looked at as a whole, after the limits and before
-//! the schema of its route: a caller who may not, or not so often, cannot have us search anything.
+//! Checks requests for attacks with the node's firewall rules. The whole request is inspected, after the limits and
+//! before the route's schema, so an unauthorized or rate-limited caller cannot trigger a search.
 //!
-//! A short request is searched by the worker that has it, a long one on a thread beside the workers. The client never learns which
-//! rule it hit; the access log has the rules and where they matched, without the values.
+//! A short request is searched on its worker, a long one on a blocking thread. The client never learns which rule
+//! matched. The access log records the rules and where they matched, without the values.
 
 use crate::{
     context::RequestContext,
@@ -31,28 +31,29 @@ use resources::{
 };
 use std::{net::IpAddr, pin::pin, sync::Arc};
 
-/// Bytes of an answer that are searched, as ModSecurity does: what leaks shows at its beginning.
+/// Bytes of a response that are searched, as in ModSecurity. Leaks show up at the start of a response.
 const ANSWER_BYTES_MAX: usize = 512 * 1024;
-/// Bytes of a request, head and body, that its worker searches by itself: some 500 microseconds at the most.
+/// Maximum size of a request, head and body, that is searched on its worker: at most about 500 microseconds.
 const SHORT_BYTES_MAX: usize = 4 * 1024;
-/// What a request may cost, in bytes that the rules read: 250 ms of a processor at the most. An ordinary request costs a thousandth.
+/// The search budget of a request, in bytes read by the rules: at most 250 ms of CPU time. An ordinary request uses a
+/// thousandth of it.
 const COST_MAX: u64 = 50_000_000;
-/// How long a request may take on its thread, which others can hold up.
+/// The timeout of a search on a blocking thread, which other threads can delay.
 const SEARCH_US_MAX: u64 = 2_000_000;
-/// Rules that the access log names for one request.
+/// Maximum number of rules that the access log lists for one request.
 const LOGGED_RULES_MAX: usize = 8;
 
-/// What a route searches its requests for.
+/// The compiled firewall settings of a route.
 pub(crate) struct RouteFirewall {
     rules: Arc<FirewallRules>,
     profile: FirewallProfile,
     reports: bool,
-    /// Whether answers are searched as well.
+    /// Whether responses are searched as well.
     responses: bool,
     bytes_max: u64,
 }
 
-/// A request as the client sent it, on its way to a thread of its own.
+/// An owned copy of the request as the client sent it, which can move to a blocking thread.
 struct SentRequest {
     method: Method,
     uri: Uri,
@@ -63,7 +64,7 @@ struct SentRequest {
     client: IpAddr,
 }
 
-/// Says which rules this node has: on two nodes with the same rules the digest is the same.
+/// Exports the node's rule set as a metric. Nodes with the same rules have the same digest.
 pub(crate) fn tell_rules(rules: &FirewallRules, before: Option<&FirewallRules>) {
     if let Some(before) = before {
         gauge!("quorate_firewall_rules", "digest" => before.digest().to_owned()).set(0.0);
@@ -72,7 +73,7 @@ pub(crate) fn tell_rules(rules: &FirewallRules, before: Option<&FirewallRules>) 
 }
 
 impl RouteFirewall {
-    /// None if the route has no firewall. An error if it has one, and the node no rules.
+    /// Returns `None` if the route has no firewall, and an error if it has one but the node has no rules.
     pub(crate) fn of(
         route: &CompiledRoute,
         rules: Option<&Arc<FirewallRules>>,
@@ -81,7 +82,7 @@ impl RouteFirewall {
         let unavailable = |reason| Rejection::new(ProblemType::RouteUnavailable, reason);
         let Some(rules) = rules else { return Some(Err(unavailable("no-firewall-rules"))) };
         let exclusions = firewall.exclude.iter().map(|exclusion| exclusion.compiled()).collect::<Result<Vec<_>, _>>();
-        // They were read when they were applied; a later release may know more than this one.
+        // The exclusions were validated when they were applied, but a later release may accept more than this one.
         let Ok(exclusions) = exclusions else { return Some(Err(unavailable("firewall-exclusions"))) };
         let reports = firewall.mode == ValidationMode::Report;
         let mode = if reports { FirewallMode::Report } else { FirewallMode::Block };
@@ -98,7 +99,7 @@ impl RouteFirewall {
         let SentRequest { method, uri, version, host, headers, body, client } = request;
         let mut lines: Vec<(&[u8], &[u8])> = Vec::with_capacity(headers.len() + 1);
         if !headers.contains_key(header::HOST) {
-            // HTTP/2 says it elsewhere.
+            // HTTP/2 carries the host in `:authority`.
             lines.push((b"host", host.as_bytes()));
         }
         lines.extend(headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())));
@@ -118,10 +119,10 @@ impl RouteFirewall {
     }
 }
 
-/// Searches a request. Its body as it will be sent on.
+/// Searches a request. Returns the body to forward.
 ///
 /// # Errors
-/// If the rules deny it, or it cannot be searched; unless the route only reports that.
+/// If the rules deny the request or it cannot be searched, unless the route is in report mode.
 pub(crate) async fn inspect(
     context: &mut RequestContext,
     firewall: &Result<Arc<RouteFirewall>, Rejection>,
@@ -133,7 +134,7 @@ pub(crate) async fn inspect(
     let firewall = firewall.as_ref().map_err(Rejection::clone)?;
     let RequestBody { parts, incoming, read, bytes_max, guard } = request;
     let mut body = read.unwrap_or_else(|| upload(context, incoming.take(), bytes_max, guard));
-    // Messages of gRPC follow each other for as long as the call lasts, in a form that no rule reads.
+    // Skip gRPC bodies: messages stream for as long as the call lasts, in a format that no rule parses.
     let read = match context.is_grpc {
         true => Ok(Bytes::new()),
         false => read_whole(context, &mut body, firewall.bytes_max, guard).await?,
@@ -172,10 +173,10 @@ pub(crate) async fn inspect(
     if firewall.reports { Ok(body) } else { Err(fault) }
 }
 
-/// Searches an answer for what must not leave, where the route asks for that. Of a long one its beginning is searched.
+/// Searches a response for leaks, if the route enables that. Only the start of a long response is searched.
 ///
 /// # Errors
-/// If the rules deny it, or it cannot be searched: why, in one word. Not if the route only reports.
+/// A one-word reason if the rules deny the response or it cannot be searched, unless the route is in report mode.
 pub(crate) async fn search_answer(
     context: &mut RequestContext,
     state: &RouteState,
@@ -203,7 +204,7 @@ pub(crate) async fn search_answer(
     if firewall.reports { Ok(()) } else { Err(reason) }
 }
 
-/// Whether rules can read an answer: text that comes to an end.
+/// Whether the rules can search a response: it must be text, and not an endless stream.
 fn is_text(headers: &HeaderMap) -> bool {
     let media = headers.get(header::CONTENT_TYPE).and_then(|media| media.to_str().ok()).unwrap_or_default();
     let essence = media.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
@@ -217,7 +218,7 @@ fn count(context: &RequestContext, firewall: &RouteFirewall, reason: &'static st
     counter!("quorate_firewall_denied_total", "route" => route, "mode" => mode, "reason" => reason).increment(1);
 }
 
-/// Searches something of this length.
+/// Runs a search over `length` bytes: inline if they are few, otherwise on a blocking thread.
 async fn search(
     shared: &Arc<Shared>,
     firewall: &Arc<RouteFirewall>,
@@ -230,7 +231,7 @@ async fn search(
     let unsearched = || Rejection::new(ProblemType::Overloaded, "search-failed");
     let permit = Arc::clone(&shared.validations).acquire_owned().await.map_err(|_| unsearched())?;
     let (shared, firewall) = (Arc::clone(shared), Arc::clone(firewall));
-    // It goes on if the client leaves, and so keeps its permit.
+    // The search continues if the client disconnects, so it owns the permit.
     let searching = tokio::task::spawn_blocking(move || {
         let end_us = shared.clock.boot_us().saturating_add(SEARCH_US_MAX);
         let verdict = look(&firewall, &|| shared.clock.boot_us() > end_us);
@@ -240,12 +241,12 @@ async fn search(
     searching.await.map_err(|_| unsearched())
 }
 
-/// Notes what was found.
+/// Records the matched rules for the access log and turns the outcome into a result.
 fn judge(context: &mut RequestContext, verdict: &SearchResult, is_answer: bool) -> Result<(), Rejection> {
     if !verdict.hits.is_empty() {
         let rules = verdict.hits.iter().take(LOGGED_RULES_MAX);
         let rules = rules.map(|hit| match hit.variable.as_str() {
-            // It looks at scores alone.
+            // The rule evaluates only scores, so no variable matched.
             "" => serde_json::json!({ "id": hit.rule }),
             variable => serde_json::json!({ "id": hit.rule, "matched": variable }),
         });

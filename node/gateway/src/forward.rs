@@ -1,9 +1,10 @@
-//! Sending a request on and bringing its answer back: whose connection, how long, how often, and what is said when it
-//! does not work. Balancing, retries by policy and upgrades have their place here and in the rooms beside it.
+//! Forwards a request and returns the response: connection choice, timeouts, retries and error reporting. Balancing,
+//! retries by policy and upgrades belong here and in the submodules.
 //!
-//! A request is sent again if nothing of it was sent, or if it is idempotent, has no body and got no answer. It has passed
-//! its limits once, however often it is sent. On an idle connection that the upstream has just closed, no answer is no
-//! failure; otherwise it counts as a retry, of which there are few ([`UpstreamPool::may_retry`]).
+//! A request is resent if none of it was sent, or if it is idempotent, has no body and got no response. It is charged
+//! to its limits once, however often it is sent. A missing response on an idle connection that the upstream has just
+//! closed is not a failure. Any other resend after a missing response counts against the retry budget
+//! ([`UpstreamPool::may_retry`]).
 
 mod addresses;
 mod background;
@@ -49,18 +50,18 @@ use pool::{PoolCheckout, PoolRequest, PooledConnection, SendFailure, TargetSet};
 use std::{sync::Arc, task::Poll, time::Duration};
 use strict_http::http1::answer::FieldLines;
 
-/// Targets that one request tries to reach, and idle connections that it finds dead, at most.
+/// Maximum attempts per request, counting both targets tried and idle connections found dead.
 const ATTEMPTS_MAX: usize = 6;
-/// Idle connections that one request tries; after that it makes its own.
+/// Idle connections that one request tries before it opens a new one.
 const IDLE_ATTEMPTS_MAX: usize = 2;
 
-/// The head of a request, as HTTP/1.1 has it. It stays as it is when it is sent, so it can be sent again.
+/// A request head in HTTP/1.1 form. Sending does not consume it, so it can be resent.
 pub(crate) struct UpstreamHead<'r> {
     pub(crate) method: &'r Method,
-    /// Path and query alone.
+    /// Path and query only.
     pub(crate) uri: &'r Uri,
     pub(crate) headers: &'r mut HeaderMap,
-    /// Fields that are written already: see [`headers::OwnFields`]. Empty if [`UpstreamPool::can_share`] is true.
+    /// Headers that are already serialized: see [`headers::OwnFields`]. Empty if [`UpstreamPool::can_share`] is true.
     pub(crate) lines: Vec<u8>,
 }
 
@@ -70,32 +71,32 @@ impl<'r> From<&'r mut Parts> for UpstreamHead<'r> {
     }
 }
 
-/// What is to be sent.
+/// A request to send to an upstream.
 pub(crate) struct UpstreamRequest<'r> {
     pub(crate) head: UpstreamHead<'r>,
     pub(crate) body: UploadBody,
-    /// Whether `Host` says anything.
+    /// Whether the request has a usable `Host`.
     pub(crate) has_host: bool,
-    /// Whether it logs its connection in: see [`authenticates_connection`].
+    /// Whether the request authenticates its connection: see [`authenticates_connection`].
     pub(crate) logs_in: bool,
-    /// What requests have in common that go to the same target, where the upstream wants that.
+    /// Requests with the same value go to the same target, if the upstream uses affinity.
     pub(crate) affinity: u64,
-    /// How long the upstream may take to begin its answer.
+    /// How long the upstream may take to begin its response.
     pub(crate) response_timeout: Duration,
-    /// What another upstream gets of it.
+    /// The copy to send to a mirror upstream.
     pub(crate) mirrored: Option<Box<MirroredRequest>>,
 }
 
-/// An upstream's answer, of which the head has come.
+/// An upstream response whose head has arrived.
 pub(crate) struct UpstreamResponse {
     pub(crate) response: Response<UpstreamBody>,
-    /// Its fields, if it came over HTTP/1, until [`Self::read_fields`] moves them into the response.
+    /// The header lines of an HTTP/1 response, until [`Self::read_fields`] moves them into `response`.
     pub(crate) fields: FieldLines,
-    /// What has been read of the body, if something judges it.
+    /// The part of the body already read, if a check inspects the body.
     begun: Option<Box<BegunBody>>,
 }
 
-/// Fields for which the map of an answer has room besides the upstream's: those that the gateway adds.
+/// Extra capacity in a response's header map, for the headers that the gateway adds.
 const OWN_FIELDS_USUAL: usize = 5;
 
 impl UpstreamResponse {
@@ -104,10 +105,10 @@ impl UpstreamResponse {
         Self { response: Response::from_parts(head, body), fields, begun: None }
     }
 
-    /// Reads the fields into the map of the response, where they can be looked up and changed.
+    /// Moves the header lines into the response's header map, where they can be looked up and changed.
     pub(crate) fn read_fields(&mut self) {
         let (fields, headers) = (std::mem::take(&mut self.fields), self.response.headers_mut());
-        // An answer over HTTP/2 has its map already.
+        // An HTTP/2 response already has its map.
         if let count @ 1.. = fields.iter().len() {
             headers.reserve(count + OWN_FIELDS_USUAL);
             fields.read(headers);
@@ -115,7 +116,7 @@ impl UpstreamResponse {
     }
 }
 
-/// Sends a request and waits for the head of its answer.
+/// Sends a request and waits for the response head.
 pub(crate) async fn forward(
     context: &mut RequestContext,
     pool: &Arc<UpstreamPool>,
@@ -128,24 +129,24 @@ pub(crate) async fn forward(
     let watch = worker.deadlines.watch(response_timeout);
     let may_repeat = head.method.is_idempotent() && body.is_empty();
     let found = if pool.upstream().targets.is_empty() {
-        // Boxed: its names were applied a moment ago.
+        // Boxed because it is rare: the upstream's names were applied only a moment ago.
         Box::pin(discovery::found(&worker, Arc::clone(&context.snapshot), context.route, pool)).await
     } else {
         None
     };
     let pool = found.as_ref().unwrap_or(pool);
     let upstream = pool.upstream();
-    // A connection that says whose it is serves no other client.
+    // A connection that is tied to one client's identity must serve no other client.
     let logs_in = logs_in || upstream.proxy_protocol.is_some();
     let may_share = pool.can_share() && !logs_in && !head.headers.contains_key(header::UPGRADE);
-    // A whole refusal is larger, and this lives as long as the request waits.
+    // Smaller than a whole `Rejection`, which matters because it lives as long as the request waits.
     let mut failure = (ProblemType::UpstreamUnavailable { sent: false }, "no-target");
     let mut has_waited = false;
     let mut retries: u8 = 0;
-    // Nearly always none.
+    // Nearly always `None`.
     let mut tried: Option<Box<TargetSet>> = None;
     overload::shed_for_upstream(&worker, || pool.busy())?;
-    // A call of gRPC can expect an answer to its first message.
+    // A gRPC call may expect a response to its first message, so its body is not buffered.
     if let Some(upload) = context.upload.as_ref().filter(|_| !(context.is_grpc && may_share)) {
         let waiting = buffer::buffer_body(body, &watch, pool, context.counted_client(), response_timeout);
         if let Err(refused) = Box::pin(waiting).await {
@@ -157,7 +158,7 @@ pub(crate) async fn forward(
     }
 
     let mut place = match pool.targets().throttle() {
-        // Boxed for those whose upstream gets all that comes.
+        // Boxed so that the future stays small for upstreams without a throttle.
         Some(throttle) => Some(Box::pin(throttle.enter(throttle::rank(context), &worker.shared)).await?),
         None => None,
     };
@@ -185,8 +186,8 @@ pub(crate) async fn forward(
         let mut pooled = match taken {
             PoolCheckout::Idle(pooled) => pooled,
             PoolCheckout::Connect(permit) => {
-                // Boxed: what a handshake needs would make every request's future several times as large, and it is
-                // moved.
+                // Boxed: the handshake state would make every request's future several times larger, and that future
+                // gets moved.
                 let connecting = {
                     let ends_us = now_us.saturating_add(upstream.connection_age_us(worker.random.next()));
                     let client = context.client;
@@ -225,7 +226,7 @@ pub(crate) async fn forward(
             Ok(response) => {
                 context.answered_us = worker.shared.clock.boot_us();
                 context.trace_answer(response.status());
-                // An error that comes fast does not make the upstream look idle.
+                // A fast error must not make the upstream look idle.
                 if let Some(place) = place.take().filter(|_| !response.status().is_server_error()) {
                     place.answered(&worker.shared);
                 }
@@ -271,7 +272,7 @@ pub(crate) async fn forward(
     Err(Rejection::new(problem, reason))
 }
 
-/// Notes that a target could not be reached. Returns the problem and its reason, for the case that no other one can be.
+/// Records that a target was unreachable. Returns the problem and reason to report if no other target is reachable.
 #[cold]
 fn not_connected(
     context: &mut RequestContext,
@@ -289,7 +290,7 @@ fn not_connected(
     (if timed_out { ProblemType::UpstreamTimeout } else { ProblemType::UpstreamUnavailable { sent: false } }, reason)
 }
 
-/// Notes that a target has taken a request and not answered it.
+/// Records that a target accepted a request and did not respond.
 fn no_answer(worker: &Worker, pool: &UpstreamPool, target: usize, reason: &'static str) {
     pool.meter.unanswered();
     if pool.targets().unanswered(target, reason, worker.shared.clock.boot_us()) {
@@ -297,7 +298,7 @@ fn no_answer(worker: &Worker, pool: &UpstreamPool, target: usize, reason: &'stat
     }
 }
 
-/// Sends the request that a connection has begun, and waits for the head of its answer.
+/// Sends the request begun on a connection, and waits for the response head.
 fn wait_for_answer(
     pooled: &mut PooledConnection,
     watch: &Watch,
@@ -310,7 +311,7 @@ fn wait_for_answer(
             return Poll::Ready(answered);
         }
         while watch.poll(cx).is_ready() {
-            // The time to answer begins when the request is there: a body that still moves is no silence.
+            // The response timeout applies once the request is complete: restart it while the upload makes progress.
             match upload {
                 Some(upload) if !upload.is_done() && upload.bytes() > seen => {
                     seen = upload.bytes();

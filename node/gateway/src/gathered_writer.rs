@@ -1,5 +1,5 @@
-//! Gathers what an HTTP/2 connection writes, and sends it when the connection has nothing more to write for now. hyper flushes after
-//! each frame of a body, so that eight streams which answer at the same time would be eight writes.
+//! Buffers the writes of an HTTP/2 connection and sends them when the connection has nothing more to write. hyper
+//! flushes after each body frame, so eight streams that respond at the same time would otherwise cause eight writes.
 
 use crate::memory::PooledBuffer;
 use parking_lot::Mutex;
@@ -11,21 +11,21 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// So much is gathered: what fits into one record of TLS. A piece of more than half of it is sent from where it is.
+/// Maximum bytes buffered: one TLS record. A write of more than half this size is sent without copying.
 const GATHERED_BYTES_MAX: usize = 16 * 1024;
 
-/// The stream of an HTTP/2 connection. hyper has one handle to it, [`Gathering`] the other.
+/// The transport of an HTTP/2 connection. hyper holds one handle to it, [`Gathering`] the other.
 pub(crate) struct GatheredWriter<S>(Arc<Mutex<GatherBuffer<S>>>);
 
 struct GatherBuffer<S> {
     stream: S,
     bytes: PooledBuffer,
-    /// So many of these have been sent.
+    /// How many of the buffered bytes have been sent.
     sent: usize,
     is_flushed: bool,
 }
 
-/// Drives an HTTP/2 connection, and sends what it has written each time that it waits.
+/// Drives an HTTP/2 connection and sends its buffered writes after each poll.
 pub(crate) struct Gathering<'c, F, S> {
     pub(crate) connection: Pin<&'c mut F>,
     writer: GatheredWriter<S>,
@@ -54,16 +54,16 @@ impl<F: Future, S: AsyncWrite + Unpin> Future for Gathering<'_, F, S> {
         let Self { connection, writer } = self.get_mut();
         let polled = connection.as_mut().poll(cx);
         match writer.0.lock().poll_send(cx) {
-            // The other side has gone.
+            // The peer has disconnected.
             Poll::Ready(Err(_)) => Poll::Ready(()),
-            // A connection that has ended has shut its stream down, and nothing is left.
+            // A finished connection has shut down its stream, so nothing is left to send.
             Poll::Ready(Ok(())) | Poll::Pending => polled.map(drop),
         }
     }
 }
 
 impl<S: AsyncWrite + Unpin> GatherBuffer<S> {
-    /// Takes these pieces together, or sends them at once if they are long.
+    /// Buffers these slices, or sends them immediately if they are long.
     fn poll_gather(&mut self, cx: &mut Context<'_>, pieces: &[IoSlice<'_>]) -> Poll<io::Result<usize>> {
         let length = pieces.iter().map(|piece| piece.len()).fold(0, usize::saturating_add);
         let is_long = length > GATHERED_BYTES_MAX / 2;
@@ -80,7 +80,7 @@ impl<S: AsyncWrite + Unpin> GatherBuffer<S> {
         Poll::Ready(Ok(length))
     }
 
-    /// Sends all that has been gathered.
+    /// Sends all buffered bytes.
     fn poll_send(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while let Some(rest) = self.bytes.get(self.sent..).filter(|rest| !rest.is_empty()) {
             match ready!(Pin::new(&mut self.stream).poll_write(cx, rest))? {
@@ -88,7 +88,7 @@ impl<S: AsyncWrite + Unpin> GatherBuffer<S> {
                 count => self.sent += count,
             }
         }
-        // Most connections rest most of the time, and keep no room for what they may send next.
+        // Release the buffer, because most connections are idle most of the time.
         (self.bytes, self.sent) = Default::default();
         if !self.is_flushed {
             ready!(Pin::new(&mut self.stream).poll_flush(cx))?;
@@ -121,7 +121,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for GatheredWriter<S> {
         true
     }
 
-    /// Nothing is sent yet: more may follow. [`Gathering`] sends it.
+    /// Sends nothing yet, because more may follow. [`Gathering`] sends the buffer.
     fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
         Poll::Ready(Ok(()))
     }
@@ -140,7 +140,7 @@ mod tests {
     use proptest::prelude::*;
     use tokio::io::AsyncWriteExt as _;
 
-    /// Takes so much at a time.
+    /// A writer that accepts `room` bytes per write.
     struct Taker {
         room: usize,
         taken: Vec<Vec<u8>>,
@@ -163,7 +163,7 @@ mod tests {
         }
     }
 
-    /// Writes these pieces as hyper does, with a flush after each.
+    /// Writes these chunks as hyper does, with a flush after each.
     fn written(pieces: &[Vec<u8>], room: usize) -> Vec<Vec<u8>> {
         let writer = GatheredWriter::new(Taker { room, taken: Vec::new() });
         let mut hypers = writer.share();

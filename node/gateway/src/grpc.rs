@@ -1,4 +1,4 @@
-//! What gRPC wants beside HTTP/2: refusals in its own words, and the deadline of a call.
+//! What gRPC needs beyond HTTP/2: rejections in its own format, and call deadlines.
 
 use crate::forward::ResponseBody;
 use access::problem::{ProblemType, Rejection};
@@ -10,10 +10,11 @@ use std::time::Duration;
 const STATUS: HeaderName = HeaderName::from_static("grpc-status");
 const MESSAGE: HeaderName = HeaderName::from_static("grpc-message");
 const TIMEOUT: HeaderName = HeaderName::from_static("grpc-timeout");
-/// What a message is not to hold as it is, beside all that is not ASCII.
+/// The characters that are percent-encoded in `grpc-message`, in addition to all non-ASCII.
 const NOT_IN_MESSAGE: &AsciiSet = &CONTROLS.add(b'%');
 
-/// Whether a request is a call. gRPC-Web is not: it can do with HTTP/1.1, and reads refusals as any other client.
+/// Whether a request is a gRPC call. gRPC-Web is not: it works over HTTP/1.1 and reads rejections like any other
+/// client.
 pub(crate) fn is_call(parts: &Parts) -> bool {
     parts.version == Version::HTTP_2
         && parts.headers.get(header::CONTENT_TYPE).is_some_and(|value| {
@@ -22,7 +23,7 @@ pub(crate) fn is_call(parts: &Parts) -> bool {
         })
 }
 
-/// How long the caller waits for the end of the call; none if it does not say, or not in a way that can be read.
+/// The caller's timeout for the whole call, or `None` if `grpc-timeout` is missing or malformed.
 pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
     let text = headers.get(TIMEOUT)?.to_str().ok()?;
     let (digits, unit) = text.split_at_checked(text.len().checked_sub(1)?)?;
@@ -39,7 +40,7 @@ pub(crate) fn deadline(headers: &HeaderMap) -> Option<Duration> {
     })
 }
 
-/// A refusal as callers read it: without a body, and with the status of gRPC in place of that of HTTP.
+/// Builds a rejection for a gRPC client: no body, and a gRPC status in place of the HTTP status.
 pub(crate) fn reject(rejection: Rejection, request_id: &str) -> Response<ResponseBody> {
     let problem = rejection.problem;
     let message = match rejection.detail() {
@@ -57,7 +58,7 @@ pub(crate) fn reject(rejection: Rejection, request_id: &str) -> Response<Respons
     response
 }
 
-/// The status code of gRPC: <https://grpc.io/docs/guides/status-codes/>. Clients repeat a call that was `UNAVAILABLE`.
+/// The gRPC status code: <https://grpc.io/docs/guides/status-codes/>. Clients retry a call that was `UNAVAILABLE`.
 const fn status(problem: ProblemType) -> u16 {
     const INVALID_ARGUMENT: u16 = 3;
     const DEADLINE_EXCEEDED: u16 = 4;

@@ -1,8 +1,8 @@
-//! What callers usually do, and when one suddenly does something else: a new network, or ten times the traffic. That is
-//! reported, in the node's log and metrics, and never refused. Only where the defaults ask for it.
+//! Detects unusual caller behaviour: a new network, or ten times the usual traffic. An anomaly is reported in the
+//! node's log and metrics and never causes a rejection. Active only if the defaults enable it.
 //!
-//! Each worker notes who called from where in the last second ([`SeenCallers`]), and hands that to what the node knows
-//! ([`Habits`]). A node learns by itself, and learns again after a restart.
+//! Each worker records the callers and networks of the last second ([`SeenCallers`]) and merges them into the node's
+//! baselines ([`Habits`]). Each node learns independently, and starts over after a restart.
 
 use crate::{context::RequestContext, worker::Worker};
 use machine::suspension::Suspended;
@@ -15,16 +15,16 @@ use std::{
 
 const MINUTE_US: u64 = 60 * 1_000_000;
 const DAY_US: u64 = 24 * 60 * MINUTE_US;
-/// Callers whose habits are known: some megabytes. Others are not looked at.
+/// Maximum number of tracked callers: a few megabytes. Further callers are ignored.
 const CALLERS_MAX: usize = 10_000;
-/// A caller with more networks has no habit that a new one could break.
+/// Maximum networks tracked per caller. For a caller with more, a new network is not unusual.
 const NETWORKS_MAX: usize = 8;
-/// So many times the busiest minute of the last day is unusual,
+/// Traffic is unusual at this multiple of the busiest minute of the last day.
 const TIMES_MORE: u64 = 10;
-/// if it is so many requests at the least.
+/// Traffic below this many requests a minute is never unusual.
 const REQUESTS_MIN: u64 = 600;
 
-/// Who called one worker since it was last asked.
+/// The callers that one worker has seen since the last merge.
 #[derive(Default)]
 pub(crate) struct SeenCallers(HashMap<Suspended, SeenCaller>);
 
@@ -34,7 +34,7 @@ struct SeenCaller {
     networks: SmallVec<[IpAddr; 2]>,
 }
 
-/// What a node knows of its callers.
+/// A node's baselines of its callers.
 #[derive(Default)]
 pub(crate) struct Habits(HashMap<Suspended, Habit>);
 
@@ -42,26 +42,26 @@ struct Habit {
     since_us: u64,
     seen_us: u64,
     networks: Vec<IpAddr>,
-    /// When the present minute began, its requests, and whether they were told to be many.
+    /// When the current minute began, its request count, and whether that count was reported as unusual.
     minute_us: u64,
     requests: u64,
     is_told: bool,
-    /// Requests of the busiest minute of this day, the present one left out, and of the day before.
+    /// The busiest minute's request count for today (excluding the current minute) and for the day before.
     peaks: [u64; 2],
     day_us: u64,
 }
 
-/// Something that a caller does not usually do.
+/// A deviation from a caller's baseline.
 #[derive(Debug, PartialEq, Eq)]
 enum Anomaly {
-    /// It calls from a network from which it never did.
+    /// The caller uses a network that it has not used before.
     Network(IpAddr),
-    /// Requests in a minute, and in the busiest one before.
+    /// The request counts of the current minute and of the busiest earlier minute.
     Traffic(u64, u64),
 }
 
 impl SeenCallers {
-    /// Notes a request.
+    /// Records a request.
     pub(crate) fn note(&mut self, caller: Suspended, client: IpAddr) {
         let seen = self.0.entry(caller).or_default();
         seen.requests += 1;
@@ -73,8 +73,8 @@ impl SeenCallers {
 }
 
 impl Habits {
-    /// Learns what a worker has seen; says what is unusual.
-    /// A habit is one after `after_us`.
+    /// Merges a worker's observations and returns the anomalies. A caller has none until it has been tracked for
+    /// `after_us`.
     fn learn(&mut self, seen: SeenCallers, now_us: u64, after_us: u64) -> Vec<(Suspended, Anomaly)> {
         let mut unusual = Vec::new();
         if self.0.len() >= CALLERS_MAX {
@@ -139,7 +139,7 @@ impl Habit {
     }
 }
 
-/// Notes a request of a caller who is identified.
+/// Records a request of an identified caller.
 pub(crate) fn note(context: &RequestContext) {
     let consumer = context.consumer.clone().map(Suspended::Consumer);
     if let Some(caller) = consumer.or_else(|| context.subject.clone().map(Suspended::Subject)) {
@@ -147,7 +147,7 @@ pub(crate) fn note(context: &RequestContext) {
     }
 }
 
-/// Hands what a worker has seen to the node, and reports what is unusual.
+/// Merges a worker's observations into the node's baselines and reports anomalies.
 pub(crate) fn look(worker: &Worker) {
     let seen = std::mem::take(&mut *worker.seen.lock());
     if seen.0.is_empty() {
@@ -170,7 +170,7 @@ pub(crate) fn look(worker: &Worker) {
     }
 }
 
-/// The network of an address as routers know it: a /24 of IPv4, a /48 of IPv6.
+/// The routing prefix of an address: a /24 for IPv4, a /48 for IPv6.
 fn network(address: IpAddr) -> IpAddr {
     match address.to_canonical() {
         IpAddr::V4(address) => IpAddr::V4((address.to_bits() & !0xff).into()),

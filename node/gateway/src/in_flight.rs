@@ -1,13 +1,14 @@
-//! The authenticated requests that one worker has in flight. A request is cancelled when its credential ends: its key, token
-//! or client certificate is revoked or expires, the overlap of a rotation ends, or its consumer is disabled or deleted.
+//! The authenticated requests that one worker has in flight. A request is cancelled when its credential becomes
+//! invalid: its key, token or client certificate is revoked or expires, the overlap of a rotation ends, or its consumer
+//! is disabled or deleted.
 //!
-//! A worker checks its list when a view with other keys or consumers is published, before that view counts as enforced. It
-//! checks for expiry once a second. Both run on the worker's own thread, and a request reads its view and enters the list
-//! without an `await` in between. So at each check a request is in the list, or has not begun. Requests of routes with
-//! `on_revoke: finish` are not in the list.
+//! A worker checks its list when a view with changed keys or consumers is published, before that view counts as
+//! enforced. It checks for expiry once a second. Both checks run on the worker's own thread, and a request reads its
+//! view and enters the list without an `await` in between. So at each check a request is either in the list or has not
+//! begun. Requests on routes with `on_revoke: finish` are not in the list.
 //!
-//! A cancelled request is woken. If it has not ended after 100 ms, its connection is closed: a request whose client reads
-//! nothing waits for the socket, and would not notice.
+//! A cancelled request is woken. If it has not ended after 100 ms, its connection is closed, because a request whose
+//! client reads nothing is blocked on the socket and would not notice.
 
 use crate::key_use::KeyUses;
 use access::{
@@ -26,16 +27,17 @@ use std::{
 };
 use tokio::sync::Notify;
 
-/// Why it was cancelled, for the access log and the metrics.
+/// The reason that the access log and the metrics give for a cancelled request.
 pub(crate) const CANCELLED: &str = "credential-ended";
 
 /// The requests of one worker that a revocation cancels.
 #[derive(Default)]
 pub(crate) struct RequestsInFlight {
     list: Mutex<RequestList>,
-    /// Whether something is cancelled and has not let go: nearly never, and asked at every step of every request.
+    /// Whether any cancelled request is still in the list. Almost always false, and read at every step of every
+    /// request.
     some_cancelled: AtomicBool,
-    /// Told when nothing is left that was cancelled.
+    /// Notified when the last cancelled request leaves the list.
     gone: Notify,
 }
 
@@ -43,7 +45,7 @@ pub(crate) struct RequestsInFlight {
 struct RequestList {
     places: Vec<Option<TrackedRequest>>,
     free: Vec<usize>,
-    /// Places that are cancelled and have not let go.
+    /// The number of cancelled requests still in the list.
     cancelled: usize,
 }
 
@@ -52,20 +54,20 @@ struct TrackedRequest {
     /// SHA-256 of the client's certificate.
     certificate: Option<[u8; 32]>,
     connection: u64,
-    /// The request, and its upload, which may outlive the answer.
+    /// The number of guards: the request's, and that of its upload, which may outlive the response.
     holders: usize,
     is_cancelled: bool,
     waker: Option<Waker>,
 }
 
-/// A request's place in the list. It leaves when the last of its guards is dropped.
+/// A request's entry in the list. The entry is removed when its last guard is dropped.
 pub(crate) struct RevocationGuard {
     in_flight: Arc<RequestsInFlight>,
     index: usize,
 }
 
 impl RequestsInFlight {
-    /// Enters a request. Between the reading of its View and this there must be no await.
+    /// Adds a request. There must be no await between reading the request's view and this call.
     pub(crate) fn guard(
         self: &Arc<Self>,
         credential: Option<CredentialRef>,
@@ -88,7 +90,7 @@ impl RequestsInFlight {
         RevocationGuard { in_flight: Arc::clone(self), index }
     }
 
-    /// Cancels what does not hold by this View; says how many.
+    /// Cancels the requests whose credentials are invalid in this view. Returns how many.
     pub(crate) fn check(&self, view: &View, now: Wall) -> usize {
         self.cancel(|place| {
             if place.certificate.is_some_and(|sha256| view.registry.is_certificate_revoked(&sha256)) {
@@ -101,13 +103,13 @@ impl RequestsInFlight {
         })
     }
 
-    /// Cancels what has ended by time; says how many.
+    /// Cancels the requests whose credentials have expired. Returns how many.
     pub(crate) fn check_expiry(&self, now: Wall) -> usize {
         let end_of = |place: &TrackedRequest| place.credential.as_ref().and_then(CredentialRef::not_after);
         self.cancel(|place| end_of(place).is_some_and(|end| now >= end))
     }
 
-    /// Notes that the keys of what is in flight are in use.
+    /// Records a use of the key of every request in flight.
     pub(crate) fn note_uses(&self, uses: &KeyUses, now_us: u64) {
         let list = self.list.lock();
         let credentials = list.places.iter().flatten().filter_map(|place| place.credential.as_ref());
@@ -133,7 +135,7 @@ impl RequestsInFlight {
         cancelled - before
     }
 
-    /// Resolves when everything that was cancelled has let go.
+    /// Resolves when all cancelled requests have left the list.
     pub(crate) async fn gone(&self) {
         loop {
             let gone = self.gone.notified();
@@ -144,23 +146,23 @@ impl RequestsInFlight {
         }
     }
 
-    /// The connections of what was cancelled and has not let go.
+    /// The connection ids of the cancelled requests still in the list.
     pub(crate) fn lingering(&self) -> Vec<u64> {
         let list = self.list.lock();
         list.places.iter().flatten().filter(|place| place.is_cancelled).map(|place| place.connection).collect()
     }
 }
 
-/// Lets something go on until the credential of its request ceases to hold.
+/// Runs a future until it completes or the request's credential becomes invalid.
 ///
 /// # Errors
-/// It has; the future is dropped, and with it whatever it had under way.
+/// If the credential became invalid. The future is dropped, which aborts its work.
 pub(crate) fn unless_cancelled<T>(
     guard: Option<&RevocationGuard>,
     mut future: Pin<&mut impl Future<Output = T>>,
 ) -> impl Future<Output = Result<T, Rejection>> {
     std::future::poll_fn(move |cx| {
-        // First, and not only when there is nothing to do: what never pauses would never be asked.
+        // Check before polling, not only when pending: a future that is always ready would never be cancelled.
         if guard.is_some_and(RevocationGuard::is_cancelled) {
             return Poll::Ready(Err(Rejection::new(ProblemType::Unauthenticated, CANCELLED)));
         }
@@ -175,7 +177,7 @@ pub(crate) fn unless_cancelled<T>(
 }
 
 impl RevocationGuard {
-    /// Whether the credential has ceased to hold.
+    /// Whether the request was cancelled because its credential is no longer valid.
     pub(crate) fn is_cancelled(&self) -> bool {
         self.in_flight.some_cancelled.load(Ordering::SeqCst)
             && self
@@ -187,7 +189,7 @@ impl RevocationGuard {
                 .is_some_and(|place| place.as_ref().is_some_and(|one| one.is_cancelled))
     }
 
-    /// Ready when the credential has ceased to hold.
+    /// Ready when the request is cancelled because its credential is no longer valid.
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
         let mut list = self.in_flight.list.lock();
         match list.places.get_mut(self.index) {

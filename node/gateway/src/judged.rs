@@ -1,5 +1,6 @@
-//! Answers that must be known before their client gets any of them: they are translated, or judged by the description of the API and by
-//! the firewall's rules. What may not leave is replaced by an error; of an error of the upstream the status passes, without the body.
+//! Responses that are processed before the client receives any part of them: translated, or checked against the API
+//! description and the firewall rules. A response that fails is replaced by an error. A failing upstream error response
+//! keeps its status and loses its body.
 
 use crate::{
     context::RequestContext, filter, firewall, forward::UpstreamResponse, in_flight::unless_cancelled,
@@ -10,7 +11,7 @@ use http::{HeaderMap, HeaderValue, header};
 use resources::compile::CompiledRoute;
 use std::pin::pin;
 
-/// Whether some answers of a route are judged first.
+/// Whether a route translates or checks responses before sending them.
 pub(crate) fn are_judged(route: &CompiledRoute) -> bool {
     let answers = route.validation.as_ref().and_then(|validation| validation.answers.as_ref());
     answers.is_some_and(|answers| !answers.reports)
@@ -18,7 +19,7 @@ pub(crate) fn are_judged(route: &CompiledRoute) -> bool {
         || route.translation().is_some()
 }
 
-/// Asks the upstream for answers that can be judged.
+/// Asks the upstream for responses that can be parsed.
 pub(crate) fn ask_for_readable(route: &CompiledRoute, headers: &mut HeaderMap) {
     if route.translation().is_some() || route.validation.as_ref().is_some_and(|validation| validation.answers.is_some())
     {
@@ -28,10 +29,10 @@ pub(crate) fn ask_for_readable(route: &CompiledRoute, headers: &mut HeaderMap) {
     }
 }
 
-/// Judges an answer. What may pass of it.
+/// Translates and checks a response. Returns what the client may receive of it.
 ///
 /// # Errors
-/// If nothing may.
+/// If the client may receive none of it.
 pub(crate) async fn judge(
     context: &mut RequestContext,
     routed: &RoutedRequest<'_>,

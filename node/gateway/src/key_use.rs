@@ -1,9 +1,10 @@
-//! When the secrets of keys were last shown to this node, to the minute: by that an operator knows whether the secret before a
-//! rotation can end.
+//! Tracks, to the minute, when each key secret was last presented to this node. An operator uses this to decide whether
+//! the old secret of a rotation can expire.
 //!
-//! A request looks at one line of a table that all workers share, and writes to it once a minute at the most. The table does not
-//! grow with the keys: each secret has three places in its line, which others may share, and was last shown when the *oldest*
-//! of them was written. So the answer may be too late, by the use of others, and is never too early.
+//! A request reads one cache line of a table that all workers share, and writes to it at most once a minute. The table
+//! does not grow with the number of keys: each secret maps to three cells in its line, which other secrets may share,
+//! and its last use is the *oldest* of the three. So collisions can make the reported time too recent, but never too
+//! old.
 
 use access::CredentialRef;
 use machine::key::SecretHash;
@@ -16,30 +17,30 @@ use std::{
 };
 
 const MINUTE_US: u64 = 60 * 1_000_000;
-/// Places of a line: what a processor fetches at once.
+/// Cells per line, which together fill one CPU cache line.
 const PLACES: usize = 16;
-/// Lines that are allocated together, once a secret needs one of them: 64 KiB.
+/// Lines that are allocated together when a secret first needs one of them: 64 KiB.
 const LINES: usize = 1024;
-/// With all of them in use the table has 8 MiB. Among 100,000 keys in use one in 100 that is not looks as if it were.
+/// Fully allocated, the table takes 8 MiB. With 100,000 keys in use, 1 in 100 unused keys appears to be in use.
 const PARTS: usize = 128;
 
-/// The table of a node.
+/// A node's table of last uses.
 pub(crate) struct KeyUses {
     parts: Vec<OnceLock<Box<[LastUseMinutes]>>>,
     since_us: u64,
 }
 
-/// Minutes of the boot clock, counted from 1; 0 for never.
+/// Boot clock minutes, counted from 1. 0 means never.
 #[repr(align(64))]
 #[derive(Default)]
 struct LastUseMinutes([AtomicU32; PLACES]);
 
-/// What a node knows of the use of some secrets.
+/// A node's report on the last use of some secrets.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyUseReport {
-    /// How long ago it began to notice.
+    /// How long the node has been tracking uses.
     pub known: Duration,
-    /// How long ago each was last shown, at the least; none if it was not.
+    /// For each secret, a lower bound on the time since it was last presented, or `None` if it was not presented.
     pub used: Vec<Option<Duration>>,
 }
 
@@ -48,18 +49,18 @@ impl KeyUses {
         Self { parts: (0..PARTS).map(|_| OnceLock::new()).collect(), since_us: now_us }
     }
 
-    /// Notes that a secret was shown, and was the right one.
+    /// Records that a valid secret was presented.
     pub(crate) fn note(&self, secret: &SecretHash, now_us: u64) {
         let minute = minute(now_us);
         for place in self.places(secret, true).into_iter().flatten() {
-            // Read first: a line that nothing writes to is in the cache of every processor.
+            // Read first: a line that is not written to stays in the cache of every CPU.
             if place.load(Ordering::Relaxed) < minute {
                 place.fetch_max(minute, Ordering::Relaxed);
             }
         }
     }
 
-    /// The same for every key among the credentials of something that is in flight.
+    /// Records a use of the key, if any, in the credential of a request in flight.
     pub(crate) fn note_all(&self, credential: &CredentialRef, now_us: u64) {
         if let Some((_, shown)) = credential.key() {
             self.note(&shown.hash, now_us);
@@ -70,13 +71,14 @@ impl KeyUses {
         let used = secrets.iter().map(|secret| {
             let places = self.places(secret, false).into_iter().flatten();
             let minute = places.map(|place| place.load(Ordering::Relaxed)).min().filter(|minute| *minute > 0)?;
-            // Up to the end of the minute.
+            // Measured from the end of that minute.
             Some(Duration::from_micros(now_us.saturating_sub(u64::from(minute) * MINUTE_US)))
         });
         KeyUseReport { known: Duration::from_micros(now_us.saturating_sub(self.since_us)), used: used.collect() }
     }
 
-    /// The places of a secret: its hash is as good as random. None if nothing was written near them, unless they are wanted.
+    /// The three cells of a secret, chosen by its hash, which is effectively random. They are `None` if their part of
+    /// the table is not allocated, unless `wanted` asks to allocate it.
     fn places(&self, secret: &SecretHash, wanted: bool) -> [Option<&AtomicU32>; 3] {
         let [a, b, c, d, e, f, ..] = secret.0;
         let part = self.parts.get(usize::from(a) % PARTS);
@@ -97,7 +99,7 @@ fn minute(now_us: u64) -> u32 {
 mod tests {
     use super::*;
 
-    /// As good as random, and the same in each run.
+    /// A pseudo-random hash that is the same in each run.
     fn secret(number: u64) -> SecretHash {
         let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &number.to_be_bytes());
         SecretHash(digest.as_ref().try_into().unwrap())

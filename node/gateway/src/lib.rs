@@ -1,9 +1,11 @@
-//! The data plane: takes requests, decides by an immutable view of the replicated state, forwards and records. It never
-//! writes to the cluster, and asks it nothing while a request waits, but for an allowance where the node holds none.
+//! The data plane: accepts requests, decides on them by an immutable view of the replicated state, forwards and records
+//! them. It never writes to the cluster. A request waits for the cluster only to get an allowance when the node holds
+//! none.
 //!
-//! [`pass`] is the table of contents of a request: [`screen`], who calls and whether they may ([`routed`]), [`limit`], what it carries
-//! ([`firewall`], [`validate`]), [`caching`], [`forward`], [`answer`], [`record`]; a [`context::RequestContext`] is what these stages hand to one another. [`worker`] is what a thread holds between requests,
-//! [`running`] the threads themselves.
+//! [`pass`] lists the stages of a request: [`screen`], authentication and authorization ([`routed`]), [`limit`],
+//! content inspection ([`firewall`], [`validate`]), [`caching`], [`forward`], [`answer`], [`record`]. The stages share
+//! a [`context::RequestContext`]. [`worker`] has the state that a thread keeps between requests, and [`running`]
+//! manages the threads.
 
 mod answer;
 mod batch;
@@ -72,8 +74,8 @@ use routed::{Unauthorized, upload};
 use screen::Screened;
 use std::{pin::pin, sync::Arc};
 
-/// Takes one request through all its stages. Whatever becomes of it is recorded, when its answer has been given or its
-/// client has gone: the context sees to that when it is dropped.
+/// Takes one request through all its stages. The context records the outcome when it is dropped, after the response has
+/// been sent or the client has disconnected.
 pub(crate) async fn handle(
     mut context: Box<RequestContext>,
     parts: &mut Parts,
@@ -103,13 +105,13 @@ async fn pass(
     let connection = Arc::clone(&context.connection);
     let snapshot = Arc::clone(&context.snapshot);
 
-    // What is asked for; before the caller is known.
+    // Parse the request target and run the checks that need no identity.
     let target = match screen::screen(context, &connection, parts)? {
         Screened::Answered(response) => return Ok(*response),
         Screened::Target(target) => target,
     };
 
-    // Who calls, and whether they may.
+    // Authenticate and authorize.
     let mut routed = match routed::authorize(context, &connection, &snapshot, &target, parts) {
         Ok(routed) => routed,
         Err(Unauthorized::Rejected(rejection)) => return Err(rejection),
@@ -121,7 +123,7 @@ async fn pass(
     routed.check_length(&parts.headers, incoming.as_ref())?;
     routed.check_throttle(context, &parts.method)?;
 
-    // Whether it fits the caller's limits. Whatever else can refuse it by its head has been asked: who is refused has spent nothing.
+    // Charge the limits. All other checks on the head have run, so a request that fails one spends no tokens.
     let read = match &routed.state.limits.told {
         Some(costs) => cost::assess(context, costs, &routed, &parts.headers, incoming).await?,
         None => None,
@@ -137,7 +139,7 @@ async fn pass(
         return exchanged.unwrap_or_else(|| respond::answer(routed.route, &target, parts.uri.query()));
     };
 
-    // What it carries. Boxed for those whose body goes by unseen.
+    // Inspect the content. Boxed so that the future stays small on routes without inspection.
     let affinity = routed.affinity(context, pool, &parts.headers);
     let body = if routed.is_inspected() {
         Box::pin(routed.inspect(context, parts, incoming, read)).await?
@@ -145,7 +147,7 @@ async fn pass(
         read.unwrap_or_else(|| upload(context, incoming.take(), routed.bytes_max, routed.guard.as_ref()))
     };
 
-    // Its answer: from the cache, or from the upstream.
+    // Get the response from the cache or from the upstream.
     let outgoing = outgoing::write_head(context, &routed, pool, parts, !body.is_empty())?;
     if !headers::count_hop(&mut parts.headers, &parts.method) {
         context.leaves_unread = context.is_uploading();
@@ -153,7 +155,7 @@ async fn pass(
     }
     let (wants_websocket, mut fetch) = (outgoing.wants_websocket, None);
     if let Some(question) = routed.cache_question(pool, parts).filter(|_| body.is_empty() && !wants_websocket) {
-        // Boxed for those whose route has no cache.
+        // Boxed so that the future stays small on routes without a cache.
         match Box::pin(caching::find(context, question, routed.guard.as_ref())).await? {
             CacheDecision::Fetch(found) => fetch = Some(found),
             CacheDecision::Answer(stored) => {
@@ -167,7 +169,7 @@ async fn pass(
         let forwarding = pin!(forward::forward(context, pool, &mut request));
         in_flight::unless_cancelled(routed.guard.as_ref(), forwarding).await.and_then(|answered| answered)
     };
-    // They are the upstream's by now, and may hold its credential.
+    // These are now the headers sent to the upstream, and may contain its credential.
     parts.headers.clear();
     if let Ok(answer) = &mut answered {
         if !wants_websocket && answer::may_pass(context, &routed, answer) {
@@ -176,15 +178,15 @@ async fn pass(
         answer.read_fields();
     }
     let answered = match answered {
-        // Boxed for those whose answers are not judged.
+        // Boxed so that the future stays small on routes that do not check responses.
         Ok(answer) if judged::are_judged(routed.route) => Box::pin(judged::judge(context, &routed, answer)).await,
         answered => answered,
     };
     answer::of_upstream(context, &mut routed, parts, answered, fetch, wants_websocket)
 }
 
-/// Finds out what the credential needs, and takes the request through its stages again, by what is in force then. In a box of its
-/// own: few requests wait for it, and each such future holds another.
+/// Resolves the credential, then takes the request through its stages again with the view that is current by then.
+/// Boxed because few requests need this future, and because it is recursive.
 fn pass_resolved<'r>(
     context: &'r mut RequestContext,
     pending: PendingCredential,
@@ -198,8 +200,8 @@ fn pass_resolved<'r>(
     })
 }
 
-/// Reads the credential that is to be exchanged, and takes the request through its stages again as if it had been shown. In a box
-/// of its own for the same reasons.
+/// Reads the credential to exchange from the body, then takes the request through its stages again as if a header had
+/// presented it. Boxed because few requests need this future, and because it is recursive.
 fn pass_exchanging<'r>(
     context: &'r mut RequestContext,
     parts: &'r mut Parts,
@@ -220,8 +222,8 @@ mod tests {
         size_of::<F>()
     }
 
-    /// Every request makes such a future. If this test fails, something large is held over an
-    /// `await`, or passed to an `async fn` by value.
+    /// Every request creates this future. If this test fails, something large is held across an `await`, or passed to
+    /// an `async fn` by value.
     #[test]
     fn a_request_in_progress_is_small() {
         let size = size_of_future(handle);

@@ -1,15 +1,14 @@
-//! Whether there is room for a request: the stage that spends limits, after it is known who calls and that they may,
-//! and before anything is sent.
+//! The rate limit stage. It charges a request to its limits after authorization and before anything is sent upstream.
 //!
-//! All enforced limits of a route admit a request, or none of them is spent. Limits with `scope: node` are taken first,
-//! from buckets of this node ([`locals`]), and put back if a limit of the cluster refuses; those of the cluster are
-//! spent together, from allowances that the node holds, by [`allowances::admit`]. A warm request (its worker knows its slots,
-//! and they hold tokens) does not wait, and shares no lock with another thread: the slots are in a map of the worker
-//! ([`slots`]). If the node holds no tokens, the request waits for an allowance, for as long as the route says. Limits
-//! in shadow are counted after that, and never refuse.
+//! Either all enforced limits of a route admit a request, or none is charged. Limits with `scope: node` are charged
+//! first, from this node's buckets ([`locals`]), and refunded if a cluster limit rejects the request. Cluster limits
+//! are charged together by [`allowances::admit`], from allowances that the node holds. A warm request (its worker has
+//! cached its slots, and they hold tokens) does not wait and shares no lock with another thread, because the slots are
+//! in a per-worker map ([`slots`]). If the node holds no tokens, the request waits for an allowance, up to the route's
+//! timeout. Shadow limits are counted afterwards and never reject.
 //!
-//! [`resources::compile`] compiles the limits of a route, [`resources::subject`] says whom they count, and
-//! [`allowances::Allowances`] gets tokens for the node.
+//! [`resources::compile`] compiles the limits of a route, [`resources::subject`] determines the subject that they
+//! count, and [`allowances::Allowances`] obtains tokens for the node.
 
 mod fields;
 mod kept;
@@ -43,46 +42,46 @@ use slots::SlotCharge;
 use smallvec::SmallVec;
 use std::{cell::Cell, slice};
 
-/// What an exchange knows of its limits.
+/// The rate limit state of one request.
 #[derive(Default)]
 pub(crate) struct LimitState {
-    /// Where it stands with each enforced limit of the route, once they were looked at.
+    /// The status of each enforced limit of the route. Empty until the limits are checked.
     statuses: RateLimitStatuses,
-    /// Which of them did not let it pass.
+    /// Index of the enforced limit that rejected the request.
     stopped_by: Option<usize>,
-    /// Which limits in shadow would not have: a bit each.
+    /// The shadow limits that would have rejected the request, one bit for each.
     shadowed: u64,
-    /// How long it waited for tokens, in microseconds; only who finds nothing held does.
+    /// How long the request waited for an allowance, in microseconds, or 0 if it did not wait.
     pub(crate) waited_us: u64,
-    /// Local time of the reading by which it was admitted; 0 if no limit of the cluster did that at once.
+    /// The boot clock reading at which a cluster limit admitted the request without waiting, otherwise 0.
     pub(crate) admitted_us: u64,
 }
 
 type RateLimitStatuses = SmallVec<[RateLimitStatus; 2]>;
 type SlotCharges = SmallVec<[SlotCharge; 4]>;
 
-/// What became of an attempt.
+/// The result of an attempt to charge the limits.
 enum ChargeResult {
     Admitted,
-    /// This limit is used up, for so many microseconds.
+    /// The limit at index `place` is exhausted for the next `retry_us` microseconds.
     UsedUp {
         place: usize,
         retry_us: u64,
     },
-    /// Nothing is held of some limit.
+    /// The node holds no allowance for one of the limits.
     Dry(SlotCharges),
-    /// The node keeps as many buckets as it may.
+    /// The node has reached its maximum number of buckets.
     Crowded {
         place: usize,
     },
-    /// A call reserves more of this limit than it ever has.
+    /// A metered call reserves more than the limit's full capacity.
     Unfit {
         place: usize,
         cost: u64,
     },
 }
 
-/// Spends a request's limits, or refuses it. `guard` ends its waiting if its credential does.
+/// Charges a request to its limits, or rejects it. `guard` cancels the wait if the credential becomes invalid.
 pub(crate) async fn limit(
     context: &mut RequestContext,
     worker: &Worker,
@@ -94,7 +93,7 @@ pub(crate) async fn limit(
     if context.call.is_some() {
         return match metered::reserve(context, worker, limits, traits) {
             CallAttempt::Decided(decided) => decided,
-            // Boxed for those who need not wait.
+            // Boxed so that the future stays small for requests that do not wait.
             CallAttempt::Waits(parts) => Box::pin(metered::wait(context, worker, limits, traits, parts, guard)).await,
         };
     }
@@ -103,7 +102,7 @@ pub(crate) async fn limit(
     let spent = match attempt.spend(&mut limited.statuses) {
         ChargeResult::Dry(parts) => {
             let began_us = worker.shared.clock.boot_us();
-            // Boxed for those who need not wait.
+            // Boxed so that the future stays small for requests that do not wait.
             let mut waiting = Box::pin(worker.shared.settings.allowances.wait(&parts, limits.wait));
             let verdict = unless_cancelled(guard, waiting.as_mut()).await?;
             limited.waited_us = worker.shared.clock.boot_us().saturating_sub(began_us).max(1);
@@ -123,7 +122,7 @@ pub(crate) async fn limit(
     Err(refuse(&mut attempt, spent, limited))
 }
 
-/// What the client is told if a limit does not let its request pass.
+/// Builds the rejection for a request that a limit did not admit, and releases its reservations.
 #[cold]
 fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitState) -> Rejection {
     let (worker, limits) = (attempt.worker, attempt.limits);
@@ -154,14 +153,14 @@ fn refuse(attempt: &mut Attempt<'_>, spent: ChargeResult, limited: &mut LimitSta
     rejection
 }
 
-/// One request at its limits. What is only reserved when it is dropped goes back.
+/// One request's attempt to charge its limits. Dropping it returns the tokens that are still only reserved.
 struct Attempt<'a> {
     worker: &'a Worker,
     limits: &'a RouteLimits,
     traits: &'a SubjectInputs<'a>,
     /// See [`LimitState::admitted_us`].
     admitted_us: Cell<u64>,
-    /// Limits of this node, by their places, of which tokens are reserved, and whether in the bucket for all others.
+    /// The node limits with reserved tokens: the index of each, and whether the overflow bucket was used.
     held: SmallVec<[(usize, bool); 2]>,
 }
 
@@ -193,7 +192,7 @@ impl Attempt<'_> {
         if parts.is_empty() {
             return ChargeResult::Admitted;
         }
-        // Read now and not before: by an older reading, what has expired since could be spent.
+        // Read the clock only now: an older reading could let an expired allowance be spent.
         let now_us = self.worker.shared.clock.boot_us();
         let verdict = allowances::admit(&parts, now_us);
         if matches!(verdict, TokenResult::Admitted { .. }) {
@@ -202,8 +201,8 @@ impl Attempt<'_> {
         self.judge(verdict, &parts, now_us, statuses)
     }
 
-    /// The way of nearly all requests: one limit of the cluster, whose slot is known. It counts no reference, because
-    /// workers would fight over where that is counted.
+    /// The fast path for nearly all requests: a single cluster limit whose slot is cached. It does not clone the slot's
+    /// `Arc`, because workers would contend on the reference count.
     fn admit_alone(&self, place: usize, part: &mut SlotCharge, statuses: &mut RateLimitStatuses) -> ChargeResult {
         part.1 = self.limits.cost;
         let now_us = self.worker.shared.clock.boot_us();
@@ -219,7 +218,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// Says what a verdict means that was given at `now_us`, and where the request stands with the limits of the cluster.
+    /// Converts a verdict given at `now_us` into a result, and updates the statuses of the cluster limits.
     fn judge(
         &self,
         verdict: TokenResult,
@@ -247,10 +246,10 @@ impl Attempt<'_> {
         }
     }
 
-    /// Takes tokens of the limits of this node: of all of them, or of none that stay taken.
+    /// Reserves tokens from all node limits. If one is exhausted, the earlier reservations are returned on settling.
     fn reserve(&mut self, subject: &mut Vec<u8>, statuses: &mut RateLimitStatuses) -> Result<(), ChargeResult> {
         let limits = self.limits;
-        // Nothing else can refuse it: no need to come back.
+        // With a single limit nothing else can reject the request, so the tokens are spent immediately.
         let for_good = limits.enforced.len() == 1;
         for place in &limits.locals {
             let Some((limit, locals)) = limits.local(*place) else { continue };
@@ -279,7 +278,7 @@ impl Attempt<'_> {
         Ok(())
     }
 
-    /// Ends the reservations.
+    /// Settles the reservations: spends the tokens if the request was admitted, otherwise returns them.
     fn settle(&mut self, admitted: bool) {
         if self.held.is_empty() {
             return;
@@ -295,7 +294,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// Where a refused request stands with the limits that were not asked, or not in the end.
+    /// Fills in a rejected request's statuses for the limits that were not checked or not charged in the end.
     #[cold]
     fn complete(&self, stopped_by: Option<usize>, statuses: &mut RateLimitStatuses) {
         let now = now(self.worker, None);
@@ -313,7 +312,7 @@ impl Attempt<'_> {
                 }
                 None => {
                     let known = limit.slots.find(&subject);
-                    // One that another limit has refused gets no bucket: a flood would make many.
+                    // Create no bucket for a request that another limit rejected: a flood would create many.
                     let fetch = || stopped_by.is_none().then(|| limit.fetch(self.worker, &subject)).flatten();
                     RateLimitStatus::of_cluster(known.or_else(fetch).map_or(0, |slot| slot.outlook(now.us)))
                 }
@@ -321,7 +320,7 @@ impl Attempt<'_> {
         }
     }
 
-    /// Counts an admitted request in the limits that are in shadow; says which of them would have refused it.
+    /// Counts an admitted request against the shadow limits. Returns a bit for each that would have rejected it.
     fn count_shadows(&self) -> u64 {
         let mut shadowed = 0;
         if self.limits.shadow.is_empty() {
@@ -346,12 +345,12 @@ impl Drop for Attempt<'_> {
 }
 
 impl LimitState {
-    /// Where the exchange stands with the enforced limits of its route; nothing if they were not looked at.
+    /// The statuses of the route's enforced limits. Empty if the limits were not checked.
     pub(crate) fn statuses(&self) -> &[RateLimitStatus] {
         &self.statuses
     }
 
-    /// The limit that decided, or came nearest to it, and what was left of it.
+    /// The limit that rejected the request, or else the one with the fewest tokens left, and its remaining tokens.
     pub(crate) fn decided_by<'l>(&self, limits: &'l RouteLimits) -> Option<(&'l Name, u64)> {
         let nearest = || self.statuses.iter().enumerate().min_by_key(|(_, status)| status.left);
         let place = self.stopped_by.or_else(|| nearest().map(|(place, _)| place))?;
@@ -359,12 +358,12 @@ impl LimitState {
         Some((&limit.node.compiled.name, self.statuses.get(place)?.left))
     }
 
-    /// Whether a limit in shadow would have refused it.
+    /// Whether a shadow limit would have rejected the request.
     pub(crate) const fn is_shadowed(&self) -> bool {
         self.shadowed != 0
     }
 
-    /// The limits in shadow that would have refused it.
+    /// The shadow limits that would have rejected the request.
     pub(crate) fn shadowed_by<'l>(&self, limits: &'l RouteLimits) -> impl Iterator<Item = &'l Name> {
         let shadowed = self.shadowed;
         let is_among = move |place: usize| shadowed >> place.min(63) & 1 == 1;
@@ -374,7 +373,7 @@ impl LimitState {
 }
 
 impl RateLimitStatus {
-    /// Of a limit of the cluster, by what the node knows: see [`fields`].
+    /// The status of a cluster limit as far as this node knows it: see [`fields`].
     const fn of_cluster(tokens: u64) -> Self {
         Self { left: tokens, seconds: if tokens > 0 { 1 } else { 0 } }
     }

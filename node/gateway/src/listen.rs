@@ -1,4 +1,4 @@
-//! Listeners and the connections they accept: how bytes reach the gateway. What a request means is not decided here.
+//! Listeners and the connections they accept: how bytes reach the gateway. Requests are not interpreted here.
 //!
 //! Every worker has its own listener on the same port (`SO_REUSEPORT`): the kernel hands each connection to one of them,
 //! and it stays with that worker to its end.
@@ -42,24 +42,24 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 4096;
-/// How long a closing listener waits for handshakes of TCP that have begun: a round trip or two.
+/// How long a closing listener waits for TCP handshakes in progress: a round trip or two.
 const QUEUE_PATIENCE: Duration = Duration::from_millis(300);
-/// A program for the kernel's filter of a listening socket: drops what would begin a connection, and nothing else. It
-/// sees segments from their TCP header on, and in its byte 13 the flags.
+/// A BPF filter for a listening socket that drops SYN segments and nothing else. It sees segments from the TCP header
+/// on, where byte 13 holds the flags.
 const NO_NEW_CONNECTIONS: [SockFilter; 4] = [
-    // The byte at 13.
+    // Load byte 13.
     SockFilter::new(0x30, 0, 0, 13),
-    // Is SYN set? (A listener gets none with SYN and ACK.)
+    // Is SYN set? (A listener gets no SYN-ACK.)
     SockFilter::new(0x45, 0, 1, 0x02),
-    // Then nothing of it is kept,
+    // If so, drop the segment.
     SockFilter::new(0x06, 0, 0, 0),
-    // else all.
+    // Otherwise accept it.
     SockFilter::new(0x06, 0, 0, u32::MAX),
 ];
-/// The first bytes of an HTTP/2 connection. Without TLS they alone say which protocol the client speaks.
+/// The first bytes of an HTTP/2 connection. Without TLS, only they show which protocol the client speaks.
 const PREFACE: &[u8; 24] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 
-/// Where the listeners are.
+/// The addresses of the listeners.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct ListenerAddresses {
     /// Without TLS.
@@ -68,19 +68,20 @@ pub struct ListenerAddresses {
     pub tls: Option<SocketAddr>,
 }
 
-/// The certificates of the TLS listener, and whose certificates it takes.
+/// The certificates of the TLS listener, and the CAs for client certificates.
 #[derive(Clone, Debug)]
 pub struct Certificates {
-    /// The one whose names fit the client's SNI is shown, else the first. What the cluster keeps comes before them.
+    /// The certificate that matches the client's SNI is presented, otherwise the first. Certificates stored in the
+    /// cluster take precedence over these.
     pub shown: Vec<Arc<ServerCertificate>>,
-    /// Who signs those of clients; without it they are not asked for any.
+    /// The CAs for client certificates. With `None`, clients are not asked for a certificate.
     pub clients: Option<ClientAuthorities>,
 }
 
-/// Certificates that cannot be used.
+/// Why certificates cannot be used.
 #[derive(Debug, thiserror::Error)]
 pub enum CertificateError {
-    /// There is none.
+    /// There is no certificate.
     #[error("the TLS listener has no certificate")]
     None,
     /// The private key cannot be used.
@@ -92,7 +93,7 @@ pub enum CertificateError {
     /// The private key belongs to a certificate that is not the first.
     #[error("the chain is in the wrong order: the server's own certificate must come first")]
     Order,
-    /// It is damaged, or says what cannot be.
+    /// The certificate is damaged or invalid.
     #[error("the certificate cannot be used: {0}")]
     Unusable(String),
 }
@@ -100,11 +101,11 @@ pub enum CertificateError {
 /// A listener of one worker.
 pub(crate) struct Listener {
     pub(crate) socket: std::net::TcpListener,
-    /// The certificates in force, if it speaks TLS.
+    /// The current TLS configuration, if this is a TLS listener.
     pub(crate) tls: Option<Arc<ArcSwap<WorkerTls>>>,
 }
 
-/// Opens one listener for each worker on the same address. With port 0 the first one chooses.
+/// Opens one listener per worker on the same address. With port 0, all use the port that the first one gets.
 pub(crate) fn open(
     address: SocketAddr,
     workers: usize,
@@ -122,7 +123,7 @@ pub(crate) fn open(
         listeners.push(socket(bound, true).map_err(failed)?);
     }
     for listener in &listeners {
-        // Only now: a listener that is not served would take connections and leave them waiting.
+        // Listen only after all binds succeeded: a listener that is never served would leave connections waiting.
         socket2::SockRef::from(listener).listen(BACKLOG).map_err(failed)?;
     }
     Ok((bound, listeners))
@@ -130,7 +131,7 @@ pub(crate) fn open(
 
 fn socket(address: SocketAddr, shares: bool) -> io::Result<std::net::TcpListener> {
     let socket = Socket::new(Domain::for_address(address), Type::STREAM, None)?;
-    // Connections of a process that has just ended do not hold the port.
+    // Lingering connections of a process that has just exited must not block the port.
     socket.set_reuse_address(true)?;
     if shares {
         socket.set_reuse_port(true)?;
@@ -140,7 +141,7 @@ fn socket(address: SocketAddr, shares: bool) -> io::Result<std::net::TcpListener
     Ok(socket.into())
 }
 
-/// Accepts connections until the node closes, and then those that are in its queue.
+/// Accepts connections until the node shuts down, and then drains the accept queue.
 pub(crate) async fn accept(worker: Arc<Worker>, listener: Listener) {
     let _accepting = ActiveListener(Arc::clone(&worker));
     let Listener { socket, tls } = listener;
@@ -158,15 +159,15 @@ pub(crate) async fn accept(worker: Arc<Worker>, listener: Listener) {
     }
 }
 
-/// Takes the connections that the kernel has made for this listener, or is about to make, and closes it. Clients take
-/// them for open, and may have sent a request already: closing at once would reset them. Others that share the port do not
-/// take them over.
+/// Accepts the connections that the kernel has established or is establishing for this listener, then closes it.
+/// Clients consider them open and may already have sent a request, and closing at once would reset them. Other
+/// listeners on the same port do not take them over.
 async fn close(admission: &Arc<ConnectionAdmission>, listener: TcpListener) {
     if admission.worker.shared.draining.last_call().is_zero() {
         return;
     }
-    // From here on the kernel ignores new connection attempts. A client that repeats its attempt after a second is
-    // refused, and knows that the node has taken nothing from it.
+    // From here on the kernel ignores new connection attempts. A client that retries after a second is refused, and
+    // knows that the node has received nothing from it.
     if let Err(error) = socket2::SockRef::from(&listener).attach_filter(&NO_NEW_CONNECTIONS) {
         tracing::warn!(%error, "a listener closes while clients may be connecting");
     }
@@ -180,7 +181,7 @@ async fn close(admission: &Arc<ConnectionAdmission>, listener: TcpListener) {
     }
 }
 
-/// A listener that accepts, or takes what is queued.
+/// Counts a listener as open while it accepts or drains its queue.
 struct ActiveListener(Arc<Worker>);
 
 impl Drop for ActiveListener {
@@ -190,7 +191,7 @@ impl Drop for ActiveListener {
 }
 
 async fn plain(place: AdmittedConnection, stream: TcpStream, peer: SocketAddr) {
-    // What it takes to begin is given back before the connection is served.
+    // Boxed so that the setup state is freed before the connection is served.
     if let Some(served) = Box::pin(identified(&place, stream, peer)).await {
         served.await;
     }
@@ -208,7 +209,7 @@ async fn encrypted(
     }
 }
 
-/// A connection whose protocol is known, ready to be served.
+/// Detects the protocol of a plaintext connection. Returns the future that serves it.
 async fn identified(
     place: &AdmittedConnection,
     mut stream: TcpStream,
@@ -220,8 +221,8 @@ async fn identified(
     Some(serving::serve(place, peer, None, protocol, CoalescedWriter(stream), &prefix))
 }
 
-/// Waits for the beginning of a connection: not too long, less so while the node closes, and not at all once others need
-/// its place.
+/// Waits for a step of connection setup, with the timeout `patience`. Gives up earlier if the node's shutdown grace
+/// period ends or the connection is evicted.
 async fn patiently<T>(
     place: &AdmittedConnection,
     patience: Duration,
@@ -235,7 +236,7 @@ async fn patiently<T>(
     }
 }
 
-/// Reads until it is clear which protocol the client speaks. Nothing if it went away.
+/// Reads until the client's protocol is known. `None` if the client disconnects.
 async fn sniff(stream: &mut TcpStream) -> Option<(Protocol, Vec<u8>)> {
     let mut prefix = Vec::with_capacity(PREFACE.len());
     loop {
@@ -252,7 +253,7 @@ async fn sniff(stream: &mut TcpStream) -> Option<(Protocol, Vec<u8>)> {
     }
 }
 
-/// A connection whose handshake is done, ready to be served.
+/// Performs the TLS handshake. Returns the future that serves the connection.
 async fn secured(
     place: &AdmittedConnection,
     _counted: ConnectionPermit,
@@ -273,7 +274,7 @@ async fn secured(
     let stream = patiently(place, patience, "handshake", handshake).await?;
     let mut stream = stream.map_err(|error| failed(tls::failure_reason(&error), &error)).ok()?;
     if stream.get_ref().1.alpn_protocol() == Some(challenges::PROTOCOL) {
-        // The authority has seen the certificate that it asked for.
+        // An ACME validation: the CA has seen the challenge certificate and needs nothing more.
         let _ = patiently(place, patience, "handshake", stream.shutdown()).await;
         return None;
     }
@@ -282,11 +283,12 @@ async fn secured(
     let identity = identity.map_err(|error| failed("expired-certificate", &error)).ok()?;
     let protocol = if session.alpn_protocol() == Some(b"h2") { Protocol::Http2 } else { Protocol::Http1 };
     let shown = tls.shown(session.server_name(), identity);
-    // Boxed, because it is large and handed on several times.
+    // Boxed, because the stream is large and moved several times.
     Some(serving::serve(place, peer, Some(shown), protocol, Box::new(stream), &[]))
 }
 
-/// Does the handshake. `challenges` are for authorities that look whose a domain is, while there are any.
+/// Performs the handshake. `challenges` is the configuration for CAs that validate a domain, while ACME challenges are
+/// pending.
 async fn accept_tls(
     config: Arc<ServerConfig>,
     challenges: Option<Arc<ServerConfig>>,
@@ -298,7 +300,7 @@ async fn accept_tls(
     begun.into_stream(if offered == Some(true) { challenges } else { config }).await
 }
 
-/// An address as a header field says it.
+/// Formats an address as a header value.
 fn headers_of(address: IpAddr) -> HeaderValue {
     HeaderValue::from_str(&address.to_string()).unwrap_or(HeaderValue::from_static("unknown"))
 }

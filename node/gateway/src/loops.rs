@@ -1,8 +1,9 @@
-//! Requests that come back: a route whose upstream leads to this cluster again, directly or through others. Each pass takes
-//! connections and memory while the ones before it wait, so that without this one request would take the node down.
+//! Detects forwarding loops: a route whose upstream leads back to this cluster, directly or through other proxies. Each
+//! pass takes connections and memory while the earlier passes wait, so one looping request could take the node down.
 //!
-//! `CDN-Loop` (RFC 8586) reveals them: every forwarded request carries the name of the cluster, once for each pass.
-//! Proxies on the way must not remove it. A client that writes the name itself only gets its own requests refused.
+//! Loops are detected by `CDN-Loop` (RFC 8586): every forwarded request carries the name of the cluster, once for each
+//! pass. Proxies on the way must not remove it. A client that sends the name itself only gets its own requests
+//! rejected.
 
 use access::{
     CDN_LOOP,
@@ -10,14 +11,14 @@ use access::{
 };
 use http::{HeaderMap, HeaderValue};
 
-/// Passes of one request through the cluster. Twice is legitimate: a route for the world that leads to a route for services,
-/// say, or a service that passes the header on when it calls another one.
+/// Maximum passes of one request through the cluster. Two are legitimate: for example, a public route that leads to an
+/// internal route, or a service that propagates the header when it calls another.
 const PASSES_MAX: usize = 2;
 
-/// Refuses a request that has passed this cluster too often.
+/// Rejects a request that has passed through this cluster too often.
 pub(crate) fn check(headers: &HeaderMap, own: Option<&HeaderValue>) -> Result<(), Rejection> {
     let entries = headers.get_all(CDN_LOOP).iter().flat_map(|value| value.as_bytes().split(|byte| *byte == b','));
-    // Behind the name there may be parameters.
+    // Parameters may follow the name.
     let names = entries.filter_map(|entry| entry.split(|byte| *byte == b';').next());
     if names.filter(|name| own.is_some_and(|own| name.trim_ascii().eq_ignore_ascii_case(own.as_bytes()))).count()
         < PASSES_MAX

@@ -1,5 +1,5 @@
-//! What a worker does beside requests: it ends what is in flight of a credential that holds no more, at once when it is
-//! asked to and once a second for what has ended by time; and it lets go of what its limits have not used for a while.
+//! A worker's background task. It cancels in-flight requests whose credential is no longer valid: immediately on
+//! request, and once a second for expired credentials. It also evicts unused limit state.
 
 use super::{Worker, habits, suspension, worker::RevocationCheck};
 use crate::listen::connection::Connection;
@@ -14,17 +14,17 @@ use tokio::{
     time::{MissedTickBehavior, interval, timeout},
 };
 
-/// How often it looks without being asked.
+/// The interval of the periodic check.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// After so many of them it lets go of slots that were not used: five seconds to ten after they were.
+/// Checks between evictions of unused slots. A slot is evicted five to ten seconds after its last use.
 const CHECKS_PER_AGE: u64 = 5;
-/// After so many of them what is in flight counts as a use of its key again: a WebSocket can last for days.
+/// Checks between recording in-flight requests as key uses again, because a WebSocket can last for days.
 const CHECKS_PER_USE: u64 = 30;
-/// Entries that are dropped on the spot; more would hold up requests.
+/// Maximum entries that are dropped on the worker thread. Dropping more there would delay requests.
 const DROPPED_MAX: usize = 4_096;
-/// How long what is cancelled may take to let go by itself. A client that takes nothing keeps it from being asked at all.
+/// How long a cancelled request has to end by itself. If its client reads nothing, the request is never polled.
 const LET_GO_TIMEOUT: Duration = Duration::from_millis(100);
-/// How long its connection may take to end: it only has to be looked at.
+/// How long to wait for the connection of a cancelled request to close, which only takes one poll.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// Runs until the worker ends.
@@ -54,7 +54,7 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
     }
 }
 
-/// Lets go of what the limits have not used for a while. The first worker does it for what all of them share.
+/// Periodic cleanup, including eviction of unused limit state. Worker 0 also handles the state that all workers share.
 fn let_go(worker: &Worker, count: u64) {
     habits::look(worker);
     let now_us = worker.shared.clock.boot_us();
@@ -67,7 +67,7 @@ fn let_go(worker: &Worker, count: u64) {
         gauge!("quorate_requests_in_flight").set(u32::try_from(in_flight).unwrap_or(u32::MAX));
         let published = worker.shared.published.load();
         published.limits.sweep(worker);
-        // The plan in force: one that no request has asked for yet is made.
+        // Gets the current plan, building it if no request has needed it yet.
         let snapshot = worker.snapshot();
         if snapshot.plan.has_cache {
             worker.shared.cache.sweep(&snapshot.view.registry, worker.shared.clock.time().wall.0);
@@ -77,7 +77,7 @@ fn let_go(worker: &Worker, count: u64) {
         }
     }
     if count.is_multiple_of(CHECKS_PER_AGE) {
-        // The plan in force: one that no request has asked for yet is made, and the one before can go.
+        // Gets the current plan, building it if no request has needed it yet, so that the previous plan can be freed.
         let dropped = worker.snapshot().plan.limits.age();
         if dropped.iter().map(HashMap::len).sum::<usize>() > DROPPED_MAX {
             drop(tokio::task::spawn_blocking(move || drop(dropped)));
@@ -85,7 +85,7 @@ fn let_go(worker: &Worker, count: u64) {
     }
 }
 
-/// Waits until what was cancelled has let go, and ends the connections of what has not.
+/// Waits for cancelled requests to end, and closes the connections of those that do not end in time.
 async fn end(worker: &Worker, cancelled: usize) {
     if cancelled == 0 {
         return;

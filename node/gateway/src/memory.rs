@@ -1,23 +1,23 @@
-//! Memory that every request needs: buffers that a worker uses again, and large values that are built where they stay.
+//! Memory that every request needs: buffers that a worker reuses, and large values that are built in place.
 
 use std::{
     cell::RefCell,
     ops::{Deref, DerefMut},
 };
 
-/// What a new buffer holds: a head and a short body.
+/// The capacity of a new buffer: enough for a head and a short body.
 const BUFFER_BYTES: usize = 2048;
 /// A buffer that has grown beyond this is freed.
 const SPARE_BYTES_MAX: usize = 16 * 1024;
-/// Unused buffers that a worker keeps: those of one batch, 4 MiB at the most.
+/// Maximum unused buffers that a worker keeps: enough for one batch, and at most 4 MiB.
 const SPARES_MAX: usize = 256;
 
 thread_local! {
     static SPARES: RefCell<Vec<Vec<u8>>> = const { RefCell::new(Vec::new()) };
 }
 
-/// A buffer that returns to its thread when it is dropped. The one returned last is used first, because it is still in the
-/// processor's cache. The default holds no memory.
+/// A buffer that returns to its thread's pool when dropped. The most recently returned buffer is reused first, because
+/// it is still in the CPU cache. The default value allocates no memory.
 #[derive(Default)]
 pub(crate) struct PooledBuffer(Vec<u8>);
 
@@ -27,7 +27,7 @@ impl PooledBuffer {
         Self(SPARES.with_borrow_mut(Vec::pop).unwrap_or_else(|| Vec::with_capacity(BUFFER_BYTES)))
     }
 
-    /// The buffer, to be written to. Takes one from the pool if it holds no memory yet.
+    /// The buffer, for writing. Takes one from the pool if none is allocated yet.
     pub(crate) fn allocated(&mut self) -> &mut Vec<u8> {
         if self.0.capacity() == 0 {
             *self = Self::take();
@@ -56,7 +56,7 @@ impl Drop for PooledBuffer {
         if (BUFFER_BYTES..=SPARE_BYTES_MAX).contains(&self.0.capacity()) {
             // INVARIANT: no request sees the bytes of another: `a_buffer_comes_back_empty`.
             self.0.clear();
-            // Fails while the thread ends.
+            // Fails while the thread is exiting.
             let _ = SPARES.try_with(|spares| {
                 let mut spares = spares.borrow_mut();
                 if spares.len() < SPARES_MAX {
@@ -67,8 +67,8 @@ impl Drop for PooledBuffer {
     }
 }
 
-/// Allocates first and builds afterwards, so that the compiler can build in place. `Box::new` builds on the stack and copies,
-/// which for the future of a request is 4 KB.
+/// Allocates first and builds afterwards, so that the compiler can build in place. `Box::new` builds on the stack and
+/// then copies, which is 4 KB for the future of a request.
 #[inline(always)]
 pub(crate) fn boxed<T>(build: impl FnOnce() -> T) -> Box<T> {
     Box::write(Box::new_uninit(), build())

@@ -1,4 +1,4 @@
-//! What the data plane of a node is told when it starts, and what can keep it from starting.
+//! The startup options of a node's data plane, and its startup errors.
 
 use crate::{
     SecretSource, TraceOptions,
@@ -17,20 +17,20 @@ use zeroize::Zeroizing;
 
 /// The clocks that the data plane reads. The real one is the node's `clock.rs`.
 pub trait GatewayClock: Send + Sync + 'static {
-    /// Microseconds since boot, suspended time included: for durations and leases. Never a cached value: after a pause a
-    /// worker would run on a lease that has ended.
+    /// Microseconds since boot, including time spent suspended. Used for durations and leases. Must never be a cached
+    /// value, or after a pause a worker would run on an expired lease.
     fn boot_us(&self) -> u64;
-    /// The cluster's time. Keys end and logs are dated by its UTC; its tick orders what different nodes did.
+    /// The cluster's time. Its UTC dates key expiry and logs, and its tick orders events on different nodes.
     fn time(&self) -> At;
 }
 
-/// Asks issuers about tokens that only they can read (RFC 7662).
+/// Introspects opaque tokens at their issuer (RFC 7662).
 pub trait TokenIntrospector: Debug + Send + Sync + 'static {
-    /// The body of the answer, which must have been a success. `secret` is the gateway's own at the issuer. The caller bounds the
-    /// time.
+    /// Returns the body of a successful introspection response. `secret` is the gateway's client secret at the issuer.
+    /// The caller applies the timeout.
     ///
     /// # Errors
-    /// Why there is no answer, for the node's log. Never the secret or the token.
+    /// Why there is no successful response, for the node's log. Never contains the secret or the token.
     fn ask(
         &self,
         introspection: Arc<IntrospectionServer>,
@@ -39,94 +39,96 @@ pub trait TokenIntrospector: Debug + Send + Sync + 'static {
     ) -> BoxFuture<'static, Result<Bytes, String>>;
 }
 
-/// GatewayOptions of the data plane of one node.
+/// The options of one node's data plane.
 #[derive(Clone, Debug)]
 pub struct GatewayOptions {
-    /// Where to take requests without TLS.
+    /// The listen address for requests without TLS.
     pub plain: Option<SocketAddr>,
-    /// Where to take requests with TLS, and the certificates to show.
+    /// The listen address for requests with TLS, and the certificates to present.
     pub tls: Option<(SocketAddr, Certificates)>,
     /// Worker threads, each with its own runtime, listeners and upstream connections.
     pub workers: usize,
-    /// Who may say where a request came from (`X-Forwarded-*`) and name it (`X-Request-Id`).
+    /// The proxies whose `X-Forwarded-*` and `X-Request-Id` headers are trusted.
     pub trusted_proxies: Vec<IpNet>,
-    /// Whether these proxies begin each connection with a header of the PROXY protocol.
+    /// Whether trusted proxies begin each connection with a PROXY protocol header.
     pub proxy_protocol: bool,
-    /// The port to which requests without TLS are redirected; none if they are served.
+    /// The port to which requests without TLS are redirected, or `None` to serve them.
     pub https_redirect: Option<NonZeroU16>,
     /// Whether responses name the node in `X-Quorate-Node`.
     pub names_node: bool,
     /// Whether upstreams may be link-local, or a cloud's metadata service.
     pub link_local_upstreams: bool,
-    /// Who is asked for the names of upstreams; empty for those that the system asks.
+    /// The DNS servers that resolve upstream names. Empty to use the system's.
     pub dns_servers: Vec<SocketAddr>,
-    /// What routes with a firewall search their requests for; none if the node has no such rules.
+    /// The rules for routes with a firewall, or `None` if the node has none.
     pub firewall: Option<Arc<firewall::FirewallRules>>,
-    /// Where one JSON line a request goes.
+    /// The destination of the access log, which has one JSON line per request.
     pub access_log: AccessLogTarget,
-    /// Which requests are traced; none if none are.
+    /// Which requests are traced, or `None` if tracing is off.
     pub traces: Option<TraceOptions>,
-    /// What one client may take.
+    /// Caps on the resources that clients may use.
     pub caps: ClientCaps,
-    /// Until when this node may admit requests.
+    /// The lease that says until when this node may admit requests.
     pub lease: Arc<Lease>,
-    /// What this node may spend of the cluster's limits.
+    /// This node's allowances for cluster limits.
     pub allowances: Arc<Allowances>,
-    /// How long before the end of a key's secret its answers say so.
+    /// How long before a key's secret expires responses start to warn of it.
     pub key_notice: Duration,
-    /// Told when a token names a key that its issuer is not known to have.
+    /// Notified when a token names a signing key that its issuer is not known to have.
     pub unknown_key: Arc<Notify>,
-    /// Asks issuers about tokens that only they can read.
+    /// Introspects opaque tokens at their issuer.
     pub introspector: Arc<dyn TokenIntrospector>,
-    /// Where secrets are that resources refer to.
+    /// The source of the secrets that resources refer to.
     pub secrets: Arc<dyn SecretSource>,
-    /// How long a caller is watched before it is reported what it does not usually do.
+    /// How long a caller is observed before its unusual behaviour is reported.
     pub habits_after: Duration,
 }
 
 /// Where the access log goes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AccessLogTarget {
-    /// Nowhere.
+    /// No access log is written.
     Off,
-    /// To standard output.
+    /// Standard output.
     Stdout,
-    /// To the end of a file. It is created if it does not exist; [`GatewayHandle::reopen_access_log`] reopens it.
+    /// Appends to a file, creating it if needed. [`GatewayHandle::reopen_access_log`] reopens it.
     File(PathBuf),
 }
 
-/// Bounds on what clients may take of this node.
+/// Caps on the resources of this node that clients may use.
 #[derive(Clone, Debug)]
 pub struct ClientCaps {
-    /// Open client connections of the node. Idle ones make room for new ones.
+    /// Maximum open client connections of the node. Idle ones are closed to admit new ones.
     pub connections_max: usize,
-    /// Of these, from one address (IPv6: one /64) that is no trusted proxy.
+    /// Maximum connections from one address (IPv6: one /64) that is not a trusted proxy.
     pub connections_per_address_max: usize,
-    /// TLS connections whose handshake is not done. The oldest make room for new ones.
+    /// Maximum TLS handshakes in progress. The oldest are closed to admit new ones.
     pub handshakes_max: usize,
     /// How long a TLS handshake may take.
     pub handshake_timeout: Duration,
-    /// Requests in flight on the node; more are refused at once.
+    /// Maximum requests in flight on the node. Further requests are rejected immediately.
     pub requests_max: usize,
-    /// Of these, of one client (IPv6: one /64).
+    /// Maximum requests in flight from one client (IPv6: one /64).
     pub requests_per_address_max: usize,
-    /// How late a worker may get to what is due, again and again, before it refuses requests.
+    /// A worker whose event loop lag repeatedly exceeds this rejects new requests.
     pub lag_max: Duration,
-    /// Memory that the node may use before it refuses requests and connections.
+    /// Memory that the node may use before it rejects requests and connections.
     pub memory_bytes_max: u64,
-    /// Header fields of one request.
+    /// Maximum number of headers in one request.
     pub header_count_max: usize,
-    /// Bytes of the request line and header fields of one request.
+    /// Maximum bytes of the request line and headers of one request.
     pub header_bytes_max: usize,
-    /// From the first byte of a request (or a new connection, after its TLS handshake) to the end of its header.
+    /// Time allowed from the first byte of a request (or a new connection, after its TLS handshake) to the end of its
+    /// headers.
     pub header_read_timeout: Duration,
-    /// A connection without a request, or one whose client neither sends nor takes what it should, ends after this.
+    /// A connection is closed after this long without a request, or with a client that has stopped sending or reading.
     pub idle_timeout: Duration,
-    /// Bytes a second of a request body that waits for its client, taken over `idle_timeout`; who is slower is let go.
+    /// Minimum rate of a request body in bytes per second, averaged over `idle_timeout` while the gateway waits for the
+    /// client. Slower clients are disconnected.
     pub body_rate_min: u64,
-    /// Bytes of a request body where neither route nor defaults say otherwise.
+    /// Maximum bytes of a request body, unless the route or the defaults set a limit.
     pub body_bytes_max: u64,
-    /// Concurrent HTTP/2 streams of one connection.
+    /// Maximum concurrent HTTP/2 streams of one connection.
     pub streams_max: u32,
 }
 
@@ -166,20 +168,20 @@ pub enum GatewayStartError {
     /// An address cannot be bound.
     #[error("cannot listen on {address}: {source}")]
     Listen {
-        /// Which.
+        /// The address that cannot be bound.
         address: SocketAddr,
-        /// What the system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
-    /// A thread or runtime could not be made.
+    /// A thread or runtime could not be created.
     #[error("cannot start a worker: {0}")]
     Worker(std::io::Error),
     /// The access log cannot be opened.
     #[error("cannot open the access log {path}: {source}", path = path.display())]
     AccessLog {
-        /// Which file.
+        /// The path of the access log.
         path: PathBuf,
-        /// What the system says.
+        /// The operating system's error.
         source: std::io::Error,
     },
     /// The certificates cannot be used.

@@ -1,4 +1,4 @@
-//! The request as its upstream gets it.
+//! Builds the request that is sent to the upstream.
 
 use crate::{
     context::RequestContext,
@@ -14,24 +14,24 @@ use crate::{
 use access::{CDN_LOOP, CredentialPlace, Identity, Stage, problem::Rejection};
 use http::request::Parts;
 
-/// What the gateway says to an upstream, with room to spare.
+/// Initial capacity for the header lines that the gateway adds, with some to spare.
 const LINES_BYTES: usize = 512;
 
-/// What is known of a request for an upstream besides its head.
+/// The state of an upstream request other than its head.
 pub(crate) struct Outgoing {
     pub(crate) wants_websocket: bool,
-    /// What the gateway says of it, where that is in no map.
+    /// The gateway's own headers as raw lines. Empty if they were put into the header map.
     lines: Vec<u8>,
-    /// Whether it logs its connection in: see [`forward::authenticates_connection`].
+    /// Whether the request authenticates its whole connection: see [`forward::authenticates_connection`].
     logs_in: bool,
-    /// What another upstream gets of it.
+    /// The copy of the request for the mirror upstream.
     mirrored: Option<Box<MirroredRequest>>,
 }
 
 /// Writes the head for the upstream into `parts`.
 ///
 /// # Errors
-/// If the upstream's own credential is not there.
+/// If the upstream's own credential is unavailable.
 pub(crate) fn write_head(
     context: &mut RequestContext,
     routed: &RoutedRequest<'_>,
@@ -41,7 +41,7 @@ pub(crate) fn write_head(
 ) -> Result<Outgoing, Rejection> {
     context.stage = Stage::Forward;
     let (route, seen) = (routed.route, context.seen);
-    // Messages of a WebSocket can neither be masked nor validated.
+    // WebSocket messages can be neither masked nor validated.
     let wants_websocket =
         seen.upgrade && context.masks.bodies == 0 && route.validation.is_none() && tunnel::is_wanted(parts);
 
@@ -88,7 +88,8 @@ pub(crate) fn write_head(
     Ok(Outgoing { wants_websocket, lines: lines.unwrap_or_default(), logs_in, mirrored })
 }
 
-/// Whether what the gateway says to the upstream is final, because nothing looks at it or changes it any more, and goes over HTTP/1.
+/// Whether the gateway's headers can be written as raw lines: nothing reads or changes them later, and the upstream
+/// uses HTTP/1.
 fn goes_as_lines(context: &RequestContext, routed: &RoutedRequest<'_>, pool: &UpstreamPool) -> bool {
     let upstream = pool.upstream();
     let is_changed = !routed.route.headers().request.is_empty()
@@ -100,7 +101,7 @@ fn goes_as_lines(context: &RequestContext, routed: &RoutedRequest<'_>, pool: &Up
 }
 
 impl Outgoing {
-    /// The request, with the head that was written.
+    /// Assembles the upstream request from the head that was written into `parts`.
     pub(crate) fn request<'r>(
         self,
         context: &RequestContext,
@@ -118,7 +119,7 @@ impl Outgoing {
                 headers: &mut parts.headers,
                 lines: self.lines,
             },
-            // HTTP/1.0 may come without a host.
+            // An HTTP/1.0 request may have no host.
             has_host: !routed.authority.is_empty(),
             logs_in: self.logs_in,
             body,

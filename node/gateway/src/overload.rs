@@ -1,6 +1,6 @@
-//! When the node has more to do than it can: it refuses new requests at once (503 `overloaded`) instead of letting all of
-//! them wait until none is worth answering, and instead of swapping. Health checks, administration and consensus run on
-//! threads of their own and are not refused.
+//! Load shedding. An overloaded node rejects new requests immediately (503 `overloaded`) instead of swapping, or
+//! queueing them all until no response is useful any more. Health checks, administration and consensus run on their own
+//! threads and are not shed.
 
 mod clients;
 mod memory;
@@ -24,14 +24,14 @@ use std::{
 };
 use tokio::time::{Instant, sleep_until};
 
-/// How often a worker looks how late it is.
+/// How often a worker measures its event loop lag.
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
-/// So many looks in a row must find it late: one long pause is no queue.
+/// Consecutive late probes needed before shedding starts, because one long pause does not indicate a queue.
 const PROBES_LATE: u32 = 4;
-/// After so many of them the first worker looks at the node's memory.
+/// Probes between checks of the node's memory use, which worker 0 runs.
 const PROBES_PER_MEMORY: u32 = 5;
 
-/// What the node as a whole is short of.
+/// The node-wide overload state.
 #[derive(Default)]
 pub(crate) struct Overload {
     memory: AtomicBool,
@@ -43,7 +43,7 @@ impl Overload {
     }
 }
 
-/// Refuses a request that the node has no room for. The request itself is counted already.
+/// Rejects a request for which the node has no capacity. The in-flight count already includes the request.
 pub(crate) fn shed(context: &mut RequestContext) -> Result<(), Rejection> {
     let worker = &context.connection.worker;
     let shared = &worker.shared;
@@ -56,7 +56,7 @@ pub(crate) fn shed(context: &mut RequestContext) -> Result<(), Rejection> {
     } else if shared.overload.is_short_of_memory() {
         "memory"
     } else if in_flight <= caps.requests_per_address_max / 2 {
-        // Requests that begin now are not counted: a client can have half as many again as it may, and no more.
+        // Under low load requests are not counted per client, so a client can exceed its cap by at most half.
         return Ok(());
     } else {
         match context.counted_client() {
@@ -72,15 +72,16 @@ pub(crate) fn shed(context: &mut RequestContext) -> Result<(), Rejection> {
     Err(Rejection::new(ProblemType::Overloaded, reason))
 }
 
-/// An upstream may have so many times as many requests in flight as the node still has room for. So one that does not answer
-/// leaves room for requests to others.
+/// An upstream's requests in flight may be at most this multiple of the node's free request capacity. An unresponsive
+/// upstream thus leaves capacity for the others.
 const UPSTREAM_PER_FREE: usize = 4;
 
-/// Refuses a request to an upstream that has most of the node's requests in flight. `busy` are those of this worker to it.
+/// Rejects a request to an upstream that has most of the node's requests in flight. `busy` counts this worker's
+/// requests to that upstream.
 pub(crate) fn shed_for_upstream(worker: &Worker, busy: impl FnOnce() -> usize) -> Result<(), Rejection> {
     let shared = &worker.shared;
     let in_flight = shared.in_flight.load(Ordering::Relaxed);
-    // This one is in flight already.
+    // The count already includes this request.
     let free = (shared.settings.caps.requests_max + 1).saturating_sub(in_flight);
     let most = free.saturating_mul(UPSTREAM_PER_FREE);
     if in_flight < most || busy().saturating_mul(shared.settings.workers.max(1)) < most {
@@ -89,8 +90,8 @@ pub(crate) fn shed_for_upstream(worker: &Worker, busy: impl FnOnce() -> usize) -
     Err(Rejection::new(ProblemType::Overloaded, "requests-of-upstream"))
 }
 
-/// Measures how late a timer of the worker fires, until the worker ends. The timer waits behind all tasks that are
-/// ready to run, and so does a new request: it waits as long before the worker handles it.
+/// Measures how late a timer of the worker fires, until the worker ends. The timer queues behind all runnable tasks, as
+/// a new request does, so its lag is how long a new request waits.
 pub(crate) async fn probe(worker: Arc<Worker>) {
     let meter = histogram!("quorate_worker_lag_seconds", "worker" => worker.index.to_string());
     let shared = &worker.shared;
@@ -128,14 +129,14 @@ const fn whole(bytes: u64) -> f64 {
     bytes as f64
 }
 
-/// Whether a worker is late again and again.
+/// Tracks whether a worker is persistently late.
 #[derive(Default)]
 struct Lateness {
     in_a_row: u32,
 }
 
 impl Lateness {
-    /// Notes one look; says whether to refuse.
+    /// Records one probe. Returns whether to shed requests.
     fn note(&mut self, lag: Duration, lag_max: Duration) -> bool {
         self.in_a_row = if lag > lag_max { self.in_a_row.saturating_add(1) } else { 0 };
         self.in_a_row >= PROBES_LATE

@@ -1,13 +1,13 @@
-//! Random numbers for ids of requests and traces. Who sees one id must not know the next: ids are no secrets here, but what
-//! is behind the gateway may take them for that.
+//! Random numbers for request and trace ids. One id must not reveal the next: the gateway does not treat ids as
+//! secrets, but upstreams might.
 
 use aws_lc_rs::rand;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering::Relaxed};
 
-/// Numbers that are drawn at once: a call of the generator takes 0.5 µs for one of them and 0.8 µs for all.
+/// Numbers generated per batch. A call to the generator takes 0.5 µs for one number and 0.8 µs for the whole batch.
 const BLOCK: usize = 256;
 
-/// A worker's numbers, of the cryptographic generator. Its thread alone draws them.
+/// A worker's buffer of cryptographically secure random numbers. Only the worker's thread uses it.
 pub(crate) struct Random {
     numbers: [AtomicU64; BLOCK],
     drawn: AtomicUsize,
@@ -33,7 +33,7 @@ impl Random {
     #[cold]
     fn fill(&self) {
         let mut bytes = [0; BLOCK * size_of::<u64>()];
-        // Added to what was there, and one more: if the system had no randomness, ids would still differ.
+        // Each number is added to its previous value, plus one, so that ids still differ if the generator fails.
         let _ = rand::fill(&mut bytes);
         for (number, bytes) in self.numbers.iter().zip(bytes.as_chunks().0) {
             let next = number.load(Relaxed).wrapping_add(u64::from_ne_bytes(*bytes)).wrapping_add(1);

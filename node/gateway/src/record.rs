@@ -1,5 +1,5 @@
-//! What remains of a request: one line of the access log and a few numbers. Always made, also for refusals and for
-//! clients that went away; holds no secret, no query and no header of the client.
+//! Records each request as one access log line and a few metrics, including rejected requests and those whose client
+//! disconnected. A record contains no secret, no query and no client header.
 
 mod log;
 mod meter;
@@ -10,10 +10,10 @@ pub(crate) use meter::{CacheMeter, LimitMeter, RouteMeter, StageMeters, Upstream
 use super::{context::RequestContext, traces};
 use std::sync::atomic::Ordering;
 
-/// What the log calls a request whose client went away before the answer was complete.
+/// The status logged when the client disconnected before the response was complete.
 pub(crate) const CLIENT_CLOSED: u16 = 499;
 
-/// Records an exchange that has ended, at this instant of the boot clock.
+/// Records a request that ended at boot clock time `now_us`.
 pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     let worker = &context.connection.worker;
     worker.shared.in_flight.fetch_sub(1, Ordering::Relaxed);

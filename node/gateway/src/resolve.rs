@@ -1,9 +1,9 @@
-//! Finds out what [`access::decide()`] cannot know at once about a credential: the hash of a password, and what an issuer says of a
-//! token that only it can read. The request waits; its worker does not.
+//! Resolves what [`access::decide()`] cannot determine synchronously about a credential: the hash of a password, or the
+//! introspection result of an opaque token. The request waits, but its worker is not blocked.
 //!
-//! Guessing is cheap for a client and dear for the node, so all of it is bounded: how much is under way, how much of that one
-//! client has, and how much of it is done at the same time. What several requests need is found out once. It goes on when the
-//! client leaves: otherwise a client could have begun as much as it likes.
+//! Guessing is cheap for a client and expensive for the node, so everything is bounded: the pending checks, each
+//! client's share of them, and how many run concurrently. Requests that need the same check share it. A check continues
+//! when its client disconnects, because otherwise a client could start any number of them.
 
 use crate::{
     context::RequestContext, forward::credential, overload::ClientRequests, traces::TracedStage, worker::Shared,
@@ -28,44 +28,44 @@ use tokio::{
 };
 use zeroize::Zeroizing;
 
-/// Passwords that are under way at the same time. With one processor for hashes the last one waits some 2 s.
+/// Maximum pending password checks. With one CPU for hashing, the last one waits about 2 s.
 const PASSWORDS_MAX: usize = 64;
-/// The same of tokens about which their issuer is asked.
+/// Maximum pending token introspections.
 const TOKENS_MAX: usize = 1_024;
-/// Questions that issuers have to answer at the same time, each over a connection of its own.
+/// Maximum concurrent requests to issuers, each on its own connection.
 const QUESTIONS_MAX: usize = 32;
-/// One client may begin a fourth of what is under way: another one's waits behind so many at most.
+/// One client may start a quarter of the pending checks, which bounds how long it can delay other clients.
 const CLIENT_SHARE: usize = 4;
-/// How long a request waits.
+/// How long a request waits for a check.
 const WAIT_MAX: Duration = Duration::from_secs(5);
-/// How long an issuer may take to answer.
+/// The timeout for an issuer's response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
-/// How often one request waits: a route can take tokens of several issuers.
+/// Maximum checks that one request waits for. A route can accept tokens from several issuers.
 const ROUNDS_MAX: u8 = 4;
 
-/// What a node finds out about credentials.
+/// A node's pending and completed credential checks.
 pub(crate) struct CredentialResolver {
-    /// What is known.
+    /// The results of completed checks.
     pub(crate) known: ResolvedCredentials,
     passwords: ResolverQueue,
     tokens: ResolverQueue,
-    /// Issuers that did not answer when they were last asked.
+    /// Issuers whose last introspection request failed.
     silent: Mutex<HashSet<Name>>,
 }
 
-/// What of one kind is under way.
+/// The pending checks of one kind.
 struct ResolverQueue {
     under_way: Mutex<HashMap<[u8; 32], ResolverResult>>,
     under_way_max: usize,
     clients: ClientRequests,
-    /// One permit for each that is worked on.
+    /// One permit for each running check.
     working: Arc<Semaphore>,
 }
 
-/// Told when something was found out, or why it could not be.
+/// Receives the outcome of a check: success, or why it could not be done.
 type ResolverResult = watch::Receiver<Option<Result<(), Rejection>>>;
 
-/// Something's place among what is under way.
+/// A check's entry in its queue, which is removed on drop.
 struct ResolverPermit {
     shared: Arc<Shared>,
     pending: Arc<PendingCredential>,
@@ -80,7 +80,7 @@ impl ResolverQueue {
 }
 
 impl CredentialResolver {
-    /// For a node with so many workers: half as many processors hash passwords.
+    /// Creates a resolver that hashes passwords on half as many CPUs as the node has workers.
     pub(crate) fn new(workers: usize) -> Self {
         Self {
             known: ResolvedCredentials::default(),
@@ -98,10 +98,10 @@ impl CredentialResolver {
     }
 }
 
-/// Waits until it is known what the credential of a request needs.
+/// Waits until the pending check of a request's credential has completed.
 ///
 /// # Errors
-/// It cannot be found out now. That says nothing about the credential.
+/// If the check cannot be done now. That says nothing about the validity of the credential.
 pub(crate) async fn resolve(context: &mut RequestContext, pending: PendingCredential) -> Result<(), Rejection> {
     if context.resolved >= ROUNDS_MAX {
         return Err(overloaded("credential-rounds"));
@@ -111,14 +111,14 @@ pub(crate) async fn resolve(context: &mut RequestContext, pending: PendingCreden
     context.enter(TracedStage::Authenticate);
     let resolved = match timeout(WAIT_MAX, settled.wait_for(Option::is_some)).await {
         Ok(Ok(outcome)) => outcome.clone().unwrap_or(Ok(())),
-        // Its worker has ended, or there is too much before it.
+        // The worker that ran the check has stopped, or the queue is too long.
         Ok(Err(_)) | Err(_) => Err(overloaded("credential-check-late")),
     };
     context.leave();
     resolved
 }
 
-/// Begins to find something out, unless that is under way already.
+/// Starts a check, or joins an identical one that is already pending.
 fn begin(
     shared: &Arc<Shared>,
     client: Option<IpAddr>,
@@ -141,7 +141,7 @@ fn begin(
     let place = ResolverPermit { shared: Arc::clone(shared), pending: Arc::new(pending), client };
     tokio::spawn(async move {
         let outcome = place.find_out().await;
-        // First it is known, then not under way any more, and then those are told who wait: none of them begins it again.
+        // Store the result, remove the pending entry, then wake the waiters, so that none of them restarts the check.
         drop(place);
         let _ = settle.send(Some(outcome));
     });
@@ -222,7 +222,7 @@ impl ResolverPermit {
         }
     }
 
-    /// Reads an assertion on a thread where XML holds up no request.
+    /// Parses a SAML assertion on a blocking thread, so that XML processing delays no request.
     async fn read_assertion(&self, question: &TokenQuestion, certificates: Arc<str>) -> Result<(), Rejection> {
         let (token, now) = (question.token.clone(), self.shared.clock.time().wall);
         let reading = tokio::task::spawn_blocking(move || saml::read(&token, &certificates, now.0));
@@ -237,7 +237,7 @@ impl ResolverPermit {
         Ok(())
     }
 
-    /// With what the gateway identifies itself to the issuer. It may be in a file.
+    /// Loads the gateway's client secret for the issuer. May read a file.
     async fn secret(&self, server: &IntrospectionServer) -> Result<Zeroizing<Vec<u8>>, String> {
         let view = Arc::clone(&self.shared.published.load().view);
         let secrets = Arc::clone(&self.shared.settings.secrets);

@@ -1,4 +1,4 @@
-//! Answers of routes that have no upstream: always the same, or that the client is to go elsewhere.
+//! Responses of routes that have no upstream: fixed responses and redirects.
 
 use crate::{
     forward::{ResponseBody, headers::FORWARDED_PROTO},
@@ -13,17 +13,18 @@ use http::{HeaderMap, HeaderValue, Response, StatusCode, header};
 use resources::{compile::CompiledRoute, document::Destination};
 use std::num::NonZeroU16;
 
-/// What a text is if the route does not say.
+/// The content type of a fixed body if the route sets none.
 const PLAIN_TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
-/// Whether the client sent its request without TLS, to this gateway or to a proxy that it trusts.
+/// Whether the client sent its request without TLS, to this gateway or to a trusted proxy.
 pub(crate) fn came_plain(connection: &Connection, headers: &HeaderMap) -> bool {
     let says_plain =
         || headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"http"));
     if connection.is_trusted { says_plain() } else { connection.tls.is_none() }
 }
 
-/// Sends a client to the same address with TLS. Before anything is judged: a credential that came in the clear is worth none.
+/// Redirects to the same URL over HTTPS. Runs before authentication, because a credential sent in cleartext must not be
+/// accepted.
 ///
 /// # Errors
 /// If the request names no host.
@@ -45,17 +46,17 @@ pub(crate) fn to_https(
     Ok(response)
 }
 
-/// An answer without a body, to a request that was only to find out how far it gets.
+/// An empty 204 response, for an `OPTIONS` request whose `Max-Forwards` ends at this hop.
 pub(crate) fn nothing() -> Response<ResponseBody> {
     let mut response = Response::new(ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::NO_CONTENT;
     response
 }
 
-/// The answer of a route to a request with this query.
+/// Builds the fixed response or redirect of a route.
 ///
 /// # Errors
-/// If the route has an upstream, or a redirect cannot be written for this request.
+/// If the route has an upstream, or the redirect location cannot be built for this request.
 pub(crate) fn answer(
     route: &CompiledRoute,
     target: &RequestTarget<'_>,
@@ -78,7 +79,7 @@ pub(crate) fn answer(
             *response.status_mut() = redirect.status;
             response.headers_mut().insert(header::LOCATION, location.ok_or(unwritable)?);
         }
-        // An exchange and a key set are answered by what is in force: see [`crate::exchange`].
+        // Exchange and key set responses depend on the current view: see [`crate::exchange`].
         Destination::Upstream(_) | Destination::Split(_) | Destination::Exchange(_) | Destination::KeySet(_) => {
             return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no answer of its own"));
         }

@@ -1,4 +1,4 @@
-//! The second stage, who calls and whether they may, and what it makes of a request: one that has a route.
+//! The second stage: routing, authentication and authorization. Its result is a routed request.
 
 use crate::{
     caching::{CacheQuestion, CacheTarget},
@@ -28,34 +28,34 @@ use resources::{
 };
 use std::sync::Arc;
 
-/// A request that the policies let pass, and what the stages after that go by.
+/// A request that the policies allowed, with the data that later stages need.
 pub(crate) struct RoutedRequest<'s> {
     pub(crate) route: &'s CompiledRoute,
     pub(crate) state: &'s RouteState,
-    /// Where it goes; none if the gateway answers by itself.
+    /// The upstream's pool, or `None` if the gateway responds itself.
     pub(crate) pool: Option<&'s Arc<UpstreamPool>>,
-    /// None on a route that is open.
+    /// `None` on a route without authentication.
     pub(crate) identity: Option<Identity>,
-    /// Where the credential stood.
+    /// Where in the request the credential was found.
     pub(crate) credential: CredentialPlace<'s>,
-    /// Ends the request with its credential, if the route wants that.
+    /// Cancels the request when its credential becomes invalid, if the route enables that.
     pub(crate) guard: Option<RevocationGuard>,
-    /// As the client named the host, port included.
+    /// The host as the client sent it, including the port.
     pub(crate) authority: HeaderValue,
     /// Path and query for the upstream.
     pub(crate) uri: Uri,
-    /// The most that its body may have.
+    /// Maximum size of the request body.
     pub(crate) bytes_max: u64,
-    /// What the client asks for, if that can be stored or can change what is.
+    /// The requested target, if the request can be cached or can invalidate cached responses.
     pub(crate) cache_target: Option<Box<CacheTarget>>,
 }
 
-/// Why a request does not go on.
+/// Why a request is not authorized, or not yet.
 pub(crate) enum Unauthorized {
     Rejected(Rejection),
-    /// Something must be found out about the credential first.
+    /// The credential must be resolved first.
     Unresolved(Box<PendingCredential>),
-    /// The credential may stand in the body, which was not read yet.
+    /// The credential may be in the body, which has not been read yet.
     Unread,
 }
 
@@ -65,10 +65,10 @@ impl From<Rejection> for Unauthorized {
     }
 }
 
-/// Finds the route and the caller of a request, and asks the policies.
+/// Finds the route and the caller of a request, and evaluates the policies.
 ///
 /// # Errors
-/// If they do not let it pass, or not yet.
+/// If the request is rejected or cannot be decided yet.
 pub(crate) fn authorize<'s>(
     context: &mut RequestContext,
     connection: &'s Connection,
@@ -119,8 +119,8 @@ pub(crate) fn authorize<'s>(
             habits::note(context);
         }
     }
-    // From here on, whatever this worker is told of the credential finds the request. There is no await between the reading
-    // of the view and this.
+    // From here on, every revocation check on this worker finds the request. There is no await between reading the view
+    // and this point.
     let is_guarded = route.cuts_on_revoke && (identity.is_some() || certificate.is_some());
     let guard = is_guarded.then(|| {
         let credential = identity.as_ref().map(|identity| identity.credential.clone());
@@ -156,7 +156,7 @@ pub(crate) fn authorize<'s>(
 }
 
 impl RoutedRequest<'_> {
-    /// What limits and targets can go by.
+    /// The request attributes that limits and load balancing can key on.
     pub(crate) fn traits<'r>(&'r self, context: &RequestContext, headers: &'r HeaderMap) -> SubjectInputs<'r> {
         let token = self.identity.as_ref().and_then(Identity::token);
         SubjectInputs {
@@ -174,7 +174,7 @@ impl RoutedRequest<'_> {
         self.identity.as_ref().map(|identity| &identity.caller)
     }
 
-    /// Refuses a body that says that it is too long.
+    /// Rejects a body whose declared length is over the limit.
     pub(crate) fn check_length(&self, headers: &HeaderMap, incoming: Option<&ClientBody>) -> Result<(), Rejection> {
         let Some(incoming) = incoming.filter(|incoming| !incoming.is_end_stream()) else { return Ok(()) };
         let bytes_max = self.bytes_max;
@@ -192,7 +192,7 @@ impl RoutedRequest<'_> {
         self.route.cache.is_some() && matches!(*method, Method::GET | Method::HEAD)
     }
 
-    /// Refuses a request whose upstream is known to have no room for it. One that the cache may answer goes on.
+    /// Rejects a request whose upstream is known to have no capacity for it, unless the cache may serve the request.
     pub(crate) fn check_throttle(&self, context: &RequestContext, method: &Method) -> Result<(), Rejection> {
         match self.pool.filter(|_| !self.reads_cache(method)).and_then(|pool| pool.targets().throttle()) {
             Some(throttle) => throttle.check(context),
@@ -200,21 +200,22 @@ impl RoutedRequest<'_> {
         }
     }
 
-    /// A number that requests share which are to go to the same target, where the upstream wants that.
+    /// The hash that sends related requests to the same target, or 0 if the upstream does not balance by hash.
     pub(crate) fn affinity(&self, context: &RequestContext, pool: &UpstreamPool, headers: &HeaderMap) -> u64 {
         let Balance::Hash(per) = &pool.upstream().balance else { return 0 };
         hash(std::slice::from_ref(per), &self.traits(context, headers), &context.connection.worker)
     }
 
-    /// Whether something must look at the request's body.
+    /// Whether the firewall, validation or translation needs the request body.
     pub(crate) fn is_inspected(&self) -> bool {
         self.state.firewall.is_some() || self.route.validation.is_some() || self.route.translation().is_some()
     }
 
-    /// Looks at what the request carries. `read` is its body, if that was read before. Its body as it will be sent on.
+    /// Applies the firewall, validation and translation to the request. `read` is the body, if it has already been
+    /// read. Returns the body to forward.
     ///
     /// # Errors
-    /// If the route does not take it.
+    /// If the route does not accept the request.
     pub(crate) async fn inspect(
         &self,
         context: &mut RequestContext,
@@ -236,7 +237,8 @@ impl RoutedRequest<'_> {
         Ok(body)
     }
 
-    /// What to ask the cache, if it may have the answer. `parts` is the head for the upstream.
+    /// The cache lookup for this request, or `None` if it cannot be served from the cache. `parts` is the head for the
+    /// upstream.
     pub(crate) fn cache_question<'r>(
         &'r self,
         pool: &'r Arc<UpstreamPool>,
@@ -248,7 +250,7 @@ impl RoutedRequest<'_> {
     }
 }
 
-/// A number that requests share which have this in common; if they lack it, those of one address.
+/// Hashes the request attributes that `per` selects, or the client address if the request lacks them.
 fn hash(per: &[Per], traits: &SubjectInputs<'_>, worker: &Worker) -> u64 {
     let mut subject = worker.scratch.lock();
     subject::encode(per, traits, &mut subject);
@@ -258,7 +260,7 @@ fn hash(per: &[Per], traits: &SubjectInputs<'_>, worker: &Worker) -> u64 {
     forward::affinity(&subject)
 }
 
-/// The body as it will be sent on.
+/// Wraps the client's body for forwarding.
 pub(crate) fn upload(
     context: &mut RequestContext,
     incoming: Option<ClientBody>,

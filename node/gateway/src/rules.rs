@@ -1,10 +1,11 @@
-//! What must hold of any request head that passes the rules, whatever its fields: for tests and fuzzing alone.
+//! Invariants of every request head that the gateway accepts, whatever its headers. Only for tests and fuzzing.
 
 use super::{ClientCaps, forward::headers};
 use access::{Caller, CredentialPlace, FieldsSeen, target};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, Version};
 
-/// A head of any bytes: method, target and fields, a line each. Nothing if they are no HTTP at all.
+/// Builds a head from arbitrary bytes: version, method, target and headers, one per line. `None` if they are not valid
+/// HTTP.
 fn head(bytes: &[u8]) -> Option<http::request::Parts> {
     let mut lines = bytes.split(|byte| *byte == b'\n');
     let first = lines.next()?;
@@ -23,7 +24,7 @@ fn head(bytes: &[u8]) -> Option<http::request::Parts> {
     Some(request.into_parts().0)
 }
 
-/// Checks what a request asks for.
+/// Checks the invariants of the parsed request target.
 pub fn asked(bytes: &[u8]) {
     let Some(parts) = head(bytes) else { return };
     let Ok(asked) = target::read(&parts, FieldsSeen::of(&parts.headers), ClientCaps::default().head_limits()) else {
@@ -43,7 +44,7 @@ pub fn asked(bytes: &[u8]) {
     assert!(!target.bytes().any(|byte| byte <= b' ' || byte == 0x7f), "{target:?}");
 }
 
-/// Checks what an upstream gets.
+/// Checks the invariants of the headers sent to an upstream.
 pub fn forwarded(bytes: &[u8]) {
     let Some(parts) = head(bytes) else { return };
     let sent = parts.headers;
@@ -108,7 +109,7 @@ fn check(headers: &HeaderMap, is_trusted: bool) {
 mod tests {
     use proptest::prelude::*;
 
-    /// Lines of a head, made of what the rules look at.
+    /// Generates the lines of a head from fragments that the rules check.
     fn head() -> impl Strategy<Value = String> {
         let target = prop_oneof![
             "(/[a-zA-Z0-9.%;+@~|]{0,4}|/%[0-9a-fA-F]{2}){0,4}(\\?[a-z%/.]{0,6})?",

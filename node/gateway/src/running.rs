@@ -1,4 +1,4 @@
-//! The running data plane: its threads and listeners, the views that it is given, and its end.
+//! The running data plane: its threads and listeners, the publication of views, and shutdown.
 
 use super::{
     GatewayClock, GatewayOptions, GatewayStartError, Worker,
@@ -49,14 +49,14 @@ use std::{
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// Looks that wait for one worker. Views are published one after the other, so there is one.
+/// Capacity of a worker's queue of revocation checks. Views are published one at a time, so at most one is queued.
 const LOOKS_MAX: usize = 4;
 
-/// How long a connection without a request in flight may still bring one after the listeners have closed, if its client
-/// could not be told before: longer than a TLS handshake takes around the world.
+/// How long after the listeners close an idle connection may still send a request, if the close could not be announced
+/// to its client. Longer than a TLS handshake takes across the world.
 const LAST_CALL: Duration = Duration::from_secs(2);
 
-/// The running data plane. Clones are the same one; when the last is dropped, it stops.
+/// A handle to the running data plane. Clones share it, and it stops when the last one is dropped.
 #[derive(Clone)]
 pub struct GatewayHandle(Arc<RunningGateway>);
 
@@ -67,11 +67,11 @@ struct RunningGateway {
     workers: Vec<Arc<Worker>>,
     threads: Mutex<Vec<JoinHandle<()>>>,
     log: LogWriter,
-    /// Views are published one after the other.
+    /// Ensures that views are published one at a time.
     turn: tokio::sync::Mutex<()>,
 }
 
-/// What the data plane says of itself.
+/// The status of the data plane.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Status {
     /// The log index that every worker enforces.
@@ -84,28 +84,28 @@ pub struct Status {
     pub in_flight: usize,
     /// Routes that are served.
     pub routes: usize,
-    /// Documents that this release cannot read, and why; the routes that need them are refused.
+    /// Documents that this release cannot read, with the reasons. Routes that need them reject requests.
     pub unreadable: Vec<String>,
-    /// Whether some route is served without a lease too.
+    /// Whether any route is served even without a lease.
     pub serves_isolated: bool,
 }
 
 /// The firewall rules of a node.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct FirewallStatus {
-    /// How many look at requests; 0 if the node has none.
+    /// The number of rules, or 0 if the node has none.
     pub rules: usize,
-    /// Equal on two nodes if their rules are.
+    /// Equal on two nodes if they have the same rules.
     pub digest: String,
-    /// Why they are older than their files; empty if they are not.
+    /// Why the last reload of the rule files failed, or empty if it succeeded.
     pub problem: String,
 }
 
-/// Binds the listeners and starts the workers, which enforce `first` from their first request on. The recorder of
-/// metrics must be installed before: handles are made once and kept.
+/// Binds the listeners and starts the workers, which enforce `first` from their first request on. The metrics recorder
+/// must already be installed, because metric handles are created once and kept.
 ///
 /// # Errors
-/// [`GatewayStartError`] says what could not be had; nothing is left running.
+/// [`GatewayStartError`] says what failed. Nothing is left running.
 pub fn start(
     settings: GatewayOptions,
     node: NodeId,
@@ -230,14 +230,14 @@ fn run(
             }
             worker.shared.stop.cancelled().await;
         });
-        // Ends what is still in flight; each is recorded as it goes.
+        // Drops the requests still in flight, each of which records itself.
         drop(runtime);
     })
 }
 
 impl GatewayHandle {
-    /// Makes a view the one that decides. When the future resolves, every request that begins from then on is decided by
-    /// it (or a later one), on every worker. Must be called in the order of the views.
+    /// Publishes a view. Once the future resolves, every new request on every worker is decided by this view or a later
+    /// one. Must be called in the order of the views.
     pub fn publish(&self, view: Arc<View>) -> BoxFuture<'static, ()> {
         let running = Arc::clone(&self.0);
         Box::pin(async move {
@@ -254,7 +254,7 @@ impl GatewayHandle {
             let may_end = !registry.keys.ptr_eq(&of_before.keys)
                 || !registry.consumers.ptr_eq(&of_before.consumers)
                 || !registry.revocations.ptr_eq(&of_before.revocations)
-                // An issuer may be trusted no more.
+                // An issuer may no longer be trusted.
                 || (!has_same_rules && !before.compiled.issuers.is_empty());
             let (compiled, limits, targets) = if has_same_rules {
                 (Arc::clone(&before.compiled), Arc::clone(&before.limits), Arc::clone(&before.targets))
@@ -273,8 +273,8 @@ impl GatewayHandle {
             if !registry.split_returns.ptr_eq(&of_before.split_returns) {
                 splits::tell_returns(registry);
             }
-            // A request loads this after it has begun, so every request that begins after the store is decided by it.
-            // Only earlier requests whose credential is no longer valid have to be waited for.
+            // A request loads this after it has begun, so every request that begins after the store is decided by the
+            // new view. Only earlier requests whose credential is no longer valid have to be waited for.
             let firewall = before.firewall.clone();
             running.shared.published.store(Arc::new(Published { view, compiled, limits, targets, firewall }));
             running.shared.target_checks.notify_one();
@@ -285,7 +285,8 @@ impl GatewayHandle {
         })
     }
 
-    /// Looks again for the credentials of upstreams, the keys of masks and certificates: a file may have changed, or a key to secrets arrived.
+    /// Reloads upstream credentials, mask keys and certificates. A file may have changed, or the key that opens sealed
+    /// secrets may have arrived.
     pub fn refresh_credentials(&self) -> BoxFuture<'static, ()> {
         let running = Arc::clone(&self.0);
         Box::pin(async move {
@@ -295,8 +296,8 @@ impl GatewayHandle {
         })
     }
 
-    /// Searches requests by other firewall rules from now on. Where they could not be read, those before stay, and
-    /// [`Self::firewall`] says why.
+    /// Replaces the firewall rules. If the new rules could not be read, the previous ones stay and [`Self::firewall`]
+    /// reports why.
     pub fn reload_firewall(&self, rules: Result<FirewallRules, String>) -> BoxFuture<'static, ()> {
         let running = Arc::clone(&self.0);
         Box::pin(async move {
@@ -323,7 +324,7 @@ impl GatewayHandle {
         })
     }
 
-    /// By which rules this node searches requests.
+    /// The status of this node's firewall rules.
     #[must_use]
     pub fn firewall(&self) -> FirewallStatus {
         let shared = &self.0.shared;
@@ -336,30 +337,31 @@ impl GatewayHandle {
         }
     }
 
-    /// Waits for writes that have outdated stored answers, for the other nodes.
+    /// Waits for URLs whose cached responses were invalidated by writes, to be sent to the other nodes.
     pub fn outdated(&self) -> BoxFuture<'static, Vec<OutdatedUrl>> {
         let running = Arc::clone(&self.0);
         Box::pin(async move { running.shared.cache.invalidations.next().await })
     }
 
-    /// Outdates what this node has stored: another one has taken these writes.
+    /// Invalidates this node's cached responses for URLs that were written through another node.
     pub fn outdate(&self, urls: &[OutdatedUrl]) {
         urls.iter().for_each(|url| self.0.shared.cache.outdate_url(url));
     }
 
-    /// The number of the log entry behind which the state is by which the workers decide.
+    /// The log index of the view that the workers decide by.
     #[must_use]
     pub fn decides_by(&self) -> u64 {
         self.0.shared.published.load().view.index
     }
 
-    /// Where the listeners are, with the ports that the system chose.
+    /// The listener addresses, with the ports that the system chose.
     #[must_use]
     pub fn addresses(&self) -> ListenerAddresses {
         self.0.addresses
     }
 
-    /// Asks clients to look elsewhere while everything is still served, new connections too. Resolves after the delay.
+    /// Asks clients to move to other nodes while still serving everything, including new connections. Resolves after
+    /// `delay`.
     pub fn leave(&self, delay: Duration) -> BoxFuture<'static, ()> {
         let running = Arc::clone(&self.0);
         Box::pin(async move {
@@ -370,8 +372,9 @@ impl GatewayHandle {
         })
     }
 
-    /// Takes no new connections, lets requests in flight finish for at most this long, then ends what is left. It cannot
-    /// be started again. Without [`GatewayHandle::leave`] before it, connections that are idle end unannounced.
+    /// Stops accepting connections, gives requests in flight up to `at_most` to finish, then closes the rest. The
+    /// gateway cannot be restarted. Unless [`GatewayHandle::leave`] was called first, idle connections close without
+    /// notice.
     pub fn drain(&self, at_most: Duration) -> BoxFuture<'static, ()> {
         let running = Arc::clone(&self.0);
         Box::pin(async move {
@@ -383,15 +386,15 @@ impl GatewayHandle {
             if tokio::time::timeout(at_most, emptied).await.is_err() {
                 running.each_connection(Connection::end);
             }
-            // Threads are waited for off the runtime: they may belong to the one that polls this.
+            // Join the threads off the runtime, because one of them may be polling this future.
             let _ = tokio::task::spawn_blocking(move || running.stop()).await;
         })
     }
 
-    /// Shows other certificates from the next handshake on.
+    /// Presents new certificates from the next handshake on.
     ///
     /// # Errors
-    /// If they cannot be used; the ones before stay.
+    /// If the certificates cannot be used. The previous ones stay.
     pub fn reload_certificates(&self, certificates: Certificates) -> Result<(), CertificateError> {
         match &self.0.certificates {
             Some(shown) => shown.reload(certificates, self.0.shared.clock.time().wall),
@@ -399,7 +402,7 @@ impl GatewayHandle {
         }
     }
 
-    /// When the certificates that it shows end.
+    /// When the listener's certificates expire.
     #[must_use]
     pub fn expiries(&self) -> Vec<Expiry> {
         self.0.certificates.as_ref().map(|shown| shown.tls.load().expiries()).unwrap_or_default()
@@ -417,20 +420,20 @@ impl GatewayHandle {
         shared.published.load().targets.status(shared.clock.boot_us())
     }
 
-    /// When these secrets of keys were last shown to this node.
+    /// When these key secrets were last presented to this node.
     #[must_use]
     pub fn key_uses(&self, secrets: &[SecretHash]) -> KeyUseReport {
         let shared = &self.0.shared;
         shared.key_uses.report(secrets, shared.clock.boot_us())
     }
 
-    /// The requests of upstreams that do not get all that comes.
+    /// The load of each throttled upstream.
     #[must_use]
     pub fn loads(&self) -> Vec<UpstreamLoad> {
         self.0.shared.published.load().targets.loads()
     }
 
-    /// What becomes of the requests of splits that may go back.
+    /// The request counts of the splits that can be rolled back (`split_return`).
     #[must_use]
     pub fn splits(&self) -> Vec<SplitStatus> {
         let mut all = Vec::new();
@@ -442,7 +445,7 @@ impl GatewayHandle {
         all
     }
 
-    /// What it says of itself.
+    /// The current status of the data plane.
     #[must_use]
     pub fn status(&self) -> Status {
         let shared = &self.0.shared;
@@ -460,8 +463,8 @@ impl GatewayHandle {
 }
 
 impl RunningGateway {
-    /// Has every worker look through what it has in flight, and waits until nothing is left whose credential holds no
-    /// more. A worker that has ended has nothing in flight.
+    /// Has every worker check its requests in flight, and waits until none with an invalid credential is left. A worker
+    /// that has stopped has nothing in flight.
     async fn cut(&self) {
         let mut checks = Vec::new();
         for worker in &self.workers {
@@ -493,7 +496,7 @@ impl RunningGateway {
                     certificates.find(&compiled.certificates, &view.registry, &*shared.settings.secrets, now);
                 }
             };
-            // If it fails, the values of before stay, and new upstreams have none.
+            // If this fails, the previous values stay, and new upstreams have no credential.
             let _ = tokio::task::spawn_blocking(finding).await;
         }
     }
@@ -505,7 +508,7 @@ impl RunningGateway {
         }
     }
 
-    /// Ends the threads. Blocks until they are gone and the log is written.
+    /// Stops the threads. Blocks until they have exited and the log is written.
     fn stop(&self) {
         self.signal_stop();
         let threads = std::mem::take(&mut *self.threads.lock());
@@ -529,7 +532,7 @@ impl Drop for RunningGateway {
 async fn compile(view: Arc<View>, before: Arc<Compiled>) -> Arc<Compiled> {
     let compiling = tokio::task::spawn_blocking(move || Compiled::new(&view.registry, &before));
     let compiled = compiling.await.unwrap_or_else(|error| {
-        // Nothing is served rather than what is no longer in force.
+        // Serve no routes rather than an outdated configuration.
         tracing::error!(%error, "the resources could not be compiled: no route is served");
         Compiled::default()
     });
@@ -537,7 +540,7 @@ async fn compile(view: Arc<View>, before: Arc<Compiled>) -> Arc<Compiled> {
     Arc::new(compiled)
 }
 
-/// Says what cannot be read, in the log and the metrics.
+/// Reports unreadable documents in the log and the metrics, and updates the route count.
 fn note(compiled: &Compiled) {
     for unreadable in &compiled.unreadable {
         tracing::error!(document = %unreadable, "this release cannot read a document: the routes that need it are refused");

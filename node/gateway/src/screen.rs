@@ -1,4 +1,4 @@
-//! The first stage: what is asked for, and what is refused or answered before the caller is known.
+//! The first stage: parses the request target, and rejects or serves requests before the caller is identified.
 
 use crate::{
     challenges, context::RequestContext, cors, forward::ResponseBody, listen::connection::Connection, loops, overload,
@@ -10,19 +10,18 @@ use access::{
 };
 use http::{Response, request::Parts};
 
-/// What came of the first look at a request.
+/// The result of screening a request.
 pub(crate) enum Screened<'r> {
-    /// It goes on.
+    /// The request continues to the next stage.
     Target(RequestTarget<'r>),
-    /// The gateway answers by itself: a redirect to HTTPS, what a browser asks before it sends a request, or what an
-    /// authority asks before it issues a certificate.
+    /// The gateway responds itself: to a CORS preflight, to an ACME challenge, or with a redirect to HTTPS.
     Answered(Box<Response<ResponseBody>>),
 }
 
-/// Looks at the head of a request.
+/// Checks the head of a request.
 ///
 /// # Errors
-/// If it is malformed, comes at a bad time or from a client who is suspended, or goes in a circle.
+/// If the request is malformed or looping, the node is overloaded, or the client is suspended.
 pub(crate) fn screen<'r>(
     context: &mut RequestContext,
     connection: &Connection,

@@ -1,6 +1,6 @@
-//! What becomes of the requests of a split that may go back: how many went to each part, and how many of these failed or were answered too
-//! late. Each worker counts its own, and only where the route says when it is to go back. What follows from the numbers of all nodes the leader
-//! of the cluster decides.
+//! Counts the requests of a split that can be rolled back: how many went to each part, and how many of those failed or
+//! were too slow. Each worker keeps its own counts, and only for routes with `split_return`. The leader decides on a
+//! rollback from the counts of all nodes.
 
 use crate::forward::{UpstreamPool, UpstreamResponse};
 use access::problem::Rejection;
@@ -12,12 +12,12 @@ use std::sync::{
     atomic::{AtomicU64, Ordering::Relaxed},
 };
 
-/// Says how many splits have gone back. Also when a node starts: they may have done so before.
+/// Exports how many splits have been rolled back. Also called at startup, because rollbacks may have happened earlier.
 pub(crate) fn tell_returns(registry: &Registry) {
     gauge!("quorate_split_returns").set(u32::try_from(registry.split_returns.len()).unwrap_or(u32::MAX));
 }
 
-/// The requests of a split, counted by its parts.
+/// The request counts of a split, by part.
 pub(crate) struct SplitMeter {
     route: Arc<CompiledRoute>,
     parts: Vec<PartMeter>,
@@ -30,27 +30,28 @@ struct PartMeter {
     late: AtomicU64,
 }
 
-/// What has become of the requests of one part of a split on this node, since its route was changed or the node started.
+/// The request counts of one part of a split on this node, since the route last changed or the node started.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitStatus {
     /// The route.
     pub route: Name,
-    /// The revision of its document.
+    /// The revision of the route's document.
     pub revision: u64,
-    /// When it goes back, and where.
+    /// When the split is rolled back, and to which upstream.
     pub rule: SplitReturn,
-    /// The part.
+    /// The upstream of this part.
     pub upstream: Name,
-    /// Requests that it got.
+    /// Requests sent to this part.
     pub requests: u64,
-    /// Of these, those that were answered with 5xx or not at all.
+    /// Requests that got a 5xx response or none.
     pub failed: u64,
-    /// And those whose answers began later than the rule allows.
+    /// Requests whose response began later than the rule allows.
     pub late: u64,
 }
 
 impl SplitMeter {
-    /// None where the route does not say when it goes back. What was counted `before` for the same document goes on.
+    /// Returns `None` if the route has no `split_return`. Keeps the counts of `before` if the route's revision is
+    /// unchanged.
     pub(crate) fn of(route: &Arc<CompiledRoute>, before: Option<&Arc<Self>>) -> Option<Arc<Self>> {
         route.split_return()?;
         if let Some(before) = before.filter(|before| before.route.revision() == route.revision()) {
@@ -66,19 +67,19 @@ impl SplitMeter {
         Some(Arc::new(Self { route: Arc::clone(route), parts }))
     }
 
-    /// Where all requests go, if the split has gone back.
+    /// The upstream that gets all requests, if the split has been rolled back.
     pub(crate) fn returned_to(&self, registry: &Registry) -> Option<&Name> {
         registry.split_returns.get(&self.route.name)?;
         Some(&self.route.split_return()?.to)
     }
 
-    /// Notes what has become of a request.
+    /// Records the outcome of a request.
     pub(crate) fn note(&self, pool: &UpstreamPool, answer: &Result<UpstreamResponse, Rejection>, took_us: u64) {
         let name = &pool.upstream().name;
         let Some(part) = self.parts.iter().find(|part| part.upstream == *name) else { return };
         let has_failed = match answer {
             Ok(answer) => answer.response.status().is_server_error(),
-            // What is wrong with the request is not the upstream's fault.
+            // A client error is not the upstream's fault.
             Err(rejection) => rejection.problem.status().is_server_error(),
         };
         part.requests.fetch_add(1, Relaxed);
@@ -88,7 +89,7 @@ impl SplitMeter {
         part.late.fetch_add(u64::from(is_late), Relaxed);
     }
 
-    /// Adds the numbers of this worker to those of others.
+    /// Adds this worker's counts to the totals in `all`.
     pub(crate) fn add_to(&self, all: &mut Vec<SplitStatus>) {
         let Some(rule) = self.route.split_return() else { return };
         let (route, revision) = (&self.route.name, self.route.revision());

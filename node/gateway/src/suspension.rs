@@ -1,9 +1,9 @@
-//! Suspended callers: refused before anything else is looked at; and the refusals for which callers are suspended.
+//! Rejects suspended callers before other checks, and counts the rejections that lead to a suspension.
 //!
-//! A request looks into the map of suspensions, which is mostly empty ([`check_client`], and [`check_caller`] once it is known who
-//! calls). A refusal is counted where some rule counts its kind ([`count`]): first by this node alone ([`counts`]), then by the
-//! cluster, with the tokens of a limit. The core suspends a caller when its bucket has none left: see
-//! [`machine::suspension`].
+//! Each request is looked up in the map of suspensions, which is usually empty ([`check_client`], then [`check_caller`]
+//! once the caller is identified). A rejection is counted if a rule covers its kind ([`count`]): first by this node
+//! alone ([`counts`]), then by the cluster, as tokens of a limit. The core suspends a caller when its bucket is empty:
+//! see [`machine::suspension`].
 
 mod counts;
 
@@ -35,23 +35,23 @@ use std::{
     time::Duration,
 };
 
-/// How long a refusal waits to be counted by the cluster: an election takes less.
+/// How long a rejection waits to be counted by the cluster. Longer than an election takes.
 const COUNT_WAIT: Duration = Duration::from_secs(2);
-/// The most refusals of one worker that wait to be counted. Each takes one of the places to wait for an allowance, which
-/// requests under limits need.
+/// Maximum rejections per worker that wait to be counted. Each occupies a position in the queue for allowances, which
+/// rate-limited routes need.
 const WAITING_MAX: usize = 256;
 
-/// Refuses a request whose address or credential is suspended, before its credential is checked.
+/// Rejects a request whose address or credential is suspended, before the credential is verified.
 ///
 /// # Errors
-/// It is, and the route is not one that the rule leaves out.
+/// If either is suspended and the rule does not exempt the route.
 pub(crate) fn check_client(
     context: &RequestContext,
     target: &RequestTarget<'_>,
     parts: &Parts,
 ) -> Result<(), Rejection> {
     let registry = &context.snapshot.view.registry;
-    // Without a lease the node does not know whether a suspension still holds.
+    // Without a lease the node does not know whether a suspension still applies.
     if registry.suspensions.is_empty() || !context.has_lease {
         return Ok(());
     }
@@ -77,10 +77,10 @@ pub(crate) fn check_client(
     Ok(())
 }
 
-/// Refuses a request whose caller is suspended.
+/// Rejects a request whose caller is suspended.
 ///
 /// # Errors
-/// It is, and the route is not one that the rule leaves out.
+/// If the caller is suspended and the rule does not exempt the route.
 pub(crate) fn check_caller(context: &RequestContext) -> Result<(), Rejection> {
     let registry = &context.snapshot.view.registry;
     if registry.suspensions.is_empty() || !context.has_lease {
@@ -98,7 +98,7 @@ pub(crate) fn check_caller(context: &RequestContext) -> Result<(), Rejection> {
     Ok(())
 }
 
-/// Refuses until the suspension ends, unless the route is left out.
+/// Rejects the request, unless the suspension has expired or the route is exempt.
 #[cold]
 fn refuse<'r>(
     context: &'r RequestContext,
@@ -119,13 +119,13 @@ fn rule<'r>(context: &'r RequestContext, suspension: &Suspension) -> Option<&'r 
     context.snapshot.plan.compiled.suspensions.rules.iter().find(|rule| rule.name == suspension.rule)
 }
 
-/// Counts a request that was refused, by every rule that counts refusals of its kind. Never waits.
+/// Counts a rejected request under every rule that covers its kind of rejection. Never waits.
 pub(crate) fn count_rejection(context: &RequestContext, headers: &HeaderMap, rejection: &Rejection) {
     if context.snapshot.plan.compiled.suspensions.is_empty() {
         return;
     }
     let kind = match rejection.problem {
-        // One that was accepted and has ended since was not refused.
+        // A request cancelled in flight had a valid credential when it arrived, so it does not count.
         ProblemType::Unauthenticated if rejection.reason != CANCELLED => RejectionKind::Unauthenticated,
         ProblemType::Forbidden if context.stage == Stage::Firewall => RejectionKind::Firewall,
         ProblemType::Forbidden => RejectionKind::Forbidden,
@@ -134,7 +134,7 @@ pub(crate) fn count_rejection(context: &RequestContext, headers: &HeaderMap, rej
     count(context, headers, kind, rejection);
 }
 
-/// Counts a refusal of a kind. `headers` are those that came from the client.
+/// Counts a rejection of the given kind. `headers` are the client's original headers.
 pub(crate) fn count(context: &RequestContext, headers: &HeaderMap, kind: RejectionKind, rejection: &Rejection) {
     let compiled = &context.snapshot.plan.compiled;
     let route = context.route.and_then(|route| compiled.routes.get(route)).map(|route| &route.name);
@@ -171,13 +171,13 @@ pub(crate) fn count(context: &RequestContext, headers: &HeaderMap, kind: Rejecti
                 .or_else(|| context.subject.clone().map(Suspended::Subject)),
         };
         let Some(who) = who else { continue };
-        // One bad key that is sent again and again says nothing of those who share its address.
+        // One bad key that is sent repeatedly must not get other clients at the same address suspended.
         let once_per = credential.filter(|_| rule.document.per == SuspendedBy::Ip);
         tell(&context.connection.worker, rule, RejectedRequest { who, once_per });
     }
 }
 
-/// Counts a refusal on this node, and tells the cluster if there is enough to tell.
+/// Counts a rejection on this node, and reports to the cluster once a full batch has accumulated.
 fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: RejectedRequest) {
     let now_us = worker.shared.clock.boot_us();
     let subject = refused.who.bucket_subject();
@@ -198,7 +198,7 @@ fn tell(worker: &Worker, rule: &Arc<CompiledSuspension>, refused: RejectedReques
         return uncounted();
     }
     let allowances = Arc::clone(&worker.shared.settings.allowances);
-    // It ends with its waiting, or with the worker's runtime.
+    // The task ends when the wait does, or with the worker's runtime.
     tokio::spawn(async move {
         if matches!(allowances.wait(&parts, COUNT_WAIT).await, TokenResult::Dry) {
             uncounted();
@@ -212,10 +212,10 @@ fn uncounted() {
     counter!("quorate_suspension_uncounted_total").increment(1);
 }
 
-/// Says who has been suspended since a state. Each suspension is told by the node that saw the last refusal.
+/// Logs the suspensions added since `before`. Each is logged by the node that saw the last rejection.
 pub(crate) fn announce(before: &Registry, after: &Registry, node: NodeId, now: Wall) {
     use imbl::ordmap::DiffItem;
-    // What was there when the process began has been told.
+    // Suspensions that existed when the process started have already been logged.
     if before.suspensions.ptr_eq(&after.suspensions) || !before.is_initialized() {
         return;
     }
@@ -229,7 +229,8 @@ pub(crate) fn announce(before: &Registry, after: &Registry, node: NodeId, now: W
     }
 }
 
-/// Shows how many callers are suspended. An idle cluster forgets none that has ended, so they are looked through.
+/// Exports the number of suspended callers. An idle cluster does not remove expired suspensions, so they are filtered
+/// out here.
 pub(crate) fn show(registry: &Registry, now: Wall) {
     let lasting = registry.suspensions.values().filter(|suspension| suspension.until > now).count();
     gauge!("quorate_suspended_callers").set(u32::try_from(lasting).unwrap_or(u32::MAX));

@@ -1,7 +1,8 @@
-//! Traces of requests: whether one is recorded is decided before anything is noted of it, and what a recorded one tells is put
-//! together when it ends. Where traces go is not known here: each is put into a bounded queue, and dropped if that is full.
+//! Request tracing. The sampling decision is made before anything is recorded, and the trace of a sampled request is
+//! assembled when the request ends. Export happens elsewhere: each trace is put into a bounded queue, or dropped if the
+//! queue is full.
 //!
-//! A request that is not recorded costs a comparison, and a look at an empty place where a stage begins or ends.
+//! An unsampled request costs one comparison, plus a check for `None` wherever a stage begins or ends.
 
 use crate::{
     context::RequestContext,
@@ -16,94 +17,94 @@ use metrics::counter;
 use std::sync::Arc;
 use tokio::sync::mpsc;
 
-/// Stages of one request that are told: it is sent to an upstream six times at the most.
+/// Maximum stages recorded for one request. A request is sent to an upstream at most six times.
 const STAGES_MAX: usize = 16;
-/// Bytes of a text that a client has made up.
+/// Maximum bytes of an attribute text, which a client may control.
 const TEXT_BYTES_MAX: usize = 1024;
-/// What a `tracestate` may have by the standard.
+/// Maximum size of a `tracestate`, according to the standard.
 const STATE_BYTES_MAX: usize = 512;
 
 const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 
-/// Which requests are recorded, and where their traces go.
+/// Which requests are sampled, and where their traces go.
 #[derive(Clone, Debug)]
 pub struct TraceOptions {
-    /// Which part of the requests is recorded, from 0 to 1.
+    /// The fraction of requests that is sampled, from 0 to 1.
     pub ratio: f64,
-    /// Whether a client that brings a trace decides whether it is recorded here.
+    /// Whether the sampling decision in a client's trace context is followed.
     pub follows_client: bool,
-    /// Takes the traces of requests that have ended.
+    /// Receives the traces of finished requests.
     pub queue: mpsc::Sender<RequestTrace>,
 }
 
-/// What one request tells.
+/// The spans of one request.
 #[derive(Clone, Debug)]
 pub struct RequestTrace {
-    /// The trace that it is a part of.
+    /// The id of the trace that the request belongs to.
     pub trace_id: [u8; 16],
-    /// What came with the trace in `tracestate`.
+    /// The `tracestate` that arrived with the trace.
     pub state: String,
-    /// The request as a whole, and then its stages.
+    /// The span of the whole request, followed by those of its stages.
     pub spans: Vec<RequestSpan>,
 }
 
-/// A request or one of its stages.
+/// The span of a request or of one of its stages.
 #[derive(Clone, Debug)]
 pub struct RequestSpan {
-    /// Its id.
+    /// The span id.
     pub id: [u8; 8],
-    /// The span that it is a part of.
+    /// The id of the parent span.
     pub parent: Option<[u8; 8]>,
-    /// What people call it.
+    /// The display name.
     pub name: String,
-    /// On whose side of which call it is.
+    /// The span kind.
     pub side: SpanSide,
-    /// Microseconds since 1970, by the cluster's time.
+    /// The start, in microseconds since the Unix epoch by the cluster's time.
     pub began_us: u64,
-    /// The same.
+    /// The end, on the same clock as `began_us`.
     pub ended_us: u64,
-    /// Names of the semantic conventions, and `quorate.*`.
+    /// Attributes, named by the OpenTelemetry semantic conventions or `quorate.*`.
     pub attributes: Vec<(&'static str, SpanValue)>,
-    /// Whether it is a failure.
+    /// Whether the request or stage failed.
     pub has_failed: bool,
 }
 
-/// On whose side of a call a span is.
+/// The kind of a span: which side of a call it describes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SpanSide {
-    /// The gateway answers.
+    /// The gateway serves a client.
     Server,
-    /// The gateway asks an upstream.
+    /// The gateway calls an upstream.
     Client,
-    /// Neither.
+    /// Work inside the gateway.
     Inside,
 }
 
-/// What an attribute says.
+/// The value of a span attribute.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SpanValue {
-    /// Words.
+    /// A string.
     Text(String),
-    /// A whole number.
+    /// An integer.
     Number(i64),
 }
 
-/// A stage that can take long.
+/// A stage that can be slow and gets its own span.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum TracedStage {
-    /// Waiting for what an issuer says of a token, or for the hash of a password.
+    /// Waiting for token introspection or for a password hash.
     Authenticate,
     /// Waiting for tokens of a limit.
     Limit,
     Firewall,
     Validate,
-    /// Waiting for an answer that another request fetches.
+    /// Waiting for a response that another request is fetching.
     Cache,
-    /// One attempt to get an answer from a target.
+    /// One attempt to get a response from a target.
     Upstream,
 }
 
-/// What a recorded request notes on its way.
+/// The trace data that a sampled request collects.
 pub(crate) struct TraceNotes {
     place: SpanPlace,
     state: Option<HeaderValue>,
@@ -116,7 +117,7 @@ struct StageNotes {
     stage: TracedStage,
     span: u64,
     began_us: u64,
-    /// 0 while it lasts.
+    /// 0 while the stage is running.
     ended_us: u64,
     upstream: Option<Name>,
     target: Option<Arc<str>>,
@@ -128,19 +129,19 @@ impl TraceOptions {
     fn records(&self, client: Option<bool>, random: impl FnOnce() -> u64) -> bool {
         match client {
             Some(decided) if self.follows_client => decided,
-            // Not by the trace's id: a client could choose one that is always recorded.
+            // Not derived from the trace id, because a client could choose an id that is always sampled.
             _ => share(random()) < self.ratio,
         }
     }
 }
 
-/// A random number as a part of 1.
+/// Maps a random number to a fraction from 0 to 1.
 #[expect(clippy::cast_precision_loss, reason = "53 bits are what a double holds")]
 fn share(random: u64) -> f64 {
     (random >> 11) as f64 / (1_u64 << 53) as f64
 }
 
-/// The trace of a request that begins, and where to note its stages if it is recorded.
+/// Returns the trace context of a new request and, if the request is sampled, the notes for its stages.
 pub(crate) fn begin(worker: &Worker, parts: &Parts, seen: FieldsSeen) -> (Trace, Option<Box<TraceNotes>>) {
     let random = || worker.random.next();
     let options = worker.shared.settings.traces.as_ref();
@@ -169,7 +170,7 @@ impl TraceNotes {
 }
 
 impl RequestContext {
-    /// Notes that a stage begins; one that still lasts ends. Nothing happens unless the request is recorded.
+    /// Begins a stage, ending any that is still running. Does nothing unless the request is sampled.
     pub(crate) fn enter(&mut self, stage: TracedStage) {
         if self.trace.is_some() {
             self.leave();
@@ -182,7 +183,7 @@ impl RequestContext {
         }
     }
 
-    /// Notes that the stage which was entered last has ended.
+    /// Ends the stage that was entered last.
     pub(crate) fn leave(&mut self) {
         if let Some(last) = self.trace.as_mut().and_then(|notes| notes.last()) {
             last.ended_us = self.connection.worker.shared.clock.boot_us();
@@ -190,7 +191,7 @@ impl RequestContext {
         }
     }
 
-    /// Notes why the stage that lasts has failed. It ends with it.
+    /// Ends the running stage as failed, with this reason.
     pub(crate) fn leave_failed(&mut self, reason: &'static str) {
         if let Some(last) = self.trace.as_mut().and_then(|notes| notes.last()) {
             last.failure = Some(reason);
@@ -198,12 +199,12 @@ impl RequestContext {
         self.leave();
     }
 
-    /// Tells the upstream that it is asked by the attempt which has begun.
+    /// Makes the span of the current attempt the parent in the `traceparent` sent to the upstream.
     pub(crate) fn trace_attempt(&mut self, upstream: &Name, headers: &mut HeaderMap) {
         let Some(notes) = &mut self.trace else { return };
         if let Some(last) = notes.last() {
             last.upstream = Some(upstream.clone());
-            // A route can remove the field.
+            // The route may have removed the header.
             if let (Some(field), Some(parent)) = (headers.get_mut(TRACEPARENT), self.trace_parent.under_span(last.span))
             {
                 *field = parent;
@@ -211,7 +212,7 @@ impl RequestContext {
         }
     }
 
-    /// Notes that the upstream has answered.
+    /// Records the upstream's response status and ends the attempt.
     pub(crate) fn trace_answer(&mut self, status: StatusCode) {
         if let Some(last) = self.trace.as_mut().and_then(|notes| notes.last()) {
             last.status = Some(status);
@@ -221,7 +222,7 @@ impl RequestContext {
     }
 }
 
-/// Puts what a recorded request tells into the queue. It never waits.
+/// Queues the trace of a sampled request. Never waits.
 pub(crate) fn finish(context: &mut RequestContext, now_us: u64) {
     let Some(notes) = context.trace.take() else { return };
     let Some(options) = &context.connection.worker.shared.settings.traces else { return };
@@ -253,7 +254,7 @@ fn told(context: &RequestContext, notes: TraceNotes, now_us: u64) -> RequestTrac
     for stage in waited.into_iter().chain(notes.stages) {
         let ended_us = if stage.ended_us == 0 { now_us } else { stage.ended_us };
         let is_attempt = stage.stage == TracedStage::Upstream;
-        // What ended the request has ended the stage that lasted.
+        // A stage that was still running failed for the same reason as the request.
         let refused = context.problem.filter(|_| stage.ended_us == 0).map(|_| context.reason);
         let failure = stage.failure.or(refused);
         spans.push(RequestSpan {
@@ -275,7 +276,7 @@ fn told(context: &RequestContext, notes: TraceNotes, now_us: u64) -> RequestTrac
     }
 }
 
-/// The time that a request has waited for its limits: counted for all requests.
+/// Builds the stage for the time that a request waited for its limits, which is measured for all requests.
 fn waited(context: &RequestContext, now_us: u64) -> StageNotes {
     let ended_us = if context.decided_us > 0 { context.decided_us } else { now_us };
     StageNotes {
@@ -290,7 +291,8 @@ fn waited(context: &RequestContext, now_us: u64) -> StageNotes {
     }
 }
 
-/// What is known of a request, by OpenTelemetry's conventions for HTTP servers. No query, no header and no secret.
+/// The attributes of a request, by OpenTelemetry's conventions for HTTP servers. They contain no query, header or
+/// secret.
 fn of_request(
     context: &RequestContext,
     notes: &TraceNotes,
@@ -365,7 +367,7 @@ fn of_stage(
     all
 }
 
-/// Name and port of a server.
+/// The address and port attributes of a server.
 fn server(authority: &str) -> impl Iterator<Item = (&'static str, SpanValue)> {
     let (host, port) = match authority.rsplit_once(':') {
         Some((host, port)) if !port.ends_with(']') => (host, port.parse().ok()),
@@ -375,13 +377,13 @@ fn server(authority: &str) -> impl Iterator<Item = (&'static str, SpanValue)> {
     [("server.address", text(host))].into_iter().chain(port)
 }
 
-/// The path of its route as the resource file has it.
+/// The route's path pattern as written in the resource file.
 fn route_pattern(context: &RequestContext) -> Option<String> {
     let route = context.snapshot.plan.compiled.routes.get(context.route?)?;
     route.pattern(context.path()).map(ToString::to_string)
 }
 
-/// Methods that are not registered have one name together: a client can make up as many as it likes.
+/// The method name for a span. Unregistered methods share one name, because a client can invent any number of them.
 fn method(method: &Method) -> &str {
     let is_known = [
         Method::GET,
@@ -406,7 +408,7 @@ const fn version(version: Version) -> &'static str {
     }
 }
 
-/// A text of bounded length.
+/// A string value, truncated to the maximum length.
 fn text(text: &str) -> SpanValue {
     let end = (0..=TEXT_BYTES_MAX.min(text.len())).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
     SpanValue::Text(text.get(..end).unwrap_or_default().to_owned())

@@ -1,8 +1,9 @@
-//! Bodies in the form that the upstream reads, where the route says `translate`: forms for old servers whose clients send JSON, or the
-//! other way round. Requests are translated as the last thing before they are sent, and answers as the first when they come, so that all
-//! other parts of a route see what the client sees. A body is held as a whole for it, within the bounds of those that are validated.
+//! Translates bodies on routes with `translate`: from JSON clients to upstreams that read URL-encoded forms, or the
+//! reverse. A request is translated last, just before it is sent, and a response first, as it arrives, so all other
+//! stages see the client's format. The whole body is buffered, within the same bounds as for validation.
 //!
-//! A form is a list of texts with names. So of JSON only one flat object can be said in it; anything else is refused, not guessed.
+//! A form is a list of named strings, so it can express only one flat JSON object. Any other JSON is rejected rather
+//! than approximated.
 
 use crate::{
     context::RequestContext,
@@ -23,13 +24,13 @@ use validation::is_json;
 
 const FORM: &str = "application/x-www-form-urlencoded";
 const JSON: &str = "application/json";
-/// What forms hold as it is (WHATWG URL, section 5.1).
+/// The characters that are percent-encoded in forms (WHATWG URL, section 5.1).
 const ESCAPED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'*').remove(b'-').remove(b'.').remove(b'_');
 
-/// Translates the body of a request. What has another form than clients speak passes as it is.
+/// Translates a request body. A body that is not in the client-side format passes unchanged.
 ///
 /// # Errors
-/// If it cannot be said in the other form, or not be held.
+/// If the body cannot be expressed in the upstream's format, or cannot be buffered.
 pub(crate) async fn request(
     context: &RequestContext,
     route: &CompiledRoute,
@@ -49,10 +50,10 @@ pub(crate) async fn request(
     Ok(())
 }
 
-/// Translates an answer.
+/// Translates a response.
 ///
 /// # Errors
-/// If it cannot be said in the form that the client speaks: why, in one word.
+/// A one-word reason if the response cannot be expressed in the client's format.
 pub(crate) async fn answer(
     context: &RequestContext,
     route: &CompiledRoute,
@@ -63,7 +64,7 @@ pub(crate) async fn answer(
         return Ok(());
     }
     let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.counted_client());
-    // One byte more says that there is more.
+    // Read one extra byte to detect a body over the limit.
     let bytes_max = usize::try_from(bytes_max(route)).unwrap_or(usize::MAX).saturating_add(1);
     let (text, is_whole) = answer.read_begin(bytes_max, held).await?;
     if !is_whole {
@@ -83,7 +84,7 @@ fn bytes_max(route: &CompiledRoute) -> u64 {
     route.body_bytes_max.unwrap_or(CHECKED_BYTES_DEFAULT).min(CHECKED_BYTES_MAX)
 }
 
-/// The form of a body that can be read.
+/// The format of a body, or `None` if it cannot be translated.
 fn form_of(headers: &HeaderMap) -> Option<BodyForm> {
     let is_plain = headers.get(header::CONTENT_ENCODING).is_none_or(|coding| coding == "identity");
     match validate::media_type(headers) {
@@ -111,7 +112,7 @@ fn form_of_json(text: &[u8]) -> Result<String, &'static str> {
     const FLAT: &str =
         "the body must be a JSON object whose members are texts, numbers, true, false, null, or lists of these";
     let text = std::str::from_utf8(text).map_err(|_| FLAT)?;
-    // To know that it is JSON: what follows only looks where its parts begin.
+    // Validate the JSON first: the code below only looks for where its parts begin.
     serde_json::from_str::<Value>(text).map_err(|_| FLAT)?;
     let mut rest = text.trim_start().strip_prefix('{').ok_or(FLAT)?.trim_start();
     let (mut form, mut names) = (String::new(), HashSet::new());
@@ -141,7 +142,7 @@ fn form_of_json(text: &[u8]) -> Result<String, &'static str> {
     Ok(form)
 }
 
-/// Reads a value of JSON, and how it is written. None at the end of an object or a list.
+/// Parses one JSON value and returns it with its source text. `None` at the end of an object or array.
 fn next<'t>(rest: &mut &'t str) -> Option<Option<(Value, &'t str)>> {
     if rest.starts_with(['}', ']']) {
         return None;
@@ -170,7 +171,7 @@ fn push(form: &mut String, name: &str, value: &Value, written: &str) -> Option<(
     Some(())
 }
 
-/// `a=1&b=x+y&b=true` to `{"a":"1","b":["x y","true"]}`: what is a number and what a text, a form does not say.
+/// `a=1&b=x+y&b=true` to `{"a":"1","b":["x y","true"]}`. A form has no types, so all values become strings.
 fn json_of_form(text: &[u8]) -> Result<String, &'static str> {
     let decoded = |part: &[u8]| {
         let spaced: Vec<u8> = part.iter().map(|byte| if *byte == b'+' { b' ' } else { *byte }).collect();

@@ -1,9 +1,9 @@
-//! WebSockets (RFC 6455). Once the upstream has agreed, bytes go both ways as they come, until one side ends,
-//! nothing moves for the upstream's `idle_timeout`, the credential is revoked or the node drains. In the last two cases both
-//! sides get a Close frame that says so, if they are between two frames.
+//! WebSockets (RFC 6455). Once the upstream accepts the upgrade, bytes are relayed both ways until one side closes, the
+//! tunnel is idle for the upstream's `idle_timeout`, the credential is revoked, or the node drains. In the last two
+//! cases each side gets a Close frame with the reason, if it is between frames.
 //!
-//! A WebSocket passes every stage of a request when it opens, and counts as one in flight for as long as it is open. While
-//! nothing moves it holds no buffer. Over HTTP/1.1 it has the connection, over HTTP/2 one stream ([`stream`]).
+//! A WebSocket passes every request stage when it opens, and counts as a request in flight while it is open. It holds
+//! no buffer while idle. It uses the whole connection over HTTP/1.1, and one stream over HTTP/2 ([`stream`]).
 
 mod stream;
 
@@ -24,11 +24,11 @@ use tokio::{
     time::{Instant, Sleep, sleep},
 };
 
-/// How much is read at a time.
+/// The read size.
 const PIECE_BYTES: usize = 8 * 1024;
-/// How long the end of a stream may take to be sent.
+/// Timeout for sending the end of a stream.
 const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
-/// Status codes of Close frames (RFC 6455, section 7.4.1): the node goes away, and the caller may not go on.
+/// Status codes of Close frames (RFC 6455, section 7.4.1): the node is going away, and the caller is no longer allowed.
 const GOING_AWAY: u16 = 1001;
 const POLICY_VIOLATION: u16 = 1008;
 
@@ -46,13 +46,13 @@ pub(crate) fn is_wanted(parts: &Parts) -> bool {
         && says(header::CONNECTION, "upgrade")
 }
 
-/// Writes the fields that are for one connection alone, and that nothing else may pass.
+/// Sets the upgrade headers. They are hop-by-hop, so they are otherwise never passed on.
 pub(crate) fn write_upgrade(headers: &mut HeaderMap) {
     headers.insert(header::CONNECTION, HeaderValue::from_static("upgrade"));
     headers.insert(header::UPGRADE, HeaderValue::from_static("websocket"));
 }
 
-/// What the upstream has agreed to.
+/// An upgrade that the upstream has accepted.
 pub(crate) struct NegotiatedUpgrade {
     pub(crate) upstream: UpgradedConnection,
     pub(crate) idle_timeout: Duration,
@@ -69,14 +69,14 @@ pub(crate) struct Tunnel {
     timer: Pin<Box<Sleep>>,
 }
 
-/// One of the two ways.
+/// One direction of the tunnel.
 #[derive(Default)]
 struct TunnelDirection {
-    /// What the receiver has not taken yet.
+    /// Bytes that the receiver has not yet taken.
     left: Bytes,
-    /// Messages that begin in it, while it is not decided whether they may pass.
+    /// Messages that begin in `left` and that the limits have not yet admitted.
     undecided: u64,
-    /// Whether a limit has refused one.
+    /// Whether a limit has rejected a message.
     is_refused: bool,
     frames: WebSocketFrames,
     bytes: u64,
@@ -96,7 +96,7 @@ impl Tunnel {
         }
     }
 
-    /// Carries bytes between the client and the upstream. Ready when the WebSocket has ended.
+    /// Relays bytes between the client and the upstream. Ready when the WebSocket has ended.
     pub(crate) fn poll<S: AsyncRead + AsyncWrite + Unpin>(
         &mut self,
         mut client: &mut S,
@@ -139,7 +139,7 @@ impl Tunnel {
         Poll::Pending
     }
 
-    /// Tells both sides why it ends, if that can be done without waiting.
+    /// Sends a Close frame to both sides, if that is possible without waiting.
     fn say_goodbye<S: AsyncWrite + Unpin>(&mut self, client: &mut S, code: u16, cx: &mut Context<'_>) {
         let [high, low] = code.to_be_bytes();
         if self.to_client.is_between_frames() {
@@ -147,7 +147,7 @@ impl Tunnel {
             let _ = Pin::new(client).poll_flush(cx);
         }
         if self.to_upstream.is_between_frames() {
-            // What clients send is masked, here with zeros (RFC 6455, section 5.3).
+            // Frames from a client must be masked; the mask here is all zeros (RFC 6455, section 5.3).
             let _ = Pin::new(&mut self.upstream).poll_write(cx, &[0x88, 0x82, 0, 0, 0, 0, high, low]);
             let _ = Pin::new(&mut self.upstream).poll_flush(cx);
         }
@@ -160,8 +160,8 @@ impl TunnelDirection {
     }
 }
 
-/// Passes on what has come, as far as `limits` admit its messages. Ready when the sender has ended and everything was taken, or a message
-/// was refused.
+/// Relays the available data, as far as `limits` admit its messages. Ready when the sender has closed and everything
+/// was delivered, or when a message was rejected.
 fn poll_pass<R: AsyncRead, W: AsyncWrite>(
     direction: &mut TunnelDirection,
     mut from: Pin<&mut R>,
@@ -208,13 +208,13 @@ fn poll_pass<R: AsyncRead, W: AsyncWrite>(
     }
 }
 
-/// Where one frame ends and the next begins (RFC 6455, section 5.2).
+/// Tracks frame boundaries (RFC 6455, section 5.2).
 #[derive(Default)]
 struct WebSocketFrames {
-    /// The beginning of a frame, as far as it has come.
+    /// The part of the frame header received so far.
     head: [u8; 10],
     head_bytes: usize,
-    /// Of the frame that is passing, the mask included.
+    /// The remaining bytes of the current frame, including the mask.
     left: u64,
 }
 
@@ -223,7 +223,7 @@ impl WebSocketFrames {
         self.head_bytes == 0 && self.left == 0
     }
 
-    /// How many messages begin in these bytes. The frames that control a connection are none.
+    /// Advances over these bytes, and returns how many messages begin in them. Control frames do not count.
     fn pass(&mut self, mut bytes: &[u8]) -> u64 {
         let mut messages = 0;
         while !bytes.is_empty() {
@@ -249,7 +249,7 @@ impl WebSocketFrames {
         messages
     }
 
-    /// What follows the head, if that is whole.
+    /// The length of the mask and payload, or `None` if the frame header is incomplete.
     fn length(&self) -> Option<u64> {
         let [_, second, extended @ ..] = self.head;
         let mask = if second & 0x80 == 0 { 0 } else { 4 };

@@ -1,24 +1,24 @@
-//! What a refused request leaves unread: the rest of its body. Over HTTP/1 the next request begins only behind it, so it is
-//! read and thrown away, or the connection ends and the answer says so (RFC 9112, section 9.6); how a connection closes
-//! while its client still sends is in `listen/http1/client.rs`. Over HTTP/2 the stream alone is reset, by the library, after the
-//! answer (RFC 9113, section 8.1).
+//! Handles the unread body of a rejected request. Over HTTP/1 the next request begins only after that body, so either
+//! the body is read and discarded, or the connection closes and the response announces it (RFC 9112, section 9.6).
+//! `listen/http1/client.rs` handles closing a connection while its client is still sending. Over HTTP/2 the library
+//! resets only the stream, after the response (RFC 9113, section 8.1).
 
 use super::{forward::Deadlines, listen::client_body::ClientBody};
 use http::{HeaderMap, header};
 use http_body::Body as _;
 use std::{pin::Pin, sync::Arc, task::Poll, time::Duration};
 
-/// The most that is read to keep a connection. Sending more takes the client longer than connecting again.
+/// Maximum bytes discarded to keep a connection open. Sending more takes the client longer than reconnecting.
 const REST_BYTES_MAX: u64 = 64 * 1024;
-/// How long a refusal waits for the rest: most clients send a short body right behind its head.
+/// How long a rejection waits for the rest of the body. Most clients send a short body right after the head.
 const REST_TIMEOUT: Duration = Duration::from_millis(250);
 
-/// Reads the rest of a body if it is short and comes quickly. True if the connection can take the next request.
+/// Discards the rest of a body if it is short and arrives quickly. Returns whether the connection can be reused.
 pub(super) async fn discard(mut rest: ClientBody, headers: &HeaderMap, deadlines: &Arc<Deadlines>) -> bool {
     if rest.is_end_stream() {
         return true;
     }
-    // Reading would ask a client for the body that it holds back for our answer.
+    // With `Expect`, reading would prompt the client to send a body that it is holding back until our response.
     if rest.size_hint().lower() > REST_BYTES_MAX || headers.contains_key(header::EXPECT) {
         return false;
     }
@@ -37,7 +37,7 @@ pub(super) async fn discard(mut rest: ClientBody, headers: &HeaderMap, deadlines
     .await
 }
 
-/// Whether the sender of these fields closes its connection after the message.
+/// Whether the sender of these headers closes its connection after the message.
 pub(super) fn says_close(headers: &HeaderMap) -> bool {
     let mut options =
         headers.get_all(header::CONNECTION).iter().flat_map(|value| value.as_bytes().split(|b| *b == b','));

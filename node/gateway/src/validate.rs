@@ -1,9 +1,9 @@
-//! Whether a request is what its route takes: its body by a schema, or all of it by the description of an API. The last stage that
-//! can refuse: a caller who may not, or not so often, cannot have us read anything. The body is held as a whole, looked at, and
-//! sent on as it came, byte for byte.
+//! Validates a request: its body against a schema, or the whole request against an API description. This is the last
+//! stage that can reject a request, so an unauthorized or rate-limited caller cannot make the gateway read a body. The
+//! whole body is buffered, checked and forwarded byte for byte as received.
 //!
-//! What is held is bounded for the node and for each client ([`held`]). A short body is checked by the worker that has it, a
-//! long one on a thread beside the workers, so that other requests do not wait for it.
+//! Buffer memory is bounded for the node and for each client ([`held`]). A short body is checked on its worker, a long
+//! one on a blocking thread so that it does not delay other requests.
 
 mod answer;
 mod held;
@@ -31,24 +31,24 @@ use resources::compile::{RequestRules, RouteValidation};
 use std::{pin::pin, sync::Arc};
 use validation::{ApiRules, BodyRule, BodySchema, InvalidBody, NotDescribed, Violation, is_json};
 
-/// Bytes of a body that its worker checks by itself: some 100 microseconds.
+/// Maximum size of a body that is checked on its worker: about 100 microseconds.
 const SHORT_BYTES_MAX: usize = 16 * 1024;
 
-/// A request whose body has not been touched.
+/// A request whose body has not been forwarded yet.
 pub(crate) struct RequestBody<'r> {
     pub(crate) parts: &'r Parts,
     pub(crate) incoming: &'r mut Option<ClientBody>,
-    /// The body, if something had to read it before.
+    /// The body, if an earlier stage had to read it.
     pub(crate) read: Option<UploadBody>,
-    /// The most that the route takes.
+    /// The route's maximum body size.
     pub(crate) bytes_max: u64,
     pub(crate) guard: Option<&'r RevocationGuard>,
 }
 
-/// Looks at a request. Its body as it will be sent on.
+/// Validates a request. Returns the body to forward.
 ///
 /// # Errors
-/// If it is not what the route takes, unless the route only reports that.
+/// If the request is invalid, unless the route is in report mode.
 pub(crate) async fn validate(
     context: &mut RequestContext,
     validation: &Arc<RouteValidation>,
@@ -81,11 +81,11 @@ pub(crate) async fn validate(
     Ok(body)
 }
 
-/// Reads a body as a whole; it stays where it is, to be sent on. The inner error says why it cannot be looked at, which does not
-/// keep it from being sent on.
+/// Buffers a whole body, which stays in `body` for forwarding. The inner error says why the body cannot be inspected.
+/// Such a body can still be forwarded.
 ///
 /// # Errors
-/// If it does not come, or its credential holds no more.
+/// If the body does not arrive, or the request's credential becomes invalid.
 pub(crate) async fn read_whole(
     context: &RequestContext,
     body: &mut UploadBody,
@@ -104,7 +104,7 @@ pub(crate) async fn read_whole(
     }
 }
 
-/// Checks all but the body. What the body must look like; none if there is none, or nothing is said of it.
+/// Checks everything except the body. Returns the body's schema, or `None` if there is no body or no schema for it.
 fn body_schema(
     context: &RequestContext,
     validation: &RouteValidation,
@@ -116,14 +116,14 @@ fn body_schema(
             check_json(&parts.headers)?;
             Ok(Some(Arc::clone(schema)))
         }
-        // Requests of these methods mean nothing without a body.
+        // Requests with these methods are meaningless without a body.
         RequestRules::Body(_) if [Method::POST, Method::PUT, Method::PATCH].contains(&parts.method) => Err(no_body()),
         RequestRules::Body(_) => Ok(None),
         RequestRules::Api(api) => described(api, validation.base_path.as_deref(), context.path(), parts, has_body),
     }
 }
 
-/// The same by the description of an API.
+/// Checks everything except the body against an API description, and returns the body's schema.
 fn described(
     api: &ApiRules,
     base_path: Option<&str>,
@@ -133,7 +133,7 @@ fn described(
 ) -> Result<Option<Arc<BodySchema>>, Rejection> {
     let request = match api.find(base_path, parts.method.as_str(), path) {
         Ok(request) => request,
-        // Browsers ask so before they send what is described.
+        // Browsers send a CORS preflight before the described request.
         Err(NotDescribed::Method(_)) if parts.method == Method::OPTIONS && !has_body => return Ok(None),
         Err(NotDescribed::Method(methods)) => {
             let methods: Vec<Method> = methods.iter().filter_map(|method| method.parse().ok()).collect();
@@ -166,7 +166,7 @@ fn described(
     }
 }
 
-/// Refuses a request, or notes that it would have been.
+/// Rejects an invalid request or, in report mode, records that it would have been rejected.
 fn judge(context: &mut RequestContext, validation: &RouteValidation, fault: Rejection) -> Result<(), Rejection> {
     let route = context.route.and_then(|route| context.snapshot.plan.compiled.routes.get(route));
     let route = route.map(|route| route.name.to_string()).unwrap_or_default();
@@ -186,7 +186,7 @@ async fn check(context: &RequestContext, schema: Arc<BodySchema>, body: Bytes) -
         let unchecked = || Rejection::new(ProblemType::Overloaded, "check-failed");
         let permits = Arc::clone(&context.connection.worker.shared.validations);
         let permit = permits.acquire_owned().await.map_err(|_| unchecked())?;
-        // It goes on if the client leaves, and so keeps its permit.
+        // The check continues if the client disconnects, so it owns the permit.
         let checking = tokio::task::spawn_blocking(move || {
             let checked = schema.check(&body);
             drop(permit);
@@ -212,7 +212,7 @@ fn no_body() -> Rejection {
     Rejection::new(ProblemType::InvalidBody, "no-body").telling("a body is required")
 }
 
-/// Refuses a body that the upstream could read as something else than it is checked as.
+/// Rejects a body that the upstream could parse as something other than the JSON that is validated.
 fn check_json(headers: &HeaderMap) -> Result<(), Rejection> {
     let refuse = |reason, detail| Err(Rejection::new(ProblemType::UnsupportedMediaType, reason).telling(detail));
     let codings = headers.get_all(header::CONTENT_ENCODING).iter();
@@ -225,7 +225,8 @@ fn check_json(headers: &HeaderMap) -> Result<(), Rejection> {
     }
 }
 
-/// The type of a body in lower case, and whether it can be UTF-8. The type is empty if it is not said, or said twice.
+/// The media type of a body in lower case, and whether its charset is UTF-8 or unspecified. The type is empty if
+/// `Content-Type` is missing or repeated.
 pub(crate) fn media_type(headers: &HeaderMap) -> (String, bool) {
     let mut types = headers.get_all(header::CONTENT_TYPE).iter();
     match (types.next().and_then(|value| value.to_str().ok()), types.next()) {

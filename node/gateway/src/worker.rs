@@ -1,8 +1,8 @@
-//! What one worker thread holds: the view in force, prepared for this thread, and everything that is better not shared
-//! between threads (upstream connections, remembered decisions, random numbers, the access log's buffer).
+//! The state of one worker thread: the current view, prepared for this thread, and everything that is better not shared
+//! between threads (upstream connections, cached decisions, random numbers, the access log's buffer).
 //!
-//! The locks here are never contended: their thread alone takes them, again and again. They are there because a future
-//! must be `Send` to be spawned, also where it never leaves its thread.
+//! The locks here are never contended, because only their own thread takes them. They exist because a future must be
+//! `Send` to be spawned, even if it never leaves its thread.
 
 use super::{
     GatewayClock, GatewayOptions,
@@ -43,49 +43,49 @@ use tokens::{SigningKeys, dpop::Replays};
 use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
-/// What all workers share.
+/// The state that all workers share.
 pub(crate) struct Shared {
     pub(crate) settings: GatewayOptions,
     pub(crate) node: NodeId,
-    /// The node's number as `X-Quorate-Node` says it.
+    /// The node id as the value of `X-Quorate-Node`.
     pub(crate) node_header: HeaderValue,
     pub(crate) clock: Arc<dyn GatewayClock>,
-    /// What is in force. A request reads it after it has begun: whatever was published before is seen.
+    /// The current view. A request loads it after it has begun, and so sees everything published before then.
     pub(crate) published: ArcSwap<Published>,
     pub(crate) connections: ClientConnections,
     pub(crate) overload: Overload,
     pub(crate) client_requests: ClientRequests,
-    /// Stored answers.
+    /// The response cache.
     pub(crate) cache: Arc<NodeCache>,
-    /// Bodies that are held as a whole: they are validated, or will be stored.
+    /// The memory budget for bodies that are fully buffered for validation or caching.
     pub(crate) held_bodies: Arc<HeldBodies>,
-    /// Long bodies that are validated at the same time: each takes a processor.
+    /// Bounds how many long bodies are validated or searched concurrently, because each takes a CPU.
     pub(crate) validations: Arc<Semaphore>,
-    /// What is found out about credentials that cannot be judged at once.
+    /// Resolves credentials that cannot be checked synchronously.
     pub(crate) resolver: CredentialResolver,
     /// Proofs of possession that were used on this node.
     pub(crate) proofs: Mutex<Replays>,
-    /// The keys with which the cluster signs tokens; none before they are needed.
+    /// The keys with which the cluster signs tokens, or `None` until they are needed.
     pub(crate) signing_keys: ArcSwapOption<SigningKeys>,
-    /// What authorities may ask for that issue certificates.
+    /// The responses to pending ACME challenges.
     pub(crate) challenges: ArcSwap<AcmeChallenges>,
-    /// Refusals of which the cluster does not know yet.
+    /// Rejections not yet reported to the cluster.
     pub(crate) rejections: Mutex<RejectionCounts>,
-    /// When the secrets of keys were last shown.
+    /// When each key secret was last presented.
     pub(crate) key_uses: KeyUses,
-    /// What callers usually do.
+    /// The baselines of caller behaviour.
     pub(crate) habits: Mutex<Habits>,
     pub(crate) in_flight: AtomicUsize,
-    /// Why the firewall's rules are older than their files; empty if they are not.
+    /// Why the last reload of the firewall rules failed, or empty if it succeeded.
     pub(crate) firewall_problem: Mutex<String>,
-    /// When the log last told of an answer that its API does not describe.
+    /// When an invalid upstream response was last logged, by the boot clock. 0 means never.
     pub(crate) answers_told_us: AtomicU64,
-    /// Told when the health of a target is to be looked at.
+    /// Notified when the health of a target needs checking.
     pub(crate) target_checks: Notify,
-    /// The servers that names of upstreams stand for.
+    /// The servers that upstream names resolve to.
     pub(crate) discovery: Discovery,
     pub(crate) draining: Draining,
-    /// Cancelled when the workers are to end.
+    /// Cancelled to stop the workers.
     pub(crate) stop: CancellationToken,
 }
 
@@ -95,95 +95,95 @@ pub(crate) struct Published {
     pub(crate) compiled: Arc<Compiled>,
     pub(crate) limits: Arc<NodeLimits>,
     pub(crate) targets: Arc<NodeTargets>,
-    /// What routes with a firewall search their requests for; none if the node has no such rules.
+    /// The rules for routes with a firewall, or `None` if the node has none.
     pub(crate) firewall: Option<Arc<FirewallRules>>,
 }
 
-/// One worker thread's own.
+/// The state of one worker thread.
 pub(crate) struct Worker {
     pub(crate) index: usize,
     pub(crate) shared: Arc<Shared>,
     pub(crate) log: Arc<LogBuffer>,
     pub(crate) deadlines: Arc<Deadlines>,
     pub(crate) in_flight: Arc<RequestsInFlight>,
-    /// Asks the worker to look through what is in flight: see [`super::maintenance`].
+    /// Asks the worker to check its requests in flight: see [`super::maintenance`].
     pub(crate) checks: mpsc::Sender<RevocationCheck>,
     pub(crate) stages: StageMeters,
     pub(crate) connections: Mutex<HashMap<u64, Arc<Connection>>>,
     /// Bytes of request bodies that wait for a connection to their upstream.
     pub(crate) buffered_bytes: AtomicUsize,
-    /// Where it is written whom a limit counts.
+    /// A scratch buffer for encoding the subject of a limit.
     pub(crate) scratch: Mutex<Vec<u8>>,
-    /// Requests that limits in shadow are still to count.
+    /// The number of background waits for an allowance, by shadow limits and by rejection counting.
     pub(crate) shadows: Arc<AtomicUsize>,
-    /// Copies of requests that are on their way.
+    /// The number of mirrored requests in flight.
     pub(crate) mirrored: Arc<AtomicUsize>,
-    /// Whether it gets to things so late that new requests are refused.
+    /// Whether the worker lags so much that it rejects new requests.
     pub(crate) is_late: AtomicBool,
     next_connection: AtomicU64,
     pub(crate) date: DateField,
     pub(crate) random: Random,
-    /// Who called lately, if that is watched.
+    /// Recent callers, if anomaly detection is on.
     pub(crate) seen: Mutex<habits::SeenCallers>,
-    /// Tokens that were verified here.
+    /// Tokens that this worker has verified.
     pub(crate) tokens: Mutex<TokenCache>,
-    /// Those that tell upstreams who calls.
+    /// The tokens that identify callers to upstreams.
     pub(crate) caller_tokens: Mutex<CallerTokens>,
     local: Mutex<Local>,
 }
 
-/// Asks a worker to cancel the requests of revoked credentials. Answered when none is left.
+/// Asks a worker to cancel the requests of revoked credentials. The worker replies when none is left.
 pub(crate) type RevocationCheck = oneshot::Sender<()>;
 
 struct Local {
-    /// What `snapshot` was made from.
+    /// The source from which `snapshot` was built.
     published: Arc<Published>,
     snapshot: Arc<Snapshot>,
 }
 
-/// What is in force, prepared for one worker.
+/// The current view and routing plan of one worker.
 pub(crate) struct Snapshot {
     pub(crate) view: Arc<View>,
     pub(crate) plan: Arc<RoutingPlan>,
 }
 
-/// The compiled resources with what this worker keeps for each.
+/// The compiled resources, with this worker's state for each.
 pub(crate) struct RoutingPlan {
     pub(crate) compiled: Arc<Compiled>,
-    /// By the index of the route.
+    /// Indexed like the compiled routes.
     pub(crate) route_states: Vec<RouteState>,
-    /// For requests that no route takes.
+    /// The metrics of requests that match no route.
     pub(crate) unrouted: RouteMeter,
-    /// Whether some route says which pages may read its answers.
+    /// Whether any route has a CORS policy.
     pub(crate) has_cors: bool,
-    /// Whether answers of some route are stored.
+    /// Whether any route caches responses.
     pub(crate) has_cache: bool,
     pub(crate) decisions: Mutex<DecisionCache>,
     pub(crate) limits: WorkerLimits,
-    /// Each once, whatever routes share it.
+    /// One pool for each upstream, however many routes share it.
     pub(crate) pools: Vec<Arc<UpstreamPool>>,
 }
 
-/// What a worker keeps for a route.
+/// A worker's state for one route.
 pub(crate) struct RouteState {
-    /// None where the route has no upstream, or none that this release can read.
+    /// `None` if the route has no upstream, or none that this release can read.
     pub(crate) pool: Option<Arc<UpstreamPool>>,
     /// The parts of a split, with their weights.
     split: Vec<(Arc<UpstreamPool>, u32)>,
-    /// What becomes of them, if the split may go back.
+    /// The request counts of the parts, if the split can be rolled back.
     pub(crate) split_meter: Option<Arc<SplitMeter>>,
-    /// Where copies of its requests go, if they are mirrored.
+    /// The destination of request copies, if the route is mirrored.
     pub(crate) mirror: Option<Arc<Mirror>>,
     pub(crate) meter: RouteMeter,
-    /// None where nothing is stored.
+    /// `None` if the route has no cache.
     pub(crate) cache_meter: Option<CacheMeter>,
     pub(crate) limits: RouteLimits,
-    /// What its requests are searched for, or why they cannot be.
+    /// The route's firewall, or the reason why it is unavailable.
     pub(crate) firewall: Option<Result<Arc<RouteFirewall>, Rejection>>,
 }
 
 impl Shared {
-    /// Whether the node holds a valid lease at an instant of the boot clock.
+    /// Whether the node holds a valid lease at this boot clock time.
     pub(crate) fn holds_lease(&self, boot_us: u64) -> bool {
         inject_bug!(IgnoresTheLease, return true);
         self.settings.lease.is_valid(boot_us)
@@ -191,13 +191,13 @@ impl Shared {
 }
 
 impl RouteState {
-    /// All that it sends requests to.
+    /// All pools that the route sends requests to.
     pub(crate) fn pools(&self) -> impl Iterator<Item = &Arc<UpstreamPool>> {
         let split = self.split.iter().map(|(pool, _)| pool);
         self.pool.iter().chain(split).chain(self.mirror.iter().map(|mirror| mirror.pool()))
     }
 
-    /// Where a request goes; none if a document that it needs cannot be read. `choice` decides between the parts of a split.
+    /// The pool for a request, or `None` if a required document cannot be read. `choice` selects the part of a split.
     pub(crate) fn pool(&self, registry: &Registry, choice: impl FnOnce() -> u64) -> Option<&Arc<UpstreamPool>> {
         if let Some(to) = self.split_meter.as_ref().and_then(|meter| meter.returned_to(registry)) {
             return self.split.iter().map(|(pool, _)| pool).find(|pool| pool.upstream().name == *to);
@@ -253,7 +253,7 @@ impl Worker {
         }
     }
 
-    /// What is in force now, for a request that has begun.
+    /// The current snapshot. Call it only after the request has begun.
     pub(crate) fn snapshot(&self) -> Arc<Snapshot> {
         let published = self.shared.published.load();
         let mut local = self.local.lock();
@@ -288,7 +288,7 @@ impl RoutingPlan {
             .flat_map(RouteState::pools)
             .map(|pool| (Arc::as_ptr(pool.targets()), pool))
             .collect();
-        // Routes to the same upstream share its connections, and keep them over an edit elsewhere.
+        // Routes to the same upstream share its connections, which survive edits to other resources.
         let pools: HashMap<*const _, Arc<UpstreamPool>> = published
             .targets
             .iter()

@@ -1,4 +1,4 @@
-//! Answers without an upstream: fixed ones and redirects.
+//! Responses that need no upstream: fixed responses and redirects.
 
 use crate::{
     draft::RouteDraft,
@@ -9,43 +9,43 @@ use serde_json::{Map, Value, json};
 
 /// Why a redirect to the same host and path is left out.
 pub const TO_ITSELF: &str = "redirects from http to https are a setting of the node: gateway.https_redirect";
-/// Variables for the path of the request, with its query or without.
+/// Variables that hold the request's path, with or without its query.
 const OWN_PATH: [&str; 6] =
     ["$uri", "$document_uri", "$request_uri", "$uri$is_args$args", "$uri?$args", "$uri$is_args$query_string"];
-/// Those without.
+/// Variables that hold the path without the query.
 const PATH_ALONE: [&str; 2] = ["$uri", "$document_uri"];
-/// Variables for the host of the request.
+/// Variables that hold the request's host.
 const OWN_HOST: [&str; 2] = ["$http_host", "$host"];
 
-/// What a route answers in place of an upstream.
+/// The response that a route sends instead of calling an upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AnswerDraft {
     Fixed {
         status: u16,
-        /// `text/plain` if there is none.
+        /// `None` means `text/plain`.
         content_type: Option<String>,
         body: String,
     },
-    /// The rewrites of the route's paths are the paths that it leads to.
+    /// The target paths are the rewrites of the route's paths.
     Redirect {
-        /// `https://www.example.com`; empty for the one that the request came to.
+        /// For example `https://www.example.com`. Empty for the request's own origin.
         origin: String,
-        /// In place of the request's own.
+        /// Replaces the request's query.
         query: Option<String>,
         status: u16,
     },
 }
 
 impl AnswerDraft {
-    /// A fixed answer. `None` if its status is not one of an answer.
+    /// Creates a fixed response. `None` if the status is outside 200 to 599.
     pub fn fixed(status: u64, content_type: Option<String>, body: String) -> Option<Self> {
         let status = u16::try_from(status).ok().filter(|status| (200..600).contains(status))?;
-        // These have no body (RFC 9110, section 6.4.1).
+        // These statuses have no body (RFC 9110, section 6.4.1).
         let body = if matches!(status, 204 | 205 | 304) { String::new() } else { body };
         Some(Self::Fixed { status, content_type: content_type.filter(|_| !body.is_empty()), body })
     }
 
-    /// The field of the route that says it; `path` is where a redirect leads.
+    /// The route field for this response, as name and value. `path` is the target of a redirect.
     pub fn field(&self, path: &str) -> (&'static str, Value) {
         match self {
             Self::Fixed { status, content_type, body } => {
@@ -67,11 +67,11 @@ impl AnswerDraft {
     }
 }
 
-/// Lets a route redirect to a URL, in which `$host`, `$uri` and `$request_uri` are parts of the request's own.
-/// Gives what is different from before.
+/// Makes a route redirect to a URL, in which `$host`, `$uri` and `$request_uri` refer to the request. Returns a note if
+/// the behaviour differs from the original.
 ///
 /// # Errors
-/// Why it has no counterpart. The route is as it was.
+/// The reason why the redirect has no equivalent. The route is left unchanged.
 pub fn redirect(route: &mut RouteDraft, url: &str, status: u64) -> Result<Option<&'static str>, String> {
     let url = url.replace("${", "$").replace('}', "");
     let (origin, rest) = split_origin(&url);
@@ -93,11 +93,11 @@ pub fn redirect(route: &mut RouteDraft, url: &str, status: u64) -> Result<Option
     Ok(note.or_else(|| drops_query.then_some("the query of the request goes along")))
 }
 
-/// Lets a route redirect to an origin, and there to the rewrites of these paths. Hosts that would be sent to themselves go
-/// out of the route.
+/// Makes a route redirect to `origin`, using the rewrites of `paths` as the target paths. Hosts that would redirect to
+/// themselves are removed from the route.
 ///
 /// # Errors
-/// Why it has no counterpart. The route is as it was.
+/// The reason why the redirect has no equivalent. The route is left unchanged.
 pub fn redirect_to(
     route: &mut RouteDraft,
     paths: Vec<PathRule>,
@@ -130,7 +130,7 @@ pub fn redirect_to(
     Ok(note)
 }
 
-/// `https://$host/new` as `https://{host}` and `/new`. The origin is empty if it is the request's own.
+/// Splits `https://$host/new` into `https://{host}` and `/new`. The origin is empty if it is the request's own.
 pub fn split_origin(url: &str) -> (String, &str) {
     let Some((scheme, rest)) = url.split_once("://") else { return (String::new(), url) };
     let (host, rest) = match OWN_HOST.iter().find_map(|own| rest.strip_prefix(own)) {

@@ -1,5 +1,5 @@
-//! APISIX's standalone configuration, `apisix.yaml`. A route there has an upstream of its own or names one, and plugins of its
-//! own, of its service and of a plugin configuration.
+//! Imports APISIX's standalone configuration, `apisix.yaml`. An APISIX route has an inline or a named upstream. Its
+//! plugins come from the route itself, its service and a plugin configuration.
 
 mod consumer;
 mod plugin;
@@ -16,7 +16,7 @@ use crate::{
 use resources::{Diagnostic, tree};
 use std::collections::BTreeMap;
 
-/// Fields of a route that are read here, or that mean nothing to a gateway.
+/// Route fields that are either imported or irrelevant to a gateway.
 const ROUTE_FIELDS: [&str; 24] = [
     "id",
     "name",
@@ -44,19 +44,19 @@ const ROUTE_FIELDS: [&str; 24] = [
     "remote_addrs",
 ];
 
-/// All of it.
+/// The parts of the configuration that routes refer to.
 struct Apisix<'a> {
     upstreams: BTreeMap<String, Lookup<'a>>,
     services: BTreeMap<String, Lookup<'a>>,
     plugin_configs: BTreeMap<String, Lookup<'a>>,
-    /// Plugins by their line: each is one thing to be said, however many routes it is for.
+    /// Global plugins. Each is identified by its line and reported once, however many routes it applies to.
     global: Vec<PluginUse<'a>>,
 }
 
 /// Reads a configuration.
 ///
 /// # Errors
-/// It is not one of APISIX.
+/// If the text is not an APISIX configuration.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let root = tree::read(&draft.file, text).map_err(|place| vec![place])?;
     let root = Lookup::root(&root);
@@ -138,10 +138,10 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
             let message = format!("route {}: {reason}", route.name);
             route.remarks.push(draft.remark(RemarkKind::Closed, route.line, message));
         }
-        // A plugin may answer.
+        // A plugin may respond instead of an upstream.
         None => {}
     }
-    // The nearest plugin of each name counts.
+    // For each plugin name, the most specific definition wins.
     let shared = node.get("plugin_config_id").text().and_then(|id| apisix.plugin_configs.get(&id)).copied();
     let mut plugins: BTreeMap<&str, PluginUse<'_>> = BTreeMap::new();
     for owner in [Some(service), shared, Some(node)].into_iter().flatten() {
@@ -154,7 +154,7 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
             }
         }
     }
-    // What is for all routes is done as well.
+    // Global plugins apply in addition.
     let all: Vec<&PluginUse<'_>> = apisix.global.iter().chain(plugins.values()).collect();
     plugin::apply_all(draft, &all, &mut route);
     if upstream.is_none() && route.answer.is_none() {
@@ -165,7 +165,7 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
     draft.put_route(route);
 }
 
-/// Why a route is left out: its requests go to the route that would take them without the condition.
+/// The reason to leave a route out, if any. Its requests then go to whichever route matches without the condition.
 fn unmatched_condition(node: Lookup<'_>) -> Option<&'static str> {
     if node.get("status").text().as_deref() == Some("0") {
         return Some("it is switched off");
@@ -179,7 +179,7 @@ fn unmatched_condition(node: Lookup<'_>) -> Option<&'static str> {
     None
 }
 
-/// `/a` is one path, `/a/*` all below, `/a/:id` has a parameter.
+/// Translates a route's paths: `/a` is exact, `/a/*` is a prefix, and `/a/:id` has a parameter.
 fn paths(node: Lookup<'_>) -> Vec<PathRule> {
     let mut texts = node.get("uris").texts();
     texts.extend(node.get("uri").text());
@@ -193,7 +193,7 @@ fn paths(node: Lookup<'_>) -> Vec<PathRule> {
             None => segment.to_owned(),
         };
         let path = text.split('/').enumerate().map(segment).collect::<Vec<_>>().join("/");
-        // A star in the middle of a segment takes what begins so; whole segments are the nearest there is.
+        // A star inside a segment matches any suffix. The closest equivalent matches whole segments.
         match path.split_once('*') {
             Some((prefix, _)) => rules.extend(path::below(prefix, None)),
             None => rules.push(path::exact(&path, None)),

@@ -5,17 +5,17 @@ use resources::document::OriginPattern;
 use serde_json::{Map, Value, json};
 use units::Span;
 
-/// The longest time for which answers to preflight requests are kept, in seconds: a day.
+/// Maximum time for which preflight responses may be cached, in seconds: one day.
 const MAX_AGE_MAX: u64 = 86_400;
 
-/// What another gateway lets pages of other origins do.
+/// The source gateway's CORS settings.
 #[derive(Clone, Debug, Default)]
 pub struct CorsDraft {
     /// `*` for all.
     pub origins: Vec<String>,
-    /// None, or `*`, for all.
+    /// Empty or `*` for all.
     pub methods: Vec<String>,
-    /// None, or `*`, for all.
+    /// Empty or `*` for all.
     pub headers: Vec<String>,
     pub expose: Vec<String>,
     pub credentials: bool,
@@ -24,8 +24,8 @@ pub struct CorsDraft {
 }
 
 impl CorsDraft {
-    /// Writes it into a route, whose methods are known by now. Gives what has no counterpart: pages may never do more than
-    /// before, so what is in doubt is left out.
+    /// Writes the settings into a route, whose methods must already be set. Returns notes on settings without an
+    /// equivalent. Doubtful settings are dropped, because the result must never allow more than the original.
     pub fn apply(mut self, route: &mut RouteDraft) -> Vec<String> {
         let mut notes = Vec::new();
         let has_any = |list: &[String]| list.iter().any(|one| one == "*" || one == "**");
@@ -52,7 +52,7 @@ impl CorsDraft {
         }
         let mut fields = Map::from_iter([("origins".to_owned(), json!(origins))]);
         if !self.methods.is_empty() && !has_any(&self.methods) {
-            // Preflight requests are the gateway's own.
+            // The gateway handles preflight requests itself.
             self.methods.retain(|one| one != "OPTIONS" && (route.methods.is_empty() || route.methods.contains(one)));
             if self.methods.is_empty() {
                 notes.push("the route takes none of its methods".to_owned());
@@ -85,7 +85,7 @@ impl CorsDraft {
     }
 }
 
-/// `GET, POST` as a list.
+/// Splits a comma-separated list such as `GET, POST`.
 pub fn words(text: &str) -> Vec<String> {
     text.split(',').map(str::trim).filter(|word| !word.is_empty()).map(str::to_owned).collect()
 }

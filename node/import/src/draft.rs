@@ -1,5 +1,5 @@
-//! The draft of a resource file: what the readers of the products fill, and every name in it is new. Routes are drafted with
-//! whom they let in ([`Guard`]); the draft finds the fields and policies that say it.
+//! The draft of a resource file, filled in by the importer for each product. The draft keeps names unique. Routes are
+//! added with their access rules ([`Guard`]), and the draft generates the matching fields and policies.
 
 mod guard;
 mod lost;
@@ -24,24 +24,24 @@ use std::{
 };
 use units::Span;
 
-/// Where requests would go that no route lets through.
+/// Name of the placeholder upstream for closed routes.
 const NOWHERE: &str = "nowhere";
 
-/// How long an upstream may be silent where nothing is said.
+/// The default idle timeout of an upstream.
 const IDLE_TIMEOUT: Span = Span::from_ms(60_000);
 
-/// The policy that keeps routes closed. No other one gets this name.
+/// Name of the policy that keeps routes closed. The name is reserved.
 const CLOSED: &str = "closed-by-import";
 
-/// What stands at its head.
+/// The comment at the top of that policy.
 const OPENING: &str = "// These routes let nothing through. To open one, say on the route and in policies who may, and delete its line.\n";
 
-/// What a resource holds.
+/// The contents of a resource.
 #[derive(Clone, Debug, PartialEq)]
 pub enum DraftBody {
     Fields(Map<String, Value>),
     Policy(String),
-    /// Nothing: only remarks stand where it would.
+    /// The resource is omitted; only its remarks are written.
     LeftOut,
 }
 
@@ -50,7 +50,7 @@ pub enum DraftBody {
 pub struct DraftEntry {
     pub name: String,
     pub body: DraftBody,
-    /// They become comments above it.
+    /// Written as comments above the resource.
     pub remarks: Vec<Remark>,
 }
 
@@ -60,38 +60,38 @@ pub struct Draft {
     pub source: ImportSource,
     pub file: Arc<str>,
     pub entries: BTreeMap<Section, Vec<DraftEntry>>,
-    /// Those that belong to no resource.
+    /// Remarks that belong to no resource.
     pub remarks: Vec<Remark>,
     /// Lines for `quoratectl keys import`.
     pub keys: Vec<KeyRow>,
-    /// User names that are to get passwords, and their consumers. A configuration has keys or users.
+    /// User names that need passwords, with their consumers. A configuration has either keys or users.
     pub users: Vec<(String, String)>,
     /// The file that the resource file refers to.
     pub attached: Option<AttachedFile>,
     names: BTreeMap<Section, TakenNames>,
-    /// What several routes share: by its section, the name that was wanted, and what it says.
+    /// Names of the resources that routes share, keyed by section and by requested name plus contents.
     shared: BTreeMap<(Section, String), String>,
-    /// Names of consumers elsewhere and here.
+    /// Maps the source's consumer names to the imported names.
     consumers: BTreeMap<String, String>,
-    /// Names of groups elsewhere, and the roles that stand for them.
+    /// Maps the source's group names to roles.
     roles: BTreeMap<String, String>,
     role_names: TakenNames,
-    /// Who takes a host and a shape of path, and for which methods.
+    /// The routes that claim each pair of host and path shape, with their methods.
     taken: BTreeMap<(String, String), Vec<PathClaim>>,
     closed: Vec<String>,
     /// Protected routes that are left out.
     lost: Vec<LostRoute>,
-    /// What has been said and is not said again.
+    /// Remarks already made, so that they are not repeated.
     said: BTreeSet<String>,
 }
 
-/// Names that are taken, each with the next number to try behind it.
+/// Names in use, each with the next numeric suffix to try.
 type TakenNames = BTreeMap<String, u32>;
 
-/// A route that takes a path.
+/// A route's claim on a path.
 #[derive(Debug)]
 struct PathClaim {
-    /// None for all.
+    /// Empty means all methods.
     methods: Vec<String>,
     route: String,
     is_open: bool,
@@ -109,7 +109,7 @@ pub enum Section {
     Policies,
 }
 
-/// A key of a consumer, as its SHA-256.
+/// A consumer's key, as its SHA-256 hash.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyRow {
     pub sha256: String,
@@ -152,37 +152,37 @@ impl Draft {
         }
     }
 
-    /// A remark about a line of the configuration's own file.
+    /// Creates a remark about a line of the main configuration file.
     pub fn remark(&self, kind: RemarkKind, line: u32, message: impl Into<String>) -> Remark {
         Remark { kind, file: Arc::clone(&self.file), line, message: plain(&message.into()) }
     }
 
-    /// Whether this is said for the first time: what holds for many resources stands beside the first.
+    /// Whether this text is new. A remark that applies to many resources is attached only to the first.
     pub fn is_news(&mut self, text: &str) -> bool {
         self.said.insert(text.to_owned())
     }
 
-    /// A name that is free and can be one, as near as possible to what is wanted.
+    /// Reserves a valid, unused name that is as close as possible to `wanted`.
     pub fn name(&mut self, section: Section, wanted: &str) -> String {
         free_name(self.names.entry(section).or_default(), wanted)
     }
 
-    /// What a consumer is called here.
+    /// The imported name of a consumer.
     pub fn consumer(&self, name: &str) -> String {
-        // One that is not there must not become another one.
+        // An unknown consumer must not map to the name of an existing one.
         let unknown = || free_name(&mut self.names.get(&Section::Consumers).cloned().unwrap_or_default(), name);
         self.consumers.get(name).cloned().unwrap_or_else(unknown)
     }
 
-    /// A new consumer's name.
+    /// Reserves a name for a new consumer.
     pub fn new_consumer(&mut self, wanted: &str) -> String {
         let name = self.name(Section::Consumers, wanted);
         self.consumers.entry(wanted.to_owned()).or_insert_with(|| name.clone());
         name
     }
 
-    /// Keeps the SHA-256 of a key. False if it is no key but says where one is: `${KEY}`, `$KEY`, `$env://KEY`, `{vault://…}`,
-    /// `${{ env "KEY" }}`.
+    /// Records a key's SHA-256 hash. Returns false if the value is empty or only references a key: `${KEY}`, `$KEY`,
+    /// `$env://KEY`, `{vault://…}`, `${{ env "KEY" }}`.
     pub fn put_key(&mut self, consumer: &str, key: &str) -> bool {
         let is_variable =
             |name: &str| name.bytes().all(|byte| byte.is_ascii_uppercase() || byte == b'_' || byte.is_ascii_digit());
@@ -197,7 +197,7 @@ impl Draft {
         true
     }
 
-    /// The role that stands for a group. Two groups never share one.
+    /// The role for a group. Two groups never share a role.
     pub fn role(&mut self, group: &str) -> String {
         if let Some(role) = self.roles.get(group) {
             return role.clone();
@@ -207,19 +207,19 @@ impl Draft {
         role
     }
 
-    /// Adds a resource under a name that [`Self::name`] gave.
+    /// Adds a resource under a name reserved by [`Self::name`].
     pub fn put(&mut self, section: Section, name: String, fields: Value, remarks: Vec<Remark>) {
         let Value::Object(fields) = fields else { return };
         self.entries.entry(section).or_default().push(DraftEntry { name, body: DraftBody::Fields(fields), remarks });
     }
 
-    /// Says why something is not there, in the section where it would be.
+    /// Records why a resource is omitted, in the section where it would have been.
     pub fn leave_out(&mut self, section: Section, name: &str, remarks: Vec<Remark>) {
         let entry = DraftEntry { name: name.to_owned(), body: DraftBody::LeftOut, remarks };
         self.entries.entry(section).or_default().push(entry);
     }
 
-    /// The name of a resource like this, which is made if there is none yet: what several routes share is written once.
+    /// Returns the name of an identical resource, creating it if necessary, so that shared resources are written once.
     pub fn shared(&mut self, section: Section, wanted: &str, fields: Value, remarks: Vec<Remark>) -> String {
         let key = (section, format!("{wanted} {fields}"));
         if let Some(name) = self.shared.get(&key) {
@@ -231,7 +231,7 @@ impl Draft {
         name
     }
 
-    /// Lets an upstream be silent for at least so long.
+    /// Raises an upstream's idle timeout to at least `least`.
     pub fn keep_idle(&mut self, upstream: &str, least: Span) {
         let mut entries = self.entries.get_mut(&Section::Upstreams).into_iter().flatten();
         let Some(DraftBody::Fields(fields)) = entries.find(|entry| entry.name == upstream).map(|entry| &mut entry.body)
@@ -244,13 +244,13 @@ impl Draft {
         }
     }
 
-    /// An upstream for routes that are closed and had none.
+    /// The placeholder upstream for closed routes that had none.
     pub fn nowhere(&mut self) -> String {
         self.shared(Section::Upstreams, NOWHERE, json!({ "targets": ["http://127.0.0.1:9"] }), Vec::new())
     }
 
-    /// Writes the policy that keeps closed routes closed, whatever other policies permit. Routes that have been taken out
-    /// meanwhile are not in it.
+    /// Writes the policy that keeps closed routes closed, regardless of what other policies permit. Routes removed in
+    /// the meantime are omitted.
     pub fn keep_closed(&mut self) {
         let there: BTreeSet<&str> = self
             .entries
@@ -283,10 +283,10 @@ impl Draft {
     }
 }
 
-/// A name that is not taken, as near as possible to what is wanted.
+/// Reserves an unused name that is as close as possible to `wanted`.
 fn free_name(taken: &mut TakenNames, wanted: &str) -> String {
     let allowed = |letter: char| if letter.is_ascii_alphanumeric() || "._-+@".contains(letter) { letter } else { '-' };
-    // Room for a number behind it.
+    // Leave room for a numeric suffix.
     let plain: String = wanted.chars().map(allowed).take(Name::BYTES_MAX - 8).collect();
     let plain = plain.trim_matches(|letter: char| !letter.is_ascii_alphanumeric());
     let plain = if plain.is_empty() { "unnamed" } else { plain };

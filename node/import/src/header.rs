@@ -1,13 +1,14 @@
-//! Headers that other gateways set on requests and answers.
+//! Headers that other gateways set on requests and responses.
 
-/// Parts of names of headers whose value is nearly always a secret.
+/// Substrings of header names whose values are almost always secrets.
 const SECRET: [&str; 9] =
     ["authorization", "apikey", "api-key", "api_key", "token", "secret", "password", "cookie", "credential"];
 
-/// Whether a header can be set to this value in a resource file. `is_variable` says that the value is made for each request.
+/// Checks that a resource file can set a header to this value. `is_variable` means that the value is computed per
+/// request.
 ///
 /// # Errors
-/// Why it cannot, without the value.
+/// The reason why it cannot. The message never contains the value.
 pub fn to_set(name: &str, value: &str, is_variable: bool) -> Result<(), &'static str> {
     let lower = name.to_ascii_lowercase();
     if is_variable {

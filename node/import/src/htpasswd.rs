@@ -1,7 +1,8 @@
-//! Password files of nginx and Apache: each user becomes a consumer, and gets a new password when the list of users is imported.
+//! Imports nginx and Apache password files. Each user becomes a consumer and gets a new password when the user list is
+//! imported.
 //!
-//! The hashes stay behind. Those that are common there (`$apr1$`, `{SHA}`, DES) are cheap to search for their passwords, and would be on every
-//! node and in every backup, which otherwise hold argon2id alone.
+//! The hashes are not imported. The common formats (`$apr1$`, `{SHA}`, DES) are cheap to crack, and they would end up
+//! on every node and in every backup, which otherwise hold only argon2id hashes.
 
 use crate::{
     draft::{Draft, Section},
@@ -12,15 +13,15 @@ use resources::Diagnostic;
 use serde_json::json;
 use std::collections::BTreeSet;
 
-/// Bytes of a user name that a password can have.
+/// Maximum length of a user name for password authentication.
 const USER_BYTES_MAX: usize = 256;
-/// What all users of the file have in common.
+/// The role given to all users of the file.
 const GROUP: &str = "users";
 
-/// Reads a file: a user name, a colon and a hash on each line.
+/// Reads a file with a user name, a colon and a hash on each line.
 ///
 /// # Errors
-/// A line is none of these.
+/// If a line has a different format.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let lines = (1u32..).zip(text.lines().map(|line| line.trim_end_matches('\r')));
     let mut users = Vec::new();
@@ -28,7 +29,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     for (number, line) in lines.filter(|(_, line)| !line.trim().is_empty() && !line.starts_with('#')) {
         match line.split_once(':') {
             Some((user, _)) if !user.is_empty() => users.push((number, user)),
-            // The line itself may be a password.
+            // Do not quote the line: it may be a password.
             _ => mistakes.push(mistake(&draft.file, number, "is no user name, colon and hash of a password")),
         }
     }

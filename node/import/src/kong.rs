@@ -1,5 +1,5 @@
-//! Kong's declarative configuration, formats 1.1 to 3.0: nested as people write it, or flat as Kong exports it.
-//! A service becomes an upstream, a route one or two routes, a plugin what it does for each route.
+//! Imports Kong's declarative configuration, formats 1.1 to 3.0, either nested (hand-written) or flat (exported by
+//! Kong). A service becomes an upstream, a route becomes one or two routes, and plugins are translated per route.
 
 mod config;
 mod consumer;
@@ -18,7 +18,7 @@ use config::{Config, KongRoute, KongService};
 use resources::{Diagnostic, tree};
 use upstream::ServiceAddress;
 
-/// Fields of a route that are read here, or that mean nothing to a gateway.
+/// Route fields that are either imported or irrelevant to a gateway.
 const ROUTE_FIELDS: [&str; 23] = [
     "_comment",
     "name",
@@ -48,7 +48,7 @@ const ROUTE_FIELDS: [&str; 23] = [
 /// Reads a configuration.
 ///
 /// # Errors
-/// It is not one of Kong.
+/// If the text is not a Kong configuration.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let root = tree::read(&draft.file, text).map_err(|place| vec![place])?;
     let root = Lookup::root(&root);
@@ -99,7 +99,7 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) {
     }
     let keeps_host = node.get("preserve_host").truth() == Some(true);
     let address = service.and_then(|service| upstream::read(draft, config, service, keeps_host, &mut new));
-    // A plugin that answers needs no service.
+    // A route whose plugin responds directly needs no service.
     let answers = service.is_none() && config.plugins_for(route).iter().any(|plugin| plugin::answers(&plugin.name));
     let Some(address) = address.or_else(|| answers.then(ServiceAddress::default)) else {
         if service.is_none() {
@@ -117,8 +117,8 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) {
     draft.put_route(new);
 }
 
-/// Why a route is left out: a condition that the client does not choose by path, host or method. Its requests go to the
-/// route that would take them without the condition.
+/// The reason to leave a route out: it matches on something other than path, host or method. Its requests then go to
+/// whichever route matches without the condition.
 fn unmatched_condition(node: Lookup<'_>) -> Option<&'static str> {
     let protocols = node.get("protocols").texts();
     if !protocols.is_empty()
@@ -145,7 +145,7 @@ fn unmatched_condition(node: Lookup<'_>) -> Option<&'static str> {
 fn read_hosts(draft: &Draft, node: Lookup<'_>, route: &mut RouteDraft) {
     for host in node.get("hosts").items() {
         let Some(text) = host.text() else { continue };
-        // A port restricts nothing here: hosts are compared without it.
+        // Drop the port, because hosts are compared without it.
         let name = text
             .rsplit_once(':')
             .filter(|(_, port)| port.parse::<u16>().is_ok())
@@ -153,7 +153,7 @@ fn read_hosts(draft: &Draft, node: Lookup<'_>, route: &mut RouteDraft) {
         if name.ends_with(".*") {
             let message = format!("host {name}: a wildcard stands before a domain (*.example.com): name the hosts");
             route.remarks.push(draft.remark(RemarkKind::Missing, host.line(), message));
-            // Without any host it would take all of them.
+            // A route without hosts would match every host.
             route.hosts.push("left-out.invalid".to_owned());
         } else if !route.hosts.iter().any(|other| other == name) {
             route.hosts.push(name.to_owned());
@@ -164,7 +164,7 @@ fn read_hosts(draft: &Draft, node: Lookup<'_>, route: &mut RouteDraft) {
     }
 }
 
-/// The paths of a route, and what the upstream sees of them below the path of the service.
+/// Translates a route's paths, with their rewrites under the service's path `base`.
 fn paths(draft: &Draft, config: &Config<'_>, node: Lookup<'_>, base: &str, route: &mut RouteDraft) -> Vec<PathRule> {
     let strips = node.get("strip_path").truth() != Some(false);
     let base = base.trim_end_matches('/');

@@ -1,20 +1,20 @@
-//! What is not taken over yet, although Quorate does it or is about to. Every product asks here, so that the same thing is said
-//! of all of them.
+//! Features that Quorate supports, or soon will, but that are not imported yet. All importers take their messages from
+//! here, so the wording is the same for every product.
 //!
-//! When the import writes one of them, remove its variant: the compiler then names the places that read it, and each has at hand what the
-//! new field of [`crate::draft::RouteDraft`] wants.
+//! When a feature becomes importable, remove its variant. The compiler then lists the places that read it, and each of
+//! them has the data for the new field of [`crate::draft::RouteDraft`].
 
-/// Something that other gateways do, and that has to be written by hand.
+/// A feature of other gateways that has to be configured by hand.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum UnsupportedFeature {
-    /// Keeping answers.
+    /// Response caching.
     Cache,
     /// User names and passwords.
     BasicAuthentication,
 }
 
 impl UnsupportedFeature {
-    /// What is said of it.
+    /// The remark's text.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Cache => "stored answers are not taken over: write `cache` for the route",

@@ -1,13 +1,13 @@
-//! Limits of gateways that count so many requests in so many seconds.
+//! Translates limits of the form "N requests in M seconds".
 
 use crate::draft::{Draft, Section};
 use serde_json::{Map, Value, json};
 
-/// Windows that a quota has, and their seconds.
+/// The quota windows and their lengths in seconds.
 const WINDOWS: [(&str, u64); 4] = [("min", 60), ("hour", 3_600), ("day", 86_400), ("month", 2_592_000)];
-/// Units of a rate, and their seconds.
+/// The rate units and their lengths in seconds.
 const UNITS: [(&str, u64); 4] = [("s", 1), ("min", 60), ("hour", 3_600), ("day", 86_400)];
-/// Subjects with a bucket of their own, where clients choose the subject.
+/// `max_subjects` for limits whose subject the client controls.
 const SUBJECTS: u64 = 100_000;
 
 /// A number of requests in a number of seconds.
@@ -18,7 +18,8 @@ pub struct Allowed {
 }
 
 impl Allowed {
-    /// A quota, if there is one for the window; else a rate that lets as many through at once. None if it admits nothing.
+    /// Builds a quota if the window matches one, otherwise a rate with a burst of `count`. `None` if it would admit
+    /// nothing.
     pub fn rule(self) -> Option<Map<String, Value>> {
         let Self { count, seconds } = self;
         if count == 0 || seconds == 0 {
@@ -30,7 +31,7 @@ impl Allowed {
         }
         let per = |length: u64| u128::from(count) * u128::from(length) / u128::from(seconds);
         let is_exact = |length: u64| (u128::from(count) * u128::from(length)).is_multiple_of(u128::from(seconds));
-        // The largest unit rounds down the least.
+        // If no unit is exact, use the largest, which loses the least to rounding.
         let exact = UNITS.iter().find(|(_, length)| is_exact(*length) && per(*length) > 0);
         let (unit, length) = exact.or(UNITS.last()).filter(|(_, length)| per(*length) > 0)?;
         Some(
@@ -41,7 +42,7 @@ impl Allowed {
     }
 }
 
-/// Adds a limit, or finds the one that says the same under the same name.
+/// Adds a limit, or reuses an identical one of the same name.
 pub fn put(draft: &mut Draft, wanted: &str, rule: Map<String, Value>, per: &str, is_of_node: bool) -> String {
     let mut fields = rule;
     fields.insert("per".to_owned(), json!(per));

@@ -1,12 +1,12 @@
-//! Reading a YAML tree of which every part may be missing: what is not there gives nothing at each further step.
+//! Navigates a YAML tree in which any part may be missing. Every lookup on a missing node yields a missing node.
 
 use resources::tree::{TreeEntry, Value, YamlNode};
 
-/// A node of the tree, or none. `null` counts as none: exports of gateways write it for fields that are not set.
+/// A node of the tree, possibly missing. `null` counts as missing, because gateway exports write it for unset fields.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Lookup<'a> {
     node: Option<&'a YamlNode>,
-    /// That of the key, where there is one.
+    /// The line of the node's key, if it has one.
     line: u32,
 }
 
@@ -23,12 +23,12 @@ impl<'a> Lookup<'a> {
         self.value().is_some()
     }
 
-    /// Whether its key is there, also with nothing behind it: `tls:` and `tls: {}` are the same to Traefik.
+    /// Whether the key is present, even without a value. Traefik treats `tls:` and `tls: {}` alike.
     pub const fn is_set(self) -> bool {
         self.node.is_some()
     }
 
-    /// The line of its key, from 1; 0 if it is not there.
+    /// The 1-based line of the key; 0 if it is missing.
     pub const fn line(self) -> u32 {
         self.line
     }
@@ -40,7 +40,7 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// The entries of a map that are set, in the order of the text.
+    /// A map's non-null entries, in document order.
     pub fn entries(self) -> impl Iterator<Item = (&'a str, Self)> {
         let entries = self
             .map()
@@ -55,12 +55,12 @@ impl<'a> Lookup<'a> {
         entry.map(|entry| Self { node: Some(&entry.value), line: entry.key_position.line }).unwrap_or_default()
     }
 
-    /// The first of these fields that is there: a field that was renamed.
+    /// The first of these fields that is present. For renamed fields.
     pub fn either(self, keys: &[&str]) -> Self {
         keys.iter().map(|key| self.get(key)).find(|value| value.is_there()).unwrap_or_default()
     }
 
-    /// The items of a list; a value alone is a list of one.
+    /// The items of a list. A single scalar counts as a list of one.
     pub fn items(self) -> Vec<Self> {
         match self.value() {
             Some(Value::List(items)) => {
@@ -76,7 +76,7 @@ impl<'a> Lookup<'a> {
         self.items().into_iter().filter(|item| item.is_map()).collect()
     }
 
-    /// Text, or a number or truth as it is written.
+    /// A string, number or boolean, as text.
     pub fn text(self) -> Option<String> {
         match self.value()? {
             Value::Text(text) | Value::Number(text) => Some(text.clone()),
@@ -86,12 +86,12 @@ impl<'a> Lookup<'a> {
         }
     }
 
-    /// All texts of a list.
+    /// The items of a list, as text.
     pub fn texts(self) -> Vec<String> {
         self.items().into_iter().filter_map(Self::text).collect()
     }
 
-    /// A whole number, not below zero. Exports write some with a fraction of zero.
+    /// A non-negative integer. Accepts a `.0` suffix, which some exports write.
     pub fn number(self) -> Option<u64> {
         let text = self.text()?;
         text.strip_suffix(".0").unwrap_or(&text).parse().ok()

@@ -1,8 +1,9 @@
-//! Lists of client addresses, as policies read them.
+//! Translates lists of client networks into policy conditions.
 
 use std::net::IpAddr;
 
-/// `context.client.isInRange(ip("10.0.0.0/8"))` for each network, one of which must hold; none if one is not a network.
+/// Joins one `context.client.isInRange(ip("10.0.0.0/8"))` per network with `||`. `None` if the list is empty or an
+/// entry is not a network.
 pub fn in_any(networks: &[String]) -> Option<String> {
     let one = |network: &String| {
         let (address, length) = network.split_once('/').unwrap_or((network, ""));

@@ -1,5 +1,5 @@
-//! Configurations of nginx. Each `location` that proxies becomes a route, each group of servers an upstream. Directives are
-//! inherited as nginx does it: the nearest block that has one counts, with all it has of that name.
+//! Imports nginx configurations. Each proxying `location` becomes a route, and each server group an upstream.
+//! Directives are inherited as in nginx: the nearest block that has a directive supplies all directives of that name.
 
 mod answer;
 mod directives;
@@ -21,24 +21,24 @@ use resources::Diagnostic;
 use std::{collections::BTreeMap, sync::Arc};
 use syntax::Directive;
 
-/// What all servers share.
+/// Settings shared by all servers.
 struct NginxGlobals<'a> {
     upstreams: BTreeMap<&'a str, &'a Directive>,
     /// Zones of `limit_req`.
     zones: BTreeMap<&'a str, &'a Directive>,
-    /// Whether some server is on a port of the web, so that the others may have been for insiders.
+    /// Whether any server listens on port 80 or 443. If so, servers on other ports may have been internal.
     has_web_port: bool,
-    /// Whether names of routes need the server's name.
+    /// Whether route names must include the server's name.
     has_several_servers: bool,
 }
 
-/// Blocks that are read by themselves.
+/// Blocks that are processed separately.
 const BLOCKS: [&str; 3] = ["location", "server", "upstream"];
 
 /// The blocks around a directive, the outermost first.
 #[derive(Clone)]
 struct BlockScope<'a> {
-    /// What each says itself: its locations and servers are left out, of which there can be thousands.
+    /// Each block's own directives, without its locations and servers, of which there can be thousands.
     levels: Vec<Arc<[&'a Directive]>>,
     innermost: &'a [Directive],
 }
@@ -54,7 +54,7 @@ impl<'a> BlockScope<'a> {
         Self { levels, innermost: inner }
     }
 
-    /// Directives of these names that hold here.
+    /// The directives with these names from the nearest block that has any.
     fn nearest(&self, names: &[&str]) -> Vec<&'a Directive> {
         for level in self.levels.iter().rev() {
             let found: Vec<&Directive> =
@@ -70,7 +70,7 @@ impl<'a> BlockScope<'a> {
         self.nearest(&[name]).last().copied()
     }
 
-    /// Directives of the innermost block alone.
+    /// The directives with this name in the innermost block only.
     fn here(&self, name: &str) -> impl Iterator<Item = &'a Directive> {
         self.levels.last().into_iter().flat_map(|level| level.iter().copied()).filter(move |one| one.name == name)
     }
@@ -84,10 +84,10 @@ impl<'a> BlockScope<'a> {
 /// Reads a configuration.
 ///
 /// # Errors
-/// The first place that nginx would refuse too, or that there is no server in it.
+/// The first error that nginx would also report, or an error if there is no server.
 pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result<(), Vec<Diagnostic>> {
     let root = syntax::read(&draft.file, text, included).map_err(|place| vec![place])?;
-    // A file of `conf.d` or `sites-enabled` alone has no `http` around its servers.
+    // A standalone file from `conf.d` or `sites-enabled` has no `http` block around its servers.
     let http = root.iter().filter(|one| one.name == "http").map(Directive::inside);
     let contexts: Vec<&[Directive]> = std::iter::once(root.as_slice()).chain(http).collect();
     let everything = || contexts.iter().copied().flatten();
@@ -119,7 +119,7 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         has_web_port: servers.iter().any(|(_, server)| reach(server) == Reach::Web),
         has_several_servers: servers.iter().filter(|(_, server)| answers_itself(server).is_none()).count() > 1,
     };
-    // Of two servers with the same name the one with TLS has the routes, the other one mostly redirects.
+    // Of two servers with the same name, the TLS server gets the routes. The other usually just redirects.
     let has_tls = |server: &Directive| {
         server.inside().iter().any(|one| one.name == "listen" && one.words.iter().any(|word| word == "ssl"))
     };
@@ -130,18 +130,18 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
     Ok(())
 }
 
-/// A `return` before all locations, so that none is ever reached.
+/// The server-level `return`, if any. It makes all locations unreachable.
 fn answers_itself(server: &Directive) -> Option<&Directive> {
     server.inside().iter().find(|one| one.name == "return")
 }
 
-/// From where a server can be reached, as far as its addresses say.
+/// Where a server is reachable from, judging by its `listen` addresses.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Reach {
     /// Port 80 or 443.
     Web,
     OtherPort,
-    /// From its own machine alone.
+    /// Loopback or Unix sockets only.
     Machine,
 }
 
@@ -152,7 +152,7 @@ fn reach(server: &Directive) -> Reach {
     if !listens.is_empty() && listens.iter().all(is_local) {
         return Reach::Machine;
     }
-    // Without any, or without a port, it is 80.
+    // Without `listen`, or without a port, the port is 80.
     let port = |address: &&str| address.rsplit(':').next().and_then(|port| port.parse::<u16>().ok()).unwrap_or(80);
     let is_web = listens.is_empty() || listens.iter().any(|address| matches!(port(address), 80 | 443));
     if is_web { Reach::Web } else { Reach::OtherPort }
@@ -226,7 +226,7 @@ fn read_server(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<
     location::read_all(draft, shared, scope, server);
 }
 
-/// The hosts of a server: none for any. `None` if no name of it has a counterpart.
+/// A server's hosts; empty means any host. `None` if none of its names has an equivalent.
 fn hosts(scope: &BlockScope<'_>, names: &[&str], server: &Directive, remarks: &mut Vec<Remark>) -> Option<Vec<String>> {
     let is_default = scope
         .here("listen")
@@ -254,7 +254,7 @@ fn is_redirect(answer: &Directive) -> bool {
     status.starts_with('3') || status.contains("://")
 }
 
-/// A remark about a directive, which may stand in an included file.
+/// Creates a remark about a directive, which may be in an included file.
 fn remark(kind: RemarkKind, directive: &Directive, message: impl Into<String>) -> Remark {
     let message = crate::remark::plain(&message.into());
     Remark { kind, file: Arc::clone(&directive.file), line: directive.line, message }

@@ -1,5 +1,5 @@
-//! OpenAPI documents, 3.0 and 3.1. Each path becomes a route for the methods that it describes, or one for each way to identify
-//! callers; requests are held against the document itself, which stays a file of its own.
+//! Imports OpenAPI 3.0 and 3.1 documents. Each path becomes one route for its methods, or one route per distinct
+//! security requirement. Requests are validated against the document itself, which stays a separate file.
 
 use crate::{
     draft::{Draft, Guard, RouteDraft, Section},
@@ -13,14 +13,14 @@ use serde_json::json;
 use std::collections::BTreeMap;
 use url::Url;
 
-/// Members of a path that are operations.
+/// The members of a path item that are operations.
 const METHODS: [&str; 8] = ["get", "head", "post", "put", "patch", "delete", "options", "trace"];
-/// References that lead from one to the next.
+/// Maximum length of a chain of references.
 const HOPS_MAX: usize = 8;
-/// Mistakes of a document that are told.
+/// Maximum errors reported per document.
 const MISTAKES_MAX: usize = 5;
 
-/// A route, as far as it has been found: the same path, and the same callers.
+/// Operations with the same path and access rules, which become one route.
 struct OperationGroup {
     pattern: String,
     line: u32,
@@ -32,7 +32,7 @@ struct OperationGroup {
 /// Reads a document.
 ///
 /// # Errors
-/// It is not one of OpenAPI.
+/// If the text is not an OpenAPI document.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let tree = tree::read(&draft.file, text).map_err(|place| vec![place])?;
     let root = Lookup::root(&tree);
@@ -64,7 +64,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     Ok(())
 }
 
-/// The upstream, and what stands before the paths of the document.
+/// Creates the upstream. Returns its name and the base path of the document's paths.
 fn server(draft: &mut Draft, root: Lookup<'_>, title: &str) -> (String, String) {
     let servers = root.get("servers").maps();
     let first = servers.first().copied().unwrap_or_default();
@@ -91,14 +91,14 @@ fn server(draft: &mut Draft, root: Lookup<'_>, title: &str) -> (String, String) 
             "of several servers the first is the upstream: write others into its targets, or routes of their own";
         remarks.push(draft.remark(RemarkKind::Missing, second.line(), message));
     }
-    // Nothing listens there.
+    // A placeholder address on which nothing listens.
     let target = target.unwrap_or_else(|| "http://127.0.0.1:9".to_owned());
     let name = draft.shared(Section::Upstreams, title, json!({ "targets": [target] }), remarks);
     let base = base.trim_end_matches('/').to_owned();
     (name, if base.starts_with('/') { base } else { String::new() })
 }
 
-/// The document as what requests are held against; none if it cannot be.
+/// Adds the document as an API resource for request validation. `None` if it cannot be used for that.
 fn api(draft: &mut Draft, text: &str, title: &str) -> Option<String> {
     const UNCHECKED: &str = "requests are not held against the document";
     let path = std::path::Path::new(&*draft.file);
@@ -126,7 +126,7 @@ fn api(draft: &mut Draft, text: &str, title: &str) -> Option<String> {
     Some(name)
 }
 
-/// The routes that the operations of the document are.
+/// Groups the document's operations into routes.
 fn groups(root: Lookup<'_>, base: &str) -> Vec<OperationGroup> {
     let mut groups: Vec<OperationGroup> = Vec::new();
     let mut by_shape: BTreeMap<String, Vec<usize>> = BTreeMap::new();
@@ -137,7 +137,7 @@ fn groups(root: Lookup<'_>, base: &str) -> Vec<OperationGroup> {
             let own = operation.get("security");
             let (guard, said) = guard(root, if own.is_set() { own } else { root.get("security") });
             let method = method.to_ascii_uppercase();
-            // `/a/{id}:cancel` and `/a/{id}:close` are one path to routes.
+            // `/a/{id}:cancel` and `/a/{id}:close` are the same path for routing.
             let alike = by_shape.entry(path::shape(&pattern)).or_default();
             let known = alike.iter().find(|at| groups.get(**at).is_some_and(|group| group.guard == guard));
             match known.and_then(|at| groups.get_mut(*at)) {
@@ -154,7 +154,7 @@ fn groups(root: Lookup<'_>, base: &str) -> Vec<OperationGroup> {
     groups
 }
 
-/// Who may call, by what the document says of it.
+/// Derives access rules from the document's security requirements.
 fn guard(root: Lookup<'_>, security: Lookup<'_>) -> (Guard, Vec<(RemarkKind, String)>) {
     let mut guard = Guard::default();
     let mut said = Vec::new();
@@ -220,7 +220,7 @@ fn guard(root: Lookup<'_>, security: Lookup<'_>) -> (Guard, Vec<(RemarkKind, Str
     (guard, said)
 }
 
-/// What a reference leads to within the document.
+/// Follows references within the document.
 fn resolved<'a>(root: Lookup<'a>, node: Lookup<'a>) -> Lookup<'a> {
     let mut node = node;
     for _ in 0..HOPS_MAX {
@@ -232,7 +232,7 @@ fn resolved<'a>(root: Lookup<'a>, node: Lookup<'a>) -> Lookup<'a> {
     node
 }
 
-/// A path of the document as one of a route, whose parameters are whole segments with plain names.
+/// Converts a document path to a route pattern, whose parameters are whole segments with plain names.
 fn pattern(text: &str) -> String {
     let mut count = 0;
     let segments = text.split('/').map(|segment| {
@@ -251,7 +251,7 @@ fn pattern(text: &str) -> String {
     segments.collect::<Vec<_>>().join("/")
 }
 
-/// `/orders/{id}/lines` is `orders-id-lines`.
+/// Derives a route name: `/orders/{id}/lines` becomes `orders-id-lines`.
 fn route_name(pattern: &str) -> String {
     let words = pattern.split(['/', '{', '}']).filter(|word| !word.is_empty());
     let name = words.collect::<Vec<_>>().join("-");

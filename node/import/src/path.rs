@@ -1,7 +1,7 @@
-//! Paths of other gateways as patterns of Quorate. Elsewhere a prefix is a beginning of the text: `/api` takes `/apis` too.
-//! Here patterns are made of whole segments, so a prefix becomes the path itself and everything below it.
+//! Translates other gateways' paths into Quorate patterns. Other gateways match string prefixes, so `/api` also matches
+//! `/apis`. Quorate matches whole segments, so a prefix becomes the path itself plus everything below it.
 
-/// A pattern of a route, and the path that the upstream sees; none if it is the same.
+/// A route pattern and the path that the upstream sees. `rewrite` is `None` if the path is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathRule {
     pub pattern: String,
@@ -14,18 +14,18 @@ impl PathRule {
         Self { pattern, rewrite }
     }
 
-    /// What the upstream sees, or where a redirect leads.
+    /// The path that the upstream sees, or the target of a redirect.
     pub fn target(&self) -> String {
         self.rewrite.clone().unwrap_or_else(|| unchanged(&self.pattern))
     }
 }
 
-/// `/{*rest}` as a path of the upstream is `/{rest}`.
+/// The identity rewrite for a pattern: `/{*rest}` becomes `/{rest}`.
 fn unchanged(pattern: &str) -> String {
     pattern.replace("{*", "{")
 }
 
-/// A path and what is below it. `onto` is what stands for the prefix in the path that the upstream sees.
+/// Rules for a path and everything below it. `onto` replaces the prefix in the upstream path.
 pub fn below(prefix: &str, onto: Option<&str>) -> Vec<PathRule> {
     let base = prefix.trim_end_matches('/');
     let onto_base = onto.map(|onto| onto.trim_end_matches('/'));
@@ -36,12 +36,12 @@ pub fn below(prefix: &str, onto: Option<&str>) -> Vec<PathRule> {
     vec![exact(base, onto.map(|onto| if onto.is_empty() { "/" } else { onto })), rest]
 }
 
-/// One path.
+/// A rule for exactly one path.
 pub fn exact(path: &str, onto: Option<&str>) -> PathRule {
     PathRule::new(path.to_owned(), onto.map(str::to_owned))
 }
 
-/// Puts something before what the upstream sees.
+/// Prepends a prefix to the upstream path.
 pub fn add_prefix(rules: &mut [PathRule], prefix: &str) {
     let prefix = prefix.trim_end_matches('/');
     for rule in rules {
@@ -54,7 +54,7 @@ pub fn add_prefix(rules: &mut [PathRule], prefix: &str) {
     }
 }
 
-/// Takes a prefix away from what the upstream sees, where it is there.
+/// Strips a prefix from the upstream paths that have it.
 pub fn strip_prefix(rules: &mut Vec<PathRule>, prefix: &str) {
     let prefix = prefix.trim_end_matches('/');
     let mut is_found = false;
@@ -67,14 +67,14 @@ pub fn strip_prefix(rules: &mut Vec<PathRule>, prefix: &str) {
         let rest = if rest.is_empty() { "/" } else { rest };
         *rule = PathRule::new(rule.pattern.clone(), Some(rest.to_owned()));
     }
-    // The route takes more than the prefix: what is below it gets a rule of its own.
+    // If the route matches more than the prefix, the paths below the prefix need their own rule.
     let is_inside = |rule: &PathRule| rule.rewrite.is_none() && covers(&rule.pattern, &format!("{prefix}/{{*rest}}"));
     if !is_found && !prefix.is_empty() && rules.iter().any(is_inside) {
         rules.extend(below(prefix, Some("/")));
     }
 }
 
-/// Patterns of equal shape take the same paths.
+/// A pattern without its parameter names. Patterns of equal shape match the same paths.
 pub fn shape(pattern: &str) -> String {
     let segments = pattern.split('/').map(|segment| match segment.strip_prefix('{') {
         Some(name) if name.starts_with('*') => "{*}",
@@ -84,13 +84,13 @@ pub fn shape(pattern: &str) -> String {
     segments.collect::<Vec<_>>().join("/")
 }
 
-/// Whether a host is one that a pattern takes.
+/// Whether a host matches a host pattern.
 pub fn is_within(host: &str, pattern: &str) -> bool {
     let host = host.to_ascii_lowercase();
     host == pattern || pattern.strip_prefix('*').is_some_and(|domain| host.ends_with(domain))
 }
 
-/// Whether all paths of `inner` are paths of `outer` too.
+/// Whether `outer` matches every path that `inner` matches.
 pub fn covers(outer: &str, inner: &str) -> bool {
     let mut inner = inner.split('/');
     for segment in outer.split('/') {

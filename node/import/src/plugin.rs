@@ -1,4 +1,4 @@
-//! Plugins of gateways that are made of them: what one does, for which routes, and what is said of it.
+//! Helpers shared by the importers for plugin-based gateways: a plugin's configuration, its owner and its remarks.
 
 use crate::{
     draft::{Draft, RouteDraft, Section},
@@ -7,13 +7,13 @@ use crate::{
 };
 use serde_json::json;
 
-/// A plugin that is in force somewhere.
+/// One configured instance of a plugin.
 #[derive(Debug)]
 pub struct PluginUse<'a> {
     pub name: String,
     pub config: Lookup<'a>,
     pub line: u32,
-    /// The name of what it belongs to, for what is named after it.
+    /// The name of the plugin's owner, used to name derived resources.
     pub owner: String,
 }
 
@@ -22,7 +22,7 @@ impl<'a> PluginUse<'a> {
         Self { name: name.to_owned(), config, line, owner: owner.to_owned() }
     }
 
-    /// Says something of it at the first route for which it is in force.
+    /// Adds a remark about the plugin, but only to the first route that it applies to.
     pub fn say_once(&self, draft: &mut Draft, route: &mut RouteDraft, kind: RemarkKind, text: &str) {
         let message = format!("plugin {}: {text}", self.name);
         if draft.is_news(&format!("{} {message}", self.line)) {
@@ -30,8 +30,8 @@ impl<'a> PluginUse<'a> {
         }
     }
 
-    /// Lets the route take the tokens of an issuer, or closes it if that is not known well enough. `issuer` is its address, or that
-    /// of its configuration.
+    /// Makes the route accept an issuer's tokens. Closes the route if an HTTPS issuer or the audiences are missing.
+    /// `issuer` is the issuer's URL or its discovery URL.
     pub fn take_tokens(&self, draft: &mut Draft, route: &mut RouteDraft, issuer: Option<String>, audiences: &[String]) {
         let issuer = issuer.map(|issuer| issuer.trim_end_matches("/.well-known/openid-configuration").to_owned());
         let known = issuer.filter(|issuer| issuer.starts_with("https://") && !audiences.is_empty());
@@ -46,7 +46,7 @@ impl<'a> PluginUse<'a> {
         self.say_once(draft, route, RemarkKind::Changed, text);
     }
 
-    /// Closes the route: what the plugin did for it has no counterpart.
+    /// Closes the route because the plugin has no equivalent.
     pub fn close(&self, draft: &Draft, route: &mut RouteDraft, text: &str) {
         route.guard.is_closed = true;
         route.remarks.push(draft.remark(RemarkKind::Closed, self.line, format!("plugin {}: {text}", self.name)));

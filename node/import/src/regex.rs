@@ -1,22 +1,22 @@
-//! Regular expressions for paths, as patterns. Quorate has none: a request is routed by whole segments. Most expressions
-//! that people write say no more than that (`^/users/\d+/orders`), and become patterns that take at least the same paths.
-//! What could only be taken by fewer paths, or by all, has no counterpart.
+//! Translates regular expressions for paths into patterns. Quorate routes by whole segments and has no regular
+//! expressions. Most real expressions need no more than that (`^/users/\d+/orders`), and become patterns that match at
+//! least the same paths. An expression has no equivalent if its patterns would match fewer paths, or all paths.
 
 use crate::path::{self, PathRule};
 use std::collections::BTreeSet;
 
-/// Paths that one expression may become.
+/// Maximum patterns per expression.
 const PATTERNS_MAX: usize = 64;
-/// Characters of an expression.
+/// Maximum length of an expression.
 const LENGTH_MAX: usize = 1024;
-/// Groups inside each other: bounds the stack.
+/// Maximum nesting of groups, which bounds stack use.
 const DEPTH_MAX: usize = 8;
 
-/// An expression as patterns.
+/// The patterns for one expression.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct RegexPaths {
     pub patterns: Vec<RegexPath>,
-    /// Whether they take paths that the expression did not: any segment where it wanted digits.
+    /// Whether the patterns match more paths than the expression, such as any segment where it required digits.
     pub is_wider: bool,
 }
 
@@ -24,30 +24,30 @@ pub struct RegexPaths {
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RegexPath {
     pub pattern: String,
-    /// What the groups stand for in a rewrite: `{p1}`, `{rest}` or text.
+    /// The value of each capture group in a rewrite: `{p1}`, `{rest}` or literal text.
     groups: Vec<String>,
 }
 
-/// A part of an expression that is one thing for the translation.
+/// One element of a parsed expression.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum RegexPiece {
     Text(String),
-    /// Something of one segment. The group, if it is one.
+    /// A wildcard within one segment. Holds the capture group's index, if it is a group.
     Within(Option<usize>),
-    /// Something that may reach over slashes.
+    /// A wildcard that can match across slashes.
     Across(Option<usize>),
     /// `$`
     End,
-    /// Texts, one of which stands here; `None` for the end of the path.
+    /// A choice of literals. A `None` option stands for the end of the path.
     OneOf(Option<usize>, Vec<Option<String>>),
 }
 
-/// Translates an expression that begins where the path begins. None if there is no counterpart.
+/// Translates an expression that is anchored at the start of the path. `None` if it has no equivalent.
 pub fn translate(expression: &str) -> Option<RegexPaths> {
     translate_with(expression, false)
 }
 
-/// `is_narrow`: what reaches over slashes in the middle of a path stands for one segment.
+/// With `is_narrow`, a wildcard in the middle of a path matches one segment, even if it could match across slashes.
 fn translate_with(expression: &str, is_narrow: bool) -> Option<RegexPaths> {
     if expression.len() > LENGTH_MAX {
         return None;
@@ -72,10 +72,10 @@ fn translate_with(expression: &str, is_narrow: bool) -> Option<RegexPaths> {
     Some(found)
 }
 
-/// Changes what the upstream sees of paths that an expression takes. False if there is no counterpart.
+/// Rewrites the upstream path for the paths that an expression matches. Returns false if there is no equivalent.
 pub fn rewrite(rules: &mut Vec<PathRule>, expression: &str, replacement: &str) -> bool {
     let shapes: BTreeSet<String> = rules.iter().map(|rule| path::shape(&rule.pattern)).collect();
-    // `^/orders/(.*)/details$` on a route for `/orders/{id}/details` takes one segment, whatever it could take elsewhere.
+    // On a route for `/orders/{id}/details`, the wildcard in `^/orders/(.*)/details$` can only match one segment.
     let has_all = |found: &RegexPaths| found.patterns.iter().all(|one| shapes.contains(&path::shape(&one.pattern)));
     let found = translate(expression).or_else(|| translate_with(expression, true).filter(has_all));
     let found = found.filter(|_| expression.starts_with('^')).unwrap_or_default();
@@ -94,7 +94,7 @@ pub fn rewrite(rules: &mut Vec<PathRule>, expression: &str, replacement: &str) -
 }
 
 impl RegexPath {
-    /// A replacement with `$1` for the groups, as the path that the upstream sees. None if a group is not a whole segment.
+    /// Expands the `$1` references in a replacement into an upstream path. `None` if a group is not a whole segment.
     pub fn fill(&self, replacement: &str) -> Option<String> {
         let mut path = String::new();
         let mut rest = replacement;
@@ -116,7 +116,7 @@ impl RegexPath {
     }
 }
 
-/// The parts between `|` outside of groups and classes.
+/// Splits at each `|` outside groups and character classes.
 fn top_level_alternatives(expression: &str) -> Vec<&str> {
     let (mut found, mut start, mut depth, mut in_class, mut is_escaped) = (Vec::new(), 0, 0_u32, false, false);
     for (at, letter) in expression.char_indices() {
@@ -159,7 +159,7 @@ impl RegexReader<'_> {
                 '^' | '*' | '+' | '?' | '{' | ')' => return None,
                 '[' => self.class()?,
                 '(' => self.group()?,
-                // A dot alone is nearly always meant as a dot.
+                // A dot without a quantifier is almost always meant literally.
                 '.' if !self.rest.starts_with(['*', '+', '{', '?']) => RegexPiece::Text(".".to_owned()),
                 '.' => RegexPiece::Across(None),
                 '\\' => match self.next()? {
@@ -185,7 +185,7 @@ impl RegexReader<'_> {
         Some(letter)
     }
 
-    /// `[^/]`, `[0-9a-f-]`
+    /// Parses a character class such as `[^/]` or `[0-9a-f-]`.
     fn class(&mut self) -> Option<RegexPiece> {
         let is_negated = self.rest.starts_with('^');
         let inside = self.rest.strip_prefix('^').unwrap_or(self.rest);
@@ -203,7 +203,7 @@ impl RegexReader<'_> {
         Some(if holds_slash == is_negated { RegexPiece::Within(None) } else { RegexPiece::Across(None) })
     }
 
-    /// `(…)`, with what is special behind the bracket.
+    /// Parses a group `(…)`, including the `(?…)` forms.
     fn group(&mut self) -> Option<RegexPiece> {
         let mut depth = 1_u32;
         let (mut is_escaped, mut in_class) = (false, false);
@@ -231,7 +231,7 @@ impl RegexReader<'_> {
             }
             Some(special) => match special.strip_prefix(':') {
                 Some(inside) => inside,
-                // `(?<name>…)` and `(?P<name>…)`; what is left looks ahead or behind.
+                // Named groups: `(?<name>…)` and `(?P<name>…)`. Other forms, such as look-around, are unsupported.
                 None => {
                     let named = special.strip_prefix('P').unwrap_or(special).strip_prefix('<')?;
                     number = Some(self.groups);
@@ -242,7 +242,7 @@ impl RegexReader<'_> {
         self.groups += usize::from(number.is_some());
         let mut options = Vec::new();
         for option in top_level_alternatives(inside) {
-            // Groups inside groups are counted, and cannot be named in a rewrite.
+            // Nested groups are counted, but a rewrite cannot refer to them.
             let mut reader = RegexReader { rest: option, groups: self.groups, depth: self.depth + 1, is_wider: false };
             let pieces = reader.pieces()?;
             self.groups = reader.groups;
@@ -257,7 +257,7 @@ impl RegexReader<'_> {
                 }
                 [RegexPiece::Within(_)] => return (!inside.contains('|')).then_some(RegexPiece::Within(number)),
                 [RegexPiece::Across(_)] => return (!inside.contains('|')).then_some(RegexPiece::Across(number)),
-                // `(/.*)?`: everything below.
+                // `(/.*)?` matches everything below the path.
                 [RegexPiece::Text(slash), RegexPiece::Across(_)] if slash == "/" && self.rest.starts_with('?') => {
                     return Some(RegexPiece::Across(number));
                 }
@@ -276,7 +276,7 @@ impl RegexReader<'_> {
         Some(RegexPiece::OneOf(number, options))
     }
 
-    /// What a quantifier behind a piece makes of it.
+    /// Applies the quantifier that follows a piece, if any.
     fn repeated(&mut self, piece: RegexPiece) -> Option<RegexPiece> {
         let quantifier = match self.rest.chars().next() {
             Some(sign @ ('*' | '+' | '?')) => {
@@ -290,7 +290,7 @@ impl RegexReader<'_> {
             }
             _ => return Some(piece),
         };
-        // Lazy and possessive ones take the same paths.
+        // Lazy and possessive quantifiers match the same paths.
         self.rest = self.rest.strip_prefix(['?', '+']).unwrap_or(self.rest);
         match (piece, quantifier) {
             (RegexPiece::Text(text), '?') => Some(RegexPiece::OneOf(None, vec![Some(text), Some(String::new())])),
@@ -308,13 +308,13 @@ impl RegexReader<'_> {
     }
 }
 
-/// An expression in which nothing is left to choose.
+/// An expression with all its choices resolved.
 struct RegexBranch {
     pieces: Vec<RegexPiece>,
     groups: Vec<String>,
 }
 
-/// Every combination of what may stand in the places where one of several does.
+/// Expands the choices into every combination.
 fn choices(pieces: &[RegexPiece], groups: usize) -> Option<Vec<RegexBranch>> {
     let mut found = vec![RegexBranch { pieces: Vec::new(), groups: vec![String::new(); groups] }];
     for piece in pieces {
@@ -352,12 +352,12 @@ impl RegexBranch {
         self
     }
 
-    /// One pattern, or two where the path may go on: the path and what is below it.
+    /// Builds one pattern, or two if the path may continue: the path itself and everything below it.
     fn patterns(mut self, is_wider: &mut bool) -> Option<Vec<RegexPath>> {
         let end = self.pieces.iter().position(|piece| *piece == RegexPiece::End);
         let mut is_open = end.is_none();
         self.pieces.truncate(end.unwrap_or(self.pieces.len()));
-        // What reaches over slashes can only be the rest of the path.
+        // A wildcard that matches across slashes is only supported at the end of the path.
         let mut rest = None;
         if let Some(at) = self.pieces.iter().position(|piece| matches!(piece, RegexPiece::Across(_))) {
             if at + 1 < self.pieces.len() {
@@ -384,7 +384,7 @@ impl RegexBranch {
                 RegexPiece::Across(_) | RegexPiece::End | RegexPiece::OneOf(..) => return None,
             }
         }
-        // The first is what stands before the first slash.
+        // The first entry is the text before the first slash, which must be empty.
         if segments.len() < 2 || segments.first().is_some_and(|first| !first.0.is_empty() || !first.1.is_empty()) {
             return None;
         }
@@ -401,7 +401,7 @@ impl RegexBranch {
                 [None] if text.is_empty() => {}
                 _ => {
                     *is_wider = true;
-                    // A part of a segment cannot be named: no template holds this.
+                    // A rewrite cannot refer to part of a segment. `fill` rejects any path that contains this marker.
                     for group in within.iter().flatten() {
                         *self.groups.get_mut(*group)? = "{".to_owned();
                     }

@@ -1,24 +1,24 @@
-//! What is to be said about a configuration: what has no counterpart, and what works in another way.
+//! Remarks on an imported configuration: features that have no equivalent or that behave differently.
 
 use serde::Serialize;
 use std::{collections::BTreeMap, fmt::Write, sync::Arc};
 
-/// Places of one remark that are named; the others are counted.
+/// Maximum positions listed per remark; the rest are only counted.
 const PLACES_SHOWN: usize = 3;
-/// Characters of one remark: names and expressions of the configuration can be long.
+/// Maximum characters per remark, because names and expressions from the configuration can be long.
 const MESSAGE_MAX: usize = 500;
 
-/// How much a remark matters.
+/// A remark's severity.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RemarkKind {
-    /// It was protected, and what protected it could not be carried over to a route: look at it first.
+    /// A protected path may now be open, because its protection could not be carried over. Review these first.
     Exposed,
-    /// A route lets no request through until an operator decides: what protected it has no counterpart.
+    /// A route rejects all requests until an operator reviews it, because its protection has no equivalent.
     Closed,
-    /// There is no counterpart.
+    /// The feature has no equivalent.
     Missing,
-    /// There is one, and it works in another way.
+    /// The equivalent feature behaves differently.
     Changed,
 }
 
@@ -35,16 +35,16 @@ impl RemarkKind {
     }
 }
 
-/// One thing to be said, and where it stands in the configuration.
+/// A remark and its position in the configuration.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 pub struct Remark {
-    /// How much it matters.
+    /// The severity.
     pub kind: RemarkKind,
-    /// The file of the configuration.
+    /// The configuration file.
     pub file: Arc<str>,
-    /// The line, from 1; 0 for the file as a whole.
+    /// The 1-based line; 0 for the whole file.
     pub line: u32,
-    /// What it is, why there is no counterpart, and what to do instead.
+    /// Names the feature, why it has no equivalent, and what to do instead.
     pub message: String,
 }
 
@@ -55,7 +55,8 @@ impl Remark {
     }
 }
 
-/// A text on one line without control characters: it goes to terminals and into comments, and names come from files.
+/// Reduces text to one line without control characters. It contains names from input files and ends up in terminals and
+/// comments.
 pub(crate) fn plain(text: &str) -> String {
     let is_plain = |letter: char| !letter.is_control() && !matches!(letter, '\u{2028}' | '\u{2029}' | '\u{feff}');
     let mut plain: String =
@@ -66,7 +67,7 @@ pub(crate) fn plain(text: &str) -> String {
     plain
 }
 
-/// All remarks for people: by how much they matter, each text once with its places.
+/// Formats all remarks for the user: grouped by severity, each message once with its positions.
 pub(crate) fn summary(remarks: &[Remark]) -> String {
     let mut out = String::new();
     for kind in RemarkKind::ALL {

@@ -1,5 +1,5 @@
-//! From the draft to the resource file, which is checked as `quoratectl apply` would check it. What `resources` refuses is
-//! taken out, with its reason: whatever a configuration holds, the file that comes out can be applied.
+//! Turns the draft into a resource file and validates it as `quoratectl apply` would. Anything that `resources` rejects
+//! is removed, with the reason recorded. The output can therefore always be applied, whatever the input was.
 
 use crate::{
     Translation,
@@ -13,25 +13,26 @@ use resources::Diagnostic;
 use serde_json::Value;
 use std::{collections::BTreeSet, fmt::Write, ops::RangeInclusive};
 
-/// Columns of a comment.
+/// Line width for comments.
 const WIDTH: usize = 118;
-/// Rounds in which single fields are taken out. After them, whole resources are: each round reads the file again.
+/// Rounds in which single fields are removed. Later rounds remove whole resources, because each round parses the file
+/// again.
 const FIELD_ROUNDS: usize = 16;
-/// Rounds in all: a resource that goes can take along one that needs it, and that one another.
+/// Maximum rounds. Removing a resource can invalidate another that depends on it, and so on.
 const ROUNDS_MAX: usize = 64;
-/// Fields without which a resource does the same for who may call, and how often.
+/// Fields that can be removed without affecting access control or rate limits.
 const OPTIONAL: [&str; 6] = ["headers", "cors", "validate", "health", "response_timeout", "connect_timeout"];
 
-/// The file, and where each resource stands in it.
+/// The rendered file and each resource's line range.
 struct Rendered {
     text: String,
     places: Vec<(RangeInclusive<usize>, Section, usize)>,
 }
 
-/// Writes and checks the file.
+/// Renders and validates the file.
 ///
 /// # Errors
-/// There is nothing that could be written, or what was written is refused as a whole.
+/// If there is nothing to write, or the rendered file cannot be made valid.
 pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
     draft.find_exposed();
     if draft.entries.values().flatten().all(|entry| entry.body == DraftBody::LeftOut) {
@@ -52,7 +53,7 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
         let mut is_smaller = false;
         for place in &places {
             let line = usize::try_from(place.line).unwrap_or_default();
-            // They are in the order of their lines.
+            // `rendered.places` is sorted by line.
             let at = rendered.places.partition_point(|(lines, ..)| *lines.end() < line);
             let found = rendered.places.get(at).filter(|(lines, ..)| lines.contains(&line));
             let Some((_, section, index)) = found else { continue };
@@ -73,7 +74,7 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
     Err(own.collect())
 }
 
-/// Removes what is refused: the field, if it may go, or the resource.
+/// Removes the rejected field if it is optional, otherwise the whole resource.
 fn take_out(draft: &mut Draft, section: Section, index: usize, place: &Diagnostic, one_field: bool) {
     let message = |what: &str| format!("{what}: left out, because {}", place.message);
     let file = draft.file.clone();
@@ -84,7 +85,7 @@ fn take_out(draft: &mut Draft, section: Section, index: usize, place: &Diagnosti
     };
     let path = place.field.split_once(&format!("{}.", entry_key(&entry.name))).map_or("", |(_, path)| path).to_owned();
     let first = path.split(['.', '[']).next().unwrap_or_default();
-    // An empty list in it would mean all.
+    // Remove these fields entirely, because an empty list inside them would mean "all".
     let path = if matches!(first, "cors" | "validate") { first.to_owned() } else { path.clone() };
     if one_field
         && OPTIONAL.contains(&first)
@@ -96,18 +97,18 @@ fn take_out(draft: &mut Draft, section: Section, index: usize, place: &Diagnosti
         return;
     }
     entry.body = DraftBody::LeftOut;
-    // A route that goes leaves its paths to others.
+    // A removed route's requests fall through to other routes.
     let kind = if section == Section::Routes { RemarkKind::Exposed } else { RemarkKind::Missing };
     let what = format!("{} {}", section.as_str().trim_end_matches('s'), entry.name);
     remark(kind, &what, entry);
 }
 
-/// A name as the place of a mistake has it.
+/// A name as it appears in a diagnostic's field path.
 fn entry_key(name: &str) -> String {
     if name.contains('.') { format!("{name:?}") } else { name.to_owned() }
 }
 
-/// Removes what `headers.request.remove[1]` names, or what encloses it if that is not to be found.
+/// Removes the value at a path like `headers.request.remove[1]`, or its enclosing field if the value is not found.
 fn remove(fields: &mut serde_json::Map<String, Value>, path: &str) -> bool {
     let (first, rest) = path.split_once('.').unwrap_or((path, ""));
     if let Some((key, index)) = first.split_once('[') {
@@ -178,7 +179,7 @@ fn render(draft: &Draft) -> Rendered {
             let first = lines.count(&out) + 1;
             match &entry.body {
                 DraftBody::LeftOut => {
-                    // Apart from what is said of the next one.
+                    // Separate these remarks from those of the next resource.
                     out.push('\n');
                     continue;
                 }
@@ -204,7 +205,7 @@ fn render(draft: &Draft) -> Rendered {
     Rendered { text: out, places }
 }
 
-/// Counts the lines of a growing text, each once.
+/// Counts the lines of a growing text incrementally.
 #[derive(Default)]
 struct LineCounter {
     bytes: usize,
@@ -219,7 +220,7 @@ impl LineCounter {
     }
 }
 
-/// Writes a comment, on as many lines as it needs.
+/// Writes a comment, wrapped over as many lines as needed.
 fn comment(out: &mut String, indent: &str, text: &str) {
     let mut line = format!("{indent}#");
     for word in text.split_whitespace() {

@@ -1,5 +1,5 @@
-//! Traefik's dynamic configuration, as its file provider reads it: YAML or TOML. A router becomes a route for each alternative
-//! of its rule, and its middlewares what they do for it, in their order.
+//! Imports Traefik's dynamic configuration in the file provider's formats, YAML or TOML. A router becomes one route per
+//! alternative of its rule. Its middlewares are translated in order.
 
 mod middleware;
 mod rule;
@@ -17,7 +17,7 @@ use resources::{
     tree::{self, YamlNode},
 };
 
-/// Fields of a router that are read here, or that mean nothing to a gateway.
+/// Router fields that are either imported or irrelevant to a gateway.
 const ROUTER_FIELDS: [&str; 10] = [
     "rule",
     "service",
@@ -31,13 +31,13 @@ const ROUTER_FIELDS: [&str; 10] = [
     "parentRefs",
 ];
 
-/// What the entry points for all clients are called.
+/// Common names of public entry points.
 const WEB: [&str; 7] = ["web", "websecure", "http", "https", "web-secure", "web_secure", "public"];
 
 /// Reads a configuration.
 ///
 /// # Errors
-/// It is not one of Traefik.
+/// If the text is not a dynamic Traefik configuration.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let tree = if draft.file.ends_with(".toml") { toml_tree(&draft.file, text) } else { tree::read(&draft.file, text) };
     let tree = tree.map_err(|place| vec![place])?;
@@ -59,7 +59,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         };
         draft.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
     }
-    // Of two routers with the same rule, the one with TLS is the real one.
+    // Of two routers with the same rule, prefer the one with TLS.
     let mut routers: Vec<_> = http.get("routers").entries().collect();
     routers.sort_by_key(|(_, router)| !router.get("tls").is_set());
     for (name, router) in routers {
@@ -68,7 +68,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     Ok(())
 }
 
-/// TOML as a tree; its values have no places.
+/// Parses TOML into a tree. The values carry no positions.
 fn toml_tree(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
     let table: serde_json::Value = toml::from_str(text).map_err(|error| {
         let before = error.span().and_then(|span| text.get(..span.start)).unwrap_or_default();
@@ -85,7 +85,7 @@ fn read_router(draft: &mut Draft, http: Lookup<'_>, name: &str, router: Lookup<'
             draft.remark(RemarkKind::Missing, router.line(), format!("router {name}: left out, because {reason}"));
         draft.leave_out(Section::Routes, name, vec![remark]);
         if router.get("middlewares").texts().iter().any(|one| middleware::protects(http, one, 0)) {
-            // Of its rule only the hosts are known.
+            // Only the hosts can be extracted from the rule.
             let hosts = rule::hosts(&text);
             draft.lose(LostRoute { name: name.to_owned(), line: router.line(), hosts, patterns: Vec::new() });
         }
@@ -134,7 +134,7 @@ fn read_router(draft: &mut Draft, http: Lookup<'_>, name: &str, router: Lookup<'
     }
 }
 
-/// `name@file` is `name` in this file.
+/// Strips the provider suffix: `name@file` refers to `name` in this file.
 fn local_name(name: &str) -> &str {
     name.strip_suffix("@file").unwrap_or(name)
 }

@@ -1,9 +1,9 @@
-//! Weights of targets: other gateways count to 65,535, Quorate to 100.
+//! Scales target weights. Other gateways allow up to 65,535, Quorate up to 100.
 
 /// The largest weight of a target.
 const WEIGHT_MAX: u64 = 100;
 
-/// Weights in the same proportions, as far as whole numbers up to 100 go. None is 0.
+/// Scales weights to integers from 1 to 100, keeping their proportions as closely as possible.
 pub fn scaled(weights: &[u64]) -> Vec<u64> {
     let divisor = weights.iter().copied().fold(0, greatest_common_divisor).max(1);
     let largest = weights.iter().copied().max().unwrap_or(1).max(1);

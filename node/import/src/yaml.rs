@@ -1,9 +1,9 @@
-//! Values as YAML on one line, with quotes only where they are needed.
+//! Formats values as single-line YAML, quoting only where needed.
 
 use serde_json::Value;
 use std::fmt::Write;
 
-/// Words that YAML 1.1 or 1.2 reads as something else than text.
+/// Words that YAML 1.1 or 1.2 does not parse as strings.
 const WORDS: [&str; 9] = ["true", "false", "null", "yes", "no", "on", "off", "y", "n"];
 
 /// A value in flow style: `{ path: /healthz, interval: 5s }`.
@@ -44,7 +44,7 @@ fn write_flow(value: &Value, out: &mut String) {
     }
 }
 
-/// A text, in quotes if it would be read as something else without them.
+/// Formats a string, quoted if YAML would otherwise parse it as something else.
 pub fn scalar(text: &str) -> String {
     let is_word = |text: &str| {
         text.starts_with(|first: char| first.is_ascii_alphabetic() || first == '/')

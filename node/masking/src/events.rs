@@ -1,13 +1,13 @@
-//! Server-sent events (the `text/event-stream` of the HTML standard) with JSON in them. An event is held until it is whole,
-//! because its data can be spread over several lines.
+//! Masks server-sent events (the `text/event-stream` of the HTML standard) that contain JSON. An event is buffered
+//! until it is complete, because its data can span several lines.
 
 use crate::{HELD_BYTES_MAX, JsonMasker, MaskError};
 
-/// An answer of events on its way.
+/// Masks one streaming response of events.
 #[derive(Debug)]
 pub struct EventMasker {
     masker: JsonMasker,
-    /// The lines of the event that has begun, and how many of its bytes are whole lines.
+    /// The bytes of the current event. `lines` is how many of them form complete lines.
     event: Vec<u8>,
     lines: usize,
 }
@@ -34,7 +34,7 @@ impl EventMasker {
         Ok(())
     }
 
-    /// An event without an empty line behind it is none: clients drop it, and so does this.
+    /// Drops an event that no empty line has terminated, as clients do.
     pub(crate) fn finish(&mut self, _: &mut Vec<u8>) -> Result<(), MaskError> {
         self.event.clear();
         Ok(())
@@ -48,11 +48,11 @@ impl EventMasker {
             let value = line.strip_prefix("data:").or_else(|| (line == "data").then_some(""))?;
             Some(value.strip_prefix(' ').unwrap_or(value).to_owned())
         };
-        // A carriage return alone ends a line too, and clients skip a byte order mark.
+        // A lone carriage return also ends a line, and clients skip a byte order mark.
         let text = text.trim_start_matches('\u{feff}');
         let lines = || text.split(['\n', '\r']).filter(|line| !line.is_empty());
         let data: Vec<String> = lines().filter_map(data_of).collect();
-        // What no client reads is dropped: nothing is to pass under another name.
+        // Lines that clients ignore are dropped, so that no value can leak under an unknown field name.
         let is_known = |line: &&str| {
             let name = line.split(':').next().unwrap_or_default();
             matches!(name, "" | "event" | "id" | "retry") && !line.contains('"')
@@ -69,7 +69,7 @@ impl EventMasker {
         out.push(b'\n');
     }
 
-    /// The data of an event as it may pass. Without a quotation mark it has no fields: `[DONE]`, a number, a word.
+    /// Masks the data of an event. Data without a quotation mark has no JSON fields: `[DONE]`, a number, a word.
     fn data(&mut self, data: &str) -> String {
         if !data.contains('"') {
             return self.masker.plain(data).unwrap_or_else(|| data.to_owned());
@@ -79,7 +79,7 @@ impl EventMasker {
         let masked = self.masker.push(data.as_bytes(), &mut out).and_then(|()| self.masker.finish(&mut out));
         match masked {
             Ok(()) => String::from_utf8_lossy(&out).into_owned(),
-            // The stream goes on: the event alone is lost.
+            // Only this event is lost. The stream continues.
             Err(error) => format!("{{\"masked\":\"{error}\"}}"),
         }
     }

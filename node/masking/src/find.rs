@@ -1,5 +1,5 @@
-//! Values that can be told by their form. A number counts only if its check digits are right: without them every second order
-//! number would be a card.
+//! Finds values that can be recognized by their format. A number matches only if its check digits are valid. Otherwise
+//! many order numbers would be mistaken for card numbers.
 
 use std::{fmt, ops::Range, str::FromStr};
 
@@ -14,17 +14,17 @@ pub enum ValueKind {
     Card,
 }
 
-/// The characters of an IBAN by its country, from the registry of SWIFT.
+/// The length of an IBAN by country, from the SWIFT registry.
 const IBAN_LENGTHS: &str = "AD24AE23AL28AT20AZ28BA20BE16BG22BH22BI27BR29BY28CH21CR22CY28CZ24DE22DJ27DK18DO28EE20EG29ES24FI18FK18\
 FO18FR27GB22GE22GI23GL18GR27GT28HN28HR21HU28IE22IL23IQ23IS26IT27JO30KW30KZ20LB28LC32LI21LT20LU20LV21LY25MC27MD24ME22MK19MN20MR27\
 MT31MU30NI28NL18NO15OM23PK24PL28PS29PT25QA29RO24RS22RU33SA24SC31SD18SE24SI19SK24SM27SO23ST25SV28TL23TN24TR26UA29VA22VG24XK20YE30";
 
-/// Digits of a card number.
+/// The number of digits in a card number.
 const CARD_DIGITS: std::ops::RangeInclusive<usize> = 13..=19;
-/// The longest part of an address before its `@` (RFC 5321).
+/// Maximum length of the part of an address before its `@` (RFC 5321).
 const LOCAL_CHARS_MAX: usize = 64;
 
-/// What of these kinds stands in a text, in order and without overlaps.
+/// The byte ranges of the values of these kinds in a text, in order and without overlaps.
 pub(crate) fn find(kinds: &[ValueKind], text: &str) -> Vec<Range<usize>> {
     let mut found: Vec<Range<usize>> = kinds
         .iter()
@@ -90,7 +90,7 @@ fn iban_length(country: [u8; 2]) -> Option<usize> {
     Some(usize::from(tens - b'0') * 10 + usize::from(ones - b'0'))
 }
 
-/// Where so many letters and digits end, if no more than a single space stands between two of them.
+/// The end offset of `count` letters and digits that start at `at`, allowing single spaces between them.
 fn spaced(bytes: &[u8], at: usize, mut count: usize) -> Option<usize> {
     let mut end = at;
     while count > 0 {
@@ -104,7 +104,7 @@ fn spaced(bytes: &[u8], at: usize, mut count: usize) -> Option<usize> {
     Some(end)
 }
 
-/// The number modulo 97 is 1, with its first four characters at the end and A as 10, B as 11…
+/// Whether the IBAN modulo 97 is 1, with its first four characters moved to the end and A as 10, B as 11, and so on.
 fn has_iban_check(iban: &[u8]) -> bool {
     let letters: Vec<u8> = iban.iter().copied().filter(u8::is_ascii_alphanumeric).collect();
     let (head, tail) = letters.split_at_checked(4).unwrap_or_default();
@@ -129,7 +129,7 @@ fn cards(text: &str) -> Vec<Range<usize>> {
     found
 }
 
-/// Where a card number ends that begins here: the longest, with single spaces or hyphens between its groups.
+/// The end offset of the longest card number that starts at `at`, allowing single spaces or hyphens between its groups.
 fn card_end(bytes: &[u8], at: usize) -> Option<usize> {
     let mut digits = Vec::with_capacity(*CARD_DIGITS.end());
     let mut end = None;
@@ -154,7 +154,7 @@ fn has_luhn_check(digits: &[u8]) -> bool {
     digits.iter().rev().enumerate().map(value).sum::<u32>() % 10 == 0
 }
 
-/// Whether a number can begin or end here: not within a word, nor within a number with a decimal point.
+/// Whether a number can begin or end at `at`: not inside a word, and not right after a decimal point.
 fn is_edge(bytes: &[u8], at: usize) -> bool {
     let before = at.checked_sub(1).and_then(|before| bytes.get(before));
     let is_word = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);

@@ -1,16 +1,17 @@
-//! The walk through JSON (RFC 8259), in pieces of any size. It holds names, and values that a rule looks into; everything
-//! else passes as it comes. Several values may follow each other, as in newline-delimited JSON.
+//! A streaming JSON (RFC 8259) masker that accepts chunks of any size. It buffers names, and the values that a rule
+//! inspects. Everything else passes straight through. Several values may follow each other, as in newline-delimited
+//! JSON.
 
 use crate::{COVER, MaskError, MaskRules, Positions};
 use memchr::memchr2;
 use std::{borrow::Cow, sync::Arc};
 
-/// What is held of one text. A longer one that would have to be looked into is masked as a whole.
+/// Maximum buffered length of one string. A longer string that needs inspection is masked entirely.
 pub const HELD_BYTES_MAX: usize = 256 * 1024;
-/// Values in values. Parsers that clients use give up earlier.
+/// Maximum nesting depth. The parsers that clients use give up earlier.
 const LEVELS_MAX: usize = 512;
 
-/// One answer's way through the rules.
+/// The masking state of one JSON response.
 #[derive(Debug)]
 pub struct JsonMasker {
     rules: Arc<MaskRules>,
@@ -18,12 +19,12 @@ pub struct JsonMasker {
     finds: bool,
     levels: Vec<JsonLevel>,
     expected: ExpectedToken,
-    /// Where the name before the next value has led to, and the rule that masks it.
+    /// The pattern positions after the last member name, and the rule that masks the next value.
     next: (Positions, Option<usize>),
-    /// While a masked array or object is swallowed: its level and its rule.
+    /// The level and rule of the masked array or object that is being skipped, if any.
     muted: Option<(usize, usize)>,
     held: Vec<u8>,
-    /// Whether the text is longer than what is held of it.
+    /// Whether the current string was too long to buffer.
     is_over: bool,
     /// Whether the last byte was a backslash.
     is_escaped: bool,
@@ -35,21 +36,21 @@ struct JsonLevel {
     positions: Positions,
 }
 
-/// What comes next.
+/// The token that the parser expects next.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ExpectedToken {
     Value,
-    /// The first of an array, or its end.
+    /// The first element of an array, or its end.
     ValueOrEnd,
     Name,
-    /// The first of an object, or its end.
+    /// The first name of an object, or its end.
     NameOrEnd,
     Colon,
-    /// A comma, or the end of what the value stands in.
+    /// A comma, or the end of the enclosing array or object.
     Comma,
     /// The rest of a name.
     NameText,
-    /// The rest of a text.
+    /// The rest of a string.
     Text,
     /// The rest of a number, or of `true`, `false` or `null`.
     Scalar,
@@ -71,20 +72,20 @@ impl JsonMasker {
         }
     }
 
-    /// A text that is no JSON, with what is found in it replaced.
+    /// Masks the values found in text that is not JSON. Returns `None` if none are found.
     pub(crate) fn plain(&self, text: &str) -> Option<String> {
         self.rules.replaced(self.active, text)
     }
 
-    /// Forgets a value that has not ended.
+    /// Resets the parser, discarding any incomplete value.
     pub(crate) fn restart(&mut self) {
         *self = Self::new(Arc::clone(&self.rules), self.active);
     }
 
-    /// Takes the next piece, and adds to `out` what of it may pass already.
+    /// Masks the next chunk and appends to `out` the output that is ready.
     ///
     /// # Errors
-    /// Why nothing more may pass.
+    /// If the input cannot be masked. Nothing more may be sent.
     pub fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), MaskError> {
         let mut rest = piece;
         while let Some((byte, behind)) = rest.split_first() {
@@ -107,10 +108,10 @@ impl JsonMasker {
         Ok(())
     }
 
-    /// Adds what was held back, when the answer has ended.
+    /// Appends the buffered output at the end of the response.
     ///
     /// # Errors
-    /// If it ended too early.
+    /// If the response is truncated.
     pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), MaskError> {
         if self.expected == ExpectedToken::Scalar && self.levels.is_empty() {
             self.end_scalar(out)?;
@@ -119,8 +120,8 @@ impl JsonMasker {
         if is_whole { Ok(()) } else { Err(MaskError::Truncated) }
     }
 
-    /// Takes a byte that is neither space nor within a value. False if it is the first one of a number or word, which is not
-    /// taken yet.
+    /// Consumes a byte that is neither whitespace nor inside a value. Returns false, without consuming the byte, if it
+    /// starts a number or literal.
     fn begin(&mut self, byte: u8, out: &mut Vec<u8>) -> Result<bool, MaskError> {
         let is_in_object = self.levels.last().map(|level| level.is_object);
         match (self.expected, byte) {
@@ -141,7 +142,7 @@ impl JsonMasker {
             (ExpectedToken::Comma | ExpectedToken::ValueOrEnd, b']') if is_in_object == Some(false) => {
                 self.close(b"]", out)
             }
-            // The next of several values.
+            // The next of several top-level values.
             (ExpectedToken::Comma, _) if is_in_object.is_none() => {
                 self.expected = ExpectedToken::Value;
                 return Ok(false);
@@ -196,7 +197,7 @@ impl JsonMasker {
         }
     }
 
-    /// Whether the present text is looked into when it is whole.
+    /// Whether the current string is buffered, to be inspected when it is complete.
     fn holds(&self) -> bool {
         self.muted.is_none() && (self.expected == ExpectedToken::NameText || self.finds || self.next.1.is_some())
     }
@@ -207,7 +208,7 @@ impl JsonMasker {
         }
     }
 
-    /// Takes more of a text. What is behind it.
+    /// Consumes more of a string. Returns the bytes after the string.
     fn text<'b>(&mut self, bytes: &'b [u8], out: &mut Vec<u8>) -> Result<&'b [u8], MaskError> {
         let mut end = 0;
         let is_whole = loop {
@@ -260,7 +261,7 @@ impl JsonMasker {
         Ok(behind.get(1..).unwrap_or_default())
     }
 
-    /// Writes a text that was held: as it came, or what stands for it.
+    /// Writes a buffered string, either unchanged or masked.
     fn end_text(&mut self, out: &mut Vec<u8>) {
         let held = std::mem::take(&mut self.held);
         let text = unescaped(&held);
@@ -292,7 +293,7 @@ impl JsonMasker {
         self.is_over = false;
     }
 
-    /// Takes more of a number or word. What is behind it.
+    /// Consumes more of a number or literal. Returns the bytes after it.
     fn scalar<'b>(&mut self, bytes: &'b [u8], out: &mut Vec<u8>) -> Result<&'b [u8], MaskError> {
         const BYTES_MAX: usize = 1024;
         let is_part = |byte: &u8| byte.is_ascii_alphanumeric() || matches!(byte, b'+' | b'-' | b'.');
@@ -312,7 +313,7 @@ impl JsonMasker {
         let held = std::mem::take(&mut self.held);
         let text = std::str::from_utf8(&held).map_err(|_| MaskError::NotJson)?;
         let is_word = matches!(text, "true" | "false" | "null");
-        // As lenient as the parsers of clients may be: what it means is not asked here.
+        // As lenient as client parsers may be. The numeric value does not matter here.
         let is_number =
             text.starts_with(|first: char| first == '-' || first.is_ascii_digit()) && text.parse::<f64>().is_ok();
         if !is_word && !is_number {
@@ -333,12 +334,12 @@ impl JsonMasker {
     }
 }
 
-/// Writes a text as JSON has it.
+/// Writes `text` as a JSON string.
 fn write_text(text: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(serde_json::Value::from(text).to_string().as_bytes());
 }
 
-/// What a text of JSON says. Escapes that say nothing, such as half a surrogate pair, stand for an unknown character.
+/// Unescapes a JSON string. Invalid escapes, such as a lone surrogate, become the replacement character.
 fn unescaped(raw: &[u8]) -> Cow<'_, str> {
     let text = String::from_utf8_lossy(raw);
     if !raw.contains(&b'\\') {

@@ -1,8 +1,8 @@
-//! Masks values in JSON while it streams: fields by their path, and e-mail addresses, IBANs and card numbers wherever they
-//! stand. All else stays as it was sent, byte for byte. What cannot be read is an error and never passes: a value must not
-//! escape because a server writes JSON in an odd way.
+//! Masks values in streaming JSON: fields by their path, and e-mail addresses, IBANs and card numbers wherever they
+//! occur. Everything else stays as it was sent, byte for byte. Input that cannot be parsed is an error and never
+//! passes, so that no value leaks because a server writes unusual JSON.
 //!
-//! [`MaskRules`] are what a route says, [`MaskRules::masker`] is one answer's way through them.
+//! [`MaskRules`] holds the rules of a route, and [`MaskRules::masker`] creates the masker for one response.
 
 mod events;
 mod find;
@@ -18,26 +18,26 @@ use hash::HashKey;
 use smallvec::SmallVec;
 use std::{borrow::Cow, fmt, str::FromStr};
 
-/// Rules of one route: a bit for each.
+/// Maximum rules of one route. Each takes one bit of a `u64`.
 pub const RULES_MAX: usize = 64;
-/// What stands for a value of which nothing may be shown.
+/// The replacement for a value that is hidden completely.
 const COVER: &str = "***";
 
-/// What is masked, for whom not, and by what.
+/// A rule that says which values are masked and what replaces them.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MaskRule {
-    /// Values at these places.
+    /// Values at these paths.
     pub fields: Vec<FieldPath>,
-    /// Values of these kinds, wherever they stand.
+    /// Values of these kinds, wherever they occur.
     pub find: Vec<ValueKind>,
-    /// Header fields of answers, by their names in lower case.
+    /// Response headers, by their lower-case names.
     pub headers: Vec<String>,
-    /// What stands there instead.
+    /// The replacement for masked values.
     pub with: Replacement,
 }
 
-/// Where a value stands: `customer.card`. `*` is any one name, `**` any number of them, none included. Elements of an array
-/// are where the array is.
+/// The path of a value: `customer.card`. `*` matches any one name, and `**` matches zero or more. Array elements have
+/// the same path as their array.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FieldPath(Vec<PathSegment>);
 
@@ -48,64 +48,64 @@ enum PathSegment {
     Deep,
 }
 
-/// What stands in place of a value.
+/// The replacement for a masked value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replacement {
-    /// This text.
+    /// A fixed text.
     Text(String),
-    /// Its last four characters, if it has more than eight.
+    /// The last four characters of the value, if it has more than eight.
     Last4,
-    /// Its hash under a secret key: the same for the same value, and nothing that leads back to it.
+    /// A keyed hash of the value: equal for equal values, and not reversible.
     Hash,
 }
 
-/// Why an answer cannot be masked.
+/// Why a response cannot be masked.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum MaskError {
-    /// It is no JSON.
+    /// The body is not JSON.
     #[error("it is not JSON")]
     NotJson,
-    /// It ends too early.
+    /// The body ends inside a value.
     #[error("it ends within a value")]
     Truncated,
-    /// Its values lie too deep in each other, or a name or an event is too long.
+    /// The body is nested too deeply, or a name or an event is too long.
     #[error("it is nested too deep, or has a name or event that is too long")]
     TooLarge,
 }
 
-/// The rules of a route, each with the key of its hashes.
+/// The rules of a route, each with its hash key.
 #[derive(Debug, Default)]
 pub struct MaskRules(Vec<(MaskRule, HashKey)>);
 
-/// What one answer goes through.
+/// The masker for one response.
 #[derive(Debug)]
 pub enum Masker {
-    /// One value of JSON, or several.
+    /// One JSON value, or a sequence of them.
     Json(JsonMasker),
-    /// Events (`text/event-stream`) with JSON in them.
+    /// Events (`text/event-stream`) that contain JSON.
     Events(EventMasker),
-    /// Something that is not to pass at all.
+    /// Discards the whole body.
     Nothing,
 }
 
-/// Places in patterns that the names so far have led to: the pattern, and its next segment.
+/// The pattern positions that the names so far have matched: each is a pattern id and the index of its next segment.
 type Positions = SmallVec<[(u16, u16); 4]>;
 
 impl MaskRules {
-    /// At most [`RULES_MAX`]; those behind are ignored.
+    /// Keeps the first [`RULES_MAX`] rules and ignores the rest.
     #[must_use]
     pub fn new(mut rules: Vec<MaskRule>) -> Self {
         rules.truncate(RULES_MAX);
         Self(rules.into_iter().map(|rule| (rule, HashKey::default())).collect())
     }
 
-    /// Gives a rule the key of its hashes, or takes it away: until there is one, such values are covered. Whether that changes what
-    /// the rule does, or it is the first that it is told.
+    /// Sets or clears the hash key of a rule. Without a key, values are replaced by `***` instead of hashed. Returns
+    /// true on the first call for a rule, and whenever its key appears or disappears.
     pub fn set_key(&self, rule: usize, key: Option<&[u8]>) -> bool {
         self.0.get(rule).is_some_and(|(_, held)| held.set(key))
     }
 
-    /// The rules that are about bodies, a bit for each.
+    /// The rules that apply to bodies, one bit for each.
     #[must_use]
     pub fn of_bodies(&self) -> u64 {
         let of_bodies =
@@ -113,18 +113,19 @@ impl MaskRules {
         self.0.iter().enumerate().filter(of_bodies).fold(0, |bits, (index, _)| bits | 1 << index)
     }
 
-    /// The header fields that are masked by those of the rules that are in `active`, and by which.
+    /// The headers that the rules in `active` mask, each with the index of its rule.
     pub fn headers(&self, active: u64) -> impl Iterator<Item = (&str, usize)> {
         self.active(active).flat_map(|(index, rule)| rule.headers.iter().map(move |name| (name.as_str(), index)))
     }
 
-    /// What stands for a value by a rule.
+    /// The replacement for `value` under the rule with this index.
     #[must_use]
     pub fn replacement<'v>(&'v self, rule: usize, value: &'v str) -> Cow<'v, str> {
         self.0.get(rule).map_or(COVER.into(), |(rule, key)| rule.with.of(value, key))
     }
 
-    /// A path for a log, with all covered that any rule looks for: who reads logs is no caller with a role. None if nothing is found.
+    /// Masks a URL path for the log. All rules apply, because readers of the log have no role that exempts them.
+    /// Returns `None` if nothing is found.
     #[must_use]
     pub fn logged(&self, path: &str) -> Option<String> {
         if !self.finds(u64::MAX) {
@@ -137,8 +138,8 @@ impl MaskRules {
         is_found.then(|| texts.collect::<Vec<_>>().join("/"))
     }
 
-    /// What an answer of this media type goes through, by those of the rules that are in `active` (a bit for each); none if it
-    /// cannot be read.
+    /// Creates the masker for a response of this media type, with the rules in `active` (one bit for each). Returns
+    /// `None` if the media type cannot be parsed.
     #[must_use]
     pub fn masker(self: &std::sync::Arc<Self>, active: u64, content_type: &str) -> Option<Masker> {
         let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
@@ -161,12 +162,12 @@ impl MaskRules {
         rules.filter(move |(index, _)| active & (1 << index) != 0)
     }
 
-    /// Whether any of these rules looks into texts.
+    /// Whether any rule in `active` searches inside strings.
     fn finds(&self, active: u64) -> bool {
         self.active(active).any(|(_, rule)| !rule.find.is_empty())
     }
 
-    /// A text with all that is found in it replaced; none if nothing is.
+    /// Replaces all values found in `text`. Returns `None` if none are found.
     fn replaced(&self, active: u64, text: &str) -> Option<String> {
         let mut changed: Option<String> = None;
         for (index, rule) in self.active(active) {
@@ -188,7 +189,8 @@ impl MaskRules {
         changed
     }
 
-    /// Where all patterns of these rules begin. A pattern is known by its rule and its place there.
+    /// The start positions of all patterns of the rules in `active`. A pattern id combines the index of the rule with
+    /// the index of the pattern in that rule.
     fn roots(&self, active: u64) -> Positions {
         let of_rule = |(index, rule): (usize, &MaskRule)| {
             (0..rule.fields.len()).filter_map(move |field| Some((u16::try_from((index << 8) | field).ok()?, 0)))
@@ -196,7 +198,7 @@ impl MaskRules {
         self.active(active).flat_map(of_rule).collect()
     }
 
-    /// Where a name leads, and the rule that masks its value.
+    /// Advances the positions by a member name. Also returns the rule that masks the member's value, if any.
     fn step(&self, from: &Positions, name: &str) -> (Positions, Option<usize>) {
         let (mut to, mut masked) = (Positions::new(), None::<usize>);
         let mut add = |pattern: u16, next: u16, length: usize| {
@@ -215,7 +217,7 @@ impl MaskRules {
             let mut next = *first;
             while let Some(segment) = path.get(usize::from(next)) {
                 match segment {
-                    // It may stand for this name too, or be over.
+                    // `**` may match this name too, or may have ended before it.
                     PathSegment::Deep => {
                         add(*pattern, next, path.len());
                         next += 1;
@@ -236,10 +238,10 @@ impl MaskRules {
 }
 
 impl Masker {
-    /// Takes the next piece of an answer, and adds to `out` what of it may pass already.
+    /// Masks the next chunk of a response and appends to `out` the output that is ready.
     ///
     /// # Errors
-    /// Why nothing more may pass.
+    /// If the input cannot be masked. Nothing more may be sent.
     pub fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), MaskError> {
         match self {
             Self::Json(masker) => masker.push(piece, out),
@@ -248,10 +250,10 @@ impl Masker {
         }
     }
 
-    /// Adds what was held back, when the answer has ended.
+    /// Appends the buffered output at the end of the response.
     ///
     /// # Errors
-    /// If it ended too early.
+    /// If the response is truncated.
     pub fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), MaskError> {
         match self {
             Self::Json(masker) => masker.finish(out),
@@ -275,7 +277,7 @@ impl Replacement {
         }
     }
 
-    /// What stands for something that is no text, or too long to be looked at.
+    /// The replacement for an array or object, or for a string that is too long to inspect.
     fn cover(&self) -> &str {
         match self {
             Self::Text(text) => text,

@@ -1,5 +1,5 @@
-//! A certificate authority with its private key: makes itself and signs for others. What it signs says only what the
-//! signer decided: of a request to sign, nothing but the public key is taken.
+//! A certificate authority (CA) with its private key: creates the CA and signs certificates. The signer decides the
+//! whole content of a certificate. Only the public key is taken from a certificate signing request (CSR).
 
 use super::{
     ANY_NODE, AUTHORITY_LIFE, BACKDATE, NODE_LIFE, OperatorLife, PEM_BYTES_MAX, PkiError,
@@ -16,9 +16,9 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use std::{fmt, net::IpAddr, time::Duration};
 use zeroize::Zeroizing;
 
-/// An authority that can sign.
+/// A CA with its private key.
 pub struct SigningAuthority {
-    /// Its certificate; behind it, if it followed another one, the same key certified by that one.
+    /// The CA certificate. After a rotation it is followed by the bridge: the same key, certified by the previous CA.
     certificates_pem: String,
     der: CertificateDer<'static>,
     sha256: [u8; 32],
@@ -26,19 +26,19 @@ pub struct SigningAuthority {
     key: KeyPair,
 }
 
-/// A certificate that was just signed.
+/// A newly signed certificate.
 #[derive(Clone, Debug)]
 pub struct Signed {
-    /// The certificate in PEM, without its authority.
+    /// The certificate in PEM, without the CA certificate.
     pub pem: String,
     /// SHA-256 of its DER.
     pub sha256: [u8; 32],
-    /// When it ends.
+    /// Expiry, in milliseconds since the Unix epoch.
     pub not_after_ms: u64,
 }
 
 impl SigningAuthority {
-    /// Makes the first authority of a cluster.
+    /// Creates the first CA of a cluster.
     ///
     /// # Errors
     /// [`PkiError::Crypto`].
@@ -49,8 +49,8 @@ impl SigningAuthority {
         Self::new(vec![certificate.into()], key)
     }
 
-    /// Makes the authority that follows this one. This authority certifies the new one's key too. A node that was away,
-    /// or an operator's context, may know only this authority, and must still accept what the new one signs.
+    /// Creates the successor of this CA, and cross-signs its key (the bridge certificate). A node that was offline, or
+    /// an operator's context, may know only this CA and must still accept certificates from the new one.
     ///
     /// # Errors
     /// [`PkiError::Crypto`].
@@ -66,11 +66,11 @@ impl SigningAuthority {
         Self::new(vec![certificate.into(), bridge.into()], key)
     }
 
-    /// An authority from its certificate (the first in the text, bridges behind it) and private key. One text may hold
-    /// both.
+    /// Parses a CA from its certificates (the CA certificate first, then any bridges) and its private key. One PEM text
+    /// may hold both.
     ///
     /// # Errors
-    /// They cannot be read, do not belong together, or are not those of an authority.
+    /// The certificate or key cannot be parsed, they do not match, or the certificate is not a CA certificate.
     pub fn from_pem(certificates_pem: &str, key_pem: &str) -> Result<Self, PkiError> {
         Self::new(read_all(certificates_pem)?, read_key(key_pem)?)
     }
@@ -97,25 +97,25 @@ impl SigningAuthority {
         Ok(Self { sha256: sha256(&der), certificates_pem, der, not_after_ms, key })
     }
 
-    /// SHA-256 of the DER of its certificate: how everything else names it.
+    /// SHA-256 of the DER of the CA certificate. This fingerprint identifies the CA everywhere.
     #[must_use]
     pub const fn sha256(&self) -> [u8; 32] {
         self.sha256
     }
 
-    /// Its certificate in PEM, and behind it the bridge from the authority before, if there was one.
+    /// The CA certificate in PEM, followed by the bridge from the previous CA, if there was one.
     #[must_use]
     pub fn certificates_pem(&self) -> &str {
         &self.certificates_pem
     }
 
-    /// When it was made, if it was made by a cluster.
+    /// Creation time, derived from the expiry. Only correct for a CA that a cluster created.
     #[must_use]
     pub const fn made_at_ms(&self) -> u64 {
         self.not_after_ms.saturating_sub(AUTHORITY_LIFE.as_secs() * 1000)
     }
 
-    /// Whether another authority has certified this one's key.
+    /// Whether `other` has cross-signed this CA's key.
     #[must_use]
     pub fn is_certified_by(&self, other: &Self) -> bool {
         let certificates = read_all(&self.certificates_pem).unwrap_or_default();
@@ -128,10 +128,10 @@ impl SigningAuthority {
         Zeroizing::new(self.key.serialize_pem())
     }
 
-    /// Signs a node's request.
+    /// Signs a node's CSR.
     ///
     /// # Errors
-    /// [`PkiError::Request`] if it cannot be read or is not signed by its own key.
+    /// [`PkiError::Request`] if the CSR cannot be parsed or is not signed by its own key.
     pub fn sign_node(&self, request_pem: &str, cluster: [u8; 16], id: NodeId, now_ms: u64) -> Result<Signed, PkiError> {
         let mut params = CertificateParams::new(vec![ANY_NODE.to_owned(), node_server_name(id)])?;
         params.distinguished_name = DistinguishedName::new();
@@ -141,12 +141,13 @@ impl SigningAuthority {
         self.sign(params, &public_key(request_pem)?, now_ms, NODE_LIFE)
     }
 
-    /// Signs an operator's request. The certificate opens nothing until the registry names it.
+    /// Signs an operator's CSR. The certificate grants no access until it is in the registry.
     ///
-    /// If its end is `fixed`, it says so, and is not renewed: see [`certificate::has_fixed_end`](super::certificate::has_fixed_end).
+    /// With a fixed lifetime, the certificate is marked as not renewable: see
+    /// [`certificate::has_fixed_end`](super::certificate::has_fixed_end).
     ///
     /// # Errors
-    /// [`PkiError::Request`] if it cannot be read or is not signed by its own key.
+    /// [`PkiError::Request`] if the CSR cannot be parsed or is not signed by its own key.
     pub fn sign_operator(
         &self,
         request_pem: &str,
@@ -165,7 +166,8 @@ impl SigningAuthority {
         self.sign(params, &public_key(request_pem)?, now_ms, life.duration())
     }
 
-    /// Makes a key and a certificate for a server that is no node, as a gateway listener on a developer's machine.
+    /// Creates a key and a certificate for a server that is not a node, such as a gateway listener on a developer's
+    /// machine.
     ///
     /// # Errors
     /// [`PkiError::Crypto`].
@@ -209,10 +211,10 @@ impl SigningAuthority {
 }
 
 impl Signed {
-    /// What was signed elsewhere.
+    /// Parses a certificate that was signed elsewhere.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The certificate cannot be parsed.
     pub fn from_pem(pem: &str) -> Result<Self, PkiError> {
         let der = read_all(pem)?
             .into_iter()
@@ -222,15 +224,15 @@ impl Signed {
     }
 }
 
-/// The public key that a request wants to have signed: the DER of its SubjectPublicKeyInfo, as a certificate for it holds it.
+/// The public key in a CSR, as the DER of its SubjectPublicKeyInfo. A certificate holds the key in the same form.
 ///
 /// # Errors
-/// [`PkiError::Request`] if it cannot be read or is not signed by its own key.
+/// [`PkiError::Request`] if the CSR cannot be parsed or is not signed by its own key.
 pub fn requested_key(request_pem: &str) -> Result<Vec<u8>, PkiError> {
     Ok(public_key(request_pem)?.subject_public_key_info())
 }
 
-/// The public half of a private key, in the same form.
+/// The public key of a private key, as the DER of its SubjectPublicKeyInfo.
 ///
 /// # Errors
 /// [`PkiError::Certificate`] if the key cannot be read.
@@ -244,7 +246,7 @@ impl fmt::Debug for SigningAuthority {
     }
 }
 
-/// Makes a private key and the request to sign its public half. The request asks for nothing: the signer decides.
+/// Creates a private key and a CSR for it. The CSR requests no attributes: the signer decides them.
 ///
 /// # Errors
 /// [`PkiError::Crypto`].
@@ -254,7 +256,7 @@ pub fn request() -> Result<(Zeroizing<String>, String), PkiError> {
     Ok((Zeroizing::new(key.serialize_pem()), request))
 }
 
-/// The request to sign the public half of a key that was made before.
+/// Creates a CSR for an existing private key.
 ///
 /// # Errors
 /// [`PkiError::Certificate`] if the key cannot be read.
@@ -283,7 +285,7 @@ fn request_for(key: &KeyPair) -> Result<String, PkiError> {
     params.serialize_request(key)?.pem().map_err(PkiError::from)
 }
 
-/// The public key of a request, once the request has shown that it holds the private one.
+/// The public key of a CSR, after verifying that the CSR is signed with the matching private key.
 fn public_key(request_pem: &str) -> Result<rcgen::PublicKey, PkiError> {
     if request_pem.len() > PEM_BYTES_MAX {
         return Err(PkiError::Request("it is too long".to_owned()));
@@ -325,7 +327,7 @@ fn plus(ms: u64, duration: Duration) -> u64 {
     ms.saturating_add(millis(duration))
 }
 
-/// Certificates count whole seconds.
+/// Rounds down, because certificates store whole seconds.
 pub(super) fn set_validity(params: &mut CertificateParams, from_ms: u64, to_ms: u64) {
     let epoch = date_time_ymd(1970, 1, 1);
     params.not_before = epoch + Duration::from_secs(from_ms / 1000);

@@ -1,5 +1,5 @@
-//! Reads who a certificate speaks for. Only the shape is judged here: that an authority of the cluster signed it is TLS'
-//! business, that its holder is still welcome is the cluster port's.
+//! Parses certificates and extracts the node or operator that they name. Only the form is checked here. TLS verifies
+//! that a CA of the cluster signed the certificate, and the cluster port checks that its holder is still authorized.
 
 use super::{BACKDATE, PkiError, node_server_name};
 use data_encoding::BASE64;
@@ -8,34 +8,34 @@ use rustls_pki_types::{CertificateDer, pem::PemObject};
 use std::time::Duration;
 use x509_parser::{certificate::X509Certificate, extensions::GeneralName, oid_registry::OID_X509_DESCRIPTION};
 
-/// Whom a certificate names.
+/// The node or operator that a certificate names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateSubject {
     /// A node of a cluster.
     Node {
-        /// Of this cluster.
+        /// The cluster's id.
         cluster: [u8; 16],
-        /// Its number.
+        /// The node's id.
         id: NodeId,
     },
     /// An operator.
     Operator {
-        /// As the registry knows it.
+        /// The operator's name in the registry.
         name: Name,
     },
 }
 
-/// When a certificate begins and ends.
+/// The validity period of a certificate.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Validity {
-    /// The first instant.
+    /// Start, in milliseconds since the Unix epoch.
     pub not_before_ms: u64,
-    /// The last instant.
+    /// Expiry, in milliseconds since the Unix epoch.
     pub not_after_ms: u64,
 }
 
 impl Validity {
-    /// How long the certificate was made to last: signing dates certificates back, and that time does not count.
+    /// The intended lifetime of the certificate, excluding the backdating that signing adds.
     #[must_use]
     pub fn life(self) -> Duration {
         Duration::from_millis(self.not_after_ms.saturating_sub(self.not_before_ms)).saturating_sub(BACKDATE)
@@ -61,12 +61,12 @@ pub fn speaker(der: &CertificateDer<'_>) -> Option<CertificateSubject> {
     }
 }
 
-/// `description` of a subject (RFC 4519, section 2.5).
+/// OID of a subject's `description` attribute (RFC 4519, section 2.5).
 pub(super) const DESCRIPTION: [u64; 4] = [2, 5, 4, 13];
-/// What it says in the certificate of an operator whose access ends with it.
+/// The `description` that marks an operator's certificate as not renewable.
 pub(super) const FIXED_END: &str = "access ends with this certificate";
 
-/// Whether an operator's certificate is not to be renewed.
+/// Whether an operator's certificate is marked as not renewable.
 #[must_use]
 pub fn has_fixed_end(der: &CertificateDer<'_>) -> bool {
     parse(der).is_ok_and(|(_, certificate)| {
@@ -78,7 +78,7 @@ pub fn has_fixed_end(der: &CertificateDer<'_>) -> bool {
 /// The public key of a certificate: the DER of its SubjectPublicKeyInfo.
 ///
 /// # Errors
-/// It cannot be read.
+/// The certificate cannot be parsed.
 pub fn public_key(der: &CertificateDer<'_>) -> Result<Vec<u8>, PkiError> {
     Ok(parse(der)?.1.public_key().raw.to_vec())
 }
@@ -94,17 +94,17 @@ pub(super) fn dns_names<'a>(certificate: &'a X509Certificate<'_>) -> Vec<&'a str
     names.value.general_names.iter().filter_map(dns).collect()
 }
 
-/// The hosts that a certificate is for; none if it cannot be read.
+/// The DNS names of a certificate; empty if it cannot be parsed.
 #[must_use]
 pub fn names(der: &CertificateDer<'_>) -> Vec<String> {
     let Ok((_, certificate)) = parse(der) else { return Vec::new() };
     dns_names(&certificate).into_iter().map(str::to_owned).collect()
 }
 
-/// When a certificate begins and ends.
+/// The validity period of a certificate.
 ///
 /// # Errors
-/// It cannot be read.
+/// The certificate cannot be parsed.
 pub fn validity(der: &CertificateDer<'_>) -> Result<Validity, PkiError> {
     let (_, certificate) = parse(der)?;
     let ms = |seconds: i64| u64::try_from(seconds).unwrap_or(0).saturating_mul(1000);
@@ -114,7 +114,7 @@ pub fn validity(der: &CertificateDer<'_>) -> Result<Validity, PkiError> {
     })
 }
 
-/// Whether this authority signed this certificate.
+/// Whether `authority` signed the certificate `der`.
 #[must_use]
 pub fn is_signed_by(der: &CertificateDer<'_>, authority: &CertificateDer<'_>) -> bool {
     let (Ok((_, certificate)), Ok((_, authority))) = (parse(der), parse(authority)) else { return false };
@@ -126,17 +126,17 @@ pub(super) fn parse<'a>(der: &'a CertificateDer<'_>) -> Result<(&'a [u8], X509Ce
         .map_err(|_| PkiError::Certificate("the certificate cannot be read".to_owned()))
 }
 
-/// The certificates in a text, in order; anything else in it is passed over.
+/// Parses all certificates in a PEM text, in order. Other content is skipped.
 ///
 /// # Errors
-/// One of them cannot be read.
+/// A certificate cannot be parsed.
 pub fn read_all(pem: &str) -> Result<Vec<CertificateDer<'static>>, PkiError> {
     CertificateDer::pem_slice_iter(pem.as_bytes())
         .collect::<Result<_, _>>()
         .map_err(|error| PkiError::Certificate(format!("the certificates cannot be read: {error}")))
 }
 
-/// A certificate as text.
+/// Encodes a certificate as PEM.
 #[must_use]
 pub fn to_pem(der: &CertificateDer<'_>) -> String {
     let encoded = BASE64.encode(der);

@@ -1,5 +1,5 @@
-//! Connections to other nodes: TCP, TLS with the settings in force, and a gRPC channel over both. A channel connects
-//! again by itself, each time with the settings of that moment.
+//! Connections to other nodes: TCP, TLS and a gRPC channel on top. A channel reconnects automatically, each time with
+//! the current TLS settings.
 
 use crate::{
     ANY_NODE,
@@ -30,18 +30,20 @@ use tokio::{
 use tokio_rustls::{TlsConnector, client::TlsStream};
 use tonic::transport::{Channel, Endpoint};
 
-/// A connection that carries nothing is asked this often whether it lives, and gets as long to answer.
+/// Interval and timeout of HTTP/2 keepalive pings, which are also sent on idle connections.
 const KEEPALIVE: Duration = Duration::from_secs(5);
-/// Flow control windows: a snapshot should fill the network.
+/// Flow control windows, large enough for a snapshot transfer to saturate the network.
 const STREAM_WINDOW: u32 = 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
-/// How often to look whether a node that was not known yet has become known.
+/// How often to check whether an unknown peer has appeared in the registry.
 const LOOK: Duration = Duration::from_secs(1);
 
-/// Dials members as this node. The one that answers has proved that it is the node that was asked for, by its certificate and by the
-/// key that is registered for that node. When this node shows another certificate, its connections end, and what uses them connects again with that one: a connection that
-/// outlived its certificate would be refused once the authority of then is retired.
+/// Dials members with this node's certificate. The peer must prove that it is the requested node, both by its
+/// certificate and by the key registered for that node.
+///
+/// When this node's certificate changes, its connections are closed and their users reconnect with the new one. A
+/// connection that kept the old certificate would be rejected once that certificate's CA is retired.
 #[must_use]
 pub fn dialer(trust: Trust, keys: MemberKeys, timeout: Duration) -> Dial {
     Arc::new(move |id, address| {
@@ -57,19 +59,19 @@ pub fn dialer(trust: Trust, keys: MemberKeys, timeout: Duration) -> Dial {
     })
 }
 
-/// Why a node could not be dialed by a newcomer.
+/// Why a joining node could not dial a peer.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum PinnedError {
-    /// It is of another cluster than the join token.
+    /// The peer belongs to a different cluster than the join token.
     OtherCluster,
-    /// In words.
+    /// Any other failure, with its message.
     Failed(String),
 }
 
 /// Dials a node of the cluster that a join token names, without a client certificate.
 ///
 /// # Errors
-/// It does not answer, or is of another cluster.
+/// The node does not respond, or belongs to another cluster.
 pub async fn dial_pinned(address: String, token: &JoinToken, timeout: Duration) -> Result<Channel, PinnedError> {
     let (config, met_stranger) =
         pinned::client_config(token.clone()).map_err(|error| PinnedError::Failed(error.to_string()))?;
@@ -81,17 +83,18 @@ pub async fn dial_pinned(address: String, token: &JoinToken, timeout: Duration) 
 /// Dials whichever node is at this address, with these TLS settings and their client certificate, if any.
 ///
 /// # Errors
-/// In words.
+/// A message that describes the failure.
 pub async fn dial_with(address: String, config: ClientConfig, timeout: Duration) -> Result<Channel, String> {
     let config = Arc::new(config);
     let credentials = move || DialCredentials { shown: None, config: Arc::clone(&config), member: None };
     channel(address, ANY_NODE.to_owned(), timeout, credentials).await
 }
 
-/// Which node is at this address: it shows that node's certificate, and has its registered key. Nothing is asked of it.
+/// Identifies the node at this address by its certificate and its registered key. Only the TLS handshake is performed:
+/// no request is sent.
 ///
 /// # Errors
-/// Nothing answers there in time, or it is not a member.
+/// The connection fails or times out, or the peer is not a member.
 pub async fn identify(address: &str, trust: &Trust, keys: &MemberKeys, timeout: Duration) -> io::Result<NodeId> {
     let credentials = DialCredentials { shown: None, config: Arc::clone(&trust.tls().client), member: None };
     let PeerConnection { tls, .. } = connect(address, ANY_NODE.to_owned(), credentials, timeout).await?;
@@ -108,7 +111,7 @@ async fn channel(
     timeout: Duration,
     credentials: impl Fn() -> DialCredentials + Send + Sync + 'static,
 ) -> Result<Channel, String> {
-    // The scheme names what the channel speaks to our connector, which adds TLS itself.
+    // The scheme is `http` because our connector adds TLS itself.
     let endpoint = Endpoint::from_shared(format!("http://{server_name}"))
         .map_err(|error| error.to_string())?
         .connect_timeout(timeout)
@@ -125,16 +128,16 @@ async fn channel(
     endpoint.connect_with_connector(connector).await.map_err(|error| innermost(&error))
 }
 
-/// What one connection is made with.
+/// The TLS settings and the expected peer of one connection.
 struct DialCredentials {
-    /// Says when another certificate is shown; taken before the settings are.
+    /// Signals a change of this node's certificate. Subscribed before `config` is read, so no change is missed.
     shown: Option<watch::Receiver<raft::ShownCertificate>>,
     config: Arc<ClientConfig>,
-    /// Who is to be reached; `None` for any node.
+    /// The expected peer; `None` accepts any node.
     member: Option<DialedMember>,
 }
 
-/// A member that is dialed.
+/// The member that a connection is expected to reach.
 #[derive(Clone)]
 struct DialedMember {
     id: NodeId,
@@ -143,7 +146,7 @@ struct DialedMember {
 }
 
 impl DialedMember {
-    /// What is known of the node at the other end.
+    /// Checks the peer's public key against the key that is known for this member.
     fn check(&self, public_key: &[u8]) -> KeyCheck {
         match self.trust.view() {
             Some(view) => self.keys.check(&view.registry, self.id, public_key),
@@ -151,8 +154,9 @@ impl DialedMember {
         }
     }
 
-    /// Refuses another node. One that this node does not know yet is believed by its certificate alone, because raft may need its vote
-    /// before this node can learn of it. The answer resolves when it has become known, and the connection is to be made again.
+    /// Rejects a peer that is not the expected member. A peer that this node does not know yet is accepted on its
+    /// certificate alone, because Raft may need its vote before this node can learn of it. In that case the returned
+    /// future resolves once the peer is known, and the connection must then be re-established.
     fn verify(self, tls: &TlsStream<TcpStream>) -> io::Result<BoxFuture<'static, ()>> {
         let leaf = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
         let key = leaf.and_then(|leaf| public_key(leaf).ok()).unwrap_or_default();
@@ -188,7 +192,7 @@ async fn connect(
             None => std::future::pending().boxed(),
         };
         let renewed = async move {
-            // The sender lives as long as the node; without it nothing is renewed any more.
+            // The sender lives as long as the node. Once it is dropped, no renewal can follow.
             if let Some(mut shown) = credentials.shown
                 && shown.changed().await.is_ok()
             {
@@ -204,7 +208,8 @@ async fn connect(
         .map_err(|_| io::Error::new(io::ErrorKind::TimedOut, "did not answer in time"))?
 }
 
-/// A connection that ends when it is to be made again: this node shows another certificate, or knows the other one better.
+/// A connection that fails when it must be re-established: this node's certificate has changed, or a previously unknown
+/// peer has become known.
 struct PeerConnection {
     tls: TlsStream<TcpStream>,
     outdated: BoxFuture<'static, ()>,
@@ -235,7 +240,7 @@ impl AsyncWrite for PeerConnection {
     }
 }
 
-/// What an error comes from: the layers above it say nothing.
+/// The message of an error's root cause. The outer layers add no information.
 fn innermost(error: &(dyn std::error::Error + 'static)) -> String {
     let mut innermost = error;
     while let Some(source) = innermost.source() {

@@ -1,10 +1,12 @@
-//! Endorsements: small certificates by which members say of another one's key that its node may vote, and so may lead. A node shows them in
-//! its TLS chain, after its certificate. They are for followers that lag: such a node may know its new leader as a learner, or not at
-//! all, and would have to follow it to learn better.
+//! Endorsements: small certificates in which one member attests that another member's key belongs to a node that may
+//! vote, and therefore lead. A node presents them in its TLS chain, after its own certificate. They exist for lagging
+//! followers. Such a follower may know its new leader only as a learner, or not at all, and could only learn otherwise
+//! by following it.
 //!
-//! The cluster's authority does not sign them: its key is on every voter, removed ones too. The members' own keys do, which the registry
-//! names. An endorsement says by which revision of the registry it was made, and counts only where the registry is older than that:
-//! everybody else knows better. Thus the endorsements of a node that was demoted or removed are worth nothing to those who know it.
+//! The cluster's CA does not sign endorsements, because every voter has the CA key, including removed voters. Members
+//! sign them with their own keys, which are in the registry. An endorsement carries the registry revision it was based
+//! on, and counts only on a node whose registry is older than that: any other node has newer information. The
+//! endorsements of a demoted or removed node are therefore worthless to nodes that know of the change.
 
 use super::{
     PkiError,
@@ -16,27 +18,27 @@ use rcgen::{CertificateParams, DistinguishedName, DnType, IsCa, Issuer, SerialNu
 use rustls_pki_types::CertificateDer;
 use std::collections::BTreeMap;
 
-/// Endorsements that a node shows and that others look at. One is needed for each change of voters that a follower has missed and in which
-/// all that it knew were replaced.
+/// Maximum number of endorsements that a node presents or checks. A follower needs one for each missed membership
+/// change that replaced all the voters it knew.
 pub const ENDORSEMENTS_MAX: usize = 16;
 
-/// Tells endorsements from what is also in a chain.
+/// The organizational unit that distinguishes endorsements from other certificates in a chain.
 const UNIT: &str = "endorsement";
 
-/// What an endorsement says.
+/// The content of an endorsement.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Endorsement {
-    /// Who says it.
+    /// The endorsing node.
     pub by: NodeId,
-    /// Of which node.
+    /// The endorsed node.
     pub of: NodeId,
-    /// The DER of that node's public key.
+    /// The DER of the endorsed node's public key.
     pub public_key: Vec<u8>,
-    /// The registry's revision by which that node may vote.
+    /// The registry revision at which the endorsed node may vote.
     pub revision: u64,
 }
 
-/// Endorses a node as this one.
+/// Signs an endorsement with this node's key.
 ///
 /// # Errors
 /// One of the keys cannot be read or used.
@@ -44,7 +46,7 @@ pub fn create(key_pem: &str, endorsement: &Endorsement, now_ms: u64) -> Result<C
     let mut params = CertificateParams::default();
     params.distinguished_name = name(endorsement.of);
     params.serial_number = Some(SerialNumber::from(endorsement.revision));
-    // Only the revision says how long it counts.
+    // The validity period is unused: only the revision decides whether an endorsement counts.
     set_validity(&mut params, now_ms, now_ms);
     params.is_ca = IsCa::ExplicitNoCa;
     let mut issuer = CertificateParams::default();
@@ -60,7 +62,7 @@ fn name(node: NodeId) -> DistinguishedName {
     name
 }
 
-/// Reads an endorsement without checking its signature; `None` for any other certificate.
+/// Parses an endorsement without verifying its signature; `None` for any other certificate.
 #[must_use]
 pub fn read(der: &CertificateDer<'_>) -> Option<Endorsement> {
     let (_, certificate) = parse(der).ok()?;
@@ -77,8 +79,8 @@ pub fn read(der: &CertificateDer<'_>) -> Option<Endorsement> {
     })
 }
 
-/// The newest revision by which a known member endorses this key of this node. A member whom a known one endorses is
-/// known too. Endorsements that are not newer than the registry's own `revision` do not count.
+/// The newest revision at which a known member endorses this key of this node. Trust is transitive: a member endorsed
+/// by a known member is also known. Only endorsements newer than the local registry's `revision` count.
 #[must_use]
 pub fn endorsed_at(
     chain: &[CertificateDer<'_>],

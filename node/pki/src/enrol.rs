@@ -1,14 +1,14 @@
-//! How nodes come in and stay: newcomers are admitted and signed, members renew, voters share the authority's key.
+//! Enrolment: joining nodes are admitted and get certificates, members renew theirs, and voters share the CA key.
 //!
-//! Any member takes a request; only those that hold the private key of the active authority can sign, so the others ask
-//! one of them. The key goes from voter to voter over mutual TLS and is never in the log.
+//! Any member accepts a request. Only members that hold the private key of the active CA can sign, so the others
+//! forward the request to one of those. The key travels from voter to voter over mutual TLS and is never in the log.
 //!
-//! - `service`: the gRPC side, called by newcomers and members.
+//! - `service`: the gRPC service, called by joining nodes and by members.
 //! - `endorse`: how members certify that another one may vote.
 //! - `vouch`: how a voter proves to operators that it is one.
-//! - `sealing`: how the keys that open secrets get to all nodes.
-//! - `newcomer`: what a node does that wants in.
-//! - `registrar` (here): signing, and finding who can sign.
+//! - `sealing`: how the keys that decrypt secrets reach all nodes.
+//! - `newcomer`: the joining node's side of a join.
+//! - `registrar` (here): signing, and finding a member that can sign.
 
 pub mod endorse;
 pub mod newcomer;
@@ -39,47 +39,48 @@ use std::{collections::HashMap, sync::Arc, time::Duration};
 use tonic::{Status, transport::Channel};
 use zeroize::Zeroizing;
 
-/// How long one member may take to answer before the next one is asked.
+/// Timeout for a call to one member, after which the next member is tried.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// An authority is registered within this after it was prepared, or never: a rotation does the one right after the other.
+/// How long a prepared CA may be reused. A rotation registers the CA right after preparing it, so one that is not
+/// registered by then never will be.
 const PREPARED_KEPT_MS: u64 = 60_000;
-/// Bytes of an answer: a few certificates.
+/// Maximum size of a message, enough for a few certificates.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 
-/// Signs for the cluster on this node, or finds a member that does. Clones are the same.
+/// Signs certificates on this node, or finds a member that can. Clones share their state.
 #[derive(Clone)]
 pub struct Registrar {
     /// This node.
     pub node: NodeId,
     /// Its cluster.
     pub cluster: [u8; 16],
-    /// Whether certificates are signed outside the cluster: then no node can sign them.
+    /// Whether certificates are signed by an external CA. If so, no node can sign them.
     pub signed_outside: bool,
     raft: raft::Handle,
     trust: Trust,
     dial: raft::Dial,
     clock: SystemClock,
-    /// Authorities whose keys are here, by fingerprint; read from disk once.
+    /// Cache of the CAs whose keys this node holds, by fingerprint. Each is read from disk once.
     held: Arc<Mutex<HashMap<[u8; 32], Arc<SigningAuthority>>>>,
     sealing: SealingKeys,
 }
 
-/// Why nothing was signed.
+/// Why signing failed.
 #[derive(Debug, thiserror::Error)]
 pub enum SignError {
-    /// What was to be signed is no good.
+    /// The request is invalid.
     #[error("{0}")]
     Request(String),
-    /// No member that holds the key could be asked.
+    /// No member that holds the CA key could be reached.
     #[error("no reachable node holds the key of the cluster's authority: {0}")]
     Unreachable(String),
-    /// Certificates are signed outside the cluster, so no node can sign.
+    /// Certificates are signed by an external CA, so no node can sign.
     #[error("the certificates of this cluster are signed outside: no node holds the key of its authority")]
     SignedOutside {
-        /// What to do instead.
+        /// A hint on what to do instead.
         instead: String,
     },
-    /// This node's own keys are no good.
+    /// This node's own keys cannot be used.
     #[error(transparent)]
     Pki(PkiError),
 }
@@ -110,7 +111,7 @@ impl Registrar {
         Ok(Self { node, cluster, signed_outside, raft, trust, dial, clock, held: Arc::default(), sealing })
     }
 
-    /// The raft that it reads the registry from.
+    /// The Raft handle through which the registry is read.
     #[must_use]
     pub const fn raft(&self) -> &raft::Handle {
         &self.raft
@@ -122,17 +123,17 @@ impl Registrar {
         &self.trust
     }
 
-    /// Milliseconds since the Unix epoch, for certificates. This is the cluster's time as soon as the node knows it: if
-    /// the machine's date is wrong, the other nodes would refuse a certificate that was signed by that date.
+    /// Milliseconds since the Unix epoch, for certificates. Uses the cluster's time as soon as the node knows it,
+    /// because other nodes would reject a certificate dated by a wrong local clock.
     #[must_use]
     pub fn now_ms(&self) -> u64 {
         self.raft.heard_wall().map_or_else(|| self.clock.utc_ms(), |wall| wall.0)
     }
 
-    /// An authority whose key is here.
+    /// The CA with this fingerprint, if this node holds its key.
     ///
     /// # Errors
-    /// Its file is damaged.
+    /// The CA's file is damaged.
     pub fn held(&self, sha256: &[u8; 32]) -> Result<Option<Arc<SigningAuthority>>, PkiError> {
         let mut held = self.held.lock();
         if let Some(authority) = held.get(sha256) {
@@ -145,15 +146,15 @@ impl Registrar {
         Ok(authority)
     }
 
-    /// The active authority, if its key is here.
+    /// The active CA, if this node holds its key.
     ///
     /// # Errors
-    /// Its file is damaged.
+    /// The CA's file is damaged.
     pub fn active(&self, view: &View) -> Result<Option<Arc<SigningAuthority>>, PkiError> {
         active_sha256(view).map_or(Ok(None), |sha256| self.held(&sha256))
     }
 
-    /// Keeps an authority with its key.
+    /// Stores a CA with its key.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -164,7 +165,7 @@ impl Registrar {
         Ok(authority)
     }
 
-    /// Gives up the key of an authority.
+    /// Deletes this node's copy of a CA key.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -182,7 +183,7 @@ impl Registrar {
         dialed.await.map_err(|error| Status::unavailable(error.to_string()))
     }
 
-    /// Signs a request of this node, here or by a member that holds the key; also the authorities to trust, in PEM.
+    /// Gets this node's CSR signed, locally or by a member that holds the CA key. Returns the certificate in PEM.
     ///
     /// # Errors
     /// [`SignError`].
@@ -199,7 +200,7 @@ impl Registrar {
         .await
     }
 
-    /// Signs an operator's request, here or by a member that holds the key.
+    /// Gets an operator's CSR signed, locally or by a member that holds the CA key.
     ///
     /// # Errors
     /// [`SignError`].
@@ -230,12 +231,12 @@ impl Registrar {
         Ok(Signed::from_pem(&pem)?)
     }
 
-    /// Makes the authority that is to follow the active one, and keeps it here with its key. There is one at a time, however often it is
-    /// asked for: one that was made a moment ago is taken again, because another rotation may be about to register it. An older one
-    /// is not, because its key may have been copied since.
+    /// Creates the successor of the active CA and stores it locally with its key. At most one prepared CA exists at a
+    /// time, however often this is called. A recently prepared CA is reused, because another rotation may be about to
+    /// register it. An older one is deleted, because its key may have been copied since.
     ///
     /// # Errors
-    /// Files of keys cannot be read or written.
+    /// Key files cannot be read or written.
     pub fn prepare(&self, view: &View, active: &SigningAuthority) -> Result<Arc<SigningAuthority>, PkiError> {
         let (mut held, store) = (self.held.lock(), self.trust.store());
         let now_ms = self.now_ms();
@@ -255,8 +256,8 @@ impl Registrar {
         Ok(next)
     }
 
-    /// Prepares the authority that is to follow the active one, here or on a voter that holds the key of that one. Its certificate in
-    /// PEM.
+    /// Prepares the successor of the active CA, locally or on a voter that holds the active CA's key. Returns the
+    /// successor's certificates in PEM.
     ///
     /// # Errors
     /// [`SignError`].
@@ -274,7 +275,7 @@ impl Registrar {
         .await
     }
 
-    /// Refuses what is only for clusters that have an authority's key.
+    /// Rejects operations that need the CA key if the cluster uses an external CA.
     ///
     /// # Errors
     /// [`SignError::SignedOutside`].
@@ -287,7 +288,7 @@ impl Registrar {
         Err(SignError::SignedOutside { instead: instead.to_owned() })
     }
 
-    /// Fetches the key of an authority from a member that holds it, unless it is here.
+    /// Fetches a CA key from a member that holds it, unless this node already has it.
     ///
     /// # Errors
     /// [`SignError`].
@@ -312,7 +313,7 @@ impl Registrar {
         Ok(self.hold(authority)?)
     }
 
-    /// Whether these members hold the key of an authority, as each says itself; they fetch it if they must.
+    /// Asks these members to fetch a CA key if they lack it. Returns whether each one reports that it holds the key.
     pub async fn ask_to_hold(&self, sha256: &[u8; 32], members: Vec<Arc<Member>>) -> Vec<(NodeId, bool)> {
         let request = HoldAuthorityRequest { sha256: sha256.to_vec().into() };
         let asking = members.into_iter().map(|member| {
@@ -330,7 +331,7 @@ impl Registrar {
         futures::future::join_all(asking).await
     }
 
-    /// The authorities that the cluster trusts, in PEM and without bridges: what a client is to trust.
+    /// The trust anchors for clients: the CAs that the cluster trusts, in PEM and without bridges.
     ///
     /// # Errors
     /// The registry's certificates cannot be read.
@@ -342,14 +343,14 @@ impl Registrar {
             .collect())
     }
 
-    /// The other members that vote: they alone hold the authority's key.
+    /// The other voters. Only voters hold the CA key.
     #[must_use]
     pub fn voters(&self, view: &View) -> Vec<Arc<Member>> {
         let voters = self.raft.voters();
         others(view, self.node).filter(|member| voters.contains(&member.id)).cloned().collect()
     }
 
-    /// Asks the members that hold keys, one after the other, until one answers.
+    /// Tries the other voters in turn until one succeeds or rejects the request as invalid.
     async fn ask_signers<T>(
         &self,
         view: &View,
@@ -375,7 +376,7 @@ impl Registrar {
     }
 }
 
-/// The fingerprint of the authority that signs.
+/// The fingerprint of the active CA, which signs new certificates.
 #[must_use]
 pub fn active_sha256(view: &View) -> Option<[u8; 32]> {
     view.registry
@@ -385,18 +386,18 @@ pub fn active_sha256(view: &View) -> Option<[u8; 32]> {
         .map(|authority| authority.sha256)
 }
 
-/// Every authority that the cluster trusts, with bridges, in PEM.
+/// Every CA that the cluster trusts, with bridges, in PEM.
 #[must_use]
 pub fn authorities_pem(view: &View) -> String {
     view.registry.authorities.values().map(|authority| authority.certificate_pem.as_str()).collect()
 }
 
-/// The members that are not on their way out, but for this one.
+/// All members except `node` and those that are leaving.
 pub fn others(view: &View, node: NodeId) -> impl Iterator<Item = &Arc<Member>> {
     view.registry.members.values().filter(move |member| member.id != node && !member.is_leaving())
 }
 
-/// Those of them that may vote, whether or not they do now.
+/// The members other than `node` that are eligible to vote, whether or not they currently do.
 #[must_use]
 pub fn eligible(view: &View, node: NodeId) -> Vec<Arc<Member>> {
     others(view, node).filter(|member| member.standing == MemberStanding::Eligible).cloned().collect()

@@ -1,5 +1,5 @@
-//! What a data directory says of the node it belongs to: `node.json`. It is written when a directory is made by `init` or
-//! `join`, last of all, so a directory that has it is whole.
+//! `node.json`: the identity of the node that owns a data directory. `init` and `join` write this file last, so a
+//! directory that has it is complete.
 
 use super::{
     PkiError,
@@ -9,34 +9,34 @@ use machine::{Name, member::NodeId};
 use serde::{Deserialize, Serialize};
 use std::path::Path;
 
-/// Who the node is that a data directory belongs to.
+/// The identity of the node that owns a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct NodeIdentity {
-    /// The form of this file.
+    /// The version of the file format.
     format: u32,
-    /// The cluster.
+    /// The cluster's id.
     #[serde(with = "hexadecimal")]
     pub cluster: [u8; 16],
-    /// The node's number, for life.
+    /// The node's id, which never changes.
     pub node: NodeId,
-    /// The node's name, for life.
+    /// The node's name, which never changes.
     pub name: Name,
-    /// How the directory was made.
+    /// How the directory was created.
     pub origin: Origin,
-    /// Whether the node has taken part in the cluster: from then on an empty log means that data was lost.
+    /// Whether the node has participated in the cluster. Once it has, an empty log means that data was lost.
     pub took_part: bool,
-    /// Where the other nodes were when this one joined: asked until the node's own state says where they are.
+    /// The other nodes at the time of the join. Used until the node's own state has their addresses.
     pub peers: Vec<KnownPeer>,
-    /// The registry's revision by which these may vote; 0 for a cluster's first node.
+    /// The registry revision at which `peers` were eligible to vote; 0 for a cluster's first node.
     #[serde(default)]
     pub peers_revision: u64,
-    /// Whether certificates are signed outside the cluster: then no node holds the key of its authority.
+    /// Whether certificates are signed by an external CA. If so, no node holds the CA key.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub signed_outside: bool,
 }
 
-/// How a data directory was made.
+/// How a data directory was created.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Origin {
@@ -49,7 +49,7 @@ pub enum Origin {
 /// Another node, as it was when this one joined.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct KnownPeer {
-    /// Its number.
+    /// The node's id.
     pub node: NodeId,
     /// `host:port` of its cluster listener.
     pub address: String,
@@ -59,11 +59,11 @@ pub struct KnownPeer {
 }
 
 const FORMAT: u32 = 1;
-/// A cluster has at most [`machine::cap::MEMBERS_MAX`] nodes: a larger file is no identity.
+/// A cluster has at most [`machine::cap::MEMBERS_MAX`] nodes, so a larger file cannot be valid.
 const FILE_BYTES_MAX: u64 = 256 * 1024;
 
 impl NodeIdentity {
-    /// Of a node that has not taken part yet.
+    /// The identity of a node that has not participated in the cluster yet.
     #[must_use]
     pub const fn new(cluster: [u8; 16], node: NodeId, name: Name, origin: Origin, peers: Vec<KnownPeer>) -> Self {
         Self {
@@ -79,13 +79,13 @@ impl NodeIdentity {
         }
     }
 
-    /// The same node, once it has taken part.
+    /// Marks the node as having participated in the cluster.
     #[must_use]
     pub fn after_taking_part(self) -> Self {
         Self { took_part: true, ..self }
     }
 
-    /// The same node, of a cluster whose certificates are signed outside.
+    /// Marks the node's cluster as using an external CA.
     #[must_use]
     pub fn with_certificates_from_outside(self) -> Self {
         Self { signed_outside: true, ..self }
@@ -114,7 +114,7 @@ impl NodeIdentity {
         Ok(Some(identity))
     }
 
-    /// Writes the file, whole or not at all.
+    /// Writes the file atomically.
     ///
     /// # Errors
     /// [`PkiError::File`].

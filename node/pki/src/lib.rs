@@ -1,26 +1,27 @@
-//! The cluster's certificates: who may speak on the cluster port, and how that is proved.
+//! The cluster's certificates: who may connect to the cluster port, and how callers are authenticated.
 //!
-//! Every cluster has its own authority, made by `init` or given to it. It signs the certificates of nodes and
-//! operators, and only they trust it. Its key may be kept outside the cluster: then no node can sign. A valid signature
-//! alone does not permit a caller anything: a node must also be a member, and an operator's certificate must be the
-//! very one that the registry names. The certificates of the HTTPS listener are not here; they are the operator's own.
+//! Every cluster has its own certificate authority (CA), created by `init` or supplied to it. The CA signs the
+//! certificates of nodes and operators, and only they trust it. Its key may be kept outside the cluster (an external
+//! CA), in which case no node can sign. A valid signature alone grants no access: a node must also be a member, and an
+//! operator's certificate must be exactly the one in the registry. The certificates of the HTTPS listener are not
+//! handled here; the operator supplies those.
 //!
-//! - `authority`: makes authorities and signs with them.
-//! - `certificate`: reads who a certificate speaks for.
-//! - `endorsement`: by which followers that lag believe that a node may lead.
-//! - `identity`: what a data directory says of the node it belongs to.
-//! - `members`: by which keys the other nodes are known.
-//! - `outside`: requests for certificates that are signed outside, and the checks of what comes back.
-//! - `pending`: a node that waits for its certificate from outside.
-//! - `store`: the files.
+//! - `authority`: creates CAs and signs with them.
+//! - `certificate`: extracts the node or operator that a certificate names.
+//! - `endorsement`: proves to lagging followers that a node may lead.
+//! - `identity`: the identity of the node that owns a data directory.
+//! - `members`: the public keys of the other nodes.
+//! - `outside`: signing requests for an external CA, and validation of the certificates that it returns.
+//! - `pending`: a node that is waiting for its certificate from an external CA.
+//! - `store`: the key and certificate files.
 //! - `token`: join tokens.
-//! - `trust`: the TLS settings in force, exchanged while connections are served.
-//! - `pinned`: the one connection that is made before anything is trusted, by a newcomer.
-//! - `dial`: connections to other nodes, as the node that this one is.
+//! - `trust`: the current TLS settings, which can be replaced while connections are served.
+//! - `pinned`: a joining node's first connection, made before it trusts any CA.
+//! - `dial`: connections to other nodes, authenticated as this node.
 //! - `enrol`: how nodes join, renew and vote.
-//! - `problem`: how an admin call is refused.
-//! - `sealing`: the keys that open the secrets of the replicated state.
-//! - `renewal`: keeps the node's certificate young and the authority's key where it belongs.
+//! - `problem`: the errors of admin calls.
+//! - `sealing`: the keys that decrypt the secrets in the replicated state.
+//! - `renewal`: renews the node's certificate and keeps the CA key on the voters.
 
 pub mod authority;
 pub mod certificate;
@@ -43,21 +44,21 @@ use machine::member::NodeId;
 use sha2::{Digest, Sha256};
 use std::time::Duration;
 
-/// How long an authority lasts.
+/// Lifetime of a CA certificate.
 pub const AUTHORITY_LIFE: Duration = Duration::from_secs(10 * 365 * 24 * 60 * 60);
-/// How long a node's certificate lasts. It is renewed after two thirds of that.
+/// Lifetime of a node's certificate. It is renewed after two thirds of that.
 pub const NODE_LIFE: Duration = Duration::from_secs(30 * 24 * 60 * 60);
-/// How long an operator's certificate lasts unless asked otherwise.
+/// Default lifetime of an operator's certificate.
 pub const OPERATOR_LIFE: OperatorLife = OperatorLife::Renewable(Duration::from_secs(90 * 24 * 60 * 60));
-/// The longest that an operator's certificate may last.
+/// Maximum lifetime of an operator's certificate.
 pub const OPERATOR_LIFE_MAX: Duration = Duration::from_secs(5 * 365 * 24 * 60 * 60);
 
-/// How long an operator's certificate lasts, and what follows.
+/// The lifetime of an operator's certificate, and whether it can be renewed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum OperatorLife {
-    /// It is renewed while it is used.
+    /// The certificate is renewed as long as it is in use.
     Renewable(Duration),
-    /// The operator's access ends with it.
+    /// The operator's access ends when the certificate expires.
     Fixed(Duration),
 }
 
@@ -71,12 +72,12 @@ impl OperatorLife {
     }
 }
 
-/// Certificates are valid from this long before they are made: the clock of the machine that checks them may be behind.
+/// Certificates are backdated by this much, because the clock of the machine that verifies them may be behind.
 const BACKDATE: Duration = Duration::from_secs(60 * 60);
-/// A request to sign, or a certificate, in PEM: anything larger is not one.
+/// Maximum size of a certificate signing request or a certificate in PEM.
 pub const PEM_BYTES_MAX: usize = 16 * 1024;
 
-/// The name that every node's certificate carries: what clients that do not care which node it is ask for.
+/// The DNS name in every node's certificate. Clients that accept any node use it as the server name.
 pub const ANY_NODE: &str = "node.quorate.internal";
 
 /// The name that only this node's certificate carries.
@@ -94,39 +95,39 @@ pub fn sha256(bytes: &[u8]) -> [u8; 32] {
 /// Random bytes for keys, tokens and ids.
 ///
 /// # Errors
-/// The operating system has none to give.
+/// The operating system cannot supply random bytes.
 pub fn random<const N: usize>() -> Result<[u8; N], PkiError> {
     let mut bytes = [0; N];
     aws_lc_rs::rand::fill(&mut bytes).map_err(|_| PkiError::Crypto("no random bytes".to_owned()))?;
     Ok(bytes)
 }
 
-/// What can go wrong with keys and certificates.
+/// Errors with keys and certificates.
 #[derive(Debug, thiserror::Error)]
 pub enum PkiError {
     /// A file cannot be read or written.
     #[error("{}: {source}", .file.display())]
     File {
-        /// Which.
+        /// The file's path.
         file: std::path::PathBuf,
-        /// Why.
+        /// The underlying I/O error.
         source: std::io::Error,
     },
-    /// A file holds something else than it should.
+    /// A file has invalid content.
     #[error("{}: {what}", .file.display())]
     Damaged {
-        /// Which.
+        /// The file's path.
         file: std::path::PathBuf,
-        /// What is wrong with it.
+        /// A description of the damage.
         what: String,
     },
-    /// A request to sign cannot be read, or is not signed by its own key.
+    /// A certificate signing request cannot be parsed, or is not signed by its own key.
     #[error("the certificate request is not valid: {0}")]
     Request(String),
     /// A certificate or key cannot be read.
     #[error("{0}")]
     Certificate(String),
-    /// The cryptography library refused.
+    /// The cryptography library returned an error.
     #[error("cryptography: {0}")]
     Crypto(String),
 }

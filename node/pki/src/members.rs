@@ -1,5 +1,6 @@
-//! By which keys the other nodes are known. A certificate of the cluster's authority does not make a node by itself: it must be for
-//! the key that the registry names. Until this node has applied a member's admission, the keys count that it was told when it joined.
+//! The public keys of the other nodes. A certificate from the cluster's CA is not enough to identify a node: it must be
+//! for the key in the registry. Until this node has applied a member's admission, it uses the keys that it received
+//! when it joined.
 
 use super::{endorsement::endorsed_at, identity::KnownPeer};
 use machine::{
@@ -9,37 +10,38 @@ use machine::{
 use rustls_pki_types::CertificateDer;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The keys of the other nodes. Clones are the same.
+/// The public keys of the other nodes. Clones share their data.
 #[derive(Clone, Debug, Default)]
 pub struct MemberKeys {
     told: Arc<BTreeMap<NodeId, Vec<u8>>>,
-    /// The registry's revision by which those that were told may vote.
+    /// The registry revision at which the nodes in `told` were eligible to vote.
     told_at: u64,
 }
 
-/// What is known of a node that shows a public key.
+/// The result of checking the public key that a node presents.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum KeyCheck {
-    /// It is the key of the member with this number.
+    /// The key belongs to the member with this id.
     Member,
-    /// The member with this number has another key.
+    /// The member with this id has a different key.
     OtherKey,
-    /// The member with this number has been removed and forgotten.
+    /// The member with this id has been removed and forgotten.
     Removed,
-    /// This node does not know the number yet: it was given a moment ago, or this node was away.
+    /// This node does not know the id yet: it was assigned a moment ago, or this node was offline.
     NotYetKnown,
 }
 
 impl MemberKeys {
-    /// The keys that this node was told when it joined, and by which revision.
+    /// The keys that this node received when it joined, with their registry revision.
     #[must_use]
     pub fn told(peers: &[KnownPeer], revision: u64) -> Self {
         let told = peers.iter().map(|peer| (peer.node, peer.public_key.clone())).collect();
         Self { told: Arc::new(told), told_at: revision }
     }
 
-    /// By which revision a node that shows these certificates may vote, if this node has not got so far itself: because it was told
-    /// so when it joined, or because members that it knows say so.
+    /// The newest revision at which the node presenting `chain` is eligible to vote, if that is newer than the local
+    /// registry. The evidence is either the peer list that this node received when it joined, or endorsements by known
+    /// members.
     #[must_use]
     pub fn endorsed(
         &self,
@@ -59,7 +61,7 @@ impl MemberKeys {
         told_at.max(endorsed_at(chain, id, public_key, known, registry.revision))
     }
 
-    /// Whether this public key is that of the node with this number, by this registry.
+    /// Checks whether `public_key` belongs to node `id` according to `registry`.
     #[must_use]
     pub fn check(&self, registry: &Registry, id: NodeId, public_key: &[u8]) -> KeyCheck {
         let known = match registry.members.get(&id) {

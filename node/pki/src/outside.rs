@@ -1,5 +1,5 @@
-//! Certificates that are signed outside: makes the requests, and checks that the certificates which come back are what
-//! the cluster needs. Everything is checked before anything is written. Errors say exactly what is wrong, because the
+//! Certificates from an external CA: creates the certificate signing requests (CSRs), and validates the certificates
+//! that come back. Everything is validated before anything is written. Errors say exactly what is wrong, because the
 //! person who signs does not know this cluster.
 
 use super::{
@@ -24,17 +24,17 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, UnixTime};
 use std::{path::Path, sync::Arc, time::Duration};
 use zeroize::Zeroizing;
 
-/// Certificates with what is above them, and whatever a tool writes around them.
+/// Maximum file size: enough for a certificate, its chain and any text that a tool adds.
 const FILE_BYTES_MAX: u64 = 256 * 1024;
 
-/// Whom a certificate from outside is for.
+/// The subject of a certificate from an external CA.
 #[derive(Clone, Copy, Debug)]
 pub enum Holder<'a> {
     /// A node of a cluster.
     Node {
-        /// The cluster.
+        /// The cluster's id.
         cluster: &'a [u8; 16],
-        /// Its number.
+        /// The node's id.
         id: NodeId,
     },
     /// An operator.
@@ -42,7 +42,7 @@ pub enum Holder<'a> {
 }
 
 impl Holder<'_> {
-    /// The request to sign a key for this holder, which says all that the certificate must say.
+    /// Creates a CSR for this holder and key, with every attribute that the certificate must have.
     ///
     /// # Errors
     /// The key cannot be read.
@@ -70,8 +70,8 @@ impl Holder<'_> {
         params.serialize_request(&read_key(key_pem)?)?.pem().map_err(PkiError::from)
     }
 
-    /// Whether a certificate is this holder's, for this key (if it is known), and good at this instant by these
-    /// authorities. When it begins and ends.
+    /// Checks that a certificate names this holder, matches `key` (if given), is signed by one of `authorities` and is
+    /// valid at `now_ms`. Returns its validity period.
     ///
     /// # Errors
     /// [`PkiError::Certificate`]: what is wrong with it.
@@ -126,7 +126,7 @@ impl Holder<'_> {
         Ok(validity)
     }
 
-    /// What the other side of a connection will ask.
+    /// Runs the verification that a peer will perform in the TLS handshake.
     fn shake(&self, leaf: &CertificateDer<'_>, authorities: &[TrustedAuthority], now_ms: u64) -> Result<(), PkiError> {
         let mut roots = RootCertStore::empty();
         for authority in authorities {
@@ -153,7 +153,7 @@ impl Holder<'_> {
         Ok(())
     }
 
-    /// What its certificate says.
+    /// Describes the subject that the certificate must have, for error messages.
     fn wanted(&self) -> String {
         match self {
             Self::Node { cluster, id } => format!(
@@ -165,10 +165,11 @@ impl Holder<'_> {
         }
     }
 
-    /// The certificate in a text, checked as by [`Holder::check`]; what stands behind it in the text is passed over.
+    /// Parses the first certificate in a PEM text and validates it with [`Holder::check`]. Further certificates are
+    /// ignored.
     ///
     /// # Errors
-    /// As there.
+    /// The text holds no certificate, or validation fails.
     pub fn take(
         &self,
         pem: &str,
@@ -185,10 +186,10 @@ impl Holder<'_> {
         Ok(Signed { pem: to_pem(&leaf), sha256: sha256(&leaf), not_after_ms: validity.not_after_ms })
     }
 
-    /// The same of a file, which is named if it is no good.
+    /// Like `take`, but reads a file. Errors name the file.
     ///
     /// # Errors
-    /// As there, or the file cannot be read.
+    /// The file cannot be read, holds no certificate, or validation fails.
     pub fn take_file(
         &self,
         file: &Path,
@@ -202,10 +203,11 @@ impl Holder<'_> {
     }
 }
 
-/// The certificate of an authority whose key is elsewhere: one, self-signed, and good at this instant.
+/// Reads the certificate of an external CA. The file must hold exactly one certificate, self-signed and valid at
+/// `now_ms`.
 ///
 /// # Errors
-/// What is wrong with the file.
+/// The file cannot be read or fails these checks.
 pub fn authority_file(file: &Path, now_ms: u64) -> Result<TrustedAuthority, PkiError> {
     let damaged = |what: String| PkiError::Damaged { file: file.to_owned(), what };
     let authorities = authorities_from_pem(&read_file(file)?).map_err(|error| damaged(error.to_string()))?;
@@ -245,7 +247,7 @@ fn wrong<T>(what: String) -> Result<T, PkiError> {
     Err(PkiError::Certificate(what))
 }
 
-/// An instant, for people.
+/// Formats milliseconds since the Unix epoch for messages.
 pub fn time(ms: u64) -> String {
     let time = i64::try_from(ms).ok().and_then(|ms| jiff::Timestamp::from_millisecond(ms).ok());
     time.map_or_else(|| "the end of time".to_owned(), |time| time.to_string())

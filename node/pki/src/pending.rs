@@ -1,5 +1,5 @@
-//! A node that waits for its certificate from outside: who it is to be, and the keys that were made for it. Kept in one
-//! private file of a data directory that is otherwise new, until the certificate is there.
+//! A node that is waiting for its certificate from an external CA: its future identity and the keys created for it.
+//! They are kept in one private file of an otherwise new data directory until the certificate arrives.
 
 use super::{
     PkiError,
@@ -12,19 +12,19 @@ use serde::{Deserialize, Serialize};
 use std::{fmt, path::Path};
 use zeroize::{Zeroize, Zeroizing};
 
-/// What waits.
+/// The state of a node that is waiting for its certificate.
 #[derive(Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct Pending {
-    /// Who the node is to be.
+    /// The node's future identity.
     pub identity: NodeIdentity,
-    /// Who is to sign, in PEM.
+    /// The CAs that may sign the certificate, in PEM.
     pub authorities_pem: String,
     /// The node's private key.
     key_pem: String,
     /// The first operator, if the node is a cluster's first.
     pub operator: Option<PendingOperator>,
-    /// The public key of the token that the node joined with, if it is not.
+    /// The public key of the join token, if the node is joining an existing cluster.
     pub token: Option<String>,
 }
 
@@ -39,14 +39,14 @@ pub struct PendingOperator {
 }
 
 impl Pending {
-    /// A node with a key, of a cluster whose authority is this one.
+    /// A pending node with its private key and the cluster's CAs.
     #[must_use]
     pub fn new(identity: NodeIdentity, authorities_pem: String, key_pem: &str) -> Self {
         let identity = identity.with_certificates_from_outside();
         Self { identity, authorities_pem, key_pem: key_pem.to_owned(), operator: None, token: None }
     }
 
-    /// What waits in this store, if anything does.
+    /// Loads the pending node from the store; `None` if there is none.
     ///
     /// # Errors
     /// The file cannot be read or is damaged.
@@ -54,12 +54,12 @@ impl Pending {
         let Some(text) = store.pending()? else { return Ok(None) };
         serde_json::from_str(&text).map(Some).map_err(|error| PkiError::Damaged {
             file: store.pending_file(),
-            // Where, and not what: it holds keys.
+            // Report only the position, not the content: the file holds keys.
             what: format!("it is damaged (line {}, column {})", error.line(), error.column()),
         })
     }
 
-    /// Keeps it.
+    /// Writes the pending node to the store.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -76,13 +76,13 @@ impl Pending {
         &self.key_pem
     }
 
-    /// Whom its certificate must name.
+    /// The subject that the node's certificate must name.
     #[must_use]
     pub const fn holder(&self) -> Holder<'_> {
         Holder::Node { cluster: &self.identity.cluster, id: self.identity.node }
     }
 
-    /// Writes the request for the node's certificate.
+    /// Writes the signing request for the node's certificate.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -104,13 +104,13 @@ impl PendingOperator {
         &self.key_pem
     }
 
-    /// Whom its certificate must name.
+    /// The subject that the operator's certificate must name.
     #[must_use]
     pub const fn holder(&self) -> Holder<'_> {
         Holder::Operator(&self.name)
     }
 
-    /// Writes the request for its certificate.
+    /// Writes the signing request for the operator's certificate.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -119,7 +119,7 @@ impl PendingOperator {
     }
 }
 
-/// Writes a request to sign. There is nothing secret in it.
+/// Writes a certificate signing request. It holds nothing secret, so the file is world-readable.
 ///
 /// # Errors
 /// [`PkiError::File`].

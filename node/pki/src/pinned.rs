@@ -1,6 +1,6 @@
-//! The first connection of a newcomer, which does not trust any authority yet. It accepts a node only if the node's
-//! certificate chain contains the authority that the join token names, and leads to it. From then on the newcomer
-//! trusts only what it has learned over this connection.
+//! The first connection of a joining node, which trusts no CA yet. It accepts a peer only if the peer's certificate
+//! chain contains the CA that the join token names, and verifies against that CA. From then on the joining node trusts
+//! only what it has learned over this connection.
 
 use super::{
     PkiError, sha256,
@@ -22,7 +22,7 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-/// TLS settings for the connection over which a newcomer joins, and whether a node of another cluster answered.
+/// TLS settings for a joining node's connection, and a flag that is set if the peer belongs to another cluster.
 ///
 /// # Errors
 /// [`PkiError::Crypto`].
@@ -38,7 +38,7 @@ pub fn client_config(token: JoinToken) -> Result<(ClientConfig, Arc<AtomicBool>)
     Ok((config, met_stranger))
 }
 
-/// Trusts the one authority that a join token names.
+/// Trusts only the CA that a join token names.
 #[derive(Debug)]
 struct Pinned {
     token: JoinToken,

@@ -1,5 +1,5 @@
-//! How an admin call is refused: a gRPC status whose details are an encoded `Problem`. The code says what a client may do
-//! about it, the type is stable for scripts, message and hint are for people.
+//! The errors of admin calls: a gRPC status whose details are an encoded `Problem`. The code tells a client what it can
+//! do, the type is stable for scripts, and the message and hint are for people.
 
 use machine::{Outcome, ProposalRejection, Wall, outcome::ObjectKind, resource::Kind};
 use prost::Message as _;
@@ -7,36 +7,36 @@ use proto::admin::{Place, Problem as Message};
 use raft::{ProposeError, ReadError, TransferError};
 use tonic::{Code, Status};
 
-/// Places that one refusal names. They travel in a header, of which clients take a bounded size: with thousands no answer
-/// would arrive at all.
+/// Maximum number of source locations in one error. They travel in a header, whose size clients limit, so with
+/// thousands the response would not arrive at all.
 pub const PLACES_MAX: usize = 100;
 
-/// Bytes of each text of a refusal, which may quote what the client sent.
+/// Maximum size of each text in an error, which may quote the client's input.
 const TEXT_BYTES_MAX: usize = 1_000;
 
-/// A refusal on its way to becoming a status.
+/// The error of an admin call, convertible to a gRPC status.
 #[derive(Clone, Debug)]
 pub struct Problem {
     code: Code,
-    // In a box: most calls succeed, and their results are as large as their errors.
+    // Boxed because most calls succeed, and a `Result` is at least as large as its error.
     message: Box<Message>,
 }
 
 impl Problem {
-    /// A refusal with this code, stable type and message.
+    /// An error with this code, stable type and message.
     #[must_use]
     pub fn new(code: Code, kind: &str, message: impl Into<String>) -> Self {
         let message = Message { r#type: kind.to_owned(), message: message.into(), ..Message::default() };
         Self { code, message: Box::new(message) }
     }
 
-    /// What the client sent makes no sense.
+    /// The client's input is invalid.
     #[must_use]
     pub fn invalid(message: impl Into<String>) -> Self {
         Self::new(Code::InvalidArgument, "invalid", message)
     }
 
-    /// A resource file makes no sense at these places.
+    /// A resource file is invalid at these locations.
     #[must_use]
     pub fn invalid_places(message: impl Into<String>, places: Vec<Place>) -> Self {
         let mut problem = Self::invalid(message);
@@ -44,25 +44,25 @@ impl Problem {
         problem
     }
 
-    /// There is no such thing of this kind.
+    /// No object of this kind has this name.
     #[must_use]
     pub fn not_found(object: ObjectKind, name: &str) -> Self {
         Self::from(ProposalRejection::NotFound { object, name: name.to_owned() })
     }
 
-    /// The cluster is in no state for it.
+    /// The cluster's current state does not allow the operation.
     #[must_use]
     pub fn refused(kind: &str, message: impl Into<String>) -> Self {
         Self::new(Code::FailedPrecondition, kind, message)
     }
 
-    /// This node failed; nothing that the client did.
+    /// This node failed, through no fault of the client.
     #[must_use]
     pub fn internal(message: impl Into<String>) -> Self {
         Self::new(Code::Internal, "internal", message)
     }
 
-    /// The refusal that another node answered.
+    /// The error that another node returned.
     #[must_use]
     pub fn passed_on(status: &Status) -> Self {
         match Message::decode(status.details()) {
@@ -77,34 +77,34 @@ impl Problem {
         self.code == Code::Aborted
     }
 
-    /// Says it in other words.
+    /// Replaces the message.
     #[must_use]
     pub fn message(mut self, message: impl Into<String>) -> Self {
         self.message.message = message.into();
         self
     }
 
-    /// Turns it into a place of what the client sent, where there can be several.
+    /// Converts the error into a location in the client's input, so that several errors can be reported together.
     #[must_use]
     pub fn into_place(self, line: u32, field: &str) -> Place {
         Place { line, field: field.to_owned(), message: self.message.message, ..Place::default() }
     }
 
-    /// Says first what it is about.
+    /// Prefixes the message with its subject.
     #[must_use]
     pub fn prefix(mut self, about: &str) -> Self {
         self.message.message = format!("{about}: {}", self.message.message);
         self
     }
 
-    /// Adds places in resources.
+    /// Sets the locations in resources that the error refers to.
     #[must_use]
     pub fn places(mut self, places: Vec<Place>) -> Self {
         self.message.places = places;
         self
     }
 
-    /// Adds what to do about it.
+    /// Adds a hint on what to do next.
     #[must_use]
     pub fn hint(mut self, hint: impl Into<String>) -> Self {
         self.message.hint = hint.into();
@@ -126,7 +126,7 @@ impl Problem {
     }
 }
 
-/// Cuts a text that is too long for a header.
+/// Truncates a text that is too long for a header.
 fn shorten(text: &mut String) {
     if text.len() > TEXT_BYTES_MAX {
         let end = (0..TEXT_BYTES_MAX).rev().find(|end| text.is_char_boundary(*end));
@@ -193,7 +193,7 @@ impl From<ProposalRejection> for Problem {
     }
 }
 
-/// The command that lists the things of a kind.
+/// A hint with the command that lists the objects of a kind.
 const fn where_to_look(object: ObjectKind) -> &'static str {
     match object {
         ObjectKind::Consumer => {
@@ -255,10 +255,10 @@ impl From<TransferError> for Problem {
     }
 }
 
-/// The revision of an outcome that is one.
+/// The revision of a successful outcome.
 ///
 /// # Errors
-/// The refusal. That of an outdated request carries the cluster's time.
+/// The command was rejected. For an outdated request, the error carries the cluster's time.
 pub fn done(outcome: Outcome, wall: Wall) -> Result<u64, Problem> {
     match outcome {
         Outcome::Done { revision } | Outcome::Admitted { revision, .. } => Ok(revision),
@@ -266,7 +266,7 @@ pub fn done(outcome: Outcome, wall: Wall) -> Result<u64, Problem> {
     }
 }
 
-/// A refusal. That of an outdated request carries the cluster's time.
+/// Converts a rejection into an error. For an outdated request, the error carries the cluster's time.
 #[must_use]
 pub fn refused(refusal: ProposalRejection, wall: Wall) -> Problem {
     let outdated = refusal == ProposalRejection::RequestOutdated;

@@ -1,10 +1,10 @@
-//! Keeps the node's certificate young, and the keys of authorities on the nodes that may sign.
+//! Renews the node's certificate, and keeps CA keys on the nodes that may sign.
 //!
-//! A certificate is renewed after two thirds of its life, or at once when another authority has become the signing one.
-//! A voter fetches the keys of the active and the incoming authority; a node that has no vote any more gives its copy up once a
-//! voter says that it has one.
+//! A certificate is renewed after two thirds of its lifetime, or immediately when another CA becomes active. A voter
+//! fetches the keys of the active and the incoming CA. A node that is no longer a voter deletes its copy once a voter
+//! confirms that it holds the key.
 //!
-//! If certificates are signed outside, no node can renew them and there is no key to keep. Then this task only logs a
+//! With an external CA, no node can renew certificates and there is no CA key to keep. This task then only logs a
 //! reminder when the certificate is due.
 
 use super::{authority, certificate::Validity, outside::time, trust::ActiveCertificate};
@@ -13,19 +13,20 @@ use machine::{View, authority::Phase, member::MemberStanding};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinHandle};
 
-/// How often it looks, when the registry does not change. A machine whose date was wrong and is right again waits no longer.
+/// Check interval while the registry does not change. It also bounds the wait after a wrong system date is corrected.
 const EVERY: Duration = Duration::from_secs(10);
-/// While this node may get a vote any moment: the key should not stay on one node alone.
+/// Check interval while this node may become a voter at any moment. Short, so that the CA key does not stay on a single
+/// node.
 const WITHOUT_VOTE: Duration = Duration::from_secs(1);
-/// After a failure: a voter may come back any moment.
+/// Retry delay after a failure. A voter may come back at any moment.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
-/// Between two looks when the registry changes fast.
+/// Minimum interval between checks when the registry changes quickly.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Between two reminders.
+/// Interval between reminders.
 const REMIND_MS: u64 = 60 * 60 * 1000;
 
-/// Starts the task; it ends when it is aborted.
+/// Starts the task. It runs until aborted.
 pub fn start(registrar: Registrar) -> JoinHandle<()> {
     let views = registrar.raft().watch();
     tokio::spawn(run(registrar, views))
@@ -63,14 +64,14 @@ async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
     }
 }
 
-/// Whether this node may vote and does not yet.
+/// Whether this node is eligible to vote but not yet a voter. Always false with an external CA.
 fn is_candidate(registrar: &Registrar, view: &View) -> bool {
     let member = view.registry.members.get(&registrar.node);
     let may_vote = member.is_some_and(|member| member.standing == MemberStanding::Eligible);
     may_vote && !registrar.signed_outside && !registrar.raft().local().voter
 }
 
-/// What of a View this task cares about.
+/// The parts of a View that this task depends on.
 fn concerns(registrar: &Registrar, view: &View) -> (Option<MemberStanding>, Vec<([u8; 32], Phase)>) {
     let standing = view.registry.members.get(&registrar.node).map(|member| member.standing);
     let authorities = view.registry.authorities.values().map(|authority| (authority.sha256, authority.phase)).collect();
@@ -79,7 +80,7 @@ fn concerns(registrar: &Registrar, view: &View) -> (Option<MemberStanding>, Vec<
 
 async fn look(registrar: &Registrar, view: &View, known: &mut BTreeSet<[u8; 32]>) -> Result<(), SignError> {
     let Some(member) = view.registry.members.get(&registrar.node) else { return Ok(()) };
-    // An authority that is no longer registered has been retired. Only an attacker could still use its key.
+    // A CA that is no longer registered has been retired. Only an attacker could still use its key.
     let registered: BTreeSet<[u8; 32]> = view.registry.authorities.keys().copied().collect();
     for gone in known.difference(&registered) {
         registrar.give_up(gone)?;
@@ -112,7 +113,7 @@ async fn look(registrar: &Registrar, view: &View, known: &mut BTreeSet<[u8; 32]>
     outcome
 }
 
-/// Says, now and then, that it is time to have a certificate signed outside.
+/// Periodically logs a warning while the certificate is due for renewal by the external CA.
 fn remind(registrar: &Registrar, reminded_ms: &mut Option<u64>) -> Result<(), SignError> {
     let (shown, now_ms) = (registrar.trust().shown()?, registrar.now_ms());
     let lately = reminded_ms.is_some_and(|at| now_ms.saturating_sub(at) < REMIND_MS);
@@ -137,8 +138,8 @@ async fn give_up_if_others_hold(registrar: &Registrar, view: &View, sha256: &[u8
     Ok(())
 }
 
-/// Whether a certificate is to be renewed now. Also one that is not valid yet: it was signed by a wrong date (at a start, when no other
-/// was known), and without another one the node would stay alone until that date comes.
+/// Whether a certificate must be renewed now. This includes one that is not yet valid: it was signed with a wrong date
+/// (at startup, when no other time was known), and without a new one the node would stay isolated until that date.
 fn is_due(shown: &ActiveCertificate, active: Option<[u8; 32]>, now_ms: u64) -> bool {
     let validity = Validity { not_before_ms: shown.not_before_ms, not_after_ms: shown.not_after_ms };
     let life = validity.not_after_ms.saturating_sub(validity.not_before_ms);

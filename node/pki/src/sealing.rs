@@ -1,9 +1,10 @@
-//! Sealing keys: they open the secrets that the replicated state holds as cipher text. Each node that serves has them in files of its
-//! own; they are never in the log, a snapshot or a backup. How they get from node to node is in `enrol/sealing.rs`.
+//! Sealing keys, which decrypt the secrets that the replicated state holds as ciphertext. Each serving node keeps them
+//! in its own files. They are never in the log, a snapshot or a backup. `enrol/sealing.rs` distributes them between
+//! nodes.
 //!
-//! A secret is sealed with AES-256-GCM under a random nonce. Its name is authenticated with it: the cipher text of one secret cannot
-//! take the place of another. A key seals a few thousand secrets in its life, far from the 2^32 at which random nonces of 96 bits
-//! become unsafe.
+//! A secret is sealed with AES-256-GCM under a random nonce. Its name is the associated data, so the ciphertext of one
+//! secret cannot be substituted for another. A key seals a few thousand secrets in its lifetime, far below the 2^32 at
+//! which random 96-bit nonces become unsafe.
 
 use super::{PkiError, random, sha256, store::Store};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, Nonce, RandomizedNonceKey};
@@ -17,10 +18,10 @@ use zeroize::Zeroizing;
 
 const KEY_BYTES: usize = 32;
 const NONCE_BYTES: usize = 12;
-/// What else is authenticated, before the name: cipher texts of another form have another text here.
+/// Prefix of the associated data, before the name. A different ciphertext format must use a different prefix.
 const PURPOSE: &str = "quorate secret 1\n";
 
-/// A key that opens secrets.
+/// A key that encrypts and decrypts secrets.
 pub struct SealingKey {
     id: SealingKeyId,
     bytes: Zeroizing<[u8; KEY_BYTES]>,
@@ -35,39 +36,39 @@ impl SealingKey {
         Ok(Self::from(Zeroizing::new(random()?)))
     }
 
-    /// The key as another node or a file has it; nothing if it has the wrong length.
+    /// A key from its raw bytes, as received from a node or read from a file; `None` if the length is wrong.
     #[must_use]
     pub fn from_bytes(bytes: &[u8]) -> Option<Self> {
         <[u8; KEY_BYTES]>::try_from(bytes).ok().map(|bytes| Self::from(Zeroizing::new(bytes)))
     }
 
-    /// Its bytes, for the nodes that are to have it.
+    /// The raw key, for storage and for distribution to other nodes.
     #[must_use]
     pub fn bytes(&self) -> &[u8] {
         &*self.bytes
     }
 
-    /// Its name.
+    /// The key's id, derived from a hash of the key.
     #[must_use]
     pub const fn id(&self) -> SealingKeyId {
         self.id
     }
 
-    /// The cipher text of a secret.
+    /// Encrypts a secret.
     ///
     /// # Errors
     /// [`PkiError::Crypto`].
     pub fn seal(&self, name: &Name, value: &[u8]) -> Result<Arc<[u8]>, PkiError> {
         let failed = |_| PkiError::Crypto("the secret could not be sealed".to_owned());
         let key = self.cipher().map_err(failed)?;
-        // With room for the tag: growing would leave a copy of the secret behind.
+        // Reserve capacity for the tag: a reallocation would leave a copy of the secret in memory.
         let mut text = Zeroizing::new(Vec::with_capacity(value.len() + AES_256_GCM.tag_len()));
         text.extend_from_slice(value);
         let nonce = key.seal_in_place_append_tag(associated(name), &mut *text).map_err(failed)?;
         Ok(nonce.as_ref().iter().chain(text.iter()).copied().collect())
     }
 
-    /// The secret of a cipher text; nothing if it was sealed by another key or for another name, or is damaged.
+    /// Decrypts a secret; `None` if it was sealed with another key or for another name, or is damaged.
     #[must_use]
     pub fn open(&self, name: &Name, sealed: &[u8]) -> Option<Zeroizing<Vec<u8>>> {
         let (nonce, text) = sealed.split_at_checked(NONCE_BYTES)?;
@@ -85,7 +86,7 @@ impl SealingKey {
 
 impl From<Zeroizing<[u8; KEY_BYTES]>> for SealingKey {
     fn from(bytes: Zeroizing<[u8; KEY_BYTES]>) -> Self {
-        // The key has 256 random bits, so a digest of it says nothing about it.
+        // The key has 256 random bits, so its digest reveals nothing about it.
         let text = Zeroizing::new([b"quorate sealing key\n".as_slice(), &*bytes].concat());
         let mut id = SealingKeyId::default();
         id.iter_mut().zip(sha256(&text)).for_each(|(to, from)| *to = from);
@@ -103,32 +104,32 @@ fn associated(name: &Name) -> Aad<Vec<u8>> {
     Aad::from([PURPOSE.as_bytes(), name.as_str().as_bytes()].concat())
 }
 
-/// Why a secret cannot be had on this node.
+/// Why this node cannot decrypt a secret.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum OpenError {
-    /// It has not been set.
+    /// The secret has not been set.
     #[error("there is no secret {0}: set it with `quoratectl secrets set {0}`")]
     Missing(Name),
-    /// The key that opens it is not here.
+    /// This node does not hold the secret's key.
     #[error(
         "this node does not have the key that opens the secret {0} yet, and asks the others for it; if none has it, set the secret again"
     )]
     NoKey(Name),
-    /// The key is here and does not open it.
+    /// This node holds the key, but decryption fails.
     #[error("the secret {0} is damaged: set it again")]
     Damaged(Name),
 }
 
-/// The sealing keys of this node. Clones are the same.
+/// The sealing keys of this node. Clones share their state.
 #[derive(Clone, Debug)]
 pub struct SealingKeys {
     store: Store,
-    /// In the order in which they came: few, also after years.
+    /// In order of arrival. There are few, even after years.
     held: Arc<Mutex<Vec<Arc<SealingKey>>>>,
 }
 
 impl SealingKeys {
-    /// The keys in the files of a data directory.
+    /// Loads the keys from a data directory.
     ///
     /// # Errors
     /// A file cannot be read or is damaged.
@@ -137,19 +138,19 @@ impl SealingKeys {
         Ok(Self { store, held: Arc::new(Mutex::new(held)) })
     }
 
-    /// A key, if it is here.
+    /// The key with this id, if this node holds it.
     #[must_use]
     pub fn get(&self, id: &SealingKeyId) -> Option<Arc<SealingKey>> {
         self.held.lock().iter().find(|key| key.id == *id).cloned()
     }
 
-    /// The key that came last.
+    /// The most recently stored key.
     #[must_use]
     pub fn latest(&self) -> Option<Arc<SealingKey>> {
         self.held.lock().last().cloned()
     }
 
-    /// Keeps a key.
+    /// Stores a key.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -174,7 +175,7 @@ impl SealingKeys {
         key.open(name, &secret.sealed).ok_or_else(|| OpenError::Damaged(name.clone()))
     }
 
-    /// The secrets that no key of this node opens.
+    /// The secrets whose keys this node does not hold.
     #[must_use]
     pub fn closed(&self, registry: &Registry) -> Vec<Name> {
         let held = self.held.lock();

@@ -1,5 +1,5 @@
-//! The files of keys and certificates in a data directory. Each is written aside, synced and renamed, so that it is
-//! there whole or not at all; what is private can be read by the node's user alone.
+//! The key and certificate files in a data directory. Each is written atomically: to a temporary file that is synced
+//! and renamed. Private files are readable only by the node's user.
 
 use super::{
     PkiError,
@@ -26,13 +26,13 @@ pub struct Store {
     folder: PathBuf,
 }
 
-/// A node's private key and certificate chain. One file holds both, so that they are exchanged at once.
+/// A node's private key and certificate chain. One file holds both, so that they are replaced atomically.
 pub struct NodeCertificate {
     /// The leaf.
     pub leaf: CertificateDer<'static>,
     /// The private key.
     pub key: PrivateKeyDer<'static>,
-    /// What other members say of it: see [`super::endorsement`].
+    /// Other members' endorsements of this node: see [`super::endorsement`].
     pub endorsements: Vec<CertificateDer<'static>>,
 }
 
@@ -49,14 +49,14 @@ const NODE: &str = "node.pem";
 const AUTHORITIES: &str = "authorities.pem";
 const ENDORSEMENTS: &str = "endorsements.pem";
 const JOINING: &str = "joining.pem";
-/// How the files of sealing keys begin.
+/// File name prefix of sealing keys.
 const SEALING: &str = "sealing-";
 const PENDING: &str = "pending.json";
 /// Keys and certificates are small.
 const FILE_BYTES_MAX: u64 = 1024 * 1024;
 
 impl Store {
-    /// The store of a data directory; makes the folder.
+    /// Opens the store of a data directory, creating the folder if needed.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -78,7 +78,7 @@ impl Store {
         Ok(Some(NodeCertificate { leaf, key, endorsements: self.endorsements()? }))
     }
 
-    /// The node's private key alone, in PEM. The node keeps it for life: its certificates are renewed for it.
+    /// The node's private key in PEM. The key never changes: renewed certificates are issued for the same key.
     ///
     /// # Errors
     /// The file cannot be read, or holds no key.
@@ -90,7 +90,7 @@ impl Store {
             .ok_or_else(|| PkiError::Damaged { file, what: "holds no private key".to_owned() })
     }
 
-    /// What other members say of the node. None if the file is damaged: they are asked again.
+    /// Other members' endorsements of this node. Empty if the file is damaged, so that they are requested again.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -107,7 +107,7 @@ impl Store {
         }))
     }
 
-    /// Keeps what other members say of the node.
+    /// Stores other members' endorsements of this node.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -116,7 +116,7 @@ impl Store {
         write(&self.folder.join(ENDORSEMENTS), pem.as_bytes(), Permissions::Readable)
     }
 
-    /// Keeps the node's key and certificate.
+    /// Stores the node's key and certificate.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -125,7 +125,7 @@ impl Store {
         write(&self.folder.join(NODE), text.as_bytes(), Permissions::Private)
     }
 
-    /// The authorities that the node trusted last, in PEM; empty if there are none.
+    /// The CAs that the node last trusted, in PEM; empty if there are none.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -133,7 +133,7 @@ impl Store {
         Ok(read(&self.folder.join(AUTHORITIES))?.map(|text| text.to_string()).unwrap_or_default())
     }
 
-    /// The same, read; each can be trusted.
+    /// The CAs that the node last trusted, parsed. Each is checked to be usable as a trust anchor.
     ///
     /// # Errors
     /// [`PkiError::File`] and [`PkiError::Damaged`].
@@ -146,12 +146,12 @@ impl Store {
         Ok(trusted)
     }
 
-    /// That the node's certificate and key cannot be used.
+    /// The error for a node certificate and key that cannot be used, naming their file.
     pub(super) fn unusable_node(&self, error: &PkiError) -> PkiError {
         PkiError::Damaged { file: self.folder.join(NODE), what: error.to_string() }
     }
 
-    /// Keeps the authorities that the node trusts.
+    /// Stores the CAs that the node trusts.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -159,7 +159,7 @@ impl Store {
         write(&self.folder.join(AUTHORITIES), pem.as_bytes(), Permissions::Readable)
     }
 
-    /// An authority whose private key is here; `None` if it is not.
+    /// Loads a CA with its private key; `None` if this node does not hold the key.
     ///
     /// # Errors
     /// The file cannot be read or is damaged.
@@ -172,7 +172,7 @@ impl Store {
         Ok(Some(Arc::new(authority)))
     }
 
-    /// Keeps an authority with its private key.
+    /// Stores a CA with its private key.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -181,7 +181,7 @@ impl Store {
         write(&self.authority_file(&authority.sha256()), text.as_bytes(), Permissions::Private)
     }
 
-    /// Removes the private key of an authority that is trusted no more.
+    /// Deletes the private key of a CA.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -189,7 +189,7 @@ impl Store {
         remove(&self.authority_file(sha256))
     }
 
-    /// The authorities whose private keys are here.
+    /// All CAs whose private keys this node holds.
     ///
     /// # Errors
     /// A file cannot be read or is damaged.
@@ -208,18 +208,18 @@ impl Store {
         Ok(held)
     }
 
-    /// Keeps a key that opens secrets.
+    /// Stores a sealing key.
     ///
     /// # Errors
     /// [`PkiError::File`].
     pub fn save_sealing_key(&self, key: &SealingKey) -> Result<(), PkiError> {
         let (text, id) = (Zeroizing::new(hex::encode(key.bytes())), hex::encode(key.id()));
-        // Two lines, so that no resource can name the file as a credential: that has one.
+        // Two lines, so that no resource can use the file as a credential: a credential file has one line.
         let text = Zeroizing::new(format!("quorate sealing key\n{}\n", &*text));
         write(&self.folder.join(format!("{SEALING}{id}.key")), text.as_bytes(), Permissions::Private)
     }
 
-    /// The keys that open secrets, in the order in which they were saved.
+    /// The sealing keys, in the order in which they were saved.
     ///
     /// # Errors
     /// A file cannot be read or is damaged.
@@ -242,7 +242,7 @@ impl Store {
         Ok(keys.into_iter().map(|(_, key)| key).collect())
     }
 
-    /// The key of a join that was begun and not finished, so that trying again is the same request.
+    /// The state of an unfinished join, including its key, so that a retry sends the same request.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -250,7 +250,7 @@ impl Store {
         read(&self.folder.join(JOINING))
     }
 
-    /// Keeps the key of a join that begins.
+    /// Stores the state of a join that is starting, including its key.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -258,7 +258,7 @@ impl Store {
         write(&self.folder.join(JOINING), text.as_bytes(), Permissions::Private)
     }
 
-    /// The join is finished.
+    /// Deletes the state of a finished join.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -266,7 +266,7 @@ impl Store {
         remove(&self.folder.join(JOINING))
     }
 
-    /// What waits for certificates from outside.
+    /// The state of a node that is waiting for certificates from an external CA.
     ///
     /// # Errors
     /// The file cannot be read.
@@ -274,7 +274,7 @@ impl Store {
         read(&self.pending_file())
     }
 
-    /// Keeps what waits for certificates from outside.
+    /// Stores the state of a node that is waiting for certificates from an external CA.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -282,7 +282,7 @@ impl Store {
         write(&self.pending_file(), text.as_bytes(), Permissions::Private)
     }
 
-    /// Nothing waits any more.
+    /// Deletes the pending state.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -290,7 +290,7 @@ impl Store {
         remove(&self.pending_file())
     }
 
-    /// Where that is.
+    /// The path of the pending state.
     pub(super) fn pending_file(&self) -> PathBuf {
         self.folder.join(PENDING)
     }
@@ -301,7 +301,7 @@ impl Store {
     }
 }
 
-/// Makes a folder, and those above it, that only the node's user can enter.
+/// Creates a folder and any missing parents, accessible only to the node's user.
 ///
 /// # Errors
 /// [`PkiError::File`].
@@ -313,7 +313,7 @@ pub fn private_folder(folder: &Path) -> Result<(), PkiError> {
         .map_err(|source| PkiError::File { file: folder.to_owned(), source })
 }
 
-/// Writes a file, whole or not at all.
+/// Writes a file atomically.
 ///
 /// # Errors
 /// [`PkiError::File`].

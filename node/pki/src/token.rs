@@ -1,6 +1,7 @@
-//! Join tokens: each admits one node, or the nodes of a pool. A token is the seed of a signing key, which never leaves the newcomer. The
-//! newcomer signs its request with that key, so an attacker who sees the request cannot join with it. The cluster keeps
-//! the public key. The token also carries the hash of the authority by which the newcomer knows the cluster.
+//! Join tokens. Each admits one node, or the nodes of a pool. A token is the seed of a signing key, and the joining
+//! node never sends it. The node signs its request with that key, so an attacker who sees the request cannot use it to
+//! join. The cluster stores the public key. The token also carries a hash of the CA certificate, by which the joining
+//! node authenticates the cluster.
 
 use super::{PkiError, random, sha256};
 use aws_lc_rs::{
@@ -12,18 +13,18 @@ use machine::{Wall, token::TokenSpec};
 use std::{fmt, str::FromStr};
 use zeroize::Zeroizing;
 
-/// How long a join token lasts unless asked otherwise.
+/// Default lifetime of a join token.
 pub const TOKEN_LIFE_MS: u64 = 60 * 60 * 1000;
-/// The longest that a join token may last.
+/// Maximum lifetime of a join token.
 pub const TOKEN_LIFE_MAX_MS: u64 = 30 * 24 * 60 * 60 * 1000;
-/// The longest that the token of a pool may last: it stands in templates of machines, and can be taken back.
+/// Maximum lifetime of a pool's token. Longer, because it is embedded in machine templates and can be revoked.
 pub const POOL_TOKEN_LIFE_MAX_MS: u64 = 366 * 24 * 60 * 60 * 1000;
 
-/// Stands before what a token signs, so that a signature for one purpose is none for another.
+/// Domain separation prefix for signed requests, so that a signature is not valid for any other purpose.
 const REQUEST: &[u8] = b"quorate join request 1\n";
-/// Stands before what the cluster answers.
+/// Domain separation prefix for the cluster's response.
 const ANSWER: &[u8] = b"quorate join answer 1\n";
-/// What the key for answers is derived from the seed with.
+/// Label for deriving the response key from the seed.
 const REPLY_KEY: &[u8] = b"quorate join reply key 1\n";
 
 /// A join token.
@@ -31,7 +32,7 @@ const REPLY_KEY: &[u8] = b"quorate join reply key 1\n";
 pub struct JoinToken {
     seed: Zeroizing<[u8; 32]>,
     public_key: [u8; 32],
-    /// The first half of the SHA-256 of an authority's certificate.
+    /// The first half of the SHA-256 of a CA certificate.
     authority: [u8; 16],
 }
 
@@ -43,7 +44,7 @@ pub struct JoinToken {
 pub struct InvalidToken;
 
 impl JoinToken {
-    /// Makes a token for a cluster whose signing authority has this fingerprint.
+    /// Creates a token for a cluster whose active CA has this fingerprint.
     ///
     /// # Errors
     /// No random bytes.
@@ -59,13 +60,13 @@ impl JoinToken {
         Some(Self { seed, public_key, authority })
     }
 
-    /// What the cluster calls it by.
+    /// The public key, by which the cluster identifies the token.
     #[must_use]
     pub const fn public_key(&self) -> [u8; 32] {
         self.public_key
     }
 
-    /// What the cluster keeps of it.
+    /// The part of the token that the cluster stores.
     #[must_use]
     pub fn spec(&self, learner: bool, not_after: Wall) -> TokenSpec {
         TokenSpec { public_key: self.public_key, reply_key: self.reply_key(), learner, not_after }
@@ -78,7 +79,7 @@ impl JoinToken {
         key
     }
 
-    /// Signs what a newcomer asks for.
+    /// Signs a join statement.
     ///
     /// # Errors
     /// [`PkiError::Crypto`].
@@ -88,32 +89,32 @@ impl JoinToken {
         Ok(key.sign(&[REQUEST, statement].concat()).as_ref().to_vec())
     }
 
-    /// Whether an answer to what was asked comes from a member of the cluster that knows this token.
+    /// Verifies that the response to `statement` comes from a member of the cluster that knows this token.
     #[must_use]
     pub fn proves(&self, statement: &[u8], answer: &[u8], proof: &[u8]) -> bool {
         let key = hmac::Key::new(hmac::HMAC_SHA256, &self.reply_key());
         hmac::verify(&key, &answered(statement, answer), proof).is_ok()
     }
 
-    /// Whether it names this authority.
+    /// Whether the token names the CA with this fingerprint.
     #[must_use]
     pub fn names_authority(&self, sha256: &[u8; 32]) -> bool {
         sha256.starts_with(&self.authority)
     }
 
-    /// The authority that it names, as messages show it.
+    /// The first half of the CA's fingerprint in hex, for messages.
     #[must_use]
     pub fn authority(&self) -> String {
         hex::encode(self.authority)
     }
 
-    /// The beginning of the authority's fingerprint.
+    /// The first half of the CA's fingerprint.
     #[must_use]
     pub const fn authority_bytes(&self) -> [u8; 16] {
         self.authority
     }
 
-    /// The text that is shown once: the seed, then the authority and a checksum.
+    /// The token as text, which is shown once: the seed, the CA's fingerprint prefix and a checksum.
     #[must_use]
     pub fn text(&self) -> Zeroizing<String> {
         let seed = Zeroizing::new(BASE64URL_NOPAD.encode(&*self.seed));
@@ -122,26 +123,26 @@ impl JoinToken {
     }
 }
 
-/// Whether a token with this public key signed what a newcomer asks for.
+/// Whether the token with this public key signed the join statement.
 #[must_use]
 pub fn is_signed(public_key: &[u8; 32], statement: &[u8], signature: &[u8]) -> bool {
     UnparsedPublicKey::new(&ED25519, public_key).verify(&[REQUEST, statement].concat(), signature).is_ok()
 }
 
-/// Proves to the newcomer that an answer comes from the cluster: only a node that has the cluster's state can make this
-/// proof. Knowing the newcomer's request is not enough.
+/// Proves to the joining node that a response comes from the cluster. Only a node that has the cluster's state can
+/// create this proof. Knowing the request is not enough.
 #[must_use]
 pub fn prove(spec: &TokenSpec, statement: &[u8], answer: &[u8]) -> Vec<u8> {
     let key = hmac::Key::new(hmac::HMAC_SHA256, &spec.reply_key);
     hmac::sign(&key, &answered(statement, answer)).as_ref().to_vec()
 }
 
-/// An answer, bound to what it answers.
+/// The bytes that the proof covers: the response, bound to a hash of its request.
 fn answered(statement: &[u8], answer: &[u8]) -> Vec<u8> {
     [ANSWER, &sha256(statement), answer].concat()
 }
 
-/// Finds typing errors in a token before a node is asked.
+/// Detects typing errors in a token before any node is contacted.
 fn checksum(seed: &[u8; 32], authority: &[u8; 16]) -> [u8; 2] {
     let [first, second, ..] = sha256(&Zeroizing::new([&seed[..], &authority[..]].concat()));
     [first, second]

@@ -1,9 +1,9 @@
-//! The TLS settings of the cluster port in force: which authorities are trusted, and which certificate this node shows.
-//! Both change while the node runs (a rotation, a renewal); each new connection takes what is in force then.
+//! The current TLS settings of the cluster port: which CAs are trusted, and which certificate this node presents. Both
+//! change at run time (CA rotation, renewal). Each new connection uses the settings of that moment.
 //!
-//! The trusted authorities are those of the registry; until the node has applied one, those that it was told when it
-//! joined. An operator's certificate is known by its fingerprint in the registry and not by who signed it, so operators
-//! keep their access when an authority is retired.
+//! The trusted CAs are those in the registry. Until the node has applied a registry, it trusts the CAs that it received
+//! when it joined. An operator's certificate is recognized by its fingerprint in the registry, not by its issuer, so
+//! operators keep their access when a CA is retired.
 
 use super::{
     PkiError,
@@ -30,7 +30,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime};
 use std::{collections::BTreeMap, fmt, sync::Arc, time::Duration};
 use tokio::sync::watch;
 
-/// The TLS settings of the cluster port. Clones are the same.
+/// The TLS settings of the cluster port. Clones share their state.
 #[derive(Clone)]
 pub struct Trust {
     shared: Arc<TrustState>,
@@ -39,7 +39,7 @@ pub struct Trust {
 struct TrustState {
     store: Store,
     tls: ArcSwap<Tls>,
-    /// What the node shows and trusts, as the settings in `tls` were made from.
+    /// The certificate and CAs from which `tls` was built.
     made_from: Mutex<TrustInputs>,
     view: Arc<ArcSwapOption<View>>,
     certificate: watch::Sender<raft::ShownCertificate>,
@@ -48,41 +48,41 @@ struct TrustState {
 struct TrustInputs {
     node: NodeCertificate,
     authorities: Vec<TrustedAuthority>,
-    /// The authorities of the registry that these are, with the revisions of their last changes; empty until then.
+    /// The registry revision of each CA's last change, by fingerprint. Empty until CAs are taken from the registry.
     revisions: BTreeMap<[u8; 32], u64>,
 }
 
 /// TLS settings for one connection.
 pub struct Tls {
-    /// For connections that are accepted.
+    /// For inbound connections.
     pub server: Arc<ServerConfig>,
     /// For connections to peers.
     pub client: Arc<ClientConfig>,
-    /// Whom both trust.
+    /// The CAs that both configurations trust.
     pub authorities: Vec<TrustedAuthority>,
 }
 
-/// An authority that is trusted.
+/// A trusted CA.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct TrustedAuthority {
     /// SHA-256 of the DER of its certificate.
     pub sha256: [u8; 32],
     /// Its certificate.
     pub certificate: CertificateDer<'static>,
-    /// The same key, certified by authorities before it.
+    /// Bridge certificates: the same key, cross-signed by earlier CAs.
     pub bridges: Vec<CertificateDer<'static>>,
 }
 
-/// The certificate that the node shows.
+/// The certificate that the node presents.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ActiveCertificate {
-    /// SHA-256 of the authority that signed it; all zero if that is trusted no more.
+    /// SHA-256 of the CA that signed it; all zero if that CA is no longer trusted.
     pub authority_sha256: [u8; 32],
-    /// When it began.
+    /// Start of validity, in milliseconds since the Unix epoch.
     pub not_before_ms: u64,
-    /// When it ends.
+    /// Expiry, in milliseconds since the Unix epoch.
     pub not_after_ms: u64,
-    /// The newest revision by which members endorse its key; 0 if none does.
+    /// The newest revision at which a member endorses its key; 0 if none does.
     pub endorsed_at: u64,
 }
 
@@ -92,10 +92,10 @@ impl TrustedAuthority {
     }
 }
 
-/// The authorities in a text that may hold several, each with its bridges behind it.
+/// Parses the CAs in a PEM text. Each CA certificate is followed by its bridges.
 ///
 /// # Errors
-/// It cannot be read, or holds none.
+/// The text cannot be parsed, or holds no certificate.
 pub fn authorities_from_pem(pem: &str) -> Result<Vec<TrustedAuthority>, PkiError> {
     let mut authorities: Vec<TrustedAuthority> = Vec::new();
     for certificate in read_all(pem)? {
@@ -112,17 +112,17 @@ pub fn authorities_from_pem(pem: &str) -> Result<Vec<TrustedAuthority>, PkiError
 }
 
 impl Trust {
-    /// What the files of a data directory say.
+    /// Loads the settings from the files of a data directory.
     ///
     /// # Errors
-    /// They are missing, damaged, or do not fit together.
+    /// The files are missing, damaged or inconsistent.
     pub fn load(store: Store) -> Result<Self, PkiError> {
         let node = store
             .node()?
             .ok_or_else(|| PkiError::Certificate("the data directory has no certificate of its node".to_owned()))?;
         let authorities = store.trusted()?;
         let view = Arc::new(ArcSwapOption::empty());
-        // The authorities are sound.
+        // The CAs were validated above, so a failure here is due to the node's certificate or key.
         let tls = make(&node, &authorities, &view).map_err(|error| store.unusable_node(&error))?;
         let certificate = watch::Sender::new(raft::ShownCertificate::default());
         let made_from = Mutex::new(TrustInputs { node, authorities, revisions: BTreeMap::new() });
@@ -139,28 +139,28 @@ impl Trust {
         self.shared.tls.load_full()
     }
 
-    /// The newest View that [`Trust::follow`] was given; `None` until there is one of a cluster.
+    /// The newest View passed to [`Trust::follow`]; `None` until there is a View of an initialized cluster.
     #[must_use]
     pub fn view(&self) -> Option<Arc<View>> {
         self.shared.view.load_full()
     }
 
-    /// The store of keys behind it.
+    /// The underlying key store.
     #[must_use]
     pub fn store(&self) -> &Store {
         &self.shared.store
     }
 
-    /// The certificate that the node shows, as the leader wants to know it.
+    /// Watches the certificate that the node presents, in the form that is reported to the leader.
     #[must_use]
     pub fn certificate(&self) -> watch::Receiver<raft::ShownCertificate> {
         self.shared.certificate.subscribe()
     }
 
-    /// The certificate that the node shows.
+    /// The certificate that the node presents.
     ///
     /// # Errors
-    /// It cannot be read.
+    /// The certificate cannot be parsed.
     pub fn shown(&self) -> Result<ActiveCertificate, PkiError> {
         let made_from = self.shared.made_from.lock();
         let validity = validity(&made_from.node.leaf)?;
@@ -176,11 +176,11 @@ impl Trust {
         })
     }
 
-    /// Takes the authorities and operators of a new View. Done before the View counts as enforced, so that a fence over
-    /// a change of authorities means that every node trusts by it.
+    /// Adopts the CAs and operators of a new View. This runs before the View counts as enforced, so a fence on a CA
+    /// change means that every node uses the new set of CAs.
     ///
     /// # Errors
-    /// The authorities cannot be used; those before stay in force.
+    /// The new CAs cannot be used; the previous ones stay in force.
     pub fn follow(&self, view: &Arc<View>) -> Result<(), PkiError> {
         if !view.registry.is_initialized() {
             return Ok(());
@@ -204,28 +204,28 @@ impl Trust {
         Ok(())
     }
 
-    /// Shows another certificate from now on, and keeps it.
+    /// Stores a new certificate and presents it from now on.
     ///
     /// # Errors
-    /// It cannot be used or kept; the one before stays in force.
+    /// The certificate cannot be used or stored; the previous one stays in force.
     pub fn show(&self, key_pem: &str, certificate_pem: &str) -> Result<(), PkiError> {
         self.shared.store.save_node(key_pem, certificate_pem)?;
         self.reload(|_, _| Ok(()))
     }
 
-    /// Shows these endorsements from now on, and keeps them.
+    /// Stores these endorsements and presents them from now on.
     ///
     /// # Errors
-    /// They cannot be used or kept; those before stay in force.
+    /// The endorsements cannot be used or stored; the previous ones stay in force.
     pub fn show_endorsements(&self, endorsements: &[CertificateDer<'static>]) -> Result<(), PkiError> {
         self.shared.store.save_endorsements(endorsements)?;
         self.reload(|_, _| Ok(()))
     }
 
-    /// Reads the node's certificate from its file again, and takes it if it passes this check.
+    /// Reloads the node's certificate from its file, and adopts it if it passes `check`.
     ///
     /// # Errors
-    /// It cannot be used; the one before stays in force.
+    /// The certificate cannot be used; the previous one stays in force.
     pub fn reload(
         &self,
         check: impl FnOnce(&NodeCertificate, &[TrustedAuthority]) -> Result<(), PkiError>,
@@ -267,22 +267,22 @@ impl fmt::Debug for Trust {
     }
 }
 
-/// The authority that signed a certificate.
+/// The CA that signed a certificate.
 #[must_use]
 fn signer<'a>(leaf: &CertificateDer<'_>, authorities: &'a [TrustedAuthority]) -> Option<&'a TrustedAuthority> {
     authorities.iter().find(|authority| is_signed_by(leaf, &authority.certificate))
 }
 
-/// The authorities by which a leaf can be trusted that came with these certificates: the one that signed it, whether it
-/// is trusted here yet or not, and those that certify that one. By which of them it counts is asked again at each
-/// request, because any of them may be retired while the connection lasts.
+/// The fingerprints of the CAs through which a leaf with these intermediates can be trusted: its issuer, whether or not
+/// this node trusts it yet, and the trusted CAs that cross-signed the issuer. Callers check the list on every request,
+/// because any of these CAs may be retired while the connection is open.
 #[must_use]
 pub fn sponsors(
     leaf: &CertificateDer<'_>,
     intermediates: &[CertificateDer<'_>],
     authorities: &[TrustedAuthority],
 ) -> Vec<[u8; 32]> {
-    /// A chain of ours has an authority, its bridges, and the other trusted authorities.
+    /// Maximum intermediates examined. Our chains hold a CA, its bridges and the other trusted CAs.
     const CHAIN_MAX: usize = 16;
     let mut sponsors: Vec<[u8; 32]> = signer(leaf, authorities).map(|authority| authority.sha256).into_iter().collect();
     for certificate in intermediates.iter().take(CHAIN_MAX).filter(|certificate| is_signed_by(leaf, certificate)) {
@@ -294,12 +294,13 @@ pub fn sponsors(
     sponsors
 }
 
-/// The cryptography in use, named once.
+/// The cryptography provider, chosen in this one place.
 pub(super) fn provider() -> Arc<CryptoProvider> {
     Arc::new(rustls::crypto::aws_lc_rs::default_provider())
 }
 
-/// By what certificates are judged, named once too: this machine's calendar, as everything else reads it.
+/// The time source for certificate validation, chosen in this one place: this machine's UTC, read through the same
+/// clock as everything else.
 pub(super) fn clock() -> Arc<dyn TimeProvider> {
     Arc::new(Calendar)
 }
@@ -313,10 +314,10 @@ impl TimeProvider for Calendar {
     }
 }
 
-/// TLS settings of a client of the cluster port: an operator.
+/// TLS settings for an operator's connection to the cluster port.
 ///
 /// # Errors
-/// The certificate and its key do not go together, or an authority cannot be read.
+/// The certificate and its key do not match, or a CA certificate cannot be parsed.
 pub fn client_config(
     authorities: &[CertificateDer<'static>],
     chain: Vec<CertificateDer<'static>>,
@@ -345,8 +346,8 @@ fn make(
     }
     let roots = Arc::new(roots);
 
-    // The chain carries every trusted authority, the signing one first: a newcomer finds the one that its token names,
-    // and who knows only an authority before finds the bridge from it.
+    // The chain carries every trusted CA, the issuer first. A joining node finds the CA that its token names, and a
+    // peer that knows only an earlier CA finds the bridge from it.
     let mut chain = vec![node.leaf.clone()];
     let signer = signer(&node.leaf, authorities).map(|authority| authority.sha256);
     let (first, rest): (Vec<_>, Vec<_>) = authorities.iter().partition(|authority| Some(authority.sha256) == signer);
@@ -364,7 +365,7 @@ fn make(
     // Nodes and `quoratectl` speak HTTP/2, scripts may speak either.
     server.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
 
-    // Only those who are called want to know whether they may follow this node.
+    // Only the client chain carries endorsements: it is the called node that decides whether to follow this one.
     chain.extend(node.endorsements.iter().cloned());
     let mut client = ClientConfig::builder_with_details(provider(), clock())
         .with_protocol_versions(&[&TLS13])?
@@ -374,7 +375,7 @@ fn make(
     Ok(Tls { server: Arc::new(server), client: Arc::new(client), authorities: authorities.to_vec() })
 }
 
-/// Accepts a client certificate that a trusted authority signed, or that the registry names as an operator's.
+/// Accepts a client certificate that a trusted CA signed, or that is registered as an operator's.
 struct CallerVerifier {
     webpki: Arc<dyn ClientCertVerifier>,
     view: Arc<ArcSwapOption<View>>,
@@ -388,7 +389,7 @@ impl fmt::Debug for CallerVerifier {
 
 impl ClientCertVerifier for CallerVerifier {
     fn root_hint_subjects(&self) -> &[DistinguishedName] {
-        // A hint would make some clients hold back the certificate of an operator that an authority of before signed.
+        // A hint would make some clients withhold an operator's certificate that an earlier CA signed.
         &[]
     }
 
@@ -408,7 +409,7 @@ impl ClientCertVerifier for CallerVerifier {
             .as_ref()
             .is_some_and(|view| view.registry.operator_of_certificate(&sha256(end_entity)).is_some());
         if is_operator {
-            // That it has not ended is judged by the cluster's clock, when it is used.
+            // Expiry is checked against the cluster's clock when the certificate is used.
             return Ok(ClientCertVerified::assertion());
         }
         self.webpki.verify_client_cert(end_entity, intermediates, now)

@@ -1,5 +1,5 @@
-//! Rules that a configuration is held against, in Cedar: each `forbid` says what must not be, of a resource and its attributes.
-//! Which attributes a resource has is decided in `resources`.
+//! Compliance rules for a configuration, written in Cedar. Each `forbid` describes a violation in terms of a resource
+//! and its attributes. The `resources` crate defines those attributes.
 
 use super::{PolicyTextError, READING_STACK_BYTES, STACK_BYTES, evaluate::expression, fault, gather, nesting};
 use cedar_policy::{
@@ -12,14 +12,14 @@ use std::{
     str::FromStr,
 };
 
-/// Rules of one audit: more could not be read by people.
+/// Maximum rules in one audit. People could not review more.
 const RULES_MAX: usize = 1_000;
 
-/// Rules that have been read.
+/// A parsed set of rules.
 #[derive(Debug)]
 pub struct ComplianceRules {
     set: PolicySet,
-    /// By what Cedar calls them.
+    /// Keyed by Cedar's policy id.
     rules: HashMap<String, ComplianceRule>,
 }
 
@@ -30,35 +30,35 @@ pub struct ComplianceRule {
     pub id: String,
     /// `@message`: what is wrong, and what to do.
     pub message: String,
-    /// Whether breaking it fails the audit: unless `@severity("warning")` says that it does not.
+    /// Whether a violation fails the audit. True unless the rule has `@severity("warning")`.
     pub is_error: bool,
 }
 
-/// Something of a configuration, with what rules read of it.
+/// A resource of the configuration, with the attributes that rules can read.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AuditedResource {
-    /// The type in rules: `Route`.
+    /// The entity type in rules, such as `Route`.
     pub kind: &'static str,
-    /// Its name.
+    /// The resource's name.
     pub name: String,
-    /// `resource.open` and the like.
+    /// Attributes such as `resource.open`.
     pub attributes: Map<String, Value>,
 }
 
-/// What rules say of a resource.
+/// The result of evaluating the rules for one resource.
 #[derive(Debug, Default)]
 pub struct ComplianceResult<'r> {
-    /// The rules that it breaks, by id.
+    /// The violated rules, sorted by id.
     pub broken: Vec<&'r ComplianceRule>,
-    /// Rules that could not be evaluated, and why: an attribute that it does not have, mostly.
+    /// Rules that could not be evaluated, and why. The usual cause is a missing attribute.
     pub errors: Vec<String>,
 }
 
 impl ComplianceRules {
-    /// Reads rules.
+    /// Parses rules.
     ///
     /// # Errors
-    /// What is wrong with the text, with the place where it is known.
+    /// The errors in the text, with their offsets where known.
     pub fn read(text: &str) -> Result<Self, Vec<PolicyTextError>> {
         if let Some(offset) = nesting::too_deep(text) {
             let message = "expressions lie too deep in each other: divide the rule".to_owned();
@@ -93,20 +93,19 @@ impl ComplianceRules {
         Ok(Self { set, rules })
     }
 
-    /// How many there are.
+    /// The number of rules.
     #[must_use]
     pub fn len(&self) -> usize {
         self.rules.len()
     }
 
-    /// Whether there are none; [`ComplianceRules::read`] refuses that.
+    /// Whether there are no rules. [`ComplianceRules::read`] rejects an empty set.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
 
-    /// Holds resources against the rules, one verdict for each in their order, until `is_over` says that there is no one to hear
-    /// more.
+    /// Evaluates the rules and returns one result per resource, in order. Stops early when `is_over` returns true.
     pub fn judge<'r>(&'r self, resources: &[AuditedResource], is_over: impl Fn() -> bool) -> Vec<ComplianceResult<'r>> {
         // If Cedar runs out of stack it skips the rule.
         stacker::grow(STACK_BYTES, || {
@@ -128,7 +127,7 @@ impl ComplianceRules {
     }
 }
 
-/// `Audit::"configuration"` asks `Action::"keep"` of the resource.
+/// Builds the Cedar request: principal `Audit::"configuration"`, action `Action::"keep"`, and the resource.
 fn question(resource: &AuditedResource) -> Option<(Entities, Request)> {
     let uid = |kind: &str, id: &str| {
         Some(EntityUid::from_type_name_and_id(EntityTypeName::from_str(kind).ok()?, EntityId::new(id)))

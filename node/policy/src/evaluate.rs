@@ -1,7 +1,7 @@
 //! Evaluates the policies that can apply to a route.
 //!
-//! As Cedar defines it, a policy whose condition fails to evaluate (an attribute that is not there) does not apply; `has`
-//! asks first. [`PolicyDecision::errors`] has such failures.
+//! By Cedar's definition, a policy whose condition fails to evaluate (for example on a missing attribute) does not
+//! apply. Use `has` to test first. [`PolicyDecision::errors`] lists such failures.
 
 use super::{ContextUse, Statement, action_uid, consumer_uid, role_uid, route_uid, subject_uid};
 use cedar_policy::{
@@ -16,58 +16,60 @@ use std::{
     net::IpAddr,
 };
 
-/// The stack of every thread that evaluates policies: enough for the deepest policy that is accepted. If Cedar runs out of
-/// stack it skips the policy, and a skipped `forbid` would allow the request. Only address space, until it is used.
+/// Stack size of every thread that evaluates policies. Must be large enough for the deepest accepted policy. If Cedar
+/// runs out of stack it skips the policy, and a skipped `forbid` would allow the request. Unused stack costs only
+/// address space.
 pub const STACK_BYTES: usize = 8 << 20;
 
-/// The attribute of consumers and routes that is their environment.
+/// The attribute that names the environment of a consumer or route.
 pub const ENVIRONMENT: &str = "env";
 
-/// The annotation of a `permit` that also lets in callers of other environments: `@from_environments("staging, test")`, or `"any"`.
+/// The annotation that makes a `permit` also admit callers from other environments: `@from_environments("staging,
+/// test")`, or `"any"`.
 pub const FROM_ENVIRONMENTS: &str = "from_environments";
 
-/// The policies that can apply to one route, and the route as they see it.
+/// The policies that can apply to one route, and the route as a Cedar entity.
 pub struct RoutePolicies {
     pub(crate) set: PolicySet,
     pub(crate) context: ContextUse,
     pub(crate) route: EntityUid,
     pub(crate) entity: Entity,
-    /// The environment that the route keeps its callers to; none if it is open to those of all.
+    /// The environment that callers are restricted to, or `None` if the route accepts all environments.
     pub(crate) environment: Option<String>,
 }
 
-/// Who asks.
+/// The caller, as policies see it.
 #[derive(Clone, Debug)]
 pub struct Principal<'a> {
-    /// As what policies name the caller.
+    /// The caller's entity id.
     pub id: PrincipalId<'a>,
-    /// Its roles.
+    /// The caller's roles.
     pub roles: Vec<&'a str>,
-    /// Its attributes.
+    /// The caller's attributes.
     pub attributes: Vec<(&'a str, &'a str)>,
 }
 
-/// What a caller is to policies.
+/// The entity type and id of a caller.
 #[derive(Clone, Copy, Debug)]
 pub enum PrincipalId<'a> {
     /// `Consumer::"acme"`
     Consumer(&'a Name),
-    /// `Subject::"corp/alice"`: whom a token names who is no consumer.
+    /// `Subject::"corp/alice"`: a token subject that is not a consumer.
     Subject(&'a str),
 }
 
-/// What policies may read of a request as `context`.
+/// The request attributes that policies can read as `context`.
 #[derive(Clone, Copy)]
 pub struct RequestAttributes<'a> {
     /// The scopes of the credential.
     pub scopes: &'a [&'a str],
-    /// The claims, if it is a token.
+    /// The claims, if the credential is a token.
     pub claims: Option<&'a Map<String, Value>>,
     /// The public part of the API key.
     pub key_id: &'a dyn fmt::Display,
-    /// Lower case, without port.
+    /// The host in lower case, without the port.
     pub host: &'a str,
-    /// In its canonical form.
+    /// The canonical path.
     pub path: &'a str,
     /// `http` or `https`.
     pub scheme: &'a str,
@@ -75,12 +77,12 @@ pub struct RequestAttributes<'a> {
     pub client: IpAddr,
 }
 
-/// What the policies say of a request.
+/// The result of evaluating policies for a request.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct PolicyDecision {
-    /// Whether one permits it and none forbids it.
+    /// Whether a policy permits the request and none forbids it.
     pub allowed: bool,
-    /// Whether one would permit it, but the caller is of another environment than the route.
+    /// Whether a policy would permit the request, but the caller's environment differs from the route's.
     pub is_of_other_environment: bool,
     /// The policies that decided, by name.
     pub policies: Vec<String>,
@@ -92,8 +94,8 @@ impl RoutePolicies {
     /// Gathers the statements that can apply to a route.
     ///
     /// # Errors
-    /// Two statements have the same id: one of them would be lost, and it could be a `forbid`. Names are unique, so this does
-    /// not happen with statements of one cluster.
+    /// Two statements have the same id. One would be lost, and it could be a `forbid`. Names are unique within a
+    /// cluster, so this cannot happen with statements from one cluster.
     pub fn new<'s>(
         route: &Name,
         attributes: &BTreeMap<Name, String>,
@@ -111,14 +113,14 @@ impl RoutePolicies {
         Ok(Self { set, context, entity, route: uid, environment: None })
     }
 
-    /// Keeps callers of other environments out, unless a policy with [`FROM_ENVIRONMENTS`] permits them. An environment is the
-    /// attribute `env` of a route or consumer.
+    /// Denies callers from other environments, unless a policy with [`FROM_ENVIRONMENTS`] permits them. The environment
+    /// is the `env` attribute of a route or consumer.
     #[must_use]
     pub fn within(self, environment: Option<&String>) -> Self {
         Self { environment: environment.cloned(), ..self }
     }
 
-    /// What their decisions read of a request.
+    /// How much of a request these policies read.
     #[must_use]
     pub const fn context(&self) -> ContextUse {
         self.context
@@ -130,7 +132,7 @@ impl RoutePolicies {
         if self.set.is_empty() {
             return PolicyDecision::default();
         }
-        // Names and text cannot fail to become entities. If they did, nothing would be permitted.
+        // Converting names and strings to entities cannot fail. If it did, the request would be denied.
         let Some((entities, request)) = self.question(principal, method, request, None) else {
             return PolicyDecision::default();
         };
@@ -151,14 +153,14 @@ impl RoutePolicies {
         }
     }
 
-    /// The environment of the caller, if it is another one than the route's.
+    /// The caller's environment, if it differs from the route's.
     fn other_environment<'p>(&self, principal: &Principal<'p>) -> Option<&'p str> {
         let own = self.environment.as_deref()?;
         let (_, of_caller) = principal.attributes.iter().find(|(name, _)| *name == ENVIRONMENT)?;
         (*of_caller != own).then_some(*of_caller)
     }
 
-    /// Whether a policy is meant for callers of this environment too.
+    /// Whether a policy also admits callers from this environment.
     fn lets_in(&self, policy: &PolicyId, environment: &str) -> bool {
         let named = self.set.policy(policy).and_then(|policy| policy.annotation(FROM_ENVIRONMENTS));
         named.is_some_and(|named| {
@@ -166,7 +168,8 @@ impl RoutePolicies {
         })
     }
 
-    /// What Cedar is asked. With a schema, only if it fits: tests hold the two together.
+    /// Builds the entities and request for Cedar. With a schema, returns `None` unless they conform; tests use this to
+    /// keep both in sync.
     pub(crate) fn question(
         &self,
         principal: &Principal<'_>,
@@ -218,7 +221,7 @@ impl fmt::Debug for RoutePolicies {
     }
 }
 
-/// A claim as policies see it. Cedar has no null and no fractions: a claim that is one is not there.
+/// Converts a claim to a Cedar value. Cedar has no null and no fractions, so such claims are omitted.
 pub(crate) fn expression(claim: &Value) -> Option<RestrictedExpression> {
     Some(match claim {
         Value::Null => return None,
@@ -233,7 +236,7 @@ pub(crate) fn expression(claim: &Value) -> Option<RestrictedExpression> {
     })
 }
 
-/// An entity with text attributes, as policies see it.
+/// Builds a Cedar entity with string attributes.
 fn entity<'a>(
     uid: EntityUid,
     attributes: impl Iterator<Item = (&'a str, &'a str)>,
@@ -241,6 +244,6 @@ fn entity<'a>(
 ) -> Entity {
     let attributes =
         attributes.map(|(name, value)| (name.to_owned(), RestrictedExpression::new_string(value.to_owned()))).collect();
-    // Text cannot fail to evaluate; an entity without its attributes still has its name.
+    // Strings cannot fail to evaluate. The fallback keeps the entity's name and drops its attributes.
     Entity::new(uid.clone(), attributes, parents.clone()).unwrap_or_else(|_| Entity::new_no_attrs(uid, parents))
 }

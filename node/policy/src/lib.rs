@@ -1,10 +1,10 @@
-//! Cedar policies: reading their text, what can be known of them before any request comes, and evaluating them. This
-//! is the only crate that knows Cedar. Which policies a route has is decided in `resources`, who calls in `access`.
+//! Cedar policies: parsing, static analysis and evaluation. This is the only crate that knows Cedar. `resources`
+//! decides which policies a route has, and `access` identifies the caller.
 //!
-//! The vocabulary: principal `Consumer::"name"`, or `Subject::"issuer/subject"` of a token that names no consumer, in
-//! `Role::"name"`, with its attributes as text; action
-//! `Action::"GET"`; resource `Route::"name"` with its attributes as text; context as [`ContextUse`] tells. [`PolicyChecker`] checks
-//! the text of new policies against it.
+//! The vocabulary: the principal is `Consumer::"name"`, or `Subject::"issuer/subject"` for a token that names no
+//! consumer. It is in its `Role::"name"`s and has string attributes. The action is the method, such as `Action::"GET"`.
+//! The resource is `Route::"name"`, with string attributes. [`ContextUse`] describes the context. [`PolicyChecker`]
+//! checks new policies against this vocabulary.
 
 mod compliance;
 mod evaluate;
@@ -29,26 +29,27 @@ use cedar_policy::{
 use machine::Name;
 use std::{str::FromStr, sync::LazyLock};
 
-/// Statements of one document; each costs about a microsecond where it is evaluated.
+/// Maximum statements in one document. Each costs about a microsecond per evaluation.
 const STATEMENTS_MAX: usize = 1_000;
 
-/// For Cedar's parser, which takes some kilobytes a level of [`nesting::LEVELS_MAX`], and five times as many in a debug build.
+/// Stack size for Cedar's parser, which needs several kilobytes for each of [`nesting::LEVELS_MAX`] levels, and five
+/// times as much in a debug build.
 const READING_STACK_BYTES: usize = 16 << 20;
 
-/// Documents that are read as one text. Cedar's parser builds the automaton of its tokens for each text, which takes a
-/// hundred times as long as reading a short policy. More at once gain little, and each policy keeps the whole text that it
-/// was read from.
+/// Number of documents that are parsed as one text. Cedar's parser builds its lexer automaton for each text, which
+/// takes a hundred times as long as parsing a short policy. Larger batches gain little, and each policy retains the
+/// whole text that it was parsed from.
 const BATCH: usize = 32;
 
-/// Stands behind each document of a batch: an annotation of a policy of its own.
+/// The annotation of the dummy policy that follows each document in a batch.
 const SEPARATOR: &str = "quorate_end_of_document";
 
-/// A policy document that has been read.
+/// A parsed policy document.
 #[derive(Debug)]
 pub struct Policy {
     /// In the order of the text.
     pub statements: Vec<Statement>,
-    /// Where its text begins in what Cedar read, which can be several documents.
+    /// Offset of this document in the text that Cedar parsed, which can hold several documents.
     pub(crate) start: usize,
 }
 
@@ -59,7 +60,7 @@ pub struct Statement {
     pub(crate) cedar: cedar_policy::Policy,
     /// The routes that it can apply to.
     pub scope: RouteScope,
-    /// What it reads of a request.
+    /// How much of a request the statement reads.
     pub context: ContextUse,
 }
 
@@ -70,8 +71,8 @@ impl Statement {
         self.cedar.effect() == Effect::Permit
     }
 
-    /// Whether it has a say in an action that is no method of a request. A `permit` for every action means methods: it permits no
-    /// other that it does not name.
+    /// Whether the statement applies to an action other than an HTTP method. A `permit` for any action covers only
+    /// methods; it must name other actions explicitly.
     #[must_use]
     pub fn is_about(&self, action: &str) -> bool {
         let action = action_uid(action);
@@ -90,23 +91,23 @@ pub enum RouteScope {
     Any,
     /// The route of this name.
     One(String),
-    /// It names a resource that is no route.
+    /// No route: the statement names a resource of another type.
     Never,
 }
 
-/// What a decision reads of the request beside who calls, the method and the route.
+/// How much of the request a decision reads, besides the caller, the method and the route.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub enum ContextUse {
-    /// Nothing: a decision can be remembered.
+    /// Nothing, so the decision can be cached.
     #[default]
     Nothing,
-    /// Only `context.scopes` and `context.claims`: a decision can be remembered with the credential.
+    /// Only `context.scopes` and `context.claims`, so the decision can be cached per credential.
     Credential,
     /// Something that differs between requests.
     Request,
 }
 
-/// Something wrong in the text of a policy.
+/// An error in the text of a policy.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PolicyTextError {
     /// Bytes from the beginning of the text.
@@ -115,7 +116,7 @@ pub struct PolicyTextError {
     pub message: String,
 }
 
-/// A thing that a policy names.
+/// An entity that a policy names.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum PolicyReference {
     /// `Consumer::"…"`
@@ -128,13 +129,13 @@ pub enum PolicyReference {
     Route(String),
     /// `Action::"…"`
     Action(String),
-    /// Of a type that there is none of.
+    /// An entity of an unknown type.
     Unknown(String),
 }
 
 impl Policy {
     /// # Errors
-    /// Every fault that the parser could tell apart.
+    /// Every error that the parser could distinguish.
     pub fn read(name: &Name, text: &str) -> Result<Self, Vec<PolicyTextError>> {
         if let Some(offset) = nesting::too_deep(text) {
             let message = format!(
@@ -147,14 +148,14 @@ impl Policy {
         stacker::grow(READING_STACK_BYTES, || Self::parse(name, text))
     }
 
-    /// Reads documents, in their order and as far as the caller wants.
+    /// Parses documents lazily and in order.
     pub fn read_all<'a>(
         documents: &'a [(&'a Name, &'a str)],
     ) -> impl Iterator<Item = Result<Self, Vec<PolicyTextError>>> + 'a {
         documents.chunks(BATCH).flat_map(Self::read_batch)
     }
 
-    /// Reads all of them as one text, or each half by itself if something is wrong with one.
+    /// Parses all documents as one text. If one of them has an error, parses each half separately.
     fn read_batch(documents: &[(&Name, &str)]) -> Vec<Result<Self, Vec<PolicyTextError>>> {
         match documents {
             [] => Vec::new(),
@@ -171,7 +172,7 @@ impl Policy {
         }
     }
 
-    /// The policies of several documents; `None` if one of them must be read by itself, mostly for its faults.
+    /// Parses several documents at once. Returns `None` if one must be parsed alone, usually to report its errors.
     fn parse_batch(documents: &[(&Name, &str)]) -> Option<Vec<Self>> {
         let mut text = String::new();
         let mut starts = Vec::with_capacity(documents.len());
@@ -180,7 +181,7 @@ impl Policy {
                 return None;
             }
             starts.push(text.len());
-            // On a line of its own, so that no comment swallows it.
+            // The separator gets its own line, so that a trailing comment cannot swallow it.
             text.push_str(&format!("{document}\n@{SEPARATOR}(\"\") permit(principal, action, resource);\n"));
         }
         let set = PolicySet::from_str(&text).ok().filter(|set| set.templates().next().is_none())?;
@@ -189,8 +190,8 @@ impl Policy {
         let mut read = Vec::with_capacity(documents.len());
         for ((name, _), start) in documents.iter().zip(starts) {
             let (end, statements) = parts.next()?.split_last()?;
-            // INVARIANT: each document is whole. One that ends in an annotation has lent it to the separator; one that ends
-            // inside a string has swallowed a separator, so that there are too few.
+            // INVARIANT: each document is complete. If a document ends in an annotation, the separator gains a second
+            // one. If it ends inside a string, it swallows a separator, so there are too few.
             if end.annotations().count() != 1 {
                 return None;
             }
@@ -232,7 +233,7 @@ impl Policy {
         Ok(Self { statements, start: 0 })
     }
 
-    /// What it names, each thing once.
+    /// The entities that the policy names, without duplicates.
     pub fn references(&self) -> Vec<PolicyReference> {
         let mut references: Vec<PolicyReference> = self
             .statements
@@ -258,7 +259,7 @@ impl RouteScope {
 }
 
 impl PolicyReference {
-    /// As it stands in the text.
+    /// The reference as it is written in the policy text.
     pub fn literal(&self) -> String {
         match self {
             Self::Consumer(id) => format!("Consumer::{id:?}"),
@@ -303,7 +304,7 @@ fn scope(constraint: &ResourceConstraint) -> RouteScope {
     };
     match constraint {
         ResourceConstraint::Any => RouteScope::Any,
-        // Routes have no parents, so `in` reaches the route itself alone.
+        // Routes have no parents, so `in` matches only the route itself.
         ResourceConstraint::In(uid) | ResourceConstraint::Eq(uid) => one(uid),
         ResourceConstraint::Is(type_name) if is_route(type_name) => RouteScope::Any,
         ResourceConstraint::IsIn(type_name, uid) if is_route(type_name) => one(uid),

@@ -1,9 +1,9 @@
-//! Finds what was probably meant by a misspelt word.
+//! Suggests corrections for misspelt words.
 
-/// Longer words are compared by nothing: the distance costs the product of the lengths.
+/// Longer words get no suggestion: computing the distance costs the product of the lengths.
 const LENGTH_MAX: usize = 64;
 
-/// The known word that a misspelt one is closest to: one typing mistake away, of five letters and more two.
+/// The known word closest to a misspelt one: at most one edit away, or two for words of five or more letters.
 pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Option<&'a str> {
     let letters = word.chars().count();
     let mistakes_max = if letters < 5 { 1 } else { 2 };
@@ -17,7 +17,7 @@ pub fn nearest<'a>(word: &str, known: impl IntoIterator<Item = &'a str>) -> Opti
         .map(|(_, candidate)| candidate)
 }
 
-/// Letters that were left out, added, replaced or exchanged with their neighbour.
+/// The edit distance: deletions, insertions, substitutions and swaps of adjacent letters.
 fn mistakes(one: &str, other: &str) -> usize {
     let other: Vec<char> = other.chars().collect();
     let (mut before, mut above): (Vec<usize>, Vec<usize>) = (Vec::new(), (0..=other.len()).collect());

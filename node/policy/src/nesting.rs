@@ -1,22 +1,24 @@
-//! How deeply the expressions of a policy lie in each other, from its text alone. Cedar's parser, and whatever walks what it has read, goes
-//! down one call a level, and what goes down too far ends the process: so this is looked at before anything is parsed.
+//! Measures the nesting depth of a policy's expressions from its text alone. Cedar's parser, and any code that walks
+//! its output, recurses once per level, and a stack overflow aborts the process. The depth is therefore checked before
+//! parsing.
 //!
-//! The depth is counted from above: in each bracket every operator that can take another as its operand is a level, whether it does or not,
-//! and commas separate. In a text that is no policy it may be anything; the parser refuses that.
+//! The result is an upper bound. Within each bracket, every operator that can take another as its operand counts as a
+//! level, whether or not it does, and commas separate expressions. For a text that is not a policy the result is
+//! arbitrary; the parser rejects such a text.
 
-/// The deepest that is read. What people write has less than ten, but for long chains of `||`.
+/// The maximum accepted depth. Hand-written policies stay below ten, except for long chains of `||`.
 pub(super) const LEVELS_MAX: usize = 64;
 
-/// A bracket that is open, or the statement itself.
+/// An open bracket, or the statement itself.
 #[derive(Clone, Copy, Debug, Default)]
 struct NestingFrame {
     /// Operators since the last comma.
     operators: usize,
-    /// How deep the operand is that is being read: what lies in its brackets, and its accesses (`a.b.c`) on top of that.
+    /// Depth of the current operand: the contents of its brackets plus its accesses (`a.b.c`).
     operand: usize,
     /// The deepest operand since the last comma.
     within: usize,
-    /// The deepest of what is before the last comma.
+    /// The greatest depth before the last comma.
     before: usize,
 }
 
@@ -29,17 +31,17 @@ impl NestingFrame {
         self.operand_is(self.operand.saturating_add(1));
     }
 
-    /// The operand is at least so deep.
+    /// Raises the operand's depth to at least `levels`.
     fn operand_is(&mut self, levels: usize) {
         self.operand = self.operand.max(levels);
         self.within = self.within.max(self.operand);
     }
 }
 
-/// Where the text gets deeper than [`LEVELS_MAX`], in bytes from its beginning.
+/// The byte offset at which the text gets deeper than [`LEVELS_MAX`], if it does.
 pub(super) fn too_deep(text: &str) -> Option<usize> {
     let mut outer: Vec<NestingFrame> = Vec::new();
-    // Of the frames in `outer`.
+    // Total levels of the frames in `outer`.
     let mut around = 0_usize;
     let mut frame = NestingFrame::default();
     let mut rest = text;
@@ -48,14 +50,14 @@ pub(super) fn too_deep(text: &str) -> Option<usize> {
         rest = behind;
         match token {
             CedarToken::Open => {
-                // Of an index or of arguments, perhaps: `a[b][c]`.
+                // The bracket may open an index or an argument list: `a[b][c]`.
                 frame.access();
                 around = around.saturating_add(frame.operators).saturating_add(1);
                 outer.push(std::mem::take(&mut frame));
             }
             CedarToken::Close => {
                 let levels = frame.levels().max(frame.before).saturating_add(1);
-                // One too many is the parser's matter.
+                // An unmatched closing bracket is left for the parser to reject.
                 frame = outer.pop().unwrap_or_default();
                 around = around.saturating_sub(frame.operators.saturating_add(1));
                 frame.operand_is(levels);
@@ -80,11 +82,11 @@ pub(super) fn too_deep(text: &str) -> Option<usize> {
 enum CedarToken {
     Open,
     Close,
-    /// One whose operand can be of its own kind, or another such.
+    /// An operator whose operand can be another such operator.
     Operator,
     /// `.`
     Access,
-    /// What ends an operand, and is no level.
+    /// Ends an operand without adding a level.
     Comparison,
     Comma,
     /// `;`
@@ -93,7 +95,7 @@ enum CedarToken {
     Other,
 }
 
-/// The first token of a text that is not empty, and what is behind it.
+/// Splits a non-empty text into its first token and the rest.
 fn next(text: &str) -> Option<(CedarToken, &str)> {
     let first = text.chars().next()?;
     let after = |bytes: usize| text.get(bytes..).unwrap_or_default();
@@ -131,7 +133,7 @@ fn is_of_a_word(letter: char) -> bool {
     letter == '_' || letter.is_alphanumeric()
 }
 
-/// The length of the string literal that a text begins with; all of it if the literal has no end.
+/// The length of the string literal at the start of a text, or of the whole text if the literal is unterminated.
 fn string_bytes(text: &str) -> usize {
     let mut is_escaped = false;
     for (place, letter) in text.char_indices().skip(1) {

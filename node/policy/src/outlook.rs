@@ -1,5 +1,6 @@
-//! What policies say of a caller before there is a request: which decisions are certain, and which depend on what a request will
-//! hold. A statement that reads the context can apply if its head fits: `permit(principal in Role::"a", action, resource)`.
+//! Evaluates policies for a caller without a request, to find which decisions are certain and which depend on the
+//! request. A statement that reads the context may apply if its head matches: `permit(principal in Role::"a", action,
+//! resource)`.
 
 use super::{ContextUse, Principal, RequestAttributes, RoutePolicies, context_use};
 use cedar_policy::{Effect, Policy, PolicySet};
@@ -10,27 +11,27 @@ use std::{collections::BTreeSet, net::Ipv4Addr};
 pub enum Outlook {
     /// Every request is permitted.
     Allowed,
-    /// Every request is refused.
+    /// Every request is denied.
     Denied,
-    /// It depends on the request or the credential.
+    /// The decision depends on the request or the credential.
     Depends,
 }
 
-/// The policies of a route, divided by what they read.
+/// The policies of a route, partitioned by whether they read the context.
 pub struct PolicyOutlook {
-    /// Statements that read nothing of a request.
+    /// Statements that do not read the context.
     certain: RoutePolicies,
-    /// Heads of `permit`s that read something of it.
+    /// Heads of the `permit`s that read the context.
     may_permit: RoutePolicies,
-    /// Heads of such `forbid`s.
+    /// Heads of the `forbid`s that read the context.
     may_forbid: RoutePolicies,
 }
 
 impl PolicyOutlook {
-    /// Divides the policies of a route.
+    /// Partitions the policies of a route.
     ///
     /// # Errors
-    /// Cedar does not take back a statement that it gave.
+    /// Cedar rejects a statement that it produced itself.
     pub fn new(policies: &RoutePolicies) -> Result<Self, String> {
         let (mut certain, mut may_permit, mut may_forbid) = (PolicySet::new(), PolicySet::new(), PolicySet::new());
         for policy in policies.set.policies() {
@@ -57,7 +58,7 @@ impl PolicyOutlook {
         Ok(Self { certain: with(certain), may_permit: with(may_permit), may_forbid: with(may_forbid) })
     }
 
-    /// What a caller can expect, and the policies that say so.
+    /// The outlook for a caller, and the policies that determine it.
     #[must_use]
     pub fn of(&self, principal: &Principal<'_>, method: &str) -> (Outlook, Vec<String>) {
         let decided = |policies: &RoutePolicies| policies.evaluate(principal, method, &NO_REQUEST);
@@ -65,7 +66,7 @@ impl PolicyOutlook {
         if !certain.allowed && !certain.policies.is_empty() {
             return (Outlook::Denied, certain.policies);
         }
-        // Of a set that holds `forbid`s alone, the policies named are those that apply.
+        // For a set of only `forbid`s, the reported policies are those that apply.
         let open = if certain.allowed { decided(&self.may_forbid) } else { decided(&self.may_permit) };
         match (certain.allowed, open.policies.is_empty()) {
             (_, false) => (Outlook::Depends, open.policies),
@@ -75,7 +76,7 @@ impl PolicyOutlook {
     }
 }
 
-/// Nothing of it is read.
+/// A placeholder request, which is never read.
 const NO_REQUEST: RequestAttributes<'static> = RequestAttributes {
     scopes: &[],
     claims: None,
@@ -94,7 +95,7 @@ impl RoutePolicies {
     }
 }
 
-/// The document of a statement, which is called like it, or `NAME#2`.
+/// The name of a statement's document. A statement's id is `NAME` or, for example, `NAME#2`.
 #[must_use]
 pub fn document_of(statement: &str) -> &str {
     statement.split('#').next().unwrap_or_default()

@@ -1,28 +1,30 @@
-//! The schema of policies: which attributes callers, routes and requests have. A policy is checked against it where its
-//! text is applied, never where stored policies are read: a stricter schema in a later release must not close routes.
+//! The schema for policies: the attributes of callers, routes and requests. A policy is checked against it when it is
+//! applied, never when stored policies are loaded, because a stricter schema in a later release must not make routes
+//! unavailable.
 //!
-//! Cedar's strict validator does the work. What it cannot know is left out of its answer:
+//! Cedar's strict validator does the work. Two kinds of errors are filtered from its result:
 //!
-//! - *Claims of tokens are open-ended*, and a Cedar record is not. The schema of a policy therefore has the claims that the policy
-//!   itself reads, and faults of expressions that contain `context.claims` are ignored: a claim can be of any type.
-//! - *Attributes are optional.* Reading one without asking `has` first is accepted: where it is missing the statement does not
-//!   apply. For a `forbid` that is a warning, because a `forbid` that does not apply lets requests through.
+//! - *Token claims are open-ended*, but a Cedar record is not. A policy's schema therefore contains the claims that the
+//!   policy itself reads. Errors in expressions that contain `context.claims` are ignored, because a claim can have any
+//!   type.
+//! - *Attributes are optional.* Reading one without testing `has` first is accepted: if it is missing, the statement
+//!   does not apply. For a `forbid` this is a warning, because a `forbid` that does not apply lets requests through.
 
 use super::{Policy, PolicyReference, PolicyTextError, READING_STACK_BYTES, nearest::nearest};
 use cedar_policy::{Effect, PolicySet, Schema, ValidationError, ValidationMode, Validator, ffi::DetailedError};
 use serde_json::{Map, Value, json};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// What policies read of every request as `context`.
+/// The attributes of every request's `context`.
 pub const CONTEXT_ATTRIBUTES: [&str; 7] = ["claims", "client", "host", "key_id", "path", "scheme", "scopes"];
 
-/// The types that there are.
+/// The known entity types.
 pub const ENTITY_TYPES: [&str; 5] = ["Action", "Consumer", "Role", "Route", "Subject"];
 
-/// Attributes of a caller that a token names and who is no consumer.
+/// Attributes of a token subject that is not a consumer.
 const SUBJECT: [&str; 2] = ["issuer", "subject"];
 
-/// What a misspelt method is compared with, beside those that routes list.
+/// Candidates for correcting a misspelt method, in addition to the methods that routes list.
 const METHODS: [&str; 7] = ["DELETE", "GET", "HEAD", "OPTIONS", "PATCH", "POST", "PUT"];
 
 /// Stands for every method that a policy does not name.
@@ -39,12 +41,12 @@ pub struct Vocabulary {
     pub methods: BTreeSet<String>,
 }
 
-/// What there is to say about the text of a policy.
+/// The result of checking a policy.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SchemaReport {
-    /// What can never be right.
+    /// Definite mistakes.
     pub errors: Vec<PolicyTextError>,
-    /// What is accepted and may be a mistake.
+    /// Possible mistakes. The policy is still accepted.
     pub warnings: Vec<PolicyTextError>,
 }
 
@@ -52,22 +54,23 @@ pub struct SchemaReport {
 #[derive(Debug)]
 pub struct PolicyChecker {
     vocabulary: Vocabulary,
-    /// The last schema that was built. Most policies read the same, and building it costs more than the check.
+    /// The most recently built schema. Most policies read the same attributes, and building a schema costs more than
+    /// the check.
     last: Option<(Value, Validator)>,
 }
 
-/// The attributes that a policy reads, each with those that it reads of it.
+/// A tree of the attributes that a policy reads.
 #[derive(Debug, Default)]
 struct Reads(BTreeMap<String, Self>);
 
 impl PolicyChecker {
-    /// Of a cluster whose resources define this.
+    /// Creates a checker for a cluster with this vocabulary.
     #[must_use]
     pub const fn new(vocabulary: Vocabulary) -> Self {
         Self { vocabulary, last: None }
     }
 
-    /// Checks a policy. `text` is what it was read from.
+    /// Checks a policy. `text` is its source.
     pub fn check(&mut self, policy: &Policy, text: &str) -> SchemaReport {
         stacker::grow(READING_STACK_BYTES, || self.validate(policy, text))
     }
@@ -76,7 +79,7 @@ impl PolicyChecker {
         let mut report = SchemaReport::default();
         let references = policy.references();
         if references.iter().any(|reference| matches!(reference, PolicyReference::Unknown(_))) {
-            // Such a policy is refused for that, whatever else it says.
+            // The unknown type already gets the policy rejected, whatever else it contains.
             return report;
         }
         let mut methods = vec![OTHER_METHOD];
@@ -88,8 +91,8 @@ impl PolicyChecker {
             }
         }
         let cedar = policy.statements.iter().map(|statement| statement.cedar.clone());
-        // Ids are unique in a document, and the schema is made of names alone. If either failed, the policy would still be
-        // evaluated as it is written.
+        // Neither step should fail: ids are unique in a document, and the schema consists only of names. If one did,
+        // the policy would still be evaluated as written.
         let Ok(set) = PolicySet::from_policies(cedar) else { return report };
         let schema = self.vocabulary.schema(&Reads::of(policy), &methods);
         if self.last.as_ref().is_none_or(|(known, _)| *known != schema) {
@@ -113,7 +116,7 @@ impl PolicyChecker {
                 FaultSeverity::MayBeMissing | FaultSeverity::Fine => {}
             }
         }
-        // That a misspelt condition never holds says nothing more.
+        // Skip warnings if there are errors: that a misspelt condition never holds adds nothing.
         let is_sound = report.errors.is_empty();
         for warning in result.validation_warnings().filter(|_| is_sound) {
             let found = SchemaFault::new(&DetailedError::from(warning), policy.start, text);
@@ -127,7 +130,7 @@ impl PolicyChecker {
         }
         for list in [&mut report.errors, &mut report.warnings] {
             list.sort_by(|one, other| (one.offset, &one.message).cmp(&(other.offset, &other.message)));
-            // The same place is judged once for consumers and once for subjects.
+            // Each position is checked twice, once for consumers and once for subjects.
             list.dedup();
         }
         report
@@ -135,19 +138,20 @@ impl PolicyChecker {
 
     fn judge(&self, error: &ValidationError, found: &SchemaFault) -> FaultSeverity {
         match error {
-            // Both are evaluated without trouble: `ip(principal.network)`, `[].contains(…)`.
+            // Both evaluate correctly: `ip(principal.network)`, `[].contains(…)`.
             ValidationError::NonLitExtConstructor(_) | ValidationError::EmptySetForbidden(_) => FaultSeverity::Fine,
-            // Methods are compared above: a route without a list takes any.
+            // Methods are checked above. A route without a method list accepts any.
             ValidationError::UnrecognizedActionId(_) => FaultSeverity::Fine,
             ValidationError::UnsafeOptionalAttributeAccess(_) => FaultSeverity::MayBeMissing,
-            // Its place goes on behind the attribute, so only its beginning counts.
+            // The error's span extends past the attribute, so only its start is examined.
             ValidationError::UnsafeAttributeAccess(_)
                 if !matches!(first_attribute(&found.code), ("context", "claims")) =>
             {
                 FaultSeverity::Wrong(self.vocabulary.no_attribute(&found.code))
             }
             _ if found.reads_claims() => FaultSeverity::Fine,
-            // `[Consumer::"a", Subject::"corp/b"].contains(principal)` is wrong for half of the callers, and means what it says.
+            // `[Consumer::"a", Subject::"corp/b"].contains(principal)` mixes entity types, which the validator rejects,
+            // but it works as intended.
             ValidationError::IncompatibleTypes(_) if found.message.contains(ENTITY_TYPES_DIFFER) => FaultSeverity::Fine,
             ValidationError::UnrecognizedEntityType(_) => {
                 let named = found.message.split('`').nth(1).unwrap_or_default();
@@ -158,17 +162,17 @@ impl PolicyChecker {
     }
 }
 
-/// How the validator says so. It has no other way to tell.
+/// The validator's message for mixed entity types. There is no other way to detect this error.
 const ENTITY_TYPES_DIFFER: &str = "Different entity types are never compatible";
 
-/// What a fault of the validator means here.
+/// How a validator error is treated.
 enum FaultSeverity {
     Wrong(String),
     MayBeMissing,
     Fine,
 }
 
-/// A fault with the expression that it is about.
+/// A validator error and the expression that it refers to.
 struct SchemaFault {
     offset: Option<usize>,
     code: String,
@@ -199,7 +203,7 @@ impl SchemaFault {
 }
 
 impl Vocabulary {
-    /// The schema for a policy that reads this and names these methods, in Cedar's JSON form.
+    /// Builds the schema, in Cedar's JSON form, for a policy that reads `reads` and names `methods`.
     fn schema(&self, reads: &Reads, methods: &[&str]) -> Value {
         let text = || json!({"type": "String", "required": false});
         let attributes = |known: Option<&BTreeSet<String>>, variable: &str| -> Map<String, Value> {
@@ -213,7 +217,7 @@ impl Vocabulary {
                     .collect(),
             }
         };
-        // A policy mostly speaks of callers without saying of which type, so both types have the attributes of either.
+        // Policies rarely specify the caller's type, so both types get the attributes of either.
         let mut caller = attributes(self.consumer_attributes.as_ref(), "principal");
         caller.extend(SUBJECT.map(|name| (name.to_owned(), text())));
         let caller = json!({"memberOfTypes": ["Role"], "shape": {"type": "Record", "attributes": caller}});
@@ -242,7 +246,7 @@ impl Vocabulary {
 
     fn misspelt_method(&self, method: &str) -> Option<String> {
         let known = || self.methods.iter().map(String::as_str).chain(METHODS);
-        // Small letters are refused wherever they stand.
+        // Methods with lower-case letters are rejected by another check.
         if known().any(|one| one == method) || method.bytes().any(|byte| byte.is_ascii_lowercase()) {
             return None;
         }
@@ -250,7 +254,7 @@ impl Vocabulary {
         Some(format!("{method:?} is no method: did you mean Action::{meant:?}?"))
     }
 
-    /// What to say about an attribute that there is not, such as `principal.evn`.
+    /// The message for an unknown attribute, such as `principal.evn`.
     fn no_attribute(&self, code: &str) -> String {
         let (owner, name) = first_attribute(code);
         let names = |known: &Option<BTreeSet<String>>| known.iter().flatten().cloned().collect::<BTreeSet<String>>();
@@ -276,7 +280,7 @@ impl Vocabulary {
     }
 }
 
-/// The variable and the attribute with which an expression begins: it may go on, as `principal.tags.contains(…)` does.
+/// The variable and attribute that an expression starts with. More may follow, as in `principal.tags.contains(…)`.
 fn first_attribute(code: &str) -> (&str, &str) {
     let is_word = |letter: char| letter.is_alphanumeric() || letter == '_';
     let word_of = |text: &'_ str| text.find(|letter| !is_word(letter)).unwrap_or(text.len());
@@ -293,15 +297,15 @@ fn first_attribute(code: &str) -> (&str, &str) {
     (owner, name)
 }
 
-/// Which policy it is stands before the message already.
+/// Strips the policy's name from a message, because the name is already printed before it.
 fn without_name(message: &str) -> &str {
     let named = message.strip_prefix("for policy `").and_then(|rest| rest.split_once("`, "));
     named.map_or(message, |(_, message)| message)
 }
 
-/// What there is instead of something that there is not.
+/// A hint for an unknown name: the nearest known name, or a list of known names.
 fn instead<'a>(name: &str, known: impl IntoIterator<Item = &'a str>) -> String {
-    /// Names that a message lists.
+    /// Maximum names listed in a message.
     const NAMED_MAX: usize = 12;
     let known: Vec<&str> = known.into_iter().collect();
     if let Some(meant) = nearest(name, known.iter().copied()) {
@@ -359,7 +363,7 @@ impl Reads {
     }
 }
 
-/// `context.claims.tenant`, also where it is asked for with `has`, as its names.
+/// Splits an access such as `context.claims.tenant`, or a `has` test, into its names.
 fn path(json: &Value) -> Option<Vec<&str>> {
     if let Some(variable) = json.get("Var") {
         return Some(vec![variable.as_str()?]);

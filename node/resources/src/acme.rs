@@ -1,5 +1,5 @@
-//! What the cluster keeps of its orders for certificates (ACME): the certificates with their keys, as secrets; and as notes, which are
-//! public, the answers that authorities will ask for, and what has failed. The leader writes them, every node reads them.
+//! The cluster's ACME state. Certificates and their keys are stored as secrets. Challenge responses and failed orders
+//! are stored as notes, which are public. The leader writes this state and every node reads it.
 
 use crate::document::AcmeChallenge;
 use machine::{Name, Registry};
@@ -8,54 +8,54 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
-/// The note with the answers to challenges: [`ChallengeAnswer`].
+/// The note that holds challenge responses: [`ChallengeAnswer`].
 pub const CHALLENGES_NOTE: &str = "acme-challenges";
-/// The note with what has failed: [`FailedOrder`], by the name of the certificate.
+/// The note that holds failed orders: [`FailedOrder`], keyed by certificate name.
 pub const FAILURES_NOTE: &str = "acme-failures";
-/// Names of secrets with accounts at authorities begin with it.
+/// Name prefix of the secrets that hold CA accounts.
 pub const ACCOUNT_SECRETS: &str = "cluster.acme-account.";
-/// The first byte of an [`IssuedCertificate`], for what may follow.
+/// The format version: the first byte of an encoded [`IssuedCertificate`].
 const FORM: u8 = 1;
 
 /// A certificate that was issued to the cluster.
 pub struct IssuedCertificate {
-    /// Its private key, in PKCS #8.
+    /// The private key, in PKCS #8.
     pub key: Zeroizing<Vec<u8>>,
-    /// Itself, and those of its authorities.
+    /// The certificate, followed by those of its CAs.
     pub chain: Vec<CertificateDer<'static>>,
 }
 
-/// What an authority will ask for, to see that a domain belongs to the cluster.
+/// The response to a challenge by which a CA verifies that the cluster controls a domain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ChallengeAnswer {
-    /// How it asks.
+    /// The challenge type.
     pub challenge: AcmeChallenge,
-    /// Whose it is.
+    /// The domain being validated.
     pub domain: String,
-    /// What it names when it asks.
+    /// The token that the CA sends with its request.
     pub token: String,
-    /// The answer: no secret, because it says only which account asked for the certificate.
+    /// The response. It is not secret: it reveals only which account ordered the certificate.
     pub key_authorization: String,
 }
 
-/// An order that has failed, and is tried again.
+/// A failed order that will be retried.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FailedOrder {
-    /// The revision of the document: another one is tried at once.
+    /// The document's revision. A different revision is tried immediately.
     pub revision: u64,
-    /// How often it has failed since it last succeeded.
+    /// Failures since the last success.
     pub failures: u32,
-    /// When it is tried again.
+    /// The time of the next retry.
     pub retry_at_ms: u64,
-    /// Why it failed last.
+    /// The most recent error.
     pub error: String,
 }
 
 impl IssuedCertificate {
-    /// Of the texts in which they came.
+    /// Parses a PEM certificate chain and key.
     ///
     /// # Errors
-    /// One of them is not what it should be. Never a part of the key.
+    /// One of the texts is invalid. The message never contains part of the key.
     pub fn from_pem(chain: &str, key: &str) -> Result<Self, &'static str> {
         let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
         let key =
@@ -66,11 +66,11 @@ impl IssuedCertificate {
         })
     }
 
-    /// As it is kept in a secret. In PEM it would be longer by a third, and some chains would not fit.
+    /// Encodes the certificate for storage in a secret. PEM would be a third longer, and some chains would not fit.
     #[must_use]
     pub fn to_secret(&self) -> Zeroizing<Vec<u8>> {
         let parts = || std::iter::once(self.key.as_slice()).chain(self.chain.iter().map(AsRef::as_ref));
-        // With room for all: growing would leave a copy of the key behind.
+        // Allocate the full size up front: a reallocation would leave a copy of the key in memory.
         let mut text = Zeroizing::new(Vec::with_capacity(1 + parts().map(|part| part.len() + 2).sum::<usize>()));
         text.push(FORM);
         for part in parts() {
@@ -80,7 +80,7 @@ impl IssuedCertificate {
         text
     }
 
-    /// What a secret holds; nothing if this release cannot read it.
+    /// Decodes a secret. Returns `None` if this release cannot read it.
     #[must_use]
     pub fn read(secret: &[u8]) -> Option<Self> {
         let (&FORM, mut rest) = secret.split_first()? else { return None };
@@ -98,26 +98,26 @@ impl IssuedCertificate {
         (rest.is_empty() && !chain.is_empty()).then_some(Self { key, chain })
     }
 
-    /// The key as TLS takes it.
+    /// The key in the form that the TLS library takes.
     #[must_use]
     pub fn private_key(&self) -> PrivateKeyDer<'static> {
         PrivatePkcs8KeyDer::from(self.key.to_vec()).into()
     }
 }
 
-/// The answers that authorities may ask for now.
+/// The responses to the currently open challenges.
 #[must_use]
 pub fn challenge_answers(registry: &Registry) -> Vec<ChallengeAnswer> {
     noted(registry, CHALLENGES_NOTE)
 }
 
-/// The orders that have failed, by the names of the certificates.
+/// The failed orders, keyed by certificate name.
 #[must_use]
 pub fn failed_orders(registry: &Registry) -> BTreeMap<Name, FailedOrder> {
     noted(registry, FAILURES_NOTE)
 }
 
-/// What a note holds; nothing if there is none, or a newer release has written it.
+/// Parses a note. Returns the default if the note is absent or a newer release wrote it in an unreadable form.
 fn noted<T: Default + DeserializeOwned>(registry: &Registry, name: &str) -> T {
     let note = Name::new(name).ok().and_then(|name| registry.notes.get(&name));
     note.and_then(|note| serde_json::from_slice(&note.bytes).ok()).unwrap_or_default()

@@ -1,11 +1,12 @@
-//! Compiles the resources that the cluster holds into what answers requests: the table of routes, each with its
-//! policies and its upstream. They are compiled again only if a document or consumer has changed. Unchanged parts are
-//! reused, so that upstream connections and TLS settings survive an edit elsewhere.
+//! Compiles the cluster's resources into the structures that serve requests: the route table, and each route's policies
+//! and upstream. Resources are recompiled only when a document or consumer has changed. Unchanged parts are reused, so
+//! upstream connections and TLS settings survive unrelated edits.
 //!
-//! A document that this release cannot read (a newer one wrote it) fails closed, and no further than it must: a route is
-//! refused where it stands (503 `route-unavailable`), also if only its hosts and paths can be read; an upstream or limit
-//! refuses the routes that use it; a policy refuses all routes that policies decide, because it could be a `forbid` for any of
-//! them; the defaults refuse every route. [`Compiled::unreadable`] says which.
+//! A document that this release cannot read (because a newer one wrote it) fails closed, as narrowly as possible. An
+//! unreadable route keeps matching its requests and rejects them (503 `route-unavailable`), even if only its hosts and
+//! paths can be read. An unreadable upstream or limit disables the routes that use it. An unreadable policy disables
+//! all routes that use policies, because it could be a `forbid` for any of them. Unreadable defaults disable every
+//! route. [`Compiled::unreadable`] lists such documents.
 
 mod cache;
 mod certificate;
@@ -62,159 +63,162 @@ use std::{
 use strict_http::path::ambiguity::Ambiguities;
 use tokens::TrustedIssuer;
 
-/// Everything that a worker needs to answer requests, beside the keys.
+/// Everything that a worker needs to serve requests, except the keys.
 #[derive(Debug, Default)]
 pub struct Compiled {
     /// The resources revision that this was compiled from.
     pub revision: u64,
     table: RouteTable,
-    /// By name.
+    /// Sorted by name, with unreadable routes first.
     pub routes: Vec<Arc<CompiledRoute>>,
-    /// By name.
+    /// Sorted by name.
     pub upstreams: Vec<Arc<CompiledUpstream>>,
-    /// By name.
+    /// Sorted by name.
     pub limits: Vec<Arc<CompiledLimit>>,
-    /// Schemas, then APIs, each by name.
+    /// Schemas, then APIs, each sorted by name.
     pub schemas: Vec<Arc<CompiledSchema>>,
-    /// What the HTTPS listener shows beside the node's own files, by name.
+    /// Certificates that the HTTPS listener presents in addition to the node's own files, sorted by name.
     pub certificates: Vec<(Name, CertificateDocument)>,
-    /// Who is refused for a while, and after what.
+    /// The rules for temporarily suspending callers.
     pub suspensions: Suspensions,
-    /// Whether it is reported what callers do not usually do.
+    /// Whether unusual caller behaviour is reported.
     pub watches_callers: bool,
-    /// Whose tokens are trusted, with their keys, by name.
+    /// The trusted token issuers with their keys, sorted by name.
     pub issuers: Vec<Arc<TrustedIssuer>>,
-    /// How those of [`Compiled::issuers`] are asked that are asked about each token.
+    /// The settings of those [`Compiled::issuers`] that use introspection or SAML instead of keys.
     pub introspections: Vec<Arc<CompiledIntrospection>>,
     /// Consumers by the client certificates that they list: `dns:orders.internal`.
     pub consumers_by_certificate: HashMap<String, Name>,
-    /// What [`Compiled::issuers`] were made from.
+    /// The revisions that [`Compiled::issuers`] were compiled from.
     issuer_revisions: Vec<issuer::Revisions>,
     policies: BTreeMap<Name, (u64, Arc<Policy>)>,
     defaults: Option<Defaults>,
-    /// Whether callers are kept to routes of their environment.
+    /// Whether callers are restricted to routes of their own environment.
     separates_environments: bool,
     /// Documents that this release cannot read, and why.
     pub unreadable: Vec<String>,
-    /// What the defaults say about a node without a lease: it goes for what no route takes, too.
+    /// Whether the defaults let a node without a lease serve requests. This also applies to requests that match no
+    /// route.
     pub serves_isolated: bool,
-    /// The cluster in `CDN-Loop`: one name for all its nodes, because a balancer may lead to any of them.
+    /// The cluster's name in `CDN-Loop`. All nodes share it, because a load balancer may send a looping request to any
+    /// of them.
     pub cdn_name: Option<HeaderValue>,
 }
 
 /// A route, ready to run.
 #[derive(Clone, Debug)]
 pub struct CompiledRoute {
-    /// Its name.
+    /// The route's name.
     pub name: Name,
-    /// Its place in [`Compiled::routes`].
+    /// Index into [`Compiled::routes`].
     pub index: usize,
-    /// How its callers are identified.
+    /// How callers are identified.
     pub authenticate: Authenticate,
-    /// Where keys stand in requests, in the order in which they are looked for.
+    /// The headers that may carry an API key, in search order.
     pub key_headers: Arc<[KeyHeader]>,
-    /// What decides whether a caller may; without policies every identified caller may.
+    /// The policies that authorize callers. With `None`, every identified caller is permitted.
     pub policies: Option<Arc<RoutePolicies>>,
-    /// The most bytes of a request's body; without it, what the node's settings say.
+    /// Maximum bytes of a request body. With `None`, the node's setting applies.
     pub body_bytes_max: Option<u64>,
-    /// How long the upstream may take to begin its response; without it, what the upstream's document says.
+    /// How long the upstream may take to begin its response. With `None`, the upstream's setting applies.
     pub response_timeout: Option<Duration>,
-    /// Whether a node without a lease serves it, by the state that it has.
+    /// Whether a node without a lease serves this route from its last known state.
     pub serves_isolated: bool,
-    /// Whether what is in flight ends with its credential.
+    /// Whether in-flight requests are cancelled when their credential becomes invalid.
     pub cuts_on_revoke: bool,
-    /// All of them must admit a request.
+    /// The route's limits. All of them must admit a request.
     pub limits: Vec<Arc<CompiledLimit>>,
-    /// What a request takes of each, unless [`CompiledRoute::told_costs`] says something else.
+    /// The tokens that a request costs in each limit, unless [`CompiledRoute::told_costs`] overrides this.
     pub cost: u64,
-    /// What its paths may hold that upstreams read in different ways.
+    /// The path ambiguities that the route permits.
     pub paths_may_hold: Ambiguities,
     /// How long a request may wait for tokens.
     pub allowance_wait: Duration,
-    /// Where it goes, or why it cannot. Of a split, the first part; none if the gateway answers itself.
+    /// The upstream, or why the route is unavailable. For a split, its first upstream. `Ok(None)` if the gateway
+    /// responds itself.
     pub upstream: RouteUpstream,
-    /// The parts of a split, with their weights; empty if there is one upstream.
+    /// The upstreams of a split, with their weights. Empty if there is only one upstream.
     pub split: Vec<(Arc<CompiledUpstream>, u32)>,
-    /// The upstream that gets copies of its requests, and of how many in a hundred.
+    /// The upstream that gets copies of requests, and the percentage that is copied.
     pub mirror: Option<(Arc<CompiledUpstream>, u32)>,
-    /// What of its answers is masked; none if nothing is.
+    /// The rules for masking responses, or `None` if nothing is masked.
     pub masks: Option<Arc<MaskRules>>,
-    /// For each mask what decides whether a caller sees the values all the same, if policies do.
+    /// For each mask, the policies that can permit a caller to see the unmasked values, if it has any.
     mask_policies: Vec<Option<Arc<RoutePolicies>>>,
-    /// Which of its answers are stored; none if none are.
+    /// The rules for caching responses, or `None` if nothing is cached.
     pub cache: Option<Arc<CacheRules>>,
-    /// Which pages of other origins may read its answers; none if it says nothing.
+    /// The CORS policy, or `None` if the route has none.
     pub cors: Option<Arc<CorsPolicy>>,
-    /// What its answers carry if it is deprecated.
+    /// The headers added to responses if the route is deprecated.
     pub deprecated: Option<Arc<DeprecationFields>>,
-    /// What its requests must look like; none if that is not checked.
+    /// The validation settings, or `None` if requests are not validated.
     pub validation: Option<Arc<RouteValidation>>,
-    /// What it was compiled from, and the revision of that.
+    /// The source document and its revision.
     source: RouteSource,
 }
 
 /// The upstream of a route, if it has one, or why it cannot be used.
 type RouteUpstream = Result<Option<Arc<CompiledUpstream>>, Arc<str>>;
-/// The revision of a route's document, and what it says.
+/// The revision and contents of a route's document.
 type RouteSource = (u64, Arc<Route>);
 
 impl CompiledRoute {
-    /// What decides to which part of a split a request belongs; chance without it.
+    /// The request attribute that selects an upstream of a split. With `None`, the choice is random.
     pub fn split_by(&self) -> Option<&SplitBy> {
         self.source.1.split_by.as_ref()
     }
 
-    /// When its requests go back to one part of its split.
+    /// The conditions under which all requests fall back to one upstream of the split.
     pub fn split_return(&self) -> Option<&SplitReturn> {
         self.source.1.split_return.as_ref()
     }
 
-    /// Whether its requests go before those of others when an upstream cannot take all of them.
+    /// The priority of the route's requests when an upstream is overloaded.
     pub fn priority(&self) -> Priority {
         self.source.1.priority
     }
 
-    /// Whether each message of a WebSocket takes as much of its limits as a request.
+    /// Whether each WebSocket message is charged to the route's limits like a request.
     pub fn limits_messages(&self) -> bool {
         self.source.1.limit_messages
     }
 
-    /// What its calls tell of what they cost.
+    /// The route's cost settings, including metered costs.
     pub fn told_costs(&self) -> &Cost {
         &self.source.1.cost
     }
 
-    /// The one of its paths that takes this path.
+    /// The route's path pattern that matches this path.
     pub fn pattern(&self, path: &str) -> Option<&PathPattern> {
         self.source.1.paths.iter().find(|pattern| pattern.captures(path).is_some())
     }
 
-    /// What of the headers is changed.
+    /// The changes to request and response headers.
     pub fn headers(&self) -> &HeaderRules {
         &self.source.1.headers
     }
 
-    /// The revision of its document.
+    /// The revision of the route's document.
     pub fn revision(&self) -> u64 {
         self.source.0
     }
 
-    /// In which form its upstream has bodies, if its clients have them in the other one.
+    /// The body format of the upstream, if clients use the other format.
     pub fn translation(&self) -> Option<BodyForm> {
         self.source.1.translate
     }
 
-    /// What its requests are searched for; none if nothing is.
+    /// The firewall settings, or `None` if the route has no firewall.
     pub fn firewall(&self) -> Option<&RequestFirewall> {
         self.source.1.firewall.as_ref()
     }
 
-    /// The masks that hash, each with its place among them and where its key is.
+    /// The masks that hash values, each as its index and the reference to its key.
     pub fn mask_keys(&self) -> impl Iterator<Item = (usize, &SecretReference)> {
         self.source.1.mask.iter().enumerate().filter_map(|(index, mask)| Some((index, mask.key.as_ref()?)))
     }
 
-    /// The masks that hold for a caller, a bit for each. `is_permitted` asks policies about an action.
+    /// A bit set of the masks that apply to a caller. `is_permitted` evaluates policies for an action.
     pub fn masks_for(
         &self,
         has_role: impl Fn(&Name) -> bool,
@@ -231,7 +235,7 @@ impl CompiledRoute {
 }
 
 impl Compiled {
-    /// Compiles what the cluster holds; `before` lends what has not changed.
+    /// Compiles the registry's resources, reusing unchanged parts of `before`.
     pub fn new(registry: &Registry, before: &Self) -> Self {
         let mut unreadable = Vec::new();
         let defaults = defaults(registry, &mut unreadable);
@@ -247,8 +251,8 @@ impl Compiled {
         let schemas_by_name: HashMap<(Kind, &Name), &Read<CompiledSchema>> =
             schemas.iter().map(|((kind, name), schema)| ((*kind, name), schema)).collect();
 
-        // A route that was fine before and has not changed is not read again; its policies are not looked for again unless
-        // one of them, or what routes inherit, has changed. Of ten thousand routes an edit mostly touches one.
+        // A route that was usable and has not changed is not parsed again. Its policies are reselected only if a policy
+        // or the defaults changed. An edit usually touches one route out of ten thousand.
         let known: HashMap<&Name, &Arc<CompiledRoute>> =
             before.routes.iter().filter(|route| route.upstream.is_ok()).map(|route| (&route.name, route)).collect();
         let separates_environments = registry.feature_level >= ENVIRONMENTS_LEVEL;
@@ -272,7 +276,7 @@ impl Compiled {
                 Ok(_) => {}
                 Err(reason) => {
                     unreadable.push(format!("route {name}: {reason}"));
-                    // First in the list: nothing vaguer may take its place.
+                    // Insert it first, so that no other route takes over its requests.
                     if let Some(route) = place_of_unreadable(document) {
                         let source = (document.revision, Arc::new(route));
                         documents.insert(closed, (name.clone(), source, Some(reason.into())));
@@ -380,7 +384,7 @@ fn defaults(registry: &Registry, unreadable: &mut Vec<String>) -> Option<Default
     }
 }
 
-/// Something that routes need, or why this release cannot read it.
+/// A compiled dependency of routes, or why this release cannot read it.
 type Read<T> = Result<Arc<T>, Arc<str>>;
 
 fn upstreams(
@@ -409,7 +413,8 @@ fn upstreams(
         .collect()
 }
 
-/// The upstreams of a route. If one of them cannot be used, none is: a part of a split would be refused by chance.
+/// The upstreams of a route. If one is unusable the whole route is, because otherwise a split would reject requests at
+/// random.
 fn upstreams_of(
     route: &Route,
     by_name: &HashMap<&Name, &Read<CompiledUpstream>>,
@@ -425,8 +430,8 @@ fn first(parts: &[(Arc<CompiledUpstream>, u32)]) -> RouteUpstream {
     Ok(parts.first().map(|(upstream, _)| Arc::clone(upstream)))
 }
 
-/// Where a route stands whose options this release does not know: its hosts, paths and methods alone, or its hosts and
-/// paths for any method.
+/// Recovers the match conditions of a route whose options this release does not know: its hosts, paths and methods, or
+/// failing that its hosts and paths for any method.
 fn place_of_unreadable(document: &Document) -> Option<Route> {
     let json = serde_json::from_slice(&document.bytes).ok()?;
     let Value::Map(entries) = tree::from_json(json).value else { return None };
@@ -445,8 +450,8 @@ fn place_of_unreadable(document: &Document) -> Option<Route> {
     })
 }
 
-/// Whether an isolated node serves requests of this route, or those that no route takes. The route decides, else the
-/// defaults; if neither says, the node refuses them.
+/// Whether an isolated node serves requests for this route, or with `None` requests that match no route. The route's
+/// setting wins over the defaults. If neither is set, the node rejects the requests.
 pub(super) fn serves_isolated(route: Option<&Route>, defaults: &Defaults) -> bool {
     let said = route.and_then(|route| route.when_isolated).or(defaults.when_isolated);
     said == Some(WhenIsolated::Serve)
@@ -465,7 +470,7 @@ fn compile_route<'p>(
     (statements, environment): (impl Iterator<Item = &'p Statement> + Clone, Option<&String>),
 ) -> CompiledRoute {
     let route = &*source.1;
-    // Without them no one sees what is masked.
+    // If these policies cannot be built, the values stay masked.
     let of_mask = |mask: &Mask| {
         let action = mask.unless_permitted.as_ref()?;
         let about = statements.clone().filter(|statement| statement.is_about(action));

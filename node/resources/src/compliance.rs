@@ -1,5 +1,5 @@
-//! What rules of compliance read of a configuration: each resource with the attributes that a reader of its file would look
-//! for. Every attribute is always there, so that a rule needs no `has`, but for those that people name themselves.
+//! The configuration as compliance rules see it: each resource with the attributes that a reviewer of its file would
+//! look for. Every attribute is always present, so rules need `has` only for user-defined attributes.
 
 use crate::{
     document::{PolicyMode, Resource, Route, Target, Upstream},
@@ -15,10 +15,11 @@ use std::collections::BTreeMap;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
-/// The rules that are held where a team brings none.
+/// The default rules, used when a team supplies none.
 pub const SHIPPED_RULES: &str = include_str!("compliance/rules.cedar");
 
-/// Everything that rules can judge, in the order of kinds and names; and documents that this release cannot read.
+/// Returns all resources that rules can check, ordered by kind and name, and the documents that this release cannot
+/// read.
 #[must_use]
 pub fn audited(registry: &Registry, now: Wall) -> (Vec<AuditedResource>, Vec<String>) {
     let mut unreadable = Vec::new();

@@ -1,5 +1,5 @@
-//! The typed form of every resource. The stored form is its JSON, which says the same as a resource file would; fields
-//! at their default are left out, so that two spellings of one meaning are one document.
+//! The typed form of every resource. The stored form is its JSON, which has the same structure as a resource file.
+//! Fields with default values are omitted, so equivalent spellings produce the same document.
 
 mod answer;
 mod body_form;
@@ -55,7 +55,7 @@ use strict_http::path::ambiguity::Ambiguities;
 use tokens::{Algorithm, ClaimPath, TokenProfile};
 use units::Span;
 
-/// What routes inherit.
+/// The default settings that routes inherit.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Defaults {
     /// What a node without a lease does with requests.
@@ -64,155 +64,155 @@ pub struct Defaults {
     /// What a revocation does to requests in flight.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_revoke: Option<OnRevoke>,
-    /// The most bytes of a request's body.
+    /// Maximum bytes of a request body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body_bytes_max: Option<u64>,
     /// How long an upstream may take to begin its response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub response_timeout: Option<Span>,
-    /// Where keys stand in requests; empty for [`KeyHeader::defaults`].
+    /// The headers that may carry an API key. Empty means [`KeyHeader::defaults`].
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub key_headers: Vec<KeyHeader>,
-    /// How long a request may wait for its share of a limit.
+    /// How long a request may wait for an allowance of a limit.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub allowance_wait: Option<Span>,
-    /// What is done when a caller does what it usually does not.
+    /// How unusual caller behaviour is handled.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub unusual_callers: Option<UnusualCallers>,
 }
 
-/// Which requests go where, and who may.
+/// A route: which requests it matches, where they go, and who may send them.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Route {
-    /// None for any.
+    /// The hosts to match. Empty matches any host.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub hosts: Vec<HostPattern>,
-    /// At least one.
+    /// The paths to match; at least one.
     #[serde(serialize_with = "as_texts")]
     pub paths: Vec<PathPattern>,
-    /// None for any.
+    /// The methods to match. Empty matches any method.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub methods: Vec<http::Method>,
-    /// What its paths may hold although upstreams read it in different ways.
+    /// The path ambiguities that are permitted, although upstreams interpret them in different ways.
     #[serde(skip_serializing_if = "Ambiguities::is_empty")]
     pub paths_may_hold: Ambiguities,
-    /// Where its requests go.
+    /// Where requests go.
     #[serde(flatten)]
     pub destination: Destination,
-    /// What requests have in common that go to the same part of a split. Without it, chance decides for each.
+    /// The request attribute that selects an upstream of a split. With `None`, the choice is random for each request.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub split_by: Option<SplitBy>,
-    /// When all of them go back to one part of the split.
+    /// The conditions under which all requests fall back to one upstream of the split.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub split_return: Option<SplitReturn>,
-    /// Which other upstream gets copies of its requests.
+    /// Another upstream that gets copies of requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<MirrorTo>,
-    /// What of its requests the upstream sees in another form.
+    /// How requests are rewritten for the upstream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub rewrite: Option<Rewrite>,
-    /// What of the headers is changed.
+    /// The changes to request and response headers.
     #[serde(skip_serializing_if = "HeaderRules::is_empty")]
     pub headers: HeaderRules,
-    /// What of the answers is masked.
+    /// The response values to mask.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub mask: Vec<Mask>,
-    /// Which answers are stored and used again.
+    /// The settings for caching responses.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache: Option<RouteCache>,
-    /// Which pages of other origins may use it.
+    /// The CORS settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cors: Option<Cors>,
-    /// That its callers should leave it.
+    /// Marks the route as deprecated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub deprecated: Option<Deprecated>,
-    /// What its requests must look like.
+    /// The settings for validating requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub validate: Option<RequestValidation>,
-    /// What its requests are searched for.
+    /// The firewall settings.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub firewall: Option<RequestFirewall>,
-    /// How its callers are identified.
+    /// How callers are identified.
     #[serde(skip_serializing_if = "Authenticate::is_default")]
     pub authenticate: Authenticate,
-    /// Where keys stand in requests; empty for what the defaults say.
+    /// The headers that may carry an API key. Empty inherits the defaults.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub key_headers: Vec<KeyHeader>,
-    /// Whether policies decide who may use it.
+    /// Whether policies authorize callers.
     #[serde(skip_serializing_if = "PolicyMode::is_default")]
     pub policies: PolicyMode,
-    /// What policies read as attributes of the route.
+    /// The route's attributes, which policies can read.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub attributes: BTreeMap<Name, String>,
-    /// All of them must admit a request.
+    /// The route's limits. All of them must admit a request.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub limits: Vec<Name>,
-    /// What one request takes of its limits.
+    /// The cost of one request in the route's limits.
     #[serde(skip_serializing_if = "Cost::is_default")]
     pub cost: Cost,
-    /// In which form its upstream has bodies, if its clients have them in the other one.
+    /// The body format of the upstream, if clients use the other format.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub translate: Option<BodyForm>,
-    /// Whether each message of a WebSocket takes as much as a request.
+    /// Whether each WebSocket message costs as much as a request.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub limit_messages: bool,
-    /// What a node without a lease does with its requests.
+    /// What a node without a lease does with the route's requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub when_isolated: Option<WhenIsolated>,
-    /// What a revocation does to its requests in flight.
+    /// What a revocation does to the route's in-flight requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_revoke: Option<OnRevoke>,
-    /// The most bytes of a request's body.
+    /// Maximum bytes of a request body.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub body_bytes_max: Option<u64>,
     /// How long the upstream may take to begin its response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub response_timeout: Option<Span>,
-    /// Whether its requests go before those of others when an upstream cannot take all of them.
+    /// The priority of the route's requests when an upstream is overloaded.
     #[serde(skip_serializing_if = "Priority::is_default")]
     pub priority: Priority,
 }
 
-/// How callers are identified: by the first of these that does it. By none of them on an open route.
+/// A route's authentication methods. The first that succeeds identifies the caller. Empty on an open route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authenticate(Vec<Method>);
 
-/// A way to authenticate.
+/// An authentication method.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Method {
-    /// By an API key.
+    /// An API key.
     ApiKey,
-    /// By a token of this issuer, or of any.
+    /// A token of this issuer, or of any issuer if `None`.
     Token(Option<Name>),
-    /// By the client certificate of the TLS connection.
+    /// The client certificate of the TLS connection.
     ClientCertificate,
-    /// By a user name and a password.
+    /// A user name and password.
     Basic,
-    /// By all of these together. The first says who calls.
+    /// All of these methods together. The first identifies the caller.
     All(Vec<Method>),
 }
 
-/// What `jwks_url` says of an issuer whose tokens the cluster signs itself.
+/// The `jwks_url` value of an issuer whose tokens the cluster signs itself.
 pub const OWN_KEYS: &str = "cluster";
 
-/// Whose tokens are trusted.
+/// A trusted token issuer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Issuer {
-    /// The `iss` of its tokens, to the letter.
+    /// The exact `iss` of the issuer's tokens.
     pub issuer: String,
-    /// Where its keys are published, or [`OWN_KEYS`]; without it, OpenID Connect Discovery tells.
+    /// The URL of the issuer's keys, or [`OWN_KEYS`]. With `None`, OpenID Connect Discovery finds it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub jwks_url: Option<String>,
-    /// Where it is asked about its tokens; without it, they are verified by its keys.
+    /// The introspection settings. With `None`, tokens are verified with the issuer's keys.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub introspection: Option<Introspection>,
-    /// PEM certificates with which it signs SAML assertions; without it, its tokens are no assertions.
+    /// The PEM certificates with which the issuer signs SAML assertions, or `None` if it does not use SAML.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub saml: Option<String>,
-    /// One of them must be in the `aud` of a token. Empty for any, if the issuer is asked about each token.
+    /// A token's `aud` must contain one of these. With introspection the list may be empty, which accepts any audience.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub audiences: Vec<String>,
-    /// Which algorithms may sign; empty for all that are known.
+    /// The accepted signature algorithms. Empty accepts all supported ones.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub algorithms: Vec<Algorithm>,
     /// How tokens must show that they are access tokens.
@@ -224,28 +224,28 @@ pub struct Issuer {
     /// The claim that names the consumer.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text")]
     pub consumer: Option<ClaimPath>,
-    /// The claim that lists roles; without it, `roles`.
+    /// The claim that lists roles. Defaults to `roles`.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text")]
     pub roles: Option<ClaimPath>,
-    /// The claim that lists scopes; without it, `scope` or `scp`.
+    /// The claim that lists scopes. Defaults to `scope` or `scp`.
     #[serde(skip_serializing_if = "Option::is_none", serialize_with = "as_text")]
     pub scopes: Option<ClaimPath>,
-    /// How far its clock and the cluster's may differ.
+    /// How far the issuer's clock and the cluster's may differ.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clock_skew: Option<Span>,
-    /// PEM certificates that its server's must chain to; without it, the system's.
+    /// PEM CA certificates for verifying the issuer's server. Defaults to the system's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
 }
 
-/// Whether policies decide.
+/// Whether policies authorize a route's callers.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum PolicyMode {
-    /// They do: what none permits is refused.
+    /// Requests that no policy permits are rejected.
     #[default]
     On,
-    /// They do not: every identified caller is admitted.
+    /// Every identified caller is admitted.
     Off,
 }
 
@@ -253,9 +253,9 @@ pub enum PolicyMode {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum WhenIsolated {
-    /// It refuses requests.
+    /// The node rejects requests.
     Deny,
-    /// It goes on by what it knew last.
+    /// The node keeps serving from its last known state.
     Serve,
 }
 
@@ -263,26 +263,26 @@ pub enum WhenIsolated {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OnRevoke {
-    /// They end at once.
+    /// The requests are cancelled immediately.
     Cut,
-    /// They go on to their end.
+    /// The requests run to completion.
     Finish,
 }
 
-/// How often requests may.
+/// A rate limit or quota.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct LimitDocument {
     /// Rate and burst.
     pub rule: Rule,
-    /// Each combination of these has a bucket of its own; at least one.
+    /// The attributes that select a bucket; at least one. Each combination of values has its own bucket.
     pub per: Vec<Per>,
-    /// Whether it counts over the cluster or on each node.
+    /// Whether the limit is cluster-wide or per node.
     pub scope: Scope,
-    /// Whether it refuses or only counts.
+    /// Whether the limit rejects requests or only counts them.
     pub mode: LimitMode,
-    /// Subjects with a bucket of their own: what overflows shares one.
+    /// Maximum subjects with their own bucket. All further subjects share one.
     pub max_subjects: Option<u32>,
-    /// What it counts: `tokens`. Requests if nothing is said.
+    /// The unit that is counted, such as `tokens`. `None` means requests.
     pub unit: Option<Name>,
 }
 
@@ -307,48 +307,48 @@ pub enum Per {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Scope {
-    /// Over all nodes together.
+    /// Across all nodes.
     #[default]
     Cluster,
-    /// On each node by itself.
+    /// On each node separately.
     Node,
 }
 
-/// What a limit does.
+/// Whether a limit is enforced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum LimitMode {
-    /// It refuses what is over the limit.
+    /// Rejects requests over the limit.
     #[default]
     Enforce,
-    /// It counts and never refuses.
+    /// Counts but never rejects.
     Shadow,
 }
 
 /// One resource of a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Resource {
-    /// What routes inherit.
+    /// The default settings that routes inherit.
     Defaults(Defaults),
-    /// Whose tokens are trusted.
+    /// A trusted token issuer.
     Issuer(Issuer),
-    /// Where requests go.
+    /// A group of servers that requests are forwarded to.
     Upstream(Upstream),
-    /// Who may call.
+    /// A named caller.
     Consumer(ConsumerSpec),
-    /// How often.
+    /// A rate limit or quota.
     Limit(LimitDocument),
-    /// What the bodies of requests look like, as JSON Schema.
+    /// A JSON Schema for request bodies.
     Schema(serde_json::Value),
-    /// What the requests of an API look like, as OpenAPI.
+    /// An OpenAPI description of an API.
     Api(serde_json::Value),
-    /// Which requests go where.
+    /// A route.
     Route(Box<Route>),
     /// The text of a policy.
     Policy(Arc<str>),
-    /// Who is refused for a while.
+    /// A rule for temporarily suspending callers.
     Suspension(SuspensionDocument),
-    /// What clients are shown who connect with TLS.
+    /// A certificate for the HTTPS listener.
     Certificate(CertificateDocument),
 }
 
@@ -367,12 +367,12 @@ impl Resource {
             Self::Suspension(suspension) => serde_json::to_string(suspension),
             Self::Certificate(certificate) => serde_json::to_string(certificate),
         };
-        // Text, numbers, lists and maps with text keys: there is nothing that JSON could not say.
+        // Cannot fail: documents hold only strings, numbers, lists and maps with string keys.
         json.unwrap_or_default()
     }
 }
 
-/// A consumer as a resource file says it: roles and certificates, and every other field is an attribute.
+/// A consumer in resource file form: `roles`, `certificates`, and one further field for each attribute.
 pub struct ConsumerDocument<'a>(pub &'a ConsumerSpec);
 
 impl Serialize for ConsumerDocument<'_> {
@@ -443,7 +443,7 @@ impl LimitDocument {
 }
 
 impl Scope {
-    /// As it is written.
+    /// The name used in resource files.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Cluster => "cluster",
@@ -453,7 +453,7 @@ impl Scope {
 }
 
 impl LimitMode {
-    /// As it is written.
+    /// The name used in resource files.
     pub const fn as_str(self) -> &'static str {
         match self {
             Self::Enforce => "enforce",
@@ -463,12 +463,12 @@ impl LimitMode {
 }
 
 impl Per {
-    /// Whether only an identified caller has it.
+    /// Whether this attribute requires an identified caller.
     pub const fn needs_caller(&self) -> bool {
         matches!(self, Self::Key | Self::Consumer | Self::Claim(_))
     }
 
-    /// Whether clients choose it, so that there is no end to how many there are.
+    /// Whether clients choose the value, so that the number of distinct values is unbounded.
     pub const fn is_unbounded(&self) -> bool {
         matches!(self, Self::Ip | Self::Header(_))
     }
@@ -494,7 +494,7 @@ impl PolicyMode {
 }
 
 impl Authenticate {
-    /// By these methods, in their order.
+    /// Authenticates by these methods, in order.
     pub const fn by(methods: Vec<Method>) -> Self {
         Self(methods)
     }
@@ -504,12 +504,12 @@ impl Authenticate {
         self.0.is_empty()
     }
 
-    /// The ways, in the order in which they are tried; none on an open route.
+    /// The methods, in the order in which they are tried. Empty on an open route.
     pub fn methods(&self) -> &[Method] {
         &self.0
     }
 
-    /// Whether some token is accepted.
+    /// Whether any method accepts a token.
     pub fn takes_tokens(&self) -> bool {
         self.0.iter().flat_map(Method::each).any(|method| matches!(method, Method::Token(_)))
     }
@@ -532,7 +532,7 @@ impl Serialize for Authenticate {
 }
 
 impl Method {
-    /// Itself, or those of which all are wanted.
+    /// The members of an `All`, or just this method.
     pub fn each(&self) -> &[Self] {
         match self {
             Self::All(methods) => methods,
@@ -567,12 +567,12 @@ impl fmt::Display for Method {
 }
 
 impl Issuer {
-    /// What says where its keys are: [`machine::key_set::StoredKeySet::source`].
+    /// The source of the issuer's keys: [`machine::key_set::StoredKeySet::source`].
     pub fn key_source(&self) -> &str {
         self.jwks_url.as_ref().unwrap_or(&self.issuer)
     }
 
-    /// Whether the cluster signs its tokens.
+    /// Whether the cluster signs this issuer's tokens.
     #[must_use]
     pub fn has_own_keys(&self) -> bool {
         self.jwks_url.as_deref() == Some(OWN_KEYS)
@@ -598,7 +598,7 @@ mod profile {
     }
 }
 
-/// On one line where the form is YAML.
+/// Serializes items as a list of strings, on one line in YAML.
 fn as_texts<S: Serializer, T: fmt::Display>(items: &[T], serializer: S) -> Result<S::Ok, S::Error> {
     FlowSeq(items.iter().map(ToString::to_string).collect::<Vec<String>>()).serialize(serializer)
 }

@@ -1,5 +1,5 @@
-//! From what the cluster holds to the text of a resource file. Applying the text changes nothing, which a test watches
-//! over generated registries.
+//! Exports the cluster's resources as a resource file. Applying the export changes nothing, which a test checks on
+//! generated registries.
 
 use super::{
     Described, ResourceKind,
@@ -41,7 +41,7 @@ struct Sections<'a> {
     certificates: BTreeMap<&'a Name, &'a CertificateDocument>,
 }
 
-/// Everything that a resource file can say of what the cluster holds, as YAML. Applying it changes nothing.
+/// Exports, as YAML, all cluster state that a resource file can express. Applying the export changes nothing.
 #[must_use]
 pub fn export(registry: &Registry) -> String {
     let consumers: Vec<(&Name, Resource)> =
@@ -63,12 +63,12 @@ pub fn export(registry: &Registry) -> String {
     unreadable + &sections.yaml()
 }
 
-/// One resource as it stands in a file.
+/// One resource as YAML, as it appears in a file.
 pub fn one(resource_kind: ResourceKind, name: &Name, resource: &Resource) -> String {
     let mut sections = Sections::default();
     sections.add(name, resource);
     let text = sections.yaml();
-    // The name of the section says nothing in a list that says the kind.
+    // Drop the section name: the listing already shows the kind.
     match (resource_kind, text.split_once('\n')) {
         (ResourceKind::Document(Kind::Defaults), _) | (_, None) => text,
         (_, Some((_, rest))) => {

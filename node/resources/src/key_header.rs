@@ -1,21 +1,21 @@
-//! Where API keys stand in requests: a header, and the scheme before the key if there is one. Keys that were imported are
-//! worth little if clients must send them in another way than before.
+//! The location of API keys in requests: a header, and optionally a scheme before the key. This is configurable because
+//! importing keys is of little use if clients must change how they send them.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use http::{HeaderName, header};
 use std::{borrow::Cow, fmt};
 
-/// A place where a key may stand: `x-api-key`, or `authorization: bearer`.
+/// A header that may carry a key: `x-api-key`, or `authorization: bearer`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct KeyHeader {
     /// The name of the header.
     pub name: HeaderName,
-    /// In lower case.
+    /// The scheme before the key, in lower case.
     pub scheme: Option<String>,
 }
 
 impl KeyHeader {
-    /// Where keys stand unless a resource file says otherwise.
+    /// The headers that carry keys unless a resource file names others.
     pub fn defaults() -> [Self; 2] {
         [
             Self { name: HeaderName::from_static("x-api-key"), scheme: None },
@@ -23,7 +23,7 @@ impl KeyHeader {
         ]
     }
 
-    /// The credential in a value of the header, if it is written in this way.
+    /// Extracts the credential from a header value, if the value has the expected scheme.
     pub fn credential<'v>(&self, value: &'v [u8]) -> Option<Cow<'v, str>> {
         let credential = match &self.scheme {
             None => value,
@@ -40,14 +40,15 @@ impl KeyHeader {
     }
 }
 
-/// The key in `user:password` (RFC 7617): the password, or the user if that is all there is, as in `curl -u KEY:`.
+/// The key in `user:password` (RFC 7617): the password, or the user name if the password is empty, as with `curl -u
+/// KEY:`.
 fn of_basic(encoded: &[u8]) -> Option<String> {
     let pair = String::from_utf8(STANDARD.decode(encoded.trim_ascii()).ok()?).ok()?;
     let (user, password) = pair.split_once(':')?;
     Some(if password.is_empty() { user } else { password }.to_owned())
 }
 
-/// The credential in a value, whatever the scheme before it. Of `Basic`, what would be the key.
+/// Extracts the credential from a header value with any scheme. For `Basic`, returns the part that would be the key.
 pub fn without_scheme(value: &[u8]) -> Cow<'_, [u8]> {
     let value = value.trim_ascii();
     let Some((scheme, rest)) = value.iter().position(|byte| *byte == b' ').map(|end| value.split_at(end)) else {

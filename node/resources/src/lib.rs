@@ -1,6 +1,6 @@
-//! Resource documents: what operators write, as the data plane understands it. A file becomes typed resources
-//! ([`parse()`]), resources become changes against what the cluster holds ([`plan()`]), and what the cluster holds becomes
-//! tables that answer a request ([`compile`]). The core stores documents as bytes and never looks inside.
+//! Resource documents: the configuration that operators write, in the form that the data plane uses. A file is parsed
+//! into typed resources ([`parse()`]), resources are compared with the cluster's state to produce changes ([`plan()`]),
+//! and that state is compiled into tables that serve requests ([`compile`]). The core stores documents as opaque bytes.
 //!
 //! Everything here is a pure function of the text and the registry; nothing is proposed or published from here.
 
@@ -31,21 +31,22 @@ use document::{Defaults, Resource};
 use machine::{Name, Registry, resource::Kind};
 use std::{fmt, str::FromStr};
 
-/// The secret in which the cluster keeps the keys that sign its tokens. No operator sets it.
+/// The secret that holds the cluster's token signing keys. Operators cannot set it.
 pub const SIGNING_SECRET: &str = "cluster.signing-keys";
 
-/// Whether the cluster keeps something of its own in a secret: keys that sign tokens, certificates that it has ordered, accounts at
-/// authorities. No operator sets it, and no resource refers to it: who writes resources decides where their secrets are sent.
+/// Whether a secret is internal to the cluster: token signing keys, ordered certificates or CA accounts. Operators
+/// cannot set such a secret. Resources cannot refer to it, because the author of a resource decides where its secrets
+/// are sent.
 #[must_use]
 pub fn is_clusters_own(secret: &Name) -> bool {
     let name = secret.as_str();
     name == SIGNING_SECRET || [CERTIFICATE_SECRETS, acme::ACCOUNT_SECRETS].iter().any(|own| name.starts_with(own))
 }
 
-/// Names of secrets with certificates that the cluster has ordered begin with it: [`machine::secret::of_certificate`].
+/// Name prefix of the secrets that hold ordered certificates: [`machine::secret::of_certificate`].
 const CERTIFICATE_SECRETS: &str = "cluster.certificate.";
 
-/// Something that a resource file can hold.
+/// A kind of resource that a resource file can hold.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum ResourceKind {
     /// A caller.
@@ -91,7 +92,7 @@ impl fmt::Display for ResourceKind {
 
 impl FromStr for ResourceKind {
     type Err = UnknownResourceKind;
-    /// Reads the singular or the plural.
+    /// Parses the singular or the plural.
     fn from_str(text: &str) -> Result<Self, UnknownResourceKind> {
         std::iter::once(Self::Consumer)
             .chain(Kind::ALL.map(Self::Document))
@@ -100,7 +101,7 @@ impl FromStr for ResourceKind {
     }
 }
 
-/// Whether a node without a lease serves some route, by the state that it has.
+/// Whether a node without a lease serves at least one route from its last known state.
 #[must_use]
 pub fn serves_isolated(registry: &Registry) -> bool {
     let of_kind = |kind| {
@@ -124,14 +125,14 @@ pub fn serves_isolated(registry: &Registry) -> bool {
 )]
 pub struct UnknownResourceKind(pub String);
 
-/// A place in a resource file, and what is to be said about it.
+/// An error or warning, with its position in a resource file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Diagnostic {
-    /// As the client named it.
+    /// The file name, as the client gave it.
     pub file: String,
-    /// From 1; 0 where it is not known.
+    /// Starts at 1; 0 if unknown.
     pub line: u32,
-    /// From 1, in characters; 0 where it is not known.
+    /// Starts at 1, in characters; 0 if unknown.
     pub column: u32,
     /// `routes.orders.upstream`; empty for the file as a whole.
     pub field: String,
@@ -156,16 +157,16 @@ impl fmt::Display for Diagnostic {
 /// What a plan does with one resource.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Action {
-    /// It is new.
+    /// The resource is created.
     Create,
-    /// It is replaced.
+    /// The resource is replaced.
     Update,
-    /// It goes.
+    /// The resource is deleted.
     Delete,
 }
 
 impl Action {
-    /// As JSON names it.
+    /// The name used in JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -176,29 +177,29 @@ impl Action {
     }
 }
 
-/// One line of a plan, for people.
+/// One human-readable entry of a plan.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Listing {
-    /// What kind of thing.
+    /// The resource's kind.
     pub resource_kind: ResourceKind,
-    /// Its name.
+    /// The resource's name.
     pub name: Name,
-    /// What happens to it.
+    /// What happens to the resource.
     pub action: Action,
-    /// A unified diff of its YAML.
+    /// A unified diff of the resource's YAML.
     pub diff: String,
-    /// Keys that go with it: of a consumer that is deleted.
+    /// For a deleted consumer, the number of keys deleted with it.
     pub keys: u64,
 }
 
-/// What a resource file does to a cluster.
+/// The changes that a resource file makes to a cluster.
 #[derive(Clone, Debug)]
 pub struct ChangePlan {
-    /// What to propose, in this order, in one command.
+    /// The changes to propose, in this order, as one command.
     pub changes: Vec<machine::resource::Change>,
-    /// The same for people.
+    /// The same changes in human-readable form.
     pub listing: Vec<Listing>,
-    /// What is allowed and may be a mistake.
+    /// Possible mistakes that do not block the plan.
     pub warnings: Vec<Diagnostic>,
     /// The resources revision that the plan was made against.
     pub validated_against: u64,
@@ -207,16 +208,16 @@ pub struct ChangePlan {
 /// Why a resource cannot be deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum DeleteError {
-    /// There is none of that name.
+    /// No resource has that name.
     NotFound,
-    /// Others need it: the places say who. The file name is empty.
+    /// Other resources refer to it. The diagnostics name them, with an empty file name.
     Referenced(Vec<Diagnostic>),
 }
 
 /// One resource, as it is stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Described {
-    /// Canonical JSON, as a resource file would say it.
+    /// Canonical JSON, with the structure of a resource file.
     pub json: String,
     /// The cluster revision of the last change.
     pub revision: u64,

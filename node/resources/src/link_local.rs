@@ -1,5 +1,5 @@
-//! Addresses that no upstream may have unless a node's settings allow it: link-local ones, and where clouds tell machines
-//! about themselves. Who may write routes must not read the credentials of the machines that the nodes run on.
+//! Addresses that upstreams may not use unless a node's settings allow it: link-local addresses and cloud metadata
+//! services. Permission to write routes must not give access to the credentials of the machines that the nodes run on.
 
 use super::{
     Diagnostic, ResourceFile,
@@ -9,13 +9,13 @@ use connections::client_network::translated;
 use std::net::{IpAddr, Ipv4Addr, Ipv6Addr};
 use url::Host;
 
-/// Metadata services that are not link-local: of Azure (WireServer), Alibaba Cloud and Oracle Cloud.
+/// Metadata services that are not link-local: Azure (WireServer), Alibaba Cloud and Oracle Cloud.
 const METADATA_IPV4: [Ipv4Addr; 3] =
     [Ipv4Addr::new(168, 63, 129, 16), Ipv4Addr::new(100, 100, 100, 200), Ipv4Addr::new(192, 0, 0, 192)];
-/// The same over IPv6, by their first 32 bits: of AWS (`fd00:ec2::254`) and Google Cloud (`fd20:ce::254`).
+/// IPv6 metadata services, by their first 32 bits: AWS (`fd00:ec2::254`) and Google Cloud (`fd20:ce::254`).
 const METADATA_IPV6: [[u16; 2]; 2] = [[0xfd00, 0x0ec2], [0xfd20, 0x00ce]];
 
-/// Whether an address is link-local or of a metadata service, in whatever form it is written.
+/// Whether an address, in any notation, is link-local or belongs to a metadata service.
 pub fn is_link_local(address: IpAddr) -> bool {
     match address.to_canonical() {
         IpAddr::V4(address) => is_link_local_v4(address),
@@ -28,14 +28,14 @@ pub fn is_link_local(address: IpAddr) -> bool {
     }
 }
 
-/// The targets of a resource file that no node connects to unless its settings allow it. What is behind a name is only
-/// known when it is asked for, and checked again then.
+/// Finds the targets in a resource file that nodes connect to only if their settings allow it. The addresses behind a
+/// name are unknown until it is resolved, and are checked then.
 pub fn targets(file: &ResourceFile) -> Vec<Diagnostic> {
     let mut found = Vec::new();
     for ((resource_kind, name), resource) in &file.resources {
         let Resource::Upstream(upstream) = resource else { continue };
         for (index, UpstreamTarget { target, .. }) in upstream.targets.iter().enumerate() {
-            // As resolvers read them: 2852039166 and 0xa9fea9fe are addresses.
+            // Parse like a resolver: 2852039166 and 0xa9fea9fe are addresses.
             let is_refused = match Host::parse(&target.host) {
                 Ok(Host::Ipv4(address)) => is_link_local(address.into()),
                 Ok(Host::Ipv6(address)) => is_link_local(address.into()),
@@ -57,7 +57,7 @@ fn is_link_local_v4(address: Ipv4Addr) -> bool {
     address.is_link_local() || METADATA_IPV4.contains(&address)
 }
 
-/// The IPv4 address that is meant by an address of IPv6: of a translator (RFC 6052), or in the old form `::192.0.2.1`.
+/// The IPv4 address embedded in an IPv6 address: by a translator (RFC 6052), or in the legacy form `::192.0.2.1`.
 fn embedded(address: Ipv6Addr) -> Option<Ipv4Addr> {
     translated(address).or_else(|| address.to_ipv4())
 }

@@ -1,4 +1,4 @@
-//! Resource files, read: typed resources, and where in the text each of their fields stands.
+//! Parses resource files into typed resources and records the position of each field.
 
 use super::{
     Diagnostic, ResourceKind,
@@ -13,11 +13,11 @@ use std::{
     sync::Arc,
 };
 
-/// One or several resource files that have been read as one: every field known, every value in its range. References are
-/// not followed yet.
+/// One or more resource files, parsed as one. Every field is known and every value is in range. References are not
+/// resolved yet.
 #[derive(Clone)]
 pub struct ResourceFile {
-    /// By kind and name.
+    /// Keyed by kind and name.
     pub resources: BTreeMap<(ResourceKind, Name), Resource>,
     sources: Vec<SourceFile>,
 }
@@ -25,35 +25,35 @@ pub struct ResourceFile {
 /// One of the files.
 #[derive(Clone)]
 struct SourceFile {
-    /// As the client named it.
+    /// The file name, as the client gave it.
     name: String,
     text: Arc<str>,
-    /// Where each field is, by its path.
+    /// The position of each field, keyed by its path.
     positions: HashMap<String, Position>,
 }
 
-/// A file that a resource file names: a schema, say.
+/// A file that a resource file refers to, such as a schema.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AttachedFile {
-    /// As messages name it.
+    /// The name to use in messages.
     pub name: String,
-    /// What it holds.
+    /// The file's contents.
     pub text: String,
 }
 
-/// Reads a resource file, YAML or JSON, that names no other file.
+/// Parses a YAML or JSON resource file that refers to no other file.
 ///
 /// # Errors
-/// Every place that is wrong, as far as reading could go.
+/// Every error found before parsing had to stop.
 pub fn parse(file_name: &str, text: &str) -> Result<ResourceFile, Vec<Diagnostic>> {
     parse_all([(file_name, text)], |_, _| Err("other files are not read here".to_owned()))
 }
 
-/// Reads resource files, each with its name, as if they were one. A resource stands in one of them only. `attached` gives
-/// the file that one of them (the first argument) names (the second), or says why it cannot.
+/// Parses resource files, given as name and text, as if they were one. Each resource may appear in only one of them.
+/// `attached` loads a referenced file; its arguments are the name of the referring file and the referenced path.
 ///
 /// # Errors
-/// Every place that is wrong, as far as reading could go.
+/// Every error found before parsing had to stop.
 pub fn parse_all<'a>(
     files: impl IntoIterator<Item = (&'a str, &'a str)>,
     attached: impl Fn(&str, &str) -> Result<AttachedFile, String>,
@@ -77,7 +77,7 @@ pub fn parse_all<'a>(
         for (resource_kind, name, resource) in resources {
             let path = path_of(resource_kind, &name, "");
             let first = match resource_set.resources.contains_key(&(resource_kind, name.clone())) {
-                // None if it stands twice in this file, which the reader has said.
+                // `None` if the duplicate is within this file, which the reader has already reported.
                 true => resource_set.sources.iter().find(|source| source.positions.contains_key(&path)),
                 false => None,
             };
@@ -94,19 +94,19 @@ pub fn parse_all<'a>(
 }
 
 impl ResourceFile {
-    /// How many resources it names.
+    /// The number of resources.
     #[must_use]
     pub fn len(&self) -> usize {
         self.resources.len()
     }
 
-    /// Whether it names none.
+    /// Whether there are no resources.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.resources.is_empty()
     }
 
-    /// What messages about all of it call it.
+    /// The name to use in messages about all files together.
     pub fn name(&self) -> String {
         match self.sources.as_slice() {
             [] => String::new(),
@@ -115,7 +115,8 @@ impl ResourceFile {
         }
     }
 
-    /// The place of a field, or of what encloses it: `paths[1]` of a route, or an offset into the text of a policy.
+    /// Builds a diagnostic at a field such as a route's `paths[1]`, or at its nearest enclosing field. `offset` points
+    /// into a policy's text.
     pub fn place(
         &self,
         resource_kind: ResourceKind,
@@ -140,7 +141,7 @@ impl ResourceFile {
 }
 
 impl SourceFile {
-    /// The place of a field, or of what encloses it.
+    /// Builds a diagnostic at `position`, or else at the field or its nearest enclosing field.
     fn place(&self, field: String, position: Option<Position>, message: String) -> Diagnostic {
         let position = position.or_else(|| {
             let mut path = field.as_str();
@@ -155,8 +156,8 @@ impl SourceFile {
         Diagnostic { file: self.name.clone(), line: position.line, column: position.column, field, message }
     }
 
-    /// Where a byte of a policy stands in the file. Exact where the file holds the text as it is (a block `|`, or a scalar
-    /// of one line without escapes); else the beginning of the policy.
+    /// Maps a byte offset in a policy to a position in the file. Exact if the file holds the text verbatim (a `|`
+    /// block, or a one-line scalar without escapes). Otherwise returns the start of the policy.
     fn inside_policy(&self, path: &str, policy: &str, offset: usize) -> Option<Position> {
         let position = *self.positions.get(path)?;
         let before = policy.get(..offset.min(policy.len()))?;

@@ -1,19 +1,19 @@
-//! Which requests a route takes: patterns of hosts and paths, and what "more specific" means between them.
+//! The host and path patterns that routes match, and how their specificity is compared.
 
 use std::fmt;
 use strict_http::path;
 
-/// Bytes of one pattern: longer ones are not written by people.
+/// Maximum bytes of a pattern. People do not write longer ones.
 const PATTERN_BYTES_MAX: usize = 1024;
-/// Segments of one pattern; bounds how many tables a lookup may try.
+/// Maximum segments of a pattern. Bounds the number of tables that a lookup tries.
 const SEGMENTS_MAX: usize = 32;
 
-/// A path pattern: segments are literal, `{name}` (exactly one segment) or, at the end, `{*name}` (all the rest, also
-/// none of it: `/a/{*rest}` takes `/a/`, but not `/a`).
+/// A path pattern. A segment is a literal, `{name}` (exactly one segment) or, at the end, `{*name}` (the rest of the
+/// path, possibly empty: `/a/{*rest}` matches `/a/` but not `/a`).
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathPattern {
     text: String,
-    /// The same with the names of parameters taken out: patterns of equal shape take the same paths.
+    /// The pattern without parameter names. Patterns with the same shape match the same paths.
     shape: String,
     /// Segments before a catch-all.
     catch_all: Option<usize>,
@@ -81,12 +81,12 @@ impl PathPattern {
         Ok(Self { text: text.to_owned(), shape, catch_all })
     }
 
-    /// The names of its parameters.
+    /// The names of the pattern's parameters.
     pub fn parameters(&self) -> impl Iterator<Item = &str> {
         self.text.split('/').filter_map(parameter)
     }
 
-    /// What its parameters stand for in a path; none if the path is another one.
+    /// The values of the pattern's parameters in a path, or `None` if the path does not match.
     pub fn captures<'p>(&'p self, path: &'p str) -> Option<Vec<(&'p str, &'p str)>> {
         let mut found = Vec::new();
         let mut left = path.strip_prefix('/');
@@ -116,7 +116,7 @@ impl PathPattern {
         self.catch_all
     }
 
-    /// What the table of paths is given: parameters need distinct names.
+    /// The pattern as the path router takes it, with distinct parameter names.
     pub fn for_table(&self) -> String {
         let mut text = String::with_capacity(self.shape.len() + 8);
         for (place, segment) in self.shape.split('/').skip(1).enumerate() {
@@ -128,13 +128,13 @@ impl PathPattern {
         text
     }
 
-    /// The path that the catch-all takes when there is nothing left: `/a/` of `/a/{*rest}`.
+    /// The path that matches with an empty catch-all: `/a/` for `/a/{*rest}`.
     pub fn without_rest(&self) -> Option<String> {
         self.catch_all.and_then(|_| self.for_table().strip_suffix("{*r}").map(str::to_owned))
     }
 }
 
-/// `id` of `{id}` and `{*id}`.
+/// The name in a parameter segment: `id` for both `{id}` and `{*id}`.
 fn parameter(segment: &str) -> Option<&str> {
     let name = segment.strip_prefix('{')?.strip_suffix('}')?;
     Some(name.strip_prefix('*').unwrap_or(name))
@@ -146,7 +146,7 @@ impl fmt::Display for PathPattern {
     }
 }
 
-/// A host pattern: a whole name, or `*.` and a domain, for every name below it.
+/// A host pattern: an exact name, or `*.` and a domain to match all its subdomains.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HostPattern {
     Exact(String),

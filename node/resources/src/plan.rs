@@ -1,5 +1,6 @@
-//! From a resource file to changes: what differs from what the cluster holds, checked as a whole before anything is
-//! proposed. The cluster's revision goes along, so that what was checked is what is applied.
+//! Turns a resource file into changes. The file is compared with the cluster's state, and the result is validated as a
+//! whole before anything is proposed. The plan carries the cluster's revision, so it is applied only to the state that
+//! it was validated against.
 
 use super::{
     Action, ChangePlan, DeleteError, Diagnostic, Listing, ResourceKind,
@@ -15,23 +16,23 @@ use machine::{
 };
 use std::collections::{BTreeMap, BTreeSet};
 
-/// Compares a file with what the cluster holds and checks that the result makes sense: no dangling references, no
-/// ambiguous routes, policies that parse.
+/// Compares a file with the cluster's state and validates the result: no dangling references, no ambiguous routes, and
+/// policies that parse.
 ///
 /// # Errors
-/// Every place that is wrong.
+/// Every error, with its position.
 pub fn plan(registry: &Registry, file: &ResourceFile, prune: bool) -> Result<ChangePlan, Vec<Diagnostic>> {
     plan_removing(registry, file, if prune { &Removal::Unnamed } else { &Removal::Nothing })
 }
 
-/// What a plan deletes. What the file names stays in any case.
+/// The resources that a plan deletes. Resources in the file are never deleted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Removal {
     /// Nothing.
     Nothing,
-    /// Everything else that there is.
+    /// Every resource that is not in the file.
     Unnamed,
-    /// These, if they are there.
+    /// These resources, if they exist.
     These(BTreeSet<(ResourceKind, Name)>),
 }
 
@@ -52,10 +53,10 @@ impl Removal {
     }
 }
 
-/// [`plan()`] that deletes what `removal` says.
+/// Like [`plan()`], but deletes the resources that `removal` selects.
 ///
 /// # Errors
-/// Every place that is wrong.
+/// Every error, with its position.
 pub fn plan_removing(
     registry: &Registry,
     file: &ResourceFile,
@@ -136,7 +137,7 @@ pub fn plan_removing(
 /// The changes that delete one resource.
 ///
 /// # Errors
-/// [`DeleteError`] if it does not exist or others need it.
+/// [`DeleteError`] if the resource does not exist or others refer to it.
 pub fn delete(registry: &Registry, resource_kind: ResourceKind, name: &str) -> Result<Vec<Change>, DeleteError> {
     let name = Name::new(name).map_err(|_| DeleteError::NotFound)?;
     let kind = match resource_kind {
@@ -182,7 +183,7 @@ struct PlanBuilder {
     changes: Vec<Change>,
     listing: Vec<Listing>,
     oversized: Vec<(Kind, Name)>,
-    /// Limits whose buckets are others than before, and the field that says so.
+    /// Limits whose buckets are reset, each with the changed field that causes it.
     recounted: Vec<(Name, &'static str)>,
 }
 
@@ -277,14 +278,14 @@ fn count(count: usize) -> u64 {
 }
 
 impl ChangePlan {
-    /// How many resources it deletes.
+    /// The number of resources that the plan deletes.
     #[must_use]
     pub fn deletions(&self) -> u64 {
         count(self.deleted().count())
     }
 
-    /// Whether it deletes more than half of all resources, of the routes, or of the keys: what a template that came out
-    /// empty, or the files of another cluster, would do. Each alone is an outage.
+    /// Whether the plan deletes more than half of all resources, of the routes, or of the keys. Any of these is an
+    /// outage, and suggests a template that rendered empty or files meant for another cluster.
     #[must_use]
     pub fn deletes_most(&self, registry: &Registry) -> bool {
         let route = ResourceKind::Document(Kind::Route);
@@ -301,7 +302,7 @@ impl ChangePlan {
     }
 }
 
-/// Callers as they will be.
+/// The consumers as they will be after the plan is applied.
 struct PlannedCallers<'a> {
     registry: &'a Registry,
     file: &'a ResourceFile,
@@ -309,13 +310,13 @@ struct PlannedCallers<'a> {
 }
 
 impl PlannedCallers<'_> {
-    /// Whether a consumer of the registry is there afterwards, as it is.
+    /// Whether a consumer in the registry is neither deleted nor redefined by the file.
     fn stays(&self, name: &Name) -> bool {
         !self.removal.removes(self.file, ResourceKind::Consumer, name)
             && !self.file.resources.contains_key(&(ResourceKind::Consumer, name.clone()))
     }
 
-    /// Certificates that two consumers list: a client must not be one of them by chance.
+    /// Finds certificates that two consumers list, which would make the client's identity arbitrary.
     fn shared_certificates(&self) -> Vec<Finding> {
         let mut owners: BTreeMap<&str, &Name> = BTreeMap::new();
         for (name, consumer) in self.registry.consumers.iter().filter(|(name, _)| self.stays(name)) {

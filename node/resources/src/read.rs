@@ -1,5 +1,5 @@
-//! Reading a tree: fields that are known, values that are what they must be, and every mistake with its place. What
-//! fields there are is said by [`grammar`].
+//! Converts a tree into resources. Checks that fields are known and values are valid, and reports every error with its
+//! position. [`grammar`] defines the fields.
 
 mod answer;
 mod cache;
@@ -28,18 +28,19 @@ use machine::Name;
 use std::{collections::HashMap, fmt, str::FromStr};
 use units::{ByteSize, Span};
 
-/// Mistakes of one file that are remembered: bounds the memory that a file of another kind takes. How many of them are
-/// told at once is decided where they are sent.
+/// Maximum errors recorded per file. Bounds memory use when the file is not a resource file at all. The code that sends
+/// the errors decides how many are reported at once.
 const PLACES_MAX: usize = 10_000;
-/// Targets of an upstream, hosts and paths of a route.
+/// Maximum items in a list, such as an upstream's targets or a route's hosts and paths.
 const LIST_MAX: usize = 256;
-/// A day: longer waits are mistakes.
+/// One day. A longer timeout is a mistake.
 const TIMEOUT_MAX: Span = Span::from_ms(86_400_000);
 
-/// The field under which the text of a policy has its position: no name of a field holds a space.
+/// The pseudo-field that records the position of a policy's text. It cannot collide, because field names contain no
+/// spaces.
 pub const POLICY_TEXT: &str = "the text";
 
-/// Where a field is: `routes.orders.paths[0]`.
+/// The path to a field: `routes.orders.paths[0]`.
 #[derive(Clone, Copy)]
 pub enum Path<'a> {
     Root,
@@ -62,16 +63,17 @@ impl fmt::Display for Path<'_> {
     }
 }
 
-/// Gives the file that a resource file names, or says why it cannot.
+/// Loads a file that a resource file refers to, or returns why it cannot.
 pub type Attached<'a> = &'a dyn Fn(&str) -> Result<AttachedFile, String>;
 
-/// Gathers what is wrong, and where every field stands.
+/// Reads resources, collecting errors and the position of every field.
 pub struct DocumentReader<'a> {
     file: &'a str,
-    /// None for stored documents, which hold what their files held.
+    /// `None` for stored documents, which have the contents of their files inlined.
     attached: Option<Attached<'a>>,
     pub places: Vec<Diagnostic>,
-    /// Where each field is, by its path: for what is found wrong only when the file is seen as a whole.
+    /// The position of each field, keyed by its path. Used for errors that only show when the file is checked as a
+    /// whole.
     pub positions: HashMap<String, Position>,
 }
 
@@ -89,7 +91,7 @@ impl<'a> DocumentReader<'a> {
         Self { file, attached: None, places: Vec::new(), positions: HashMap::new() }
     }
 
-    /// Reads a file of an operator, with the files that it names.
+    /// Creates a reader for an operator's file, which may refer to other files.
     pub fn with_attached(file: &'a str, attached: Attached<'a>) -> Self {
         Self { attached: Some(attached), ..Self::new(file) }
     }
@@ -112,7 +114,7 @@ impl<'a> DocumentReader<'a> {
         }
     }
 
-    /// The entries of a map, none of them twice. Nothing at all counts as an empty map.
+    /// The entries of a map. Reports duplicate keys. Null counts as an empty map.
     fn entries<'n>(&mut self, node: &'n YamlNode, path: &Path<'_>) -> Option<&'n [TreeEntry]> {
         let entries = match &node.value {
             Value::Map(entries) => entries.as_slice(),
@@ -200,7 +202,7 @@ impl<'a> DocumentReader<'a> {
         (list.len() == items.len()).then_some(list)
     }
 
-    /// A list in which nothing stands twice; `describe` says what does.
+    /// Reports duplicates in a list. `describe` names an item in the message.
     fn without_doubles<T: PartialEq>(
         &mut self,
         node: &YamlNode,
@@ -257,7 +259,7 @@ impl<'a> DocumentReader<'a> {
         None
     }
 
-    /// A whole number between two others, inclusive.
+    /// An integer from `min` to `max`, inclusive.
     fn number(&mut self, node: &YamlNode, path: &Path<'_>, min: u32, max: u32) -> Option<u32> {
         let number = u32::try_from(self.integer(node, path)?).ok().filter(|number| (min..=max).contains(number));
         if number.is_none() {
@@ -270,7 +272,7 @@ impl<'a> DocumentReader<'a> {
         self.span(node, path, Span::from_ms(1), TIMEOUT_MAX)
     }
 
-    /// A duration between two others, inclusive.
+    /// A duration from `min` to `max`, inclusive.
     fn span(&mut self, node: &YamlNode, path: &Path<'_>, min: Span, max: Span) -> Option<Span> {
         self.written(node, path, |text| {
             let span = Span::from_str(text).map_err(|error| error.to_string())?;
@@ -282,7 +284,7 @@ impl<'a> DocumentReader<'a> {
         self.written(node, path, |text| ByteSize::from_str(text).map_err(|error| error.to_string())).map(|size| size.0)
     }
 
-    /// A number with its unit. One alone is read like one in quotes, so that both get the same answer.
+    /// Reads a number with a unit. A bare number is treated like a quoted one, so that both give the same result.
     fn written<T>(
         &mut self,
         node: &YamlNode,

@@ -1,5 +1,5 @@
-//! All documents of a cluster together, as they are or as they would be: what can only be judged when they are seen as a
-//! whole. References, routes that overlap, limits and the routes that name them, and what policies name.
+//! All documents of a cluster, current or planned, and the checks that need the whole set: references, overlapping
+//! routes, limits and the routes that use them, and the entities that policies name.
 
 mod limit;
 mod policy_text;
@@ -29,43 +29,43 @@ use std::{
 };
 use validation::ApiAnswers;
 
-/// After so many policies that cannot be read the rest is not looked at: each costs milliseconds, and more are not told.
+/// Checking stops after this many unparsable policies. Each costs milliseconds, and more would not be reported.
 const WRONG_POLICIES_MAX: usize = 100;
 
-/// Documents by kind and name; one that this release cannot read is there with the reason.
+/// Documents by kind and name. A document that this release cannot read is kept as the reason why.
 #[derive(Debug, Default)]
 pub struct ResourceSet {
-    /// By kind and name; an error where this release cannot read a document.
+    /// Keyed by kind and name. An error if this release cannot read the document.
     pub documents: BTreeMap<(Kind, Name), Result<Resource, String>>,
 }
 
-/// Something that is wrong, or may be.
+/// An error or warning about a resource.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Finding {
     /// The kind of the resource.
     pub resource_kind: ResourceKind,
-    /// Its name.
+    /// The resource's name.
     pub name: Name,
     /// `paths[1]`; empty for the whole resource.
     pub field: String,
     /// Bytes into the text of a policy.
     pub offset: Option<usize>,
-    /// The other resource that it is about: where to point if a file does not hold the first.
+    /// The other resource involved. The diagnostic points there if the file does not contain the first one.
     pub other: Option<(ResourceKind, Name)>,
     /// What is wrong, for the author of the file.
     pub message: String,
 }
 
-/// What there is to say.
+/// The result of checking a resource set.
 #[derive(Debug, Default)]
 pub struct Findings {
-    /// What keeps the change from being made.
+    /// Errors, which block the change.
     pub errors: Vec<Finding>,
-    /// What is odd, and permitted.
+    /// Warnings, which do not block the change.
     pub warnings: Vec<Finding>,
 }
 
-/// Who calls, as far as policies name them.
+/// The facts about consumers and the change that are needed to check policies.
 pub trait Callers {
     /// Whether there is a consumer of this name.
     fn has_consumer(&self, name: &str) -> bool;
@@ -77,7 +77,7 @@ pub trait Callers {
     fn text_change(&self, policy: &Name, text: &str) -> PolicyTextChange;
 }
 
-/// Reads a stored document.
+/// Parses a stored document.
 ///
 /// # Errors
 /// Why this release cannot read it.
@@ -124,7 +124,7 @@ impl ResourceSet {
         self.documents.iter().filter(move |((of, _), _)| *of == kind).map(|((_, name), resource)| (name, resource))
     }
 
-    /// All routes that can be read.
+    /// All readable routes.
     pub fn routes(&self) -> impl Iterator<Item = (&Name, &Route)> {
         self.of_kind(Kind::Route).filter_map(|(name, resource)| match resource {
             Ok(Resource::Route(route)) => Some((name, &**route)),
@@ -166,7 +166,7 @@ impl ResourceSet {
         })
     }
 
-    /// The fields of other documents that name this one, each with its document.
+    /// The references to this document, each as the referring document and its field.
     pub fn needing(&self, kind: Kind, name: &Name) -> Vec<(ResourceKind, Name, String)> {
         let routes = self.routes();
         let route = |route: &Name, field: String| (ResourceKind::Document(Kind::Route), route.clone(), field);
@@ -227,7 +227,7 @@ impl ResourceSet {
         }
     }
 
-    /// Judges it all.
+    /// Checks the whole set.
     pub fn check(&self, callers: &impl Callers) -> Findings {
         let mut findings = Findings::default();
         self.check_references(&mut findings);
@@ -244,7 +244,7 @@ impl ResourceSet {
         self.of_kind(Kind::Issuer).next().is_some()
     }
 
-    /// Warns of keys that an attacker on the way can replace.
+    /// Warns about issuers contacted without TLS, where an on-path attacker can replace keys or read tokens.
     fn check_issuers(&self, findings: &mut Findings) {
         for (name, resource) in self.of_kind(Kind::Issuer) {
             let Ok(Resource::Issuer(issuer)) = resource else { continue };
@@ -315,7 +315,7 @@ impl ResourceSet {
         }
     }
 
-    /// Refuses to sign tokens of an issuer that is not the cluster itself.
+    /// Rejects a reference that would make the cluster sign tokens for an external issuer.
     fn check_own_issuer(&self, issuer: &Name, (kind, name, field): (Kind, &Name, &str), findings: &mut Findings) {
         let named = self.documents.get(&(Kind::Issuer, issuer.clone()));
         if !matches!(named, Some(Ok(Resource::Issuer(issuer))) if issuer.has_own_keys()) {
@@ -326,7 +326,8 @@ impl ResourceSet {
         }
     }
 
-    /// Refuses to check answers by a document that says of them what cannot be checked, and to hold back what is stored.
+    /// Rejects response validation against an API whose response descriptions do not compile. Also rejects options that
+    /// buffer responses on a route with a cache.
     fn check_answers(&self, name: &Name, route: &Route, findings: &mut Findings) {
         const VALIDATED: &str = "validate.responses";
         let mut held = route.firewall.as_ref().filter(|firewall| firewall.responses).map(|_| "firewall.responses");
@@ -347,7 +348,7 @@ impl ResourceSet {
         }
     }
 
-    /// Refuses references to secrets that have not been set. The registry's, because a file cannot bring them.
+    /// Rejects references to secrets that are not set. Looks in the registry, because a file cannot contain secrets.
     pub fn check_secrets(&self, registry: &Registry, findings: &mut Findings) {
         for (kind, name, field, secret) in self.sealed_secrets() {
             if is_clusters_own(secret) {
@@ -485,7 +486,7 @@ impl ResourceSet {
                         findings.warnings.push(found(message));
                     }
                 }
-                // Tokens bring roles of their own.
+                // With issuers, any role may come from a token.
                 PolicyReference::Role(id) if !self.has_issuers() && !callers.has_role(id) => {
                     findings.warnings.push(found(format!("no consumer has the role {id:?} now")));
                 }

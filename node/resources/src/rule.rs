@@ -1,5 +1,5 @@
-//! How much a limit admits, as people write it: `100/s` for a rate, `10000/day` for a quota. What the numbers mean is the
-//! core's business.
+//! The text form of a limit's rule: `100/s` for a rate, `10000/day` for a quota. The core defines what the numbers
+//! mean.
 
 use machine::{
     cap::LIMIT_TOKENS_MAX,
@@ -14,7 +14,7 @@ const PERIODS: [(&str, u64); 4] =
 const WINDOWS: [(&str, Window); 4] =
     [("min", Window::Minute), ("hour", Window::Hour), ("day", Window::Day), ("month", Window::Month)];
 
-/// Reads `100/s`: tokens, and in how many microseconds they come.
+/// Parses `100/s` into tokens and a period in microseconds.
 pub(super) fn read_rate(text: &str) -> Result<(u64, u64), String> {
     let (number, unit) = split(text).ok_or_else(|| format!("{text:?} is not a rate: write 100/s, 30/min or 5/hour"))?;
     let Some((_, period_us)) = PERIODS.into_iter().find(|(name, _)| *name == unit) else {
@@ -27,7 +27,7 @@ pub(super) fn read_rate(text: &str) -> Result<(u64, u64), String> {
     Ok((count(number, "30/min or 5/hour")?, period_us))
 }
 
-/// Reads `10000/day`.
+/// Parses `10000/day`.
 pub(super) fn read_quota(text: &str) -> Result<Quota, String> {
     let (number, unit) =
         split(text).ok_or_else(|| format!("{text:?} is not a quota: write 10000/day, 100/hour or 1000000/month"))?;
@@ -48,7 +48,7 @@ pub(super) fn rate_text(rate: &Rate) -> String {
     let unit = PERIODS.into_iter().find(|(_, period_us)| *period_us == rate.period_us).map(|(unit, _)| unit);
     match unit {
         Some(unit) => format!("{}/{unit}", rate.tokens),
-        // No resource file says so; another writer of the core's state could.
+        // No resource file produces such a period, but another writer of the core's state could.
         None => format!("{}/{}us", rate.tokens, rate.period_us),
     }
 }
@@ -59,7 +59,7 @@ pub(super) fn quota_text(quota: &Quota) -> String {
     format!("{}/{unit}", quota.amount)
 }
 
-/// What can be saved up where nothing is said: a second's worth, at least 1.
+/// The default burst: one second's worth of tokens, at least 1.
 pub(super) const fn default_burst(tokens: u64, period_us: u64) -> u64 {
     let second = tokens.saturating_mul(SECOND_US) / if period_us == 0 { 1 } else { period_us };
     if second == 0 { 1 } else { second }

@@ -1,11 +1,13 @@
-//! Whom a limit counts, as bytes: what `per:` makes of a request. The cluster's buckets are named by these bytes, so every
-//! node must make the same of the same caller, in every release: nothing here may change.
+//! Encodes the subject that a limit counts: the bytes that `per:` derives from a request. These bytes name the
+//! cluster's buckets, so every node and every release must encode the same caller identically. The encoding must never
+//! change.
 //!
-//! The parts stand in the order of `per`, with a byte between them that none of them holds. A key is its id, a consumer or
-//! route its name, a token its issuer and subject (`corp/alice`), an address its canonical text, of IPv6 that of its network (`2001:db8::/64`: everybody with IPv6 has a
-//! /64, see [`client_network`]), and a header or claim the beginning of the SHA-256 of its value in hexadecimal: it may be a
-//! secret, and buckets are seen by operators. What a request does not have (a header that is absent) is the empty part. A
-//! subject that would be longer than the core takes is the SHA-256 of itself.
+//! The parts follow the order of `per`, separated by a byte that no part contains. A key is encoded as its id, a
+//! consumer or route as its name, and a token as its issuer and subject (`corp/alice`). An address is its canonical
+//! text; for IPv6 that of its network (`2001:db8::/64`, because every IPv6 client has a /64, see [`client_network`]). A
+//! header or claim is a hexadecimal prefix of the SHA-256 of its value, because the value may be a secret and operators
+//! can see buckets. A missing value, such as an absent header, is the empty part. A subject longer than the core
+//! accepts is replaced by its SHA-256.
 
 mod written;
 
@@ -20,42 +22,42 @@ use sha2::{Digest, Sha256};
 use std::{fmt, io::Write as _, net::IpAddr};
 use tokens::VerifiedToken;
 
-/// Between two parts.
+/// Separates two parts.
 const SEPARATOR: u8 = 0x1f;
-/// The whole subject of those who found no room among `max_subjects`.
+/// The subject shared by all callers beyond `max_subjects`.
 pub const OVERFLOW: &[u8] = &[0x1e];
-/// Before the hash of a subject that is too long.
+/// Prefixes the hash of a subject that is too long.
 const HASHED: u8 = 0x1d;
-/// Bytes of a value's hash that are kept: two of a thousand million values are the same once in 10^20.
+/// Bytes kept of a value's hash. Among a billion values, the probability of a collision is about 1 in 10^20.
 const HASH_BYTES: usize = 16;
 
-/// What a request brings to be counted by.
+/// The request attributes that limits can count by.
 #[derive(Clone, Copy, Debug)]
 pub struct SubjectInputs<'a> {
-    /// Of a caller who is identified.
+    /// The API key, if one identified the caller.
     pub key: Option<KeyId>,
-    /// Of a caller who is identified.
+    /// The consumer, if the caller is identified as one.
     pub consumer: Option<&'a Name>,
     /// The issuer and subject of a token, `corp/alice`.
     pub subject: Option<&'a str>,
-    /// The token of a caller who shows one.
+    /// The caller's token, if one was presented.
     pub token: Option<&'a VerifiedToken>,
-    /// The route that takes the request.
+    /// The matched route.
     pub route: &'a Name,
     /// The client's address.
     pub client: IpAddr,
-    /// The headers of the request, as they came.
+    /// The request's headers, as received.
     pub headers: &'a HeaderMap,
 }
 
 /// One part of a subject.
 #[derive(Clone, Copy, Debug)]
 pub enum SubjectPart<'a> {
-    /// The request has none.
+    /// The request lacks this attribute.
     Absent,
     /// An API key.
     Key(KeyId),
-    /// Of a consumer or a route.
+    /// The name of a consumer or route.
     Name(&'a Name),
     /// The client's address.
     Ip(IpAddr),
@@ -86,17 +88,18 @@ impl<'a> SubjectInputs<'a> {
     }
 }
 
-/// The first value where a header stands several times.
+/// Uses the first value if the header occurs several times.
 fn header<'a>(headers: &'a HeaderMap, name: &HeaderName) -> SubjectPart<'a> {
     headers.get(name).map_or(SubjectPart::Absent, |value| SubjectPart::Header(value.as_bytes()))
 }
 
-/// Writes whom a limit counts for a request. The buffer's old content goes; nothing is allocated once it is large enough.
+/// Encodes a request's subject into `buffer`, replacing its contents. Does not allocate once the buffer is large
+/// enough.
 pub fn encode(per: &[Per], traits: &SubjectInputs<'_>, buffer: &mut Vec<u8>) {
     encode_parts(per.iter().map(|per| traits.part(per)), buffer);
 }
 
-/// Writes a subject of these parts.
+/// Encodes a subject from these parts.
 pub fn encode_parts<'a>(parts: impl Iterator<Item = SubjectPart<'a>>, buffer: &mut Vec<u8>) {
     buffer.clear();
     for (index, part) in parts.enumerate() {
@@ -125,7 +128,7 @@ impl SubjectPart<'_> {
                 IpAddr::V6(network) => drop(write!(buffer, "{network}/{IPV6_PREFIX_BITS}")),
             },
             Self::Header(value) => write_hash(value, buffer),
-            // An issuer may have given it a name with the bytes that have a meaning here.
+            // An issuer's subject may contain the control bytes that this encoding reserves.
             Self::Subject(subject) if subject.bytes().any(|byte| byte < b' ') => write_hash(subject.as_bytes(), buffer),
             Self::Subject(subject) => buffer.extend_from_slice(subject.as_bytes()),
             Self::Claim(Value::String(text)) => write_hash(text.as_bytes(), buffer),
@@ -134,7 +137,7 @@ impl SubjectPart<'_> {
     }
 }
 
-/// As operators read it: a header's value is its hash.
+/// The form that operators see. A header's value appears as its hash.
 impl fmt::Display for SubjectPart<'_> {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let mut buffer = Vec::new();
@@ -143,7 +146,7 @@ impl fmt::Display for SubjectPart<'_> {
     }
 }
 
-/// What may be a secret, and may hold any byte.
+/// Writes the hash of a value that may be secret or contain any byte.
 fn write_hash(value: &[u8], buffer: &mut Vec<u8>) {
     let hash = Sha256::digest(value);
     write_hex(hash.get(..HASH_BYTES).unwrap_or_default(), buffer);

@@ -1,10 +1,10 @@
-//! Which route takes a request: the table of hosts, paths and methods.
+//! The route table, which matches a request by host, path and method.
 //!
-//! The most specific host decides first (a whole name, then the longest `*.domain`, then routes without hosts), but only
-//! if one of its paths fits. Then the most specific path: one without a catch-all before one with, the catch-all with
-//! more segments before it, and literal segments before parameters, from the left. Only then the method: a path that is
-//! there for other methods is 405, it does not fall through to a vaguer path. Two routes that nothing of this tells
-//! apart are ambiguous, and refused when they are applied.
+//! The most specific host is tried first (an exact name, then the longest `*.domain`, then routes without hosts), but
+//! it wins only if one of its paths matches. Next comes the most specific path: no catch-all beats a catch-all, a
+//! catch-all after more segments beats one after fewer, and literal segments beat parameters, from the left. The method
+//! is checked last. A path that exists only for other methods gives 405 and does not fall through to a less specific
+//! path. Two routes that these rules cannot distinguish are ambiguous and are rejected when applied.
 
 use super::{
     document::Route,
@@ -18,7 +18,7 @@ use std::collections::HashMap;
 #[derive(Debug, Default)]
 pub struct RouteTable {
     exact: HashMap<String, HostTable>,
-    /// By domain.
+    /// Wildcard hosts, keyed by domain.
     below: HashMap<String, HostTable>,
     any: HostTable,
     slots: Vec<MethodTable>,
@@ -32,10 +32,10 @@ pub struct MethodTable {
 
 #[derive(Debug)]
 struct RouteCandidate {
-    /// None for any.
+    /// Empty matches any method.
     methods: Vec<Method>,
     route: usize,
-    /// Which of its paths.
+    /// Index into the route's paths.
     path: usize,
 }
 
@@ -44,32 +44,32 @@ struct HostTable {
     exact: Router<usize>,
     /// Patterns with a catch-all by the number of segments before it, the largest first.
     catch_all: Vec<(usize, Router<usize>)>,
-    /// Slots by the shape of their pattern; for building alone.
+    /// Slot indexes keyed by pattern shape. Used only while building.
     by_shape: HashMap<String, usize>,
 }
 
-/// What a lookup found.
+/// The result of a lookup.
 #[derive(Debug)]
 pub enum RouteMatch<'a> {
-    /// The route of this index.
+    /// The index of the matching route.
     Route(usize),
-    /// The path is there, but not for this method.
+    /// The path matches, but the method does not.
     OtherMethods(&'a MethodTable),
     /// No route has this host and path.
     Nothing,
 }
 
-/// Two routes that take the same requests.
+/// Two routes that match the same requests.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Overlap {
-    /// The route, and which of its paths.
+    /// The indexes of a route and of its path.
     pub one: (usize, usize),
-    /// The one that was there before.
+    /// The same for the route that was inserted earlier.
     pub other: (usize, usize),
 }
 
 impl RouteTable {
-    /// Builds the table. Routes are known by their place in the list; of two that overlap, the first stays.
+    /// Builds the table. Routes are identified by their index in `routes`. If two overlap, the first is kept.
     pub fn build<'r>(routes: impl Iterator<Item = &'r Route>) -> (Self, Vec<Overlap>) {
         let mut table = Self::default();
         let mut overlaps = Vec::new();
@@ -122,7 +122,7 @@ impl RouteTable {
 }
 
 impl MethodTable {
-    /// What may be asked here, for `Allow`.
+    /// The methods that are allowed, for the `Allow` header.
     pub fn methods(&self) -> impl Iterator<Item = &Method> {
         self.choices.iter().flat_map(|choice| &choice.methods)
     }
@@ -158,8 +158,9 @@ impl HostTable {
                 }
             }
         };
-        // Shapes differ, parameters at one place have one name and catch-alls of one router stand at one depth, so there
-        // is nothing left to collide; if the router disagrees, the pattern is left out rather than another one lost.
+        // Patterns cannot collide here: shapes differ, parameters at the same position have the same name, and all
+        // catch-alls in a router are at the same depth. If the router still reports a conflict, this pattern is omitted
+        // and the existing one kept.
         let mut is_in = router.insert(path.for_table(), index).is_ok();
         if let Some(empty) = path.without_rest() {
             is_in |= router.insert(empty, index).is_ok();

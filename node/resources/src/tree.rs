@@ -1,46 +1,47 @@
-//! A YAML or JSON text as a tree whose every node knows its line and column. What the nodes mean is decided by
-//! [`super::read`]; only size, depth and syntax are judged here.
+//! Parses YAML or JSON into a tree in which every node has its line and column. Only size, depth and syntax are checked
+//! here. [`super::read`] interprets the nodes.
 
 use super::Diagnostic;
 use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{Location, Spanned};
 use std::fmt;
 
-/// Bytes of all resource files that are read at once: an export of the largest cluster that is reasonable, about 100,000
-/// routes. Reading takes some twenty times as much memory, and for so long.
+/// Maximum total bytes of resource files parsed at once: enough for an export of the largest reasonable cluster, about
+/// 100,000 routes. Parsing temporarily takes about twenty times as much memory.
 pub const TEXT_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// Resources are four levels deep, a schema takes two to four for each level of a body, and the description of an API ten more.
+/// Maximum nesting depth. Resources are four levels deep, a schema needs two to four per level of a body, and an API
+/// description ten more.
 const DEPTH_MAX: usize = 64;
-/// Stack for the deepest text, also without optimisation: more than a thread has.
+/// Stack size for the deepest text, even in unoptimised builds. This is more than a normal thread has.
 const STACK_BYTES: usize = 16 * 1024 * 1024;
-/// Scalars, lists and maps of one text; a file of the largest size allowed has fewer.
+/// Maximum scalars, lists and maps in one text. A file of the maximum size has fewer.
 const NODES_MAX: usize = 4_000_000;
-/// Anchors are for a handful of shared lines; more is an attack on memory.
+/// Anchors are meant for a handful of shared lines. More aliases indicate a memory exhaustion attack.
 const ALIASES_MAX: usize = 1_000;
-/// What all aliases together may repeat.
+/// Maximum nodes that all aliases together may expand to.
 const ALIAS_NODES_MAX: usize = 50_000;
 
-/// A position in the text, in characters from 1; zero where there is no text.
+/// A position in the text, counted in characters from 1. Zero if there is no text.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Position {
-    /// From 1.
+    /// Starts at 1.
     pub line: u32,
-    /// From 1.
+    /// Starts at 1.
     pub column: u32,
     /// Bytes from the beginning of the text, if known.
     pub offset: Option<usize>,
 }
 
-/// A node and where it is.
+/// A node and its position.
 #[derive(Clone, Debug)]
 pub struct YamlNode {
-    /// What stands there.
+    /// The node's value.
     pub value: Value,
-    /// Where it begins.
+    /// Where the node begins.
     pub position: Position,
 }
 
-/// What stands at a node.
+/// The value of a node.
 #[derive(Clone, Debug)]
 pub enum Value {
     /// `null`, or nothing.
@@ -49,13 +50,13 @@ pub enum Value {
     Bool(bool),
     /// A whole number.
     Integer(i64),
-    /// A number that is not an `i64`, as it prints.
+    /// A number that is not an `i64`, in its printed form.
     Number(String),
-    /// A text.
+    /// A string.
     Text(String),
     /// A list.
     List(Vec<YamlNode>),
-    /// In the order of the text; the same key may stand twice.
+    /// Entries in text order. A key may occur twice.
     Map(Vec<TreeEntry>),
 }
 
@@ -64,14 +65,14 @@ pub enum Value {
 pub struct TreeEntry {
     /// The key, as text.
     pub key: String,
-    /// Where the key stands.
+    /// The key's position.
     pub key_position: Position,
-    /// What belongs to it.
+    /// The entry's value.
     pub value: YamlNode,
 }
 
 impl Value {
-    /// What the value is, for messages.
+    /// The value's type, for messages.
     pub const fn describe(&self) -> &'static str {
         match self {
             Self::Null => "nothing",
@@ -84,10 +85,10 @@ impl Value {
     }
 }
 
-/// Reads a text. YAML includes JSON.
+/// Parses a YAML text, which includes JSON.
 ///
 /// # Errors
-/// The first place where the text is not YAML, or what is too large.
+/// The first syntax error, or the size limit that was exceeded.
 pub fn read(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
     let place = |line, column, message: String| Diagnostic {
         file: file.to_owned(),
@@ -116,7 +117,7 @@ pub fn read(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
             max_total_replayed_events: ALIAS_NODES_MAX,
             max_replay_stack_depth: DEPTH_MAX,
         },
-        // Doubles are reported with their field, together with other mistakes.
+        // Duplicate keys are reported later, with their field and together with other errors.
         duplicate_keys: serde_saphyr::DuplicateKeyPolicy::PassThrough,
         strict_booleans: true,
         reject_unsupported_tags: true,
@@ -132,10 +133,10 @@ pub fn read(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
     }
 }
 
-/// A part of a text as JSON.
+/// Converts a subtree to JSON.
 ///
 /// # Errors
-/// What JSON cannot say, and where it stands: a key that is there twice, or a number that is none.
+/// The position and description of something JSON cannot represent: a duplicate key or a non-finite number.
 pub fn to_json(node: &YamlNode) -> Result<serde_json::Value, (Position, String)> {
     Ok(match &node.value {
         Value::Null => serde_json::Value::Null,
@@ -160,7 +161,7 @@ pub fn to_json(node: &YamlNode) -> Result<serde_json::Value, (Position, String)>
     })
 }
 
-/// Where a JSON pointer leads, or the last part of it that is there.
+/// The position that a JSON pointer refers to, or that of its deepest existing prefix.
 pub fn position_of(node: &YamlNode, pointer: &str) -> Position {
     let mut node = node;
     for segment in pointer.split('/').skip(1) {
@@ -178,7 +179,7 @@ pub fn position_of(node: &YamlNode, pointer: &str) -> Position {
     node.position
 }
 
-/// A stored document as a tree without places.
+/// Converts a stored document to a tree without positions.
 pub fn from_json(json: serde_json::Value) -> YamlNode {
     let value = match json {
         serde_json::Value::Null => Value::Null,
@@ -216,7 +217,7 @@ fn message(error: &serde_saphyr::Error) -> String {
         Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => "is nested too deeply".to_owned(),
         Error::Budget { .. } => "is more than one file may hold".to_owned(),
         other => {
-            // The parser ends its messages with ` at line L, column C`; the place says that already.
+            // The parser ends its messages with ` at line L, column C`, which the diagnostic already shows.
             let text = other.to_string();
             text.rsplit_once(" at line ").map_or(text.as_str(), |(before, _)| before).to_owned()
         }

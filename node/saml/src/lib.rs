@@ -1,9 +1,10 @@
-//! SAML 2.0 assertions that are traded for tokens: [`read`] checks the signature and gives what an assertion says as the claims of a
-//! token, so that nothing else here knows XML.
+//! SAML 2.0 assertions for token exchange. [`read`] verifies the signature and returns the assertion's contents as
+//! token claims, so no other code needs to handle XML.
 //!
-//! Most holes in SAML come from reading another element than the one that was signed. Here there is one element to read: the
-//! document is an assertion, holds no second one, and has one signature, which covers the whole document by its id. Only the
-//! algorithms and transforms that identity providers use are run, and none before the form of the document is known to be this.
+//! Most SAML vulnerabilities come from reading a different element than the one that was signed. Here there is only one
+//! element to read: the document must be a single assertion with a single signature, which covers the whole document by
+//! its id. Only the algorithms and transforms that identity providers use are run, and only after this structure has
+//! been verified.
 
 use base64::{
     Engine,
@@ -38,38 +39,38 @@ const DIGESTS: [&str; 3] = [
     "http://www.w3.org/2001/04/xmlenc#sha512",
 ];
 
-/// Bytes of an assertion, without its base64.
+/// Maximum bytes of an assertion after base64 decoding.
 const BYTES_MAX: usize = 48 * 1024;
-/// Elements in one another: real assertions have some ten.
+/// Maximum element nesting. Real assertions are about ten levels deep.
 const DEPTH_MAX: u32 = 32;
 /// How far the clocks of the provider and the cluster may differ.
 const SKEW_MS: i64 = 60_000;
-/// What an attribute must not say: it is said by the assertion itself, or by the cluster.
+/// Claims that an attribute may not set, because they come from the assertion itself or from the cluster.
 const RESERVED: [&str; 12] =
     ["active", "iss", "sub", "aud", "exp", "nbf", "iat", "jti", "cnf", "client_id", "token_type", "quorate_sources"];
 
-/// Providers leave the padding out, or not.
+/// Accepts input with or without padding, because providers differ.
 const BASE64: GeneralPurpose = GeneralPurpose::new(
     &base64::alphabet::URL_SAFE,
     GeneralPurposeConfig::new().with_decode_padding_mode(DecodePaddingMode::Indifferent),
 );
 
-/// Why an assertion is refused, for operators.
+/// Why an assertion is rejected, for operators.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum AssertionError {
-    /// It is not what is taken.
+    /// The input is too large, or is not base64url-encoded XML.
     #[error("it is no SAML 2.0 assertion in base64url, at most 48 KiB")]
     Malformed,
-    /// The document could be read in two ways.
+    /// The document does not have the required structure, so it could be read in two ways.
     #[error("it does not have the one form that is read: {0}")]
     Form(&'static str),
-    /// An algorithm that is not safe, or not known.
+    /// The signature uses an unsafe or unknown algorithm.
     #[error("its signature uses an algorithm or transform that is not accepted")]
     Algorithm,
-    /// The signature is not by one of the certificates.
+    /// The signature does not verify with any of the certificates.
     #[error("its signature is not of the issuer's certificates")]
     Signature,
-    /// It has ended, has not begun or is used otherwise than it allows.
+    /// The assertion has expired, is not valid yet, or does not allow this use.
     #[error("its conditions do not hold: {0}")]
     Conditions(&'static str),
     /// The certificates of the issuer cannot be used.
@@ -77,8 +78,8 @@ pub enum AssertionError {
     Certificates,
 }
 
-/// Checks an assertion, and gives what it says as an issuer would describe a token (RFC 7662). Its audience and issuer are
-/// the caller's to compare.
+/// Verifies an assertion and returns its contents in the form of an introspection response (RFC 7662). The caller must
+/// check the audience and issuer.
 ///
 /// # Errors
 /// [`AssertionError`].
@@ -96,7 +97,7 @@ pub fn read(text: &str, certificates_pem: &str, now_ms: u64) -> Result<Map<Strin
     claims(&xml, assertion, i64::try_from(now_ms).unwrap_or(i64::MAX))
 }
 
-/// The assertion, if the document is one and its signature is in the one form that is accepted.
+/// Returns the assertion element, if the document is an assertion and its signature has the accepted structure.
 fn check_form(xml: &Xml<'_, '_>) -> Result<NodeId, AssertionError> {
     let form = AssertionError::Form;
     let root = xml.0.document_element().ok_or(AssertionError::Malformed)?;
@@ -125,7 +126,7 @@ fn check_form(xml: &Xml<'_, '_>) -> Result<NodeId, AssertionError> {
     if covers_all { Ok(root) } else { Err(form("the signature must cover the whole assertion, by its ID")) }
 }
 
-/// Whether one of the certificates signed the assertion as it was read.
+/// Checks that one of the certificates signed the same assertion element that was parsed.
 fn check_signature(
     document: &Document<'_>,
     text: &str,
@@ -137,7 +138,7 @@ fn check_signature(
     {
         keys.add_key(load_x509_cert_pem(certificate.trim().as_bytes()).map_err(|_| AssertionError::Certificates)?);
     }
-    // It believes these keys alone, and none that the document brings.
+    // The context trusts only these keys, never keys embedded in the document.
     let context = DsigContext::new(keys);
     let verified = dsig::verify::verify_document_with_source(&context, document, Some(text));
     match verified.map_err(|_| AssertionError::Signature)? {
@@ -158,7 +159,7 @@ fn claims(xml: &Xml<'_, '_>, assertion: NodeId, now_ms: i64) -> Result<Map<Strin
     let mut end_ms = during(xml, conditions, now_ms)?.ok_or(AssertionError::Conditions("it never ends"))?;
     let mut audiences = Vec::new();
     for condition in xml.elements(conditions) {
-        // One that is not understood does not hold (saml-core, 2.5.1.1).
+        // An unknown condition makes the assertion invalid (saml-core, 2.5.1.1).
         if !xml.is(condition, SAML, "AudienceRestriction") || !audiences.is_empty() {
             return Err(AssertionError::Conditions("one is not supported"));
         }
@@ -190,7 +191,7 @@ fn claims(xml: &Xml<'_, '_>, assertion: NodeId, now_ms: i64) -> Result<Map<Strin
     Ok(claims)
 }
 
-/// The end that an element sets.
+/// Checks an element's validity period and returns its end in milliseconds, if it has one.
 fn during(xml: &Xml<'_, '_>, node: NodeId, now_ms: i64) -> Result<Option<i64>, AssertionError> {
     let at = |name| match xml.attribute(node, name) {
         Some(text) => moment(text).map(Some).ok_or(AssertionError::Conditions("a time cannot be read")),
@@ -206,7 +207,7 @@ fn during(xml: &Xml<'_, '_>, node: NodeId, now_ms: i64) -> Result<Option<i64>, A
     Ok(end)
 }
 
-/// What is said of the subject: one text, or a list of several.
+/// The subject's attributes as claims. Each is a string, or a list if it has several values.
 fn attributes(xml: &Xml<'_, '_>, assertion: NodeId) -> Map<String, Value> {
     let mut claims = Map::new();
     let statements = xml.elements(assertion).filter(|node| xml.is(*node, SAML, "AttributeStatement"));
@@ -224,7 +225,7 @@ fn moment(text: &str) -> Option<i64> {
     text.parse::<Timestamp>().ok().map(Timestamp::as_millisecond)
 }
 
-/// What is asked of a document.
+/// Query helpers for a document.
 struct Xml<'d, 'x>(&'d Document<'x>);
 
 impl<'d> Xml<'d, '_> {
@@ -243,7 +244,7 @@ impl<'d> Xml<'d, '_> {
         found.next().filter(|_| found.next().is_none())
     }
 
-    /// How many there are in the whole document.
+    /// Counts the elements with this name in the whole document.
     fn all(&self, namespace: &str, name: &str) -> usize {
         self.0.get_elements_by_tag_name_ns(namespace, name).len()
     }
@@ -252,7 +253,8 @@ impl<'d> Xml<'d, '_> {
         self.0.get_attribute(node, name)
     }
 
-    /// The text of an element that holds nothing else: with a comment in it, others read another text.
+    /// The text of an element that contains only text. With a comment inside, other parsers could read a different
+    /// text.
     fn text(&self, node: NodeId) -> Option<String> {
         let mut text = String::new();
         for child in self.0.children(node) {

@@ -1,5 +1,6 @@
-//! The bucket of scheduled backups, in an S3-compatible store: how they are sent, read back, checked and removed. A backup gets its name
-//! only once it was checked: until then it is the node's unfinished one, which the next attempt replaces.
+//! Scheduled backups in a bucket of an S3-compatible store: upload, read-back, verification and removal. A backup gets
+//! its final name only after verification. Until then it has the node's temporary name, and the next attempt overwrites
+//! it.
 
 use super::{
     BackupError, Saved, blocking,
@@ -28,30 +29,30 @@ use tokio::time::timeout;
 use tokio_stream::wrappers::ReceiverStream;
 use zeroize::Zeroizing;
 
-/// How long the store may take for a list, or to remove a backup.
+/// Timeout for listing or removing backups.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// How long a whole backup may take on its way: 5 GB, the most that one request can bring, at 1.4 MB a second.
+/// Timeout for transferring a whole backup: 5 GB, the limit of one request, at 1.4 MB/s.
 const TRANSFER_TIMEOUT: Duration = Duration::from_secs(60 * 60);
-/// Bytes of an answer: a page of a list has at most 1,000 names.
+/// Maximum size of a response. One page of a listing has at most 1,000 names.
 const ANSWER_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// Pages of a list that are read: a hundred times more backups than anyone keeps.
+/// Maximum pages read of a listing: a hundred times more backups than are usually kept.
 const PAGES_MAX: usize = 10;
-/// Bytes of the file with the credentials.
+/// Maximum size of the credentials file.
 const CREDENTIALS_BYTES_MAX: u64 = 64 * 1024;
 
-/// Where a node puts backups of its cluster.
+/// The bucket in which a node stores its cluster's backups.
 #[derive(Debug)]
 pub(super) struct BackupBucket {
     settings: BucketSettings,
     names: BackupNames,
-    /// The name of what is not checked yet: one for each node.
+    /// The temporary name of a backup that is not verified yet. Each node has its own.
     unfinished: String,
     keep: usize,
     /// The file into which a backup is read back.
     copy: PathBuf,
 }
 
-/// The bucket and what opens it, for one task: credentials may be replaced while the node runs.
+/// The bucket with its credentials, loaded for one operation, because credentials may be replaced while the node runs.
 struct OpenBucket<'b> {
     of: &'b BackupBucket,
     bucket: Bucket,
@@ -72,7 +73,7 @@ impl BackupBucket {
         Self { settings, names, unfinished, keep, copy: data_dir.join("backup.check") }
     }
 
-    /// The address, as the settings have it.
+    /// The bucket's URL and prefix, as configured.
     pub(super) fn place(&self) -> String {
         let BucketSettings { endpoint, name, prefix, .. } = &self.settings;
         format!("{endpoint}/{name}/{prefix}")
@@ -83,7 +84,7 @@ impl BackupBucket {
         self.open().await?.list().await
     }
 
-    /// Sends a backup, reads it back, and only then removes those that are too many.
+    /// Uploads a backup, verifies it, and only then removes the surplus old ones.
     pub(super) async fn save(&self, backup: Backup, now_ms: u64) -> Result<Saved, BackupError> {
         let made_s = i64::try_from(now_ms / 1000).unwrap_or(i64::MAX);
         let file = BackupFile { made_s, revision: backup.revision, bytes: backup.bytes };
@@ -123,7 +124,7 @@ impl BackupBucket {
 }
 
 impl OpenBucket<'_> {
-    /// The name of an object.
+    /// The object key for a name.
     fn key(&self, name: &str) -> String {
         format!("{}{name}", self.of.settings.prefix)
     }
@@ -168,7 +169,7 @@ impl OpenBucket<'_> {
         timeout(TRANSFER_TIMEOUT, sending).await.map_err(|_| late(&place))?.map(drop)
     }
 
-    /// Reads what was sent back into a file of this machine, and opens it as a restore would.
+    /// Downloads the uploaded backup into a local file, and opens it as a restore would.
     async fn check(&self, bytes: u64) -> Result<(), BackupError> {
         let copy = self.of.copy.clone();
         let copied = timeout(TRANSFER_TIMEOUT, self.read_back(bytes)).await;
@@ -176,7 +177,7 @@ impl OpenBucket<'_> {
             Ok(()) => blocking(move || raft::inspect(&copy).map(drop).map_err(BackupError::Damaged)).await,
             Err(error) => Err(error),
         };
-        // What is left behind is replaced by the next one.
+        // If this fails, the next check replaces the leftover file.
         let _: io::Result<()> = Real.remove(&self.of.copy);
         result
     }
@@ -184,7 +185,7 @@ impl OpenBucket<'_> {
     async fn read_back(&self, bytes: u64) -> Result<(), BackupError> {
         let (place, key) = (self.place_of(&self.of.unfinished), self.key(&self.of.unfinished));
         let file_failed = |source| BackupError::File { path: self.of.copy.clone(), source };
-        // One that is there could have another owner or mode.
+        // An existing file could have a different owner or mode.
         let _: io::Result<()> = Real.remove(&self.of.copy);
         let file = Arc::new(Real.create(&self.of.copy).map_err(file_failed)?);
         let action = self.bucket.get_object(Some(&self.credentials), &key);
@@ -203,7 +204,7 @@ impl OpenBucket<'_> {
         if written == bytes { Ok(()) } else { Err(BackupError::Broken(format!("{written} bytes of {bytes}"))) }
     }
 
-    /// Gives what was checked its name: the store makes a copy.
+    /// Gives the verified backup its final name, using a server-side copy.
     async fn publish(&self, name: &str) -> Result<(), BackupError> {
         const SOURCE: &str = "x-amz-copy-source";
         let (place, key) = (self.place_of(name), self.key(name));
@@ -216,7 +217,7 @@ impl OpenBucket<'_> {
             text(self.ask(&action, Empty::new(), &headers, &place).await?, &place).await
         });
         let answer = answer.await.map_err(|_| late(&place))??;
-        // The store may have begun its answer before it failed.
+        // A copy can fail after the store has sent status 200, so check the body.
         match answer.contains("<Error>") {
             true => Err(broken(&place, refusal(StatusCode::OK, &answer))),
             false => Ok(()),
@@ -241,7 +242,7 @@ impl OpenBucket<'_> {
         format!("{}{name}", self.of.place())
     }
 
-    /// Asks the store for something. The signature is in the address, so messages have `place` instead.
+    /// Sends a request to the store. The URL contains the signature, so error messages use `place` instead.
     async fn ask<'a, A, B>(
         &self,
         action: &A,
@@ -254,12 +255,12 @@ impl OpenBucket<'_> {
         B: Body<Data = Bytes> + Send + 'static,
         B::Error: Into<Box<dyn std::error::Error + Send + Sync>>,
     {
-        // By this machine's date: that of the cluster may be wrong, and the store compares with the true one.
+        // Sign with this machine's clock: the cluster's may be wrong, and the store compares with real time.
         let now = i64::try_from(SystemClock.utc_ms()).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
         let now = now.ok_or_else(|| broken(place, "this machine's date is wrong"))?;
         let address = action.sign_with_time(TRANSFER_TIMEOUT, &now);
         let path = format!("{}?{}", address.path(), address.query().unwrap_or_default());
-        // As it was signed.
+        // The `Host` header must match what was signed.
         let host = address.host_str().unwrap_or_default();
         let host = address.port().map_or_else(|| host.to_owned(), |port| format!("{host}:{port}"));
         let mut request = Request::builder()
@@ -280,14 +281,14 @@ impl OpenBucket<'_> {
     }
 }
 
-/// The text of an answer.
+/// Reads a response body as text.
 async fn text(answer: Response<Incoming>, place: &str) -> Result<String, BackupError> {
     let body = Limited::new(answer.into_body(), ANSWER_BYTES_MAX).collect().await;
     let body = body.map_err(|error| broken(place, error))?.to_bytes();
     Ok(String::from_utf8_lossy(&body).into_owned())
 }
 
-/// What a store says when it refuses: its code, such as `NoSuchBucket`.
+/// Describes an error response by its status and error code, such as `NoSuchBucket`.
 fn refusal(status: StatusCode, body: &str) -> String {
     let code = body.split_once("<Code>").and_then(|(_, rest)| rest.split_once("</Code>")).map(|(code, _)| code);
     match code.filter(|code| code.len() < 100 && code.bytes().all(|byte| byte.is_ascii_alphanumeric())) {
@@ -317,7 +318,7 @@ async fn read_file(path: &Path) -> Result<String, BackupError> {
     text.await?.map_err(failed)
 }
 
-/// The first access key in a file as the tools of AWS write it.
+/// Parses the first access key in an AWS credentials file.
 fn read_credentials(text: &str) -> Option<Credentials> {
     let value = |name: &str| {
         let mut lines = text.lines().filter_map(|line| line.split_once('='));

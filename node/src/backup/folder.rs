@@ -1,4 +1,4 @@
-//! The folder of scheduled backups: how files are written, checked and removed. Blocks.
+//! Scheduled backups in a folder: writing, verification and removal. All I/O here is blocking.
 
 use super::{
     BackupError, Saved,
@@ -12,12 +12,12 @@ use std::{
 };
 use storage::fs::{File, Fs, Real};
 
-/// Where a node puts backups of its cluster.
+/// The folder in which a node stores its cluster's backups.
 #[derive(Debug)]
 pub(super) struct BackupFolder {
     path: PathBuf,
     names: BackupNames,
-    /// The file that is not finished: one for each node, so that what a crash leaves behind is replaced by the next attempt.
+    /// The temporary file. Each node has a fixed one, so the next attempt replaces what a crash leaves behind.
     unfinished: PathBuf,
     keep: usize,
 }
@@ -33,7 +33,8 @@ impl BackupFolder {
         &self.path
     }
 
-    /// Makes sure that a file can be made here. The folder itself is never made: it may be where a disk should be mounted.
+    /// Checks that a file can be created here. The folder itself is never created: it may be a mount point whose disk
+    /// is missing.
     pub(super) fn prove_writable(&self) -> Result<(), BackupError> {
         self.begin().map(drop)?;
         Real.remove(&self.unfinished).map_err(|source| failed(&self.unfinished, source))
@@ -44,7 +45,7 @@ impl BackupFolder {
         let mut files = Vec::new();
         for name in Real.list(&self.path).map_err(|source| failed(&self.path, source))? {
             if let Some(file) = self.names.read(&name) {
-                // One that is gone was removed by another node.
+                // Another node may have removed the file since the listing.
                 let bytes = std::fs::metadata(self.path.join(&name)).map_or(0, |metadata| metadata.len());
                 files.push(BackupFile { bytes, ..file });
             }
@@ -53,18 +54,18 @@ impl BackupFolder {
         Ok(files)
     }
 
-    /// Writes a backup, reads it back, and only then removes those that are too many.
+    /// Writes a backup, verifies it, and only then removes the surplus old ones.
     pub(super) fn save(&self, mut backup: Backup, now_ms: u64) -> Result<Saved, BackupError> {
         let made_s = i64::try_from(now_ms / 1000).unwrap_or(i64::MAX);
         let file = BackupFile { made_s, revision: backup.revision, bytes: backup.bytes };
         let path = self.path.join(self.names.write(&file)?);
         if let Err(error) = self.write(&mut backup, &path) {
-            // A part of a backup must not take the room that the next attempt needs.
+            // A partial backup must not use disk space that the next attempt needs.
             let _: io::Result<()> = Real.remove(&self.unfinished);
             return Err(error);
         }
         if let Err(error) = raft::inspect(&path) {
-            // Under its name it would pass for the last good one.
+            // Under its final name it would be mistaken for the latest good backup.
             Real.remove(&path).map_err(|source| failed(&path, source))?;
             return Err(BackupError::Damaged(error));
         }
@@ -72,7 +73,7 @@ impl BackupFolder {
         Ok(Saved { place: path.display().to_string(), file, not_removed })
     }
 
-    /// Puts a backup under its name, whole or not at all.
+    /// Writes a backup to `path` atomically.
     fn write(&self, backup: &mut Backup, path: &Path) -> Result<(), BackupError> {
         let write_failed = |source| failed(&self.unfinished, source);
         let aside = self.begin()?;
@@ -88,14 +89,14 @@ impl BackupFolder {
         aside.sync().map_err(write_failed)?;
         Real.rename(&self.unfinished, path).map_err(write_failed)?;
         Real.sync_dir(&self.path).map_err(|source| failed(&self.path, source))?;
-        // So that the check reads the disk and not memory. A file system that cannot do this loses nothing by it.
+        // Drop the file from the page cache, so that verification reads the disk. A failure here is harmless.
         let _: io::Result<()> = aside.forget();
         Ok(())
     }
 
-    /// Begins the unfinished file, readable by the node's user alone: a backup holds the hashes of all keys.
+    /// Creates the temporary file, readable only by the node's user: a backup contains the hashes of all keys.
     fn begin(&self) -> Result<Box<dyn File>, BackupError> {
-        // One that is there could have another owner or mode.
+        // An existing file could have a different owner or mode.
         match Real.remove(&self.unfinished) {
             Err(source) if source.kind() != io::ErrorKind::NotFound => return Err(failed(&self.unfinished, source)),
             _ => {}
@@ -103,12 +104,12 @@ impl BackupFolder {
         Real.create(&self.unfinished).map_err(|source| failed(&self.unfinished, source))
     }
 
-    /// Removes the oldest ones but for `keep`, and never the one that was just made.
+    /// Removes all but the newest `keep` backups. Never removes the one just made.
     fn remove_old(&self, made: &BackupFile) -> Result<(), BackupError> {
         for old in too_many(&self.list()?, made, self.keep) {
             let path = self.path.join(self.names.write(old)?);
             match Real.remove(&path) {
-                // Another node was faster.
+                // `NotFound` means that another node removed it first.
                 Err(source) if source.kind() != io::ErrorKind::NotFound => return Err(failed(&path, source)),
                 _ => {}
             }

@@ -1,4 +1,4 @@
-//! How backups are named, in a folder as in a bucket.
+//! The names of backups, in both folders and buckets.
 //!
 //! A name is `quorate-CLUSTER-TIME-rREVISION.quorate`, as in `quorate-2d385b48bd51-20261221T060000Z-r1234.quorate`: sorted by name,
 //! the backups of a cluster are sorted by time. Files with other names are never touched.
@@ -9,22 +9,22 @@ use machine::member::NodeId;
 
 const TIME_FORMAT: &str = "%Y%m%dT%H%M%SZ";
 const SUFFIX: &str = ".quorate";
-/// Letters of the cluster's id in a name: enough to tell the clusters of one folder apart.
+/// Hex digits of the cluster id in a name: enough to distinguish clusters that share a folder.
 const CLUSTER_LETTERS: usize = 12;
 
 /// The names of a cluster's backups.
 #[derive(Debug)]
 pub(super) struct BackupNames {
-    /// What every name begins with.
+    /// The common prefix of all names.
     pub(super) prefix: String,
 }
 
-/// A backup, by its name. In order of time.
+/// A backup, as described by its name. Ordered by time.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct BackupFile {
     /// When it was made, in seconds since 1970 by the cluster's clock.
     pub(super) made_s: i64,
-    /// The cluster revision in it.
+    /// The cluster revision that it contains.
     pub(super) revision: u64,
     /// Its size.
     pub(super) bytes: u64,
@@ -36,7 +36,7 @@ impl BackupNames {
         Self { prefix: format!("quorate-{cluster}-") }
     }
 
-    /// The name of what a node has not finished.
+    /// The temporary name of a node's unfinished backup.
     pub(super) fn unfinished(&self, node: NodeId) -> String {
         format!(".{}node{node}.partial", self.prefix)
     }
@@ -47,7 +47,7 @@ impl BackupNames {
         Ok(format!("{}{}-r{}{SUFFIX}", self.prefix, time.strftime(TIME_FORMAT), file.revision))
     }
 
-    /// What a name says, if it is exactly one that this cluster's nodes give.
+    /// Parses a name. `None` unless it is exactly a name that this cluster's nodes would write.
     pub(super) fn read(&self, name: &str) -> Option<BackupFile> {
         let (time, revision) = name.strip_prefix(&self.prefix)?.strip_suffix(SUFFIX)?.split_once("-r")?;
         let made = DateTime::strptime(TIME_FORMAT, time).ok()?.to_zoned(TimeZone::UTC).ok()?;
@@ -64,7 +64,7 @@ impl BackupFile {
     }
 }
 
-/// The oldest of these but for `keep`, and never the one that was just made. They come in order of time.
+/// The backups to remove: all but the newest `keep`, and never the one just made. `files` must be sorted by time.
 pub(super) fn too_many<'f>(
     files: &'f [BackupFile],
     made: &'f BackupFile,

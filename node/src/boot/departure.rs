@@ -1,19 +1,20 @@
-//! How a node stops in the cluster's eyes. Most are members for good, and come back as themselves. A node of a pool leaves the cluster
-//! when it stops, and its data directory is emptied: the next start joins as a new node.
+//! What happens to a node's membership when it stops. Most nodes are permanent members and restart with the same
+//! identity. A pool node leaves the cluster when it stops, and its data directory is emptied, so the next start joins
+//! as a new node.
 
 use super::{BootError, signals::ShutdownReason};
 use crate::directory::Directory;
 
-/// What is left of a node's membership when it has stopped.
+/// A node's membership after it has stopped.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FinalMembership {
-    /// It comes back as the same node, or an operator decides about its data.
+    /// The data directory is kept: the node restarts with the same identity, or an operator decides what to do with it.
     Kept,
-    /// It was of a pool, and the cluster has removed it.
+    /// The node belonged to a pool, and the cluster has removed it.
     Left,
 }
 
-/// Stops consensus; a node of a pool leaves the cluster first. Its gateway has been drained.
+/// Stops consensus. A pool node leaves the cluster first. The gateway must already be drained.
 pub(super) async fn stop(raft: &raft::Handle, ended: &ShutdownReason) -> FinalMembership {
     let is_of_pool = raft.is_of_pool();
     let has_left = if is_of_pool && *ended != ShutdownReason::Removed {
@@ -26,8 +27,8 @@ pub(super) async fn stop(raft: &raft::Handle, ended: &ShutdownReason) -> FinalMe
 }
 
 impl FinalMembership {
-    /// Sees to the data directory. A node that was removed while it was `away` has served nothing and ends with an error, so that it is
-    /// started again.
+    /// Empties the data directory if the node has left. A node that was removed while it was down (`away`) has served
+    /// nothing, and exits with an error so that it gets restarted.
     pub(super) fn settle(self, directory: &Directory, away: bool) -> Result<(), BootError> {
         if self == Self::Kept {
             return Ok(());

@@ -1,18 +1,19 @@
-//! Says in the log, in time, that a certificate of the HTTPS listener ends. (The node's own renews itself.)
+//! Logs a warning before a certificate of the HTTPS listener expires. (The node's own certificate is renewed
+//! automatically.)
 
 use clock::SystemClock;
 use gateway::listen::Expiry;
 use std::time::Duration;
 
-/// How long before the end it begins to be said.
+/// How long before expiry the warnings start.
 const AHEAD_MS: u64 = 30 * DAY_MS;
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// How often it is said.
+/// How often the warning is repeated.
 const INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
-/// How often new certificates are looked at.
+/// How often to check for changed certificates.
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
-/// Warns once a day, and at once of certificates that are new, until it is aborted.
+/// Warns once a day, and immediately when the certificates change. Runs until aborted.
 pub(super) async fn warn_in_time(gateway: gateway::GatewayHandle, clock: SystemClock) {
     let mut said: Option<(Vec<Expiry>, tokio::time::Instant)> = None;
     let mut looks = tokio::time::interval(LOOK_INTERVAL);
@@ -33,7 +34,7 @@ pub(super) async fn warn_in_time(gateway: gateway::GatewayHandle, clock: SystemC
     }
 }
 
-/// Certificates that end soon, and in how many days; below 0 if they have ended.
+/// The certificates that expire soon, with the days left. Negative if already expired.
 fn ending(expiries: &[Expiry], now_ms: u64) -> impl Iterator<Item = (&str, i64)> {
     expiries.iter().filter(move |one| one.not_after_ms < now_ms.saturating_add(AHEAD_MS)).map(move |one| {
         let left = i64::try_from(one.not_after_ms).unwrap_or(i64::MAX) - i64::try_from(now_ms).unwrap_or(i64::MAX);

@@ -1,4 +1,4 @@
-//! What the data plane is told: settings and clocks.
+//! The settings and clocks that are passed to the data plane.
 
 use crate::{
     config::{self, NodeConfig},
@@ -13,10 +13,10 @@ use pki::sealing::SealingKeys;
 use std::{sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
-/// After so long it is known what a caller usually does.
+/// The time needed to learn a caller's usual behaviour.
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// The clocks of the data plane: this machine's for durations, the cluster's for everything that is agreed on.
+/// The clocks of the data plane: this machine's for durations, the cluster's for times that nodes must agree on.
 pub(super) struct NodeClock {
     system: SystemClock,
     raft: raft::Handle,

@@ -1,6 +1,6 @@
-//! Finds members at new addresses. The registry says where each member was while the cluster last had a leader. If too many
-//! have moved since, none can be elected that could write the new addresses down. So a node without a leader asks who
-//! answers at the addresses that its settings name and at those that members had before. Who answers is proved by its
+//! Finds members at new addresses. The registry has each member's address from when the cluster last had a leader. If
+//! too many members have moved since, no leader can be elected to record the new addresses. So a node without a leader
+//! probes the addresses in its settings and the members' previous addresses. A responding node is identified by its
 //! certificate and its registered key, never by its address.
 
 use futures::future::join_all;
@@ -13,17 +13,17 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// How often a node without a leader looks. An ordinary election is over before.
+/// How often a node without a leader probes. A normal election finishes sooner.
 const INTERVAL: Duration = Duration::from_secs(2);
-/// How long there is no leader before the log says what to do, and how often it does.
+/// How long the node is without a leader before it logs advice, and how often it repeats the advice.
 const PATIENCE: Duration = Duration::from_secs(10);
 const REMINDER: Duration = Duration::from_secs(60);
-/// How long an answer may take: longer than raft gives it, because nothing waits for this.
+/// Timeout for a probe. Longer than Raft's, because nothing waits for the result.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// Addresses that are asked each time: those of the settings first, then those of members that can vote.
+/// Maximum addresses probed per round: first those in the settings, then those of members that may vote.
 const ADDRESSES_MAX: usize = 64;
 
-/// Looks for members whenever this node has no leader, until it is aborted.
+/// Probes for members whenever this node has no leader. Runs until aborted.
 pub(super) async fn find(named: Vec<String>, raft: raft::Handle, trust: Trust, keys: MemberKeys) {
     let (mut alone_since, mut reminded_at) = (None::<Instant>, None::<Instant>);
     loop {
@@ -69,7 +69,7 @@ pub(super) async fn find(named: Vec<String>, raft: raft::Handle, trust: Trust, k
     }
 }
 
-/// Which node answers at which address, and why the other addresses are of no use.
+/// Probes the addresses. Returns the address of each node that responded, and the error for every other address.
 async fn ask(
     addresses: BTreeSet<String>,
     trust: &Trust,

@@ -1,5 +1,5 @@
-//! What happens with a new View on this node: the TLS settings follow it, then the gateway's workers. Only then does it
-//! count as enforced.
+//! Publishes each new `View` on this node: first to the TLS settings, then to the gateway's workers. Only then does the
+//! view count as enforced.
 
 use gateway;
 use machine::View;
@@ -7,14 +7,14 @@ use parking_lot::Mutex;
 use pki::trust::Trust;
 use std::sync::Arc;
 
-/// Hands Views on. Clones are the same.
+/// Publishes views. Clones share state.
 #[derive(Clone)]
 pub(super) struct Publishing {
     trust: Trust,
     slot: Arc<Mutex<GatewaySlot>>,
 }
 
-/// The gateway, once it runs, and the View that it must begin with.
+/// The gateway, once it runs, and the view that it must start with.
 #[derive(Default)]
 struct GatewaySlot {
     latest: Option<Arc<View>>,
@@ -26,8 +26,8 @@ impl Publishing {
         Self { trust, slot: Arc::default() }
     }
 
-    /// What raft calls with each new View. Before the gateway runs, a View counts as enforced at once: there is no
-    /// worker that could still decide by an older one.
+    /// The callback that Raft calls with each new view. Before the gateway runs, a view counts as enforced at once,
+    /// because no worker could still be using an older one.
     pub(super) fn publish(&self) -> raft::Publish {
         let publishing = self.clone();
         Arc::new(move |view| {
@@ -48,8 +48,8 @@ impl Publishing {
         })
     }
 
-    /// Starts the gateway with the newest View. The lock makes sure that a View which counts as enforced is one that it
-    /// begins with.
+    /// Starts the gateway with the newest view. Holding the lock ensures that the gateway never starts with a view
+    /// older than one that already counts as enforced.
     pub(super) fn start<E>(
         &self,
         at_least: Arc<View>,

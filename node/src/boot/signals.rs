@@ -1,4 +1,4 @@
-//! What ends a node, and what makes it read its files again.
+//! The events that stop a node, and the SIGHUP that makes it reload its files.
 
 use super::{firewall_rules, systemd};
 use crate::certificate_files::CertificateStore;
@@ -11,21 +11,21 @@ use tokio::{
     signal::unix::{Signal, SignalKind, signal},
 };
 
-/// Why a node ends.
+/// Why a node stops.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum ShutdownReason {
-    /// It was told to, by a signal or by the end of standard input.
+    /// A signal or the end of standard input requested the stop.
     Told {
-        /// Without waiting for load balancers.
+        /// Whether to stop without waiting for load balancers.
         in_a_hurry: bool,
     },
-    /// The cluster has removed it.
+    /// The cluster has removed the node.
     Removed,
     /// Consensus has failed on this machine.
     Failed(String),
 }
 
-/// Signals that end a node. They are received from the start, so that none is missed.
+/// The signals that stop a node. Their handlers are installed at startup, so that none is missed.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
@@ -41,7 +41,7 @@ impl Signals {
         })
     }
 
-    /// Resolves when the node is to end.
+    /// Resolves when the node must stop.
     pub(super) async fn ending(&mut self, raft: &raft::Handle) -> ShutdownReason {
         let stop_with_stdin = self.stop_with_stdin;
         tokio::select! {
@@ -53,7 +53,7 @@ impl Signals {
         }
     }
 
-    /// Resolves when the node is told to end once more.
+    /// Resolves on a second stop signal.
     pub(super) async fn again(&mut self) {
         tokio::select! {
             _ = self.terminate.recv() => {}
@@ -81,10 +81,10 @@ async fn removal(raft: &raft::Handle) {
     }
 }
 
-/// Files that are read again.
+/// The files that SIGHUP reloads.
 pub(super) struct Reloaded {
     pub(super) certificates: Option<CertificateStore>,
-    /// Their folder.
+    /// The folder of the firewall rules.
     pub(super) firewall_rules: Option<PathBuf>,
 }
 
@@ -121,7 +121,7 @@ pub(super) async fn reload_on_hangup(
     }
 }
 
-/// Reads the files of the HTTPS listener again, and shows what can be used of them.
+/// Reloads the files of the HTTPS listener, and serves those that are usable.
 fn reload_certificates(
     store: &mut CertificateStore,
     gateway: &gateway::GatewayHandle,
@@ -142,9 +142,9 @@ fn reload_certificates(
     }
 }
 
-/// Reads the firewall's rules again. All of them are in force together, or none.
+/// Reloads the firewall rules atomically: either all new rules take effect, or none.
 async fn reload_firewall(folder: PathBuf, gateway: &gateway::GatewayHandle) {
-    // It takes some hundred milliseconds.
+    // Compiling takes a few hundred milliseconds.
     let reading = tokio::task::spawn_blocking(move || firewall_rules(&folder).map_err(|error| error.to_string()));
     let rules = reading.await.unwrap_or_else(|error| Err(error.to_string()));
     if let Err(error) = &rules {
@@ -153,7 +153,7 @@ async fn reload_firewall(folder: PathBuf, gateway: &gateway::GatewayHandle) {
     gateway.reload_firewall(rules).await;
 }
 
-/// Reads the node's own certificate again, and takes it if peers will.
+/// Reloads the node's own certificate, and uses it only if peers would accept it.
 fn reload_own(identity: &NodeIdentity, trust: &Trust, clock: SystemClock) -> Result<(), PkiError> {
     let holder = Holder::Node { cluster: &identity.cluster, id: identity.node };
     trust.reload(|node, authorities| {

@@ -1,18 +1,18 @@
-//! What systemd is told of a node (`Type=notify`): that it has started, what it is doing, that it reloads and that it stops.
-//! Without `NOTIFY_SOCKET` in the environment nothing is sent.
+//! Notifies systemd (`Type=notify`) of a node's startup, status, reloads and shutdown. Nothing is sent without
+//! `NOTIFY_SOCKET` in the environment.
 
 use crate::ops::{Condition, NotReady};
 use sd_notify::NotifyState;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
-/// A node that has waited this long for a majority counts as started. `systemctl start` would otherwise hang on the first
-/// machines of a cluster that is started one machine after the other, and end with their nodes killed.
+/// A node that has waited this long for a majority counts as started. Otherwise, when a cluster is started one machine
+/// at a time, `systemctl start` would hang on the first machines and finally kill their nodes.
 const MAJORITY_PATIENCE: Duration = Duration::from_secs(15);
-/// How often the node's condition is looked at.
+/// How often the node's condition is polled.
 const INTERVAL: Duration = Duration::from_millis(250);
 
-/// Says when the node has started, and from then on how it is whenever that changes, until it is aborted.
+/// Reports when the node has started, and every status change after that. Runs until aborted.
 pub(super) async fn report(condition: Arc<Condition>) {
     if std::env::var_os("NOTIFY_SOCKET").is_none() {
         return;
@@ -32,7 +32,7 @@ pub(super) async fn report(condition: Arc<Condition>) {
     }
 }
 
-/// Whether a node in this condition serves, or can do nothing more for it by itself.
+/// Whether a node in this condition is serving, or has waited long enough for the rest of the cluster.
 fn counts_as_started(condition: Result<(), NotReady>, waits_since: &mut Option<Instant>, now: Instant) -> bool {
     match condition {
         Ok(()) => true,
@@ -43,7 +43,7 @@ fn counts_as_started(condition: Result<(), NotReady>, waits_since: &mut Option<I
     }
 }
 
-/// The node reads its files again. Must be followed by [`reloaded`].
+/// Reports that a reload has begun. Must be followed by [`reloaded`].
 pub(super) fn reloading() {
     match NotifyState::monotonic_usec_now() {
         Ok(now) => notify(&[NotifyState::Reloading, now]),
@@ -51,12 +51,12 @@ pub(super) fn reloading() {
     }
 }
 
-/// The node has read its files again.
+/// Reports that the reload has finished.
 pub(super) fn reloaded() {
     notify(&[NotifyState::Ready]);
 }
 
-/// The node stops.
+/// Reports that the node is stopping.
 pub(super) fn stopping() {
     notify(&[NotifyState::Stopping]);
 }

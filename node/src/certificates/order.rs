@@ -1,5 +1,5 @@
-//! One order at an authority, by ACME (RFC 8555): prove whose the domains are, send a request, take the certificate. What must be written
-//! into the replicated state for it is the caller's business.
+//! One ACME order (RFC 8555): prove control of the domains, send a certificate request, and fetch the certificate. The
+//! caller is responsible for all writes to the replicated state.
 
 use super::renewal::RenewalWindow;
 use crate::issuers::Fetcher;
@@ -27,29 +27,29 @@ use std::{
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
-/// How long an authority may take to answer one request.
+/// Timeout for one request to the CA.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(30);
-/// Bytes of an answer: a chain has some 5 kB, an order for many domains some 10.
+/// Maximum size of a response. A chain has about 5 kB, an order for many domains about 10 kB.
 const ANSWER_BYTES_MAX: usize = 256 * 1024;
-/// How often it is asked how far an order is, and for how long.
+/// How often and for how long an order's status is polled.
 const PROGRESS: RetryPolicy =
     RetryPolicy::new().initial_delay(Duration::from_millis(250)).backoff(1.5).timeout(Duration::from_secs(120));
 
-/// Why there is no certificate.
+/// Why an order failed.
 #[derive(Debug)]
 pub(super) struct OrderError {
-    /// For operators. No secret.
+    /// The message for operators. Contains no secret.
     pub(super) message: String,
-    /// The authority does not know the account: it must be made again.
+    /// The CA does not know the account, so a new one must be registered.
     pub(super) is_account_unknown: bool,
 }
 
-/// An authority, as an order names it.
+/// A client for the CA that an order names.
 #[derive(Clone)]
 pub(super) struct AcmeDirectory {
     fetcher: Fetcher,
     ca: Option<Arc<str>>,
-    /// For how many seconds it does not want to be asked again; 0 if it has not said so.
+    /// The CA's last `Retry-After`, in seconds. 0 if it sent none.
     pause_s: Arc<AtomicU64>,
 }
 
@@ -58,12 +58,12 @@ impl AcmeDirectory {
         Self { fetcher, ca: order.ca.as_deref().map(Into::into), pause_s: Arc::default() }
     }
 
-    /// For how long it does not want to be asked again.
+    /// How long the CA has asked us to wait before retrying.
     pub(super) fn pause(&self) -> Duration {
         Duration::from_secs(self.pause_s.load(Ordering::Relaxed))
     }
 
-    /// Makes an account, and says what opens it again.
+    /// Registers an account, and returns it with its credentials.
     pub(super) async fn register(&self, order: &CertificateOrder) -> Result<(Account, Zeroizing<Vec<u8>>), OrderError> {
         let contact = order.contact.as_ref().map(|address| format!("mailto:{address}"));
         let contacts: Vec<&str> = contact.as_deref().into_iter().collect();
@@ -74,7 +74,7 @@ impl AcmeDirectory {
         Ok((account, Zeroizing::new(credentials)))
     }
 
-    /// The account that these credentials open.
+    /// Loads the account for these credentials.
     pub(super) async fn account(&self, credentials: &[u8]) -> Result<Account, OrderError> {
         let credentials: AccountCredentials = serde_json::from_slice(credentials).map_err(Error::from)?;
         Ok(Account::builder_with_http(Box::new(self.clone())).from_credentials(credentials).await?)
@@ -113,16 +113,16 @@ impl HttpClient for AcmeDirectory {
     }
 }
 
-/// An order that waits for the authority's look at the domains.
+/// An order that is waiting for the CA to validate its domains.
 pub(super) struct PendingOrder {
     order: Order,
     challenge: ChallengeType,
-    /// What the authority will ask for; empty if it knows already whose the domains are.
+    /// The challenge responses that the CA will ask for. Empty if the domains are already validated.
     pub(super) answers: Vec<ChallengeAnswer>,
 }
 
 impl PendingOrder {
-    /// Orders a certificate. `replaces` is the one before it: authorities count renewals less.
+    /// Places an order. `replaces` is the certificate being renewed: CAs apply laxer rate limits to renewals.
     pub(super) async fn place(
         account: &Account,
         wish: &CertificateOrder,
@@ -131,7 +131,7 @@ impl PendingOrder {
         let identifiers: Vec<Identifier> = wish.domains.iter().cloned().map(Identifier::Dns).collect();
         let replaces = replaces.and_then(|leaf| CertificateIdentifier::try_from(leaf).ok());
         let replacing = match replaces {
-            // Refused if the authority has no such thing, or takes the certificate for replaced already.
+            // Fails if the CA does not support `replaces`, or considers the certificate already replaced.
             Some(before) => account.new_order(&NewOrder::new(&identifiers).replaces(before)).await.ok(),
             None => None,
         };
@@ -163,7 +163,7 @@ impl PendingOrder {
         Ok(Self { order, challenge, answers })
     }
 
-    /// Lets the authority look, and takes the certificate. All nodes must know the answers by now.
+    /// Asks the CA to validate, and fetches the certificate. All nodes must have the challenge responses by now.
     pub(super) async fn finish(mut self) -> Result<IssuedCertificate, OrderError> {
         let mut authorizations = self.order.authorizations();
         while let Some(authorization) = authorizations.next().await {
@@ -187,7 +187,7 @@ impl PendingOrder {
         IssuedCertificate::from_pem(&chain, &key).map_err(|error| OrderError::new(error.to_owned()))
     }
 
-    /// What the authority has seen instead of the answers, if it says so.
+    /// The CA's error for a failed challenge, if it reports one.
     async fn refusal(&mut self) -> Option<OrderError> {
         let mut authorizations = self.order.authorizations();
         while let Some(Ok(mut authorization)) = authorizations.next().await {
@@ -201,7 +201,8 @@ impl PendingOrder {
     }
 }
 
-/// When the authority wants a certificate to be renewed, and how long that holds; nothing if it does not say.
+/// The CA's suggested renewal window for a certificate, and how long the suggestion is valid. `None` if the CA gives
+/// none.
 pub(super) async fn suggested_window(
     account: &Account,
     leaf: &CertificateDer<'_>,

@@ -1,36 +1,36 @@
-//! When a certificate is renewed: when its authority suggests it (ARI, RFC 9773), else after two thirds of its life. An authority that
-//! is down or refuses then leaves weeks in which someone can do something about it.
+//! Decides when to renew a certificate: when its CA suggests (ARI, RFC 9773), otherwise after two thirds of its
+//! lifetime. If the CA is down or rejects the order, that leaves operators weeks to react.
 
 use std::time::Duration;
 
-/// A time from which on a certificate shall be renewed lies in here, in milliseconds since 1970.
+/// The window in which renewal should start, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct RenewalWindow {
     pub(super) start_ms: u64,
     pub(super) end_ms: u64,
 }
 
-/// The life of a certificate, in milliseconds since 1970.
+/// The validity period of a certificate, in milliseconds since 1970.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) struct CertificateLife {
     pub(super) not_before_ms: u64,
     pub(super) not_after_ms: u64,
 }
 
-/// When to renew it. `chance` decides where in the window: authorities want that not all come at once. It must be the same for one
-/// certificate on every node.
+/// When to renew a certificate. `chance` is a random value that picks a point in the window, because CAs want renewals
+/// spread out. It must be the same on every node for a given certificate.
 pub(super) fn renew_at(life: CertificateLife, suggested: Option<RenewalWindow>, chance: u32) -> u64 {
     let length_ms = life.not_after_ms.saturating_sub(life.not_before_ms);
     let before_end = |part: u64| life.not_after_ms.saturating_sub(length_ms / part);
     let Some(window) = suggested else { return before_end(3) };
     let width_ms = u128::from(window.end_ms.saturating_sub(window.start_ms));
     let into_ms = u64::try_from((width_ms * u128::from(chance)) >> u32::BITS).unwrap_or(0);
-    // An authority that is wrong must not cost the time that is needed when renewals fail.
+    // Keep at least a sixth of the lifetime for retries, even if the CA suggests a later time.
     window.start_ms.saturating_add(into_ms).min(before_end(6))
 }
 
-/// How long after a number of failures in a row the next attempt waits: five in the first hour, as many as Let's Encrypt takes for one
-/// domain, then two a day.
+/// The backoff after this many consecutive failures. It allows five attempts in the first hour, which is Let's
+/// Encrypt's limit for one domain, and slows to two a day.
 pub(super) fn retry_after(failures: u32) -> Duration {
     const FIRST: Duration = Duration::from_secs(60);
     const MOST: Duration = Duration::from_secs(12 * 60 * 60);

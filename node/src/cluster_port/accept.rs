@@ -1,6 +1,7 @@
-//! Accepts connections to the cluster port, so that strangers cannot keep nodes and operators out. Until its handshake is done
-//! a connection is counted by its address, then by its certificate. Those without a certificate have little room of their own,
-//! and little time: there is nothing for them but `Enrol.Join`. Who makes room for whom is decided by `connection_limit`.
+//! Accepts connections to the cluster port in such a way that unauthenticated clients cannot lock out nodes and
+//! operators. A connection is counted by its address until its handshake completes, then by its certificate.
+//! Connections without a certificate have a small pool of their own and a short lifetime: they only serve joins and
+//! logins. `ConnectionLimiter` decides which connection is evicted for which.
 
 use super::{ConnectedPeer, PeerCertificate};
 use connections::{
@@ -35,38 +36,40 @@ use tokio_rustls::{TlsAcceptor, server::TlsStream};
 use tokio_util::sync::CancellationToken;
 use tonic::{Code, Status, transport::server::Connected};
 
-/// Handshakes at a time. A silent one costs little more than its socket; with so many, one client must open thousands a
-/// second before a neighbour behind the same address is closed in the middle of its own.
+/// Maximum concurrent handshakes. An idle one costs little more than its socket. At this size, a client must open
+/// thousands a second to evict the handshake of another client behind the same address.
 const HANDSHAKES_MAX: usize = 512;
 /// A handshake takes two round trips.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// Remembered addresses from which a client has shown a certificate: more than a cluster has members and operators.
+/// Maximum remembered addresses from which a client presented a certificate: more than a cluster has members and
+/// operators.
 const KNOWN_ADDRESSES_MAX: usize = 1_024;
-/// Connections with a certificate: every member holds a few, and operators come and go.
+/// Maximum connections with a certificate. Every member holds a few, and operators come and go.
 const CERTIFIED_MAX: usize = 2_048;
-/// Of these, with the same certificate: scripts may run many commands at once.
+/// Maximum connections with the same certificate. Scripts may run many commands at once.
 const CERTIFIED_PER_CLIENT_MAX: usize = 256;
-/// Connections without a certificate: nodes join by hand, or a handful when a deployment starts.
+/// Maximum connections without a certificate. Nodes join one by one, or a few at once when a deployment starts.
 const ANONYMOUS_MAX: usize = 32;
-/// Of these, from the same address: fewer than may join at a time, so that one stranger cannot have all of these either.
+/// Maximum connections without a certificate from one address. Below the limit on concurrent joins, so that one client
+/// cannot use up that limit either.
 const ANONYMOUS_PER_CLIENT_MAX: usize = 4;
-/// How long a connection without a certificate may be without a request.
+/// Idle timeout for a connection without a certificate.
 const ANONYMOUS_IDLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long it may last in all: some time more than a newcomer waits for its answer.
+/// Total lifetime of a connection without a certificate: somewhat longer than a joining node waits for its response.
 const ANONYMOUS_TIMEOUT: Duration = Duration::from_secs(30);
 /// At most one failed handshake is logged in this time: any client can cause them, and could fill the log.
 const LOG_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Where connections go once they have shaken hands.
+/// The queues for connections that have completed their handshake.
 #[derive(Clone)]
 pub(super) struct AcceptedSender {
-    /// Those of nodes and of `quoratectl`, which wait for the server's first bytes.
+    /// Connections that negotiated HTTP/2: those of nodes and `quoratectl`, which wait for the server's first bytes.
     pub http2: mpsc::Sender<Accepted>,
-    /// All others. Which version of HTTP they speak is known by what they send first.
+    /// All other connections. Their HTTP version is detected from their first bytes.
     pub any: mpsc::Sender<Accepted>,
 }
 
-/// Accepts connections and hands them on once they have shaken hands.
+/// Accepts connections and passes them on after their handshake.
 pub(super) async fn accept(listener: TcpListener, trust: Trust, ready: AcceptedSender, stopped: CancellationToken) {
     let admission = Arc::new(Admission::new());
     let mut handshakes = JoinSet::new();
@@ -79,7 +82,7 @@ pub(super) async fn accept(listener: TcpListener, trust: Trust, ready: AcceptedS
             Ok(accepted) => accepted,
             Err(error) => {
                 tracing::warn!(%error, "the cluster port could not accept a connection");
-                // Out of file descriptors, most likely: trying again at once would spin.
+                // Most likely out of file descriptors, so an immediate retry would spin.
                 admission.strangers.limiter.make_room(None);
                 sleep(Duration::from_millis(100)).await;
                 continue;
@@ -136,11 +139,11 @@ async fn shake(
     Ok((io, certificate))
 }
 
-/// What is counted on the cluster port.
+/// The connection pools of the cluster port.
 struct Admission {
-    /// Handshakes from addresses from which no client has shown a certificate.
+    /// Handshakes from addresses from which no client has presented a certificate.
     strangers: Pool,
-    /// Handshakes from all other addresses. Strangers, however many, cannot take room in this pool.
+    /// Handshakes from all other addresses. Unknown addresses cannot use this pool's capacity, however many there are.
     acquaintances: Pool,
     known: Mutex<HashMap<ClientKey, Instant>>,
     certified: Pool,
@@ -175,14 +178,14 @@ impl Admission {
         }
     }
 
-    /// Counts a connection that begins.
+    /// Admits a new connection to a handshake pool.
     fn handshake(&self, address: SocketAddr, state: &Arc<ConnectionState>) -> Option<ConnectionPermit> {
         let client = ClientKey::at(address.ip());
         let is_known = self.known.lock().contains_key(&client);
         if is_known { &self.acquaintances } else { &self.strangers }.admit(client, state)
     }
 
-    /// Counts a connection that has shaken hands.
+    /// Admits a connection that has completed its handshake.
     fn admit(&self, io: TlsStream<TcpStream>, peer: ConnectedPeer) -> Option<Accepted> {
         let address = ClientKey::at(peer.address.ip());
         let state = Arc::clone(&peer.state);
@@ -197,7 +200,7 @@ impl Admission {
         Some(Accepted { io, peer, end, _permit: permit })
     }
 
-    /// Remembers an address from which a client has shown a certificate.
+    /// Remembers an address from which a client has presented a certificate.
     fn remember(&self, address: ClientKey) {
         let mut known = self.known.lock();
         if known.len() >= KNOWN_ADDRESSES_MAX && !known.contains_key(&address) {
@@ -216,7 +219,7 @@ impl Admission {
     }
 }
 
-/// Resolves when a connection without a certificate has had its time, or others need its place.
+/// Resolves when a connection without a certificate times out or is evicted.
 async fn anonymous_end(state: Arc<ConnectionState>) {
     let over = async {
         let deadline = Instant::now() + ANONYMOUS_TIMEOUT;
@@ -233,11 +236,11 @@ async fn anonymous_end(state: Arc<ConnectionState>) {
     }
 }
 
-/// A connection that has shaken hands.
+/// A connection that has completed its handshake.
 pub(super) struct Accepted {
     io: TlsStream<TcpStream>,
     peer: ConnectedPeer,
-    /// Resolves when the connection is to end.
+    /// Resolves when the connection must be closed.
     end: BoxFuture<'static, ()>,
     _permit: ConnectionPermit,
 }
@@ -281,8 +284,9 @@ impl Drop for AnonymousRequest {
 }
 
 impl ConnectedPeer {
-    /// Notes that a request was let in: the connection is not closed to make room for others. With a certificate that holds
-    /// for good, because streams between nodes outlive the calls that open them; without one as long as the request does.
+    /// Records that a request was admitted, which protects the connection from eviction. With a certificate the
+    /// protection is permanent, because streams between nodes outlive the calls that open them. Without one it lasts as
+    /// long as the request.
     pub(super) fn begin_request(&self) -> Result<Option<AnonymousRequest>, Status> {
         if self.certificate.is_none() && self.state.is_active() {
             return Err(Status::new(

@@ -1,43 +1,44 @@
-//! Who may call what on the cluster port: one row for each method of both protocols, by which the gate decides. `docs/security.md` says
-//! what each kind of caller is worth. A method without a row does not compile.
+//! The access table of the cluster port, which the gate enforces: one row for each method of both protocols.
+//! `docs/security.md` describes how far each kind of caller is trusted. A method without a row does not compile.
 
 use machine::operator::Role;
 use proto::Method;
 
-/// Who may call a method.
+/// The callers that may use a method.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum MethodAccess {
-    /// Everybody who reaches the port: the join token in the request decides, or an identity provider.
+    /// Any client that reaches the port. The join token in the request, or an identity provider, authenticates it.
     Anyone,
-    /// Nodes that may lead this one. Raft judges by what this node knows at each message.
+    /// Nodes that may act as this node's leader. Raft checks each message against this node's current state.
     Leader,
-    /// Members, and those on their way out until raft has let them go. Judged at each message, too.
+    /// Members, including leaving ones until Raft has removed them. Also checked on each message.
     Session,
-    /// Members that stay.
+    /// Members that are not leaving.
     Member,
-    /// Members that may vote. They hold the key of the cluster's authority.
+    /// Members that may vote. They hold the key of the cluster's CA.
     Voter,
-    /// Operators of this role at least.
+    /// Operators with at least this role.
     Read(Role),
-    /// The same, at a node that may vote: a learner proposes nothing and names the voters instead.
+    /// Like `Read`, but only on a node that may vote. A learner proposes nothing, and returns the voters' addresses
+    /// instead.
     Write(Role),
 }
 
-/// Who may call this method.
+/// The callers that may use this method.
 #[must_use]
 pub const fn access(method: Method) -> MethodAccess {
     use Role::{Admin, Operator, Security, Viewer};
     match method {
         Method::EnrolJoin => MethodAccess::Anyone,
-        // An identity provider says who it is.
+        // An identity provider authenticates the caller.
         Method::LoginsBegin | Method::LoginsFinish => MethodAccess::Anyone,
 
         Method::RaftAppend | Method::RaftVote | Method::RaftTransferLeader | Method::RaftSnapshot => {
             MethodAccess::Leader
         }
-        // Who departs may ask again when it is leaving already.
+        // A departing node may retry when it is already marked as leaving.
         Method::LeaderSession | Method::LeaderDepart => MethodAccess::Session,
-        // A learner that was a voter gives up the authority's key once it knows that others hold it.
+        // Learners too: a demoted voter deletes its copy of the CA key once it has confirmed that others hold it.
         Method::LeaderReadIndex
         | Method::LeaderObserve
         | Method::EnrolRenew
@@ -82,14 +83,14 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::TrafficCount
         | Method::FirewallRules
         | Method::UpstreamsHealth
-        // The browser gets no more than the operator who asks.
+        // The browser gets no more rights than the requesting operator.
         | Method::ConsoleSignIn => MethodAccess::Read(Viewer),
         // A snapshot holds the hashes of secrets.
         Method::SnapshotsSave => MethodAccess::Read(Admin),
 
-        // `quoratectl` believes voters alone: a learner names them.
+        // `quoratectl` only trusts voters, so a learner redirects to them.
         Method::ClusterProveMembership => MethodAccess::Write(Viewer),
-        // For itself alone.
+        // An operator can only renew its own certificate.
         Method::OperatorsRenew => MethodAccess::Write(Viewer),
         Method::KeysCreate
         | Method::KeysRotate

@@ -1,5 +1,5 @@
-//! The gate of the cluster port: every request passes here. It finds out who calls, by the certificate, and whether they may, by the
-//! table in `access`; what is not allowed there is refused.
+//! The gate that every request on the cluster port passes. It identifies the caller by its certificate, and authorizes
+//! it by the table in `access`. Anything that the table does not allow is rejected.
 
 mod revocable;
 
@@ -37,7 +37,7 @@ use tokio::sync::watch;
 use tonic::{Code, Status, body::Body, service::Routes};
 use tower::{Layer, Service, util::BoxCloneSyncService};
 
-/// Decides for every request of the cluster port.
+/// Authenticates and authorizes every request on the cluster port.
 #[derive(Clone, Debug)]
 pub struct Gate {
     raft: raft::Handle,
@@ -52,7 +52,7 @@ struct CalledNode {
     keys: MemberKeys,
 }
 
-/// What a request is let in as.
+/// The identity under which a request is admitted.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Admitted {
     Anonymous,
@@ -67,7 +67,7 @@ impl Gate {
         Self { raft, this: CalledNode { cluster: identity.cluster, node: identity.node, keys } }
     }
 
-    /// The admin API as JSON, which is to stand before the gate.
+    /// The JSON API layer, which goes in front of the gate.
     pub(super) fn json_api(&self) -> admin::JsonApi {
         let role = |method| match access(method) {
             MethodAccess::Read(role) | MethodAccess::Write(role) => Some(role),
@@ -83,17 +83,17 @@ impl Gate {
         GateLayer(self)
     }
 
-    /// These services behind this gate, for callers inside the process. Each request names its caller as those of the cluster
-    /// port do: by a [`ConnectedPeer`] in its extensions.
+    /// Wraps these services in this gate, for in-process callers. As on the cluster port, each request identifies its
+    /// caller by a [`ConnectedPeer`] in its extensions.
     #[must_use]
     pub fn guard(&self, routes: Routes) -> GatedService {
         BoxCloneSyncService::new(self.clone().into_layer().layer(routes.prepare()))
     }
 
-    /// The operator that this peer is, if it may read.
+    /// Identifies a peer as an operator with at least read access.
     ///
     /// # Errors
-    /// It is none, or its access has ended.
+    /// The peer is not an operator, or its access was revoked or has expired.
     pub fn operator(&self, peer: &ConnectedPeer) -> Result<admin::CallingOperator, Problem> {
         let (view, now) = (self.view_for(Some(peer))?, self.raft.time().wall);
         match decide(Some(Method::ClusterStatus), Some(peer), &self.this, &view, now)? {
@@ -102,13 +102,14 @@ impl Gate {
         }
     }
 
-    /// The View to decide by. A node that was away does not know an operator who was made known meanwhile: that is no reason to refuse.
+    /// The view to authorize against. A node that is behind may not know a newly created operator, so it reports that
+    /// it is unavailable instead of denying access.
     fn view_for(&self, peer: Option<&ConnectedPeer>) -> Result<Arc<View>, Problem> {
         let view = self.raft.view();
         if knows(peer, &view.registry) {
             return Ok(view);
         }
-        // In this order: a View that is taken after the lease was looked at holds what was acknowledged before.
+        // Order matters: a view taken after checking the lease contains every write acknowledged before the check.
         match self.raft.local().authority_ms {
             0 => Err(Problem::new(
                 Code::Unavailable,
@@ -120,7 +121,8 @@ impl Gate {
         }
     }
 
-    /// Lets a request in, or not. Where the answer is a stream to an operator, also says how to ask again.
+    /// Admits or rejects a request. For a streamed response to an operator, also returns a check to repeat during the
+    /// stream.
     fn admit(&self, request: &mut http::Request<Body>) -> Result<Option<AccessCheck>, Status> {
         let method = Method::of(request.uri().path());
         let peer = request.extensions().get::<ConnectedPeer>();
@@ -130,7 +132,7 @@ impl Gate {
             Admitted::Node(id) => {
                 let caller = raft::PeerIdentity(id);
                 if method.is_some_and(|method| access(method) == MethodAccess::Leader) {
-                    // Asked for only if it matters: signatures cost.
+                    // Verify an endorsement only if it is needed, because signature checks are expensive.
                     let certificate = peer.and_then(|peer| peer.certificate.as_ref());
                     let certificate = certificate.filter(|_| self.raft.check_leader(caller, None).is_err());
                     let endorsed = certificate.and_then(|PeerCertificate { public_key, chain, .. }| {
@@ -178,7 +180,7 @@ fn decide(
         Problem::new(Code::Unauthenticated, "unauthenticated", "this needs a client certificate of the cluster")
             .hint("use the context file that `quorate init` or `quoratectl operators create` made")
     })?;
-    // Authorities may have come and gone since the handshake.
+    // CAs may have been added or removed since the handshake.
     let is_trusted = certificate
         .sponsors
         .iter()
@@ -210,12 +212,12 @@ fn decide(
     }
 }
 
-/// The operator of this name, if the certificate is one of its own.
+/// The operator with this name, if the certificate is registered to it.
 fn holder<'r>(name: &Name, certificate: &PeerCertificate, registry: &'r Registry) -> Option<&'r Arc<Operator>> {
     registry.operators.get(name).filter(|operator| operator.end_of(&certificate.sha256).is_some())
 }
 
-/// Whether a caller is none that says to be an operator, or one that this registry has.
+/// False only if the peer has an operator certificate that this registry does not know.
 fn knows(peer: Option<&ConnectedPeer>, registry: &Registry) -> bool {
     let certificate = peer.and_then(|peer| peer.certificate.as_ref());
     certificate.is_none_or(|certificate| match &certificate.speaker {
@@ -224,11 +226,11 @@ fn knows(peer: Option<&ConnectedPeer>, registry: &Registry) -> bool {
     })
 }
 
-/// Refuses a node what the table does not allow it.
+/// Checks a node's call against the access table.
 fn check_node(access: Option<MethodAccess>, id: NodeId, key: KeyCheck, registry: &Registry) -> Result<(), Problem> {
-    // By this code the node learns that it is to stop.
+    // This status code tells the node to stop.
     let removed = || Err(Problem::new(Code::NotFound, "removed", format!("node {id} has been removed")));
-    // Members that are only known from the answer to this node's join may vote.
+    // Members known only from the response to this node's join count as eligible to vote.
     let told = (key == KeyCheck::Member).then_some(MemberStanding::Eligible);
     let standing = registry.members.get(&id).map(|member| member.standing).or(told);
     if key == KeyCheck::OtherKey {
@@ -241,9 +243,9 @@ fn check_node(access: Option<MethodAccess>, id: NodeId, key: KeyCheck, registry:
             Err(not_permitted("a node's certificate does not administer the cluster"))
         }
         (_, None) if key == KeyCheck::Removed => removed(),
-        // Whom this node may follow raft knows best.
+        // Raft itself decides which nodes this one may follow.
         (Some(MethodAccess::Anyone | MethodAccess::Leader), _) => Ok(()),
-        // It was admitted a moment ago. This code does not cut the connection, which others use too.
+        // The node has only just joined. This status code does not close the connection, which other calls share.
         (_, None) => {
             Err(Problem::refused("not_yet_known", format!("node {id} is not known here yet: try again shortly")))
         }
@@ -256,7 +258,7 @@ fn check_node(access: Option<MethodAccess>, id: NodeId, key: KeyCheck, registry:
     }
 }
 
-/// A learner is not believed when it proposes something in an operator's name, so it does not take commands that change something.
+/// Rejects writes on a learner, because the leader does not trust a learner's proposals on behalf of an operator.
 fn refuse_at_learner(view: &View, node: NodeId) -> Result<(), Problem> {
     if view.registry.members.get(&node).is_some_and(|member| member.standing == MemberStanding::Eligible) {
         return Ok(());
@@ -271,9 +273,9 @@ fn ask_voters(view: &View, node: NodeId) -> Problem {
         .ask(voters)
 }
 
-/// Whether the registry's authorities vouch for a certificate that came before they were known here. A newcomer replays
-/// the log over a rotation: it was let in by the newest authority, knows only an older one for a while, and believes
-/// the newest by the bridge that leads to it.
+/// Whether a certificate chains to the registry's CAs now, even if it did not at the handshake. This happens when a
+/// joining node replays the log across a CA rotation: it was admitted under the newest CA, temporarily knows only an
+/// older one, and trusts the newest through the bridge certificate that leads to it.
 fn is_sponsored_by_now(certificate: &PeerCertificate, registry: &Registry) -> bool {
     let Some((leaf, others)) = certificate.chain.split_first() else { return false };
     let pem: String = registry.authorities.values().map(|authority| authority.certificate_pem.as_str()).collect();
@@ -291,7 +293,7 @@ fn unknown(message: impl Into<String>) -> Problem {
         .hint("an admin can make another one with `quoratectl operators create`")
 }
 
-/// Puts the gate before the services.
+/// The layer that puts the gate in front of the services.
 #[derive(Clone, Debug)]
 pub(super) struct GateLayer(Gate);
 
@@ -336,11 +338,11 @@ where
     }
 }
 
-/// The service's answer, or the gate's.
+/// The service's response, or the gate's rejection.
 pub(super) enum GateFuture<F> {
     Served {
         future: Pin<Box<F>>,
-        /// How to ask whether the caller may still have it, where that can change while it lasts.
+        /// Rechecks the caller's access during a streamed response.
         again: Option<(AccessCheck, watch::Receiver<Arc<View>>)>,
         _progress: Option<AnonymousRequest>,
     },

@@ -1,23 +1,23 @@
-//! `quorate check FILE`: says, without a cluster, whether a file is fit to be used. It tells by the content what kind of
-//! file it is. What only a running cluster can say (whether a name that a file refers to exists there) is not checked.
+//! `quorate check FILE`: validates a file without a cluster. The kind of file is detected from its name or content.
+//! Checks that need a running cluster, such as whether a referenced name exists there, are skipped.
 
 use super::{ConfigError, parse, read, settle};
 use crate::{attached, certificate_files::CertificateStore};
 use clock::SystemClock;
 use std::{fmt, path::Path};
 
-/// What a file that is in order turned out to be.
+/// The kind of a file that passed the check.
 #[derive(Debug, PartialEq, Eq)]
 pub enum Checked {
     /// Settings of a node.
     NodeSettings,
-    /// The same, with firewall rules: what of them is evaluated.
+    /// Node settings with firewall rules, and a summary of which rules are evaluated.
     WithFirewallRules(String),
-    /// A resource file with so many resources.
+    /// A resource file with this many resources.
     Resources(usize),
 }
 
-/// What is wrong with a file: one line each, with its place.
+/// The errors in a file: one line each, with its location.
 #[derive(Debug, PartialEq, Eq)]
 pub struct FileErrors(pub Vec<String>);
 
@@ -40,13 +40,14 @@ impl fmt::Display for FileErrors {
 /// Checks a file.
 ///
 /// # Errors
-/// Everything that was found, with its place.
+/// All errors found, with their locations.
 pub fn check(file: &Path, clock: SystemClock) -> Result<Checked, FileErrors> {
     let text = read(file).map_err(one)?;
     if is_toml(file, &text) { check_settings(file, &text, clock) } else { check_resources(file, &text) }
 }
 
-/// By the name if that says so, else by whether it reads as TOML: a resource file never does.
+/// Decides by the file extension if it is known, otherwise by whether the text parses as TOML. A resource file never
+/// does.
 fn is_toml(file: &Path, text: &str) -> bool {
     match file.extension().and_then(|extension| extension.to_str()) {
         Some("toml") => true,
@@ -67,7 +68,7 @@ fn check_settings(file: &Path, text: &str, clock: SystemClock) -> Result<Checked
     Err(FileErrors(errors.iter().map(|error| format!("gateway_tls: {error}")).collect()))
 }
 
-/// How many rules are evaluated, and each that is not.
+/// Reports how many rules are evaluated, and lists each unsupported one.
 fn firewall_summary(folder: &Path, rules: &firewall::FirewallRules) -> String {
     let mut text = format!(
         "{}: {} firewall rules for requests, {} for answers, digest {}",

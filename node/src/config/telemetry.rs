@@ -1,34 +1,34 @@
-//! `[telemetry]`: where an OpenTelemetry collector is, and what it gets. Where nothing of ours says it, the variables of the standard do
-//! that every program with OpenTelemetry reads.
+//! `[telemetry]`: the address of an OpenTelemetry collector, and what is sent to it. Unset settings fall back to the
+//! standard `OTEL_*` environment variables.
 
 use super::{ConfigError, setting, written::WrittenTelemetry};
 use crate::config::value::{OtlpProtocol, SampleRule, TelemetrySignal};
 use resources::document::Target;
 use std::{collections::BTreeSet, path::PathBuf};
 
-/// What a collector gets, and how.
+/// Settings for export to a collector.
 #[derive(Clone, Debug, PartialEq)]
 pub struct TelemetrySettings {
     /// `http://host:port`, and for HTTP a path.
     pub endpoint: String,
-    /// How it is spoken to.
+    /// The OTLP transport.
     pub protocol: OtlpProtocol,
-    /// What it gets.
+    /// The signals to export.
     pub signals: BTreeSet<TelemetrySignal>,
     /// A file of headers that each request carries. They may be secret.
     pub headers_file: Option<PathBuf>,
-    /// The authorities that may have signed its certificate, in PEM; none for those of the system.
+    /// The CAs trusted for the collector's certificate, in PEM. `None` means the system's CAs.
     pub ca: Option<PathBuf>,
-    /// Who decides which requests are traced.
+    /// Whether the gateway or the client decides which requests are traced.
     pub sample: SampleRule,
-    /// Which part of them is, from 0 to 1, where the gateway decides.
+    /// The fraction of requests traced when the gateway decides, from 0 to 1.
     pub sample_ratio: f64,
-    /// What the node is called there.
+    /// The service name that the node reports.
     pub service_name: String,
 }
 
 impl WrittenTelemetry {
-    /// What the standard's variables say.
+    /// Reads settings from the standard `OTEL_*` variables.
     ///
     /// # Errors
     /// A value that this program cannot use.

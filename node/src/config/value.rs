@@ -1,6 +1,6 @@
-//! The kinds of value that a setting can have, as people write them: `0.0.0.0:8080`, `lan`. Each is read the same way from
-//! the file, the environment and the command line. Which setting has which kind is in `written`; durations and sizes are in
-//! the crate `units`.
+//! The value types of settings, parsed from text such as `0.0.0.0:8080` or `lan`. Each is parsed the same way from the
+//! file, the environment and the command line. `written` assigns the types to settings. Durations and sizes are in the
+//! crate `units`.
 
 use serde::{Deserialize, Deserializer, de};
 use std::{
@@ -10,7 +10,7 @@ use std::{
     str::FromStr,
 };
 
-/// A text that is not a value of the kind that is wanted.
+/// Text that is not a valid value of the expected type.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{0}")]
 pub struct InvalidValue(String);
@@ -18,9 +18,9 @@ pub struct InvalidValue(String);
 /// Where to listen: an IP address and a port, or `off`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Bind {
-    /// On this address.
+    /// Listen on this address.
     At(SocketAddr),
-    /// Nowhere.
+    /// Do not listen.
     Off,
 }
 
@@ -31,10 +31,10 @@ pub struct Address(pub String);
 /// Network conditions between the nodes; sets heartbeats and election timeouts together.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TimingProfile {
-    /// One site: round trips below some 10 ms.
+    /// One site: round trips below about 10 ms.
     #[default]
     Lan,
-    /// Several sites: round trips up to some 150 ms.
+    /// Several sites: round trips up to about 150 ms.
     Wan,
 }
 
@@ -50,13 +50,13 @@ pub enum AccessLog {
     Off,
 }
 
-/// Whether clients of the HTTPS listener need a certificate, where one can be judged.
+/// Whether clients of the HTTPS listener need a certificate, when a client CA is configured.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum ClientCertificates {
-    /// Who has none is refused.
+    /// Clients without a certificate are rejected.
     #[default]
     Required,
-    /// Who has none is served all the same.
+    /// Clients without a certificate are still served.
     Optional,
 }
 
@@ -70,7 +70,7 @@ pub enum LogFormat {
     Json,
 }
 
-/// How a collector is spoken to.
+/// The transport used to reach a collector.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum OtlpProtocol {
     /// gRPC, by convention on port 4317.
@@ -80,24 +80,24 @@ pub enum OtlpProtocol {
     HttpProtobuf,
 }
 
-/// What a collector can be told.
+/// A kind of data that can be exported to a collector.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub enum TelemetrySignal {
     /// Traces of requests.
     Traces,
-    /// What `/metrics` shows.
+    /// The same metrics as `/metrics`.
     Metrics,
-    /// What the node logs about itself.
+    /// The node's own log.
     Logs,
 }
 
-/// Who decides which requests are traced.
+/// Whether the gateway or the client decides which requests are traced.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum SampleRule {
-    /// The gateway, for each request.
+    /// The gateway samples each request.
     #[default]
     Ratio,
-    /// The client, where it brings a trace.
+    /// The client decides, if its request carries a trace context.
     Parent,
 }
 
@@ -210,7 +210,7 @@ impl FromStr for TelemetrySignal {
 }
 
 impl TelemetrySignal {
-    /// As settings and metrics name it.
+    /// The name used in settings and metrics.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -258,7 +258,7 @@ impl FromStr for CertificateFiles {
 }
 
 impl CertificateFiles {
-    /// With paths that are relative taken from a folder.
+    /// Resolves relative paths against a folder.
     pub(super) fn resolve(&mut self, folder: &Path) {
         self.certificate = folder.join(&self.certificate);
         self.key = folder.join(&self.key);
@@ -266,7 +266,7 @@ impl CertificateFiles {
 }
 
 impl TimingProfile {
-    /// As settings name it.
+    /// The name used in settings.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -285,7 +285,7 @@ impl fmt::Display for Bind {
     }
 }
 
-/// Reads a value from a text, wherever serde finds one.
+/// Implements `Deserialize` by parsing a string.
 macro_rules! deserialize_from_text {
     ($($kind:ty),*) => {$(
         impl<'de> Deserialize<'de> for $kind {

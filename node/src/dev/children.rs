@@ -1,5 +1,5 @@
-//! The node processes. Each holds one end of a pipe as its standard input: if dev dies, however it dies, the pipe closes
-//! and the nodes end.
+//! The node processes. Each has a pipe from dev as its standard input. If dev dies for any reason, the pipe closes and
+//! the nodes stop.
 
 use super::{
     DevError,
@@ -13,15 +13,15 @@ use tokio::{
     sync::mpsc,
 };
 
-/// How long nodes get to end in good order.
+/// How long nodes get to stop gracefully.
 const STOP_TIMEOUT: Duration = Duration::from_millis(2_500);
-/// Between two looks at whether a node is ready.
+/// The delay between readiness checks.
 const LOOK_PAUSE: Duration = Duration::from_millis(50);
-/// How long a node may take to say whether it is ready.
+/// Timeout for one readiness check.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
-/// What is shown of the log of a node that failed.
+/// Lines shown from the end of a failed node's log.
 const LOG_LINES_SHOWN: usize = 15;
-/// At most this much of the end of a log is read for that.
+/// Maximum bytes taken from the end of the log for those lines.
 const LOG_BYTES_SHOWN: usize = 16 * 1024;
 
 /// The node processes.
@@ -40,16 +40,16 @@ struct Folder {
 
 struct RunningChild {
     pid: u32,
-    /// Closed when it is dropped, which ends the node.
+    /// Dropping this closes the pipe, which stops the node.
     _stdin: Option<ChildStdin>,
     kill: tokio::sync::oneshot::Sender<()>,
     waiting: tokio::task::JoinHandle<()>,
 }
 
-/// A node's process has ended.
+/// The exit of a node's process.
 pub(super) struct ChildExit {
     pub node: u64,
-    /// How, in words.
+    /// The exit status, as text.
     pub status: String,
 }
 
@@ -63,7 +63,7 @@ impl Children {
         Ok(Self { program, folders, running: BTreeMap::new(), ends, tell_end })
     }
 
-    /// The process of a node that runs.
+    /// The process id of a running node.
     pub(super) fn pid(&self, node: u64) -> Option<u32> {
         self.running.get(&node).map(|running| running.pid)
     }
@@ -72,7 +72,7 @@ impl Children {
         self.running.is_empty()
     }
 
-    /// Runs a command for a node to its end.
+    /// Runs a command for a node and waits for it to finish.
     pub(super) async fn perform(&self, node: u64, arguments: &[&str]) -> Result<(), DevError> {
         let folder = self.folder(node)?;
         let output = self
@@ -99,7 +99,7 @@ impl Children {
             .stdin(Stdio::piped())
             .stdout(log)
             .stderr(also_log)
-            // Ctrl-C at the terminal is for dev, which ends the nodes in its own way.
+            // A separate process group, so that Ctrl-C only reaches dev, which then stops the nodes itself.
             .process_group(0)
             .kill_on_drop(true)
             .spawn()
@@ -112,19 +112,19 @@ impl Children {
         Ok(())
     }
 
-    /// Waits until some node's process has ended.
+    /// Waits until any node's process exits.
     pub(super) async fn next_end(&mut self) -> ChildExit {
         match self.ends.recv().await {
             Some(event) => {
                 self.running.remove(&event.node);
                 event
             }
-            // This end of the channel is ours, so it cannot be closed.
+            // `self` holds a sender, so the channel cannot close.
             None => std::future::pending().await,
         }
     }
 
-    /// Waits until a node says that it is ready.
+    /// Waits until a node reports that it is ready.
     pub(super) async fn wait_ready(&mut self, layout: &Layout, node: u64, timeout: Duration) -> Result<(), DevError> {
         let ops = layout
             .nodes
@@ -151,7 +151,7 @@ impl Children {
         Err(DevError::Node { node, message })
     }
 
-    /// Ends all nodes.
+    /// Stops all nodes.
     pub(super) async fn stop(mut self) {
         let mut waiting = Vec::new();
         let mut kills = Vec::new();
@@ -159,7 +159,7 @@ impl Children {
             waiting.push(running.waiting);
             kills.push(running.kill);
         }
-        // Their standard inputs are closed now, and they end by that.
+        // Their standard inputs are now closed, which makes them stop.
         self.ends.close();
         let all = futures::future::join_all(waiting);
         let mut all = std::pin::pin!(all);
@@ -177,7 +177,7 @@ impl Children {
 
     fn command(&self, folder: &Folder, arguments: &[&str]) -> Command {
         let mut command = Command::new(&self.program);
-        // What is set for a real node on this machine is not meant for these.
+        // Settings meant for a real node on this machine must not apply to these nodes.
         for (name, _) in std::env::vars_os().filter(|(name, _)| name.to_string_lossy().starts_with("QUORATE_")) {
             command.env_remove(name);
         }
@@ -198,7 +198,7 @@ impl Children {
     }
 }
 
-/// Waits for a process to end, or ends it.
+/// Waits for a process to exit, or kills it on request.
 async fn wait(
     node: u64,
     mut child: Child,
@@ -221,7 +221,7 @@ enum Readiness {
     NotReady(String),
 }
 
-/// Asks `/readyz`, in the least HTTP that does it.
+/// Requests `/readyz` with minimal HTTP.
 async fn ask_ready(ops: std::net::SocketAddr) -> std::io::Result<Readiness> {
     const ANSWER_BYTES_MAX: u64 = 4096;
     let mut stream = TcpStream::connect(ops).await?;

@@ -1,5 +1,5 @@
-//! An upstream that answers any request with what it was asked, as JSON. Bodies are counted, not kept. One of them can be told to die,
-//! for people to see what becomes of its requests.
+//! An upstream that echoes any request as JSON. Bodies are counted, not kept. One instance can be told to go down, to
+//! demonstrate what happens to its requests.
 
 use bytes::Bytes;
 use http::{Method, Request, Response, header};
@@ -17,17 +17,17 @@ use tokio::{
     task::{JoinHandle, JoinSet},
 };
 
-/// Connections at a time: every worker of every node keeps a pool.
+/// Maximum concurrent connections. Every worker of every node keeps a pool.
 const CONNECTIONS_MAX: usize = 4096;
 /// How long a client may take to send the headers of a request.
 const HEADER_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// How long one is gone that was told to die.
+/// How long the server stays down after it is told to.
 const DEAD_FOR: Duration = Duration::from_secs(20);
-/// What tells it.
+/// The path that takes the server down.
 const DIE_PATH: &str = "/die";
 
-/// The echo server; it ends when this is dropped.
+/// The echo server. It stops when this is dropped.
 pub(super) struct Echo(JoinHandle<()>);
 
 impl Drop for Echo {
@@ -36,13 +36,13 @@ impl Drop for Echo {
     }
 }
 
-/// Serves at this address, under a name that is in its answers.
+/// Serves at this address. `name` appears in every response.
 pub(super) async fn serve(address: SocketAddr, name: &'static str) -> io::Result<Echo> {
     let listener = TcpListener::bind(address).await?;
     Ok(Echo(tokio::spawn(live(listener, name, None))))
 }
 
-/// The same, but `POST /die` ends it for a while, and every connection with it.
+/// Like `serve`, but `POST /die` closes the listener and all connections for `DEAD_FOR`.
 pub(super) async fn serve_mortal(address: SocketAddr, name: &'static str) -> io::Result<Echo> {
     let listener = TcpListener::bind(address).await?;
     Ok(Echo(tokio::spawn(async move {
@@ -66,7 +66,7 @@ pub(super) async fn serve_mortal(address: SocketAddr, name: &'static str) -> io:
 
 async fn live(listener: TcpListener, name: &'static str, death: Option<Arc<Notify>>) {
     let limit = Arc::new(Semaphore::new(CONNECTIONS_MAX));
-    // They end with it.
+    // Dropping this future aborts all connections.
     let mut connections = JoinSet::new();
     loop {
         let Ok(permit) = Arc::clone(&limit).acquire_owned().await else { return };
@@ -81,7 +81,7 @@ async fn live(listener: TcpListener, name: &'static str, death: Option<Arc<Notif
             let answer = |request| answer(request, name, death.clone());
             let mut server = auto::Builder::new(TokioExecutor::new());
             server.http1().timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-            // A client that breaks off is its own affair.
+            // Connection errors, such as a client disconnecting, are ignored.
             let _ = server.serve_connection_with_upgrades(TokioIo::new(stream), service_fn(answer)).await;
             drop(permit);
         });

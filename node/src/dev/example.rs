@@ -1,18 +1,19 @@
-//! The configuration that `quorate dev` applies if it is given none: enough to see a key accepted, refused and revoked.
+//! The configuration that `quorate dev` applies if it is given none: enough to see a key accepted, rejected and
+//! revoked.
 
-/// Who calls in the example.
+/// The example's consumer.
 pub(super) const CONSUMER: &str = "demo";
-/// A path that the key opens.
+/// A path that requires the key.
 pub(super) const GUARDED_PATH: &str = "/echo/hello";
-/// A path that is open.
+/// A path that requires no credentials.
 pub(super) const OPEN_PATH: &str = "/open";
-/// A path of which a new release gets a fifth, if there is one.
+/// A path that sends a fifth of its requests to the new release, if there is one.
 pub(super) const SPLIT_PATH: &str = "/shop";
 
 /// The resource file. `next` is the new release of the upstream.
 pub(super) fn resources(upstream: &str, next: Option<&str>) -> String {
     let (next_upstream, next_route) = match next {
-        // The old one helps out if the new one dies.
+        // The old release takes over if the new one goes down.
         Some(next) => (
             format!("  echo-next: {{ targets: [{{ url: \"{next}\", weight: 100 }}, \"{upstream}\"] }}\n"),
             format!(

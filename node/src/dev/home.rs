@@ -1,5 +1,5 @@
-//! What `quorate dev` keeps in its data directory: the nodes' settings and data, the operator's context, and which ports
-//! they all have. A directory without the last file was never finished.
+//! The data directory of `quorate dev`: the nodes' settings and data, the operator's context, and the port layout. A
+//! directory without `dev.json` was never completed.
 //!
 //! ```text
 //! dev.json      nodes and ports, written last
@@ -35,22 +35,22 @@ use std::{
 /// The data directory, owned by this process.
 pub(super) struct DevDirectory {
     path: PathBuf,
-    /// Removed at the end.
+    /// Whether the directory is removed on exit.
     temporary: bool,
     /// The firewall rules of all nodes.
     firewall_rules: Option<PathBuf>,
-    /// Who signs client certificates.
+    /// The CA that signs client certificates.
     client_ca: Option<PathBuf>,
     _lock: File,
 }
 
-/// Which nodes there are, and where they listen.
+/// The nodes and their addresses.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) struct Layout {
     format: u32,
     pub nodes: Vec<NodeLayout>,
     pub echo: Option<SocketAddr>,
-    /// The same as a new release, which can die.
+    /// A second echo server that plays a new release, and can be told to go down.
     #[serde(default)]
     pub echo_next: Option<SocketAddr>,
 }
@@ -63,7 +63,7 @@ pub(super) struct NodeLayout {
     pub gateway_tls: SocketAddr,
     pub cluster: SocketAddr,
     pub ops: SocketAddr,
-    /// None in the folders of earlier releases.
+    /// `None` in directories created by earlier releases.
     #[serde(default)]
     pub console: Option<SocketAddr>,
 }
@@ -72,12 +72,13 @@ const FORMAT: u32 = 1;
 const LAYOUT: &str = "dev.json";
 const API_KEY: &str = "api-key";
 const TOKEN: &str = "join-token";
-/// How long processes of a dev that was killed may hold on to their ports.
+/// How long the processes of a killed dev may take to release their ports.
 const PORT_PATIENCE: Duration = Duration::from_secs(10);
 const PORT_PAUSE: Duration = Duration::from_millis(100);
 
 impl DevDirectory {
-    /// Opens the data directory, or makes a temporary one; and the cluster that it holds, if it does.
+    /// Opens the data directory or creates a temporary one. Also returns the layout, if the directory already holds a
+    /// cluster.
     pub(super) fn open(options: &command_line::Dev) -> Result<(Self, Option<Layout>), DevError> {
         let (path, temporary) = match &options.data_dir {
             Some(path) => (path.clone(), false),
@@ -96,7 +97,7 @@ impl DevDirectory {
         let lock = File::create(path.join("LOCK")).map_err(failed)?;
         flock(&lock, FlockOperation::NonBlockingLockExclusive)
             .map_err(|_| DevError::Options(format!("{}: another `quorate dev` runs there", path.display())))?;
-        // Nodes look for them from their own folders.
+        // Make the paths absolute, because nodes would resolve them from their own folders.
         let whole =
             |path: &PathBuf| path.canonicalize().map_err(|source| DevError::File { file: path.clone(), source });
         let firewall_rules = options.firewall_rules.as_ref().map(whole).transpose()?;
@@ -178,7 +179,7 @@ impl DevDirectory {
         Ok(Some(layout))
     }
 
-    /// From now on the folder holds a whole cluster.
+    /// Saves the layout, which marks the directory as complete.
     pub(super) fn save_layout(&self, layout: &Layout) -> Result<(), DevError> {
         let json = serde_json::to_vec_pretty(layout).map_err(|error| DevError::Options(error.to_string()))?;
         Ok(write(&self.path.join(LAYOUT), &json, Permissions::Readable)?)
@@ -197,7 +198,7 @@ impl DevDirectory {
         Ok(write(&self.path.join(API_KEY), format!("{api_key}\n").as_bytes(), Permissions::Private)?)
     }
 
-    /// Where a join token lies for the moment that it is needed: other users can read command lines.
+    /// Writes a join token to a temporary file, because other users can read command lines.
     pub(super) fn write_token(&self, token: &str) -> Result<PathBuf, DevError> {
         let file = self.path.join(TOKEN);
         write(&file, token.as_bytes(), Permissions::Private)?;
@@ -217,7 +218,7 @@ impl DevDirectory {
             let NodeLayout { id, gateway, gateway_tls, cluster, ops, console } = node;
             let console = console.map_or_else(|| "off".to_owned(), |address| address.to_string());
             let voters = layout.voters();
-            // A quoted text of TOML, whatever is in the name.
+            // Quote and escape the path as a TOML string.
             let quoted = |path: &PathBuf| toml::Value::from(path.display().to_string());
             let rules = self.firewall_rules.as_ref();
             let rules = rules.map_or_else(String::new, |folder| format!("firewall_rules = {}\n", quoted(folder)));
@@ -239,7 +240,7 @@ impl DevDirectory {
         Ok(())
     }
 
-    /// Makes the certificate that all gateways show, signed by the cluster's authority, and tells clients what to trust.
+    /// Issues the certificate that all gateways serve, signed by the cluster's CA, and writes the CA file for clients.
     pub(super) fn issue_gateway_certificate(&self, clock: SystemClock) -> Result<(), DevError> {
         let (authority, trusted_pem) = self.authority()?;
         let addresses = [IpAddr::V4(Ipv4Addr::LOCALHOST), IpAddr::V6(Ipv6Addr::LOCALHOST)];
@@ -249,7 +250,7 @@ impl DevDirectory {
         Ok(write(&self.ca_file(), trusted_pem.as_bytes(), Permissions::Readable)?)
     }
 
-    /// An authority of the cluster, from whichever node holds its key, and all that the cluster trusts.
+    /// A cluster CA from any node that holds its key, and the PEM of all CAs that the cluster trusts.
     fn authority(&self) -> Result<(Arc<SigningAuthority>, String), DevError> {
         let mut id = 1;
         while self.data_folder(id).is_dir() {
@@ -265,14 +266,15 @@ impl DevDirectory {
         Err(DevError::Options(format!("{}: no node holds the key of the cluster's authority", self.path.display())))
     }
 
-    /// Lets the operator's context know of all nodes.
+    /// Adds all nodes to the operator's context.
     pub(super) fn write_context(&self, layout: &Layout) -> Result<(), DevError> {
         let file = self.context_file();
         let text = std::fs::read_to_string(&file).map_err(|source| DevError::File { file: file.clone(), source })?;
         let endpoints: Vec<String> = layout.nodes.iter().map(|node| format!("\"{}\"", node.cluster)).collect();
         let text: String = text
             .lines()
-            // `quoratectl` learns them at its first command: the first node alone cannot vouch for the others once it is gone.
+            // Drop the voter list, so that `quoratectl` learns it on its first command. The first node cannot vouch for
+            // the others once it is down.
             .filter(|line| !line.starts_with("voters"))
             .map(|line| {
                 if line.starts_with("endpoints") {
@@ -287,7 +289,7 @@ impl DevDirectory {
 }
 
 impl Layout {
-    /// A new cluster's.
+    /// The layout for a new cluster.
     pub(super) fn new(options: &command_line::Dev) -> Result<Self, DevError> {
         let nodes = usize::from(options.nodes.unwrap_or(3));
         let has_echo = !options.no_echo && options.upstream.is_none();
@@ -300,7 +302,7 @@ impl Layout {
             of_nodes.push(NodeLayout { id, gateway, gateway_tls, cluster, ops, console: None });
         }
         let echo = if has_echo { Some(next()?) } else { None };
-        // Last, so that with --base-port all others are where they have always been.
+        // Assigned last, so that with `--base-port` all other ports stay the same as in earlier releases.
         for node in &mut of_nodes {
             node.console = Some(next()?);
         }
@@ -322,8 +324,8 @@ impl Layout {
         self.nodes.first().map(|node| node.cluster.to_string()).unwrap_or_default()
     }
 
-    /// The same nodes with the same ports. The nodes know each other by them, so they must be had again; processes of a
-    /// dev that was killed may take a moment to end.
+    /// Waits until the layout's ports are free. The nodes know each other by these ports, so they must be reused. The
+    /// processes of a killed dev may take a moment to exit.
     pub(super) async fn with_free_ports(self, home: &DevDirectory) -> Result<Self, DevError> {
         let deadline = tokio::time::Instant::now() + PORT_PATIENCE;
         loop {

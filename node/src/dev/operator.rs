@@ -1,4 +1,4 @@
-//! Speaks to dev's cluster as its first operator, the way quoratectl would.
+//! Calls dev's cluster as its first operator, as `quoratectl` would.
 
 use super::{
     DevError, example,
@@ -24,9 +24,9 @@ use tonic::{Code, Status, transport::Channel};
 
 /// How long dialing a node may take.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long something that should work is tried while the cluster settles.
+/// How long a call is retried while the cluster settles.
 const PATIENCE: Duration = Duration::from_secs(30);
-/// Between two tries.
+/// The delay between retries.
 const PAUSE: Duration = Duration::from_millis(100);
 
 /// The first operator, with the addresses of all nodes.
@@ -36,7 +36,7 @@ pub(super) struct DevOperator {
 }
 
 impl DevOperator {
-    /// With the context that `init` wrote.
+    /// Loads the context that `init` wrote.
     pub(super) fn of(home: &DevDirectory, layout: &Layout) -> Result<Self, DevError> {
         let folder = home.context_folder();
         let read = |file: PathBuf| std::fs::read_to_string(&file).map_err(|source| PkiError::File { file, source });
@@ -49,7 +49,7 @@ impl DevOperator {
         Ok(Self { addresses, config: client_config(&authorities, certificates, key)? })
     }
 
-    /// A new join token.
+    /// Creates a join token.
     pub(super) async fn join_token(&self) -> Result<String, DevError> {
         let write = Some(write()?);
         let ttl_ms = 10 * 60 * 1000;
@@ -64,7 +64,7 @@ impl DevOperator {
     pub(super) async fn apply(&self, file: &Path, text: &str) -> Result<(), DevError> {
         let write = Some(write()?);
         let (name, named) = (file.display().to_string(), RefCell::new(Vec::new()));
-        // The cluster says what is wrong with the file; here only the files that it names are of interest.
+        // Parse only to collect the files that it refers to. The cluster reports any errors.
         let _ = resources::parse_all([(name.as_str(), text)], |_, path| {
             let file = attached::read(file, path)?;
             let (name, text) = (file.name.clone(), file.text.clone());
@@ -80,7 +80,7 @@ impl DevOperator {
         .await
     }
 
-    /// A key of the example's consumer, or of the first one of another configuration.
+    /// Creates a key for the first consumer, creating the example's consumer if there is none.
     pub(super) async fn create_example_key(&self) -> Result<String, DevError> {
         let consumers = self
             .ask(async |channel| {
@@ -109,12 +109,12 @@ impl DevOperator {
         .await
     }
 
-    /// How the cluster is.
+    /// The cluster's status.
     pub(super) async fn status(&self) -> Result<StatusReply, DevError> {
         self.ask(async |channel| Ok(ClusterClient::new(channel).status(StatusRequest {}).await?.into_inner())).await
     }
 
-    /// Waits until there is a leader, all nodes are reachable and up to date, and as many of them vote as should.
+    /// Waits until there is a leader, all nodes are reachable and up to date, and the expected number of them vote.
     pub(super) async fn wait_until_whole(
         &self,
         nodes: usize,
@@ -139,7 +139,7 @@ impl DevOperator {
         }
     }
 
-    /// Asks one node after the other until one answers.
+    /// Tries the nodes in turn until one responds.
     async fn ask<T>(&self, ask: impl AsyncFn(Channel) -> Result<T, Status>) -> Result<T, DevError> {
         let deadline = tokio::time::Instant::now() + PATIENCE;
         let mut last = "there are no nodes".to_owned();
@@ -175,7 +175,7 @@ fn write() -> Result<WriteOptions, DevError> {
     })
 }
 
-/// A refusal, with every place that it names.
+/// Formats an error with every location that it names.
 fn in_words(status: &Status) -> String {
     match Problem::decode(status.details()) {
         Ok(problem) if problem.places.len() > 1 => {

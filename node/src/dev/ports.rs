@@ -1,5 +1,5 @@
-//! Ports on loopback: which are free, and keeping out of the way of others. The ones that are picked lie below those that
-//! the kernel gives to outgoing connections, so that a node that is started again finds its port as it left it.
+//! Picks free loopback ports. They lie below the kernel's ephemeral range, so that no outgoing connection takes a
+//! node's port while the node restarts.
 
 use super::DevError;
 use pki::random;
@@ -8,7 +8,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener};
 const FIRST: u16 = 10_240;
 const LAST: u16 = 32_000;
 
-/// On loopback.
+/// The loopback address with this port.
 pub(super) const fn local(port: u16) -> SocketAddr {
     SocketAddr::new(std::net::IpAddr::V4(Ipv4Addr::LOCALHOST), port)
 }
@@ -18,13 +18,13 @@ pub(super) fn is_free(address: SocketAddr) -> bool {
     TcpListener::bind(address).is_ok()
 }
 
-/// So many free ports: from `base` on, or, if that is 0, from a random place.
+/// Picks `count` free ports, starting at `base`, or at a random port if `base` is 0.
 pub(super) fn pick(base: u16, count: usize) -> Result<Vec<u16>, DevError> {
     if base != 0 {
         return from(base, count);
     }
     let offset = u16::from_be_bytes(random()?) % (LAST - FIRST);
-    // All are held until the last one is found, so that none is found twice.
+    // Keep all ports bound until the last one is found, so that none is picked twice.
     let mut held = Vec::with_capacity(count);
     let candidates = (FIRST + offset..LAST).chain(FIRST..FIRST + offset);
     for port in candidates {

@@ -1,4 +1,4 @@
-//! What dev tells once everything runs: to programs in a file, to people on the terminal.
+//! Dev's output once everything is running: a file for programs, and text on the terminal for people.
 
 use super::{
     DevError,
@@ -23,7 +23,7 @@ pub(super) struct ReadyFile {
     api_key: String,
     echo: Option<SocketAddr>,
     echo_next: Option<SocketAddr>,
-    /// Whether the example is there that the tour is about.
+    /// Whether the example configuration, which the printed tour uses, is applied.
     #[serde(skip)]
     has_example: bool,
 }
@@ -77,13 +77,13 @@ impl ReadyFile {
         &self.api_key
     }
 
-    /// Writes the file, whole or not at all. It holds a key, so it is for its owner alone.
+    /// Writes the file atomically. It contains a key, so only its owner may read it.
     pub(super) fn write(&self, file: &Path) -> Result<(), DevError> {
         let json = serde_json::to_vec_pretty(self).map_err(|error| DevError::Options(error.to_string()))?;
         Ok(pki::store::write(file, &json, pki::store::Permissions::Private)?)
     }
 
-    /// For people.
+    /// The text for the terminal.
     pub(super) fn text(&self, home: &DevDirectory, status: &StatusReply) -> String {
         let mut text = String::from("\nThe cluster is ready.\n\n");
         for node in &self.nodes {
@@ -130,7 +130,7 @@ impl ReadyFile {
     }
 }
 
-/// How quoratectl is called from here.
+/// The command that runs `quoratectl` from the current directory.
 fn quoratectl() -> String {
     let beside = std::env::current_exe().ok().map(|program| program.with_file_name("quoratectl"));
     match beside.filter(|program| program.is_file()) {

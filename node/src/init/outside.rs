@@ -1,5 +1,5 @@
-//! `init` of a cluster whose certificates are signed outside, in two steps: first keys and the requests to sign them are
-//! made, and once the certificates are there, the directory is made whole. Each step can be repeated.
+//! `init` for a cluster whose certificates are signed externally, in two steps. The first creates keys and certificate
+//! requests. The second completes the directory with the signed certificates. Each step can be repeated.
 
 use super::{FIRST_NODE, InitError, InitialState, NewCluster, Prepared, already, establish, token_life_ms};
 use crate::{command_line::Output, config::NodeConfig, directory::Directory, join::config_flag};
@@ -17,16 +17,16 @@ use pki::{
 };
 use std::path::{Path, PathBuf};
 
-/// What the first step came to.
+/// The result of the first step.
 #[derive(Debug)]
 pub enum PendingInit {
-    /// These wait to be signed.
+    /// The certificate requests were written and need signing.
     Requested(Requested),
-    /// The directory was whole before.
+    /// The directory was already complete.
     Already(Prepared),
 }
 
-/// Requests that wait to be signed.
+/// Certificate requests that need signing.
 #[derive(Debug)]
 pub struct Requested {
     identity: NodeIdentity,
@@ -35,8 +35,8 @@ pub struct Requested {
     operator_request: PathBuf,
 }
 
-/// Makes the keys of the first node and the first operator, and writes the requests to sign them into this folder. Done
-/// again, it writes requests for the same keys.
+/// Creates the keys of the first node and the first operator, and writes their certificate requests into `folder`. A
+/// repeated call writes requests for the same keys.
 ///
 /// # Errors
 /// [`InitError`].
@@ -73,7 +73,7 @@ pub fn request(
             pending
         }
     };
-    // The keys first: a request whose key is lost is of no use.
+    // Save the keys first: a request is useless if its key is lost.
     pending.save(&directory.store)?;
     private_folder(folder)?;
     let folder = std::path::absolute(folder).unwrap_or_else(|_| folder.to_owned());
@@ -86,7 +86,7 @@ pub fn request(
     Ok(PendingInit::Requested(Requested { identity, operator, node_request, operator_request }))
 }
 
-/// Makes the directory whole with the certificates of its node and of the first operator.
+/// Completes the directory with the certificates of its node and of the first operator.
 ///
 /// # Errors
 /// [`InitError`]; the directory stays as it was.
@@ -152,7 +152,7 @@ pub fn finish(
 }
 
 impl PendingInit {
-    /// What is printed.
+    /// The command's output.
     #[must_use]
     pub fn report(&self, settings: &NodeConfig, config: Option<&Path>, output: Output) -> String {
         match self {

@@ -1,5 +1,5 @@
-//! Fetching the keys of an issuer: from the address that its document names, or from the one that the issuer publishes
-//! (OpenID Connect Discovery 1.0). Time and size are bounded, and nothing is followed but what the documents say.
+//! Fetches an issuer's keys, from the URL in its document or from the URL that it publishes (OpenID Connect Discovery
+//! 1.0). Time and size are bounded, and redirects are not followed.
 
 use bytes::Bytes;
 use http::{Method, Request, Response, StatusCode, Uri, header};
@@ -24,24 +24,24 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// How long all of it may take.
+/// Total timeout for discovery and fetch.
 const FETCH_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long one address may take to answer.
+/// Connect timeout for each address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Bytes of an answer. Key sets of large providers with certificates have some 20 kB.
+/// Maximum size of a response. Key sets of large providers, with certificates, have about 20 kB.
 const ANSWER_BYTES_MAX: usize = 512 * 1024;
 
 /// The media type of a form.
 pub(super) const FORM: &str = "application/x-www-form-urlencoded";
 
-/// Fetches keys, and asks other servers of operators.
+/// An HTTP client for issuers' keys and for other servers that operators configure.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Fetcher {
     /// Whether a server may be at a link-local address.
     link_local: bool,
 }
 
-/// What is read of an issuer's description of itself.
+/// The fields used from an issuer's discovery document.
 #[derive(Deserialize)]
 struct Discovered {
     issuer: String,
@@ -57,7 +57,7 @@ impl Fetcher {
     /// The keys that an issuer publishes now.
     ///
     /// # Errors
-    /// What is wrong, with the address.
+    /// A message that includes the URL.
     pub(crate) async fn keys(self, issuer: &Issuer) -> Result<Import, String> {
         let fetching = async {
             let ca = issuer.ca.as_deref();
@@ -73,7 +73,7 @@ impl Fetcher {
             .unwrap_or_else(|_| Err(format!("{}: no answer within {FETCH_TIMEOUT:?}", issuer.key_source())))
     }
 
-    /// Where an issuer publishes its keys.
+    /// Discovers the URL of an issuer's keys.
     async fn discover(self, issuer: &str, ca: Option<&str>) -> Result<String, String> {
         let address = format!("{}/.well-known/openid-configuration", issuer.trim_end_matches('/'));
         let answer = self.get(&address, ca).await?;
@@ -108,10 +108,10 @@ impl Fetcher {
         self.send(&target, request, ANSWER_BYTES_MAX).await.map_err(failed)
     }
 
-    /// Sends a request to a server, over a connection of its own.
+    /// Sends a request over a new connection and returns the response body.
     ///
     /// # Errors
-    /// Why there is no answer, or that it is no success.
+    /// There is no response, or its status is not 2xx.
     pub(crate) async fn send(
         self,
         target: &CompiledTarget,
@@ -127,10 +127,10 @@ impl Fetcher {
         }
     }
 
-    /// The same where an answer that is no success says something too.
+    /// Like `send`, but returns the status and body of any response.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// There is no complete response.
     pub(crate) async fn ask(
         self,
         target: &CompiledTarget,
@@ -141,10 +141,10 @@ impl Fetcher {
         Ok((head.status, body))
     }
 
-    /// The same with the headers of the answer.
+    /// Like `ask`, but also returns the response headers.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// There is no complete response.
     pub(crate) async fn answer(
         self,
         target: &CompiledTarget,
@@ -156,10 +156,10 @@ impl Fetcher {
         body.map(|body| Response::from_parts(head, body.to_bytes())).map_err(|error| error.to_string())
     }
 
-    /// Sends a request of any size to a server, over a connection of its own, and gives the answer as it comes.
+    /// Sends a request of any size over a new connection, and returns the response with a streaming body.
     ///
     /// # Errors
-    /// Why there is no answer.
+    /// There is no response.
     pub(crate) async fn open<B>(
         self,
         target: &CompiledTarget,
@@ -180,7 +180,7 @@ impl Fetcher {
         }
     }
 
-    /// Connects to the first of the server's addresses that answers.
+    /// Connects to the first reachable address of the server.
     async fn connect(self, target: &CompiledTarget) -> Result<TcpStream, String> {
         let found = lookup_host((target.host.as_str(), target.port)).await.map_err(|error| error.to_string())?;
         let mut failed = "it has no address".to_owned();
@@ -210,7 +210,7 @@ where
 {
     let said = |error: hyper::Error| error.to_string();
     let (mut sender, connection) = http1::handshake(TokioIo::new(stream)).await.map_err(said)?;
-    // It ends with its sender, once the answer is over.
+    // The task ends once the sender is dropped and the response is complete.
     tokio::spawn(connection);
     sender.send_request(request).await.map_err(said)
 }

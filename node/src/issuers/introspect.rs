@@ -1,4 +1,4 @@
-//! Asking an issuer about a token that only it can read (RFC 7662).
+//! Token introspection (RFC 7662): asks an issuer about an opaque token.
 
 use super::fetch::{FORM, Fetcher};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -12,13 +12,13 @@ use resources::compile::IntrospectionServer;
 use std::sync::Arc;
 use zeroize::Zeroizing;
 
-/// Bytes of an answer. It holds the claims of one token.
+/// Maximum size of a response, which holds the claims of one token.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// What a form leaves as it is, and a little less: what is decoded is the same.
+/// Escapes slightly more than form encoding requires. The decoded value is the same.
 const ENCODED: &AsciiSet = &NON_ALPHANUMERIC.remove(b'-').remove(b'.').remove(b'_');
 
-/// Asks over a connection of its own each time.
+/// Sends each introspection request over a new connection.
 #[derive(Clone, Copy, Debug)]
 pub struct Introspector {
     fetcher: Fetcher,
@@ -50,7 +50,7 @@ impl TokenIntrospector for Introspector {
 fn request(introspection: &IntrospectionServer, secret: &[u8], token: &str) -> Result<Request<Full<Bytes>>, String> {
     let secret = str::from_utf8(secret).map_err(|_| "the client secret is no text")?;
     let form = format!("token={}&token_type_hint=access_token", utf8_percent_encode(token, ENCODED));
-    // RFC 6749, 2.3.1: both are encoded as in a form before they are put together.
+    // RFC 6749, 2.3.1: both are form-encoded before they are joined.
     let [client, secret] = [introspection.client_id.as_str(), secret].map(|text| utf8_percent_encode(text, ENCODED));
     let pair = Zeroizing::new(format!("{client}:{secret}"));
     let shown = Zeroizing::new(format!("Basic {}", *Zeroizing::new(STANDARD.encode(pair.as_bytes()))));

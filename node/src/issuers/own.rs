@@ -1,5 +1,5 @@
-//! The keys with which the cluster signs tokens itself. The leader makes them and lets them follow each other; their private halves
-//! are a sealed secret in the replicated state, their public ones the key set of each issuer with `jwks_url: cluster`.
+//! The keys with which the cluster signs its own tokens. The leader creates and rotates them. The private keys are a
+//! sealed secret in the replicated state. The public keys are the key set of each issuer with `jwks_url: cluster`.
 
 use super::IssuerKeys;
 use machine::{
@@ -36,7 +36,7 @@ impl IssuerKeys {
         KeySet::import(keys.published().as_bytes()).map_err(|error| error.to_string())
     }
 
-    /// The keys that there are; none if no node can open them any more.
+    /// The stored signing keys. `None` if there are none, or if no node can unseal them any more.
     async fn open(&self, view: &View, name: &Name) -> Result<Option<SigningKeys>, String> {
         let Some(secret) = view.registry.secrets.get(name) else { return Ok(None) };
         let key = self.registrar.fetch_sealing_key(view, &secret.key, None).await.map_err(|error| error.to_string())?;
@@ -44,7 +44,7 @@ impl IssuerKeys {
         Ok(value.and_then(|value| SigningKeys::read(&value).ok()))
     }
 
-    /// Has something written on behalf of the cluster.
+    /// Proposes a command with this node as the actor.
     pub(super) async fn propose(&self, command: Command) -> Result<(), String> {
         let random = pki::random().map_err(|error| error.to_string())?;
         let request = RequestId { issued: Wall(self.registrar.now_ms()), random: u128::from_be_bytes(random) };

@@ -1,4 +1,4 @@
-//! How this node is: what the health checks ask, put together from what runs.
+//! The node's health, as the health checks report it, derived from the components that are running.
 
 use super::metrics;
 use crate::config::NodeConfig;
@@ -15,7 +15,7 @@ use std::{
     },
 };
 
-/// How this node is. The parts come in as they start.
+/// The node's health. Components register here as they start.
 pub struct Condition {
     name: String,
     zone: Option<String>,
@@ -31,28 +31,28 @@ pub struct Condition {
 /// Why a node should get no traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum NotReady {
-    /// It has not got so far.
+    /// Consensus has not started yet.
     #[error("the node is starting")]
     Starting,
-    /// It does not know yet what was acknowledged while it was away.
+    /// The node does not yet have the writes that were acknowledged while it was down.
     #[error("the node has not caught up with the cluster yet")]
     CatchingUp,
-    /// It holds no lease: no leader that a majority follows has answered it for longer than a lease lasts.
+    /// The node holds no lease: it has not heard from a leader with a majority for longer than a lease lasts.
     #[error("the node is isolated: it hears of no leader")]
     Isolated,
-    /// It was removed.
+    /// The node was removed from the cluster.
     #[error("the node has been removed from the cluster")]
     Removed,
     /// Raft has stopped.
     #[error("consensus has failed on this node: its log says why")]
     Failed,
-    /// It is stopping.
+    /// The node is stopping.
     #[error("the node is draining")]
     Draining,
 }
 
 impl NotReady {
-    /// As JSON names it.
+    /// The name used in JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -67,7 +67,7 @@ impl NotReady {
 }
 
 impl Condition {
-    /// Of a node that starts.
+    /// The condition of a node that is starting.
     #[must_use]
     pub fn new(settings: &NodeConfig, recorder: Option<metrics::Metrics>) -> Self {
         Self {
@@ -83,31 +83,31 @@ impl Condition {
         }
     }
 
-    /// Who it is.
+    /// Records the node's identity.
     pub fn is_node(&self, node: u64, cluster: [u8; 16], trust: Trust) {
         let _ = self.node.set((node, cluster));
         let _ = self.trust.set(trust);
     }
 
-    /// Consensus runs.
+    /// Records that consensus is running.
     pub fn has_raft(&self, raft: raft::Handle) {
         let _ = self.raft.set(raft);
     }
 
-    /// The data plane serves, by everything that was acknowledged before.
+    /// Records that the data plane is serving, with every write acknowledged before its start.
     pub fn has_gateway(&self, gateway: gateway::GatewayHandle) {
         let _ = self.gateway.set(gateway);
     }
 
-    /// It stops: no new traffic should come.
+    /// Records that the node is stopping and should get no new traffic.
     pub fn drains(&self) {
         self.draining.store(true, Ordering::Release);
     }
 
-    /// Whether it should get traffic.
+    /// Checks whether the node should get traffic.
     ///
     /// # Errors
-    /// Why not.
+    /// The reason why it should not.
     pub fn ready(&self) -> Result<(), NotReady> {
         if self.draining.load(Ordering::Acquire) {
             return Err(NotReady::Draining);
@@ -128,7 +128,7 @@ impl Condition {
         Ok(())
     }
 
-    /// Whether any route can answer.
+    /// Whether the node can serve at least one route.
     #[must_use]
     pub fn is_serving(&self) -> bool {
         let (Some(raft), Some(gateway)) = (self.raft.get(), self.gateway.get()) else { return false };
@@ -136,7 +136,7 @@ impl Condition {
         local.failed.is_none() && (local.authority_ms > 0 || gateway.status().serves_isolated)
     }
 
-    /// The text that Prometheus reads.
+    /// The metrics in Prometheus' text format.
     #[must_use]
     pub fn metrics(&self) -> String {
         let Some(recorder) = &self.recorder else { return String::new() };
@@ -152,8 +152,8 @@ impl Condition {
         recorder.render()
     }
 
-    /// How far this node is, and digests of its state. Its lease is looked at first: what it decides by is not older
-    /// than what it says here. `None` where no digests are kept. Blocks.
+    /// The node's progress and the digests of its state. The lease is read first, so the reported revision is at least
+    /// as recent as the lease. `None` if no digests are kept. Blocks.
     pub(super) fn debug_state(&self) -> Option<Value> {
         let raft = self.raft.get()?;
         let local = raft.local();
@@ -253,7 +253,7 @@ impl Condition {
     }
 }
 
-/// As JSON names it.
+/// The name used in JSON.
 const fn role(role: raft::RaftRole) -> &'static str {
     match role {
         raft::RaftRole::Leader => "leader",

@@ -1,4 +1,4 @@
-//! What each metric means, for Prometheus' `HELP` lines. The tables of docs/metrics.md are the only place that says it.
+//! The descriptions of metrics for Prometheus' `HELP` lines. Their only source is the tables in `docs/metrics.md`.
 
 use std::{collections::HashMap, sync::LazyLock};
 
@@ -30,7 +30,7 @@ fn rows() -> impl Iterator<Item = (&'static str, String)> {
     })
 }
 
-/// Without the marks of Markdown, and as the text format of Prometheus wants it.
+/// Strips Markdown syntax, and escapes the text for the Prometheus format.
 fn plain(markdown: &str) -> String {
     let mut text = markdown.replace('`', "").replace('\\', "\\\\");
     while let Some((before, link)) = text.split_once('[')

@@ -1,6 +1,6 @@
 //! Histograms that count into fixed buckets. The exporter's own histograms keep every sample until they are drained. At
-//! a hundred thousand requests a second that costs more time and memory than all other records of a request together.
-//! Counters and gauges stay with the exporter, and so do the rules of its text format.
+//! 100,000 requests a second, that costs more time and memory than everything else recorded about a request. The
+//! exporter still handles counters, gauges and the rules of the text format.
 
 use metrics::{Counter, Gauge, Histogram, HistogramFn, Key, KeyName, Metadata, Recorder, SharedString, Unit};
 use metrics_exporter_prometheus::{
@@ -17,18 +17,18 @@ use std::{
     },
 };
 
-/// From ten microseconds, a stage of a request, to ten seconds, a request that timed out.
+/// Bucket bounds for durations: from 10 µs (one stage of a request) to 10 s (a request that timed out).
 static SECONDS: [f64; 19] = [
     0.000_01, 0.000_025, 0.000_05, 0.000_1, 0.000_25, 0.000_5, 0.001, 0.002_5, 0.005, 0.01, 0.025, 0.05, 0.1, 0.25,
     0.5, 1.0, 2.5, 5.0, 10.0,
 ];
-/// Numbers of things.
+/// Bucket bounds for counts.
 static COUNTS: [f64; 10] = [1.0, 2.0, 4.0, 8.0, 16.0, 32.0, 64.0, 128.0, 512.0, 2048.0];
-/// Sums are kept in millionths, so that they can be added to without a lock: they wrap after half a million years of
-/// seconds.
+/// Sums are stored as integer millionths, so that they can be updated without a lock. A sum of seconds wraps after half
+/// a million years.
 const SUM_SCALE: f64 = 1e6;
 
-/// The recorder of the process: the exporter's, but for histograms.
+/// The process's recorder. It delegates everything except histograms to the exporter.
 pub(super) struct Recording {
     exporter: PrometheusRecorder,
     histograms: Histograms,
@@ -43,7 +43,7 @@ type Series = BTreeMap<String, Arc<HistogramBuckets>>;
 /// One histogram.
 struct HistogramBuckets {
     bounds: &'static [f64],
-    /// Values up to the bound of the same place, and those beyond all.
+    /// The count for each bound at the same index, plus one for values above all bounds.
     counts: Box<[AtomicU64]>,
     sum: AtomicU64,
 }
@@ -93,7 +93,7 @@ impl Histograms {
         Arc::clone(series.entry(labels).or_insert_with(|| Arc::new(HistogramBuckets::new(key.name()))))
     }
 
-    /// Writes all of them in the text format.
+    /// Writes all histograms in the text format.
     pub(super) fn render(&self, text: &mut String) {
         let all = self.0.lock();
         for (name, series) in all.iter() {
@@ -134,7 +134,7 @@ impl HistogramFn for HistogramBuckets {
         if let Some(count) = self.counts.get(place) {
             count.fetch_add(1, Relaxed);
         }
-        // What is negative or no number saturates to 0.
+        // Negative values and NaN saturate to 0.
         #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "the cast saturates")]
         self.sum.fetch_add((value * SUM_SCALE) as u64, Relaxed);
     }

@@ -1,17 +1,17 @@
-//! The recorder behind the `metrics` facade. Everybody else only counts.
+//! The recorder behind the `metrics` facade. All other code only records through the facade.
 
 use super::histograms::{Histograms, Recording};
 use metrics_exporter_prometheus::{PrometheusBuilder, PrometheusHandle};
 use std::sync::OnceLock;
 
-/// What has been counted so far.
+/// A handle for reading the recorded metrics.
 #[derive(Clone)]
 pub struct Metrics {
     exporter: PrometheusHandle,
     histograms: Histograms,
 }
 
-/// Installs the recorder. Must be done before anything keeps a handle of a metric; a second call finds the first one's.
+/// Installs the recorder. Must run before any code keeps a metric handle. A second call returns the same recorder.
 pub fn start() -> Option<Metrics> {
     static METRICS: OnceLock<Option<Metrics>> = OnceLock::new();
     METRICS
@@ -27,7 +27,7 @@ pub fn start() -> Option<Metrics> {
 }
 
 impl Metrics {
-    /// The text that Prometheus reads.
+    /// The metrics in Prometheus' text format.
     pub(crate) fn render(&self) -> String {
         let mut text = self.exporter.render();
         self.histograms.render(&mut text);

@@ -2,7 +2,7 @@
 
 use std::fmt::Write;
 
-/// Writes them in the text format. What the system does not say is left out.
+/// Writes the process metrics in the text format. Values that the system does not provide are left out.
 pub(super) fn render(text: &mut String) {
     let process = metrics_process::collector::collect();
     let number = |value: Option<u64>| value.map(super::metrics::number);

@@ -1,16 +1,16 @@
-//! Reads the text that `/metrics` answers with, for those who want its numbers and not the text: OpenTelemetry collectors and operators.
+//! Parses the text of `/metrics` back into numbers, for OpenTelemetry collectors and operators.
 
-/// A line of the text.
+/// One parsed line.
 #[derive(Debug, PartialEq)]
 pub(crate) enum MetricLine<'t> {
-    /// What the next metric means.
+    /// The description of the next metric.
     Help(&'t str),
-    /// A metric begins: its name and kind.
+    /// The start of a metric: its name and type.
     Type(&'t str, &'t str),
     Sample(MetricSample<'t>),
 }
 
-/// One number.
+/// One sample of a metric.
 #[derive(Debug, PartialEq)]
 pub(crate) struct MetricSample<'t> {
     pub(crate) name: &'t str,
@@ -18,7 +18,7 @@ pub(crate) struct MetricSample<'t> {
     pub(crate) value: f64,
 }
 
-/// The lines of a text, without those that say nothing.
+/// Parses the lines of a text, skipping those without content.
 pub(crate) fn read(text: &str) -> impl Iterator<Item = MetricLine<'_>> {
     text.lines().filter_map(|line| {
         if let Some(rest) = line.strip_prefix("# HELP ") {
@@ -48,7 +48,7 @@ fn sample(line: &str) -> Option<MetricSample<'_>> {
     Some(MetricSample { name, labels, value })
 }
 
-/// A text up to its closing quotation mark, and what is behind that.
+/// Unescapes a string up to its closing quote, and returns it with the remaining text.
 fn quoted(text: &str) -> Option<(String, &str)> {
     let (mut value, mut letters) = (String::new(), text.char_indices());
     while let Some((place, letter)) = letters.next() {

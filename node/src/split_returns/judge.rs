@@ -1,15 +1,15 @@
-//! When a split goes back: a pure function of what was counted.
+//! Decides when a split is rolled back, as a pure function of the counts.
 
 use std::collections::{HashMap, VecDeque};
 
-/// What was seen longer ago does not count: so many intervals, a minute in all.
+/// The length of the sliding window, in intervals: one minute in total.
 const INTERVALS: usize = 30;
-/// One in twenty answers may be late.
+/// The share of responses that may be late, in thousandths: one in twenty.
 const LATE_ALLOWED: u32 = 50;
-/// With fewer that failed or were late it may be chance.
+/// Fewer failed or late requests than this may be random noise.
 const FAILED_MIN: u64 = 5;
 
-/// What has become of requests.
+/// Counts of request outcomes.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(super) struct OutcomeCounts {
     pub(super) requests: u64,
@@ -20,7 +20,7 @@ pub(super) struct OutcomeCounts {
 /// The last minute of one part of a split, over all nodes.
 #[derive(Debug, Default)]
 pub(super) struct SplitWindow {
-    /// What each node has counted so far.
+    /// The last cumulative counts from each node.
     totals: HashMap<u64, OutcomeCounts>,
     current: OutcomeCounts,
     past: VecDeque<OutcomeCounts>,
@@ -34,10 +34,10 @@ impl OutcomeCounts {
 }
 
 impl SplitWindow {
-    /// Notes what a node has counted since it started. What it knew when it was first asked may be old.
+    /// Records a node's cumulative counts. Its first report is only a baseline, because it may include old requests.
     pub(super) fn note(&mut self, node: u64, total: OutcomeCounts) {
         let Some(before) = self.totals.insert(node, total) else { return };
-        // A node that has started again begins with nothing.
+        // A restarted node counts from zero again.
         let before = if total.requests < before.requests { OutcomeCounts::default() } else { before };
         let since = |total: u64, before: u64| total.saturating_sub(before);
         self.current = self.current.plus(OutcomeCounts {
@@ -47,7 +47,7 @@ impl SplitWindow {
         });
     }
 
-    /// An interval is over.
+    /// Closes the current interval.
     pub(super) fn advance(&mut self) {
         self.past.push_back(std::mem::take(&mut self.current));
         if self.past.len() > INTERVALS {
@@ -60,8 +60,8 @@ impl SplitWindow {
     }
 }
 
-/// Whether the new part does worse than it may, and that is not chance. Not if the part before does no better: then the fault lies behind
-/// both, and going back would help no one. `errors` is the share that may fail, in thousandths.
+/// Whether the new part is significantly worse than allowed. False if the previous part also exceeds the threshold:
+/// then the fault is behind both, and a rollback would not help. `errors` is the share that may fail, in thousandths.
 pub(super) fn must_go_back(new: OutcomeCounts, before: OutcomeCounts, errors: Option<u32>, has_latency: bool) -> bool {
     let is_over = |count: fn(&OutcomeCounts) -> u64, allowed: u32| {
         exceeds(count(&new), new.requests, allowed) && !exceeds(count(&before), before.requests, allowed)
@@ -70,7 +70,7 @@ pub(super) fn must_go_back(new: OutcomeCounts, before: OutcomeCounts, errors: Op
         || (has_latency && is_over(|counts| counts.late, LATE_ALLOWED))
 }
 
-/// Whether more are bad than are allowed, by more than two standard deviations.
+/// Whether the bad requests exceed the allowed number by more than two standard deviations.
 fn exceeds(bad: u64, requests: u64, allowed: u32) -> bool {
     let allowed = requests.saturating_mul(u64::from(allowed)) / 1_000;
     bad >= FAILED_MIN && bad > allowed + 2 * allowed.isqrt()

@@ -1,5 +1,5 @@
-//! One OpenTelemetry collector: how it is reached, what is sent again, and what is given up. It gets its headers from a file that is read
-//! each time, so that credentials can change while the node runs.
+//! The client for one OpenTelemetry collector: transport, retries, and dropping. The headers file is read for every
+//! request, so that credentials can change while the node runs.
 
 use crate::{
     config::{
@@ -42,13 +42,13 @@ use tonic::{
     transport::{Channel, Endpoint},
 };
 
-/// How long the collector may take to take something.
+/// Timeout for one export request.
 const SEND_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often it is asked to take the same.
+/// Maximum attempts for one export.
 const ATTEMPTS_MAX: u32 = 4;
-/// How long after the first failure it is asked again; each time twice as long.
+/// The backoff after the first failure. It doubles with each attempt.
 const RETRY: Duration = Duration::from_secs(1);
-/// Bytes of a file with headers, and of an answer.
+/// Maximum size of the headers file, and of a response.
 const BYTES_MAX: usize = 64 * 1024;
 
 /// One request to a collector.
@@ -62,16 +62,16 @@ pub(super) enum Export {
 /// A collector.
 pub(super) struct Collector {
     transport: Transport,
-    /// Of the standard's variable.
+    /// The headers from `OTEL_EXPORTER_OTLP_HEADERS`.
     headers: HeaderMap,
     headers_file: Option<PathBuf>,
-    /// Whether it did not take what it was sent last.
+    /// Whether the last export attempt failed.
     is_failing: AtomicBool,
 }
 
 enum Transport {
     Grpc(Channel),
-    /// The address, before `/v1/traces`.
+    /// The target, and the path prefix before `/v1/traces`.
     Http(Box<CompiledTarget>, String),
 }
 
@@ -90,7 +90,7 @@ impl Export {
 }
 
 impl Collector {
-    /// Nothing is connected yet. It must be called on a runtime.
+    /// Creates the client without connecting. Must be called inside a Tokio runtime.
     pub(super) fn new(settings: &TelemetrySettings) -> Result<Self, String> {
         let uri: Uri = settings.endpoint.parse().map_err(|_| "it is not an address".to_owned())?;
         let ca = settings.ca.as_ref().map(|file| {
@@ -104,7 +104,7 @@ impl Collector {
             }
         };
         let said = std::env::var("OTEL_EXPORTER_OTLP_HEADERS").unwrap_or_default();
-        // There values are written as in a URL.
+        // Values in this variable are percent-encoded.
         let decoded = |(name, value)| (name, percent_decode_str(value).decode_utf8_lossy());
         let fields = said.split(',').filter_map(|one| one.split_once('=')).map(decoded);
         let headers = headers(fields, "OTEL_EXPORTER_OTLP_HEADERS")?;
@@ -114,7 +114,7 @@ impl Collector {
         Ok(collector)
     }
 
-    /// Has the collector take something, or gives it up and counts that. Told to stop, it tries once.
+    /// Sends an export with retries, or drops it and counts the loss. After `stop`, it makes only one attempt.
     pub(super) async fn deliver(&self, export: Export, count: usize, stop: &CancellationToken) {
         let dropped = ::metrics::counter!("quorate_telemetry_dropped_total", "signal" => export.signal().as_str());
         for attempt in 0.. {
@@ -141,7 +141,7 @@ impl Collector {
         }
     }
 
-    /// How much of it the collector has rejected.
+    /// Sends an export once. Returns the number of items that the collector rejected.
     async fn send(&self, export: &Export) -> Result<u64, String> {
         let headers = self.headers()?;
         match &self.transport {
@@ -160,14 +160,14 @@ impl Collector {
                 fields.insert(header::HOST, target.authority.clone());
                 fields.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/x-protobuf"));
                 let answer = Fetcher::new(true).send(target, request, BYTES_MAX).await?;
-                // The answers to all signals have the same form.
+                // The responses for all signals have the same wire format.
                 let answer = ExportTraceServiceResponse::decode(answer).map_err(|error| error.to_string())?;
                 Ok(rejected(answer.partial_success.map(|part| part.rejected_spans)))
             }
         }
     }
 
-    /// What each request carries.
+    /// The headers for each request.
     fn headers(&self) -> Result<HeaderMap, String> {
         let mut all = self.headers.clone();
         if let Some(file) = &self.headers_file {
@@ -186,7 +186,7 @@ impl Collector {
     }
 }
 
-/// Header fields as people write them. Errors say nothing of their values.
+/// Parses configured headers. Errors never include the values.
 fn headers<'t>(fields: impl Iterator<Item = (&'t str, Cow<'t, str>)>, place: &str) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
     for (number, (name, value)) in (1..).zip(fields) {
@@ -229,7 +229,7 @@ fn rejected(part: Option<i64>) -> u64 {
     part.and_then(|count| u64::try_from(count).ok()).unwrap_or(0)
 }
 
-/// A channel that connects when something is sent, and again after it broke.
+/// A channel that connects lazily, and reconnects after a failure.
 fn channel(mut target: CompiledTarget) -> Result<Channel, String> {
     if let Some(tls) = &mut target.tls {
         let mut config = (*tls.config).clone();
@@ -241,7 +241,7 @@ fn channel(mut target: CompiledTarget) -> Result<Channel, String> {
     let endpoint = Endpoint::from_shared(format!("http://{authority}")).map_err(|error| error.to_string())?;
     let origin: Uri = format!("{scheme}://{authority}").parse().map_err(|_| "it is not an address".to_owned())?;
     let target = Arc::new(target);
-    // TLS is below: to the library the connection is plain.
+    // The connector handles TLS, so tonic sees a plain connection.
     let connector = tower::service_fn(move |_: Uri| {
         let target = Arc::clone(&target);
         async move { connect(&target).await.map(TokioIo::new) }

@@ -1,24 +1,25 @@
-//! Examples for the metrics that count requests (exemplars): of each route the trace of a request that was recorded lately, so that
-//! who sees slow requests in a graph finds one of them.
+//! Exemplars for the request metrics: one recent trace for each route, so that an operator who sees slow requests in a
+//! graph can find one of them.
 
 use gateway::{RequestTrace, SpanValue};
 use opentelemetry_proto::tonic::metrics::v1::{Exemplar, exemplar::Value};
 use parking_lot::Mutex;
 use std::collections::HashMap;
 
-/// Routes that have one. A cluster has fewer; beyond it, those of routes that are gone are forgotten with all others.
+/// Maximum routes with an exemplar, more than any cluster has. At the limit all entries are cleared, which drops those
+/// of deleted routes.
 const ROUTES_MAX: usize = 100_000;
 
-/// The last recorded request of each route, by its name.
+/// The last traced request of each route, by route name.
 #[derive(Default)]
 pub(super) struct TraceExamples(Mutex<HashMap<String, Exemplar>>);
 
 impl TraceExamples {
-    /// Notes traces before they are sent.
+    /// Records exemplars from traces before they are exported.
     pub(super) fn note(&self, traces: &[RequestTrace]) {
         let mut examples = self.0.lock();
         for trace in traces {
-            // The request as a whole.
+            // The first span covers the whole request.
             let Some(request) = trace.spans.first() else { continue };
             let route = request.attributes.iter().find_map(|(name, value)| match value {
                 SpanValue::Text(route) if *name == "quorate.route" => Some(route.clone()),
@@ -39,7 +40,7 @@ impl TraceExamples {
         }
     }
 
-    /// That of a route.
+    /// The exemplar of a route.
     pub(super) fn of(&self, route: &str) -> Option<Exemplar> {
         self.0.lock().get(route).cloned()
     }

@@ -1,4 +1,4 @@
-//! What the node logs, as OTLP has it. The lines on standard error stay as they are.
+//! Converts the node's log to OTLP. The output on standard error is unaffected.
 
 use super::{attribute, collector::Export, nanoseconds, scope, text};
 use clock::SystemClock;
@@ -17,14 +17,14 @@ use tracing::{
 };
 use tracing_subscriber::layer::{Context, Layer};
 
-/// There is one log, and it begins before the node does.
+/// The receiving end of the log queue. It is global because logging starts before the node does.
 static WAITING: Mutex<Option<mpsc::Receiver<LogRecord>>> = Mutex::new(None);
 
-/// Puts what is logged into a queue. What finds no room is dropped and counted.
+/// Queues log events for export. Events are dropped and counted when the queue is full.
 #[derive(Debug)]
 pub struct LogLayer(mpsc::Sender<LogRecord>);
 
-/// The layer that has the log sent.
+/// Creates the layer that exports the log.
 #[must_use]
 pub fn log_layer() -> LogLayer {
     let (queue, waiting) = mpsc::channel(super::QUEUE_MAX);
@@ -32,7 +32,7 @@ pub fn log_layer() -> LogLayer {
     LogLayer(queue)
 }
 
-/// What was logged since the layer was made. None if none was made.
+/// Takes the queue of events logged since the layer was created. `None` if no layer was created.
 pub(super) fn waiting() -> Option<mpsc::Receiver<LogRecord>> {
     WAITING.lock().take()
 }

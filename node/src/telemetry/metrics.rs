@@ -1,4 +1,4 @@
-//! What `/metrics` shows, as OTLP has it: the same names, labels and numbers.
+//! Converts the text of `/metrics` to OTLP, with the same names, labels and values.
 
 use super::{attribute, collector::Export, examples::TraceExamples, nanoseconds, scope, text};
 use crate::ops::samples::{MetricLine, MetricSample, read};
@@ -12,10 +12,11 @@ use opentelemetry_proto::tonic::{
     resource::v1::Resource,
 };
 
-/// The metric whose series have examples.
+/// The metric whose series get exemplars.
 const REQUEST_DURATION: &str = "quorate_request_duration_seconds";
 
-/// All that a text says, and how many numbers that is. Counters began, and are read, at these times.
+/// Converts a metrics text, and returns the export with its number of data points. Counters started at `began_ms` and
+/// are read at `now_ms`.
 pub(super) fn export(
     rendered: &str,
     resource: &Resource,
@@ -64,7 +65,7 @@ fn data(kind: &str) -> Data {
     }
 }
 
-/// Adds a line to its metric. Whether it begins another series.
+/// Adds a sample to its metric. Returns whether it starts a new series.
 fn add(data: &mut Data, metric: &str, sample: MetricSample<'_>, [start_time_unix_nano, now]: [u64; 2]) -> bool {
     let MetricSample { name, mut labels, value } = sample;
     let bound = labels.iter().position(|(name, _)| name == "le").map(|place| labels.remove(place).1);
@@ -89,7 +90,7 @@ fn add(data: &mut Data, metric: &str, sample: MetricSample<'_>, [start_time_unix
             let Some(point) = points.last_mut() else { return is_new };
             match (name.strip_prefix(metric), bound) {
                 (Some("_bucket"), Some(bound)) => {
-                    // The text counts what is up to a bound, OTLP what is between two.
+                    // Prometheus buckets are cumulative, OTLP buckets are not.
                     let before: u64 = point.bucket_counts.iter().sum();
                     point.bucket_counts.push(whole(value).saturating_sub(before));
                     point.explicit_bounds.extend(bound.parse().ok().filter(|bound: &f64| bound.is_finite()));
@@ -105,7 +106,7 @@ fn add(data: &mut Data, metric: &str, sample: MetricSample<'_>, [start_time_unix
     true
 }
 
-/// A number of things.
+/// Converts a count to an integer.
 #[expect(clippy::cast_possible_truncation, clippy::cast_sign_loss, reason = "counts are whole, and the cast saturates")]
 const fn whole(value: f64) -> u64 {
     value as u64

@@ -1,4 +1,4 @@
-//! Traces of requests, as OTLP has them.
+//! Converts request traces to OTLP.
 
 use super::{attribute, collector::Export, scope, text};
 use gateway::{RequestSpan, RequestTrace, SpanSide, SpanValue};
@@ -9,7 +9,7 @@ use opentelemetry_proto::tonic::{
     trace::v1::{ResourceSpans, ScopeSpans, Span, Status, span::SpanKind, status::StatusCode},
 };
 
-/// The flag of a trace that is recorded, in the standard's bits.
+/// The `sampled` bit of the W3C trace flags.
 const SAMPLED: u32 = 1;
 
 pub(super) fn export(traces: Vec<RequestTrace>, resource: &Resource) -> Export {

@@ -1,10 +1,10 @@
-//! Requests of HTTP/1, read once: one pass over the bytes of a head judges them, finds its parts and says where the message
-//! ends, and the same state machine takes the body out of its frame. What two readers could see differently is a
-//! [`Fault`], and nothing behind it is read. Values alone: no I/O, no clock. What a request means (host, path, method) is
-//! decided in `gateway/route.rs`.
+//! A single-pass parser for HTTP/1 requests. One pass over a head validates it, locates its parts and determines where
+//! the message ends. The same state machine removes the body's framing. Anything that two parsers could read
+//! differently is a [`Fault`], and nothing after it is read. Plain values only: no I/O, no clock. The meaning of a
+//! request (host, path, method) is decided in `gateway/src/screen.rs` and `gateway/src/routed.rs`.
 //!
-//! The caller keeps what has come in a buffer. [`RequestReader`] takes a head out of it when that is whole, and
-//! [`BodyReader`] takes out what there is of a body; neither copies it.
+//! The caller buffers the received bytes. [`RequestReader`] takes a head from the buffer once it is complete, and
+//! [`BodyReader`] takes the available part of a body. Neither copies the data.
 
 pub mod answer;
 mod body;
@@ -21,12 +21,12 @@ pub use fault::Fault;
 pub use head::{control_byte, is_method, is_named, is_token};
 pub use request::{MalformedRequest, ReadRequest, RequestReader};
 
-/// What a head may take.
+/// Size limits for a request head.
 #[derive(Clone, Copy, Debug)]
 pub struct Bounds {
-    /// Bytes from the request line to the empty line.
+    /// Maximum bytes from the request line to the empty line.
     pub head_bytes_max: usize,
-    /// Header fields.
+    /// Maximum number of headers.
     pub fields_max: usize,
 }
 

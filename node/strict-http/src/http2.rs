@@ -1,17 +1,19 @@
-//! Counts the frames of an HTTP/2 client before the parser sees them. The parser bounds streams, resets of streams that
-//! were not accepted yet, header lists and the frames of a header block. It does not bound frames that request nothing
-//! and still cost work: pings, settings, resets of streams that had begun. These use up a budget that grows with time
-//! and with what the gateway sends, so that an ordinary client is never near its end. Plain values: no I/O, no clock.
+//! Counts the frames of an HTTP/2 client before the parser sees them. The parser limits streams, resets of streams not
+//! yet accepted, header lists and the frames of a header block. It does not limit frames that request nothing and still
+//! cost work: pings, settings, and resets of accepted streams. These spend a budget that refills with time and with the
+//! bytes that the gateway sends, so an ordinary client never comes close to exhausting it. Plain values: no I/O, no
+//! clock.
 
-/// What a client may do at once.
+/// The burst size of the budget, in frames.
 const BUDGET_MAX: u32 = 4096;
-/// What it may go on doing.
+/// The sustained rate, in frames per second.
 const BUDGET_PER_SECOND: u64 = 512;
-/// What we send for one more. A pong or an acknowledgement is worth less than what asked for it.
+/// Bytes that the gateway must send to earn the client one more frame. A pong or an acknowledgement earns less than the
+/// frame that caused it.
 const BYTES_PER_FRAME: usize = 64;
-/// A reset has made us begin a request, and end it (CVE-2023-44487).
+/// A reset costs more, because the gateway has started a request and must abort it (CVE-2023-44487).
 const RESET_COST: u32 = 4;
-/// Length, type, flags and stream of a frame.
+/// The size of a frame header: length, type, flags and stream id.
 const HEADER_BYTES: usize = 9;
 
 const DATA: u8 = 0;
@@ -19,17 +21,17 @@ const HEADERS: u8 = 1;
 const RST_STREAM: u8 = 3;
 const END_STREAM: u8 = 1;
 
-/// The frames of a client.
+/// The frame counter and budget of one client connection.
 #[derive(Debug)]
 pub struct Frames {
     header: [u8; HEADER_BYTES],
-    /// So many bytes of it have come.
+    /// Bytes of `header` received so far.
     header_bytes: usize,
     /// Bytes of the frame that are still to come.
     left: usize,
     budget: u32,
     filled_us: u64,
-    /// What we sent that has not been made into budget.
+    /// Bytes sent that have not yet been converted into budget.
     sent_bytes: usize,
 }
 
@@ -38,7 +40,7 @@ pub struct Frames {
 pub struct Flood;
 
 impl Frames {
-    /// The client's preface, of so many bytes, comes before its frames.
+    /// `preface_bytes` is the length of the client's preface, which precedes its frames.
     pub const fn new(preface_bytes: usize) -> Self {
         Self {
             header: [0; HEADER_BYTES],
@@ -50,7 +52,7 @@ impl Frames {
         }
     }
 
-    /// So much went to the client.
+    /// Records bytes sent to the client, which refill the budget.
     pub fn sent(&mut self, bytes: usize) {
         self.sent_bytes = self.sent_bytes.saturating_add(bytes);
         if self.budget < BUDGET_MAX {
@@ -59,7 +61,7 @@ impl Frames {
         self.sent_bytes %= BYTES_PER_FRAME;
     }
 
-    /// Counts what has come. `now_us` is asked for only where it matters.
+    /// Charges the frames in the received bytes. `now_us` is called only when the time is needed.
     pub fn count(&mut self, mut bytes: &[u8], now_us: impl Fn() -> u64) -> Result<(), Flood> {
         let mut cost = 0;
         while !bytes.is_empty() {
@@ -124,7 +126,7 @@ mod tests {
         frame
     }
 
-    /// How many of the same frame are taken in a burst.
+    /// How many copies of a frame are accepted in a burst.
     fn burst(frame: &[u8]) -> usize {
         let mut frames = Frames::new(0);
         (0..100_000).take_while(|_| frames.count(frame, || 1).is_ok()).count()
@@ -157,7 +159,7 @@ mod tests {
         let mut frames = Frames::new(0);
         assert_eq!(all(&mut frames, 1), 4096);
         assert_eq!(all(&mut frames, 1_000_001), 512);
-        // Not by asking often.
+        // Frequent attempts do not refill the budget faster.
         for now in 1_000_002..1_001_000 {
             assert_eq!(all(&mut frames, now), 0);
         }

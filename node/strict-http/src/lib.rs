@@ -1,5 +1,5 @@
-//! What may be read off the wire: HTTP/1 messages, HTTP/2 frames and request paths, judged before a lenient parser or an
-//! upstream could see them differently. Values alone: no I/O, no clock, no state of the cluster.
+//! Strict validation of wire input: HTTP/1 messages, HTTP/2 frames and request paths. They are checked before a lenient
+//! parser or an upstream could read them differently. Plain values only: no I/O, no clock, no cluster state.
 
 pub mod http1;
 pub mod http2;

@@ -1,27 +1,27 @@
-//! What a path may look like, in a request and in a route's pattern. One form is routed, authorized, logged and
-//! forwarded, so that no two of them can disagree about which resource a request means.
+//! Validates and normalises paths, in requests and in route patterns. One canonical form is routed, authorized, logged
+//! and forwarded, so that no two of these stages can disagree about which resource a request means.
 //!
-//! Refused (400), in the part before `?`:
-//! - what does not begin with `/`;
+//! Rejected (400), in the part before `?`:
+//! - a path that does not begin with `/`;
 //! - a segment `.` or `..`, also written as `%2e` or followed by `;` or `%3B`;
 //! - a backslash, a control character, a space or a byte outside ASCII;
 //! - `%5C` and encoded control characters;
-//! - a percent sign without two hexadecimal digits, escapes that are not UTF-8 (overlong forms among them), and an encoded
-//!   percent sign that two digits follow: decoded twice it would be something else.
+//! - a percent sign without two hexadecimal digits, escapes that are not UTF-8 (including overlong forms), and an
+//!   encoded percent sign followed by two digits, which would change if decoded twice.
 //!
-//! Normalised: what RFC 3986 lets stand plainly in a segment does, whether it was encoded or not, and everything else is
-//! encoded, with upper-case digits. Two ways of writing one path are one path from there on. The exceptions are `+` and
-//! `;`: `%2B` and `%3B` stay as they are, because to some upstreams they differ from the plain character.
+//! Normalised: characters that RFC 3986 allows unencoded in a segment are decoded, and all others are encoded with
+//! upper-case digits. From then on, two spellings of one path are identical. The exceptions are `+` and `;`: `%2B` and
+//! `%3B` stay encoded, because some upstreams distinguish them from the plain character.
 //!
-//! What upstreams read in different ways (`%2F`, `;`, `//`) stays as it is and is reported: the route decides whether it is
-//! refused. See [`ambiguity`].
+//! Sequences that upstreams read in different ways (`%2F`, `;`, `//`) are kept and reported, and the route decides
+//! whether to reject them. See [`ambiguity`].
 
 pub mod ambiguity;
 
 use ambiguity::Ambiguities;
 use std::borrow::Cow;
 
-/// Why a path is refused.
+/// Why a path is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum PathError {
     /// `*`, or empty.
@@ -39,10 +39,10 @@ pub enum PathError {
     /// `.` or `..`.
     #[error("the path has a dot segment")]
     DotSegment,
-    /// Another route judges what an upstream may take the path for.
+    /// An upstream may read the path as one that belongs to another route.
     #[error("the path could be taken for one of another route")]
     OtherRoute,
-    /// A path that can be read in several ways is bounded.
+    /// An ambiguous path exceeds the length limit for such paths.
     #[error("the path is too long for what it holds")]
     TooLong,
     /// A backslash, a control character, …
@@ -56,16 +56,16 @@ pub enum PathError {
     EncodedTwice,
 }
 
-/// The one form of a path.
+/// The canonical form of a path.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Canonical<'r> {
-    /// What was asked for, nearly always.
+    /// The canonical path, which is nearly always the requested one.
     pub path: Cow<'r, str>,
-    /// What it holds that a route must permit.
+    /// The ambiguities in the path, which a route must permit.
     pub holds: Ambiguities,
 }
 
-/// Checks a path and gives the one form of it.
+/// Validates a path and returns its canonical form.
 ///
 /// # Errors
 /// [`PathError`] says which rule is broken.
@@ -91,7 +91,7 @@ pub fn canonical(raw: &str) -> Result<Canonical<'_>, PathError> {
     Ok(Canonical { path: Cow::Borrowed(raw), holds: Ambiguities::default() })
 }
 
-/// What stands plainly in a segment (RFC 3986, `pchar`), but for `;`.
+/// Whether a byte may appear unencoded in a segment (RFC 3986, `pchar`), except for `;`.
 const fn is_plain(byte: u8) -> bool {
     byte.is_ascii_alphanumeric()
         || matches!(
@@ -164,7 +164,7 @@ fn rewrite(raw: &str) -> Result<Canonical<'_>, PathError> {
     if std::str::from_utf8(&decoded).is_err() {
         return Err(PathError::Encoding);
     }
-    // Only now: escapes of digits have become digits.
+    // Checked last, because encoded digits have now been decoded.
     if path.split("%25").skip(1).any(|rest| rest.bytes().take(2).filter_map(digit).count() == 2) {
         return Err(PathError::EncodedTwice);
     }
@@ -196,7 +196,7 @@ mod tests {
     use super::*;
     use proptest::prelude::*;
 
-    /// The one form where a route permits nothing.
+    /// The canonical form on a route that permits no ambiguities.
     fn strict(raw: &str) -> Result<String, PathError> {
         let canonical = canonical(raw)?;
         canonical.holds.check(Ambiguities::default())?;
@@ -216,7 +216,7 @@ mod tests {
     fn escapes_get_their_one_form() {
         assert_eq!(strict("/%61dmin/%7Eu%2d%5F").unwrap(), "/admin/~u-_");
         assert_eq!(strict("/a%c3%bc%3b").unwrap(), "/a%C3%BC%3B");
-        // What may stand plainly does, and nothing else: a rule for the one is a rule for the other.
+        // Exactly the allowed characters end up unencoded, so a rule for one spelling covers the other.
         assert_eq!(strict("/%40me/%21%24%26%27%28%29%2A%2C%3D%3a").unwrap(), "/@me/!$&'()*,=:");
         assert_eq!(strict("/a|b\"{}[]^").unwrap(), "/a%7Cb%22%7B%7D%5B%5D%5E");
         assert_eq!(strict("/a%7cb").unwrap(), strict("/a|b").unwrap());
@@ -291,7 +291,7 @@ mod tests {
         assert_eq!(held("/a;%2F//%3B"), Ok(("/a;%2F//%3B".to_owned(), all)));
         assert_eq!(all.check(Ambiguities::ENCODED_SLASH), Err(PathError::Semicolon));
         assert_eq!(all.check(all), Ok(()));
-        // Whatever is permitted.
+        // Rejected whatever the route permits.
         for path in ["/a/..;x/b", "/a//../b", "/a;\\", "/a;%00", "/a%252F", "/%2F%5C"] {
             assert!(canonical(path).is_err(), "{path}");
         }

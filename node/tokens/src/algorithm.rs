@@ -1,5 +1,5 @@
-//! The algorithms that can sign a token (RFC 7518, RFC 8037, RFC 9864): public keys alone. A shared secret would let every
-//! node that verifies tokens also make them.
+//! The accepted signature algorithms (RFC 7518, RFC 8037, RFC 9864). All are public-key algorithms, because a shared
+//! secret would let every node that verifies tokens also create them.
 
 use aws_lc_rs::signature::{
     ECDSA_P256_SHA256_FIXED, ECDSA_P384_SHA384_FIXED, ECDSA_P521_SHA512_FIXED, ED25519, EcdsaVerificationAlgorithm,
@@ -21,11 +21,11 @@ pub enum Algorithm {
     Es256,
     Es384,
     Es512,
-    /// On Ed25519, the only curve of it that is in use.
+    /// With Ed25519, the only such curve in use.
     EdDsa,
 }
 
-/// What an algorithm needs of a key.
+/// The kind of key that an algorithm requires.
 #[derive(Clone, Copy)]
 pub(crate) enum KeyRequirement {
     Rsa(&'static RsaParameters),
@@ -42,7 +42,7 @@ pub(crate) enum Curve {
 }
 
 impl Algorithm {
-    /// All of them.
+    /// All supported algorithms.
     pub const ALL: [Self; 10] = [
         Self::Rs256,
         Self::Rs384,
@@ -56,7 +56,7 @@ impl Algorithm {
         Self::EdDsa,
     ];
 
-    /// As `alg` names it.
+    /// The name used in `alg`.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -73,7 +73,7 @@ impl Algorithm {
         }
     }
 
-    /// The algorithm of this name. `Ed25519` is the name that RFC 9864 gives to what `EdDSA` means here.
+    /// Looks up an algorithm by name. `Ed25519` is RFC 9864's name for what `EdDSA` means here.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         match name {

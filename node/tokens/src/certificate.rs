@@ -1,12 +1,12 @@
-//! Tokens that are bound to a client certificate (RFC 8705): a stolen one is of no use without the certificate's key, which
-//! the TLS handshake has proved.
+//! Tokens that are bound to a client certificate (RFC 8705). A stolen token is useless without the certificate's key,
+//! and the TLS handshake has proved that the client holds that key.
 
 use crate::{Confirmation, TokenError};
 
 /// Whether a request over a connection with this client certificate (SHA-256 of its DER) may use a token.
 ///
 /// # Errors
-/// [`TokenError::NotBound`] if the token asks for another proof.
+/// [`TokenError::NotBound`] if the token requires a different proof.
 pub fn check(bound_to: &Confirmation, certificate: Option<&[u8; 32]>) -> Result<(), TokenError> {
     match (bound_to, certificate) {
         (Confirmation::Certificate(wanted), Some(shown)) if wanted == shown => Ok(()),

@@ -1,4 +1,4 @@
-//! What a token says, typed: claims that have a meaning here are of the type that they must have, or the token is refused.
+//! Typed access to a token's claims. If a claim that the gateway interprets has the wrong type, the token is rejected.
 
 use crate::{
     IssuerSettings, TokenError, TokenProfile,
@@ -13,24 +13,24 @@ use memchr::{memchr, memmem};
 use serde_json::{Map, Value};
 use std::{fmt, sync::OnceLock};
 
-/// The last second of the year 9999: a later date is a mistake, such as milliseconds in the place of seconds.
+/// The last second of the year 9999. A later date is a mistake, such as milliseconds instead of seconds.
 const DATE_MAX: f64 = 253_402_300_799.0;
 
 /// The claims of a token, by name.
 pub type Claims = Map<String, Value>;
 
-/// All claims of a token that was verified: their text, which is read when one is asked for. Of most tokens none is.
+/// All claims of a verified token. They are kept as text and parsed on first access, which most tokens never see.
 #[derive(Clone, Debug, Default)]
 pub struct TokenClaims {
     text: Vec<u8>,
     members: OnceLock<Box<Claims>>,
 }
 
-/// Where a claim is: its name, or the names on the way to it, as in `realm_access.roles`.
+/// The path to a claim: its name, or a dotted path such as `realm_access.roles`.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClaimPath(Box<str>);
 
-/// What a client must prove to have (`cnf`, RFC 7800).
+/// What a client must prove that it holds (`cnf`, RFC 7800).
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Confirmation {
     /// The private key whose public half has this thumbprint (RFC 9449).
@@ -49,20 +49,20 @@ pub(crate) struct Registered<'c> {
 }
 
 impl ClaimPath {
-    /// A path from its text.
+    /// Creates a path from its text.
     #[must_use]
     pub fn new(path: &str) -> Self {
         Self(path.into())
     }
 
-    /// Its text.
+    /// The path as text.
     #[must_use]
     pub fn as_str(&self) -> &str {
         &self.0
     }
 
-    /// The claim, if it is there. Names of claims may hold dots themselves, as `https://example.com/roles` does: a claim that
-    /// is called like all that is left of the path comes first.
+    /// Looks up the claim. Claim names may contain dots, as `https://example.com/roles` does, so a claim named like the
+    /// whole remaining path takes precedence.
     pub(crate) fn find<'c, O: Object>(&self, claims: &'c O) -> Option<&'c O::Value> {
         fn below<'c, O: Object>(claims: &'c O, path: &str) -> Option<&'c O::Value> {
             claims.member(path).or_else(|| {
@@ -76,7 +76,7 @@ impl ClaimPath {
     }
 }
 
-/// An object in which a [`ClaimPath`] leads somewhere: as it lies in its text, or as it is kept.
+/// A JSON object, borrowed or owned, in which a [`ClaimPath`] can be looked up.
 pub(crate) trait Object {
     type Value;
     fn member(&self, name: &str) -> Option<&Self::Value>;
@@ -105,20 +105,21 @@ impl Object for Claims {
 }
 
 impl TokenClaims {
-    /// Those of this text, which was read before.
+    /// Wraps claims text that has already been parsed successfully.
     pub(crate) fn new(text: Vec<u8>) -> Self {
         Self { text, members: OnceLock::new() }
     }
 
-    /// All of them.
+    /// All claims.
     pub fn members(&self) -> &Claims {
         self.members.get_or_init(|| Box::new(json::object(&self.text).unwrap_or_default()))
     }
 
-    /// One of them.
+    /// One claim, by name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Value> {
-        // Mostly it is not there, which the text shows: an escape alone could hide it.
+        // The claim is usually absent, which a substring search shows without parsing. Only an escape could hide the
+        // name.
         let may_be_there = memmem::find(&self.text, name.as_bytes()).is_some() || memchr(b'\\', &self.text).is_some();
         may_be_there.then(|| self.members().get(name)).flatten()
     }
@@ -130,12 +131,13 @@ impl fmt::Display for ClaimPath {
     }
 }
 
-/// A claim that is text if it is there.
+/// Reads an optional claim that must be a string.
 pub(crate) fn text<'c>(claims: &'c Members<'_>, name: &'static str) -> Result<Option<&'c str>, TokenError> {
     claims.get(name).map(|value| value.as_text().ok_or(TokenError::ClaimType(name))).transpose()
 }
 
-/// A claim by which tokens are revoked: a longer text than a revocation can hold could not be.
+/// Reads a claim that revocations match on. A value longer than a revocation can hold is rejected, because it could not
+/// be revoked.
 fn revocable<'c>(claims: &'c Members<'_>, name: &'static str) -> Result<Option<&'c str>, TokenError> {
     match text(claims, name)? {
         Some(text) if text.len() > REVOKED_TEXT_BYTES_MAX => Err(TokenError::ClaimType(name)),
@@ -153,7 +155,7 @@ pub(crate) fn date(claims: &Members<'_>, name: &'static str) -> Result<Option<Wa
     Ok(Some(Wall((seconds * 1_000.0) as u64)))
 }
 
-/// Checks the registered claims, and those that a profile asks for. Not `aud`: see [`check_audience`].
+/// Checks the registered claims and those that the profile requires, except `aud`: see [`check_audience`].
 pub(crate) fn check<'c>(
     claims: &'c Members<'_>,
     settings: &IssuerSettings,
@@ -187,7 +189,7 @@ pub(crate) fn check<'c>(
     Ok(Registered { subject, id, issued_at, expires })
 }
 
-/// One text or a list of texts, one of which must be ours.
+/// Checks that `aud`, a string or a list of strings, contains one of our audiences.
 pub(crate) fn check_audience(claims: &Members<'_>, ours: &[String]) -> Result<(), TokenError> {
     let is_ours = |audience: &str| ours.iter().any(|ours| ours == audience);
     let named = match claims.get("aud") {
@@ -199,7 +201,7 @@ pub(crate) fn check_audience(claims: &Members<'_>, ours: &[String]) -> Result<()
     if named { Ok(()) } else { Err(TokenError::Audience) }
 }
 
-/// A list of texts, or one text alone.
+/// Reads a list of strings or a single string.
 fn texts<'v>(value: &'v Json<'_>) -> Option<Vec<&'v str>> {
     match value {
         Json::Text(text) => Some(vec![text]),
@@ -228,7 +230,7 @@ pub(crate) fn roles(claims: &Members<'_>, settings: &IssuerSettings) -> Result<V
     }
 }
 
-/// The scopes of the token: a list, or one text in which spaces divide them (RFC 8693, section 4.2).
+/// The token's scopes: a list, or one space-separated string (RFC 8693, section 4.2).
 pub(crate) fn scopes(claims: &Members<'_>, settings: &IssuerSettings) -> Result<Vec<Box<str>>, TokenError> {
     let found = match &settings.scopes {
         Some(path) => path.find(claims),
@@ -244,7 +246,7 @@ pub(crate) fn scopes(claims: &Members<'_>, settings: &IssuerSettings) -> Result<
     }
 }
 
-/// What the client must prove to have. A way that is not known here cannot be proved, so the token is refused.
+/// Reads `cnf`. An unknown confirmation method cannot be proved, so the token is rejected.
 pub(crate) fn confirmation(claims: &Members<'_>) -> Result<Option<Confirmation>, TokenError> {
     let members = match claims.get("cnf") {
         None => return Ok(None),

@@ -1,5 +1,5 @@
-//! Proofs of possession in the `DPoP` header (RFC 9449): the client signs method and address of each request with a key of its
-//! own, and the token says which key that is. A stolen token is of no use without it.
+//! Proofs of possession in the `DPoP` header (RFC 9449). The client signs the method and URL of each request with its
+//! own key, and the token names that key. A stolen token is useless without the key.
 
 use crate::{
     Algorithm, Confirmation, TokenError, claims,
@@ -11,52 +11,52 @@ use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use machine::Wall;
 use std::collections::HashSet;
 
-/// Bytes of a proof: a key, a signature and an address.
+/// Maximum bytes of a proof, which holds a key, a signature and a URL.
 const PROOF_BYTES_MAX: usize = 8 * 1024;
-/// How old a proof may be. Clients make one for each request.
+/// Maximum age of a proof. Clients create one for each request.
 const AGE_MAX_MS: u64 = 60_000;
-/// How far a client's clock may be ahead or behind. It is no server.
+/// How far a client's clock may be ahead or behind. Clients keep time less accurately than servers.
 const CLOCK_SKEW_MS: u64 = 30_000;
-/// Proofs that are remembered of each half of the time for which one can be used: about 30 MB each.
+/// Maximum proofs in each of the two generations of the replay cache: about 30 MB each.
 const REMEMBERED_MAX: usize = 500_000;
 
 /// The request that a proof must be for.
 #[derive(Clone, Copy, Debug)]
 pub struct Request<'a> {
-    /// `GET`
+    /// The HTTP method, such as `GET`.
     pub method: &'a str,
-    /// As the client wrote it, without query: `https://api.example/orders/7`.
+    /// The URL as the client sent it, without the query: `https://api.example/orders/7`.
     pub url: &'a str,
-    /// The token that came with it.
+    /// The request's access token.
     pub token: &'a str,
 }
 
-/// A proof that fits its request. It must also be the first of its kind: see [`Replays`].
+/// A proof that matches its request. It must also be unused: see [`Replays`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub struct Proof {
     /// SHA-256 of the key's thumbprint and the proof's `jti`.
     id: [u8; 32],
 }
 
-/// Why a proof is refused.
+/// Why a proof is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum ProofError {
-    /// Its form, algorithm or claims.
+    /// The proof's format, algorithm or claims are invalid.
     #[error("the DPoP proof: {0}")]
     Token(#[from] TokenError),
     /// `typ` is not `dpop+jwt`.
     #[error("the DPoP header holds another kind of token")]
     OtherType,
-    /// Its key is no public key that can verify.
+    /// The embedded key is not a usable public key.
     #[error("the key in the DPoP proof cannot be used: {0}")]
     Key(&'static str),
     /// The token is bound to another key, or to none.
     #[error("the DPoP proof is signed with another key than the token is bound to")]
     OtherKey,
-    /// It is for another method, address or token.
+    /// The proof is for another method, URL or token.
     #[error("the DPoP proof is for another request: its `{0}` does not fit")]
     OtherRequest(&'static str),
-    /// It is too old, or from the future.
+    /// The proof is too old, or from the future.
     #[error("the DPoP proof is too old or from the future")]
     Outdated,
 }
@@ -64,7 +64,7 @@ pub enum ProofError {
 /// Checks the proof that came with a request.
 ///
 /// # Errors
-/// [`ProofError`] says what does not fit.
+/// [`ProofError`] gives the reason.
 pub fn check(proof: &str, request: &Request<'_>, bound_to: &Confirmation, now: Wall) -> Result<Proof, ProofError> {
     let jws = Jws::parse(proof, PROOF_BYTES_MAX, EmbeddedKey::Expected)?;
     if jws.media_type.as_deref() != Some("dpop+jwt") {
@@ -105,8 +105,8 @@ fn verify(jws: &Jws<'_>, key: &VerifyingKey, algorithm: Algorithm) -> Result<(),
     verifier.verify_sig(jws.message, &jws.signature).map_err(|_| TokenError::Signature)
 }
 
-/// Whether two addresses are the same but for query, fragment, the case of the host, and the scheme and its own port: before the
-/// gateway there may be a balancer that ended TLS.
+/// Compares two URLs, ignoring query, fragment, host case, scheme and the scheme's default port. The scheme is ignored
+/// because a load balancer in front of the gateway may terminate TLS.
 fn is_same_address(one: &str, other: &str) -> bool {
     let parts = |url: &str| {
         let url = url.split(['?', '#']).next().unwrap_or_default();
@@ -121,7 +121,7 @@ fn is_same_address(one: &str, other: &str) -> bool {
     parts(one).is_some_and(|one| Some(one) == parts(other))
 }
 
-/// The proofs that were used, for as long as they could be used again.
+/// The replay cache: used proofs, kept for as long as they would still be accepted.
 #[derive(Debug, Default)]
 pub struct Replays {
     present: HashSet<Proof>,
@@ -130,9 +130,9 @@ pub struct Replays {
 }
 
 impl Replays {
-    /// Takes note of a proof. `false` if it was used before, or if there is no room to remember it.
+    /// Records a proof. Returns `false` if it was used before or the cache is full.
     pub fn admit(&mut self, proof: Proof, now: Wall) -> bool {
-        // A proof can be used from a skew before it was made until its age and a skew after.
+        // A proof is accepted from one skew before its `iat` until the maximum age plus one skew after it.
         let usable_ms = AGE_MAX_MS + 2 * CLOCK_SKEW_MS;
         if self.since.plus_ms(usable_ms) <= now {
             let is_long_ago = self.since.plus_ms(2 * usable_ms) <= now;

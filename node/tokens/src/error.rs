@@ -1,27 +1,27 @@
-//! Why a token is refused: one reason each, for operators. A client learns none of them.
+//! The reasons for rejecting a token. They are for operators and never shown to clients.
 
-/// Why a token is refused.
+/// Why a token is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum TokenError {
-    /// It has more than [`crate::TOKEN_BYTES_MAX`] bytes.
+    /// The token has more than [`crate::TOKEN_BYTES_MAX`] bytes.
     #[error("the token is longer than {} bytes", crate::TOKEN_BYTES_MAX)]
     TooLong,
-    /// It is not three parts of base64url, divided by dots.
+    /// The token is not three dot-separated base64url parts.
     #[error("the token is no signed JSON Web Token: it must be three parts of base64url without padding")]
     Malformed,
-    /// It has the five parts of an encrypted token.
+    /// The token has the five parts of an encrypted token.
     #[error("the token is encrypted: have the issuer sign it and not encrypt it")]
     Encrypted,
-    /// The header is no JSON object, or a parameter in it is of a wrong type.
+    /// The header is not a JSON object, or one of its parameters has the wrong type.
     #[error("the header of the token cannot be read")]
     Header,
-    /// The claims are no JSON object.
+    /// The claims are not a JSON object.
     #[error("the claims of the token cannot be read")]
     Claims,
-    /// A member of the header or the claims comes twice.
+    /// The header or the claims have a duplicate member.
     #[error("a member of the token's JSON comes twice: two readers could see two different tokens")]
     DuplicateMember,
-    /// `alg` is `none`, in whatever spelling.
+    /// `alg` is `none`, in any letter case.
     #[error("the token is not signed: its algorithm is \"none\"")]
     Unsigned,
     /// `alg` names a shared secret.
@@ -39,16 +39,16 @@ pub enum TokenError {
     /// The header holds a key.
     #[error("the token brings its own key: only keys that the issuer publishes are used")]
     EmbeddedKey,
-    /// `typ` says that it is no access token.
+    /// `typ` says that this is not an access token.
     #[error("`typ` says that this is another kind of token, which is not for this use")]
     OtherType,
-    /// A claim that has a meaning is of a wrong type or out of range.
+    /// A claim that the gateway interprets has the wrong type or is out of range.
     #[error("the claim `{0}` is not of the type that it must have")]
     ClaimType(&'static str),
-    /// A claim that must be there is not.
+    /// A required claim is missing.
     #[error("the claim `{0}` is missing")]
     ClaimMissing(&'static str),
-    /// A claim that the issuer's settings name is of a wrong type.
+    /// A claim that the issuer's settings name has the wrong type.
     #[error("a claim that the issuer's settings name (consumer, roles or scopes) holds something else than text")]
     MappedClaimType,
     /// `iss` is none of the trusted issuers.
@@ -59,13 +59,13 @@ pub enum TokenError {
         "the token is for another audience: add its `aud` to the issuer's `audiences` if it is meant for this gateway"
     )]
     Audience,
-    /// It has ended.
+    /// The token has expired.
     #[error("the token has expired")]
     Expired,
     /// `nbf` or `iat` lies in the future.
     #[error("the token is not valid yet: if it was just issued, the clocks differ by more than `clock_skew`")]
     NotYetValid,
-    /// It lives longer than a revocation is kept.
+    /// The token's lifetime is longer than revocations are kept.
     #[error("the token lives longer than 400 days, so it could not be revoked: have the issuer issue shorter ones")]
     LivesTooLong,
     /// No key of the issuer has the token's `kid`.
@@ -77,24 +77,24 @@ pub enum TokenError {
     /// The signature is wrong.
     #[error("the signature of the token is wrong")]
     Signature,
-    /// Its issuer says that it is none, has ended or was revoked (RFC 7662).
+    /// Introspection reports that the token is unknown, expired or revoked (RFC 7662).
     #[error("its issuer says that the token is not active: it has ended, was revoked, or is none")]
     Inactive,
-    /// Only its issuer can read it, and is not asked here.
+    /// The token needs introspection, which is not done in this context.
     #[error(
         "only its issuer can read the token, and is not asked for an explanation: send a request, and look into the access log"
     )]
     Opaque,
-    /// It is bound to a key or certificate, and the request does not prove that the client has it.
+    /// The token is bound to a key or certificate, and the request does not prove that the client holds it.
     #[error("the token is bound to a key or certificate that the client did not prove to have")]
     NotBound,
-    /// It is bound to nothing, and the issuer's settings want that.
+    /// The token is not bound, but the issuer's settings require a binding.
     #[error("the token is bound to no key or certificate of its client, which the issuer's `bound_tokens` asks for")]
     Unbound,
 }
 
 impl TokenError {
-    /// As the access log names it: stable, and without what the token says.
+    /// The reason in the access log. It is stable and contains nothing from the token.
     #[must_use]
     pub const fn reason(&self) -> &'static str {
         match self {

@@ -1,5 +1,5 @@
-//! What an issuer answers about a token that only it can read (RFC 7662, section 2.2). Nothing is signed: the answer must have come from
-//! the issuer itself.
+//! Parses introspection responses for opaque tokens (RFC 7662, section 2.2). They are not signed, so a response must
+//! come directly from the issuer.
 
 use crate::{
     TOKEN_BYTES_MAX, TokenError, TrustedIssuer, VerifiedToken,
@@ -11,14 +11,14 @@ use crate::{
 use machine::Wall;
 use serde_json::{Value, json};
 
-/// How long a token lasts that does not say when it ends, in seconds. Its issuer is asked again much sooner; this is for what is in
-/// flight.
+/// The assumed lifetime, in seconds, of a token without `exp`. The token is introspected again much sooner; this only
+/// bounds in-flight requests.
 const LIFE_S: u64 = 24 * 60 * 60;
 
-/// The token that an answer describes.
+/// Builds the token that an introspection response describes.
 ///
 /// # Errors
-/// [`TokenError`] says why it is refused.
+/// [`TokenError`] says why the token is rejected.
 pub fn introspected(answer: &[u8], issuer: &TrustedIssuer, now: Wall) -> Result<VerifiedToken, TokenError> {
     let settings = &issuer.settings;
     let mut claims = json::object(answer).map_err(|invalid| match invalid {
@@ -28,7 +28,7 @@ pub fn introspected(answer: &[u8], issuer: &TrustedIssuer, now: Wall) -> Result<
     if claims.remove("active") != Some(Value::Bool(true)) {
         return Err(TokenError::Inactive);
     }
-    // Members that a token has, and an answer may leave out.
+    // Fill in claims that a token must have but a response may omit.
     let end = (now.0 / 1_000).saturating_add(LIFE_S);
     claims.entry("iss").or_insert_with(|| json!(*settings.issuer));
     claims.entry("exp").or_insert_with(|| json!(end));
@@ -46,8 +46,8 @@ pub fn introspected(answer: &[u8], issuer: &TrustedIssuer, now: Wall) -> Result<
     Ok(VerifiedToken { claims: TokenClaims::new(text), ..token })
 }
 
-/// A refresh token is active as well, and must open nothing. Issuers say in different ways what a token is, and one of them must say
-/// that it is an access token, unless it has to be for an audience.
+/// Rejects refresh tokens, which are also active but must grant no access. Issuers state a token's type in different
+/// claims. One of them must say that it is an access token, unless an audience is required.
 fn check_kind(claims: &Members<'_>, has_audience: bool) -> Result<(), TokenError> {
     let is = |name, kinds: &[&str]| {
         let said = claims::text(claims, name)?;
@@ -64,7 +64,7 @@ fn check_kind(claims: &Members<'_>, has_audience: bool) -> Result<(), TokenError
     if has_audience || said.contains(&Some(true)) { Ok(()) } else { Err(TokenError::ClaimMissing("token_type")) }
 }
 
-/// The issuer that a JSON Web Token names; nothing if it is another kind of token. Nothing is verified.
+/// The issuer that a JSON Web Token names, or `None` for other kinds of token. Nothing is verified.
 #[must_use]
 pub fn claimed_issuer(token: &str) -> Option<String> {
     let jws = Jws::parse(token, TOKEN_BYTES_MAX, EmbeddedKey::Refused).ok()?;

@@ -1,55 +1,55 @@
-//! An issuer that is trusted: what its tokens must look like, and with which keys they are signed.
+//! A trusted issuer: the requirements for its tokens, and the keys that sign them.
 
 use crate::{Algorithm, ClaimPath, KeySet};
 use machine::Name;
 use std::{sync::Arc, time::Duration};
 
-/// What is asked of the tokens of an issuer.
+/// The requirements for an issuer's tokens.
 #[derive(Clone, Debug)]
 pub struct IssuerSettings {
-    /// What the gateway calls the issuer.
+    /// The issuer's name in the gateway.
     pub name: Name,
     /// The `iss` of its tokens, compared byte by byte.
     pub issuer: Arc<str>,
-    /// One of them must be in the `aud` of each token.
+    /// Each token's `aud` must contain one of these.
     pub audiences: Vec<String>,
-    /// Which algorithms may sign; empty for all of [`Algorithm::ALL`].
+    /// The accepted signature algorithms. Empty accepts all of [`Algorithm::ALL`].
     pub algorithms: Vec<Algorithm>,
-    /// How far its clock and ours may differ.
+    /// How far the issuer's clock and ours may differ.
     pub clock_skew: Duration,
-    /// What tokens there are beside access tokens.
+    /// How access tokens are distinguished from other tokens.
     pub profile: TokenProfile,
-    /// Whether a token must be bound to a key or a certificate of its client: one that is stolen is of no use.
+    /// Whether tokens must be bound to a client's key or certificate, which makes stolen tokens useless.
     pub bound_only: bool,
     /// The claim that names the consumer.
     pub consumer: Option<ClaimPath>,
     /// The claim that lists roles.
     pub roles: ClaimPath,
-    /// The claim that lists scopes; without it, `scope` or else `scp`.
+    /// The claim that lists scopes. Defaults to `scope`, then `scp`.
     pub scopes: Option<ClaimPath>,
 }
 
 /// How a token shows that it is an access token.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum TokenProfile {
-    /// Any that does not say that it is something else. Most issuers do not say.
+    /// Accepts any token that does not declare another type. Most issuers declare none.
     #[default]
     Any,
-    /// Only tokens as RFC 9068 has them: typed, and with all claims that it asks for.
+    /// Accepts only RFC 9068 tokens: explicitly typed, and with all required claims.
     Rfc9068,
 }
 
 /// An issuer and its keys.
 #[derive(Clone, Debug)]
 pub struct TrustedIssuer {
-    /// What is asked of its tokens.
+    /// The requirements for the issuer's tokens.
     pub settings: IssuerSettings,
-    /// Its keys; empty until they are fetched for the first time.
+    /// The issuer's keys. Empty until they are first fetched.
     pub keys: KeySet,
 }
 
 impl IssuerSettings {
-    /// An issuer of which nothing is known but what must be.
+    /// Creates settings with defaults for everything optional.
     #[must_use]
     pub fn new(name: Name, issuer: &str, audiences: Vec<String>) -> Self {
         Self {

@@ -1,7 +1,7 @@
-//! JSON of strangers, read strictly: a member that comes twice is refused, at any depth. Two programs that each keep another
-//! of the two would see two different tokens (RFC 8725, section 2.4).
+//! Strict parsing of untrusted JSON. Duplicate members are rejected at any depth, because two programs that keep
+//! different duplicates would see two different tokens (RFC 8725, section 2.4).
 //!
-//! What is read borrows its text. Most tokens are looked at once, for a dozen of their members.
+//! Parsed values borrow from the input. Most tokens are read once, for about a dozen members.
 
 use serde::{
     Deserialize, Deserializer,
@@ -10,23 +10,23 @@ use serde::{
 use serde_json::{Map, Number, Value};
 use std::{borrow::Cow, collections::HashSet, fmt, str};
 
-/// Up to as many names are compared with each other; more are looked up.
+/// Up to this many names are compared pairwise to find duplicates. Larger objects use a hash set.
 const COMPARED_MAX: usize = 32;
-/// Members for which an object has room at first: the registered claims, and a few more.
+/// Initial capacity of an object: the registered claims and a few more.
 const MEMBERS_USUAL: usize = 12;
 
-/// Why a text is not read.
+/// Why a text is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum InvalidJson {
-    /// It is not JSON, or not UTF-8, or nested too deeply, or something follows it.
+    /// The text is not JSON, is not UTF-8, is nested too deeply, or has trailing data.
     Syntax,
-    /// A member comes twice.
+    /// A member occurs twice.
     Duplicate,
-    /// It is something else than an object.
+    /// The value is not an object.
     NotAnObject,
 }
 
-/// A value, as it lies in its text.
+/// A JSON value that borrows from its text.
 #[derive(Debug)]
 pub(crate) enum Json<'t> {
     Null,
@@ -37,23 +37,23 @@ pub(crate) enum Json<'t> {
     Object(Members<'t>),
 }
 
-/// The members of an object, in the order of the text. Each name comes once.
+/// The members of an object, in text order. Names are unique.
 #[derive(Debug)]
 pub(crate) struct Members<'t>(Vec<(Cow<'t, str>, Json<'t>)>);
 
-/// Reads an object where it lies.
+/// Parses an object that borrows from `bytes`.
 pub(crate) fn members(bytes: &[u8]) -> Result<Members<'_>, InvalidJson> {
     let text = str::from_utf8(bytes).map_err(|_| InvalidJson::Syntax)?;
     match serde_json::from_str(text) {
         Ok(Json::Object(members)) => Ok(members),
         Ok(_) => Err(InvalidJson::NotAnObject),
-        // The visitor below takes every kind of value, so the only fault of the data is what it finds itself.
+        // The visitor below accepts every type of value, so its duplicate check is the only source of data errors.
         Err(error) if error.is_data() => Err(InvalidJson::Duplicate),
         Err(_) => Err(InvalidJson::Syntax),
     }
 }
 
-/// Reads an object, to be kept.
+/// Parses an object into owned values.
 pub(crate) fn object(bytes: &[u8]) -> Result<Map<String, Value>, InvalidJson> {
     members(bytes).map(|members| members.to_map())
 }
@@ -81,7 +81,8 @@ impl<'t> Members<'t> {
     }
 }
 
-/// Most names of claims have three letters, so their length tells little. The first letter spares most calls of `memcmp`.
+/// Most claim names have three letters, so lengths rarely differ. Comparing the first byte avoids most calls to
+/// `memcmp`.
 #[inline]
 fn is_same(one: &str, other: &str) -> bool {
     one.as_bytes().first() == other.as_bytes().first() && one == other
@@ -155,7 +156,7 @@ impl<'de> Deserialize<'de> for Json<'de> {
     }
 }
 
-/// Serde's own `Cow` never borrows.
+/// A member name that borrows if it can. Serde's own `Cow` never borrows.
 struct MemberName<'t>(Cow<'t, str>);
 
 impl<'de> Deserialize<'de> for MemberName<'de> {

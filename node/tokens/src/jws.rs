@@ -1,5 +1,5 @@
-//! The outer form of a signed token (RFC 7515, compact serialization) and its header. Nothing in a header is believed: it
-//! says which of the issuer's keys to try.
+//! The outer format of a signed token (RFC 7515, compact serialization) and its header. The header is not trusted: it
+//! only selects which of the issuer's keys to try.
 
 use crate::{
     Algorithm, TokenError,
@@ -8,14 +8,14 @@ use crate::{
 use base64::{Engine, engine::general_purpose};
 use serde_json::Value;
 
-/// A token that was taken apart. Its signature has not been checked.
+/// A parsed token whose signature has not been verified.
 pub(crate) struct Jws<'a> {
-    /// What is signed.
+    /// The signed bytes.
     pub(crate) message: &'a [u8],
     pub(crate) algorithm: Algorithm,
     /// `kid`
     pub(crate) key_id: Option<Box<str>>,
-    /// `typ` without the prefix that may be left out (RFC 7515, section 4.1.9), in lower case.
+    /// `typ` in lower case, without its optional prefix (RFC 7515, section 4.1.9).
     pub(crate) media_type: Option<String>,
     /// `jwk`, where one is expected.
     pub(crate) key: Option<Value>,
@@ -23,7 +23,7 @@ pub(crate) struct Jws<'a> {
     pub(crate) signature: Vec<u8>,
 }
 
-/// Whether a header may hold the key that verifies it: that of a DPoP proof must, any other must not.
+/// Whether a header may contain the key that verifies it. A DPoP proof's header must, and any other must not.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EmbeddedKey {
     Refused,
@@ -37,7 +37,7 @@ impl<'a> Jws<'a> {
         }
         let mut dots = memchr::memchr_iter(b'.', text.as_bytes());
         let (Some(first), Some(second), None) = (dots.next(), dots.next(), dots.next()) else {
-            // An encrypted one has five (RFC 7516).
+            // An encrypted token has five parts (RFC 7516).
             let is_encrypted = text.split('.').take(6).count() == 5;
             return Err(if is_encrypted { TokenError::Encrypted } else { TokenError::Malformed });
         };
@@ -71,7 +71,7 @@ impl<'a> Jws<'a> {
     }
 }
 
-/// Padding, other alphabets and bits that mean nothing are refused, so a token has one spelling.
+/// Rejects padding, other alphabets and non-zero trailing bits, so that a token has only one encoding.
 fn decode(part: &[u8]) -> Result<Vec<u8>, TokenError> {
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     static BASE64: std::sync::LazyLock<base64::engine::Simd> =
@@ -95,7 +95,8 @@ fn algorithm(header: &Members<'_>) -> Result<Algorithm, TokenError> {
     })
 }
 
-/// `jku`, `x5u`, `x5c` and the like are not looked at: some issuers send them, and nothing is ever fetched or trusted by them.
+/// Checks the header. `jku`, `x5u`, `x5c` and the like are ignored: some issuers send them, but they are never fetched
+/// or trusted.
 fn check(header: &Members<'_>, embedded_key: EmbeddedKey) -> Result<(), TokenError> {
     let has_extension = header.get("crit").or(header.get("zip")).is_some()
         || header.get("b64").is_some_and(|b64| !matches!(b64, Json::Bool(true)));

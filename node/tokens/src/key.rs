@@ -1,4 +1,4 @@
-//! One public key in JSON (RFC 7517): read, checked, written in one canonical form, and ready to verify.
+//! A public JSON Web Key (RFC 7517): parsing, validation, canonical form and signature verification.
 
 use crate::{
     Algorithm,
@@ -11,14 +11,14 @@ use aws_lc_rs::{
 use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
 use serde_json::{Map, Value, json};
 
-/// RSA keys from 2,048 bits, as RFC 7518 asks, to the longest that the library verifies.
+/// RSA key sizes, from the 2,048 bits that RFC 7518 requires to the largest that the library verifies.
 const RSA_BITS: std::ops::RangeInclusive<usize> = 2_048..=8_192;
-/// Bytes of an RSA exponent. Nearly all are 65537; a long one makes each check slow.
+/// Maximum bytes of an RSA exponent. Nearly all are 65537, and a long one slows down every verification.
 const RSA_EXPONENT_BYTES_MAX: usize = 4;
-/// Bytes of a `kid`.
+/// Maximum bytes of a `kid`.
 const KEY_ID_BYTES_MAX: usize = 512;
 
-/// What makes a public key.
+/// The key material of a public key.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Material {
     Rsa { n: Vec<u8>, e: Vec<u8> },
@@ -29,17 +29,17 @@ enum Material {
 /// A public key that can verify signatures.
 #[derive(Clone, Debug)]
 pub(crate) struct VerifyingKey {
-    /// Compared byte by byte and never interpreted.
+    /// The `kid`. Compared byte by byte and never interpreted.
     pub(crate) id: Option<Box<str>>,
-    /// The one algorithm that the issuer uses it for, if it says so.
+    /// The only algorithm that the key is for, if the issuer specifies one.
     algorithm: Option<Algorithm>,
     material: Material,
-    /// Parsed once: that is a quarter of what checking an RSA signature costs.
+    /// Parsed once, because parsing takes a quarter of the cost of verifying an RSA signature.
     verifiers: Vec<(Algorithm, ParsedPublicKey)>,
 }
 
 impl VerifyingKey {
-    /// Reads a JSON Web Key.
+    /// Parses a JSON Web Key.
     ///
     /// # Errors
     /// Why the key cannot or must not verify tokens.
@@ -98,7 +98,7 @@ impl VerifyingKey {
         Ok(Self { id: id.map(Into::into), algorithm, material, verifiers })
     }
 
-    /// Its canonical form, without anything that is not needed to verify.
+    /// The key's canonical form, with only the members needed for verification.
     pub(crate) fn json(&self) -> Value {
         let mut json = self.material.json();
         if let Value::Object(members) = &mut json {
@@ -108,7 +108,7 @@ impl VerifyingKey {
         json
     }
 
-    /// SHA-256 of the key's required members (RFC 7638): which key it is, whatever it is called.
+    /// SHA-256 of the key's required members (RFC 7638). It identifies the key regardless of its `kid`.
     pub(crate) fn thumbprint(&self) -> [u8; 32] {
         let mut thumbprint = [0; 32];
         let digest = digest(&SHA256, self.material.json().to_string().as_bytes());
@@ -116,7 +116,7 @@ impl VerifyingKey {
         thumbprint
     }
 
-    /// The key, ready for this algorithm, if it is for that.
+    /// The parsed key for this algorithm, if the key supports it.
     pub(crate) fn verifier(&self, algorithm: Algorithm) -> Option<&ParsedPublicKey> {
         self.verifiers.iter().find(|(one, _)| *one == algorithm).map(|(_, verifier)| verifier)
     }
@@ -137,7 +137,7 @@ fn rsa(n: &[u8], e: &[u8]) -> Result<Material, &'static str> {
 }
 
 impl Material {
-    /// The required members in the order of their names, which is what a thumbprint is made of.
+    /// The required members, sorted by name. This is the input to the thumbprint.
     fn json(&self) -> Value {
         let text = |bytes: &[u8]| URL_SAFE_NO_PAD.encode(bytes);
         match self {
@@ -147,7 +147,7 @@ impl Material {
         }
     }
 
-    /// A key for the algorithm, if it is of the kind that the algorithm needs.
+    /// Parses the key for an algorithm, if it is the kind of key that the algorithm needs.
     fn verifier(&self, algorithm: Algorithm) -> Option<ParsedPublicKey> {
         match (self, algorithm.needs()) {
             (Self::Rsa { n, e }, KeyRequirement::Rsa(parameters)) => {

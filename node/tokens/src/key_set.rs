@@ -1,5 +1,5 @@
-//! The keys that an issuer publishes. What cannot verify a token is left out when they are fetched, so that it never reaches
-//! the replicated state or a request.
+//! The keys that an issuer publishes. Keys that cannot verify tokens are dropped when they are fetched, so they never
+//! reach the replicated state or a request.
 
 use crate::{
     Algorithm, TokenError,
@@ -10,11 +10,11 @@ use aws_lc_rs::signature::ParsedPublicKey;
 use machine::cap::KEY_SET_BYTES_MAX;
 use serde_json::{Value, json};
 
-/// Bytes of what an issuer publishes, certificates and all.
+/// Maximum bytes of a published key set, including certificates.
 const PUBLISHED_BYTES_MAX: usize = 512 * 1024;
-/// Keys of an issuer. Real ones have two to ten.
+/// Maximum keys per issuer. Real issuers have two to ten.
 const KEYS_MAX: usize = 64;
-/// Keys that are tried for a token that names none: bounds what a forged one costs.
+/// Maximum keys tried for a token without a `kid`. Bounds the cost of a forged token.
 const KEYS_TRIED_MAX: usize = 4;
 
 /// The keys of one issuer.
@@ -23,25 +23,25 @@ pub struct KeySet {
     keys: Vec<VerifyingKey>,
 }
 
-/// What came of reading a published key set.
+/// The result of parsing a published key set.
 #[derive(Clone, Debug)]
 pub struct Import {
-    /// What can verify tokens.
+    /// The usable keys.
     pub keys: KeySet,
-    /// What was left out.
+    /// The keys that were skipped.
     pub skipped: Vec<Skipped>,
 }
 
 /// A published key that is not used.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Skipped {
-    /// Its place in the set, from 0.
+    /// The key's index in the set, from 0.
     pub index: usize,
-    /// Why, for operators.
+    /// Why the key was skipped, for operators.
     pub reason: &'static str,
 }
 
-/// A key set that is not taken. The one before stays in force.
+/// Why a key set is rejected. The previous key set stays in use.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidKeySet {
     /// Too many bytes.
@@ -50,22 +50,22 @@ pub enum InvalidKeySet {
     /// Too many keys.
     #[error("the key set has more than {KEYS_MAX} keys, or long ones")]
     TooMany,
-    /// No JSON Web Key Set.
+    /// The text is not a JSON Web Key Set.
     #[error("this is no JSON Web Key Set: an object with a list of `keys`")]
     Malformed,
-    /// A member comes twice.
+    /// A member occurs twice.
     #[error("a member of the key set comes twice")]
     DuplicateMember,
-    /// Nothing of it can verify a token.
+    /// None of the keys can verify tokens.
     #[error("none of its keys can verify tokens")]
     Empty,
 }
 
 impl KeySet {
-    /// Reads a published JSON Web Key Set, or what [`KeySet::to_json`] wrote.
+    /// Parses a published JSON Web Key Set, or the output of [`KeySet::to_json`].
     ///
     /// # Errors
-    /// [`InvalidKeySet`] if nothing of it can be used.
+    /// [`InvalidKeySet`] if the set is unusable.
     pub fn import(published: &[u8]) -> Result<Import, InvalidKeySet> {
         if published.len() > PUBLISHED_BYTES_MAX {
             return Err(InvalidKeySet::TooLong);
@@ -85,7 +85,7 @@ impl KeySet {
                 Err(reason) => skipped.push(Skipped { index, reason }),
             }
         }
-        // Some issuers list their keys in another order each time.
+        // Some issuers list their keys in a different order each time.
         keys.sort_by(|(one, _), (other, _)| one.cmp(other));
         keys.dedup_by(|(one, _), (other, _)| one == other);
         let keys = Self { keys: keys.into_iter().map(|(_, key)| key).collect() };
@@ -98,7 +98,7 @@ impl KeySet {
         Ok(Import { keys, skipped })
     }
 
-    /// One text for one set of keys, whatever else the issuer publishes with them and in whatever order.
+    /// The canonical JSON of the set, independent of key order and of anything else that the issuer publishes.
     #[must_use]
     pub fn to_json(&self) -> String {
         json!({ "keys": self.keys.iter().map(VerifyingKey::json).collect::<Vec<_>>() }).to_string()
@@ -110,7 +110,7 @@ impl KeySet {
         self.keys.len()
     }
 
-    /// Whether there is none: the keys have not been fetched yet.
+    /// Whether the set is empty, which means that the keys have not been fetched yet.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.keys.is_empty()
@@ -121,7 +121,7 @@ impl KeySet {
         self.keys.iter().filter_map(|key| key.id.as_deref())
     }
 
-    /// The keys that may have signed a token: those with its `kid` or without any, that are for its algorithm.
+    /// The keys that may have signed a token: those for its algorithm that have its `kid` or none.
     pub(crate) fn candidates(
         &self,
         id: Option<&str>,

@@ -1,17 +1,18 @@
-//! Bearer tokens of others: JSON Web Tokens (RFC 7519) that an issuer signed, checked as RFC 8725 asks.
+//! Bearer tokens from external issuers: signed JSON Web Tokens (RFC 7519), verified according to RFC 8725.
 //!
-//! [`introspected`] reads what an issuer answers about a token that only it can read (RFC 7662).
+//! [`introspected`] parses an issuer's introspection response for an opaque token (RFC 7662).
 //!
-//! [`KeySet::import`] keeps of an issuer's published keys what can verify a signature, [`verify`] checks a token against the
-//! issuers that are trusted, [`dpop`] and [`certificate`] check that who shows a token is who it was issued to.
+//! [`KeySet::import`] extracts the usable keys from an issuer's published key set. [`verify`] checks a token against
+//! the trusted issuers. [`dpop`] and [`certificate`] check that the client that presents a token is the one it was
+//! issued to.
 //!
-//! [`SigningKeys`] are those with which the cluster signs tokens itself.
+//! [`SigningKeys`] are the keys with which the cluster signs its own tokens.
 //!
-//! Everything here is a function of its arguments. There is no network, clock or cache: who fetches keys and who remembers
-//! verified tokens is the business of the node.
+//! Everything here is a function of its arguments. There is no network, clock or cache: the node fetches keys and
+//! caches verified tokens.
 //!
-//! The library that checks signatures is given a key, an algorithm and bytes. Which key and algorithm that may be is decided
-//! here, from what the issuer publishes and its settings allow, never from what the token asks for.
+//! The signature library receives a key, an algorithm and bytes. This crate decides which keys and algorithms are
+//! acceptable, from the issuer's published keys and its settings, never from what the token requests.
 
 mod algorithm;
 pub mod certificate;
@@ -36,5 +37,5 @@ pub use key_set::{Import, InvalidKeySet, KeySet, Skipped};
 pub use signing::{SIGNED_LIFE_MAX, SigningError, SigningKeys};
 pub use verify::{VerifiedToken, assume, verify};
 
-/// Bytes of a token. Large ones list hundreds of groups; beyond this the head of a request would hardly carry it.
+/// Maximum bytes of a token. Large tokens list hundreds of groups, and a larger one would hardly fit in a request head.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1024;

@@ -1,5 +1,5 @@
-//! The keys with which the cluster itself signs tokens (ES256), and when which of them does. They follow each other with an
-//! overlap: a new one is published for a while before it signs, and an old one until nothing that it signed can live.
+//! The keys with which the cluster signs its own tokens (ES256), and their rotation. Keys overlap: a new key is
+//! published an hour before it signs, and an old one stays published until all tokens that it signed have expired.
 
 use crate::{KeySet, claims::Claims};
 use aws_lc_rs::{
@@ -13,16 +13,16 @@ use serde_json::json;
 use std::{fmt, time::Duration};
 use zeroize::{Zeroize, Zeroizing};
 
-/// How long a token that the cluster signs lives at most.
+/// Maximum lifetime of a token that the cluster signs.
 pub const SIGNED_LIFE_MAX: Duration = Duration::from_secs(60 * 60);
 
-/// How long a key signs.
+/// How long a key is used for signing.
 const TERM_MS: u64 = 30 * 24 * 60 * 60 * 1000;
-/// How long a key is published before it signs: who verifies tokens elsewhere has mostly fetched it by then.
+/// How long a key is published before it signs. Most external verifiers have fetched it by then.
 const LEAD_MS: u64 = 60 * 60 * 1000;
-/// How long a key is published after the next one signs: longer than what it signed can live, with the clocks' difference.
+/// How long a key stays published after its successor starts signing: longer than the token lifetime plus clock skew.
 const REST_MS: u64 = 2 * 60 * 60 * 1000;
-/// More than there ever are at a time.
+/// More keys than ever exist at once.
 const KEYS_MAX: usize = 8;
 
 /// The signing keys of a cluster, oldest first.
@@ -36,13 +36,14 @@ struct SigningKey {
     pair: EcdsaKeyPair,
 }
 
-/// A key as it is sealed.
+/// A key in the form that is sealed.
 #[derive(Clone, Serialize, Deserialize)]
 struct StoredKey {
     pkcs8: String,
-    /// From when on it signs.
+    /// When the key starts signing.
     from_ms: u64,
-    /// What it was sealed with when it was made. Once that is another key, a node that has left may know this one.
+    /// The sealing key in use when this key was created. Once the sealing key has changed, a node that has left may
+    /// know this key.
     sealed_by: String,
 }
 
@@ -51,19 +52,19 @@ struct StoredSigningKeys {
     keys: Vec<StoredKey>,
 }
 
-/// Why there are no signing keys.
+/// An error in reading signing keys or in signing.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SigningError {
-    /// What is stored is not the cluster's keys.
+    /// The stored secret is not a valid set of signing keys.
     #[error("this is not what the cluster keeps its signing keys in")]
     Malformed,
-    /// The library has failed.
+    /// The crypto library failed.
     #[error("a token could not be signed")]
     Crypto,
 }
 
 impl SigningKeys {
-    /// Reads what [`SigningKeys::to_secret`] wrote.
+    /// Parses the output of [`SigningKeys::to_secret`].
     ///
     /// # Errors
     /// [`SigningError::Malformed`].
@@ -76,16 +77,17 @@ impl SigningKeys {
         Ok(Self { keys })
     }
 
-    /// Their private halves, to be sealed.
+    /// Serializes the private keys for sealing.
     #[must_use]
     pub fn to_secret(&self) -> Zeroizing<Vec<u8>> {
         let stored = StoredSigningKeys { keys: self.keys.iter().map(|key| key.stored.clone()).collect() };
-        // Text and numbers always can be written.
+        // Serializing strings and numbers cannot fail.
         Zeroizing::new(serde_json::to_vec(&stored).unwrap_or_default())
     }
 
-    /// The keys that should be there now, if they are others: the first one; another one when the newest has signed for its
-    /// term, or was sealed with another key than `sealed_by`; or without those that are not needed any more.
+    /// Returns the updated keys if a change is due. If there are no keys, or the newest was sealed with another key
+    /// than `sealed_by`, one new key replaces them all. Otherwise a successor is added when the newest key's term is
+    /// over, and keys that are no longer needed are dropped.
     ///
     /// # Errors
     /// [`SigningError::Crypto`].
@@ -112,7 +114,7 @@ impl SigningKeys {
         Ok(Some(Self { keys }))
     }
 
-    /// Their public halves, as an issuer publishes them.
+    /// The public keys, as a JSON Web Key Set.
     #[must_use]
     pub fn published(&self) -> String {
         json!({ "keys": self.keys.iter().map(SigningKey::jwk).collect::<Vec<_>>() }).to_string()
@@ -170,10 +172,10 @@ impl fmt::Debug for SigningKeys {
 }
 
 impl SigningKeys {
-    /// The same, as those who verify hold them.
+    /// The public keys as a key set for verification.
     ///
     /// # Errors
-    /// [`SigningError::Malformed`]: never for keys that were made here.
+    /// [`SigningError::Malformed`], which cannot happen for keys that were created here.
     pub fn key_set(&self) -> Result<KeySet, SigningError> {
         KeySet::import(self.published().as_bytes()).map(|import| import.keys).map_err(|_| SigningError::Malformed)
     }

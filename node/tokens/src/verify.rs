@@ -1,4 +1,4 @@
-//! The check of a token from its text to who it speaks of, in order of cost: its form, its claims, and last its signature.
+//! Verifies a token and extracts its identity. The checks run in order of cost: format, claims, and last the signature.
 
 use crate::{
     ClaimPath, Confirmation, IssuerSettings, TOKEN_BYTES_MAX, TokenError, TokenProfile, TrustedIssuer,
@@ -10,10 +10,10 @@ use machine::{Name, Wall, revocation::RevocableToken};
 use serde_json::{Value, json};
 use std::sync::Arc;
 
-/// A token that one of the trusted issuers has signed, that is for this gateway and in force.
+/// A token that a trusted issuer signed, that is meant for this gateway and is currently valid.
 #[derive(Clone, Debug)]
 pub struct VerifiedToken {
-    /// What the gateway calls the issuer.
+    /// The issuer's name in the gateway.
     pub issuer: Name,
     /// `iss`
     pub issuer_url: Arc<str>,
@@ -23,24 +23,25 @@ pub struct VerifiedToken {
     pub id: Option<Box<str>>,
     /// `iat`
     pub issued_at: Option<Wall>,
-    /// The first instant at which it is refused: its end and the clock skew.
+    /// The first instant at which the token is rejected: its expiry plus the clock skew.
     pub refused_from: Wall,
-    /// The consumer that it names, if the issuer's settings say where.
+    /// The consumer that the token names, if the issuer's settings specify a claim for it.
     pub consumer: Option<Box<str>>,
-    /// Its roles.
+    /// The token's roles.
     pub roles: Vec<Box<str>>,
-    /// Its scopes.
+    /// The token's scopes.
     pub scopes: Vec<Box<str>>,
-    /// What the client must prove to have. The caller of [`verify`] has to see to it.
+    /// What the client must prove that it holds. The caller of [`verify`] must check this.
     pub confirmation: Option<Confirmation>,
-    /// All its claims.
+    /// All claims.
     pub claims: TokenClaims,
 }
 
-/// Checks a token against the issuers that are trusted.
+/// Verifies a token against the trusted issuers.
 ///
 /// # Errors
-/// [`TokenError`] says why it is refused. If several of them have the token's `iss`, that is what the last one says.
+/// [`TokenError`] says why the token is rejected. If several issuers have the token's `iss`, this is the last one's
+/// error.
 pub fn verify<'i>(
     token: &str,
     issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
@@ -57,7 +58,7 @@ fn accepted<'i>(
     issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
     now: Wall,
 ) -> Result<VerifiedToken, TokenError> {
-    // Text alone: a list that also holds a trusted issuer is no issuer.
+    // `iss` must be a string. A list is rejected even if it contains a trusted issuer.
     let named = claims::text(claims, "iss")?.ok_or(TokenError::ClaimMissing("iss"))?;
     let mut refused = TokenError::UnknownIssuer;
     for issuer in issuers.into_iter().filter(|issuer| *issuer.settings.issuer == *named) {
@@ -69,14 +70,14 @@ fn accepted<'i>(
     Err(refused)
 }
 
-/// How long a token lives that is made up.
+/// The lifetime of an assumed token.
 const ASSUMED_LIFE_MS: u64 = 60_000;
 
-/// The token that an issuer would sign with these claims: for questions about requests that are not sent, never for a request. What
-/// every token has is added if it is missing: `iss`, `aud`, `iat` and `exp`.
+/// Builds the token that an issuer would sign with these claims. Only for explaining hypothetical requests, never for
+/// real ones. Adds `iss`, `aud`, `iat` and `exp` if they are missing.
 ///
 /// # Errors
-/// Why such a token would be refused.
+/// Why such a token would be rejected.
 pub fn assume(mut claims: Claims, issuer: &TrustedIssuer, now: Wall) -> Result<VerifiedToken, TokenError> {
     let settings = &issuer.settings;
     let seconds = now.0 / 1_000;
@@ -93,7 +94,7 @@ pub fn assume(mut claims: Claims, issuer: &TrustedIssuer, now: Wall) -> Result<V
     if claims::text(&claims, "iss")? != Some(&*settings.issuer) {
         return Err(TokenError::UnknownIssuer);
     }
-    // Issuers that are asked about their tokens may have none.
+    // Issuers that use introspection may have no audiences.
     if !settings.audiences.is_empty() {
         claims::check_audience(&claims, &settings.audiences)?;
     }
@@ -101,7 +102,7 @@ pub fn assume(mut claims: Claims, issuer: &TrustedIssuer, now: Wall) -> Result<V
     Ok(VerifiedToken { claims: TokenClaims::new(text), ..token })
 }
 
-/// Everything but the claims themselves, whose text is moved once the token is accepted.
+/// Verifies a token against one issuer. Leaves `claims` empty: the caller moves the text in once the token is accepted.
 fn check(jws: &Jws<'_>, claims: &Members<'_>, issuer: &TrustedIssuer, now: Wall) -> Result<VerifiedToken, TokenError> {
     let settings = &issuer.settings;
     // A token for another purpose, such as a logout token or a DPoP proof, may have the right issuer and audience.
@@ -124,7 +125,7 @@ fn check(jws: &Jws<'_>, claims: &Members<'_>, issuer: &TrustedIssuer, now: Wall)
     if is_signed { Ok(token) } else { Err(TokenError::Signature) }
 }
 
-/// What the claims say, without the claims themselves.
+/// Checks the claims and extracts the token's fields. Leaves `claims` empty.
 pub(crate) fn read_claims(
     claims: &Members<'_>,
     issuer: &TrustedIssuer,
@@ -149,18 +150,18 @@ pub(crate) fn read_claims(
 }
 
 impl VerifiedToken {
-    /// Refuses a token that every bearer could use, where the issuer's must be bound.
+    /// Rejects an unbound token if the issuer requires bound ones.
     pub(crate) const fn check_bound(&self, settings: &IssuerSettings) -> Result<(), TokenError> {
         if settings.bound_only && self.confirmation.is_none() { Err(TokenError::Unbound) } else { Ok(()) }
     }
 
-    /// What a revocation can match.
+    /// The token's attributes that a revocation can match.
     #[must_use]
     pub fn revocable(&self) -> RevocableToken {
         RevocableToken::new(&self.issuer_url, self.subject.as_deref(), self.id.as_deref(), self.issued_at)
     }
 
-    /// A claim, unless it is not there or null.
+    /// Looks up a claim. `None` if it is absent or null.
     #[must_use]
     pub fn claim(&self, path: &ClaimPath) -> Option<&Value> {
         path.find(self.claims.members()).filter(|value| !value.is_null())

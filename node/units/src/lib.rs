@@ -1,10 +1,10 @@
-//! Durations and sizes as people write them: `250ms`, `1h30min`, `64KiB`. Node settings, resource files and both command
-//! lines read them here, so that what is right in one place is right in all. Points in time and rates are not here.
+//! Human-readable durations and sizes: `250ms`, `1h30min`, `64KiB`. Node settings, resource files and both command
+//! lines parse them here, so that all accept the same syntax. Timestamps and rates are parsed elsewhere.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::{fmt, str::FromStr, time::Duration};
 
-/// Units of time in milliseconds. Those of Prometheus, and `min` beside `m`.
+/// Units of time in milliseconds: those of Prometheus, plus `min` as an alias of `m`.
 const TIME_UNITS: [(&str, u64); 8] = [
     ("ms", 1),
     ("s", 1_000),
@@ -28,19 +28,19 @@ const SIZE_UNITS: [(&str, u64); 7] = [
     ("GB", 1_000_000_000),
 ];
 
-/// A duration in whole milliseconds. Read from one or more whole numbers, each with its unit: `ms`, `s`, `min` or `m`, `h`,
-/// `d`, `w`, `y` (365 days). Shown with the largest unit that divides it: `90s`, `2min`.
+/// A duration in whole milliseconds. Parsed from one or more whole numbers, each with its unit: `ms`, `s`, `min` or
+/// `m`, `h`, `d`, `w`, `y` (365 days). Displayed with the largest unit that divides it: `90s`, `2min`.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Span(u64);
 
-/// A number of bytes. Read from a whole number, alone or with `B`, `KiB`, `MiB`, `GiB`, `KB`, `MB` or `GB`.
+/// A number of bytes. Parsed from a whole number, alone or with `B`, `KiB`, `MiB`, `GiB`, `KB`, `MB` or `GB`.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct ByteSize(pub u64);
 
-/// A text that is not a duration or size. Says what to write instead.
+/// The error for text that is not a duration or size. Its message says what to write instead.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum InvalidQuantity {
-    /// A duration of 5 what?
+    /// A duration without a unit, such as `5`.
     #[error("{0} has no unit: write {0}s for seconds, or use ms, min, h or d")]
     NoUnit(String),
     /// Not a duration.
@@ -55,19 +55,19 @@ pub enum InvalidQuantity {
 }
 
 impl Span {
-    /// Of this many milliseconds.
+    /// Creates a span of `ms` milliseconds.
     #[must_use]
     pub const fn from_ms(ms: u64) -> Self {
         Self(ms)
     }
 
-    /// In milliseconds.
+    /// The span in milliseconds.
     #[must_use]
     pub const fn ms(self) -> u64 {
         self.0
     }
 
-    /// For the standard library.
+    /// The span as a standard `Duration`.
     #[must_use]
     pub const fn duration(self) -> Duration {
         Duration::from_millis(self.0)
@@ -124,7 +124,7 @@ impl FromStr for ByteSize {
     }
 }
 
-/// The digits that a text begins with, the letters after them, and the rest.
+/// Splits a text into its leading digits, the letters after them, and the rest.
 fn split(text: &str) -> (&str, &str, &str) {
     let end = |text: &str, is_part: fn(&char) -> bool| text.chars().take_while(is_part).count();
     let (number, rest) = text.split_at(end(text, char::is_ascii_digit));
@@ -173,7 +173,7 @@ fn parse<T: FromStr<Err = InvalidQuantity>, E: de::Error>(text: String) -> Resul
     text.parse().map_err(E::custom)
 }
 
-/// Takes a number for its text, so that one without a unit gets the same answer as in quotes.
+/// Converts a number to its text, so that a number without a unit is treated the same whether or not it is quoted.
 struct TextOrNumber(&'static str);
 
 impl de::Visitor<'_> for TextOrNumber {

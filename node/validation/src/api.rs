@@ -1,9 +1,9 @@
-//! Whole APIs, as OpenAPI 3.0 and 3.1 describe them. A document is compiled once, when the configuration changes
-//! ([`ApiRules::compile`]): every path, parameter and body becomes something that is ready to check. A request is then looked up by
-//! method and path ([`ApiRules::find`]), and what is said of a wrong one names places and rules, never its values.
+//! Validation against OpenAPI 3.0 and 3.1 documents. A document's paths, parameters and bodies are compiled once, when
+//! the configuration changes ([`ApiRules::compile`]). A request is then looked up by method and path
+//! ([`ApiRules::find`]). Errors name locations and rules, never the request's values.
 //!
-//! What the document does not describe does not pass, but for parameters that it does not name: those are no part of the contract.
-//! Callbacks, security schemes and cookies are not looked at. Answers are checked by rules of their own ([`ApiAnswers`]).
+//! Anything that the document does not describe is rejected, except undeclared parameters, which are not part of the
+//! contract. Callbacks, security schemes and cookies are not checked. Responses have their own rules ([`ApiAnswers`]).
 
 mod answer;
 mod body;
@@ -23,19 +23,19 @@ use place::DocumentNode;
 use schema::{MessageSide, SchemaCompiler};
 use serde_json::Value;
 
-/// Stack for compiling: enough for the deepest document.
+/// Stack size for compiling: enough for the deepest document.
 const COMPILE_STACK_BYTES: usize = 16 * 1024 * 1024;
-/// Paths of one document.
+/// Maximum paths per document.
 const PATHS_MAX: usize = 10_000;
-/// Addresses under which an API can be found: each is tried for every request.
+/// Maximum servers per document, because each base path is tried for every request.
 const SERVERS_MAX: usize = 64;
-/// Bytes of a server's address, and of each value that is put into it.
+/// Maximum length of a server URL and of each value substituted into it.
 const SERVER_BYTES_MAX: usize = 2_048;
 
-/// What the requests of an API must look like.
+/// The compiled request rules of an API.
 #[derive(Debug)]
 pub struct ApiRules {
-    /// What may stand before its paths: `/v1`, or nothing.
+    /// The accepted base paths, such as `/v1` or the empty string.
     bases: Vec<String>,
     paths: PathTable<ApiPath>,
 }
@@ -43,7 +43,7 @@ pub struct ApiRules {
 /// One path.
 #[derive(Debug)]
 struct ApiPath {
-    /// As the document has it.
+    /// The path as written in the document.
     text: String,
     operations: Vec<ApiOperation>,
 }
@@ -51,14 +51,14 @@ struct ApiPath {
 /// One method of one path.
 #[derive(Debug)]
 struct ApiOperation {
-    /// Its place among all operations of the document.
+    /// Index among all operations of the document.
     index: usize,
     method: &'static str,
     parameters: Parameters,
     body: Option<OperationBody>,
 }
 
-/// A request that the document describes, with what stands in its path.
+/// A request matched to an operation, with its path parameters.
 #[derive(Debug)]
 pub struct DescribedRequest<'r> {
     path: &'r str,
@@ -69,9 +69,9 @@ pub struct DescribedRequest<'r> {
 /// A request that the document does not describe.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum NotDescribed {
-    /// No path of the document fits.
+    /// No path in the document matches.
     Path,
-    /// The path has other methods: these.
+    /// The path matches but the method does not. Holds the allowed methods.
     Method(Vec<&'static str>),
 }
 
@@ -79,8 +79,8 @@ impl ApiRules {
     /// Compiles an OpenAPI document.
     ///
     /// # Errors
-    /// The first place that is wrong, or that says something which cannot be checked. References that lead out of the document are:
-    /// nothing is ever fetched.
+    /// The first part of the document that is invalid or cannot be checked. External references are errors: nothing is
+    /// ever fetched.
     pub fn compile(document: &Value) -> Result<Self, SchemaError> {
         stacker::grow(COMPILE_STACK_BYTES, || Self::read(&DocumentNode::root(document)))
     }
@@ -106,13 +106,13 @@ impl ApiRules {
         Ok(Self { bases: bases(document)?, paths })
     }
 
-    /// Finds what the document says of a request. `base` is what stands before its paths, if that is not what its `servers` say;
-    /// the path is without the query, its escapes in one form.
+    /// Finds the operation for a request. `base` overrides the base paths from the document's `servers`. `path` has no
+    /// query, and its escapes are normalized.
     ///
-    /// `HEAD` is described by `GET`.
+    /// `HEAD` falls back to the `GET` operation.
     ///
     /// # Errors
-    /// If it says nothing.
+    /// If the document does not describe the request.
     pub fn find<'r>(
         &'r self,
         base: Option<&str>,
@@ -134,17 +134,16 @@ impl ApiRules {
 }
 
 impl DescribedRequest<'_> {
-    /// Its path, as the document has it: `/orders/{id}`.
+    /// The path as written in the document: `/orders/{id}`.
     #[must_use]
     pub const fn path(&self) -> &str {
         self.path
     }
 
-    /// Checks the parameters in path, query and header fields. `fields` gives the values of a header field, by its name in lower
-    /// case.
+    /// Checks the path, query and header parameters. `fields` returns a header's values, given its lower-case name.
     ///
     /// # Errors
-    /// Some places that are wrong.
+    /// The first few violations.
     pub fn check_parameters<'v, F: Iterator<Item = &'v [u8]>>(
         &'v self,
         query: &'v str,
@@ -153,28 +152,29 @@ impl DescribedRequest<'_> {
         self.operation.parameters.check(&ParameterSource { captures: &self.captures, query, fields })
     }
 
-    /// What a body of this media type must look like; `media` is without parameters and in lower case.
+    /// The rule for a body of this media type. `media` is in lower case and has no parameters.
     #[must_use]
     pub fn body(&self, media: &str) -> BodyRule<'_> {
         self.operation.body.as_ref().map_or(BodyRule::None, |body| body.rule(media))
     }
 
-    /// What is said of an answer to it, by the rules for answers of the same document. `media` is as for [`Self::body`].
+    /// The rule for a response to this request. `answers` must come from the same document. `media` is as for
+    /// [`Self::body`].
     ///
     /// # Errors
-    /// If the document does not know such an answer.
+    /// If the document does not describe this status.
     pub fn answer<'a>(&self, answers: &'a ApiAnswers, status: u16, media: &str) -> Result<BodyRule<'a>, UnknownAnswer> {
         answers.rule(self.operation.index, status, media)
     }
 
-    /// Whether there must be a body.
+    /// Whether a body is required.
     #[must_use]
     pub fn needs_body(&self) -> bool {
         self.operation.body.as_ref().is_some_and(|body| body.is_required)
     }
 }
 
-/// Whether a document is of OpenAPI 3.0, and not of 3.1.
+/// Whether a document is OpenAPI 3.0 rather than 3.1.
 fn is_3_0(document: &DocumentNode<'_>) -> Result<bool, SchemaError> {
     match document.text("openapi").unwrap_or_default() {
         version if version.starts_with("3.0.") => Ok(true),
@@ -183,7 +183,7 @@ fn is_3_0(document: &DocumentNode<'_>) -> Result<bool, SchemaError> {
     }
 }
 
-/// The paths of a document, as they are written.
+/// The document's path items, with references unresolved.
 fn path_items<'d>(document: &DocumentNode<'d>) -> Result<Vec<(&'d String, DocumentNode<'d>)>, SchemaError> {
     let paths = document.member("paths")?.into_iter().flat_map(DocumentNode::members);
     let items: Vec<_> = paths.filter(|(text, _)| !text.starts_with("x-")).take(PATHS_MAX + 1).collect();
@@ -210,7 +210,7 @@ fn methods<'d>(item: &DocumentNode<'d>) -> Result<Vec<(&'static str, DocumentNod
     described.filter_map(Result::transpose).collect()
 }
 
-/// The paths of the servers' addresses. Where a request may really go the gateway decides, not the document.
+/// Extracts the base paths from the server URLs. The gateway, not the document, decides where requests are sent.
 fn bases(document: &DocumentNode<'_>) -> Result<Vec<String>, SchemaError> {
     let mut bases = Vec::new();
     let servers = document.items("servers")?;

@@ -1,9 +1,10 @@
-//! Checks the bodies of requests against JSON Schema. A schema is compiled once, when the configuration changes
-//! ([`BodySchema::compile`]); a body is then checked as the bytes that came ([`BodySchema::check`]), without a tree of values.
+//! Validates request bodies against JSON Schema. A schema is compiled once, when the configuration changes
+//! ([`BodySchema::compile`]). A body is then validated from its raw bytes ([`BodySchema::check`]), without building a
+//! tree of values.
 //!
-//! Bodies are hostile. What two readers could understand in two ways (a member that is there twice) is refused, whatever
-//! the schema says; depth and number of values are bounded ([`scan`]); patterns take time in proportion to the text. What is
-//! said of a wrong body names places and rules, never its values.
+//! Bodies are untrusted. Input that two parsers could interpret differently, such as a duplicate member, is rejected
+//! regardless of the schema. Depth and number of values are bounded ([`scan`]), and pattern matching takes linear time.
+//! Errors name locations and rules, never the body's values.
 
 mod api;
 mod scan;
@@ -18,28 +19,28 @@ use jsonschema::{
 };
 use serde_json::Value;
 
-/// Violations that a client is told of at once.
+/// Maximum violations reported to a client at once.
 const VIOLATIONS_MAX: usize = 5;
-/// All violations of a body are found before some are told, and each takes some hundred bytes. In a body with more values
-/// one is told, or none.
+/// Maximum values in a body for which several violations are listed. The validator collects all violations first, at a
+/// few hundred bytes each. Larger bodies get at most one.
 const LISTED_VALUES_MAX: usize = 4_096;
-/// Levels of a body whose violations are looked for although each level multiplies the work.
+/// Maximum body depth at which violations are listed if each level multiplies the work.
 const MULTIPLIED_DEPTH_MAX: usize = 4;
-/// Levels of a schema: each takes some stack while it is compiled.
+/// Maximum schema depth, because each level uses stack during compilation.
 const SCHEMA_DEPTH_MAX: usize = 64;
-/// Keywords of one schema that apply another schema to the same value. Each can lie in every other, so they decide how much
-/// stack a level of a body takes.
+/// Maximum applicators per schema: keywords that apply another schema to the same value. They can all be nested in each
+/// other, so their number determines the stack used per body level.
 const APPLICATORS_MAX: usize = 2_000;
-/// Stack for one schema that is applied to a value while others wait for it; without optimisation it takes the most.
+/// Stack used per nested schema application, sized for unoptimised builds, which use the most.
 const FRAME_BYTES: usize = 2 * 1024;
-/// Stack that must be left in any case.
+/// Stack that must always remain free.
 const RED_ZONE_BYTES: usize = 128 * 1024;
-/// Stack for compiling: enough for the deepest schema.
+/// Stack size for compiling: enough for the deepest schema.
 const COMPILE_STACK_BYTES: usize = 16 * 1024 * 1024;
-/// Bytes of a compiled pattern.
+/// Maximum size of a compiled pattern.
 const PATTERN_BYTES_MAX: usize = 1024 * 1024;
 
-/// Keywords that apply a schema to the value that they are about.
+/// Keywords that apply a subschema to the same value.
 const APPLICATORS: [&str; 12] = [
     "$ref",
     "$dynamicRef",
@@ -55,16 +56,17 @@ const APPLICATORS: [&str; 12] = [
     "dependencies",
 ];
 
-/// A schema, ready to check bodies.
+/// A compiled schema.
 #[derive(Debug)]
 pub struct BodySchema {
     validator: Validator<JsonText>,
-    /// How many schemas can be applied to one value, each in the other.
+    /// Upper bound on the nested schemas applied to one value.
     nesting: usize,
-    /// Whether combined schemas can refer to themselves: then looking for violations can take twice as long, or more, for each
-    /// level of a body. Finding out that there is one does not.
+    /// Whether combined schemas may be recursive. Listing violations can then take at least twice as long with each
+    /// body level. The plain validity check is not affected.
     multiplies: bool,
-    /// Whether finding the first violation can mean finding very many: all those of every alternative.
+    /// Whether the schema has `anyOf` or `oneOf`. Finding the first violation may then collect those of every
+    /// alternative.
     has_alternatives: bool,
 }
 
@@ -72,18 +74,19 @@ pub struct BodySchema {
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("{message}")]
 pub struct SchemaError {
-    /// Where in the schema, as a JSON pointer; empty for the schema as a whole.
+    /// The location in the schema, as a JSON pointer; empty for the whole schema.
     pub pointer: String,
     /// What is wrong, for the author of the schema.
     pub message: String,
 }
 
-/// Why a body is refused.
+/// Why a body is rejected.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum InvalidBody {
-    /// It is not JSON, or JSON of a form that is refused whatever the schema says.
+    /// The body is not JSON, or is JSON that is rejected regardless of the schema.
     Unreadable(Violation),
-    /// The schema does not permit it: some places where, or none if there are too many values to look for them.
+    /// The body does not match the schema. Holds the first few violations, or none if finding them would be too
+    /// expensive.
     Mismatch(Vec<Violation>),
 }
 
@@ -91,7 +94,7 @@ impl BodySchema {
     /// Compiles a schema of draft 4, 6, 7, 2019-09 or 2020-12.
     ///
     /// # Errors
-    /// The first place that is wrong. References that lead out of the schema are: nothing is ever fetched.
+    /// The first error in the schema. External references are errors: nothing is ever fetched.
     pub fn compile(schema: &Value) -> Result<Self, SchemaError> {
         let mut shape = Shape::default();
         shape.measure(schema, 0);
@@ -108,7 +111,7 @@ impl BodySchema {
             .with_pattern_options(PatternOptions::regex().size_limit(PATTERN_BYTES_MAX))
             .offline()
             .should_validate_formats(true)
-            // Both would have a text of the body read as a program or document of its own.
+            // Both features would parse a string from the body as a regular expression or a nested document.
             .with_format("regex", |_: &str| true)
             .without_content_media_type_support("application/json");
         let validator = stacker::grow(COMPILE_STACK_BYTES, || options.build(schema))
@@ -120,10 +123,10 @@ impl BodySchema {
     /// Checks a body.
     ///
     /// # Errors
-    /// [`InvalidBody`] says where it is wrong.
+    /// [`InvalidBody`], with the locations of the violations.
     pub fn check(&self, body: &[u8]) -> Result<(), InvalidBody> {
         let extent = scan::scan(body).map_err(InvalidBody::Unreadable)?;
-        // What is read here was read a moment ago, by the same grammar.
+        // `scan` has just accepted this body with the same grammar.
         let document = JsonText::parse(body).map_err(|error| InvalidBody::Unreadable(Violation::syntax(&error)))?;
         let stack = RED_ZONE_BYTES + (extent.depth + 1) * self.nesting * FRAME_BYTES;
         stacker::maybe_grow(stack, stack, || {
@@ -148,13 +151,13 @@ impl BodySchema {
     }
 }
 
-/// Whether a body of this media type is JSON. The type is without parameters and in lower case.
+/// Whether a media type is JSON. The type must be in lower case and have no parameters.
 #[must_use]
 pub fn is_json(media: &str) -> bool {
     media == "application/json" || (media.starts_with("application/") && media.ends_with("+json"))
 }
 
-/// What of a schema decides how much checking by it takes.
+/// The properties of a schema that determine the cost of validation.
 #[derive(Default)]
 struct Shape {
     depth: usize,
@@ -174,7 +177,7 @@ impl Shape {
             Value::Array(items) => items.iter().for_each(|item| self.measure(item, depth + 1)),
             Value::Object(fields) => {
                 for (name, value) in fields {
-                    // A property can have such a name too; then a little more is allowed for than is needed.
+                    // A property may have such a name too. That only makes the estimate slightly too high.
                     if APPLICATORS.contains(&name.as_str()) {
                         self.applicators += 1;
                         let is_reference = name.starts_with('$');
@@ -212,7 +215,8 @@ impl SchemaError {
     }
 }
 
-/// Where a reference stands that leads to `target`, an address or a pointer of which it may have written the end alone.
+/// Finds the JSON pointer of a reference to `target`, which is a pointer or a URI. The reference may contain only the
+/// end of the URI.
 fn reference_to(schema: &Value, target: &str, pointer: &str) -> Option<String> {
     let below = |name: &str, value: &Value| {
         let pointer = format!("{pointer}/{}", name.replace('~', "~0").replace('/', "~1"));

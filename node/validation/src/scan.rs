@@ -1,26 +1,27 @@
-//! The first look at a body: whether it is JSON at all, and of a form that every reader understands in the same way.
+//! The first pass over a body: checks that it is JSON, in a form that all parsers interpret the same way.
 
 use crate::violation::Violation;
 use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Visitor};
 use std::{borrow::Cow, fmt};
 
-/// Objects and arrays in one another. Real bodies have ten; each level takes stack, here and in what reads it later.
+/// Maximum nesting of objects and arrays. Real bodies have about ten levels. Each level uses stack, here and in later
+/// parsers.
 pub const DEPTH_MAX: usize = 64;
-/// Values and names of one body: each takes 32 bytes while the body is checked.
+/// Maximum values and member names per body. Each takes 32 bytes during validation.
 pub const VALUES_MAX: usize = 1_000_000;
-/// Up to so many names each is compared with each other; that is quicker than sorting them.
+/// Up to this many names are compared pairwise, which is faster than sorting them.
 const PAIRWISE_NAMES: usize = 8;
 
-/// How large a body is to those who go through it.
+/// The size of a body's structure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Extent {
-    /// Objects and arrays in one another.
+    /// Maximum nesting of objects and arrays.
     pub(crate) depth: usize,
-    /// Values and names.
+    /// Number of values and member names.
     pub(crate) values: usize,
 }
 
-/// What is wrong with JSON that can be read.
+/// Why syntactically valid JSON is rejected.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Flaw {
     Duplicate,
@@ -28,10 +29,10 @@ pub(crate) enum Flaw {
     Values,
 }
 
-/// Looks through a body.
+/// Scans a body.
 ///
 /// # Errors
-/// Where it cannot be read, or is ambiguous or beyond the bounds.
+/// If the body is not JSON, is ambiguous, or exceeds the limits.
 pub(crate) fn scan(body: &[u8]) -> Result<Extent, Violation> {
     let mut scanner = Scanner::default();
     let mut text = serde_json::Deserializer::from_slice(body);
@@ -46,7 +47,7 @@ pub(crate) fn scan(body: &[u8]) -> Result<Extent, Violation> {
 #[derive(Default)]
 struct Scanner<'b> {
     extent: Extent,
-    /// Names of the objects that are open, one after the other.
+    /// The member names of all open objects, as a stack.
     names: Vec<Cow<'b, str>>,
     flaw: Option<Flaw>,
 }
@@ -63,14 +64,14 @@ impl Scanner<'_> {
     }
 }
 
-/// A value, at its depth.
+/// A visitor for one value at a given depth.
 struct ScanLevel<'s, 'b> {
     scanner: &'s mut Scanner<'b>,
     depth: usize,
 }
 
 impl<'b> ScanLevel<'_, 'b> {
-    /// What lies in this one.
+    /// The visitor for a child value.
     fn inner<E: Error>(&mut self) -> Result<ScanLevel<'_, 'b>, E> {
         self.scanner.count()?;
         Ok(ScanLevel { depth: self.depth + 1, scanner: self.scanner })
@@ -153,7 +154,7 @@ fn has_double(names: &mut [Cow<'_, str>]) -> bool {
     names.windows(2).any(|pair| matches!(pair, [one, other] if one == other))
 }
 
-/// A name without its escapes; a part of the body where it has none.
+/// Deserializes an unescaped member name. Borrows from the body if the name has no escapes.
 struct UnescapedName;
 
 impl<'b> DeserializeSeed<'b> for UnescapedName {

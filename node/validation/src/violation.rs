@@ -1,5 +1,5 @@
-//! What a client is told of a wrong body: where, by which rule, and what would be right. A value of the body is never
-//! repeated, and what the schema says is repeated in part: it may be long.
+//! Violations as reported to a client: the location, the rule, and the expected form. Values from the body are never
+//! echoed. Text from the schema is truncated, because it may be long.
 
 use crate::scan::{DEPTH_MAX, Flaw, VALUES_MAX};
 use jsonschema::{
@@ -9,32 +9,32 @@ use jsonschema::{
 use serde::Serialize;
 use serde_json::Value;
 
-/// Bytes of a place. Names of members come from the body.
+/// Maximum length of a pointer, because member names come from the body.
 const POINTER_BYTES_MAX: usize = 256;
-/// Bytes of what a schema asks for.
+/// Maximum length of the detail text.
 const DETAIL_BYTES_MAX: usize = 256;
 
-/// A place of a request that is wrong.
+/// One validation error in a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Violation {
-    /// The parameter; none for the body.
+    /// The parameter; `None` for the body.
     #[serde(flatten)]
     pub parameter: Option<ParameterName>,
-    /// Where in it, as a JSON pointer; empty for all of it.
+    /// The location in the parameter or body, as a JSON pointer; empty for the whole value.
     pub pointer: String,
-    /// The keyword of the schema, or `json`, `duplicate`, `depth` or `size` for what is refused without one.
+    /// The schema keyword, or `json`, `duplicate`, `depth` or `size` for errors that do not depend on the schema.
     pub rule: String,
-    /// What would be right.
+    /// Describes what is expected.
     pub detail: String,
 }
 
 /// A parameter that a document describes.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct ParameterName {
-    /// Its part of the request.
+    /// The part of the request that holds the parameter.
     #[serde(rename = "in")]
     pub place: ParameterPlace,
-    /// Its name.
+    /// The parameter's name.
     #[serde(rename = "parameter")]
     pub name: String,
 }
@@ -47,7 +47,7 @@ pub enum ParameterPlace {
     Path,
     /// The query.
     Query,
-    /// The header fields.
+    /// The headers.
     Header,
 }
 
@@ -69,7 +69,7 @@ impl Violation {
         Self { parameter: Some(ParameterName { place, name: name.to_owned() }), ..self }
     }
 
-    /// JSON that cannot be read. Such errors name what was expected, never what was there.
+    /// A JSON syntax error. Its message names what was expected, never the actual content.
     pub(crate) fn syntax(error: &serde_json::Error) -> Self {
         Self::new("", "json", error.to_string())
     }
@@ -88,7 +88,7 @@ impl Violation {
     }
 }
 
-/// What the schema asks for, where that is short.
+/// Describes the schema's requirement, with specifics if they are short.
 fn detail(kind: &ValidationErrorKind) -> String {
     use ValidationErrorKind as Kind;
     match kind {

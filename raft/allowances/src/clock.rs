@@ -1,11 +1,11 @@
-//! The two clocks of this machine, as the caller supplies them: nothing in this crate reads a clock of its own, so that
-//! a simulation can give every node its own rate and offset. Timers (how long to sleep) are tokio's.
+//! This machine's two clocks, supplied by the caller. This crate never reads a system clock, so a simulation can give
+//! each node its own clock rate and offset. Timers (for sleeping) come from tokio.
 
 /// The clocks of one machine.
 pub trait Clock: Send + Sync + 'static {
-    /// Microseconds since some instant of this boot, counting time spent suspended; never goes back.
+    /// Monotonic microseconds since an arbitrary instant of this boot, including time spent suspended.
     fn boot_us(&self) -> u64;
 
-    /// UTC in milliseconds since the Unix epoch, right or wrong.
+    /// This machine's UTC in milliseconds since the Unix epoch. It may be set wrong.
     fn utc_ms(&self) -> u64;
 }

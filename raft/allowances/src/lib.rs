@@ -1,9 +1,9 @@
-//! What this node may spend of the cluster's limits: the ledger, shared by all workers, and the requests that wait for
-//! it.
+//! This node's tokens for cluster-wide limits: the ledger shared by all workers, and the queues of requests waiting for
+//! tokens.
 //!
-//! A warm request does not come here: a worker keeps the slots of its buckets and spends them with [`admit`]. Here are
-//! the cold paths, behind one lock: the slot of a bucket that a worker has not met lately, waiting for tokens, and the
-//! refresher's side, which the crate's own task drives. Nothing here sends anything.
+//! The hot path does not come here: each worker caches the slots of its buckets and spends from them with [`admit`].
+//! This file holds the cold paths, behind one lock: looking up a slot that a worker has not cached, waiting for tokens,
+//! and the calls made by the refresher task. Nothing here sends a message.
 
 mod clock;
 pub mod mutation;
@@ -34,12 +34,12 @@ use tokio::{
     time::Instant,
 };
 
-/// How much a node's ledger may hold.
+/// Capacity limits of a node's ledger.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct AllowanceCaps {
-    /// Buckets in use at a time. Each costs some hundred bytes, and the refresher looks at all of them in each cycle.
+    /// Maximum buckets in use at a time. Each costs a few hundred bytes, plus periodic checks by the refresher.
     pub slots: usize,
-    /// Requests that wait for tokens at a time; each holds a request and its connection.
+    /// Maximum requests waiting for tokens at a time. Each keeps a request and its connection open.
     pub waiting: usize,
 }
 
@@ -49,21 +49,20 @@ impl Default for AllowanceCaps {
     }
 }
 
-/// One in so many of the places to wait is the most that requests for the same buckets may take: one client that sends
-/// thousands at once must not turn away the requests of all others.
+/// Requests for the same buckets may take at most `1 / WAITING_SHARE` of the waiting capacity, so that one client
+/// sending thousands at once cannot crowd out all others.
 const WAITING_SHARE: usize = 4;
 
-/// A combination of limits, as requests wait for it: where the slots lie, which a queue holds for as long as it is there,
-/// with what a request costs of each.
-/// Calls that reserve wait beside requests that spend.
+/// The key of a wait queue: whether its requests reserve (rather than spend), and each slot's address with the cost per
+/// request. The addresses are stable because the queue keeps its slots alive.
 type Combination = (bool, Vec<(usize, u64)>);
 
-/// What this node may spend of the cluster's limits.
+/// This node's tokens for cluster-wide limits.
 pub struct Allowances {
     clock: Arc<dyn Clock>,
     caps: AllowanceCaps,
     inner: Mutex<AllowancesState>,
-    /// Something should be asked before the next cycle.
+    /// Wakes the refresher when there is something to request before its next cycle.
     wanted: Notify,
 }
 
@@ -72,19 +71,19 @@ struct AllowancesState {
     queues: BTreeMap<Combination, WaitQueue>,
     waiting: usize,
     next_waiter: u64,
-    /// The node gives back what it holds, and asks for nothing more.
+    /// The node is stopping: it returns its tokens and requests no more.
     closed: bool,
 }
 
-/// Requests that wait for one combination, the first first.
+/// Requests waiting for one combination of limits, oldest first.
 struct WaitQueue {
     parts: Vec<(Arc<Slot>, u64)>,
-    /// Their cost is not known yet.
+    /// Whether the requests reserve tokens, because their cost is not known yet.
     reserves: bool,
     waiters: VecDeque<TokenWaiter>,
 }
 
-/// What became of a request that waited: what it has reserved, or the verdict on one that does not reserve.
+/// The result of a wait: `Ok` with reservations, or `Err` with any other result, including an admitted plain request.
 type WaitResult = Result<Reservations, TokenResult>;
 
 struct TokenWaiter {
@@ -92,27 +91,27 @@ struct TokenWaiter {
     verdict: oneshot::Sender<WaitResult>,
 }
 
-/// What an [`Allowances`] holds, for metrics.
+/// Current counts of an [`Allowances`], for metrics.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct AllowanceStats {
     /// Buckets in use.
     pub slots: usize,
-    /// Requests that wait for tokens.
+    /// Requests waiting for tokens.
     pub waiting: usize,
-    /// Tokens of allowances that are held and not spent.
+    /// Unspent tokens in the allowances this node holds.
     pub tokens: u64,
-    /// Standing shares that are held.
+    /// Standing shares this node holds.
     pub shares: usize,
 }
 
-/// What a node knows of a bucket and the cluster does not.
+/// Token counts of a bucket that only this node knows.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct CallTokens {
-    /// Tokens that calls in flight have reserved.
+    /// Tokens reserved by calls in flight.
     pub reserved: u64,
-    /// Tokens that calls have cost beyond their reservations, and that nothing has paid yet.
+    /// Unpaid tokens that calls cost beyond their reservations.
     pub owed: u64,
-    /// Tokens that any requests have spent and that the cluster still counts as held.
+    /// Tokens spent here that the cluster still counts as held.
     pub unreported: u64,
 }
 
@@ -123,7 +122,7 @@ impl fmt::Debug for Allowances {
 }
 
 impl Allowances {
-    /// Nothing is held: a process that starts is a new `incarnation`, a random number.
+    /// Creates an empty ledger. `incarnation` is a random number that identifies this process.
     #[must_use]
     pub fn new(
         node: NodeId,
@@ -132,7 +131,7 @@ impl Allowances {
         caps: AllowanceCaps,
         clock: Arc<dyn Clock>,
     ) -> Self {
-        // Alerts see the first of each only if it was counted before.
+        // Register the counters at 0, or alerts would miss their first increment.
         for result in ["admitted", "refused", "dry"] {
             metrics::counter!("quorate_limit_waits_total", "result" => result).increment(0);
         }
@@ -151,18 +150,18 @@ impl Allowances {
         Self { clock, caps, inner: Mutex::new(inner), wanted: Notify::new() }
     }
 
-    /// The same, with the node's lease, under which it spends standing shares. Without one it spends none.
+    /// Sets the node's lease. Standing shares are spent only under a valid lease, so without one none is spent.
     #[must_use]
     pub fn with_lease(self, lease: Arc<Lease>) -> Self {
         let inner = self.inner.into_inner().unwrap_or_else(PoisonError::into_inner);
         Self { inner: Mutex::new(AllowancesState { ledger: inner.ledger.with_lease(lease), ..inner }), ..self }
     }
 
-    /// The slot of a bucket, made when first asked for; `None` when the node's cap of slots is reached. `burst` is the
-    /// most that the bucket can hold ([`machine::limit::Rule::burst`]).
+    /// Returns the slot of a bucket, creating it on first use; `None` if that would exceed the node's cap on slots.
+    /// `burst` is the bucket's capacity ([`machine::limit::Rule::burst`]).
     ///
-    /// A worker keeps it in a map of its own and drops it when it was not used for some seconds: the ledger forgets a
-    /// bucket only when nothing else refers to its slot.
+    /// A worker caches the slot in its own map and drops it after a few idle seconds. The ledger removes a bucket only
+    /// when nothing else refers to its slot.
     pub fn slot(&self, id: &BucketId, burst: u64) -> Option<Arc<Slot>> {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
@@ -176,26 +175,27 @@ impl Allowances {
         let is_new = inner.ledger.len() > before;
         drop(inner);
         if is_new {
-            // The refresher looks after it from now on, until it is used no more.
+            // Wake the refresher, which manages the slot until it is no longer used.
             self.wanted.notify_one();
         }
         Some(slot)
     }
 
-    /// Waits for tokens of all parts: until they were spent for the caller ([`TokenResult::Admitted`]), refused, or the time
-    /// is over or too many wait already ([`TokenResult::Dry`]). First come, first served, for each combination of limits.
+    /// Waits for tokens of all `parts`. Returns once they are spent for the caller ([`TokenResult::Admitted`]) or
+    /// denied, or on timeout or a full queue ([`TokenResult::Dry`]). Each combination of limits is served in arrival
+    /// order.
     pub async fn wait(&self, parts: &[(Arc<Slot>, u64)], within: Duration) -> TokenResult {
         match self.wait_for(parts, within, false).await {
             Err(verdict) => verdict,
-            // Only who asks for reservations gets any.
+            // Unreachable: only requests that reserve get reservations.
             Ok(_) => TokenResult::Dry,
         }
     }
 
-    /// The same for a call whose cost is not known yet: its tokens are reserved until it settles.
+    /// Like `wait`, for a call whose cost is not known yet: its tokens stay reserved until it settles.
     ///
     /// # Errors
-    /// Why there are none: refused, or the time is over ([`TokenResult::Dry`]).
+    /// The tokens were denied, or the wait timed out or found the queue full ([`TokenResult::Dry`]).
     pub async fn wait_reserving(
         &self,
         parts: &[(Arc<Slot>, u64)],
@@ -220,12 +220,12 @@ impl Allowances {
         waited
     }
 
-    /// Takes a place in the queue, or says at once what becomes of the request.
+    /// Joins the queue, or returns `Err` with the request's result if that is known at once.
     fn join(&self, parts: &[(Arc<Slot>, u64)], reserves: bool) -> Result<QueueTicket<'_>, WaitResult> {
         let places = parts.iter().map(|(slot, cost)| (Arc::as_ptr(slot).addr(), *cost)).collect();
         let combination: Combination = (reserves, places);
         let mut inner = lock(&self.inner);
-        // Tokens may have arrived since the caller looked.
+        // Tokens may have arrived since the caller checked.
         if !inner.queues.contains_key(&combination) {
             match take(parts, reserves, self.clock.boot_us()) {
                 Err(TokenResult::Dry) => {}
@@ -250,29 +250,29 @@ impl Allowances {
         Ok(QueueTicket { allowances: self, combination, number, answer })
     }
 
-    /// What to send to the leader now, if anything. The allowances that it brings count from `now_us`, so nothing may be
-    /// sent that was read from the clock later.
+    /// Returns the request to send to the leader now, if any. The lifetime of the allowances it brings counts from
+    /// `now_us`, so read the clock before sending.
     pub fn collect(&self, now_us: u64) -> Option<Acquire> {
         let mut inner = lock(&self.inner);
         if inner.closed { None } else { inner.ledger.collect(now_us) }
     }
 
-    /// When [`Allowances::collect`] has something to do next, as far as is known: never, if nothing is in use.
+    /// When [`Allowances::collect`] next has work, as far as is known now; `None` if no bucket is in use.
     #[must_use]
     pub fn next_us(&self) -> Option<u64> {
         lock(&self.inner).ledger.next_us()
     }
 
-    /// Takes the answer to the request under way, and serves who waits for it. Any other answer is ignored, a second one
-    /// to the same request included. Returns whether it was taken.
+    /// Accepts the reply to the request in flight and serves the waiting requests. Any other reply is ignored,
+    /// including a duplicate. Returns whether the reply was accepted.
     pub fn accept(&self, request: u64, answer: &AcquireReply, now_us: u64) -> bool {
         let mut inner = lock(&self.inner);
         let taken = inner.ledger.accept(request, answer, now_us);
         if !taken {
             return false;
         }
-        // Read again, behind the lock: every request that waits has come before. By an older reading, what has expired
-        // since, in a pause of this machine, would be spent.
+        // Read the clock again under the lock, so that the reading is later than the start of every waiting request.
+        // With an older reading, tokens that expired during a pause of this machine could be spent.
         inner.serve(self.clock.boot_us());
         drop(inner);
         let tokens = answer.grants.iter().map(|grant| grant.amount).fold(0, u64::saturating_add);
@@ -282,20 +282,21 @@ impl Allowances {
         true
     }
 
-    /// Whether a request is under way: not answered, and not given up.
+    /// Whether a request to the leader is in flight: neither answered nor abandoned.
     #[must_use]
     pub fn is_asking(&self) -> bool {
         lock(&self.inner).ledger.under_way().is_some()
     }
 
-    /// Resolves when something should be asked before [`Allowances::next_us`]: a request waits for tokens, or a bucket is
-    /// new.
+    /// Resolves when the refresher should run before [`Allowances::next_us`], for example because a request is waiting
+    /// for tokens or a bucket is new.
     pub async fn wanted(&self) {
         self.wanted.notified().await;
     }
 
-    /// Gives everything back, as a node that stops does: what to send, if anything is held. Nothing can be spent from
-    /// here on, and who waits is told so. One request may not hold everything: call it again when it was answered.
+    /// Returns all tokens when the node stops. The result is the request to send, or `None` if nothing is held. Nothing
+    /// can be spent afterwards, and waiting requests get `Dry`. One request may not fit everything, so call this again
+    /// after each reply.
     pub fn close_all(&self, now_us: u64) -> Option<Acquire> {
         let mut inner = lock(&self.inner);
         inner.closed = true;
@@ -303,17 +304,17 @@ impl Allowances {
         for (_, queue) in queues {
             for waiter in queue.waiters {
                 inner.left(&queue.parts);
-                // One that has gone meanwhile needs no answer.
+                // A waiter that has already gone needs no result.
                 let _: Result<_, _> = waiter.verdict.send(Err(TokenResult::Dry));
             }
         }
         inner.ledger.close_all(now_us)
     }
 
-    /// All workers of this node enforce a state now: ends the standing shares that it ends, and takes over its limits.
-    /// `limits` are those of the state before.
+    /// Called once all workers of this node enforce `state`. Drops the standing shares that `state` ends, and adopts
+    /// its limits. `limits` are those of the previous state.
     ///
-    /// INVARIANT: called before a lease that asks for this state comes into force (watched by the simulation's
+    /// INVARIANT: called before a lease that requires this state takes effect (checked by the simulation's
     /// `share-dropped-after-lease`).
     pub fn enforce(&self, node: NodeId, limits: &OrdMap<Name, Limit>, state: &State) {
         self.limits_changed(limits, &state.registry.limits);
@@ -327,15 +328,15 @@ impl Allowances {
         }
     }
 
-    /// Gives back standing shares for which requests wait elsewhere.
+    /// Returns recalled standing shares, because requests are waiting for their tokens.
     pub fn recall(&self, recalls: &[Recall], now_us: u64) {
         lock(&self.inner).ledger.recall(recalls, now_us);
         metrics::counter!("quorate_limit_shares_recalled_total").increment(recalls.len() as u64);
         self.wanted.notify_one();
     }
 
-    /// Forgets what was refused of limits that are others than they were: what is asked from here on is served by the
-    /// new ones. Standing shares by the rules before are closed.
+    /// Clears the cached denials of limits that have changed, so that the new rules apply from now on. Closes standing
+    /// shares granted under the old rules.
     pub fn limits_changed(&self, before: &OrdMap<Name, Limit>, now: &OrdMap<Name, Limit>) {
         use imbl::ordmap::DiffItem;
         if before.ptr_eq(now) {
@@ -351,11 +352,11 @@ impl Allowances {
             inner.ledger.limit_changed(name, limit, now_us);
         }
         drop(inner);
-        // Who waits may be served now.
+        // Waiting requests may be servable now.
         self.wanted.notify_one();
     }
 
-    /// What calls have reserved of a bucket here, what is owed to it, and what was spent of it lately.
+    /// A bucket's reserved, owed, and spent but unreported tokens on this node.
     #[must_use]
     pub fn calls(&self, id: &BucketId) -> CallTokens {
         let ledger = &lock(&self.inner).ledger;
@@ -363,7 +364,7 @@ impl Allowances {
         CallTokens { reserved, owed, unreported: ledger.unreported(id) }
     }
 
-    /// What is held, for metrics: it walks all slots.
+    /// Current counts, for metrics. Iterates over all slots.
     #[must_use]
     pub fn holds(&self) -> AllowanceStats {
         let now_us = self.clock.boot_us();
@@ -375,7 +376,7 @@ impl Allowances {
 }
 
 impl AllowancesState {
-    /// Serves who waits, as far as the tokens go.
+    /// Serves waiting requests while tokens last.
     fn serve(&mut self, now_us: u64) {
         let Self { ledger, queues, waiting, .. } = self;
         queues.retain(|_, queue| {
@@ -387,8 +388,8 @@ impl AllowancesState {
                 let Some(waiter) = queue.waiters.pop_front() else { break };
                 ledger.done_waiting(&queue.parts);
                 *waiting = waiting.saturating_sub(1);
-                // The tokens of one that goes at this very moment are lost, as those of a request that is cut off. What it
-                // has only reserved goes back.
+                // If the waiter has just gone, its spent tokens are lost, as for any cancelled request. Tokens that it
+                // only reserved are returned.
                 if let Err(Ok(reservations)) = waiter.verdict.send(taken) {
                     give_back(reservations, now_us);
                 }
@@ -402,10 +403,10 @@ impl AllowancesState {
         self.waiting = self.waiting.saturating_sub(1);
     }
 
-    /// Takes a waiting request out of its queue. `false` if it was answered before.
+    /// Removes a waiting request from its queue. Returns `false` if it already has a result.
     fn leave(&mut self, combination: &Combination, number: u64) -> bool {
         let Some(queue) = self.queues.get_mut(combination) else { return false };
-        // They are numbered in order; who gives up is mostly the first.
+        // Waiters are in arrival order, and the one that gives up is usually the first.
         let Some(place) = queue.waiters.iter().position(|waiter| waiter.number == number) else { return false };
         queue.waiters.remove(place);
         let parts = queue.parts.clone();
@@ -417,7 +418,7 @@ impl AllowancesState {
     }
 }
 
-/// A place in a queue. Given up when it is dropped, as when the client goes away.
+/// A request's position in a queue. Dropping it leaves the queue, as when the client disconnects.
 struct QueueTicket<'a> {
     allowances: &'a Allowances,
     combination: Combination,
@@ -433,7 +434,7 @@ impl QueueTicket<'_> {
         if lock(&self.allowances.inner).leave(&self.combination, self.number) {
             return Err(TokenResult::Dry);
         }
-        // Answered in this very moment: tokens may have been spent for it.
+        // The result arrived just at the timeout, and tokens may have been spent for it.
         self.answer.try_recv().unwrap_or(Err(TokenResult::Dry))
     }
 }
@@ -452,14 +453,14 @@ fn take(parts: &[(Arc<Slot>, u64)], reserves: bool, now_us: u64) -> WaitResult {
     if reserves { reserve(parts, now_us) } else { Err(admit(parts, now_us)) }
 }
 
-/// Returns what a call has reserved that never began.
+/// Returns the reservations of a call that never started.
 fn give_back(reservations: Reservations, now_us: u64) {
     for reservation in reservations {
         reservation.settle(0, now_us);
     }
 }
 
-/// Locks, also after a panic of another holder: the ledger and the queues stay sound at every step.
+/// Takes the lock even if it is poisoned: the ledger and the queues are consistent after every step.
 fn lock(inner: &Mutex<AllowancesState>) -> MutexGuard<'_, AllowancesState> {
     inner.lock().unwrap_or_else(PoisonError::into_inner)
 }

@@ -1,12 +1,12 @@
-//! Bugs that can be put back, to prove that a run of `chaos` finds them (`chaos/src/mutations.rs` says by what). Only in builds
-//! with the feature `mutations`, which are for tests alone: there `QUORATE_MUTATION` names the bug. In every other build
-//! [`is`] is `false` and the bugs are not there.
+//! Injectable bugs, which prove that a `chaos` run detects them (`chaos/src/mutations.rs` lists how each is detected).
+//! They exist only in test builds with the feature `mutations`, where `QUORATE_MUTATION` names the bug. In every other
+//! build [`is`] is `false` and the bugs are compiled out.
 
 #[cfg(all(feature = "mutations", not(debug_assertions)))]
 compile_error!("the feature `mutations` puts bugs back: it is for debug builds, never for a release");
 
-/// Marks where a bug can be put back: `inject_bug!(StaleReads, return Ok(self.view()))`, or with a further condition,
-/// `inject_bug!(SkipsStates if index == 10, …)`. Read the product as if these lines were not there.
+/// Marks where a bug can be injected: `inject_bug!(StaleReads, return Ok(self.view()))`, or with an extra condition,
+/// `inject_bug!(SkipsStates if index == 10, …)`. Ignore these lines when reading the production code.
 #[macro_export]
 macro_rules! inject_bug {
     ($bug:ident $(if $condition:expr)?, $effect:expr) => {
@@ -16,40 +16,40 @@ macro_rules! inject_bug {
     };
 }
 
-/// A bug.
+/// An injectable bug.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Mutation {
-    /// Workers admit without looking at the lease.
+    /// Workers admit requests without checking the lease.
     IgnoresTheLease,
     /// A node holds one token more than it was granted.
     OneTokenTooMany,
-    /// A write is acknowledged as enforced by all without waiting for it.
+    /// A write is acknowledged as enforced everywhere without waiting for its fence.
     AcknowledgesBeforeTheFence,
     /// The log index counts as enforced before the workers have the state.
     EnforcedBeforePublished,
-    /// A state in ten never reaches the workers, and counts as enforced.
+    /// One state in ten never reaches the workers but counts as enforced.
     SkipsStates,
-    /// Reads are answered from what the node has.
+    /// Reads are served from the node's local state, which may be stale.
     StaleReads,
-    /// A write is acknowledged by what it would do, before it is committed.
+    /// A write is acknowledged with its predicted outcome before it is committed.
     AcknowledgesBeforeTheCommit,
-    /// What is applied depends on the process that applies it.
+    /// The result of applying an entry depends on the process that applies it.
     AppliesInItsOwnWay,
     /// The first entry after a start is not applied.
     SkipsAnEntryAfterAStart,
-    /// Requests that were answered are not remembered.
+    /// The ids of completed requests are not remembered.
     ForgetsRequests,
-    /// New keys stand in the log.
+    /// The secrets of new keys are logged.
     LogsSecrets,
-    /// A node says that it enforces what it has not applied.
+    /// A node reports that it enforces entries it has not applied.
     SaysItEnforcesTheLog,
-    /// The leader grants leases without asking a majority whether it leads.
+    /// The leader grants leases without confirming its leadership with a majority.
     GrantsWithoutAMajority,
-    /// Leases end before a change of leader is over.
+    /// Leases expire before a leader change completes.
     ShortLeases,
-    /// A lease counts before the state that it asks for is enforced.
+    /// A lease takes effect before the state it requires is enforced.
     LeaseBeforeTheState,
-    /// A node whose session broke does not seek another.
+    /// A node whose session broke does not reconnect.
     StaysAlone,
 }
 
@@ -75,7 +75,7 @@ impl Mutation {
     ];
 }
 
-/// Whether this bug is back.
+/// Whether this bug is injected.
 #[cfg(not(feature = "mutations"))]
 #[must_use]
 #[inline(always)]
@@ -84,7 +84,8 @@ pub const fn is(_: Mutation) -> bool {
     false
 }
 
-/// Whether this bug is back. Read once; a name that is none ends the process, so that a typo proves nothing.
+/// Whether this bug is injected. The variable is read once. An unknown name exits the process, so that a typo cannot
+/// pass for a test of the bug.
 #[cfg(feature = "mutations")]
 #[must_use]
 pub fn is(mutation: Mutation) -> bool {

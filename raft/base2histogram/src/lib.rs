@@ -1,15 +1,16 @@
-//! Stands in for the crate of this name, in which openraft keeps statistics of its own work. No node reads them, and the
-//! tables of that crate take 26 MiB in each process. Here nothing is recorded: a histogram is empty and stays so.
+//! A stub for the crate of this name, which openraft uses for internal statistics. No node reads those statistics, and
+//! the real crate's tables take 26 MiB per process. The stub records nothing: histograms are always empty.
 //!
-//! openraft 0.10.2 does the same by itself: with the update to it this crate goes, and its line under `[patch.crates-io]`.
+//! openraft 0.10.2 does the same itself. When upgrading to it, remove this crate and its line under
+//! `[patch.crates-io]`.
 
 use std::{fmt, marker::PhantomData};
 
-/// Takes values and forgets them.
+/// A histogram that discards all values.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Histogram<T = ()>(PhantomData<T>);
 
-/// What is known of an empty histogram. openraft reads these fields by name.
+/// The statistics of an empty histogram. openraft reads these fields by name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct PercentileStats {
     /// Always 0.
@@ -24,24 +25,24 @@ pub struct PercentileStats {
     pub p99_9: u64,
 }
 
-/// A drawing of no histograms.
+/// A chart that draws nothing.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct AsciiChart;
 
 impl<T> Histogram<T> {
-    /// An empty one.
+    /// Creates an empty histogram.
     #[must_use]
     pub const fn new() -> Self {
         Self(PhantomData)
     }
 
-    /// Forgets the value.
+    /// Discards the value.
     pub const fn record(&mut self, _value: u64) {}
 
-    /// Forgets the value, which came so often.
+    /// Discards the value and its count.
     pub const fn record_n(&mut self, _value: u64, _count: u64) {}
 
-    /// Of no values.
+    /// Returns all zeros.
     #[must_use]
     pub fn percentile_stats(&self) -> PercentileStats {
         PercentileStats::default()
@@ -55,13 +56,13 @@ impl<T> Default for Histogram<T> {
 }
 
 impl AsciiChart {
-    /// An empty one.
+    /// Creates an empty chart.
     #[must_use]
     pub const fn new() -> Self {
         Self
     }
 
-    /// Leaves the histogram out.
+    /// Ignores the histogram.
     #[must_use]
     pub fn add(self, _name: &str, _histogram: Histogram) -> Self {
         self

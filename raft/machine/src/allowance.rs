@@ -1,10 +1,10 @@
-//! Who gets how many tokens. The leader gathers the requests of all nodes into one log entry; here they are served
-//! together.
+//! Token allocation among nodes. The leader batches the requests of all nodes into one log entry, and this module
+//! serves them together.
 //!
-//! A node asks for combinations, because a request under several limits needs tokens of all of them. (When tokens were
-//! scarce and each limit was served on its own, utilisation fell to 3 % in the model.)
+//! A node requests combinations of limits, because a client request under several limits needs tokens from all of them.
+//! (Serving each limit separately cut utilisation to 3 % in the model when tokens were scarce.)
 //!
-//! This file has the requests and their answers. [`Buckets`] serves them step by step, `allocator` holds the buckets that
+//! This file defines the requests and replies. [`Buckets`] serves them step by step, `allocator` holds the buckets that
 //! one log entry touches, and `allocation_batch` divides the tokens.
 
 mod allocation_batch;
@@ -24,39 +24,39 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// A limit for one subject.
+/// Identifies a bucket: one limit for one subject.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct BucketId {
-    /// Which limit.
+    /// The limit's name.
     pub limit: Name,
-    /// Whom it counts: what the data plane made of `per:`.
+    /// The subject being counted, as the data plane derives it from `per:`.
     #[serde(with = "crate::octets")]
     pub subject: Arc<[u8]>,
 }
 
-/// What one node reports and wants, once a cycle.
+/// One node's spend reports and token requests for one cycle.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Acquire {
-    /// Who asks.
+    /// The requesting node.
     pub node: NodeId,
-    /// Which process of it.
+    /// The node's process.
     pub incarnation: Incarnation,
-    /// Counts the requests of the process from 1. A repeated one is answered again and grants nothing new.
+    /// The process's request number, starting at 1. A duplicate is answered again and grants nothing new.
     pub request: u64,
-    /// What it has spent, by bucket.
+    /// The tokens spent, by bucket.
     pub reports: Vec<(BucketId, Spent)>,
-    /// What it wants.
+    /// The tokens wanted.
     pub wants: Vec<Want>,
 }
 
-/// A combination of limits under which a node has requests.
+/// A node's demand for one combination of limits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Want {
-    /// The limits, with what one request costs in each.
+    /// The limits, with the cost of one client request in each.
     pub parts: Vec<Part>,
-    /// Requests that wait for tokens now.
+    /// Client requests waiting for tokens now.
     pub waiting: u64,
-    /// Requests that are expected until the next answer could arrive, an election included.
+    /// Client requests expected before the next reply could arrive, allowing for an election.
     pub ahead: u64,
 }
 
@@ -65,18 +65,18 @@ pub struct Want {
 pub struct Part {
     /// The bucket.
     pub bucket: BucketId,
-    /// Tokens that one request costs; at least 1.
+    /// Tokens that one client request costs; at least 1.
     pub cost: u64,
 }
 
-/// The answer to one [`Acquire`].
+/// The reply to one [`Acquire`].
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcquireReply {
     /// New allowances.
     pub grants: Vec<Grant>,
-    /// Buckets that could not give all that was waited for.
+    /// Buckets that could not serve all waiting requests.
     pub denied: Vec<DeniedBucket>,
-    /// New standing shares. They travel as a record of their own, so that an answer without any is what it always was.
+    /// New standing shares. Serialized separately, so that a reply without shares keeps its original encoding.
     #[serde(skip)]
     pub shares: Vec<ShareGrant>,
 }
@@ -84,86 +84,86 @@ pub struct AcquireReply {
 /// A new allowance.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Grant {
-    /// Of which bucket.
+    /// The bucket it is taken from.
     pub bucket: BucketId,
-    /// Its number.
+    /// The allowance's id.
     pub allowance: AllowanceId,
-    /// Tokens.
+    /// Tokens granted.
     pub amount: u64,
     /// How long it may be spent, in microseconds from when the request was sent.
     pub ttl_us: u64,
-    /// What was left of the bucket after this entry, what clients are told.
+    /// Tokens left in the bucket after this entry, for reporting to clients.
     pub left: u64,
 }
 
-/// A new standing share: a token bucket of the node's own.
+/// A new standing share: a token bucket local to one node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ShareGrant {
-    /// Of which bucket.
+    /// The bucket it is taken from.
     pub bucket: BucketId,
-    /// Its number.
+    /// The share's id.
     pub share: AllowanceId,
-    /// The tenancy of the node in which it was granted. It ends with that.
+    /// The number of the node's tenancy at the grant. The share ends with that tenancy.
     pub tenancy: u32,
-    /// The definition of the limit by which it was granted. It is closed when the node enforces a later one.
+    /// The limit's generation at the grant. The node closes the share when it enforces a later generation.
     pub generation: u64,
-    /// The most that it holds.
+    /// The share's capacity in tokens.
     pub burst: u64,
-    /// What it holds when it arrives.
+    /// Tokens in the share when it arrives.
     pub level: u64,
-    /// How it fills up.
+    /// How the share refills.
     pub refill: Refill,
-    /// What was left of the bucket after this entry: what clients are told.
+    /// Tokens left in the bucket after this entry, for reporting to clients.
     pub left: u64,
 }
 
-/// How a standing share fills up.
+/// How a standing share refills.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refill {
-    /// Of a rate: so many tokens in a period, counted from when it arrived.
+    /// For a rate: `tokens` per period, counted from the share's arrival.
     Rate {
-        /// Tokens.
+        /// Tokens per period.
         tokens: u64,
-        /// In microseconds.
+        /// The period, in microseconds.
         period_us: u64,
     },
-    /// Of a quota: it does not, and may be spent for so long, in microseconds from when the request was sent.
+    /// For a quota: the share does not refill, and it expires.
     Never {
-        /// How long.
+        /// How long it may be spent, in microseconds from when the request was sent.
         ttl_us: u64,
     },
 }
 
-/// Asks a node to close a share, because requests wait for what is in it. A hint: it is not recorded, and repeated for as
-/// long as a request finds too little.
+/// Asks a node to close a share because requests are waiting for its tokens. Only a hint: it is not stored, and is
+/// repeated whenever a request finds too few tokens.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Recall {
-    /// Who holds it.
+    /// The node that holds the share.
     pub node: NodeId,
-    /// Of which bucket.
+    /// The share's bucket.
     pub bucket: BucketId,
-    /// Its number.
+    /// The share's id.
     pub share: AllowanceId,
 }
 
-/// A bucket that could not give all that was waited for.
+/// A bucket that could not serve all waiting requests.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeniedBucket {
-    /// Which bucket.
+    /// The bucket.
     pub bucket: BucketId,
-    /// When the next request could be served, in microseconds from now: until then the node refuses from memory.
+    /// Microseconds until the next request could be served. Until then the node rejects requests locally.
     pub due_us: u64,
 }
 
 impl BucketId {
-    /// Whether it can name a bucket.
+    /// Whether the subject is within the size limit.
     fn is_sound(&self) -> bool {
         self.subject.len() <= SUBJECT_BYTES_MAX
     }
 }
 
 impl Want {
-    /// Whether it can be served at all.
+    /// Whether the number of parts and every bucket id are within bounds.
     fn is_sound(&self) -> bool {
         (1..=PARTS_PER_WANT_MAX).contains(&self.parts.len()) && self.parts.iter().all(|part| part.bucket.is_sound())
     }

@@ -1,5 +1,5 @@
-//! What happens to a proposal, in order: the time, the request id, who asks, and the command itself, one line each. What
-//! a command does lives in the file of its kind of object.
+//! The steps of applying a proposal, in order: advance the time, check the request id, authorize the actor, and
+//! dispatch the command. Each command is implemented in the file for its kind of object.
 
 use crate::{
     HOLDS_LEVEL, SHARES_LEVEL,
@@ -32,13 +32,13 @@ use crate::{
 pub(crate) enum Effect {
     /// There was nothing to change.
     Unchanged,
-    /// It changed something.
+    /// The registry changed.
     Changed {
-        /// What, for the audit log.
+        /// The changed object, for the audit log.
         subject: String,
-        /// The revision that it had before.
+        /// The object's previous revision, if it had one.
         from_revision: Option<u64>,
-        /// The number of a member that it made.
+        /// The id of the member that the command added, if any.
         admitted: Option<NodeId>,
     },
 }
@@ -66,7 +66,7 @@ pub(crate) fn apply(state: &mut State, index: u64, at: At, proposal: &Proposal) 
     Applied { outcome, index }
 }
 
-/// Whether the proposal may be looked at: its request id is in time, there is a cluster, and who asks may ask.
+/// Checks that the request id is current, the cluster is initialized, and the actor is authorized.
 fn admit(state: &mut State, proposal: &Proposal) -> Result<(), ProposalRejection> {
     state.check_request(proposal)?;
     match (&proposal.command, state.registry.is_initialized()) {
@@ -77,8 +77,8 @@ fn admit(state: &mut State, proposal: &Proposal) -> Result<(), ProposalRejection
     operator::permit(&state.registry, state.at.wall, &proposal.actor, &proposal.command)
 }
 
-/// Carries out a command on a copy of the registry, which takes the place of the old one only if all went well: all or
-/// nothing, whatever the command does. The copy shares everything that is not touched.
+/// Runs a command on a copy of the registry, which replaces the original only on success. That makes every command
+/// atomic. The copy shares everything that is not modified.
 fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, ProposalRejection> {
     if let Command::StageChanges { stage, part, changes } = &proposal.command {
         state.stage(*stage, *part, changes)?;
@@ -93,7 +93,7 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
     let effect = match &proposal.command {
         Command::ApplyStaged { validated_against, stage, parts } => {
             stage::check(&state.staged, *stage, *parts)?;
-            // Of no use afterwards, whatever comes of it: who is refused plans again.
+            // The stage is consumed whatever the outcome: a rejected client plans again.
             let staged = std::mem::take(&mut state.staged);
             let changes = staged.values().flat_map(|part| &part.changes);
             resource::apply_all(&mut registry, state.at.tick, *validated_against, changes)
@@ -108,7 +108,7 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             state.keep_replaced(&before);
             match &proposal.command {
                 Command::ForgetMember { id } => state.buckets.forget(*id),
-                // Absent buckets are full, or used up where the limit says so.
+                // Absent buckets count as full, or as used up if the limit's `spent_until` says so.
                 Command::Restore(_) => state.buckets.forget_all(),
                 _ => {}
             }
@@ -121,7 +121,7 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
     }
 }
 
-/// One line a command. `registry.revision` is already the one that the change makes.
+/// Dispatches a command. `registry.revision` is already the revision that the change will create.
 fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, ProposalRejection> {
     let now = at.wall;
     match command {
@@ -171,7 +171,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::AddAuthority { sha256, certificate_pem } => authority::add(registry, now, *sha256, certificate_pem),
         Command::SetAuthorityPhase { sha256, phase } => authority::set_phase(registry, sha256, *phase),
         Command::RemoveAuthority { sha256 } => authority::remove(registry, sha256),
-        // All but the first touch what is no part of the registry: see [`carry_out`].
+        // Except for `Nothing`, these touch state outside the registry: see [`carry_out`].
         Command::Nothing | Command::StageChanges { .. } | Command::ApplyStaged { .. } | Command::EndTenancy { .. } => {
             Ok(Effect::Unchanged)
         }
@@ -198,8 +198,8 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
 }
 
 impl State {
-    /// Serves the requests of nodes. What a node that is no member any more, or is on its way out, reports is booked:
-    /// it only gives back. It gets nothing.
+    /// Serves the nodes' requests. A removed or leaving node is granted nothing. Its reports are still recorded,
+    /// because they can only return tokens.
     pub(crate) fn acquire(&mut self, terms: Terms, acquires: &[Acquire]) -> Served {
         if acquires.is_empty() {
             return Served::default();
@@ -228,7 +228,7 @@ impl State {
         self.buckets.serve(&registry.limits, at, terms, members, &acquires)
     }
 
-    /// Among how many members buckets are shared; 0 before the cluster's feature level knows standing shares.
+    /// The number of members among which buckets are shared; 0 below the feature level for standing shares.
     fn sharers(&self) -> u32 {
         if self.registry.feature_level < SHARES_LEVEL {
             return 0;
@@ -237,7 +237,7 @@ impl State {
         u32::try_from(members).unwrap_or(u32::MAX)
     }
 
-    /// Goes on looking for buckets that are full again: at more than this entry has made, so that they cannot pile up.
+    /// Continues the sweep for full buckets. It checks more buckets than this entry created, so they cannot pile up.
     fn sweep_buckets(&mut self, buckets_before: usize) {
         let count = self.buckets.buckets.len();
         let least = if count > BUCKETS_MAX / 2 { CROWDED_SWEEP_PER_ENTRY_MAX } else { SWEEP_PER_ENTRY_MAX };
@@ -246,8 +246,8 @@ impl State {
         self.swept = self.buckets.sweep(&self.registry.limits, self.at, after.as_ref(), most);
     }
 
-    /// Removes a bounded number of things that have ended. `before` is the time before the entry, and `buckets_before`
-    /// how many buckets there were.
+    /// Removes a bounded number of expired items. `before` and `buckets_before` are the time and the number of buckets
+    /// before the entry.
     pub(crate) fn sweep(&mut self, before: At, buckets_before: usize) {
         self.sweep_buckets(buckets_before);
         self.forget_requests(SWEEP_PER_ENTRY_MAX);
@@ -255,7 +255,7 @@ impl State {
         self.forget_stage();
         revocation::forget_ended(&mut self.registry, self.at.wall, SWEEP_PER_ENTRY_MAX);
         suspension::forget_ended(&mut self.registry, self.at.wall, SWEEP_PER_ENTRY_MAX);
-        // Looking through all tokens costs more than the rest, so it happens once in a minute of cluster time.
+        // Scanning all join tokens costs more than the rest, so it runs once per minute of cluster time.
         if before.wall.minute() != self.at.wall.minute() {
             token::forget_ended(&mut self.registry, self.at.wall, SWEEP_PER_ENTRY_MAX);
         }

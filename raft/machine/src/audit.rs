@@ -1,9 +1,9 @@
-//! The audit log: one entry for each change. Bounded; the oldest go first, so export what must be kept.
+//! The audit log: one entry per change. It is bounded and drops its oldest entries, so export what must be kept.
 //!
-//! From [`AUDIT_CHAIN_LEVEL`] on it is a hash chain: each entry carries the digest of the one before it, and the digest of an
-//! entry covers that digest too. So the digest of the newest entry stands for all of them: a log in which an older entry was changed,
-//! added or left out leads to another one. What a digest covers is fixed, and described in `docs/audit.md`, so that other programs
-//! can check it.
+//! From [`AUDIT_CHAIN_LEVEL`] on it is a hash chain: each entry carries the digest of the previous entry, and its own
+//! digest covers that. The newest digest therefore covers the whole log: changing, adding or omitting an older entry
+//! produces a different one. The digest's input is fixed and described in `docs/audit.md`, so that other programs can
+//! verify it.
 
 use crate::{
     AUDIT_CHAIN_LEVEL,
@@ -17,38 +17,39 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
-/// What the first entry of a chain carries as the digest of the one before it.
+/// The `previous` digest of the first entry in a chain.
 const CHAIN_START: [u8; 32] = [0; 32];
 
 /// Who changed what, when, from which revision to which.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AuditEntry {
-    /// When, by the cluster's clock.
+    /// When the change was made, in cluster time.
     pub at: Wall,
-    /// Who.
+    /// The actor that made the change.
     pub actor: Actor,
-    /// What was done, as `object.verb`: `key.revoke`.
+    /// The action, as `object.verb`: `key.revoke`.
     pub action: String,
-    /// To what: the name or id; for a resource file, what it touched, bounded.
+    /// The object's name or id. For a resource file, a bounded list of the resources it changed.
     pub subject: String,
-    /// The revision that the subject had, if it existed.
+    /// The subject's previous revision, if it existed.
     pub from_revision: Option<u64>,
-    /// The cluster revision that the change made.
+    /// The cluster revision that the change created.
     pub to_revision: u64,
-    /// The digest of the entry before it; `None` for an entry from before there was a chain. Written as a part of its own, so that
-    /// such an entry is what it always was.
+    /// The digest of the previous entry; `None` if this entry predates the chain. Serialized separately, so that such
+    /// entries keep their original encoding.
     #[serde(skip)]
     pub previous: Option<[u8; 32]>,
 }
 
 impl AuditEntry {
-    /// The digest of the entry with this number, and with that of all before it. `None` if it is not in the chain.
+    /// The digest of this entry, given its number. It also covers all earlier entries. `None` if the entry is not
+    /// chained.
     #[must_use]
     pub fn digest(&self, number: u64) -> Option<[u8; 32]> {
         let Self { at, actor, action, subject, from_revision, to_revision, previous } = self;
         let previous = Hex(previous.as_ref()?);
         let from = from_revision.map(|from| from.to_string()).unwrap_or_default();
-        // The subject is last because it alone may hold any character.
+        // The subject comes last because it is the only field that may contain any character.
         let text = format!(
             "quorate-audit-1\n{previous}\n{number}\n{}\n{actor}\n{action}\n{from}\n{to_revision}\n{subject}",
             at.0
@@ -58,12 +59,12 @@ impl AuditEntry {
 }
 
 impl State {
-    /// Writes an entry for the change that made the present revision.
+    /// Appends an entry for the change that created the current revision.
     pub(crate) fn record_change(&mut self, proposal: &Proposal, subject: &str, from_revision: Option<u64>) {
         self.record(proposal.actor.clone(), proposal.command.action(), subject, from_revision);
     }
 
-    /// The same for a change that no proposal made.
+    /// Appends an entry for the current revision. Called directly for changes that no proposal made.
     pub(crate) fn record(&mut self, actor: Actor, action: &str, subject: &str, from_revision: Option<u64>) {
         let previous = (self.registry.feature_level >= AUDIT_CHAIN_LEVEL).then(|| self.newest_audit_digest());
         let entry = AuditEntry {
@@ -80,7 +81,7 @@ impl State {
         self.trim_audit(PUSHED_OUT_MAX);
     }
 
-    /// What the next entry carries as [`AuditEntry::previous`].
+    /// The next entry's [`AuditEntry::previous`].
     fn newest_audit_digest(&mut self) -> [u8; 32] {
         if self.audit.get_max().is_some_and(|(_, newest)| newest.previous.is_none()) {
             self.begin_audit_chain();
@@ -88,7 +89,8 @@ impl State {
         self.audit.get_max().and_then(|(number, newest)| newest.digest(*number)).unwrap_or(CHAIN_START)
     }
 
-    /// Makes a chain of the entries that are there, or of the newest of them. Happens once, when the feature level is raised.
+    /// Chains the existing entries, or the newest of them if there are too many. Runs once, when the feature level is
+    /// raised.
     fn begin_audit_chain(&mut self) {
         let first = self.next_audit.saturating_sub(AUDIT_CHAINED_AT_ONCE_MAX);
         let entries: Vec<_> = self.audit.range(first..).map(|(number, entry)| (*number, Arc::clone(entry))).collect();
@@ -100,8 +102,8 @@ impl State {
         }
     }
 
-    /// Drops at most `most` entries, oldest first, while there are more than the settings allow. The newest one of a chain stays,
-    /// whatever they allow: the next one is linked to it.
+    /// Drops at most `most` of the oldest entries while the log exceeds its configured size. The newest entry of a
+    /// chain is always kept, because the next one links to it.
     pub(crate) fn trim_audit(&mut self, most: usize) {
         let allowed = usize::try_from(self.registry.settings.audit_entries_max).unwrap_or(usize::MAX);
         let kept = allowed.max(usize::from(self.registry.feature_level >= AUDIT_CHAIN_LEVEL));
@@ -112,7 +114,7 @@ impl State {
     }
 }
 
-/// The text, or as much of it as an entry holds.
+/// Truncates a subject to fit an audit entry.
 fn shorten(subject: &str) -> String {
     const ELLIPSIS: char = '…';
     if subject.len() <= AUDIT_SUBJECT_BYTES_MAX {

@@ -1,4 +1,4 @@
-//! Certificate authorities of the cluster: their public certificates. Private keys never come here.
+//! The cluster's certificate authorities (CAs). Only public certificates are stored here, never private keys.
 
 use crate::{
     apply::Effect,
@@ -18,7 +18,7 @@ pub struct Authority {
     pub sha256: [u8; 32],
     /// Its certificate.
     pub certificate_pem: String,
-    /// Where it stands in a rotation.
+    /// The CA's phase in a rotation.
     pub phase: Phase,
     /// When it was added.
     pub added_at: Wall,
@@ -26,18 +26,18 @@ pub struct Authority {
     pub revision: u64,
 }
 
-/// Where an authority stands in a rotation. Certificates of every listed authority are trusted; one signs.
+/// A CA's phase in a rotation. Certificates from every listed CA are trusted, but only one CA signs.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// Trusted, not yet signing: every member must know it first.
+    /// Trusted but not yet signing: every member must learn of it first.
     Incoming,
     /// Signs new certificates. Exactly one is active.
     Active,
-    /// Trusted until no certificate of it is in use.
+    /// Trusted until none of its certificates is in use.
     Retiring,
 }
 
-/// Adds an authority. It signs nothing before every member knows it.
+/// Adds a CA as incoming. It signs nothing until every member knows it.
 pub(crate) fn add(
     registry: &mut Registry,
     now: Wall,
@@ -48,7 +48,7 @@ pub(crate) fn add(
     Ok(Effect::changed(Hex(&sha256), None))
 }
 
-/// Adds an authority in a phase.
+/// Adds a CA in the given phase.
 pub(crate) fn insert(
     registry: &mut Registry,
     now: Wall,
@@ -67,7 +67,7 @@ pub(crate) fn insert(
     Ok(())
 }
 
-/// Lets an incoming authority sign; the one that signed before is retiring. No other step can be asked for.
+/// Activates an incoming CA and retires the previously active one. Any other transition is rejected.
 pub(crate) fn set_phase(registry: &mut Registry, sha256: &[u8; 32], phase: Phase) -> Result<Effect, ProposalRejection> {
     let authority = find(registry, sha256)?;
     let former = registry.active_authority().cloned();
@@ -84,7 +84,7 @@ pub(crate) fn set_phase(registry: &mut Registry, sha256: &[u8; 32], phase: Phase
     }
 }
 
-/// Trusts an authority no more.
+/// Stops trusting a CA. The active CA cannot be removed.
 pub(crate) fn remove(registry: &mut Registry, sha256: &[u8; 32]) -> Result<Effect, ProposalRejection> {
     let authority = find(registry, sha256)?;
     if authority.phase == Phase::Active {

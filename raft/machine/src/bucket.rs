@@ -1,12 +1,12 @@
-//! One bucket: what is available of it, and what nodes hold of it as allowances.
+//! One bucket: its available tokens, and the allowances that nodes hold from it.
 //!
-//! Integers only. A bucket does not know why tokens are wanted; how many each node gets is decided in
-//! [`crate::allowance`], which calls the steps here in the one order that is safe: [`Bucket::refill`],
-//! [`Bucket::expire`], [`Bucket::book`], [`Bucket::grant`].
+//! All arithmetic is in integers. A bucket does not know why tokens are wanted. [`crate::allowance`] decides how many
+//! each node gets, and calls the steps here in the only safe order: [`Bucket::refill`], [`Bucket::expire`],
+//! [`Bucket::book`], [`Bucket::grant`].
 //!
-//! INVARIANT: what is available, outstanding and held in shares is at most the burst after every step (watched by `tests/bucket.rs`,
-//! [`crate::invariant::check`] and the simulation); while a lowered limit settles, more may be outstanding, and then
-//! nothing is available.
+//! INVARIANT: after every step, available plus outstanding tokens plus those held in shares are at most the burst
+//! (checked by `tests/bucket.rs`, [`crate::invariant::check`] and the simulation). Just after a limit is lowered more
+//! may be outstanding, and then nothing is available.
 
 mod allowances;
 mod hold;
@@ -26,47 +26,47 @@ use crate::{
 use meter::Meter;
 use serde::{Deserialize, Serialize};
 
-/// The number of an allowance, never used again in the life of a cluster.
+/// The id of an allowance. Never reused within a cluster.
 pub type AllowanceId = u64;
 
-/// One process of a node: a restarted node holds nothing and begins a new one. Random.
+/// A random id for one process of a node. A restarted node has a new incarnation and holds no tokens.
 pub type Incarnation = u64;
 
 /// The live state of one limit for one subject. A bucket that is full and has nothing outstanding is not stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Bucket {
     meter: Meter,
-    /// Of the limit's definition that the meter is of.
+    /// The generation of the limit that `meter` follows.
     generation: u64,
     allowances: AllowanceList,
-    /// What each node was granted lately, halved as time goes by: the lowest is served first when tokens are scarce.
-    /// A sorted list, because there are few and buckets are many.
+    /// Tokens recently granted to each node, halved as time passes. When tokens are scarce, the least-served node goes
+    /// first. A sorted list to save memory: nodes are few and buckets are many.
     served: Vec<(NodeId, u64)>,
     served_at: Tick,
-    /// Written as a part of its own, so that a bucket without any is what it always was.
+    /// Serialized separately, so that a bucket without shares keeps its original encoding.
     #[serde(skip)]
     shares: Shares,
 }
 
-/// Tokens that a node may spend by itself until it expires.
+/// Tokens that a node may spend locally until the allowance expires.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Allowance {
-    /// Who holds it.
+    /// The node that holds it.
     pub node: NodeId,
-    /// Which process of the node.
+    /// The node's process.
     pub incarnation: Incarnation,
-    /// The request of that process which it answers.
+    /// The number of the request that obtained it.
     pub request: u64,
-    /// How many tokens it had.
+    /// Tokens granted.
     pub granted: u64,
-    /// How many of them are known to be spent.
+    /// Tokens known to be spent.
     pub spent: u64,
     /// How long the holder may spend it, in microseconds from when it sent its request.
     pub ttl_us: u64,
-    /// When the holder has surely stopped spending: the drift margin is in it, so that applying a
-    /// later entry does not need the margin by which it was granted.
+    /// When the holder has certainly stopped spending. It includes the drift margin, so that later entries need not
+    /// know the margin used at the grant.
     pub expires: Tick,
-    /// Of a quota, after expiry: what was left counts as spent unless a close within the window says otherwise.
+    /// Set on a quota's allowance after expiry. Its remainder counts as spent unless it is closed within the window.
     pub expired: bool,
 }
 
@@ -79,63 +79,63 @@ pub struct Terms {
     pub margin_us: u64,
 }
 
-/// A limit as it stands now, and what is needed to bring a bucket up to it.
+/// A limit's current rule, and the data needed to bring a bucket up to date with it.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limit {
     /// How much may be admitted.
     pub rule: Rule,
-    /// Grows by one with each change of the rule.
+    /// Incremented each time the rule changes.
     pub generation: u64,
     /// When the rule was last changed.
     pub changed: Tick,
-    /// Of a quota: until then buckets that are not stored are used up, and not full. Set by a restore.
+    /// For a quota: until this time, absent buckets count as used up instead of full. Set by a restore.
     pub spent_until: Wall,
 }
 
-/// What a node says it has spent of an allowance.
+/// A node's report of the tokens it has spent from an allowance.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Spent {
-    /// Which allowance.
+    /// The allowance's id.
     pub allowance: AllowanceId,
-    /// Tokens spent since it was granted: cumulative, so that duplicates, losses and reorder change nothing.
+    /// Tokens spent since the grant. Cumulative, so that duplicated, lost or reordered reports are harmless.
     pub spent: u64,
-    /// The holder spends it no more; what is left goes back. Final.
+    /// The holder has permanently stopped spending the allowance, and returns the remainder.
     pub close: bool,
 }
 
-/// Who wants a share, and of what size.
+/// A request for a standing share.
 #[derive(Clone, Copy, Debug)]
 pub struct ShareWanted {
-    /// The number that it gets.
+    /// The id to give the share.
     pub id: AllowanceId,
-    /// Who wants it.
+    /// The requesting node.
     pub node: NodeId,
-    /// The node's tenancy.
+    /// The number of the node's tenancy.
     pub tenancy: u32,
-    /// The request that wants it.
+    /// The number of the request.
     pub request: u64,
-    /// Among how many members the bucket is shared.
+    /// The number of members among which the bucket is divided.
     pub members: u32,
-    /// Tokens that wait for it.
+    /// The minimum initial level: the tokens already allotted to this request.
     pub least: u64,
-    /// Tokens that must stay in the bucket.
+    /// Tokens that must stay in the bucket, because other requests in this entry were allotted them.
     pub promised: u64,
 }
 
-/// How long requests wait for what recalled shares give back, before they are told that there is too little.
+/// How long requests wait for the tokens of recalled shares before they are denied.
 const RECALL_US: u64 = 100_000;
 
-/// How often recent grants are halved.
+/// How often the counts of recent grants are halved.
 const SERVED_HALF_LIFE_US: u64 = 1_000_000;
 
-/// When to ask again for something that is held by others: about as long as they keep what they do not use.
+/// The retry delay for tokens that other nodes hold: about as long as nodes keep unused tokens.
 const ASK_AGAIN_US: u64 = 500_000;
 
-/// When to ask again for what expired, but may still be given back by a node that had only been paused.
+/// The retry delay for expired tokens, which a node that was only paused may still return.
 const ASK_LATE_US: u64 = 10_000_000;
 
 impl Bucket {
-    /// What an absent bucket is: a full one, unless the limit says that its quota is used up.
+    /// The bucket that an absent one stands for: full, unless the limit marks its quota as used up.
     #[must_use]
     pub fn full(limit: &Limit, at: At) -> Self {
         Self {
@@ -148,21 +148,21 @@ impl Bucket {
         }
     }
 
-    /// Whole tokens that are there.
+    /// Whole tokens available.
     #[must_use]
     pub fn available(&self) -> u64 {
         self.meter.available()
     }
 
-    /// Tokens that can be granted now. None when what is granted would be over before it arrives, at the end of a
-    /// window, or when there are too many allowances already.
+    /// Tokens that can be granted now. 0 at the very end of a window, where the grant would expire before it arrives,
+    /// and when the bucket already has too many allowances.
     #[must_use]
     pub fn grantable(&self, at: At, terms: Terms) -> u64 {
         let has_room = self.allowances.len() < ALLOWANCES_PER_BUCKET_MAX;
         if has_room && self.ttl_us(at, terms) > 0 { self.available() } else { 0 }
     }
 
-    /// Tokens that nodes may still spend.
+    /// Tokens that nodes may still spend from allowances.
     #[must_use]
     pub fn outstanding(&self) -> u64 {
         self.allowances
@@ -171,62 +171,62 @@ impl Bucket {
             .fold(0_u64, |sum, allowance| sum.saturating_add(allowance.left()))
     }
 
-    /// The allowances of the bucket by number.
+    /// The bucket's allowances, by id.
     #[must_use]
     pub const fn allowances(&self) -> &AllowanceList {
         &self.allowances
     }
 
-    /// What nodes hold of the bucket for good.
+    /// The bucket's standing shares.
     #[must_use]
     pub const fn shares(&self) -> &Shares {
         &self.shares
     }
 
-    /// The same bucket with these shares: what its record was read with.
+    /// Attaches the shares that were read with the bucket's record.
     #[must_use]
     pub fn with_shares(self, shares: Shares) -> Self {
         Self { shares, ..self }
     }
 
-    /// Tokens that nodes may hold: in allowances what is in them, in shares what they can refill to.
+    /// The most tokens that nodes may hold: the remainder of each allowance, plus the full capacity of each share.
     fn held(&self) -> u64 {
         self.outstanding().saturating_add(self.shares.burst())
     }
 
-    /// The rule that the bucket was last brought up to.
+    /// The rule as of the bucket's last refill.
     #[must_use]
     pub const fn rule(&self) -> Rule {
         self.meter.rule()
     }
 
-    /// Which definition of its limit that rule is.
+    /// The limit's generation for that rule.
     #[must_use]
     pub const fn generation(&self) -> u64 {
         self.generation
     }
 
-    /// Of a quota: where its present window ends; of a rate, the end of time.
+    /// The end of a quota's current window; `Wall(u64::MAX)` for a rate.
     #[must_use]
     pub const fn window_end(&self) -> Wall {
         self.meter.window_end()
     }
 
-    /// What a node was granted lately.
+    /// Tokens recently granted to a node.
     #[must_use]
     pub fn served(&self, node: NodeId) -> u64 {
         let found = self.served.iter().find(|(of, _)| *of == node);
         found.map_or(0, |(_, granted)| *granted)
     }
 
-    /// Whether it says no more than its absence would: full, nothing outstanding and nothing to remember.
+    /// Whether the bucket is equivalent to an absent one: full, with no allowances (even expired ones) and no shares.
     #[must_use]
     pub fn is_absent(&self) -> bool {
         self.allowances.is_empty() && self.shares.is_empty() && self.meter.is_full()
     }
 
-    /// Whether it can be what a history has made; what was read from a file or came from another node may not be.
-    /// `next` is the number that the next allowance gets, and `at` the cluster's time.
+    /// Whether the bucket is in a reachable state. One read from a file or received from another node may not be.
+    /// `next` is the next allowance id, and `at` is the cluster time.
     #[must_use]
     pub fn check(&self, next: AllowanceId, at: At) -> bool {
         let is_quota = matches!(self.rule(), Rule::Quota(_));
@@ -252,22 +252,22 @@ impl Bucket {
             && self.served_at <= at.tick
     }
 
-    /// Step 1. Credits the time that has passed, and takes over a changed limit.
+    /// Step 1. Refills for the elapsed time, and adopts a changed limit.
     ///
-    /// What nodes hold is what it was before this entry: room that is only now found to be free, by a report or by an
-    /// expiry, may have been full until a moment ago. Crediting it for the whole elapsed time would let
-    /// `burst + rate·d` be exceeded, by up to a whole burst in the case of expiry.
+    /// The refill uses what nodes held before this entry. Capacity that a report or an expiry frees only now may have
+    /// been occupied until a moment ago. Refilling it for the whole elapsed time could exceed `burst + rate·d`, by up
+    /// to a whole burst in the case of expiry.
     pub fn refill(&mut self, limit: &Limit, at: At) {
         let (held, rate) = (self.held(), self.shares.rate_left());
         if limit.generation != self.generation {
             let changed = limit.changed.min(at.tick);
-            // At the old rate up to the change. A bucket that slept through several changes no longer knows the rates
-            // in between: it gets nothing for that time, and fills up at the new rate.
+            // Refill at the old rate up to the change. If the bucket missed several changes, the rates in between are
+            // unknown: it gets nothing for that time, and then refills at the new rate.
             if limit.generation == self.generation.saturating_add(1) {
                 self.meter.credit(changed, held, rate);
             }
             if self.meter.take_over(limit.rule, changed, at, held) {
-                // Another kind of window: what came back from the one before would come back into this one.
+                // The kind of window changed. A late close from the old window must not return tokens to this one.
                 self.allowances.retain(|allowance| !allowance.expired);
             }
             self.generation = limit.generation;
@@ -284,8 +284,8 @@ impl Bucket {
         }
     }
 
-    /// Step 2. Ends allowances and shares whose holder has surely stopped: what was left in them counts as spent, for the
-    /// holder may have spent it. A quota then begins a new window if the calendar says so.
+    /// Step 2. Expires allowances and shares whose holder has certainly stopped. Their remaining tokens count as spent,
+    /// because the holder may have spent them. A quota then starts a new window if the current one has ended.
     pub fn expire(&mut self, at: At, tenancies: &Tenancies) {
         self.shares.retain(|share| !share.is_over(tenancies));
         let has_ended = |allowance: &Allowance| allowance.expires <= at.tick;
@@ -297,8 +297,8 @@ impl Bucket {
             allowance.expired |= has_ended(allowance);
         }
         self.allowances.forget_expired(EXPIRED_ALLOWANCES_MAX);
-        // Holders stop before the window does (see `ttl_us`), so nothing is outstanding here but after a jump of the
-        // calendar; then the new window waits for them, at most as long as an allowance lasts.
+        // Holders stop before the window ends (see `ttl_us`), so allowances are outstanding here only after a wall
+        // clock jump. The new window then waits for them, for at most one allowance lifetime.
         if at.wall >= self.window_end() && self.allowances.values().all(|allowance| allowance.expired) {
             self.shares.retain(|share| share.ends > at.tick);
             self.meter.begin_window(at, self.shares.burst());
@@ -306,9 +306,9 @@ impl Bucket {
         }
     }
 
-    /// Step 3. Books what a node says it has spent, and says whether that was news. Of another node's or process's
-    /// allowance, or one that is gone, it says nothing: a token bucket may have refilled meanwhile, and a quota's next
-    /// window owes it nothing.
+    /// Step 3. Records a node's spend report, and returns whether it changed anything. A report is ignored if the
+    /// allowance belongs to another node or process, or no longer exists: a token bucket may have refilled since, and a
+    /// quota's next window must not get the tokens.
     pub fn book(&mut self, node: NodeId, incarnation: Incarnation, report: Spent) -> bool {
         let Some(allowance) = self.allowances.get_mut(report.allowance) else { return false };
         if allowance.node != node || allowance.incarnation != incarnation {
@@ -324,8 +324,8 @@ impl Bucket {
         is_news
     }
 
-    /// Step 3, for a share. Its node spends it no more, and what is left goes back, as far as there is room. Of a share
-    /// that is gone nothing goes back. Returns whether there was one.
+    /// Step 3, for a share that its node has closed. Returns its remaining tokens to the bucket, up to the free
+    /// capacity. An unknown share returns no tokens. The result is whether a share was closed.
     pub fn close_share(&mut self, node: NodeId, report: Spent) -> bool {
         let Some(share) = report.close.then(|| self.shares.remove(node, report.allowance)).flatten() else {
             return false;
@@ -334,15 +334,16 @@ impl Bucket {
         true
     }
 
-    /// Step 3, for a node that holds no share: one that is recorded was never received, and nothing of it goes back.
-    /// Returns whether there was one.
+    /// Step 3, for a node that reports holding no share. A share still recorded for it never arrived, and is removed
+    /// without returning tokens. The result is whether there was such a share.
     pub fn disown_share(&mut self, node: NodeId) -> bool {
         let before = self.shares.len();
         self.shares.retain(|share| share.node != node);
         self.shares.len() < before
     }
 
-    /// Step 4. Grants tokens, as many as the caller has asked [`Bucket::grantable`] for; never more than there are.
+    /// Step 4. Grants an allowance, which the caller has sized with [`Bucket::grantable`]. Never grants more than is
+    /// available.
     pub fn grant(&mut self, id: AllowanceId, allowance: Allowance) {
         let granted = allowance.granted.min(self.available());
         let allowance = Allowance { granted, ..allowance };
@@ -361,22 +362,22 @@ impl Bucket {
         self.allowances.insert(id, allowance);
     }
 
-    /// Step 4, in place of an allowance of `least` tokens: a part of the bucket for as long as the node's tenancy lasts.
-    /// Returns whether there was room for it beside `promised` tokens that others get in the same entry.
+    /// Step 4, instead of an allowance of `least` tokens: grants a share that lasts as long as the node's tenancy.
+    /// Returns whether it was granted. It must fit beside the `promised` tokens that others get in the same entry.
     pub fn grant_share(&mut self, at: At, terms: Terms, wanted: &ShareWanted) -> bool {
         let one_of = wanted.members.max(1);
         let (part, one_of, ends) = match self.rule() {
             Rule::Rate(rate) => (rate.burst / u64::from(one_of), one_of, Tick(u64::MAX)),
             Rule::Quota(quota) => {
                 let ttl_us = self.share_ttl_us(at);
-                // One that ends soon is worth no more than an allowance.
+                // A share that expires as soon as an allowance would is not worth granting.
                 let part = if ttl_us > terms.ttl_us { quota.amount / u64::from(one_of) / QUOTA_SHARE_PART } else { 0 };
                 (part, 0, terms.end(at, ttl_us))
             }
         };
         let spare = self.available().saturating_sub(wanted.promised);
         let level = u32::try_from(part.min(spare)).unwrap_or(u32::MAX);
-        // What does not refill holds no more than it has.
+        // A share that does not refill needs no capacity beyond its initial level.
         let burst = if one_of == 0 { level } else { u32::try_from(part).unwrap_or(u32::MAX) };
         let room = match self.rule() {
             Rule::Rate(rate) => rate.burst.saturating_sub(self.held()),
@@ -395,31 +396,31 @@ impl Bucket {
         true
     }
 
-    /// Not all waiting requests could be served: no more shares for a while. Returns whether that is news.
+    /// Pauses new shares, because not all waiting requests could be served. Returns whether the pause changed.
     pub(crate) fn pause_shares(&mut self, now: Tick) -> bool {
         let before = self.shares.paused_until();
         self.shares.pause(now);
         self.shares.paused_until() != before
     }
 
-    /// Whether shares have been recalled so lately that what they hold may still come back in time for who waits.
+    /// Whether shares were recalled so recently that their tokens may still return in time for waiting requests.
     pub(crate) fn is_recalling(&self, now: Tick) -> bool {
         !self.shares.is_empty() && self.shares.paused_for_us(now) < RECALL_US
     }
 
-    /// How long a share of a quota may be spent, counted from when it was asked for: to the end of the window by any clock
-    /// that is within the assumed error.
+    /// How long a quota's share may be spent, in microseconds from when it was requested. It expires before the window
+    /// ends on any clock within the assumed drift.
     pub(crate) fn share_ttl_us(&self, at: At) -> u64 {
         self.until_window_end_us(at) / 100 * 98
     }
 
-    /// How long an allowance granted now may last for its holder, in microseconds: never beyond the window of a quota,
-    /// by any clock that is within the assumed error of the leader's.
+    /// How long the holder may spend an allowance granted now, in microseconds. It never outlasts a quota's window on
+    /// any clock within the assumed drift from the leader's.
     #[must_use]
     pub fn ttl_us(&self, at: At, terms: Terms) -> u64 {
         match self.rule() {
             Rule::Rate(_) => terms.ttl_us,
-            // Two clocks, each wrong by the assumed 1 %.
+            // Two clocks, each off by the assumed 1 %.
             Rule::Quota(_) => terms.ttl_us.min(self.until_window_end_us(at) / 100 * 98),
         }
     }
@@ -428,22 +429,23 @@ impl Bucket {
         self.window_end().0.saturating_sub(at.wall.0).saturating_mul(1_000)
     }
 
-    /// When to ask again for `tokens` that could not be had, in microseconds: what a refused caller is told, and how
-    /// long the node refuses from memory.
+    /// The retry delay in microseconds after `tokens` were denied. Rejected clients are told this delay, and the node
+    /// rejects locally for that long.
     ///
-    /// Of a rate, when they will be there if nothing is given back. Of a quota that is used up for good, the end of the
-    /// window; but while others hold some of it they may give it back, and it would be lost on those who do not ask.
+    /// For a rate, it is the time until the tokens have refilled if none are returned. For a quota that is definitely
+    /// used up, it is the end of the window. While other nodes hold part of a quota the delay is shorter, because they
+    /// may return tokens and only a node that asks again gets them.
     #[must_use]
     pub fn due_us(&self, tokens: u64, at: At) -> u64 {
         if tokens > self.rule().burst() || self.allowances.len() >= ALLOWANCES_PER_BUCKET_MAX {
             return ASK_AGAIN_US;
         }
         if !self.shares.is_empty() {
-            // Recalled, and back before long: then the bucket refills at its whole rate.
+            // The shares were recalled and will be back soon. The bucket then refills at its full rate.
             return self.meter.missing_us(tokens).unwrap_or(ASK_AGAIN_US).clamp(1, ASK_AGAIN_US);
         }
         match self.meter.missing_us(tokens) {
-            // At least a little: what others hold comes back as they spend it, and refills from then on.
+            // Never 0: capacity held by other nodes is freed as they spend, and refills from then on.
             Some(due_us) => due_us.max(1),
             None if self.outstanding() > 0 => self.until_window_end_us(at).clamp(1_000, ASK_AGAIN_US),
             None if !self.allowances.is_empty() => self.until_window_end_us(at).clamp(1_000, ASK_LATE_US),
@@ -453,7 +455,7 @@ impl Bucket {
 }
 
 impl Limit {
-    /// The same limit, whose buckets are used up until the present window ends if it is a quota.
+    /// For a quota, a copy whose absent buckets count as used up until the current window ends. A rate is unchanged.
     pub(crate) fn spent(self, now: Wall) -> Self {
         match self.rule {
             Rule::Quota(quota) => Self { spent_until: quota.window.end(now), ..self },
@@ -471,12 +473,12 @@ impl Allowance {
 }
 
 impl Terms {
-    /// The same, within what the arithmetic and the invariants allow.
+    /// The terms, capped to what the arithmetic and the invariants allow.
     pub(crate) fn clamped(self) -> Self {
         Self { ttl_us: self.ttl_us.min(TERMS_MAX_US), margin_us: self.margin_us.min(TERMS_MAX_US) }
     }
 
-    /// When an allowance that lasts so long for its holder, counted from before `at`, is over for the cluster.
+    /// When the cluster expires an allowance that its holder may spend for `ttl_us`, counted from before `at`.
     pub(crate) const fn end(self, at: At, ttl_us: u64) -> Tick {
         Tick(at.tick.0.saturating_add(ttl_us).saturating_add(self.margin_us))
     }

@@ -1,4 +1,4 @@
-//! The cluster as a whole: how it begins, and which behaviour of `apply` it uses.
+//! Cluster-wide commands: initializing, restoring, and raising the feature level.
 
 use crate::{
     apply::Effect,
@@ -13,7 +13,7 @@ use crate::{
     token,
 };
 
-/// The first entry: a cluster with one member, one admin, one authority and one join token.
+/// Applies the first entry: a cluster with one member, one admin, one CA and one join token.
 pub(crate) fn initialize(registry: &mut Registry, now: Wall, first: &Initialize) -> Result<Effect, ProposalRejection> {
     first.settings.check()?;
     registry.cluster = first.cluster;
@@ -24,7 +24,7 @@ pub(crate) fn initialize(registry: &mut Registry, now: Wall, first: &Initialize)
     begin(registry, now, first)
 }
 
-/// Makes a new cluster of the state that an old one had.
+/// Creates a new cluster from an old cluster's state.
 pub(crate) fn restore(registry: &mut Registry, now: Wall, restore: &Restore) -> Result<Effect, ProposalRejection> {
     let first = &restore.first;
     first.settings.check()?;
@@ -40,11 +40,11 @@ pub(crate) fn restore(registry: &mut Registry, now: Wall, restore: &Restore) -> 
     registry.cluster = first.cluster;
     registry.settings = first.settings.clone();
     registry.settings_revision = registry.revision;
-    // Numbers of nodes go on: what is written down of an old node is never taken for a new one's.
+    // Node ids keep counting up, so that a record of an old node is never mistaken for a new node's.
     begin(registry, now, first)
 }
 
-/// The first member, admin, authority and join token.
+/// Adds the first member, admin, CA and join token.
 fn begin(registry: &mut Registry, now: Wall, first: &Initialize) -> Result<Effect, ProposalRejection> {
     let id = registry.next_member;
     member::add(registry, now, &first.member, &first.public_key, MemberStanding::Eligible, None)?;
@@ -55,8 +55,8 @@ fn begin(registry: &mut Registry, now: Wall, first: &Initialize) -> Result<Effec
     Ok(Effect::Changed { subject: Hex(&first.cluster).to_string(), from_revision: None, admitted: Some(id) })
 }
 
-/// Raises the behaviour of `apply`, never lowers it. What counts is what the members say of themselves: this release's own
-/// limit would be a different one on each side of an upgrade.
+/// Raises the feature level; it never goes down. The check uses the levels that members have reported, because this
+/// release's own maximum differs between nodes during an upgrade.
 pub(crate) fn raise_feature_level(registry: &mut Registry, level: u32) -> Result<Effect, ProposalRejection> {
     let present = registry.feature_level;
     if level == present {

@@ -1,5 +1,5 @@
-//! What can be asked of the replicated state. A variant, once released, never changes its shape: bincode numbers
-//! variants and fields by position, so new commands are added at the end and a changed one is a new one.
+//! The commands of the replicated state. A released variant never changes shape, because bincode identifies variants
+//! and fields by position. Add new commands at the end, and add a new variant instead of changing one.
 
 use crate::{
     allowance::Acquire,
@@ -22,31 +22,31 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, fmt, sync::Arc};
 
-/// One log entry: what the leader gathered, and the instant it stamped on it.
+/// One log entry: a batch that the leader collected, with the leader's timestamp.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Entry {
     /// Stamped by the leader after the last proposal and the last report arrived.
     pub at: At,
-    /// How long the allowances last that this entry grants.
+    /// The lifetime of the allowances that this entry grants.
     pub terms: Terms,
-    /// Applied in order, each on its own: one that is refused does not touch the others.
+    /// Applied in order and independently: rejecting one does not affect the others.
     pub proposals: Vec<Proposal>,
-    /// What nodes report and want of the limits: served together, after the proposals.
+    /// The nodes' spend reports and token requests, served together after the proposals.
     pub acquires: Vec<Acquire>,
 }
 
 /// One command, and the actor that proposes it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Proposal {
-    /// Kept over retries.
+    /// The request id, which stays the same across retries.
     pub request: RequestId,
-    /// Who wants it. The node that took the request has authenticated them.
+    /// The proposer, authenticated by the node that received the request.
     pub actor: Actor,
-    /// What they want.
+    /// The command to apply.
     pub command: Command,
 }
 
-/// Who wants something done.
+/// The origin of a proposal.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Actor {
     /// A person or program with an operator certificate; its role is checked again when the command is applied.
@@ -58,7 +58,7 @@ pub enum Actor {
 }
 
 impl fmt::Display for Actor {
-    /// As the audit log names it. Its digests cover this text, so it never changes.
+    /// The actor's name in the audit log. Audit digests cover this text, so it must never change.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Operator(name) => write!(f, "{name}"),
@@ -68,21 +68,21 @@ impl fmt::Display for Actor {
     }
 }
 
-/// What an edit expects to find.
+/// The condition under which an edit applies.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Precondition {
-    /// Anything.
+    /// No condition.
     Any,
-    /// That the thing was last changed at this revision.
+    /// The object was last changed at this revision.
     Revision(u64),
 }
 
-/// A command. Everything random or secret has been made and hashed by the node that took the request.
+/// A command. The node that received the request has already generated all random values and hashed all secrets.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Command {
-    /// The first entry of a cluster. Refused once there is one.
+    /// The first entry of a cluster. Rejected once the cluster is initialized.
     Initialize(Box<Initialize>),
-    /// A whole resource file, or one edit of it: all of it or nothing.
+    /// Atomically applies a whole resource file, or one edit to it.
     ApplyResources {
         /// The [`crate::Registry::resources_revision`] that the changes were validated against.
         validated_against: u64,
@@ -91,106 +91,106 @@ pub enum Command {
     },
     /// Enables or disables a consumer.
     SetConsumerEnabled {
-        /// Which.
+        /// The consumer.
         name: Name,
-        /// What it shall be.
+        /// Whether it is to be enabled.
         enabled: bool,
-        /// What the operator expects.
+        /// The consumer's expected revision.
         precondition: Precondition,
     },
-    /// Makes an API key.
+    /// Creates an API key.
     CreateKey {
-        /// Random.
+        /// The new key's random id.
         id: KeyId,
-        /// Whose; it must exist.
+        /// The consumer that owns the key. It must exist.
         consumer: Name,
-        /// For people.
+        /// A label for display.
         label: Option<String>,
-        /// For policies.
+        /// Scopes for policies to check.
         scopes: BTreeSet<Name>,
         /// SHA-256 of the secret.
         hash: SecretHash,
-        /// When it ends.
+        /// When the key expires; `None` for never.
         not_after: Option<Wall>,
     },
-    /// Gives a key a new secret; the one before stays valid for a while.
+    /// Gives a key a new secret. The previous secret stays valid for `overlap_ms`.
     RotateKey {
-        /// Which.
+        /// The key to rotate.
         id: KeyId,
         /// SHA-256 of the new secret.
         hash: SecretHash,
-        /// How long the one before stays valid, in milliseconds.
+        /// How long the previous secret stays valid, in milliseconds.
         overlap_ms: u64,
-        /// The end of the new secret; `None` keeps the key's end.
+        /// When the new secret expires; `None` keeps the key's expiry.
         not_after: Option<Wall>,
-        /// What the operator expects.
+        /// The key's expected revision.
         precondition: Precondition,
     },
-    /// Refuses a key for good.
+    /// Permanently revokes a key.
     RevokeKey {
-        /// Which.
+        /// The key to revoke.
         id: KeyId,
-        /// What the operator expects.
+        /// The key's expected revision.
         precondition: Precondition,
     },
-    /// Takes in keys as hashes: all or nothing.
+    /// Atomically imports keys, given as hashes.
     ImportKeys(Vec<ImportedKey>),
-    /// Names a new operator.
+    /// Creates an operator.
     CreateOperator {
-        /// Unique, revoked ones included.
+        /// Unique among all operators, including revoked ones.
         name: Name,
-        /// What it may do.
+        /// The operator's role.
         role: Role,
         /// SHA-256 of the DER of its certificate.
         certificate_sha256: [u8; 32],
-        /// When the certificate ends.
+        /// When the certificate expires.
         not_after: Wall,
     },
-    /// Takes an operator's access. The last admin cannot be revoked.
+    /// Revokes an operator's access. The last admin cannot be revoked.
     RevokeOperator {
-        /// Which.
+        /// The operator to revoke.
         name: Name,
     },
-    /// Makes a join token.
+    /// Creates a join token.
     CreateJoinToken(TokenSpec),
-    /// Uses a join token: the newcomer becomes a member and gets its number.
+    /// Uses a join token: the joining node becomes a member and gets its id.
     AdmitMember {
-        /// The public key of the token with which it signed.
+        /// The public key of the token that the node signed with.
         token: [u8; 32],
-        /// What it tells of itself.
+        /// The node's description of itself.
         spec: MemberSpec,
         /// See [`crate::member::Member::public_key`].
         public_key: Vec<u8>,
-        /// It never votes unless promoted, whatever the token allows.
+        /// If set, the node never votes unless promoted, whatever the token allows.
         learner: bool,
     },
-    /// What a member tells of itself has changed.
+    /// Updates a member's description of itself.
     UpdateMember {
-        /// Which.
+        /// The member to update.
         id: NodeId,
-        /// What it is now.
+        /// The new description.
         spec: MemberSpec,
     },
-    /// Changes what the operator wants of a member.
+    /// Changes a member's desired standing.
     SetStanding {
-        /// Which.
+        /// The member to change.
         id: NodeId,
-        /// What is wanted. [`MemberStanding::Leaving`] is final.
+        /// The desired standing. [`MemberStanding::Leaving`] is final.
         standing: MemberStanding,
     },
-    /// Forgets a member that was leaving and can hold no lease any more.
+    /// Forgets a leaving member that can no longer hold a lease.
     ForgetMember {
-        /// Which.
+        /// The member to forget.
         id: NodeId,
     },
     /// Changes cluster settings.
     PutSettings {
-        /// The new ones, whole.
+        /// The complete new settings.
         settings: Settings,
-        /// What the operator expects of the settings' revision.
+        /// The expected revision of the settings.
         precondition: Precondition,
     },
-    /// Raises the behaviour of `apply`; every member must support it.
+    /// Raises the feature level. Every member must support the new level.
     RaiseFeatureLevel {
         /// One of the levels up to [`crate::FEATURE_LEVEL_MAX`].
         level: u32,
@@ -202,42 +202,42 @@ pub enum Command {
         /// Its certificate.
         certificate_pem: String,
     },
-    /// Moves an authority on: `Active` makes it the signing one (the one before is retiring), `Retiring` is not asked
-    /// for by itself.
+    /// Advances a CA's phase. `Active` makes it the signing CA and retires the previous one. `Retiring` cannot be
+    /// requested directly.
     SetAuthorityPhase {
-        /// Which.
+        /// SHA-256 of the DER of the CA's certificate.
         sha256: [u8; 32],
-        /// Where it shall stand.
+        /// The new phase.
         phase: Phase,
     },
-    /// Trusts a retiring (or incoming) authority no more.
+    /// Stops trusting a retiring or incoming CA.
     RemoveAuthority {
-        /// Which.
+        /// SHA-256 of the DER of the CA's certificate.
         sha256: [u8; 32],
     },
-    /// Changes nothing: shows that a leader can commit.
+    /// A no-op, which shows that a leader can commit.
     Nothing,
-    /// Brings some of the edits of a resource file that are too many for one entry. Changes nothing yet.
+    /// Stages one part of a resource file's edits when they are too many for one entry. Changes no resource yet.
     StageChanges {
-        /// Which stage: random, the same for all parts.
+        /// The stage's random id, the same for all parts.
         stage: u128,
-        /// Which part, from 0.
+        /// The part's number, from 0.
         part: u32,
         /// The edits.
         changes: Vec<Change>,
     },
-    /// Applies everything that was staged: all of it or nothing.
+    /// Atomically applies all staged edits.
     ApplyStaged {
-        /// As [`Command::ApplyResources`] has it.
+        /// As in [`Command::ApplyResources`].
         validated_against: u64,
-        /// Which stage.
+        /// The stage's id.
         stage: u128,
-        /// How many parts it has.
+        /// The number of parts in the stage.
         parts: u32,
     },
-    /// Makes a new cluster of the state of an old one, which comes from a backup. Applied before the new cluster runs.
+    /// Creates a new cluster from the backed-up state of an old one. Applied before the new cluster runs.
     Restore(Box<Restore>),
-    /// Stores the keys of an issuer, as the leader has fetched and filtered them.
+    /// Stores an issuer's keys, which the leader has fetched and filtered.
     PutKeySet {
         /// The name of the issuer's document; it must exist.
         issuer: Name,
@@ -247,132 +247,134 @@ pub enum Command {
         #[serde(with = "crate::octets")]
         keys: Arc<[u8]>,
     },
-    /// Revokes tokens or a client certificate of others.
+    /// Revokes third-party tokens or a client certificate.
     Revoke {
-        /// What.
+        /// The tokens or certificate to revoke.
         what: Revoked,
-        /// For tokens of an issuer or subject: issued before which instant. Now, if it is not given.
+        /// For an issuer or subject: tokens issued before this time are revoked. `None` means now.
         issued_before: Option<Wall>,
-        /// For one token or certificate: when it ends by itself, if that is known.
+        /// For one token or certificate: its own expiry, if known.
         ends: Option<Wall>,
     },
-    /// Ends a node's tenancy, whose process can hold no lease any more, and with it all standing shares of the node.
+    /// Ends a node's tenancy, and with it all its standing shares, once its process can no longer hold a lease.
     EndTenancy {
-        /// Whose.
+        /// The node.
         node: NodeId,
-        /// Which: one that has ended already is left alone.
+        /// The tenancy's number. If that tenancy has already ended, nothing changes.
         number: u32,
     },
-    /// Gives an operator another certificate. Those before stay good until they end: see [`crate::operator::Operator::replaced`].
-    /// Only the operator itself may ask for it, and only above [`crate::RENEWAL_LEVEL`].
+    /// Gives an operator a new certificate. Earlier ones stay valid until they expire: see
+    /// [`crate::operator::Operator::replaced`]. Only the operator itself may request it, and only from
+    /// [`crate::RENEWAL_LEVEL`] on.
     RenewOperator {
-        /// Which.
+        /// The operator.
         name: Name,
-        /// SHA-256 of the certificate with which it asks. The node that took the request has seen it.
+        /// SHA-256 of the certificate that the operator presented to the node that received the request.
         used: [u8; 32],
         /// SHA-256 of the DER of the new certificate.
         certificate_sha256: [u8; 32],
-        /// When the new certificate ends. The node that signed it has made it last as long as the one before.
+        /// When the new certificate expires. The signing node gives it the same lifetime as the previous one.
         not_after: Wall,
     },
-    /// Stores a secret, which the node that took the request has sealed. Only from [`crate::SECRETS_LEVEL`] on.
+    /// Stores a secret, sealed by the node that received the request. Only from [`crate::SECRETS_LEVEL`] on.
     SetSecret {
-        /// Which.
+        /// The secret's name.
         name: Name,
         /// See [`crate::secret::StoredSecret::key`].
         key: SealingKeyId,
         /// See [`crate::secret::StoredSecret::sealed`].
         #[serde(with = "crate::octets")]
         sealed: Arc<[u8]>,
-        /// What the operator expects.
+        /// The secret's expected revision.
         precondition: Precondition,
     },
     /// Deletes a secret to which no resource refers.
     DeleteSecret {
-        /// Which.
+        /// The secret to delete.
         name: Name,
-        /// The [`crate::Registry::resources_revision`] at which that was checked.
+        /// The [`crate::Registry::resources_revision`] at which no resource referred to the secret.
         validated_against: u64,
-        /// What the operator expects.
+        /// The secret's expected revision.
         precondition: Precondition,
     },
-    /// Makes nodes use no answer any more that they have stored until now. Only from [`crate::PURGES_LEVEL`] on.
+    /// Invalidates the responses that nodes have cached so far. Only from [`crate::PURGES_LEVEL`] on.
     PurgeCache {
-        /// Of which route.
+        /// The route to purge.
         route: Name,
-        /// Of which path, and what lies below it; all if it is not given.
+        /// The path to purge, with everything below it; `None` for the whole route.
         path: Option<Arc<str>>,
     },
-    /// Ends a suspension before its time.
+    /// Ends a suspension early.
     LiftSuspension {
         /// See [`crate::suspension::Suspension::id`].
         id: u64,
     },
-    /// Makes a key that is shown as a user name and a password. Only from [`crate::PASSWORDS_LEVEL`] on.
+    /// Creates a key that is presented as a user name and password. Only from [`crate::PASSWORDS_LEVEL`] on.
     CreatePassword {
-        /// Random; the salt of the hash.
+        /// The new key's random id, which is also the salt of the hash.
         id: KeyId,
-        /// Whose; it must exist.
+        /// The consumer that owns the key. It must exist.
         consumer: Name,
-        /// What it is shown with. No other key that is not revoked may have it.
+        /// The user name. It must be unique among keys that are not revoked.
         user: String,
-        /// For policies.
+        /// Scopes for policies to check.
         scopes: BTreeSet<Name>,
         /// Argon2id of the password.
         hash: SecretHash,
-        /// When it ends.
+        /// When the key expires; `None` for never.
         not_after: Option<Wall>,
     },
-    /// Writes what one of the cluster's own tasks must remember. Only from [`crate::NOTES_LEVEL`] on.
+    /// Stores the state of one of the cluster's internal tasks. Only from [`crate::NOTES_LEVEL`] on.
     PutNote {
-        /// Of which task.
+        /// The task's name.
         name: Name,
         /// See [`crate::note::StoredNote::bytes`].
         #[serde(with = "crate::octets")]
         bytes: Arc<[u8]>,
-        /// What the task has read before; revision 0 if there was no note.
+        /// The revision that the task last read; 0 if there was no note.
         precondition: Precondition,
     },
-    /// An identity provider has named an operator to the node that proposes this, which has signed a certificate. Only from
-    /// [`crate::LOGINS_LEVEL`] on.
+    /// Records an operator's login: an identity provider has identified the operator to the proposing node, which has
+    /// signed a certificate. Only from [`crate::LOGINS_LEVEL`] on.
     LogInOperator {
-        /// Who.
+        /// The operator's name.
         name: Name,
-        /// What the provider's groups make of it.
+        /// The role that the operator's groups at the provider map to.
         role: Role,
         /// SHA-256 of the DER of its certificate.
         certificate_sha256: [u8; 32],
-        /// When the certificate ends.
+        /// When the certificate expires.
         not_after: Wall,
     },
-    /// Sends all requests of a split route back to where they went before. Only from [`crate::SPLIT_RETURNS_LEVEL`] on.
+    /// Rolls back a split: all of the route's requests go where they went before. Only from
+    /// [`crate::SPLIT_RETURNS_LEVEL`] on.
     ReturnSplit {
-        /// Which.
+        /// The route.
         route: Name,
-        /// Of its document, as it was judged.
+        /// The revision of the route's document that was evaluated.
         revision: u64,
-        /// Why.
+        /// The request counts that triggered the rollback.
         evidence: SplitEvidence,
     },
-    /// Makes a join token for a pool: nodes that never vote, and that leave the cluster when they stop. Only from
+    /// Creates a join token for a pool: nodes that never vote and that leave the cluster when they stop. Only from
     /// [`crate::POOLS_LEVEL`] on.
     CreatePoolToken {
-        /// What it is good for.
+        /// The token's keys and terms.
         spec: TokenSpec,
-        /// How many members the pool has at most.
+        /// The pool's maximum number of members.
         nodes_max: u32,
     },
-    /// Takes a join token back. Only from [`crate::POOLS_LEVEL`] on.
+    /// Revokes a join token. Only from [`crate::POOLS_LEVEL`] on.
     RevokeJoinToken {
-        /// Its public key.
+        /// The token's public key.
         token: [u8; 32],
     },
 }
 
-/// What makes a cluster.
+/// The initial state of a cluster.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Initialize {
-    /// Random, for life.
+    /// The cluster's random, permanent id.
     pub cluster: [u8; 16],
     /// The level at which the cluster starts.
     pub feature_level: u32,
@@ -382,7 +384,7 @@ pub struct Initialize {
     pub authority_sha256: [u8; 32],
     /// The first authority's certificate.
     pub authority_pem: String,
-    /// The first member, which gets number 1.
+    /// The first member, which gets id 1.
     pub member: MemberSpec,
     /// See [`crate::member::Member::public_key`].
     pub public_key: Vec<u8>,
@@ -390,24 +392,24 @@ pub struct Initialize {
     pub operator: Name,
     /// SHA-256 of the DER of the first operator's certificate.
     pub operator_certificate_sha256: [u8; 32],
-    /// When that certificate ends.
+    /// When that certificate expires.
     pub operator_not_after: Wall,
     /// The first join token.
     pub join_token: TokenSpec,
 }
 
-/// What makes a new cluster of an old one's state.
+/// The parameters for creating a new cluster from an old cluster's state.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Restore {
-    /// What the new cluster begins with. Its members, authorities and join tokens are all that there are; an operator of
+    /// The new cluster's initial state. Its member, CA and join token replace all old ones. An existing operator with
     /// the same name is replaced.
     pub first: Initialize,
-    /// Whether quotas count as used up until their present windows end: what was used since the backup is not known.
+    /// Whether quotas count as used up until their current windows end, because usage since the backup is unknown.
     pub quotas_are_spent: bool,
 }
 
 impl Precondition {
-    /// Refuses an edit of a thing that is not at the revision that the client expects.
+    /// Rejects an edit if the object is not at the revision that the client expects.
     pub(crate) fn check(self, object: ObjectKind, actual: u64) -> Result<(), ProposalRejection> {
         match self {
             Self::Revision(expected) if expected != actual => {
@@ -419,7 +421,7 @@ impl Precondition {
 }
 
 impl Command {
-    /// The least role of an operator that may ask for it.
+    /// The lowest operator role that may propose this command.
     #[must_use]
     pub const fn role_needed(&self) -> Role {
         match self {
@@ -455,17 +457,17 @@ impl Command {
             | Self::PutNote { .. }
             | Self::ReturnSplit { .. }
             | Self::Nothing => Role::Admin,
-            // Operators with this role are there from `LOGINS_LEVEL` on; before, only admins reach it.
+            // This role exists from `LOGINS_LEVEL` on. Before that, only admins qualify.
             Self::RevokeOperator { .. }
             | Self::AddAuthority { .. }
             | Self::SetAuthorityPhase { .. }
             | Self::RemoveAuthority { .. } => Role::Security,
-            // For itself alone: see `operator::permit`.
+            // Only for the operator's own certificate: see `operator::permit`.
             Self::RenewOperator { .. } => Role::Viewer,
         }
     }
 
-    /// Whether a node may ask for it on behalf of the cluster.
+    /// Whether a node may propose this command on behalf of the cluster.
     #[must_use]
     pub const fn is_for_nodes(&self) -> bool {
         matches!(
@@ -483,8 +485,8 @@ impl Command {
         )
     }
 
-    /// Whether only a node may ask for it: no operator can bring keys that an issuer does not have, or know that a process
-    /// has lost its lease, what became of requests, or what the cluster's tasks have done.
+    /// Whether only a node may propose this command. An operator must not supply keys that an issuer does not have, and
+    /// cannot know that a process has lost its lease, how requests fared, or what the cluster's tasks have done.
     pub(crate) const fn is_for_nodes_alone(&self) -> bool {
         matches!(
             self,
@@ -496,12 +498,12 @@ impl Command {
         )
     }
 
-    /// Whether it takes away something for good, so that doing it twice is doing it once.
+    /// Whether the command permanently revokes something, which makes it idempotent.
     pub(crate) const fn is_final(&self) -> bool {
         matches!(self, Self::RevokeKey { .. } | Self::RevokeOperator { .. } | Self::Revoke { .. })
     }
 
-    /// As the audit log and metrics name it: `object.verb`.
+    /// The command's name in the audit log and metrics: `object.verb`.
     #[must_use]
     pub const fn action(&self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! Consumers: who calls. A consumer owns keys and has roles and attributes that policies read.
+//! Consumers: the callers of an API. A consumer owns keys, and has roles and attributes that policies read.
 
 use crate::{
     apply::Effect,
@@ -20,19 +20,20 @@ use std::{
 pub struct Consumer {
     /// Unique in the cluster.
     pub name: Name,
-    /// What policies know as `Role::"…"`.
+    /// The roles, which policies see as `Role::"…"`.
     pub roles: BTreeSet<Name>,
-    /// Free attributes (`env: prod`), text only.
+    /// Free-form text attributes (`env: prod`).
     pub attributes: BTreeMap<Name, String>,
-    /// Client certificates that prove it: `uri:spiffe://prod/orders`, `dns:…`, `email:…`, `cn:…` or `sha256:…`.
+    /// Client certificates that identify the consumer: `uri:spiffe://prod/orders`, `dns:…`, `email:…`, `cn:…` or
+    /// `sha256:…`.
     pub certificates: BTreeSet<String>,
-    /// A disabled consumer's credentials are refused; nothing is forgotten.
+    /// A disabled consumer's credentials are rejected, but nothing is deleted.
     pub enabled: bool,
     /// The cluster revision of the last change.
     pub revision: u64,
 }
 
-/// What a resource file says of a consumer.
+/// A consumer as a resource file defines it.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ConsumerSpec {
     /// See [`Consumer::roles`].
@@ -44,7 +45,7 @@ pub struct ConsumerSpec {
 }
 
 impl Consumer {
-    /// What a resource file says of it.
+    /// The part of the consumer that a resource file defines.
     #[must_use]
     pub fn spec(&self) -> ConsumerSpec {
         let Self { roles, attributes, certificates, .. } = self;
@@ -61,7 +62,7 @@ impl ConsumerSpec {
         ProposalRejection::if_beyond(Field::LabelBytes, longest, LABEL_BYTES_MAX)
     }
 
-    /// Bytes of the texts of it.
+    /// The total length of its strings, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let roles = self.roles.iter().map(|role| role.as_str().len());
         let attributes = self.attributes.iter().map(|(name, value)| name.as_str().len().saturating_add(value.len()));
@@ -70,7 +71,7 @@ impl ConsumerSpec {
     }
 }
 
-/// Creates a consumer or replaces what a file says of it. `false` if it says so already.
+/// Creates a consumer or replaces its spec. Returns `false` if nothing changed.
 pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> Result<bool, ProposalRejection> {
     spec.check()?;
     let (name, enabled) = match registry.consumers.get(name) {
@@ -88,7 +89,7 @@ pub(crate) fn put(registry: &mut Registry, name: &Name, spec: &ConsumerSpec) -> 
     Ok(true)
 }
 
-/// Deletes a consumer and every key of it.
+/// Deletes a consumer and all its keys.
 pub(crate) fn delete(registry: &mut Registry, name: &Name) -> Result<(), ProposalRejection> {
     registry.consumers.remove(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Consumer, name))?;
     lifecycle::delete_all(registry, name);

@@ -1,7 +1,7 @@
-//! What resources were before they changed, so that it can be told who had access at a time of the past. From [`HISTORY_LEVEL`] on.
+//! Past versions of resources, used to determine who had access at a given time. Kept from [`HISTORY_LEVEL`] on.
 //!
-//! Each change keeps what it has replaced. The resources of a time are those of now, with every later change taken back. Bounded: the
-//! oldest changes go first, and what was before them cannot be told any more.
+//! Each change stores the values it replaced. The resources at a past time are the current ones with every later change
+//! undone. The history is bounded: the oldest changes are dropped, and earlier times can no longer be queried.
 
 use crate::{
     HISTORY_LEVEL,
@@ -18,10 +18,10 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
-/// About what an entry takes beside its texts.
+/// The approximate size of an entry, excluding its strings.
 const ENTRY_BYTES: usize = 64;
 
-/// What a change of resources has replaced. `None` stands for what there was not.
+/// The values that one resource change replaced. `None` means that the resource did not exist.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedResources {
     /// When they changed.
@@ -30,30 +30,31 @@ pub struct ReplacedResources {
     pub documents: Vec<(Kind, Name, Option<Document>)>,
     /// Consumers.
     pub consumers: Vec<(Name, Option<Arc<Consumer>>)>,
-    /// The rules of limits, without which their documents mean nothing.
+    /// The rules of limits, which are needed to interpret their documents.
     pub limits: Vec<(Name, Option<Limit>)>,
 }
 
-/// The changes of resources that are kept.
+/// The retained resource changes.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct ResourceHistory {
-    /// By the revision that they made. From the first one on it is known what the resources were.
+    /// The changes, by the revision they created. Past resources are known from the first change on.
     pub changes: OrdMap<u64, Arc<ReplacedResources>>,
-    /// Of all of them.
+    /// The approximate total size of the changes.
     pub(crate) bytes: usize,
 }
 
-/// What the cluster knew at some time.
+/// The registry at a past time.
 #[derive(Clone, Debug)]
 pub struct PastRegistry {
-    /// Consumers, documents and limits of then. Everything else is of now: a key tells itself since when it is there.
+    /// Consumers, documents and limits as they were then. Everything else is current; keys carry their own creation
+    /// time.
     pub registry: Registry,
-    /// Consumers that were deleted since, and their keys with them.
+    /// Consumers deleted since then, along with their keys.
     pub deleted: BTreeSet<Name>,
 }
 
 impl ReplacedResources {
-    /// What differs between two states of the registry.
+    /// The values in `before` that `after` replaced.
     fn between(before: &Registry, after: &Registry, at: Wall) -> Self {
         let documents = replaced(&before.documents, &after.documents);
         Self {
@@ -64,7 +65,7 @@ impl ReplacedResources {
         }
     }
 
-    /// About how much memory it takes.
+    /// The approximate memory use, in bytes.
     pub(crate) fn bytes(&self) -> usize {
         let documents = self.documents.iter().map(|(_, _, document)| document.as_ref().map_or(0, |it| it.bytes.len()));
         let consumers = self.consumers.iter().map(|(_, consumer)| consumer.as_ref().map_or(0, |it| it.spec().bytes()));
@@ -73,7 +74,7 @@ impl ReplacedResources {
     }
 }
 
-/// The entries of the first map that the second has not, or not like that.
+/// The old value of each entry that differs between the maps; `None` for an added entry.
 fn replaced<K: Ord + Clone, V: PartialEq + Clone>(before: &OrdMap<K, V>, after: &OrdMap<K, V>) -> Vec<(K, Option<V>)> {
     let differences = before.diff(after).map(|difference| match difference {
         DiffItem::Add(key, _) => (key.clone(), None),
@@ -83,7 +84,7 @@ fn replaced<K: Ord + Clone, V: PartialEq + Clone>(before: &OrdMap<K, V>, after: 
 }
 
 impl ResourceHistory {
-    /// Since when it is known what the resources were.
+    /// The earliest time for which the resources are known.
     #[must_use]
     pub fn begins(&self) -> Option<Wall> {
         self.changes.get_min().map(|(_, change)| change.at)
@@ -103,7 +104,7 @@ impl ResourceHistory {
 }
 
 impl State {
-    /// Keeps what the change that made the present revision has replaced.
+    /// Records the values replaced by the change that created the current revision.
     pub(crate) fn keep_replaced(&mut self, before: &Registry) {
         let (registry, at) = (&self.registry, self.at.wall);
         let begins = self.history.changes.is_empty();
@@ -112,7 +113,7 @@ impl State {
             return;
         }
         let mut change = ReplacedResources { at, ..ReplacedResources::default() };
-        // What was before the first one is known of no time.
+        // The first entry only marks the start of the history. Earlier values can never be queried.
         if !begins {
             change = ReplacedResources::between(before, registry, at);
         }
@@ -126,10 +127,10 @@ impl State {
         }
     }
 
-    /// The registry with the resources of this time.
+    /// The registry with the resources as they were at `at`.
     ///
     /// # Errors
-    /// It is not known; if there is a time from which on it is, that.
+    /// The history does not reach back to `at`. The error holds the start of the history, if there is one.
     pub fn registry_at(&self, at: Wall) -> Result<PastRegistry, Option<Wall>> {
         let begins = self.history.begins();
         if begins.is_none_or(|begins| at < begins) {
@@ -154,7 +155,7 @@ impl State {
     }
 }
 
-/// Puts back what there was. `false` if there was nothing in its place.
+/// Restores an entry's old value. Returns `false` if the map had no current value for the key.
 fn restore<K: Ord + Clone, V: Clone>(map: &mut OrdMap<K, V>, key: &K, value: Option<&V>) -> bool {
     match value {
         Some(value) => map.insert(key.clone(), value.clone()).is_some(),

@@ -1,5 +1,5 @@
-//! What must hold after every `apply`. Tests and simulations ask after each command, and records from a file or another
-//! node are asked once before they become a state; the running node does not ask.
+//! The invariants that hold after every `apply`. Tests and simulations check them after each command. Records from a
+//! file or another node are checked once, before they become a state. A running node does not check them otherwise.
 
 use crate::{
     AUDIT_CHAIN_LEVEL,
@@ -21,32 +21,32 @@ use crate::{
 };
 use std::{collections::BTreeSet, fmt::Debug, sync::Arc};
 
-/// Checks the state against itself.
+/// Checks the state for internal consistency.
 ///
 /// # Errors
-/// The first thing that does not hold, in words.
+/// A description of the first violated invariant.
 pub fn check(state: &State) -> Result<(), String> {
     find_broken(state)
         .map_err(|BrokenInvariant { rule, of }| if of.is_empty() { rule.to_owned() } else { format!("{rule}: {of}") })
 }
 
-/// A rule that does not hold.
+/// A violated invariant.
 #[derive(Debug)]
 pub(crate) struct BrokenInvariant {
     pub(crate) rule: &'static str,
-    /// What it does not hold for.
+    /// The object that violates it.
     pub(crate) of: String,
 }
 
-/// The first rule that does not hold.
+/// Finds the first violated invariant.
 fn find_broken(state: &State) -> Result<(), BrokenInvariant> {
     find_broken_record(state)?;
     audit_chain(state)?;
     key_indexes(&state.registry)
 }
 
-/// The first rule that records break. What is derived from them is not checked: the caller that builds a state from
-/// records derives it.
+/// Finds the first invariant that the records violate. Derived data is not checked, because the caller that builds a
+/// state from records derives it itself.
 pub(crate) fn find_broken_record(state: &State) -> Result<(), BrokenInvariant> {
     let registry = &state.registry;
     if !registry.is_initialized() {
@@ -115,7 +115,7 @@ fn consumers(registry: &Registry) -> Result<(), BrokenInvariant> {
     })
 }
 
-/// What keys have in common is looked at once for those that share it and follow one another.
+/// An owner (consumer and scopes) that several keys share is checked only once.
 fn keys(registry: &Registry) -> Result<(), BrokenInvariant> {
     cap("there are not too many keys", registry.keys.len(), KEYS_MAX)?;
     let mut seen = BTreeSet::new();
@@ -261,7 +261,7 @@ fn history(state: &State) -> Result<(), BrokenInvariant> {
     rule("changes are in order of time", times.is_sorted(), &"")
 }
 
-/// Looks at the last link alone: the state is checked after each command, so every link was the last one once.
+/// Checks only the last link. The state is checked after each command, so every link was once the last.
 fn audit_chain(state: &State) -> Result<(), BrokenInvariant> {
     let mut newest = state.audit.iter().rev().map(|(number, entry)| (*number, entry));
     let Some((number, last)) = newest.next() else { return Ok(()) };
@@ -290,7 +290,7 @@ fn limits(registry: &Registry) -> Result<(), BrokenInvariant> {
     })
 }
 
-/// Every issuer has at most one set of keys, and none outlives its issuer.
+/// Every issuer has at most one key set, and no key set outlives its issuer.
 fn key_sets(registry: &Registry) -> Result<(), BrokenInvariant> {
     registry.key_sets.iter().try_for_each(|(name, keys)| {
         let has_document = registry.document(Kind::Issuer, name).is_some();
@@ -361,7 +361,7 @@ fn notes(registry: &Registry) -> Result<(), BrokenInvariant> {
     })
 }
 
-/// A bucket whose limit is gone is swept away some entries later; until then it is sound by itself.
+/// A bucket whose limit was deleted is swept a few entries later. Until then it must be consistent on its own.
 fn buckets(state: &State) -> Result<(), BrokenInvariant> {
     let buckets = &state.buckets;
     cap("there are not too many buckets", buckets.buckets.len(), BUCKETS_MAX)?;

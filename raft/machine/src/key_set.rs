@@ -1,7 +1,7 @@
-//! The public keys with which issuers sign tokens. The leader fetches them and every node has them from here, so a request
-//! never waits for a provider, and a provider that is down takes nothing with it.
+//! The public keys that verify issuers' tokens. The leader fetches them and every node reads them from here, so a
+//! request never waits for a provider, and a provider's outage has no effect.
 //!
-//! The core stores the keys as bytes; the node that verifies tokens gives them meaning.
+//! The core stores the keys as opaque bytes; the node that verifies tokens parses them.
 
 use crate::{
     apply::Effect,
@@ -18,19 +18,19 @@ use std::sync::Arc;
 /// The keys of one issuer, as stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredKeySet {
-    /// What the issuer's document said when the keys were fetched. If the document says something else now, they are the
-    /// keys of another provider and verify nothing.
+    /// The key source named in the issuer's document when the keys were fetched. If the document now names another
+    /// source, these keys belong to another provider and verify nothing.
     pub source: Arc<str>,
     /// The filtered JSON Web Key Set.
     #[serde(with = "crate::octets")]
     pub keys: Arc<[u8]>,
-    /// When they were stored. Fetching the same keys again changes nothing, this included.
+    /// When the keys were stored. Fetching the same keys again does not update it.
     pub stored_at: Wall,
     /// The cluster revision of the last change.
     pub revision: u64,
 }
 
-/// Stores the keys of an issuer in place of the ones before.
+/// Stores an issuer's keys, replacing the previous ones.
 pub(crate) fn put(
     registry: &mut Registry,
     now: Wall,

@@ -1,12 +1,12 @@
 //! The replicated state of a Quorate cluster, and the rules by which it changes.
 //!
-//! Everything here is a plain value: [`State::apply`] takes the cluster's time and a [`Proposal`] and gives an
+//! Everything here is a plain value: [`State::apply`] takes the cluster's time and a [`Proposal`] and returns an
 //! [`Outcome`]. It depends on nothing else, so every node that applies the same log holds the same state, in this
-//! release and the next. There is deliberately no I/O, clock, randomness, logging, floating point or hash map in this
-//! crate: ids, hashes of secrets and the time arrive inside the command.
+//! release and the next. This crate deliberately has no I/O, clock, randomness, logging, floating point or hash map:
+//! ids, hashes of secrets and the time arrive inside the command.
 //!
-//! A failure that follows from the command (a name that is taken, a stale revision) is an [`Outcome`]. A failure of
-//! one machine cannot happen here.
+//! A failure caused by the command (a name already taken, a stale revision) is an [`Outcome`]. Failures specific to one
+//! machine cannot occur here.
 
 pub mod allowance;
 mod apply;
@@ -56,60 +56,61 @@ pub use state::{Effects, State};
 pub use time::{At, Tick, Wall};
 pub use view::View;
 
-/// The newest behaviour of [`State::apply`] that this release knows. A cluster uses it once every member supports it
-/// and an operator has raised the cluster's level.
+/// The highest feature level (version of [`State::apply`]) that this release supports. A cluster uses it once every
+/// member supports it and an operator has raised the cluster's level.
 pub const FEATURE_LEVEL_MAX: u32 = 9;
 
-/// From this feature level on there are standing shares of limits.
+/// The feature level that adds standing shares of limits.
 pub const SHARES_LEVEL: u32 = 2;
 
-/// From this feature level on operators renew their certificates.
+/// The feature level that lets operators renew their certificates.
 pub const RENEWAL_LEVEL: u32 = 3;
 
-/// From this feature level on the state holds sealed secrets.
+/// The feature level that adds sealed secrets.
 pub const SECRETS_LEVEL: u32 = 4;
 
-/// From this feature level on there are documents of [`resource::Kind::Schema`].
+/// The feature level that adds documents of [`resource::Kind::Schema`].
 pub const SCHEMAS_LEVEL: u32 = 5;
 
-/// From this feature level on there are documents of [`resource::Kind::Api`].
+/// The feature level that adds documents of [`resource::Kind::Api`].
 pub const APIS_LEVEL: u32 = 6;
 
-/// From this feature level on nodes keep tokens for calls in flight beyond the end of an allowance: [`bucket::Spent::hold`].
+/// The feature level that lets nodes keep tokens for calls in flight past an allowance's expiry:
+/// [`bucket::Spent::hold`].
 pub const HOLDS_LEVEL: u32 = 7;
 
-/// From this feature level on stored answers can be purged.
+/// The feature level that adds purging of cached responses.
 pub const PURGES_LEVEL: u32 = 7;
 
-/// From this feature level on callers are suspended by documents of [`resource::Kind::Suspension`].
+/// The feature level that adds suspension of callers by documents of [`resource::Kind::Suspension`].
 pub const SUSPENSIONS_LEVEL: u32 = 7;
 
-/// From this feature level on there are keys that are shown as a user name and a password.
+/// The feature level that adds keys presented as a user name and password.
 pub const PASSWORDS_LEVEL: u32 = 7;
 
-/// From this feature level on nodes that may vote set secrets for the cluster itself: the keys with which it signs tokens.
+/// The feature level that lets nodes eligible to vote set the cluster's own secrets: its token signing keys.
 pub const SIGNING_LEVEL: u32 = 8;
 
-/// From this feature level on callers are kept to routes of their environment.
+/// The feature level that restricts callers to the routes of their environment.
 pub const ENVIRONMENTS_LEVEL: u32 = 8;
 
-/// From this feature level on operators can log in through an identity provider, and there is [`operator::Role::Security`].
+/// The feature level that adds operator login through an identity provider, and [`operator::Role::Security`].
 pub const LOGINS_LEVEL: u32 = 8;
 
-/// From this feature level on the state holds notes of the cluster's own tasks.
+/// The feature level that adds notes of the cluster's internal tasks.
 pub const NOTES_LEVEL: u32 = 8;
 
-/// From this feature level on there are documents of [`resource::Kind::Certificate`].
+/// The feature level that adds documents of [`resource::Kind::Certificate`].
 pub const CERTIFICATES_LEVEL: u32 = 8;
 
-/// From this feature level on splits go back: [`split_return`].
+/// The feature level that adds rollback of splits: [`split_return`].
 pub const SPLIT_RETURNS_LEVEL: u32 = 8;
 
-/// From this feature level on the audit log is a hash chain: [`audit`].
+/// The feature level that makes the audit log a hash chain: [`audit`].
 pub const AUDIT_CHAIN_LEVEL: u32 = 9;
 
-/// From this feature level on the state knows what resources were: [`history`].
+/// The feature level that keeps past versions of resources: [`history`].
 pub const HISTORY_LEVEL: u32 = 9;
 
-/// From this feature level on there are join tokens for many nodes, which leave the cluster when they stop.
+/// The feature level that adds join tokens for pools of nodes, which leave the cluster when they stop.
 pub const POOLS_LEVEL: u32 = 9;

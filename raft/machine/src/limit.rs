@@ -1,5 +1,5 @@
-//! Limits: how much may be admitted, as integers. A rate is a token bucket; a quota is a number for each window of the
-//! UTC calendar. What a limit counts by (key, consumer, …) is the data plane's concern: here it is a bucket's subject.
+//! Limits: how much may be admitted, in integers. A rate is a token bucket; a quota is an amount per UTC calendar
+//! window. The data plane decides what a limit counts by (key, consumer, …); here that is just a bucket's subject.
 
 use crate::{
     cap::{LIMIT_PERIOD_MAX_US, LIMIT_TOKENS_MAX},
@@ -11,14 +11,14 @@ use serde::{Deserialize, Serialize};
 /// How much may be admitted for one bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Rule {
-    /// In every interval of length d at most `burst + tokens·d/period`.
+    /// At most `burst + tokens·d/period` in any interval of length `d`.
     Rate(Rate),
-    /// In every window at most `amount`.
+    /// At most `amount` in each window.
     Quota(Quota),
 }
 
 impl Rule {
-    /// The most tokens there can be at a time.
+    /// The most tokens that a bucket can hold.
     #[must_use]
     pub const fn burst(&self) -> u64 {
         match self {
@@ -27,7 +27,7 @@ impl Rule {
         }
     }
 
-    /// Refuses numbers that are none of a limit, or so large that the arithmetic of a bucket could overflow.
+    /// Rejects values that are 0, or so large that bucket arithmetic could overflow.
     pub(crate) fn check(&self) -> Result<(), ProposalRejection> {
         let within = |what: Field, value: u64, max: u64| {
             if (1..=max).contains(&value) { Ok(()) } else { Err(ProposalRejection::OutOfBounds { what, max }) }
@@ -46,18 +46,18 @@ impl Rule {
 /// A token bucket.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Rate {
-    /// How many tokens come in a period; at least 1.
+    /// Tokens added per period; at least 1.
     pub tokens: u64,
     /// The period, in microseconds; at least 1.
     pub period_us: u64,
-    /// The most that can be saved up; at least 1.
+    /// The bucket's capacity; at least 1.
     pub burst: u64,
 }
 
-/// A number for each window of the calendar.
+/// An amount per calendar window.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Quota {
-    /// How many in a window.
+    /// Tokens per window.
     pub amount: u64,
     /// The window.
     pub window: Window,
@@ -81,7 +81,7 @@ const HOUR_MS: u64 = 60 * MINUTE_MS;
 const DAY_MS: u64 = 24 * HOUR_MS;
 
 impl Window {
-    /// The instant at which the window that holds `now` ends, and the next begins.
+    /// The end of the window that contains `now`, which is also the start of the next.
     #[must_use]
     pub fn end(self, now: Wall) -> Wall {
         let next = |length: u64| Wall((now.0 / length).saturating_add(1).saturating_mul(length));

@@ -1,5 +1,5 @@
-//! Members: the nodes of the cluster, with addresses and versions. Who votes is raft's own membership; this is what
-//! else the cluster must know of a node, and it outlives removal until the node can hold no lease.
+//! Members: the cluster's nodes, with their addresses and versions. Raft's own membership says which nodes vote; this
+//! module stores everything else about a node. A removed member's record stays until the node can hold no lease.
 
 use crate::{
     apply::Effect,
@@ -13,19 +13,19 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// The number of a node, never used again in the life of a cluster.
+/// The id of a node. Never reused within a cluster.
 pub type NodeId = u64;
 
 /// A node, as stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Member {
-    /// Never used again.
+    /// The node's id, which is never reused.
     pub id: NodeId,
     /// Unique among the members.
     pub name: Name,
     /// `host:port` of the cluster listener, as the other nodes reach it.
     pub address: String,
-    /// `host:port` of the other listeners, for status pages; empty where there is none.
+    /// `host:port` of the other listeners, for status pages; empty if there is no such listener.
     pub gateway_address: String,
     /// See `gateway_address`.
     pub gateway_tls_address: String,
@@ -35,35 +35,35 @@ pub struct Member {
     pub zone: Option<String>,
     /// The release that the node runs.
     pub version: String,
-    /// The newest behaviour of `apply` that the node's release knows.
+    /// The highest feature level that the node's release supports.
     pub feature_level_max: u32,
-    /// What the operator wants of it.
+    /// The standing that the operator has chosen for the node.
     pub standing: MemberStanding,
-    /// The DER of its public key (SubjectPublicKeyInfo, RFC 5280), for life. Its certificates are renewed for the same
-    /// key, so a certificate for another key is not this member's, no matter which authority signed it.
+    /// The DER of the node's permanent public key (SubjectPublicKeyInfo, RFC 5280). Renewed certificates keep this key,
+    /// so a certificate for another key is not this member's, whichever CA signed it.
     pub public_key: Vec<u8>,
     /// When it joined.
     pub joined_at: Wall,
     /// The cluster revision of the last change.
     pub revision: u64,
-    /// The public key of the pool's join token by which it came: it leaves the cluster when it stops. Written as a part of its own, so
-    /// that a member without one is what it always was.
+    /// The public key of the pool token that the node joined with, if any. A pool member leaves the cluster when it
+    /// stops. Serialized separately, so that other members keep their original encoding.
     #[serde(skip)]
     pub pool: Option<[u8; 32]>,
 }
 
-/// What the operator wants of a member.
+/// The standing that the operator has chosen for a member.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum MemberStanding {
-    /// Becomes a voter by itself while there are fewer than the cluster wants.
+    /// Automatically becomes a voter while the cluster has fewer voters than configured.
     Eligible,
     /// Never votes unless promoted.
     Learner,
-    /// On its way out: refused by the others, but counted by fences until it is forgotten.
+    /// Being removed: other nodes reject it, but fences count it until it is forgotten.
     Leaving,
 }
 
-/// What a node tells of itself when it joins or starts.
+/// A node's description of itself, sent when it joins or starts.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MemberSpec {
     /// See [`Member::name`].
@@ -85,7 +85,7 @@ pub struct MemberSpec {
 }
 
 impl MemberSpec {
-    /// Refuses a newcomer (or a changed member) that cannot be one; `id` is the number that it has or would get.
+    /// Rejects an invalid description of a new or changed member. `id` is the id that the node has or would get.
     pub(crate) fn check(&self, registry: &Registry, id: NodeId) -> Result<(), ProposalRejection> {
         let zone = self.zone.as_deref().unwrap_or_default();
         let listeners = [&self.gateway_address, &self.gateway_tls_address, &self.ops_address];
@@ -134,14 +134,15 @@ impl MemberSpec {
 }
 
 impl Member {
-    /// Whether it is on its way out.
+    /// Whether the member is being removed.
     #[must_use]
     pub fn is_leaving(&self) -> bool {
         self.standing == MemberStanding::Leaving
     }
 }
 
-/// Uses a join token: the newcomer gets a number. What it may become is the token's to say; it may ask for less.
+/// Uses a join token and gives the joining node an id. The token determines whether the node may vote, but the node may
+/// ask to be a learner anyway.
 pub(crate) fn admit(
     registry: &mut Registry,
     now: Wall,
@@ -157,7 +158,7 @@ pub(crate) fn admit(
     Ok(Effect::Changed { subject: format!("{id} {}", spec.name), from_revision: None, admitted: Some(id) })
 }
 
-/// Adds a member under the next number.
+/// Adds a member with the next id.
 pub(crate) fn add(
     registry: &mut Registry,
     now: Wall,
@@ -176,7 +177,7 @@ pub(crate) fn add(
     Ok(())
 }
 
-/// Takes in what a member tells of itself.
+/// Updates a member's description of itself.
 pub(crate) fn update(registry: &mut Registry, id: NodeId, spec: &MemberSpec) -> Result<Effect, ProposalRejection> {
     let member = find(registry, id)?;
     if member.is_leaving() {
@@ -192,7 +193,7 @@ pub(crate) fn update(registry: &mut Registry, id: NodeId, spec: &MemberSpec) -> 
     Ok(Effect::changed(id, Some(member.revision)))
 }
 
-/// Changes what the operator wants of a member.
+/// Changes a member's desired standing.
 pub(crate) fn set_standing(
     registry: &mut Registry,
     id: NodeId,
@@ -210,7 +211,7 @@ pub(crate) fn set_standing(
             }
         }
     }
-    // Who may vote stays, whatever it came by.
+    // A member that may vote is no longer part of a pool, so it stays in the cluster when it stops.
     let pool = member.pool.filter(|_| standing != MemberStanding::Eligible);
     let changed = Member { standing, pool, revision: registry.revision, ..Member::clone(&member) };
     registry.members.insert(id, Arc::new(changed));

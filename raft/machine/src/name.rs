@@ -1,4 +1,4 @@
-//! Names of things that people name: consumers, routes, upstreams, policies, operators, nodes.
+//! User-chosen names: of consumers, routes, upstreams, policies, operators and nodes.
 
 use serde::{
     Deserialize, Deserializer, Serialize, Serializer,
@@ -6,9 +6,9 @@ use serde::{
 };
 use std::{fmt, sync::Arc};
 
-/// A name that has been checked: 1 to [`Name::BYTES_MAX`] bytes of ASCII letters, digits, `.`, `_`, `-`, `+` and `@`,
-/// beginning with a letter or digit. So a consumer can have the e-mail address that it had elsewhere, and a name still needs
-/// no escapes in a header, a file name, a log or a command line. Cheap to clone.
+/// A validated name: 1 to [`Name::BYTES_MAX`] bytes of ASCII letters, digits, `.`, `_`, `-`, `+` and `@`, beginning
+/// with a letter or digit. This lets a consumer keep an e-mail address as its name, yet needs no escaping in a header,
+/// file name, log or command line. Cheap to clone.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub struct Name(Arc<str>);
 
@@ -16,10 +16,10 @@ impl Name {
     /// Long enough for any host-like name, short enough for a log line.
     pub const BYTES_MAX: usize = 128;
 
-    /// Checks a name.
+    /// Validates a name.
     ///
     /// # Errors
-    /// [`InvalidName`] says what a name may hold.
+    /// [`InvalidName`], which states the allowed characters and length.
     pub fn new(text: &str) -> Result<Self, InvalidName> {
         let first_is_fine = text.bytes().next().is_some_and(|byte| byte.is_ascii_alphanumeric());
         let rest_is_fine =
@@ -31,7 +31,7 @@ impl Name {
         }
     }
 
-    /// No name is less than this one.
+    /// The name that sorts before all others.
     pub(crate) fn least() -> Self {
         Self(Arc::from("0"))
     }
@@ -43,7 +43,7 @@ impl Name {
     }
 }
 
-/// A text that is not a name.
+/// The error for a string that is not a valid name.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(
     "a name is 1 to {} characters: letters, digits, '.', '_', '-', '+' and '@', beginning with a letter or digit",
@@ -70,7 +70,8 @@ impl Serialize for Name {
     }
 }
 
-/// From the text as it lies there: a million keys have a name each, and most of them are shared as soon as they are read.
+/// Deserializes from the borrowed string, without an intermediate copy. Each of a million keys has a name, and most are
+/// replaced by a shared one right after reading.
 impl<'de> Deserialize<'de> for Name {
     fn deserialize<D: Deserializer<'de>>(deserializer: D) -> Result<Self, D::Error> {
         struct Text;

@@ -1,5 +1,5 @@
-//! Notes: what the cluster's own tasks must remember when another node leads, such as which expiring keys were announced, and
-//! with which keys the cluster signs tokens. Only nodes that may vote write them, and they are opaque here.
+//! Notes: state that the cluster's internal tasks must keep across leader changes, such as which expiring keys were
+//! announced and which keys sign the cluster's tokens. Only nodes eligible to vote write notes. They are opaque here.
 
 use crate::{
     NOTES_LEVEL,
@@ -16,14 +16,14 @@ use std::sync::Arc;
 /// A note, as stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredNote {
-    /// Opaque here. Whatever is secret in it has been sealed before.
+    /// Opaque here. Any secret in it is already sealed.
     #[serde(with = "crate::octets")]
     pub bytes: Arc<[u8]>,
     /// The cluster revision of the last change.
     pub revision: u64,
 }
 
-/// Writes a note in place of the one before. A leader that has been replaced without knowing it finds another revision.
+/// Stores a note, replacing the previous one. The precondition stops a deposed leader from overwriting a newer note.
 pub(crate) fn put(
     registry: &mut Registry,
     name: &Name,

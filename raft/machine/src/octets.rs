@@ -1,5 +1,5 @@
-//! Shared bytes as serde writes them in one piece: by itself it takes a slice of bytes for a list of numbers, and a document of a
-//! megabyte for a million of them. The bytes that bincode makes are the same.
+//! Serializes `Arc<[u8]>` as one byte string. By default serde treats a byte slice as a sequence, so a 1 MB document
+//! would be a million separate numbers. bincode's output is the same either way.
 
 use serde::{
     Deserializer, Serializer,

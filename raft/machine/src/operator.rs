@@ -1,4 +1,4 @@
-//! Operators: the people and programs that administer the cluster, known by their client certificates.
+//! Operators: the people and programs that administer the cluster, identified by their client certificates.
 
 use crate::{
     LOGINS_LEVEL, RENEWAL_LEVEL, SIGNING_LEVEL,
@@ -14,7 +14,7 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{cmp::Ordering, sync::Arc};
 
-/// What an operator may do. Roles are ordered by that, and not as they are written: each includes the lesser ones.
+/// An operator's permissions. Roles are ordered by privilege, not by declaration, and each includes the lower ones.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Role {
     /// Reads everything but secrets.
@@ -23,16 +23,16 @@ pub enum Role {
     Operator,
     /// Changes members, operators, settings and the cluster's certificates.
     Admin,
-    /// Beside what an operator does, takes away the access of operators and replaces the cluster's keys. More than
-    /// [`Role::Operator`], less than [`Role::Admin`].
+    /// Can also revoke operators and replace the cluster's keys. Ranks above [`Role::Operator`] and below
+    /// [`Role::Admin`].
     Security,
 }
 
 impl Role {
-    /// All of them, from the least on.
+    /// All roles, least privileged first.
     pub const ALL: [Self; 4] = [Self::Viewer, Self::Operator, Self::Security, Self::Admin];
 
-    /// As the command line and JSON name it.
+    /// The role's name on the command line and in JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -43,7 +43,7 @@ impl Role {
         }
     }
 
-    /// The role of this name.
+    /// The role with this name.
     #[must_use]
     pub fn from_name(name: &str) -> Option<Self> {
         Self::ALL.into_iter().find(|role| role.as_str() == name)
@@ -66,17 +66,17 @@ impl PartialOrd for Role {
     }
 }
 
-/// An operator, as stored. A revoked operator is kept: the name shows in the audit log.
+/// An operator, as stored. A revoked operator is kept, because its name appears in the audit log.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Operator {
     /// Unique in the cluster.
     pub name: Name,
-    /// What it may do.
+    /// The operator's role.
     pub role: Role,
-    /// SHA-256 of the DER of its certificate. A certificate that the cluster signed, but that no operator's record
-    /// names, belongs to no operator.
+    /// SHA-256 of the DER of its certificate. A certificate that no operator's record lists identifies no operator,
+    /// even if the cluster signed it.
     pub certificate_sha256: [u8; 32],
-    /// When the certificate ends.
+    /// When the certificate expires.
     pub not_after: Wall,
     /// When it was created.
     pub created_at: Wall,
@@ -84,11 +84,13 @@ pub struct Operator {
     pub revoked_at: Option<Wall>,
     /// The cluster revision of the last change.
     pub revision: u64,
-    /// Certificates that renewals have replaced, oldest first. Each is good until it ends: the operator may not have got the new one, or
-    /// use a copy of the old one elsewhere. Written as a part of its own, so that an operator without any is what it always was.
+    /// Certificates replaced by renewals, oldest first. Each stays valid until it expires, because the operator may not
+    /// have received the new one, or may use a copy of the old one elsewhere. Serialized separately, so that an
+    /// operator without any keeps its original encoding.
     #[serde(skip)]
     pub replaced: Vec<OperatorCertificate>,
-    /// Whether an identity provider says who it is, and gives it its role at each login. Written as `replaced` is.
+    /// Whether the operator logs in through an identity provider, which sets its role at each login. Serialized
+    /// separately, like `replaced`.
     #[serde(skip)]
     pub logs_in: bool,
 }
@@ -98,12 +100,12 @@ pub struct Operator {
 pub struct OperatorCertificate {
     /// SHA-256 of its DER.
     pub sha256: [u8; 32],
-    /// When it ends.
+    /// When it expires.
     pub not_after: Wall,
 }
 
 impl Operator {
-    /// Whether it may act at this instant.
+    /// Whether the operator may act at `now`: it is neither revoked nor expired.
     #[must_use]
     pub fn is_in_force(&self, now: Wall) -> bool {
         self.revoked_at.is_none() && now < self.not_after
@@ -115,14 +117,14 @@ impl Operator {
         self.replaced.iter().copied().chain([newest])
     }
 
-    /// When this certificate ends; `None` if it is not one of the operator's.
+    /// When this certificate expires; `None` if it is not one of the operator's.
     #[must_use]
     pub fn end_of(&self, sha256: &[u8; 32]) -> Option<Wall> {
         self.certificates().find(|certificate| certificate.sha256 == *sha256).map(|certificate| certificate.not_after)
     }
 }
 
-/// Whether this actor may ask for this command now.
+/// Checks that the actor may propose this command now.
 pub(crate) fn permit(
     registry: &Registry,
     now: Wall,
@@ -138,11 +140,11 @@ pub(crate) fn permit(
                 && !matches!(command, Command::RenewOperator { name: renewed, .. } if renewed != name)
         }
         Actor::Node(id) => registry.members.get(id).is_some_and(|member| {
-            // For the day on which no admin is left. A node that may vote is worth one.
+            // A node that may vote is trusted like an admin, so it can create an operator when no admin is left.
             let may_vote = member.standing == MemberStanding::Eligible;
             match command {
                 Command::CreateOperator { .. } | Command::PutNote { .. } | Command::LogInOperator { .. } => may_vote,
-                // The keys with which the cluster signs tokens.
+                // For the cluster's token signing keys.
                 Command::SetSecret { .. } => may_vote && registry.feature_level >= SIGNING_LEVEL,
                 command => command.is_for_nodes(),
             }
@@ -152,7 +154,7 @@ pub(crate) fn permit(
     if may { Ok(()) } else { Err(ProposalRejection::NotPermitted { needed }) }
 }
 
-/// Names a new operator.
+/// Creates an operator.
 pub(crate) fn create(
     registry: &mut Registry,
     now: Wall,
@@ -187,7 +189,7 @@ pub(crate) fn create(
     Ok(Effect::changed(name, None))
 }
 
-/// Gives an operator another certificate, and forgets those that have ended.
+/// Gives an operator a new certificate, and drops its expired ones.
 pub(crate) fn renew(
     registry: &mut Registry,
     now: Wall,
@@ -230,8 +232,8 @@ pub(crate) fn renew(
     Ok(Effect::changed(name, Some(from)))
 }
 
-/// Gives an operator another certificate whom an identity provider has just named, with the role that it has there now.
-/// Those before stay good until they end, with the new role.
+/// Records a new certificate and the current role for an operator that an identity provider has just identified.
+/// Earlier certificates stay valid until they expire, with the new role.
 pub(crate) fn log_in(
     registry: &mut Registry,
     now: Wall,
@@ -246,7 +248,8 @@ pub(crate) fn log_in(
         return Err(ProposalRejection::already_exists(ObjectKind::Operator, holder));
     }
     let (created_at, mut replaced, from) = match registry.operators.get(name) {
-        // Who was revoked stays out, whatever the provider says. A name that an admin gave is another one's.
+        // A revoked operator stays revoked, whatever the provider says. A name that an admin created belongs to a
+        // different operator.
         Some(operator) if operator.revoked_at.is_some() || !operator.logs_in => {
             return Err(ProposalRejection::already_exists(ObjectKind::Operator, name));
         }
@@ -280,7 +283,7 @@ pub(crate) fn log_in(
     Ok(Effect::changed(format_args!("{name} as {}", role.as_str()), from))
 }
 
-/// Forgets who logged in and has no access any more, if there is no room for another operator: the next login brings them back.
+/// At the cap on operators, evicts the logged-in operator whose certificate expired first. Its next login recreates it.
 fn make_room(registry: &mut Registry, now: Wall) {
     if registry.operators.len() >= OPERATORS_MAX {
         let is_gone = |one: &&Arc<Operator>| one.logs_in && one.revoked_at.is_none() && now >= one.not_after;
@@ -291,7 +294,7 @@ fn make_room(registry: &mut Registry, now: Wall) {
     }
 }
 
-/// Takes an operator out of the registry, with what finds it.
+/// Removes an operator and its certificate index entries from the registry.
 fn remove(registry: &mut Registry, name: &Name) {
     if let Some(operator) = registry.operators.remove(name) {
         for certificate in operator.certificates() {
@@ -300,14 +303,14 @@ fn remove(registry: &mut Registry, name: &Name) {
     }
 }
 
-/// Takes an operator's access.
+/// Revokes an operator's access.
 pub(crate) fn revoke(registry: &mut Registry, now: Wall, name: &Name) -> Result<Effect, ProposalRejection> {
     let operator =
         registry.operators.get(name).ok_or_else(|| ProposalRejection::not_found(ObjectKind::Operator, name))?;
     if operator.revoked_at.is_some() {
         return Ok(Effect::Unchanged);
     }
-    // An admin whose certificate has expired cannot act, and one who logs in depends on a provider: they do not count.
+    // Admins with an expired certificate cannot act, and admins who log in depend on a provider, so neither counts.
     let is_other_admin =
         |other: &Operator| other.role == Role::Admin && other.is_in_force(now) && !other.logs_in && other.name != *name;
     if operator.role == Role::Admin

@@ -1,45 +1,46 @@
-//! What became of a proposal. A refusal says which situation it was, so that a caller can treat it; it changes nothing.
+//! The outcome of a proposal. A rejection changes nothing, and names its cause so that the caller can handle it.
 
 use crate::{member::NodeId, name::Name, operator::Role};
 use serde::{Deserialize, Serialize};
 
-/// What became of a proposal. Small: it is remembered for a day.
+/// The outcome of a proposal. Kept small, because it is remembered for a day.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Outcome {
     /// Done; the cluster is at this revision.
     Done {
-        /// The revision that the change made, or the present one if there was nothing to change.
+        /// The revision that the change created, or the current one if there was nothing to change.
         revision: u64,
     },
-    /// Done, and a member has a number.
+    /// Done, and a new member was given an id.
     Admitted {
-        /// The revision that the change made.
+        /// The revision that the change created.
         revision: u64,
-        /// The member's number.
+        /// The member's id.
         id: NodeId,
     },
-    /// Refused; nothing has changed.
+    /// Rejected; nothing has changed.
     Refused(ProposalRejection),
 }
 
-/// An outcome, and where in the log it was made.
+/// An outcome, with the log index that produced it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Applied {
-    /// What became of the proposal.
+    /// The outcome of the proposal.
     pub outcome: Outcome,
-    /// The log index that did it: for a retry the index of the first time, which is what its fence waits for.
+    /// The log index that applied the proposal. For a retry it is the original index, which is what the fence waits
+    /// for.
     pub index: u64,
 }
 
-/// Why a proposal was refused. A variant, once released, never changes its shape; new ones are added at the end.
+/// Why a proposal was rejected. A released variant never changes shape; add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 pub enum ProposalRejection {
-    /// The thing does not exist.
+    /// The object does not exist.
     #[error("there is no {object} {name:?}")]
     NotFound {
         /// `consumer`, `key`, …
         object: ObjectKind,
-        /// As it was asked for.
+        /// The requested name.
         name: String,
     },
     /// The name or id is taken.
@@ -47,23 +48,23 @@ pub enum ProposalRejection {
     AlreadyExists {
         /// `consumer`, `key`, …
         object: ObjectKind,
-        /// As it was asked for.
+        /// The requested name.
         name: String,
     },
     /// The precondition does not hold.
     #[error("the revision of the {object} is {actual}, not {expected}: it was changed in between")]
     Conflict {
-        /// What was edited.
+        /// The kind of object edited.
         object: ObjectKind,
-        /// What the client expected.
+        /// The revision that the client expected.
         expected: u64,
-        /// What was found.
+        /// The current revision.
         actual: u64,
     },
     /// A collection is full.
     #[error("no room for another {object}: there are already {cap}, which is the most a cluster holds")]
     CapReached {
-        /// What is full.
+        /// The kind of object in the collection.
         object: ObjectKind,
         /// Its cap.
         cap: u64,
@@ -71,12 +72,12 @@ pub enum ProposalRejection {
     /// A text or list is too long, or a value is out of range.
     #[error("{what} is out of bounds: the most is {max}")]
     OutOfBounds {
-        /// Which field.
+        /// The offending field.
         what: Field,
-        /// The most it may be.
+        /// Its maximum.
         max: u64,
     },
-    /// The key is revoked or has ended and cannot be used for this.
+    /// The key is revoked or expired, so the operation is not allowed.
     #[error("the key is revoked or has expired: create a new one")]
     KeyRevoked,
     /// No such join token.
@@ -85,82 +86,82 @@ pub enum ProposalRejection {
     /// The join token was used before.
     #[error("the join token was already used by node {by}: make a new one with `quoratectl cluster join-token`")]
     TokenUsed {
-        /// By which node.
+        /// The node that used it.
         by: NodeId,
     },
-    /// The join token has ended.
+    /// The join token has expired.
     #[error("the join token has expired: make a new one with `quoratectl cluster join-token`")]
     TokenExpired,
-    /// The operator's role does not reach, or the operator is revoked.
+    /// The operator's role is too low, or the operator is revoked.
     #[error("this needs the role {needed:?}")]
     NotPermitted {
-        /// The least role that may.
+        /// The lowest role that is allowed.
         needed: Role,
     },
-    /// The last admin would be gone.
+    /// The change would remove the last admin.
     #[error("{name} is the last admin: create another one first")]
     LastAdmin {
-        /// Whose access it is.
+        /// The admin's name.
         name: Name,
     },
-    /// The member is on its way out.
+    /// The member is being removed.
     #[error("node {id} has been removed")]
     MemberLeaving {
-        /// Which.
+        /// The member's id.
         id: NodeId,
     },
     /// The request id is older than the cluster remembers, or ahead of its clock.
     #[error("the request id is too old or from the future: send the request again with a new one")]
     RequestOutdated,
-    /// There is no cluster yet, or there is one already.
+    /// The cluster is already initialized.
     #[error("the cluster is already initialized")]
     AlreadyInitialized,
-    /// A command before the first entry.
+    /// A command arrived before the cluster was initialized.
     #[error("the cluster is not initialized")]
     NotInitialized,
-    /// A member does not support the level, or it is not above the present one.
+    /// A member does not support the level, or the level is below the current one.
     #[error(
         "feature level {level} is not possible: node {node} supports at most {supported}, and a level never goes back"
     )]
     FeatureLevel {
-        /// What was asked for.
+        /// The requested level.
         level: u32,
-        /// The member that holds it up.
+        /// The member with the lowest supported level.
         node: NodeId,
-        /// What that member supports.
+        /// The highest level that this member supports.
         supported: u32,
     },
-    /// The command needs behaviour that the cluster has not been raised to.
+    /// The command needs a higher feature level than the cluster has.
     #[error("this needs feature level {needed}: finish the upgrade with `quoratectl cluster finalize-upgrade`")]
     NeedsFeatureLevel {
-        /// The level.
+        /// The required level.
         needed: u32,
     },
-    /// A step of a rotation that does not follow from where the authority stands.
+    /// The CA's current phase does not allow this rotation step.
     #[error("the certificate authority is not in the phase that this step needs")]
     AuthorityPhase,
-    /// A member that is not on its way out cannot be forgotten.
+    /// Only a leaving member can be forgotten.
     #[error("node {id} is a member: remove it first")]
     MemberNotLeaving {
-        /// Which.
+        /// The member's id.
         id: NodeId,
     },
     /// No member that may vote would be left.
     #[error("node {id} is the last member that may vote: add or promote another one first")]
     LastEligible {
-        /// Which.
+        /// The member's id.
         id: NodeId,
     },
-    /// A limit is more than its document: its rule must come with it.
+    /// A limit's document was written without its rule.
     #[error("the limit {name} says neither a rate nor a quota")]
     LimitWithoutRule {
-        /// Which.
+        /// The limit's name.
         name: Name,
     },
     /// A pool has as many members as its join token allows.
     #[error("{nodes_max} nodes that joined with this token are members, which is the most that it allows at a time")]
     PoolFull {
-        /// How many that are.
+        /// The pool's maximum number of members.
         nodes_max: u32,
     },
 }
@@ -174,18 +175,18 @@ impl ProposalRejection {
         Self::AlreadyExists { object, name: name.to_string() }
     }
 
-    /// Refuses one more of something of which there are `count`.
+    /// Rejects adding an object if `count` has reached `cap`.
     pub(crate) fn if_full(object: ObjectKind, count: usize, cap: usize) -> Result<(), Self> {
         if count < cap { Ok(()) } else { Err(Self::CapReached { object, cap: cap as u64 }) }
     }
 
-    /// Refuses a value beyond its most.
+    /// Rejects a value above `max`.
     pub(crate) fn if_beyond(what: Field, value: usize, max: usize) -> Result<(), Self> {
         if value <= max { Ok(()) } else { Err(Self::OutOfBounds { what, max: max as u64 }) }
     }
 }
 
-/// What a refusal speaks of.
+/// The kind of object that a rejection refers to.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum ObjectKind {
     /// A consumer.
@@ -214,7 +215,7 @@ pub enum ObjectKind {
     Secret,
     /// A suspension of a caller.
     Suspension,
-    /// A note of one of the cluster's own tasks.
+    /// A note of one of the cluster's internal tasks.
     Note,
 }
 
@@ -229,7 +230,7 @@ pub enum Field {
     Changes,
     /// Keys in one import.
     ImportedKeys,
-    /// How many roles, scopes or attributes.
+    /// The number of roles, scopes or attributes.
     Labels,
     /// Bytes of a role, scope, attribute or label.
     LabelBytes,
@@ -243,19 +244,19 @@ pub enum Field {
     AuditEntries,
     /// The feature level.
     FeatureLevel,
-    /// How many tokens come in a period.
+    /// A rate's tokens per period.
     LimitTokens,
     /// The period of a rate, in microseconds.
     LimitPeriod,
-    /// The most that a rate saves up.
+    /// A rate's burst.
     LimitBurst,
-    /// How many a quota allows in a window.
+    /// A quota's amount per window.
     LimitAmount,
     /// Bytes of a member's public key.
     PublicKeyBytes,
     /// Bytes of an issuer's keys.
     KeySetBytes,
-    /// Bytes of the text that says where an issuer's keys were fetched.
+    /// Bytes of the text that records where an issuer's keys were fetched.
     KeySetSourceBytes,
     /// Bytes of an issuer, subject or token id that is revoked.
     RevokedTextBytes,

@@ -1,6 +1,6 @@
-//! Which of the answers that nodes have stored are gone. A node keeps with each answer the revision that its request saw, and uses
-//! none that was asked for before the route was purged: so a purge holds on a node as soon as requests there see it, also for
-//! answers that are still on their way.
+//! Purges of the nodes' response caches. A node stores with each response the revision that its request saw, and never
+//! serves one requested before the route's purge. A purge therefore takes effect on a node as soon as its requests see
+//! it, even for responses still in flight.
 
 use crate::{
     PURGES_LEVEL,
@@ -17,14 +17,14 @@ use std::{collections::BTreeMap, sync::Arc};
 /// The purges of a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct RoutePurges {
-    /// All answers that were asked for before this revision are gone; 0 if there was no such purge.
+    /// All responses requested before this revision are invalid; 0 if the whole route was never purged.
     pub all: u64,
-    /// The same for a path and what lies below it.
+    /// The same revision for each purged path, covering everything below the path.
     pub paths: BTreeMap<Arc<str>, u64>,
 }
 
 impl RoutePurges {
-    /// The first revision whose answers to a path may still be used.
+    /// The first revision whose cached responses for `path` may still be served.
     #[must_use]
     pub fn since(&self, path: &str) -> u64 {
         let is_below =
@@ -34,7 +34,7 @@ impl RoutePurges {
     }
 }
 
-/// Purges a route, or one path of it and what lies below.
+/// Purges a route, or one path and everything below it.
 pub(crate) fn purge(
     registry: &mut Registry,
     route: &Name,
@@ -53,7 +53,7 @@ pub(crate) fn purge(
         Some(path) if purges.paths.len() < PURGED_PATHS_MAX || purges.paths.contains_key(path) => {
             purges.paths.insert(path.into(), registry.revision);
         }
-        // More is gone than was asked for, never less.
+        // With too many paths, purge the whole route: purging more than requested is safe.
         Some(_) | None => purges = RoutePurges { all: registry.revision, paths: BTreeMap::new() },
     }
     registry.purges.insert(route.clone(), Arc::new(purges));

@@ -1,5 +1,5 @@
-//! The state as a set of records, each with a key: what checkpoints, snapshots and digests are made of. A snapshot of
-//! a million keys is written record by record, and a checkpoint writes only the records that changed.
+//! The state as a set of keyed records, from which checkpoints, snapshots and digests are built. A snapshot of a
+//! million keys is written record by record, and a checkpoint writes only the records that changed.
 
 use crate::{
     allowance::{AcquireSession, BucketId, Tenancy},
@@ -33,7 +33,7 @@ use imbl::{OrdMap, ordmap::DiffItem};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
-/// Names a record. The order of variants is the order on disk; new ones are added at the end.
+/// The key of a record. The order of variants is the order on disk; add new ones at the end.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum RecordKey {
     /// The one [`Record::Cluster`].
@@ -60,11 +60,11 @@ pub enum RecordKey {
     Limit(Name),
     /// A bucket.
     Bucket(BucketId),
-    /// The last request of a node for allowances.
+    /// A node's latest request for allowances.
     NodeSession(NodeId),
     /// The one [`Record::Ledger`].
     Ledger,
-    /// A part of what is staged.
+    /// One part of the staged edits.
     Staged(u32),
     /// The keys of an issuer.
     KeySet(Name),
@@ -76,19 +76,19 @@ pub enum RecordKey {
     Secret(Name),
     /// The purges of a route.
     Purges(Name),
-    /// What a document of a suspension says beside its limit.
+    /// The settings of a suspension rule other than its limit.
     SuspensionRule(Name),
-    /// Who is suspended.
+    /// A suspended caller.
     Suspension(Suspended),
-    /// A note of one of the cluster's own tasks.
+    /// A note of one of the cluster's internal tasks.
     Note(Name),
-    /// A route whose split has gone back.
+    /// A route whose split was rolled back.
     SplitReturn(Name),
-    /// What the change of resources has replaced that made this revision.
+    /// The values replaced by the resource change that created this revision.
     Replaced(u64),
 }
 
-/// A record. Derived indexes are not stored: they follow from the records.
+/// A record. Indexes are not stored; they are rebuilt from the records.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Record {
     /// The scalars of the state.
@@ -115,11 +115,11 @@ pub enum Record {
     Limit(Limit),
     /// A bucket.
     Bucket(Arc<Bucket>),
-    /// The last request of a node for allowances.
+    /// A node's latest request for allowances.
     NodeSession(AcquireSession),
-    /// The scalars of the buckets: they change with each grant, the cluster's do not.
+    /// The scalars of the buckets. Separate from the cluster's scalars because they change with each grant.
     Ledger(LedgerRecord),
-    /// A part of what is staged.
+    /// One part of the staged edits.
     Staged(Arc<StagedPart>),
     /// The keys of an issuer.
     KeySet(Arc<StoredKeySet>),
@@ -127,7 +127,7 @@ pub enum Record {
     Revocation(Revocation),
     /// A node's tenancy.
     Tenancy(Tenancy),
-    /// A bucket of which nodes hold standing shares, under [`RecordKey::Bucket`].
+    /// A bucket with standing shares, under [`RecordKey::Bucket`].
     SharedBucket(Arc<Bucket>, Shares),
     /// An operator with certificates that renewals have replaced, under [`RecordKey::Operator`].
     RenewedOperator(Arc<Operator>, Vec<OperatorCertificate>),
@@ -135,21 +135,21 @@ pub enum Record {
     Secret(Arc<StoredSecret>),
     /// The purges of a route.
     Purges(Arc<RoutePurges>),
-    /// What a document of a suspension says beside its limit.
+    /// The settings of a suspension rule other than its limit.
     SuspensionRule(SuspensionRule),
     /// A suspension.
     Suspension(Suspension),
-    /// A note of one of the cluster's own tasks.
+    /// A note of one of the cluster's internal tasks.
     Note(Arc<StoredNote>),
     /// An operator who logs in through an identity provider, with all certificates but the newest, under [`RecordKey::Operator`].
     LoggedInOperator(Arc<Operator>, Vec<OperatorCertificate>),
-    /// The revision of the document of a route whose split has gone back.
+    /// The document revision of a route whose split was rolled back.
     SplitReturn(u64),
-    /// An audit entry with the digest of the one before it, under [`RecordKey::Audit`].
+    /// An audit entry with the previous entry's digest, under [`RecordKey::Audit`].
     ChainedAudit(Arc<AuditEntry>, [u8; 32]),
-    /// What a change of resources has replaced.
+    /// The values that a resource change replaced.
     Replaced(Arc<ReplacedResources>),
-    /// The join token of a pool, and how many members that has at most, under [`RecordKey::JoinToken`].
+    /// A pool's join token and its maximum number of members, under [`RecordKey::JoinToken`].
     PoolToken(StoredJoinToken, u32),
     /// A member of a pool, and the public key of the pool's token, under [`RecordKey::Member`].
     PoolMember(Arc<Member>, [u8; 32]),
@@ -187,7 +187,7 @@ pub struct LedgerRecord {
     pub swept: Option<BucketId>,
 }
 
-/// Records that are not those of a state.
+/// The error for records that do not form a valid state.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error("the records do not make a state: {what}")]
 pub struct InvalidRecords {
@@ -226,8 +226,8 @@ impl State {
             .chain(self.history.changes.iter().map(replaced))
     }
 
-    /// What has changed since `earlier`, in the order of keys: a record that is new or different, or `None` for one that
-    /// is gone. Shared parts of the maps are skipped, so the cost follows the number of changes.
+    /// The changes since `earlier`, in key order: the record if it is new or different, or `None` if it was removed.
+    /// Shared parts of the maps are skipped, so the cost is proportional to the number of changes.
     #[must_use]
     pub fn changes_since(&self, earlier: &Self) -> Vec<(RecordKey, Option<Record>)> {
         let mut changes = Vec::new();
@@ -271,10 +271,10 @@ impl State {
         changes
     }
 
-    /// The state that these records make, in whatever order they come.
+    /// Builds a state from records in any order.
     ///
     /// # Errors
-    /// [`InvalidRecords`] if they are not the records of a state: hostile bytes end here, never in a panic.
+    /// [`InvalidRecords`] if they do not form a valid state. Hostile input causes this error, never a panic.
     pub fn from_records(records: impl IntoIterator<Item = (RecordKey, Record)>) -> Result<Self, InvalidRecords> {
         let mut state = Self::default();
         let (mut has_cluster, mut has_ledger) = (false, false);
@@ -378,7 +378,7 @@ impl State {
         }
     }
 
-    /// Whether there was none of its name.
+    /// Adds an operator. Returns whether its name was new.
     fn add_operator(&mut self, name: Name, operator: Arc<Operator>) -> bool {
         for certificate in operator.certificates() {
             self.registry.operators_by_certificate.insert(certificate.sha256, name.clone());
@@ -386,7 +386,7 @@ impl State {
         self.registry.operators.insert(name, operator).is_none()
     }
 
-    /// Whether there was none with its id. The limit's name is shared among its buckets.
+    /// Adds a bucket, sharing the limit's name with its other buckets. Returns whether its id was new.
     fn add_bucket(&mut self, mut id: BucketId, bucket: Arc<Bucket>) -> bool {
         if let Some((name, _)) = self.registry.limits.get_key_value(&id.limit) {
             id.limit = name.clone();
@@ -429,16 +429,16 @@ impl State {
     }
 }
 
-/// The keys of a state in the making: a million of them are the better part of what it takes to start.
+/// Collects the keys while a state is loaded. With a million keys, this is most of the startup time.
 #[derive(Default)]
 struct Keys {
     keys: TreeBuilder<Key>,
-    /// What some of them have in common: written, each has copies of its own.
+    /// The distinct owners, for sharing among keys. On disk each key has its own copy.
     owners: BTreeSet<Arc<KeyOwner>>,
 }
 
 impl Keys {
-    /// Whether there was none with its id.
+    /// Adds a key. Returns whether its id was new.
     fn add(&mut self, mut key: Key) -> bool {
         match self.owners.get(key.owner()) {
             Some(owner) => key.share(owner),
@@ -447,14 +447,14 @@ impl Keys {
         self.keys.push(key).is_none()
     }
 
-    /// Puts them where they belong, and files them under what they are found by.
+    /// Moves the keys into the registry and builds their indexes.
     fn file_into(self, registry: &mut Registry) -> Result<(), InvalidRecords> {
         registry.keys = self.keys.finish();
         let mut by_consumer = Vec::with_capacity(registry.keys.len());
         let (mut by_hash, mut by_user) = (Vec::new(), Vec::new());
         let mut digested: Option<(&Arc<KeyOwner>, KeyIndexEntry)> = None;
         for key in &registry.keys {
-            // Most have the owner of the one before.
+            // Most keys have the same owner as the previous key, so its digest can be reused.
             let filed = match digested {
                 Some((owner, filed)) if Arc::ptr_eq(owner, key.owner()) => filed.with(key.id),
                 _ => KeyIndexEntry::under(key.consumer(), key.id),

@@ -1,5 +1,5 @@
-//! What the cluster knows: the part of the state that the data plane and the admin services read. Persistent maps, so a
-//! clone costs a few pointers and shares everything.
+//! The registry: the part of the state that the data plane and the admin services read. Its maps are persistent, so a
+//! clone costs a few pointers and shares all data.
 
 use crate::{
     authority::{Authority, Phase},
@@ -28,16 +28,16 @@ use std::{
     sync::Arc,
 };
 
-/// What the cluster knows. All maps are ordered, so every listing is too.
+/// The cluster's configuration, credentials and members. All maps are ordered, so every listing is too.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Registry {
-    /// All zero before the first entry.
+    /// The cluster's id; all zero before the first entry.
     pub cluster: [u8; 16],
-    /// Grows by one with each change of anything here.
+    /// Incremented by each change to the registry.
     pub revision: u64,
-    /// The revision of the last change of a document or consumer: what a resource file is validated against.
+    /// The revision of the last change to a document or consumer. Resource files are validated against it.
     pub resources_revision: u64,
-    /// The behaviour of `apply` in force.
+    /// The current feature level, which selects the behaviour of `apply`.
     pub feature_level: u32,
     /// Settings of the whole cluster.
     pub settings: Settings,
@@ -49,13 +49,13 @@ pub struct Registry {
     pub keys: Tree<Key>,
     /// The keys of each consumer: see [`Registry::keys_of`].
     pub keys_by_consumer: Tree<KeyIndexEntry>,
-    /// Imported keys, which are found by the hash of the whole credential: see [`Registry::key_of_hash`].
+    /// Imported keys, indexed by the hash of the whole credential: see [`Registry::key_of_hash`].
     pub keys_by_hash: Tree<KeyIndexEntry>,
-    /// Keys with a password that are not revoked, which are found by their user names: see [`Registry::key_of_user`].
+    /// Unrevoked password keys, indexed by user name: see [`Registry::key_of_user`].
     pub keys_by_user: Tree<KeyIndexEntry>,
     /// Documents.
     pub documents: OrdMap<(Kind, Name), Document>,
-    /// The rules of the limits, one for each document of a limit or suspension: these have no name in common.
+    /// The rules of limits, one per limit or suspension document. The two kinds share one namespace.
     pub limits: OrdMap<Name, Limit>,
     /// Operators, revoked ones included.
     pub operators: OrdMap<Name, Arc<Operator>>,
@@ -63,36 +63,36 @@ pub struct Registry {
     pub operators_by_certificate: OrdMap<[u8; 32], Name>,
     /// Members, leaving ones included.
     pub members: OrdMap<NodeId, Arc<Member>>,
-    /// The number that the next member gets.
+    /// The id of the next member.
     pub next_member: NodeId,
-    /// Join tokens by the hash of their secret part.
+    /// Join tokens, by public key.
     pub join_tokens: OrdMap<[u8; 32], StoredJoinToken>,
     /// Certificate authorities.
     pub authorities: OrdMap<[u8; 32], Arc<Authority>>,
-    /// The keys of issuers whose document is there, by its name.
+    /// The keys of each existing issuer, by the name of its document.
     pub key_sets: OrdMap<Name, Arc<StoredKeySet>>,
-    /// Tokens and client certificates of others that are refused.
+    /// Revoked third-party tokens and client certificates.
     pub revocations: OrdMap<Revoked, Revocation>,
-    /// The same, by when they are forgotten.
+    /// The revocations, indexed by when they can be dropped.
     pub revocations_by_end: OrdSet<(Wall, Revoked)>,
     /// Sealed secrets that resources refer to.
     pub secrets: OrdMap<Name, Arc<StoredSecret>>,
-    /// By route, which of its stored answers are gone.
+    /// The cache purges of each route.
     pub purges: OrdMap<Name, Arc<RoutePurges>>,
-    /// Routes whose split has gone back, with the revision of their document: it has not changed since.
+    /// Routes whose split was rolled back, with their document's revision. Changing the document removes the entry.
     pub split_returns: OrdMap<Name, u64>,
-    /// What documents of suspensions say beside their limit.
+    /// The settings of each suspension rule other than its limit.
     pub suspension_rules: OrdMap<Name, SuspensionRule>,
-    /// Who is suspended. One that has ended may still be there.
+    /// Suspended callers. May include expired suspensions that have not been swept yet.
     pub suspensions: OrdMap<Suspended, Suspension>,
-    /// The same, by when they end.
+    /// The suspensions, indexed by expiry.
     pub suspensions_by_end: OrdSet<(Wall, Suspended)>,
-    /// What the cluster's own tasks remember, by task.
+    /// The stored state of the cluster's internal tasks, by task.
     pub notes: OrdMap<Name, Arc<StoredNote>>,
 }
 
-/// An index entry of a key. It holds a digest of what the key is found by. Digests can collide, so the caller that
-/// finds a key must check that it is the right one. An entry takes 18 bytes; a name and an id would take twice that.
+/// An index entry for a key. It holds a digest of the indexed value. Digests can collide, so a caller must verify the
+/// key it finds. An entry takes 18 bytes; a name and an id would take twice that.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct KeyIndexEntry {
     digest: [u8; 8],
@@ -100,7 +100,7 @@ pub struct KeyIndexEntry {
 }
 
 impl Ord for KeyIndexEntry {
-    /// The order of the bytes, as numbers.
+    /// Byte order, compared as integers.
     fn cmp(&self, other: &Self) -> Ordering {
         let digest = u64::from_be_bytes(self.digest).cmp(&u64::from_be_bytes(other.digest));
         digest.then_with(|| self.id.cmp(&other.id))
@@ -115,13 +115,13 @@ impl PartialOrd for KeyIndexEntry {
 
 impl KeyIndexEntry {
     pub(crate) fn under(what: &(impl Hash + ?Sized), id: KeyId) -> Self {
-        // Without a seed: the same in every process. What it is never leaves the process, and only finding depends on it.
+        // Unseeded, so the same in every process. The digest never leaves the process, and only lookups depend on it.
         let mut hasher = DefaultHasher::new();
         what.hash(&mut hasher);
         Self { digest: hasher.finish().to_be_bytes(), id }
     }
 
-    /// The same for another key.
+    /// An entry with the same digest for another key.
     pub(crate) const fn with(self, id: KeyId) -> Self {
         Self { id, ..self }
     }
@@ -156,7 +156,7 @@ impl Registry {
 
     /// The documents of a kind, by name.
     pub fn documents_of(&self, kind: Kind) -> impl Iterator<Item = (&Name, &Document)> {
-        // Every name begins with a letter or digit, and this is the least of them.
+        // Every name begins with a letter or digit, so this one sorts first.
         let first = Name::least();
         self.documents
             .range((kind, first)..)
@@ -170,7 +170,7 @@ impl Registry {
         self.documents.get(&(kind, name.clone()))
     }
 
-    /// Adds a key, and files it under what it is found by.
+    /// Adds a key and its index entries.
     pub fn add_key(&mut self, key: Key) {
         self.keys_by_consumer.insert(KeyIndexEntry::under(key.consumer(), key.id));
         if key.origin == KeyOrigin::Imported {
@@ -191,12 +191,12 @@ impl Registry {
             .filter(move |key| key.consumer() == consumer)
     }
 
-    /// The ids of the keys of a consumer, in order, and maybe a few of others.
+    /// The sorted ids of a consumer's keys. Digest collisions may add a few keys of other consumers.
     pub(crate) fn ids_filed_under(&self, consumer: &Name) -> Vec<KeyId> {
         KeyIndexEntry::all_under(&self.keys_by_consumer, consumer).collect()
     }
 
-    /// The imported key whose whole credential has this hash. It may be revoked or ended, as may any key.
+    /// The imported key whose whole credential has this hash. Like any key, it may be revoked or expired.
     #[must_use]
     pub fn key_of_hash(&self, hash: &SecretHash) -> Option<&Key> {
         KeyIndexEntry::all_under(&self.keys_by_hash, hash)
@@ -204,7 +204,7 @@ impl Registry {
             .find(|key| key.secrets().any(|secret| secret.hash == *hash))
     }
 
-    /// The key with a password that is shown with this user name. It may have ended, but is not revoked.
+    /// The password key with this user name. It may be expired, but is never revoked.
     #[must_use]
     pub fn key_of_user(&self, user: &str) -> Option<&Key> {
         KeyIndexEntry::all_under(&self.keys_by_user, user)
@@ -212,7 +212,7 @@ impl Registry {
             .find(|key| key.user() == Some(user))
     }
 
-    /// The operator whose certificate this is, if it is in force.
+    /// The operator that owns this certificate, unless the operator is revoked. Expiry is not checked.
     #[must_use]
     pub fn operator_of_certificate(&self, sha256: &[u8; 32]) -> Option<&Arc<Operator>> {
         self.operators.get(self.operators_by_certificate.get(sha256)?).filter(|operator| operator.revoked_at.is_none())

@@ -1,4 +1,4 @@
-//! Request ids: a retry after an unknown outcome is applied once.
+//! Request ids, which ensure that a request retried after an unknown outcome is applied only once.
 
 use crate::{
     cap::{PUSHED_OUT_MAX, REQUEST_AGE_MAX_MS, REQUEST_AHEAD_MAX_MS, REQUESTS_MAX, REQUESTS_RESERVED},
@@ -9,29 +9,29 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Made by the client, once for each thing it wants done, and kept over its retries.
+/// An id that the client generates for each operation and reuses for its retries.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct RequestId {
-    /// When the client made the request, by its clock. Older than [`crate::cap::REQUEST_AGE_MAX_MS`] is refused, so
-    /// that forgetting a request can never apply it twice; a client whose clock is wrong learns the cluster's time from
-    /// that refusal and asks again.
+    /// When the client created the request, by its own clock. An id older than [`crate::cap::REQUEST_AGE_MAX_MS`] is
+    /// rejected, so that a forgotten request can never apply twice. A client with a wrong clock learns the cluster's
+    /// time from that rejection and retries.
     pub issued: Wall,
     /// Random.
     pub random: u128,
 }
 
-/// What is remembered of a request that was applied.
+/// The remembered result of an applied request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Remembered {
-    /// The answer it got, given again to a retry.
+    /// The outcome, which is returned again to a retry.
     pub outcome: Outcome,
-    /// The log index at which it was applied: what a retry's fence waits for.
+    /// The log index at which the request was applied. A retry's fence waits for this index.
     pub index: u64,
 }
 
 impl State {
-    /// Refuses a request id that may have been forgotten already or that would be remembered for too long, and a request
-    /// for which there is no room.
+    /// Rejects a request id so old that it may have been forgotten, or so far ahead that it would be remembered too
+    /// long. Also rejects a request when the table of remembered requests is full.
     pub(crate) fn check_request(&mut self, proposal: &Proposal) -> Result<(), ProposalRejection> {
         let (issued, now) = (proposal.request.issued, self.at.wall);
         if issued.plus_ms(REQUEST_AGE_MAX_MS) < now || issued > now.plus_ms(REQUEST_AHEAD_MAX_MS) {
@@ -42,7 +42,7 @@ impl State {
             Actor::Node(_) => REQUESTS_MAX,
             Actor::Operator(_) | Actor::Bootstrap => REQUESTS_MAX - REQUESTS_RESERVED,
         };
-        // A revocation must always get through, and is the same whether it is done once or twice.
+        // A revocation must always succeed, and applying it twice is harmless.
         if proposal.command.is_final() {
             Ok(())
         } else {
@@ -50,15 +50,15 @@ impl State {
         }
     }
 
-    /// Remembers what became of a request, also if there was nothing to change or it was refused: a copy of it that was
-    /// delayed on the way must not undo what others did after its answer.
+    /// Remembers a request's outcome, even if it changed nothing or was rejected. A delayed duplicate must not undo
+    /// changes that others made after the reply.
     pub(crate) fn remember(&mut self, index: u64, proposal: &Proposal, outcome: &Outcome) {
         let is_worth_it = match (&proposal.command, outcome) {
             (Command::Nothing, _) => false,
-            // Any client that reaches the cluster port can show tokens, and must not be able to fill the memory. A
-            // token that is unknown, used or expired stays so, and the other refusals leave it unused.
+            // Any client that reaches the cluster port can present join tokens, and must not be able to fill memory. An
+            // unknown, used or expired token stays so, and the other rejections leave the token unused.
             (Command::AdmitMember { .. }, Outcome::Refused(_)) => false,
-            // Before there is a cluster, only a first entry is looked at, and it can be looked at again.
+            // Before initialization only a first entry is processed, and processing that again is safe.
             _ => self.registry.is_initialized() && self.requests.len() < REQUESTS_MAX,
         };
         if is_worth_it {
@@ -66,7 +66,7 @@ impl State {
         }
     }
 
-    /// Forgets at most `most` requests, oldest first, and only those whose id is refused from now on.
+    /// Forgets at most `most` requests, oldest first, and only those whose id would now be rejected as too old.
     pub(crate) fn forget_requests(&mut self, most: usize) {
         for _ in 0..most {
             let Some(oldest) = self.requests.get_min().map(|(request, _)| *request) else { return };

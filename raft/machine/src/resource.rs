@@ -1,5 +1,5 @@
-//! Named documents: routes, upstreams, policies and whatever else the data plane gives meaning to. The core stores them
-//! as bytes with a revision; their typed form lives in the node, so a new option never touches consensus.
+//! Named documents: routes, upstreams, policies and everything else that the data plane interprets. The core stores
+//! them as bytes with a revision. Their typed form lives in the node, so a new option never touches consensus.
 
 use crate::{
     APIS_LEVEL, CERTIFICATES_LEVEL, SCHEMAS_LEVEL, SUSPENSIONS_LEVEL,
@@ -20,28 +20,28 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
 
-/// What a document describes.
+/// The kind of a document.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Kind {
     /// Settings that routes inherit; one document, named `defaults`.
     Defaults,
-    /// Where requests go.
+    /// A destination for requests.
     Upstream,
-    /// Which requests go there.
+    /// A rule for which requests go to an upstream.
     Route,
     /// A Cedar policy.
     Policy,
     /// A token bucket or quota.
     Limit,
-    /// Who signs the tokens that are accepted.
+    /// A trusted issuer of tokens.
     Issuer,
-    /// What the bodies of requests look like.
+    /// A schema for request bodies.
     Schema,
-    /// What the requests of a whole API look like.
+    /// A description of a whole API's requests.
     Api,
-    /// Whose requests are refused for a while after too many refusals.
+    /// A rule that temporarily blocks callers after too many rejected requests.
     Suspension,
-    /// What the gateway shows to clients that connect with TLS.
+    /// A certificate that the gateway presents to TLS clients.
     Certificate,
 }
 
@@ -60,7 +60,7 @@ impl Kind {
         Self::Certificate,
     ];
 
-    /// The singular, as messages and JSON name it.
+    /// The singular name used in messages and JSON.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -77,7 +77,7 @@ impl Kind {
         }
     }
 
-    /// Bytes of one document.
+    /// The maximum size of one document, in bytes.
     #[must_use]
     pub const fn bytes_max(self) -> usize {
         match self {
@@ -86,7 +86,7 @@ impl Kind {
         }
     }
 
-    /// The feature level from which on there are such documents; 0 if there always were.
+    /// The feature level that adds this kind; 0 if it has always existed.
     #[must_use]
     pub const fn feature_level(self) -> u32 {
         match self {
@@ -115,14 +115,14 @@ pub struct Document {
     pub revision: u64,
 }
 
-/// One edit of a resource file that is applied as a whole.
+/// One edit from a resource file. A file's edits are applied atomically.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Change {
     /// Creates or replaces a document.
     PutDocument {
-        /// What it describes.
+        /// The document's kind.
         kind: Kind,
-        /// Unique in its kind.
+        /// Unique within its kind.
         name: Name,
         /// Its bytes, at most [`Kind::bytes_max`].
         #[serde(with = "crate::octets")]
@@ -130,25 +130,25 @@ pub enum Change {
     },
     /// Deletes a document.
     DeleteDocument {
-        /// What it describes.
+        /// The document's kind.
         kind: Kind,
         /// Its name.
         name: Name,
     },
-    /// Creates a consumer or replaces its roles and attributes; whether it is enabled stays as it is.
+    /// Creates a consumer or replaces its spec. Whether it is enabled does not change.
     PutConsumer {
         /// Unique in the cluster.
         name: Name,
-        /// What the file says of it.
+        /// The consumer as the file defines it.
         spec: crate::consumer::ConsumerSpec,
     },
-    /// Deletes a consumer and every key of it.
+    /// Deletes a consumer and all its keys.
     DeleteConsumer {
         /// Its name.
         name: Name,
     },
-    /// Creates or replaces a limit: its document, and its rule, which the core must understand. There is no other way to
-    /// write a document of [`Kind::Limit`]; deleting that deletes the rule too.
+    /// Creates or replaces a limit: its document, and its rule, which the core must interpret. This is the only way to
+    /// write a document of [`Kind::Limit`]. Deleting the document also deletes the rule.
     PutLimit {
         /// Unique among limits.
         name: Name,
@@ -158,27 +158,27 @@ pub enum Change {
         /// How much may be admitted.
         rule: Rule,
     },
-    /// The same for a document of [`Kind::Suspension`]: its rule counts refusals.
+    /// Like `PutLimit`, for a document of [`Kind::Suspension`]. Its rule counts rejected requests.
     PutSuspension {
         /// Unique among limits and suspensions.
         name: Name,
-        /// Its document: which refusals count, and by what.
+        /// Its document: which rejections count, and what they are counted by.
         #[serde(with = "crate::octets")]
         bytes: Arc<[u8]>,
-        /// How many refusals are let pass.
+        /// How many rejections are tolerated.
         rule: Rule,
         /// How long a suspension lasts, in milliseconds.
         lasts_ms: u64,
     },
 }
 
-/// Bytes that edits bring.
+/// The total payload of the edits, in bytes.
 pub(crate) fn bytes_of(changes: &[Change]) -> usize {
     changes.iter().map(Change::bytes).fold(0, usize::saturating_add)
 }
 
-/// Applies the edits of a resource file, if they fit one entry and the resources are still those that it was validated
-/// against.
+/// Applies the edits of a resource file, if they fit in one entry and the resources have not changed since the file was
+/// validated.
 pub(crate) fn apply(
     registry: &mut Registry,
     now: Tick,
@@ -190,7 +190,7 @@ pub(crate) fn apply(
     apply_all(registry, now, validated_against, changes)
 }
 
-/// The same, however many they are.
+/// Like `apply`, without the caps on one entry.
 pub(crate) fn apply_all<'a>(
     registry: &mut Registry,
     now: Tick,
@@ -219,10 +219,10 @@ pub(crate) fn apply_all<'a>(
 }
 
 impl Registry {
-    /// The registry as these changes would leave it: for questions about a change that is not made.
+    /// The registry as it would be after these changes, for evaluating a change without making it.
     ///
     /// # Errors
-    /// What the change would be refused for.
+    /// The reason why the change would be rejected.
     pub fn preview(&self, changes: &[Change], now: Tick) -> Result<Self, ProposalRejection> {
         let mut after = self.clone();
         after.revision = after.revision.saturating_add(1);
@@ -231,7 +231,7 @@ impl Registry {
     }
 }
 
-/// Refuses too many documents of a kind. They are counted only when there are so many that it could be.
+/// Rejects too many documents of one kind. Kinds are counted only when the total exceeds the cap.
 fn check_counts(registry: &Registry) -> Result<(), ProposalRejection> {
     if registry.documents.len() <= DOCUMENTS_PER_KIND_MAX {
         return Ok(());
@@ -242,7 +242,7 @@ fn check_counts(registry: &Registry) -> Result<(), ProposalRejection> {
     })
 }
 
-/// `route/orders, -upstream/old`, and no longer than an audit entry needs.
+/// The audit subject, such as `route/orders, -upstream/old`. Stops once it fills an audit entry.
 fn subject(done: &[(&Change, Option<u64>)]) -> String {
     let mut subject = String::new();
     for (change, _) in done {
@@ -258,7 +258,7 @@ fn subject(done: &[(&Change, Option<u64>)]) -> String {
 }
 
 impl Change {
-    /// Makes the edit. `false` if there is nothing to change.
+    /// Applies the edit. Returns `false` if there is nothing to change.
     fn make(&self, registry: &mut Registry, now: Tick) -> Result<bool, ProposalRejection> {
         match self {
             Self::PutDocument { kind: Kind::Limit | Kind::Suspension, name, .. } => {
@@ -275,7 +275,7 @@ impl Change {
         }
     }
 
-    /// The revision of what it edits, if that exists.
+    /// The revision of the edited object, if it exists.
     fn revision_in(&self, registry: &Registry) -> Option<u64> {
         match self {
             Self::PutDocument { kind, name, .. } | Self::DeleteDocument { kind, name } => {
@@ -291,7 +291,7 @@ impl Change {
         }
     }
 
-    /// Bytes that it brings.
+    /// The edit's payload, in bytes.
     #[must_use]
     pub fn bytes(&self) -> usize {
         match self {
@@ -344,19 +344,19 @@ fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), Propos
             suspension::forget_rule(registry, name);
         }
         Kind::Issuer => drop(registry.key_sets.remove(name)),
-        // One that is created again has another revision, by which nodes store its answers.
+        // Purges can go: a recreated route has a new revision, and nodes key cached responses by that.
         Kind::Route => {
             registry.purges.remove(name);
             registry.split_returns.remove(name);
         }
-        // A private key must not outlive what it was for.
+        // The private key must not outlive its certificate.
         Kind::Certificate => drop(secret::of_certificate(name).and_then(|secret| registry.secrets.remove(&secret))),
         Kind::Defaults | Kind::Upstream | Kind::Policy | Kind::Schema | Kind::Api => {}
     }
     Ok(())
 }
 
-/// Creates or replaces a limit, or the limit of a suspension. `false` if it is like that already.
+/// Creates or replaces a limit, or a suspension rule's limit. Returns `false` if nothing changed.
 pub(crate) fn put_counter(
     registry: &mut Registry,
     now: Tick,
@@ -366,7 +366,7 @@ pub(crate) fn put_counter(
     rule: &Rule,
 ) -> Result<bool, ProposalRejection> {
     rule.check()?;
-    // Buckets are named by the limit alone.
+    // Bucket ids contain only the limit's name, so limits and suspension rules share one namespace.
     let other = if kind == Kind::Limit { Kind::Suspension } else { Kind::Limit };
     if registry.document(other, name).is_some() {
         return Err(ProposalRejection::already_exists(ObjectKind::Document(other), name));
@@ -375,9 +375,10 @@ pub(crate) fn put_counter(
     let spent_until = registry.limits.get(name).map_or(Wall(0), |limit| limit.spent_until);
     let generation = match registry.limits.get(name) {
         Some(limit) if limit.rule == *rule => return Ok(is_new_text),
-        // INVARIANT: a generation is never above the revision that made it, so one that begins at the revision was
-        // never used before: buckets left of a deleted limit are not taken for those of a limit that is created again.
-        // A limit written twice in one revision keeps one generation: its first rule was never visible.
+        // INVARIANT: a generation never exceeds the revision that created it. A new limit starts at the current
+        // revision, so its generation was never used, and leftover buckets of a deleted limit are not mistaken for
+        // those of a recreated one. A limit written twice in one revision keeps one generation, because its first rule
+        // was never visible.
         Some(limit) => limit.generation.saturating_add(1).min(registry.revision),
         None => registry.revision,
     };

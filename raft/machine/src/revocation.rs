@@ -1,8 +1,8 @@
-//! Credentials that others issued and that this cluster refuses before they end: tokens and client certificates. An API key
-//! is revoked where it is stored, see [`crate::key`].
+//! Revocations of third-party credentials before their expiry: tokens and client certificates. An API key is revoked in
+//! its own record, see [`crate::key`].
 //!
-//! A revocation is kept until nothing that it matches can live. Tokens that live longer than
-//! [`crate::cap::TOKEN_LIFE_MAX_MS`] are never accepted, so that follows from when they were issued.
+//! A revocation is kept until every credential it matches has expired. Tokens with a lifetime above
+//! [`crate::cap::TOKEN_LIFE_MAX_MS`] are never accepted, so that time follows from when they were issued.
 
 use crate::{
     apply::Effect,
@@ -15,16 +15,16 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
 
-/// What is revoked. Issuers are named as their tokens name them, in `iss`: a token stays revoked whatever the issuer is called
-/// in the resource file.
+/// The target of a revocation. Issuers are identified by the `iss` of their tokens, so a token stays revoked whatever
+/// the resource file calls the issuer.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 pub enum Revoked {
-    /// The tokens that an issuer issued before an instant.
+    /// All tokens of an issuer that were issued before a given time.
     Issuer {
         /// Its `iss`.
         issuer: Arc<str>,
     },
-    /// The same for one subject.
+    /// All tokens of one subject that were issued before a given time.
     Subject {
         /// Its `iss`.
         issuer: Arc<str>,
@@ -45,17 +45,17 @@ pub enum Revoked {
 /// A revocation, as stored.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Revocation {
-    /// Tokens that were issued before it are revoked. One that does not say when it was issued counts as older.
+    /// Tokens issued before this time are revoked. A token without an issue time counts as issued before it.
     pub issued_before: Wall,
-    /// From then on nothing that it matches would be accepted anyway, and it is forgotten.
+    /// When the revocation is dropped, because nothing it matches would be accepted anyway.
     pub kept_until: Wall,
-    /// When it was last asked for.
+    /// When the revocation was created or last extended.
     pub revoked_at: Wall,
     /// The cluster revision of the last change.
     pub revision: u64,
 }
 
-/// A token as revocations match it. Made once for a token that is looked at with every request that shows it.
+/// A token in the form that revocations are matched against. Built once, then checked on each request that presents it.
 #[derive(Clone, Debug)]
 pub struct RevocableToken {
     /// Every revocation that would match it.
@@ -64,7 +64,7 @@ pub struct RevocableToken {
 }
 
 impl RevocableToken {
-    /// Of a token's `iss`, `sub`, `jti` and `iat`.
+    /// Builds it from a token's `iss`, `sub`, `jti` and `iat`.
     #[must_use]
     pub fn new(issuer: &Arc<str>, subject: Option<&str>, id: Option<&str>, issued_at: Option<Wall>) -> Self {
         let issuer = || Arc::clone(issuer);
@@ -75,10 +75,10 @@ impl RevocableToken {
     }
 }
 
-/// Revokes something, or extends what an earlier revocation matches. Nothing takes a revocation back.
+/// Adds a revocation, or extends an earlier one. A revocation cannot be undone.
 ///
-/// `issued_before` is now if it is not given, and means nothing for a single token or certificate; `ends` is when that would
-/// end by itself, if it is known.
+/// `issued_before` defaults to now, and is ignored for a single token or certificate. `ends` is the expiry of that
+/// token or certificate, if known.
 pub(crate) fn revoke(
     registry: &mut Registry,
     now: Wall,
@@ -123,7 +123,7 @@ pub(crate) fn revoke(
     Ok(Effect::changed(what, before.map(|before| before.revision)))
 }
 
-/// Forgets at most `most` revocations that match nothing any more.
+/// Drops at most `most` revocations that can no longer match anything.
 pub(crate) fn forget_ended(registry: &mut Registry, now: Wall, most: usize) {
     for _ in 0..most {
         let Some((end, what)) = registry.revocations_by_end.get_min().cloned() else { return };
@@ -136,7 +136,7 @@ pub(crate) fn forget_ended(registry: &mut Registry, now: Wall, most: usize) {
 }
 
 impl Registry {
-    /// Whether a revocation matches the token. Whether it has ended is not looked at.
+    /// Whether a revocation matches the token. Expiry is not checked.
     #[must_use]
     pub fn is_token_revoked(&self, token: &RevocableToken) -> bool {
         !self.revocations.is_empty()
@@ -154,7 +154,7 @@ impl Registry {
 }
 
 impl Revoked {
-    /// Bytes of the longest text in it.
+    /// The length of its longest string, in bytes.
     pub(crate) fn longest_text(&self) -> usize {
         match self {
             Self::Issuer { issuer } => issuer.len(),

@@ -1,5 +1,5 @@
-//! Secrets that resources refer to, such as the credentials of upstreams. They are sealed before they are proposed: the state holds
-//! cipher text, and the key that opens it never enters the log, a snapshot or a backup.
+//! Secrets that resources refer to, such as upstream credentials. They are sealed before they are proposed, so the
+//! state holds only cipher text. The sealing key never enters the log, a snapshot or a backup.
 
 use crate::{
     SECRETS_LEVEL,
@@ -14,13 +14,13 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
 
-/// Names a sealing key. It follows from the key, and says nothing about it.
+/// The id of a sealing key. It is derived from the key but reveals nothing about it.
 pub type SealingKeyId = [u8; 16];
 
 /// A secret, as stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSecret {
-    /// The key that opens it.
+    /// The id of the key that unseals it.
     pub key: SealingKeyId,
     /// Its cipher text; opaque here.
     #[serde(with = "crate::octets")]
@@ -31,14 +31,15 @@ pub struct StoredSecret {
     pub revision: u64,
 }
 
-/// The secret in which the cluster keeps a certificate that it has ordered, with its private key. No operator sets it, and it goes
-/// with the document of the certificate. `None` if the name is too long for that.
+/// The name of the secret that holds a certificate ordered by the cluster, with its private key. No operator sets this
+/// secret, and it is deleted with the certificate's document. `None` if the name would be too long.
 #[must_use]
 pub fn of_certificate(certificate: &Name) -> Option<Name> {
     Name::new(&format!("cluster.certificate.{certificate}")).ok()
 }
 
-/// Stores a secret in place of the one before. The same value is another cipher text each time, so this always changes something.
+/// Stores a secret, replacing the previous one. This always counts as a change, because sealing the same value gives a
+/// different cipher text each time.
 pub(crate) fn set(
     registry: &mut Registry,
     now: Wall,
@@ -61,8 +62,8 @@ pub(crate) fn set(
     Ok(Effect::changed(name, before))
 }
 
-/// Deletes a secret. The node that took the request has checked that no resource refers to it, so the resources must be those that
-/// it has seen; and who checked a resource file before this must check it again.
+/// Deletes a secret. The node that received the request has checked that no resource refers to it, so the resources
+/// must be unchanged since. Resource files validated before the deletion must be validated again.
 pub(crate) fn delete(
     registry: &mut Registry,
     name: &Name,

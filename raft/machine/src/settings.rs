@@ -9,12 +9,12 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// Settings that hold for every node and change at run time.
+/// Settings that apply to every node and can change at run time.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Settings {
     /// How many nodes vote: 1, 3, 5 or 7. More nodes stay learners.
     pub voters: u8,
-    /// A learner that was not heard of for longer is removed; in milliseconds, 0 for never.
+    /// A learner that is silent for longer than this is removed; in milliseconds, 0 for never.
     pub learner_expiry_ms: u64,
     /// How many audit entries are kept; at most [`crate::cap::AUDIT_ENTRIES_MAX`].
     pub audit_entries_max: u64,
@@ -27,7 +27,7 @@ impl Default for Settings {
 }
 
 impl Settings {
-    /// Refuses values that a cluster cannot run with.
+    /// Rejects values that a cluster cannot run with.
     pub(crate) fn check(&self) -> Result<(), ProposalRejection> {
         if !matches!(self.voters, 1 | 3 | 5 | 7) {
             return Err(ProposalRejection::OutOfBounds { what: Field::Voters, max: 7 });
@@ -39,7 +39,7 @@ impl Settings {
     }
 }
 
-/// Changes the settings, as a whole.
+/// Replaces all settings.
 pub(crate) fn put(
     registry: &mut Registry,
     settings: &Settings,

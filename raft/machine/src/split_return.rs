@@ -1,6 +1,6 @@
-//! Splits that have gone back: the new upstream of a route had failed more often than the route allows, so all of its requests go where
-//! they went before. The document stays as it is. That holds until the document is changed: who applies the same file again does
-//! not send requests to what has failed.
+//! Rolled-back splits. When a route's new upstream fails more often than the route allows, all its requests go where
+//! they went before. The document is not modified, and the rollback lasts until the document changes. Applying the same
+//! file again therefore sends no requests to the failed upstream.
 
 use crate::{
     SPLIT_RETURNS_LEVEL,
@@ -13,20 +13,20 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// What nodes have seen of an upstream that is new to a route.
+/// The request counts that nodes observed for a route's new upstream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SplitEvidence {
     /// The upstream.
     pub upstream: Name,
-    /// Requests that it got of the route.
+    /// Requests that the route sent to it.
     pub requests: u64,
-    /// Of these, those that failed.
+    /// How many of those failed.
     pub failed: u64,
-    /// And those whose answers came too late.
+    /// How many of those got a late response.
     pub late: u64,
 }
 
-/// Sends all requests of a route back, if its document is still the one that was judged.
+/// Rolls back a route's split, if its document is still the one that was evaluated.
 pub(crate) fn return_split(
     registry: &mut Registry,
     route: &Name,

@@ -1,8 +1,8 @@
-//! Edits of resource files that are too many for one log entry. They arrive in parts, each a command of ordinary size that
-//! changes nothing yet; one more command applies them together, in one revision or not at all.
+//! Staging for resource edits that are too many for one log entry. They arrive in parts, each a normal-sized command
+//! that changes no resource. A final command applies them atomically, in one revision.
 //!
-//! There is one stage at a time. A newer one takes its place, and the older is then refused and planned again, as any
-//! file that crossed another change.
+//! There is one stage at a time, and a newer stage replaces it. The older stage is then rejected and planned again,
+//! like any file that raced with another change.
 
 use crate::{
     cap::{APPLY_BYTES_MAX, CHANGES_PER_APPLY_MAX, STAGED_KEPT_MS, STAGED_PARTS_MAX},
@@ -18,10 +18,10 @@ use std::sync::Arc;
 /// The parts that have arrived, by number from 0.
 pub type StagedParts = OrdMap<u32, Arc<StagedPart>>;
 
-/// Some of the edits.
+/// One part of a stage's edits.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StagedPart {
-    /// Which stage it belongs to: random.
+    /// The random id of its stage.
     pub stage: u128,
     /// When it arrived.
     pub at: Wall,
@@ -30,7 +30,7 @@ pub struct StagedPart {
 }
 
 impl State {
-    /// Takes in a part. The first begins a stage, each other one must follow the one before.
+    /// Stores a part. Part 0 starts a new stage; every other part must directly follow the previous one.
     pub(crate) fn stage(&mut self, stage: u128, number: u32, changes: &[Change]) -> Result<(), ProposalRejection> {
         ProposalRejection::if_beyond(Field::Changes, changes.len(), CHANGES_PER_APPLY_MAX)?;
         ProposalRejection::if_beyond(Field::ApplyBytes, bytes_of(changes), APPLY_BYTES_MAX)?;
@@ -52,7 +52,7 @@ impl State {
     }
 }
 
-/// Refuses unless these are the parts of this stage, and so many.
+/// Checks that exactly `parts` parts of this stage are stored.
 pub(crate) fn check(staged: &StagedParts, stage: u128, parts: u32) -> Result<(), ProposalRejection> {
     let actual = match staged.get_max() {
         Some((last, part)) if part.stage == stage => last.saturating_add(1),

@@ -1,4 +1,4 @@
-//! The whole replicated state: the registry, and what only `apply` needs.
+//! The whole replicated state: the registry, plus the data that only `apply` needs.
 
 use crate::{
     allowance::{AcquireReply, BucketId, Buckets, Recall, Served},
@@ -19,38 +19,38 @@ use std::sync::Arc;
 pub struct State {
     /// The latest time that was applied.
     pub at: At,
-    /// What readers see.
+    /// The part of the state that readers see.
     pub registry: Registry,
-    /// The audit log by number, from the oldest that is kept.
+    /// The retained audit entries, by number.
     pub audit: OrdMap<u64, Arc<AuditEntry>>,
-    /// The number that the next audit entry gets.
+    /// The number of the next audit entry.
     pub next_audit: u64,
     /// Requests of the last day, oldest first.
     pub requests: OrdMap<RequestId, Remembered>,
-    /// Edits that wait for being applied together.
+    /// Edits waiting to be applied together.
     pub staged: StagedParts,
-    /// What is left of each limit, and who holds how much of it.
+    /// Each limit's remaining tokens, and the tokens that nodes hold.
     pub buckets: Buckets,
-    /// The bucket that was swept last; the next sweep goes on after it.
+    /// The last bucket swept. The next sweep resumes after it.
     pub swept: Option<BucketId>,
-    /// What resources were.
+    /// Past versions of resources.
     pub history: ResourceHistory,
 }
 
-/// What became of an entry.
+/// The results of applying one entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Effects {
-    /// Of each proposal, in their order.
+    /// One result per proposal, in order.
     pub applied: Vec<Applied>,
-    /// To each acquire, in their order.
+    /// One reply per acquire, in order.
     pub answers: Vec<AcquireReply>,
-    /// Standing shares that are wanted back: for the leader to pass on.
+    /// Recalls of standing shares, for the leader to forward.
     pub recalls: Vec<Recall>,
 }
 
 impl State {
-    /// Applies one log entry: each proposal in order, then all acquires together, then suspends those who have
-    /// exceeded a rule by them, then a bounded sweep of what has ended.
+    /// Applies one log entry: each proposal in order, then all acquires together. It then suspends callers that those
+    /// acquires show to have exceeded a rule, and sweeps a bounded number of expired items.
     pub fn apply_entry(&mut self, index: u64, entry: &Entry) -> Effects {
         let (before, buckets_before) = (self.at, self.buckets.buckets.len());
         let applied = entry.proposals.iter().map(|proposal| self.apply(index, entry.at, proposal)).collect();
@@ -61,8 +61,8 @@ impl State {
         Effects { applied, answers, recalls }
     }
 
-    /// Applies one proposal. Total and deterministic: it depends on nothing but the state and the arguments. Time never
-    /// goes back: what counts is the later of `at` and the last one.
+    /// Applies one proposal. Total and deterministic: it depends only on the state and the arguments. Time never goes
+    /// back: the later of `at` and the last applied time is used.
     pub fn apply(&mut self, index: u64, at: At, proposal: &Proposal) -> Applied {
         crate::apply::apply(self, index, at, proposal)
     }

@@ -1,8 +1,8 @@
-//! Callers who are refused for a while because too many of their requests were refused.
+//! Suspensions: callers that are temporarily blocked because too many of their requests were rejected.
 //!
-//! A rule (a document of [`Kind::Suspension`]) counts refusals in buckets, as limits count requests. Nodes take tokens for the
-//! refusals that they see. The entry in which a refusal waits for a token, the bucket has none left and no other node holds one,
-//! suspends the caller. So no refusal has a log entry of its own, and neither has the suspension.
+//! A rule (a document of [`Kind::Suspension`]) counts rejections in buckets, as a limit counts requests. Nodes take a
+//! token for each rejection they see. An entry suspends the caller when a rejection is waiting for a token, the bucket
+//! is empty, and no other node holds a token. Neither a rejection nor a suspension needs its own log entry.
 
 use crate::{
     allowance::{Acquire, AcquireReply, DeniedBucket},
@@ -25,30 +25,30 @@ use crate::{
 use serde::{Deserialize, Serialize};
 use std::{fmt, sync::Arc};
 
-/// What the audit log calls the beginning of a suspension.
+/// The audit action for the start of a suspension.
 const BEGIN: &str = "suspension.begin";
-/// Within this time at most [`SUSPENSIONS_AUDITED_MAX`] suspensions in a row are in the audit log.
+/// At most [`SUSPENSIONS_AUDITED_MAX`] consecutive suspensions are written to the audit log within this time.
 const AUDITED_WITHIN_MS: u64 = 60_000;
 
-/// Who is suspended.
+/// A suspended caller.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub enum Suspended {
     /// An IPv4 address.
     Ipv4([u8; 4]),
-    /// A /64 of IPv6, by its first half.
+    /// An IPv6 /64, as the first 8 bytes of the address.
     Ipv6Network([u8; 8]),
     /// An API key.
     Key(KeyId),
     /// A consumer.
     Consumer(Name),
-    /// Whom a token names who is no consumer: `corp/alice`.
+    /// A token's subject that is not a consumer: `corp/alice`.
     Subject(Arc<str>),
-    /// A credential that was not accepted, by the first half of its SHA-256. INVARIANT: the last variant, so that the data
-    /// plane sees at the end of the map whether there is one.
+    /// A rejected credential, as the first half of its SHA-256. INVARIANT: this is the last variant, so that the data
+    /// plane can check the end of the map to see whether any is suspended.
     Credential([u8; 16]),
 }
 
-/// What the core knows of a rule, beside its limit in [`Registry::limits`].
+/// The core's settings for a rule, in addition to its limit in [`Registry::limits`].
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct SuspensionRule {
     /// How long a suspension lasts, in milliseconds.
@@ -58,20 +58,20 @@ pub struct SuspensionRule {
 /// A suspension, as stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Suspension {
-    /// Names it for operators: the cluster revision that it made.
+    /// The id that operators use: the cluster revision that the suspension created.
     pub id: u64,
-    /// Whose refusals were counted.
+    /// The rule that counted the rejections.
     pub rule: Name,
     /// When it began.
     pub since: Wall,
-    /// When it ends by itself.
+    /// When it expires.
     pub until: Wall,
-    /// The node that saw the refusal with which it began.
+    /// The node that saw the triggering rejection.
     pub node: NodeId,
 }
 
 impl Suspended {
-    /// The subject of the bucket that counts this caller's refusals.
+    /// The subject of the bucket that counts this caller's rejections.
     #[must_use]
     pub fn bucket_subject(&self) -> Arc<[u8]> {
         let (tag, bytes): (u8, &[u8]) = match self {
@@ -85,7 +85,7 @@ impl Suspended {
         std::iter::once(tag).chain(bytes.iter().copied()).collect()
     }
 
-    /// The caller whose refusals a bucket counts; `None` if the subject is of another kind.
+    /// The caller whose rejections a bucket counts; `None` for any other kind of subject.
     fn of_bucket(subject: &[u8]) -> Option<Self> {
         let (tag, bytes) = subject.split_first()?;
         let text = || std::str::from_utf8(bytes).ok();
@@ -100,7 +100,7 @@ impl Suspended {
         })
     }
 
-    /// What kind of caller it is: `ip`, `key`, `consumer`, `subject` or `credential`.
+    /// The kind of caller: `ip`, `key`, `consumer`, `subject` or `credential`.
     #[must_use]
     pub const fn kind(&self) -> &'static str {
         match self {
@@ -140,19 +140,19 @@ impl fmt::Display for Suspended {
 }
 
 impl Registry {
-    /// The suspension of a caller. Whether it has ended is not looked at.
+    /// The suspension of a caller. Expiry is not checked.
     #[must_use]
     pub fn suspension(&self, who: &Suspended) -> Option<&Suspension> {
         self.suspensions.get(who)
     }
 
-    /// Whether some credential is suspended that was not accepted.
+    /// Whether any rejected credential is suspended.
     #[must_use]
     pub fn suspends_credentials(&self) -> bool {
         self.suspensions.get_max().is_some_and(|(who, _)| matches!(who, Suspended::Credential(_)))
     }
 
-    /// Ends a suspension: whether there was one.
+    /// Removes a suspension. Returns whether there was one.
     fn end_suspension(&mut self, who: &Suspended) -> bool {
         let ended = self.suspensions.remove(who);
         if let Some(ended) = &ended {
@@ -162,7 +162,7 @@ impl Registry {
     }
 }
 
-/// Creates or replaces a rule. `false` if it is like that already. Suspensions that it has begun stay as they are.
+/// Creates or replaces a rule. Returns `false` if nothing changed. The rule's existing suspensions are not affected.
 pub(crate) fn put_rule(
     registry: &mut Registry,
     now: Tick,
@@ -179,7 +179,7 @@ pub(crate) fn put_rule(
     Ok(is_new || before != Some(SuspensionRule { lasts_ms }))
 }
 
-/// Forgets a rule that is deleted, and lifts what it has begun.
+/// Removes a deleted rule and lifts its suspensions.
 pub(crate) fn forget_rule(registry: &mut Registry, name: &Name) {
     registry.suspension_rules.remove(name);
     let begun = registry.suspensions.iter().filter(|(_, one)| one.rule == *name);
@@ -189,7 +189,7 @@ pub(crate) fn forget_rule(registry: &mut Registry, name: &Name) {
     }
 }
 
-/// Lifts a suspension before its end.
+/// Lifts a suspension before it expires.
 pub(crate) fn lift(registry: &mut Registry, id: u64) -> Result<Effect, ProposalRejection> {
     let found = registry.suspensions.iter().find(|(_, one)| one.id == id).map(|(who, _)| who.clone());
     let who = found.ok_or_else(|| ProposalRejection::not_found(ObjectKind::Suspension, &id))?;
@@ -197,7 +197,7 @@ pub(crate) fn lift(registry: &mut Registry, id: u64) -> Result<Effect, ProposalR
     Ok(Effect::changed(format_args!("{} {who}", who.kind()), Some(id)))
 }
 
-/// Forgets at most `most` suspensions that have ended.
+/// Drops at most `most` expired suspensions.
 pub(crate) fn forget_ended(registry: &mut Registry, now: Wall, most: usize) {
     for _ in 0..most {
         let Some((until, who)) = registry.suspensions_by_end.get_min().cloned() else { return };
@@ -209,8 +209,8 @@ pub(crate) fn forget_ended(registry: &mut Registry, now: Wall, most: usize) {
 }
 
 impl State {
-    /// Suspends the callers of whom a node has seen a refusal that their bucket had no token for. Called when the requests of an
-    /// entry have been served: `answers` are those to `acquires`, in their order.
+    /// Suspends each caller whose bucket had no token for a rejection that a node saw. Called after an entry's requests
+    /// are served: `answers` are the replies to `acquires`, in order.
     pub(crate) fn suspend(&mut self, acquires: &[Acquire], answers: &[AcquireReply]) {
         if self.registry.suspension_rules.is_empty() {
             return;
@@ -218,7 +218,7 @@ impl State {
         for (acquire, answer) in acquires.iter().zip(answers) {
             for DeniedBucket { bucket: id, .. } in &answer.denied {
                 let Some(rule) = self.registry.suspension_rules.get(&id.limit).copied() else { continue };
-                // Absent means full: there was no room for it, which says nothing about the caller.
+                // An absent bucket is full. It was denied because of the cap on buckets, not because of the caller.
                 let is_used_up = self.buckets.buckets.get(id).is_some_and(|bucket| !is_held(bucket, acquires));
                 if let (true, Some(who)) = (is_used_up, Suspended::of_bucket(&id.subject)) {
                     self.begin_suspension(acquire.node, &id.limit, rule, &who);
@@ -227,7 +227,7 @@ impl State {
         }
     }
 
-    /// Suspends a caller who is not suspended yet. If there are too many, the suspension that ends first makes room.
+    /// Suspends a caller that is not yet suspended. At the cap, evicts the suspension that expires first.
     fn begin_suspension(&mut self, node: NodeId, name: &Name, rule: SuspensionRule, who: &Suspended) {
         let now = self.at.wall;
         if self.registry.suspensions.get(who).is_some_and(|there| there.until > now) {
@@ -252,8 +252,8 @@ impl State {
         }
     }
 
-    /// Whether the last entries of the audit log all say that suspensions began, and within a short time: an attacker with many
-    /// addresses must not push out what operators did.
+    /// Whether the latest audit entries are all recent suspension starts. An attacker with many addresses must not push
+    /// operators' actions out of the audit log.
     fn has_audited_enough(&self) -> bool {
         let recent =
             |entry: &Arc<AuditEntry>| entry.action == BEGIN && entry.at.plus_ms(AUDITED_WITHIN_MS) > self.at.wall;
@@ -262,8 +262,8 @@ impl State {
     }
 }
 
-/// Whether a node holds tokens of a bucket for refusals that may still come. What these requests were granted is for refusals
-/// that wait, because the bucket could not serve all of them.
+/// Whether a node holds tokens of a bucket for future rejections. Tokens granted to `acquires` do not count: the bucket
+/// could not serve all waiting rejections, so those tokens are already taken.
 fn is_held(bucket: &Bucket, acquires: &[Acquire]) -> bool {
     let is_of_these = |node, request| acquires.iter().any(|acquire| (acquire.node, acquire.request) == (node, request));
     let mut allowances = bucket.allowances().values().filter(|allowance| !allowance.expired && allowance.left() > 0);

@@ -1,4 +1,4 @@
-//! How bytes read in messages and the audit log.
+//! Formatting of bytes for messages and the audit log.
 
 use std::fmt;
 

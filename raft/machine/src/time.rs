@@ -1,4 +1,4 @@
-//! Cluster time, as it travels inside commands. Nothing here reads a clock.
+//! Cluster time, as carried inside commands. Nothing here reads a clock.
 
 use serde::{Deserialize, Serialize};
 
@@ -7,7 +7,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Tick(pub u64);
 
-/// UTC as the cluster agrees on it, in milliseconds since the Unix epoch. Expiry dates and audit times are of this kind.
+/// The cluster's agreed UTC, in milliseconds since the Unix epoch. Used for expiry dates and audit times.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
 pub struct Wall(pub u64);
 
@@ -21,7 +21,7 @@ pub struct At {
 }
 
 impl At {
-    /// The later of the two, part by part: what `apply` uses, so that time never goes back for the state.
+    /// The later of two instants, field by field. `apply` uses it so that the state's time never goes back.
     #[must_use]
     pub fn max(self, other: Self) -> Self {
         Self { tick: self.tick.max(other.tick), wall: self.wall.max(other.wall) }
@@ -35,7 +35,7 @@ impl Wall {
         Self(self.0.saturating_add(ms))
     }
 
-    /// The minute that it lies in, counted from the epoch.
+    /// Whole minutes since the epoch.
     pub(crate) const fn minute(self) -> u64 {
         self.0 / 60_000
     }

@@ -1,5 +1,5 @@
-//! Join tokens: good for one node, or for a pool of nodes that come and go, and with an end. The cluster keeps what it needs to
-//! recognise one, and cannot make it from that.
+//! Join tokens. Each expires, and is valid for one node or for a pool of short-lived nodes. The cluster stores enough
+//! to recognise a token, but not enough to reconstruct it.
 
 use crate::{
     POOLS_LEVEL,
@@ -13,33 +13,33 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// What a join token is good for, and how it is recognised.
+/// A join token's keys and terms.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TokenSpec {
-    /// The Ed25519 public key of the token (RFC 8032). Its secret is the private half, with which the newcomer signs its request.
+    /// The token's Ed25519 public key (RFC 8032). The token's secret is the private key, which signs the join request.
     pub public_key: [u8; 32],
-    /// Derived from the secret: with it the cluster proves to the newcomer that the answer comes from a member.
+    /// Derived from the secret. The cluster uses it to prove to the joining node that the reply comes from a member.
     pub reply_key: [u8; 32],
     /// The node that joins with it never votes unless promoted.
     pub learner: bool,
-    /// The first instant at which it is refused.
+    /// The first instant at which the token is rejected.
     pub not_after: Wall,
 }
 
-/// A join token, as stored. A used one is kept until its end, so that a second use is told apart from a wrong one.
+/// A join token, as stored. A used token is kept until it expires, so that reuse can be told apart from a wrong token.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredJoinToken {
-    /// What it is good for.
+    /// The token's keys and terms.
     pub spec: TokenSpec,
     /// The node that used it.
     pub used_by: Option<NodeId>,
-    /// Of a pool's token: how many members the pool has at most. Such a token is not used up. Written as a part of its own, so that a
-    /// token for one node is what it always was.
+    /// For a pool's token, which is reusable: the pool's maximum number of members. Serialized separately, so that a
+    /// single-node token keeps its original encoding.
     #[serde(skip)]
     pub pool_max: Option<u32>,
 }
 
-/// Makes the token of a pool, whose members never vote.
+/// Creates the token of a pool, whose members never vote.
 pub(crate) fn create_pool(
     registry: &mut Registry,
     now: Wall,
@@ -52,7 +52,7 @@ pub(crate) fn create_pool(
     create(registry, now, &TokenSpec { learner: true, ..spec.clone() }, Some(nodes_max))
 }
 
-/// Makes a join token.
+/// Creates a join token.
 pub(crate) fn create(
     registry: &mut Registry,
     now: Wall,
@@ -71,7 +71,7 @@ pub(crate) fn create(
     Ok(Effect::changed(token_id(&key), None))
 }
 
-/// Takes a token back: no node joins with it any more. Those that have stay.
+/// Revokes a token, so that no more nodes can join with it. Nodes that already joined stay.
 pub(crate) fn revoke(registry: &mut Registry, key: &[u8; 32]) -> Result<Effect, ProposalRejection> {
     if registry.feature_level < POOLS_LEVEL {
         return Err(ProposalRejection::NeedsFeatureLevel { needed: POOLS_LEVEL });
@@ -82,7 +82,7 @@ pub(crate) fn revoke(registry: &mut Registry, key: &[u8; 32]) -> Result<Effect, 
     }
 }
 
-/// Uses a token for the member that gets this number.
+/// Uses a token for the joining member `id`.
 pub(crate) fn consume(
     registry: &mut Registry,
     now: Wall,
@@ -107,7 +107,7 @@ pub(crate) fn consume(
     Ok(token)
 }
 
-/// Forgets at most `most` tokens that ended long enough ago.
+/// Drops at most `most` tokens that expired more than `JOIN_TOKEN_KEPT_MS` ago.
 pub(crate) fn forget_ended(registry: &mut Registry, now: Wall, most: usize) {
     let is_over = |token: &&StoredJoinToken| token.spec.not_after.plus_ms(JOIN_TOKEN_KEPT_MS) < now;
     let over: Vec<[u8; 32]> =
@@ -117,7 +117,7 @@ pub(crate) fn forget_ended(registry: &mut Registry, now: Wall, most: usize) {
     }
 }
 
-/// Forgets the token that ended first, if one has ended.
+/// Drops the token that expired first, if any has expired.
 fn make_room(registry: &mut Registry, now: Wall) {
     let first = registry.join_tokens.values().min_by_key(|token| (token.spec.not_after, token.spec.public_key));
     if let Some(key) = first.filter(|token| now >= token.spec.not_after).map(|token| token.spec.public_key) {
@@ -125,7 +125,7 @@ fn make_room(registry: &mut Registry, now: Wall) {
     }
 }
 
-/// What people call a token by: enough of its public key to tell it from others.
+/// A token's display id: enough of its public key to distinguish it from others.
 #[must_use]
 pub fn token_id(key: &[u8; 32]) -> String {
     Hex(key.first_chunk::<8>().map_or(&[], |start| start.as_slice())).to_string()

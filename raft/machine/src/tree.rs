@@ -1,10 +1,9 @@
-//! A persistent ordered tree of small records that carry their own keys: a million of them must not cost many times
-//! their size. Leaves are slices of exactly the length they need, so there is no slack however they came to be, and a
-//! record lies in its leaf, without a pointer to it. A clone costs one pointer and shares everything; a change copies
-//! the leaf it is in and the branches above it, as far as they are shared.
+//! A persistent ordered tree of small records that contain their own keys, built so that a million records have little
+//! memory overhead. Leaves are slices with no spare capacity, and records are stored inline in them. A clone costs one
+//! pointer and shares everything. A change copies its leaf and the branches above it, where they are shared.
 //!
-//! How to walk over it is in `iter.rs`, how two of them differ in `difference.rs`, how many records at once become one in
-//! `builder.rs`, and how many go at once in `removal.rs`.
+//! Iteration is in `iter.rs`, diffing in `difference.rs`, bulk construction in `builder.rs`, and bulk removal in
+//! `removal.rs`.
 
 mod builder;
 mod difference;
@@ -17,47 +16,47 @@ pub use iter::Iter;
 
 use std::{fmt, sync::Arc};
 
-/// The most records of a leaf: a change copies some kilobytes, and a leaf's share of what is above it is small.
+/// Maximum records per leaf. A change then copies a few kilobytes, and the branch overhead per leaf is small.
 const LEAF_MAX: usize = 32;
-/// The most children of a branch.
+/// Maximum children per branch.
 const BRANCH_MAX: usize = 64;
 
-/// A record that knows its key. The key is small: it is compared and copied.
+/// A record that contains its key. The key should be small, because it is compared and copied.
 pub trait Keyed: Clone {
-    /// What orders the records.
+    /// The key that orders the records.
     type Key: Ord + Copy;
-    /// The record's own.
+    /// The record's key.
     fn key(&self) -> Self::Key;
 }
 
-/// Records by their keys, each key once.
+/// Records ordered by their unique keys.
 pub struct Tree<T: Keyed> {
     root: TreeNode<T>,
     len: usize,
 }
 
-/// A part of the tree. All leaves are equally deep.
+/// A subtree. All leaves are at the same depth.
 enum TreeNode<T: Keyed> {
     Leaf(Arc<[T]>),
     Branch(Arc<[Child<T>]>),
 }
 
-/// A part of the tree in its branch. No record in it is less than `least`, and none before it is as large.
+/// A branch's subtree. Every key in it is at least `least`, and every key in earlier subtrees is smaller.
 struct Child<T: Keyed> {
     least: T::Key,
     node: TreeNode<T>,
 }
 
-/// What came of putting a record into a node.
+/// The result of inserting a record into a node.
 enum Put<T: Keyed> {
     Added,
     Replaced(T),
-    /// Added, and the upper half of the node is one of its own now.
+    /// The record was added and the node was split. This is its upper half.
     Split(Child<T>),
 }
 
 impl<T: Keyed> Tree<T> {
-    /// How many records there are.
+    /// The number of records.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.len
@@ -69,7 +68,7 @@ impl<T: Keyed> Tree<T> {
         self.len == 0
     }
 
-    /// Whether both are one: then nothing has changed between them. The other way round says nothing.
+    /// Whether both trees share their root, and are therefore equal. `false` does not imply that they differ.
     #[must_use]
     pub fn ptr_eq(&self, other: &Self) -> bool {
         self.root.is(&other.root)
@@ -96,7 +95,7 @@ impl<T: Keyed> Tree<T> {
         self.get(key).is_some()
     }
 
-    /// Adds a record. Returns the one that had its key.
+    /// Inserts a record. Returns the record it replaced, if any.
     pub fn insert(&mut self, record: T) -> Option<T> {
         match self.root.put(record) {
             Put::Replaced(before) => return Some(before),
@@ -114,7 +113,7 @@ impl<T: Keyed> Tree<T> {
 
     /// Removes the record with this key, and returns it.
     pub fn remove(&mut self, key: &T::Key) -> Option<T> {
-        // Looked for first: what is not there must not unshare anything.
+        // Look it up first, so that removing an absent key copies no shared node.
         self.get(key)?;
         let removed = self.root.take(key)?;
         self.len = self.len.saturating_sub(1);
@@ -122,19 +121,19 @@ impl<T: Keyed> Tree<T> {
         Some(removed)
     }
 
-    /// The records, by their keys.
+    /// The records, in key order.
     #[must_use]
     pub fn iter(&self) -> Iter<'_, T> {
         Iter::new(&self.root)
     }
 
-    /// The records whose keys are not less than this one, by their keys.
+    /// The records with keys from `key` on, in key order.
     #[must_use]
     pub fn from(&self, key: &T::Key) -> Iter<'_, T> {
         Iter::from(&self.root, key)
     }
 
-    /// Branches above all others with one child are of no use.
+    /// Replaces the root with its child while it has only one.
     fn lower_root(&mut self) {
         while let TreeNode::Branch(children) = &self.root
             && let [only] = &**children
@@ -153,7 +152,7 @@ impl<T: Keyed> TreeNode<T> {
         }
     }
 
-    /// A bound on its records; `None` if there are none.
+    /// A lower bound on the node's keys; `None` if it is empty.
     fn least(&self) -> Option<T::Key> {
         match self {
             Self::Leaf(records) => records.first().map(T::key),
@@ -214,7 +213,7 @@ impl<T: Keyed> TreeNode<T> {
         }
     }
 
-    /// Whether it should become a part of another one.
+    /// Whether the node is small enough to be merged with a sibling.
     fn is_small(&self) -> bool {
         match self {
             Self::Leaf(records) => records.len() < LEAF_MAX / 4,
@@ -222,7 +221,7 @@ impl<T: Keyed> TreeNode<T> {
         }
     }
 
-    /// Both in one node, this one's first, if that is not too many.
+    /// This node and `next` merged in that order; `None` if they do not fit in one node.
     fn joined(&self, next: &Self) -> Option<Self> {
         match (self, next) {
             (Self::Leaf(one), Self::Leaf(next)) if one.len() + next.len() <= LEAF_MAX => {
@@ -236,12 +235,13 @@ impl<T: Keyed> TreeNode<T> {
     }
 }
 
-/// The child in which a key belongs.
+/// The index of the child in which a key belongs.
 fn place_of<T: Keyed>(children: &[Child<T>], key: &T::Key) -> usize {
     children.partition_point(|child| child.least <= *key).saturating_sub(1)
 }
 
-/// Inserts. What goes over `most` is split in halves, and the upper one and a copy of its first are returned.
+/// Inserts `new`. If the slice would exceed `most`, splits it and returns the upper half and a copy of that half's
+/// first element.
 fn insert<X: Clone>(slice: &mut Arc<[X]>, place: usize, new: X, most: usize) -> Option<(X, Arc<[X]>)> {
     let count = slice.len() + 1;
     let (before, after) = slice.split_at_checked(place).unwrap_or((slice, &[]));
@@ -257,7 +257,7 @@ fn insert<X: Clone>(slice: &mut Arc<[X]>, place: usize, new: X, most: usize) -> 
     Some((first, right))
 }
 
-/// Puts the small child at a place together with one beside it, or leaves it out if nothing is left of it.
+/// Merges the small child at `place` with a neighbour, or removes it if it is empty.
 fn merge_at<T: Keyed>(children: &mut Arc<[Child<T>]>, place: usize) {
     let Some(child) = children.get(place) else { return };
     if child.node.least().is_none() {

@@ -1,29 +1,29 @@
 //! The cluster's clocks: `tick` for rates and leases, `wall` for calendar windows and expiry dates.
 //!
-//! `tick` never goes back and never runs faster than real time. A new leader anchors it, when the first entry of its
-//! own term is applied, to the last tick in the log and adds only its own monotonic time, scaled down by the assumed
-//! clock error: a jump forward would expire allowances that nodes are still spending, and an unscaled tick would grant
-//! `rate·d` by a clock that runs fast.
+//! `tick` never goes back and never runs faster than real time. When a new leader applies the first entry of its own
+//! term, it anchors `tick` to the last tick in the log. It then adds only its own monotonic time, scaled down by the
+//! assumed clock drift. A jump forward would expire allowances that nodes are still spending, and an unscaled tick on a
+//! fast clock would grant more than `rate·d`.
 //!
-//! `wall` never goes back and never stops. It follows the median of what a majority of the voters reports as UTC:
-//! ahead of it, it runs slower; behind it, it jumps, which needs that majority, so that one machine with a wrong date
-//! can neither expire every key nor roll every quota.
+//! `wall` never goes back and never stops. It follows the median of the UTC reported by a majority of the voters. When
+//! ahead of the median it runs slower, and when behind it jumps forward. A jump needs that majority, so one machine
+//! with a wrong date can neither expire every key nor reset every quota.
 
 use crate::DRIFT_PERCENT;
 use machine::{At, Tick, Wall};
 
-/// While the wall clock is ahead of UTC it runs at this many hundredths of its speed.
+/// The wall clock's speed, in percent, while it is ahead of UTC.
 const SLEWED_PERCENT: u64 = 90;
-/// A wall clock that is behind by less runs on as it is: reports are as old as the network is slow.
+/// The wall clock does not jump when it is behind by at most this much, because network delay makes reports inexact.
 const JUMP_MS: u64 = 20;
 
-/// The cluster's clocks, as the leader keeps them. A new one is made in each term.
+/// The cluster's clocks, as the leader keeps them. Created again in each term.
 #[derive(Clone, Debug)]
 pub struct ClusterClock {
     drift_percent: u64,
     /// Cluster time at the anchor, in microseconds.
     tick_us: u64,
-    /// In microseconds, so that slewing loses nothing.
+    /// The wall clock at the anchor, in microseconds so that slewing loses no precision.
     wall_us: u64,
     /// Local time at the anchor.
     anchored_us: u64,
@@ -31,13 +31,13 @@ pub struct ClusterClock {
 }
 
 impl ClusterClock {
-    /// Takes over where the log stands.
+    /// Starts the clocks from `last`, the latest time in the log.
     #[must_use]
     pub const fn anchor(last: At, now_us: u64) -> Self {
         Self::with_drift_percent(last, now_us, DRIFT_PERCENT)
     }
 
-    /// The same with another assumption about clocks: for simulations that show why it is needed.
+    /// Like `anchor` with a different drift assumption, for simulations that show why the scaling is needed.
     #[must_use]
     pub const fn with_drift_percent(last: At, now_us: u64, drift_percent: u64) -> Self {
         Self {
@@ -49,7 +49,7 @@ impl ClusterClock {
         }
     }
 
-    /// The cluster's time now.
+    /// The current cluster time.
     #[must_use]
     pub fn now(&self, now_us: u64) -> At {
         let elapsed_us = now_us.saturating_sub(self.anchored_us);
@@ -62,8 +62,8 @@ impl ClusterClock {
         At { tick: Tick(tick), wall: Wall(wall / 1_000) }
     }
 
-    /// Steers the wall clock by what the voters report as their UTC (now, in milliseconds; one for each that was heard
-    /// lately). Without a majority it runs on.
+    /// Steers the wall clock towards the voters' UTC. `reported` has the current UTC, in milliseconds, of each voter
+    /// heard from recently. Without a majority the clock runs on at normal speed.
     pub fn steer(&mut self, now_us: u64, voters: usize, reported: &[u64]) {
         if reported.len() * 2 <= voters {
             self.move_anchor(now_us, false);
@@ -71,7 +71,8 @@ impl ClusterClock {
         }
         let mut sorted = reported.to_vec();
         sorted.sort_unstable();
-        // The lower of the two in the middle: an even number of reports never jumps further than half of them say.
+        // Take the lower median, so that with an even number of reports a jump never goes beyond what half of them
+        // report.
         let Some(median) = sorted.get((sorted.len() - 1) / 2).copied() else { return };
         let wall = self.now(now_us).wall.0;
         self.move_anchor(now_us, wall > median);
@@ -83,7 +84,7 @@ impl ClusterClock {
     fn move_anchor(&mut self, now_us: u64, slewing: bool) {
         if self.slewing != slewing {
             let now = self.now(now_us);
-            // Whole units only move forward with the anchor; what is cut off is less than a millisecond.
+            // Moving the anchor keeps only whole units, which loses less than a millisecond.
             self.tick_us = now.tick.0;
             self.wall_us = now.wall.0.saturating_mul(1_000);
             self.anchored_us = now_us.max(self.anchored_us);

@@ -1,52 +1,52 @@
-//! A node's lease: until when it may admit requests, and by which state.
+//! A node's lease: how long it may admit requests, and which state it must enforce first.
 //!
-//! A lease counts from *before* its request was sent, and only once the state that it asks for is enforced by every
-//! worker. A request reads the real clock after it has started, then [`Lease::is_valid`], then the View: a View
-//! taken before the check can be older than a lease that was renewed in between.
+//! A lease counts from *before* its request was sent, and takes effect only once every worker enforces the state it
+//! requires. After a request has started, it reads the real clock, then checks [`Lease::is_valid`], then takes the
+//! View. A View taken before the check could be older than a lease that was renewed in between.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// What workers read: the local time at which the lease ends. Shared.
+/// The local time at which the lease expires, shared with the workers.
 #[derive(Debug, Default)]
 pub struct Lease {
     until_us: AtomicU64,
 }
 
 impl Lease {
-    /// A lease until this local time that is never renewed: for tests of what reads it.
+    /// A lease that expires at this local time and is never renewed, for tests.
     #[must_use]
     pub const fn until(until_us: u64) -> Self {
         Self { until_us: AtomicU64::new(until_us) }
     }
 
-    /// Whether the node may admit a request at this instant of its CLOCK_BOOTTIME, read after the request had started.
+    /// Whether the node may admit a request at `now_us`, read from CLOCK_BOOTTIME after the request started.
     #[must_use]
     pub fn is_valid(&self, now_us: u64) -> bool {
         now_us < self.until_us.load(Ordering::Acquire)
     }
 
-    /// What is left of it, in microseconds.
+    /// The lease's remaining time, in microseconds.
     #[must_use]
     pub fn remaining_us(&self, now_us: u64) -> u64 {
         self.until_us.load(Ordering::Acquire).saturating_sub(now_us)
     }
 }
 
-/// Keeps a node's lease: takes renewals as they come, and puts each in force once its state is enforced.
+/// Maintains a node's lease: accepts renewals, and activates each once the state it requires is enforced.
 #[derive(Debug, Default)]
 pub struct LeaseKeeper {
     enforced: u64,
     until_us: u64,
-    /// Leases whose state is not enforced yet: read index and end.
+    /// Leases whose state is not enforced yet, as (read index, expiry).
     pending: Vec<(u64, u64)>,
     given_up: bool,
 }
 
-/// Leases that may wait for their state at a time; the leader answers a few a second.
+/// Maximum leases waiting for their state at a time. The leader grants a few per second.
 const PENDING_MAX: usize = 64;
 
 impl LeaseKeeper {
-    /// A lease has arrived. `sent_us` is the local time from before its request was sent.
+    /// Records a granted lease. `sent_us` is the local time read before its request was sent.
     pub fn granted(&mut self, lease: &Lease, sent_us: u64, ttl_us: u64, read_index: u64) {
         if self.given_up {
             return;
@@ -59,13 +59,13 @@ impl LeaseKeeper {
         self.settle(lease);
     }
 
-    /// All workers of the node enforce the state of this log index: their View is published, not only applied.
+    /// Records that all workers enforce the state at this log index: its View is published, not merely applied.
     pub fn enforced(&mut self, lease: &Lease, index: u64) {
         self.enforced = self.enforced.max(index);
         self.settle(lease);
     }
 
-    /// Gives the lease up for good, as a node that stops does: answers that are still on the way are not used.
+    /// Permanently releases the lease when the node stops. Grants still in flight are ignored.
     pub fn give_up(&mut self, lease: &Lease) {
         self.given_up = true;
         self.until_us = 0;

@@ -1,37 +1,37 @@
-//! The leader's lease table: to whom a lease was granted and when, what each member enforces, and from these when a
-//! write is enforced everywhere (the fence).
+//! The leader's lease table: when each member was granted a lease, and which index it enforces. From these it derives
+//! when a write is enforced everywhere (the fence).
 //!
-//! The order matters to the letter. The leader records a grant *first*, then takes `read_index`, then confirms that it
-//! still leads, and only then answers: recorded at the answer instead, a fence could miss a lease in flight.
+//! The order is essential. The leader *first* records a grant, then takes `read_index`, then confirms that it still
+//! leads, and only then replies. If the grant were recorded at the reply, a fence could miss a lease in flight.
 
 use crate::with_drift;
 use machine::{bucket::Incarnation, member::NodeId};
 use std::collections::BTreeMap;
 
-/// The leader's lease table. A new one is made in each term.
+/// The leader's lease table. Created again in each term.
 #[derive(Clone, Debug)]
 pub struct LeaseTable {
     /// How long a granted lease lasts for its holder, in microseconds.
     ttl_us: u64,
-    /// How long a fence waits for it, by the leader's clock.
+    /// How long a fence waits for a lease to expire, by the leader's clock.
     wait_us: u64,
     members: BTreeMap<NodeId, MemberLease>,
-    /// When a lease was last recorded for a process of a node. A node that has restarted must not keep alive what the
-    /// process before it held.
+    /// The time of the last grant to each process of a node. Kept per process so that a restarted node cannot keep its
+    /// previous process's shares alive.
     processes: BTreeMap<(NodeId, Incarnation), u64>,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct MemberLease {
-    /// When a grant was last recorded; `None` for one that was never granted any.
+    /// The time of the last grant; `None` if the member never had a lease or has released it.
     granted_us: Option<u64>,
     /// The log index that all workers of the node enforce.
     enforced: u64,
-    /// When earlier leaders may have granted a lease to any process of it, at the latest.
+    /// The latest time at which an earlier leader may have granted a lease to any process of the node.
     assumed_us: Option<u64>,
 }
 
-/// What a fence waits for: the members as the table stood when the write was committed.
+/// The members that a fence waits for, with their leases as of the write's commit.
 #[derive(Clone, Debug)]
 pub struct PendingFence {
     index: u64,
@@ -41,12 +41,12 @@ pub struct PendingFence {
 #[derive(Clone, Copy, Debug)]
 struct FenceWait {
     node: NodeId,
-    /// When its lease from before the write is surely over, by the leader's clock.
+    /// When the node's lease from before the write has certainly expired, by the leader's clock.
     over_us: u64,
     state: Option<Fenced>,
 }
 
-/// How a member came to enforce a write.
+/// How a member satisfied a fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Fenced {
     /// It reported that it enforces the write.
@@ -56,13 +56,13 @@ pub enum Fenced {
 }
 
 impl LeaseTable {
-    /// The table of a new leader, which assumes that every member was granted a lease at the instant of its election:
-    /// it cannot know what the leader before it granted.
+    /// The table of a new leader. It cannot know what the previous leader granted, so it assumes that every member was
+    /// granted a lease at the instant of its election.
     pub fn elected(ttl_us: u64, now_us: u64, members: impl IntoIterator<Item = NodeId>) -> Self {
         Self::with_wait(ttl_us, with_drift(ttl_us), now_us, members)
     }
 
-    /// The same with another wait: for simulations that show why the margin is needed.
+    /// Like `elected` with a different wait, for simulations that show why the margin is needed.
     pub fn with_wait(ttl_us: u64, wait_us: u64, now_us: u64, members: impl IntoIterator<Item = NodeId>) -> Self {
         let granted = MemberLease { granted_us: Some(now_us), enforced: 0, assumed_us: Some(now_us) };
         let members = members.into_iter().map(|id| (id, granted)).collect();
@@ -83,7 +83,7 @@ impl LeaseTable {
         self.processes.insert((node, process), now_us);
     }
 
-    /// Whether every lease of this process of a node is surely over: then the cluster may take back what it holds.
+    /// Whether every lease of this process has certainly expired. The cluster may then end its tenancy.
     #[must_use]
     pub fn is_process_over(&self, node: NodeId, process: Incarnation, now_us: u64) -> bool {
         let assumed_us = self.members.get(&node).and_then(|member| member.assumed_us);
@@ -91,56 +91,56 @@ impl LeaseTable {
         granted_us.is_none_or(|granted_us| now_us >= granted_us.saturating_add(self.wait_us))
     }
 
-    /// A member reports what it enforces.
+    /// Records the log index that a member reports enforcing.
     pub fn report(&mut self, node: NodeId, enforced: u64) {
         let member = self.members.entry(node).or_default();
         member.enforced = member.enforced.max(enforced);
     }
 
-    /// How long a lease lasts for its holder, in microseconds from before it asked.
+    /// How long a lease lasts for its holder, in microseconds from before it sent its request.
     #[must_use]
     pub const fn ttl_us(&self) -> u64 {
         self.ttl_us
     }
 
-    /// What a node enforces, as far as it has said.
+    /// The highest log index that a node has reported enforcing; 0 if it has reported none.
     #[must_use]
     pub fn enforced(&self, node: NodeId) -> u64 {
         self.members.get(&node).map_or(0, |member| member.enforced)
     }
 
-    /// When every lease that a node may hold is surely over; `None` if it never had one.
+    /// When every lease that a node may hold has certainly expired; `None` if it never had one or has released it.
     #[must_use]
     pub fn over_us(&self, node: NodeId) -> Option<u64> {
         let granted_us = self.members.get(&node)?.granted_us?;
         Some(granted_us.saturating_add(self.wait_us))
     }
 
-    /// What is left, at most, of the lease that a node may hold; `None` if it never had one.
+    /// The most time that a node's lease can have left; `None` if it never had one or has released it.
     #[must_use]
     pub fn remaining_us(&self, node: NodeId, now_us: u64) -> Option<u64> {
         let granted_us = self.members.get(&node)?.granted_us?;
         Some(granted_us.saturating_add(self.ttl_us).saturating_sub(now_us))
     }
 
-    /// A member has given up every lease that was granted to it until now, and will not use an answer that is on the way.
+    /// Records that a member has released all leases granted so far, and will ignore any grant still in flight.
     pub fn gave_up(&mut self, node: NodeId) {
         if let Some(member) = self.members.get_mut(&node) {
             member.granted_us = None;
         }
     }
 
-    /// Forgets a member whose lease is over and that the replicated state has forgotten.
+    /// Removes a member whose lease has expired and that the replicated state has forgotten.
     pub fn forget(&mut self, node: NodeId) {
         self.members.remove(&node);
         self.processes.retain(|(of, _), _| *of != node);
     }
 
-    /// The fence of a write that has just been committed at `index`, over the members of the replicated state at that
-    /// index, leaving ones included.
+    /// Creates the fence for a write just committed at `index`. It covers the members of the replicated state at that
+    /// index, including leaving ones.
     ///
-    /// What counts is the table as it stands now: a later grant carries a `read_index` that includes the write, and must
-    /// not extend the wait, or a node that renews but is stuck in applying would hold every fence.
+    /// The fence uses the table as it is now. A later grant carries a `read_index` that includes the write, so it must
+    /// not extend the wait. Otherwise a node that keeps renewing but is stuck applying would block every fence.
     pub fn fence(&self, index: u64, members: impl IntoIterator<Item = NodeId>) -> PendingFence {
         let wait = |node| FenceWait { node, over_us: self.over_us(node).unwrap_or(0), state: None };
         PendingFence { index, waits: members.into_iter().map(wait).collect() }
@@ -148,26 +148,26 @@ impl LeaseTable {
 }
 
 impl PendingFence {
-    /// Looks at the table again. Returns whether the write is enforced everywhere.
+    /// Checks the table again. Returns whether the write is enforced everywhere.
     pub fn poll(&mut self, leases: &LeaseTable, now_us: u64) -> bool {
         for wait in self.waits.iter_mut().filter(|wait| wait.state.is_none()) {
             if leases.enforced(wait.node) >= self.index {
                 wait.state = Some(Fenced::Applied);
             } else if now_us >= wait.over_us || leases.over_us(wait.node).is_none() {
-                // Also who gave everything up since: what is granted to it later includes the write.
+                // Also covers a node that has since released its leases: any later grant includes the write.
                 wait.state = Some(Fenced::Expired);
             }
         }
         self.waits.iter().all(|wait| wait.state.is_some())
     }
 
-    /// When to look again even if no report arrives: the next end of a lease that is waited for.
+    /// When to poll again even if no report arrives: the next expiry of a lease that the fence waits for.
     #[must_use]
     pub fn next_us(&self) -> Option<u64> {
         self.waits.iter().filter(|wait| wait.state.is_none()).map(|wait| wait.over_us).min()
     }
 
-    /// How each member stands; `None` for one that is still waited for.
+    /// The state of each member; `None` while the fence is still waiting for it.
     pub fn states(&self) -> impl Iterator<Item = (NodeId, Option<Fenced>)> {
         self.waits.iter().map(|wait| (wait.node, wait.state))
     }

@@ -1,27 +1,25 @@
 //! A node's ledger: the allowances that it holds and spends without asking the cluster.
 //!
-//! Workers share [`Slot`]s, one for each bucket that is in use, and spend with [`admit`]: a few loads and atomic
-//! additions, no lock, no allocation. One task, the refresher, owns the [`Ledger`]: it reports what was spent, asks for more before
-//! a slot runs dry, and closes what is idle. At most one request is under way at a time, so that what is asked for
-//! meanwhile travels together.
+//! Workers share [`Slot`]s, one per bucket in use, and spend with [`admit`]: a few loads and atomic additions, no lock,
+//! no allocation. One task, the refresher, owns the [`Ledger`]. It reports spending, requests more before a slot runs
+//! dry, and closes idle allowances. At most one request to the leader is in flight, so new demand is batched.
 //!
-//! What keeps the limit:
-//! - an allowance is spent only before `sent + ttl`, counted from *before* its request was sent, and only by a request
-//!   that has read the clock after it arrived;
-//! - an answer is taken once, and only by the process that asked;
-//! - reports are cumulative and count admitted requests only, never tokens that were taken and put back;
-//! - a closed allowance can be spent no more before its close is reported.
+//! These rules keep a limit from being exceeded:
+//! - an allowance is spent only before `sent + ttl`, counted from *before* its request was sent, and only by a client
+//!   request that read the clock after the allowance arrived;
+//! - a reply is accepted once, and only by the process that sent the request;
+//! - reports are cumulative and count only admitted requests, never tokens that were taken and put back;
+//! - a closed allowance becomes unspendable before its close is reported.
 //!
-//! Beside allowances, which end after seconds, a node can hold one **standing share** of a bucket: a small token bucket of its
-//! own, for as long as it keeps its lease. More rules keep the limit there:
-//! - a share is spent only under a valid lease, which is looked at between the clock and the share;
-//! - it refills from when it *arrived*, and a little slower than its part of the rate;
-//! - when the node enforces a state in which its tenancy has ended, or the limit has changed, the share is gone before a
-//!   lease that asks for that state comes into force ([`Ledger::enforce_tenancy`], [`Ledger::limit_changed`]);
-//! - a node says that it holds none only in a request of which no earlier one can still bring it.
+//! Allowances expire after seconds. A node can also hold one **standing share** per bucket: a small local token bucket
+//! that lasts as long as the node keeps its lease. Shares need further rules:
+//! - a share is spent only under a valid lease, checked after reading the clock and before loading the share;
+//! - a share refills from when it *arrived*, slightly slower than its part of the rate;
+//! - when the node enforces a state that ends its tenancy or changes the limit, the share is removed before a lease
+//!   that requires that state takes effect ([`Ledger::enforce_tenancy`], [`Ledger::limit_changed`]);
+//! - a node reports that it holds no share only when no earlier request can still deliver one.
 //!
-//! What keeps it cheap: a slot is looked at when it is due, not in every cycle, so that the cost follows what is in
-//! use, not what was used lately.
+//! A slot is checked only when due, not in every cycle, so the cost follows current use rather than recent use.
 
 mod account;
 mod reservation;
@@ -46,40 +44,39 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-/// Of the wants of one request, how many at the most are for requests that wait: the rest is kept for slots that are
-/// about to run dry, or a flood of new buckets would let all others run dry as well.
+/// Maximum wants for waiting client requests in one `Acquire`. The rest is reserved for slots about to run dry, or a
+/// flood of new buckets would starve all others.
 const WAITING_WANTS_MAX: usize = WANTS_PER_ACQUIRE_MAX / 4 * 3;
-/// Of the reports of one request, how many at the most are of buckets that are waited for.
+/// Maximum reports in one `Acquire` for buckets that client requests are waiting on.
 const WAITING_REPORTS_MAX: usize = REPORTS_PER_ACQUIRE_MAX / 2;
-/// Bytes of one request, as far as buckets with long names count: well below what a message between nodes may have.
+/// The size budget of one `Acquire`, which matters with long bucket names. Well below the message limit between nodes.
 const ACQUIRE_BYTES_MAX: usize = 8 * 1024 * 1024;
-/// Of these, how many at the most are for what is waited for.
+/// The part of that budget available for waiting client requests.
 const WAITING_BYTES_MAX: usize = ACQUIRE_BYTES_MAX / 4 * 3;
-/// Requests that were given up and may be answered yet.
+/// Maximum abandoned requests remembered in case their replies still arrive.
 const GIVEN_UP_MAX: usize = 8;
-/// With more buckets in use than this, a node asks for no more standing shares: a share keeps its slot in use for minutes, and
-/// other buckets need some of the 200,000 that a node has.
+/// With more buckets in use than this, a node requests no more standing shares. A share keeps its slot in use for
+/// minutes, and other buckets need some of the node's 200,000 slots.
 const SLOTS_WITH_SHARES_MAX: usize = 100_000;
-/// Shares that were recalled before they arrived: a recall is repeated, so what goes over is not lost.
+/// Maximum recalls kept for shares that have not arrived. Recalls are repeated, so dropping the excess is safe.
 const EARLY_RECALLS_MAX: usize = 1_024;
 
-/// How the refresher behaves. Times are in microseconds.
+/// The refresher's timing. All values are in microseconds.
 #[derive(Clone, Copy, Debug)]
 pub struct RefreshSettings {
-    /// The least time between two requests, but for a bucket that nothing is known of: what arrives within it travels
-    /// together.
+    /// The minimum interval between requests, which batches demand. A new bucket is requested at once.
     pub cycle_us: u64,
-    /// A slot in use asks again at the latest after this.
+    /// The longest interval between requests for a slot in use.
     pub renew_us: u64,
-    /// How long a request may take with an election in between: what is asked ahead covers it.
+    /// How long a request may take if an election intervenes. Tokens requested in advance cover this time.
     pub election_us: u64,
-    /// A slot that was not used for this long gives back what it holds.
+    /// A slot that is unused for this long returns its tokens.
     pub idle_us: u64,
-    /// A request that was not answered for this long is given up.
+    /// The timeout after which an unanswered request is abandoned.
     pub patience_us: u64,
-    /// How long before its end, at the latest, what is held is given back.
+    /// Unspent tokens are returned at least this long before they expire.
     pub return_us: u64,
-    /// A standing share that was not used for this long is closed.
+    /// A standing share that is unused for this long is closed.
     pub share_idle_us: u64,
 }
 
@@ -92,62 +89,62 @@ pub struct Ledger {
     numbers: BTreeMap<BucketId, u64>,
     accounts: BTreeMap<u64, Account>,
     next_number: u64,
-    /// Which account is to be looked at when: each once.
+    /// The schedule of checks, as (due time, account number). Each account appears once.
     due: BTreeSet<(u64, u64)>,
-    /// Combinations under which requests wait, as numbers of accounts with what a request costs there.
+    /// Waiting client requests, by combination of (account number, cost per request).
     waiting: BTreeMap<Vec<(u64, u64)>, WaitingDemand>,
     requests: u64,
     under_way: Option<PendingAcquire>,
-    /// Requests that were not answered in time: what an answer grants after all goes back at once.
+    /// Requests that timed out. Anything that a late reply grants is returned at once.
     given_up: Vec<u64>,
     last_sent_us: Option<u64>,
     lease: Arc<Lease>,
-    /// The node's tenancy in the state that it enforces; `None` while the cluster knows no shares.
+    /// The node's tenancy in the state it enforces; `None` until the cluster supports shares.
     tenancy: Option<u32>,
-    /// The definitions of limits that have changed since the process began.
+    /// The generations of limits that have changed since the process started.
     generations: BTreeMap<Name, u64>,
-    /// Recalled shares that are not here, or not yet.
+    /// Recalled shares that the node does not hold, or not yet.
     early_recalls: Vec<(BucketId, AllowanceId)>,
-    /// The cluster keeps tokens for calls in flight beyond the end of an allowance.
+    /// Whether the cluster can keep tokens for calls in flight past an allowance's expiry.
     may_hold: bool,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
 struct WaitingDemand {
     requests: u64,
-    /// The request that asked for it last; 0 if none has. Who was not asked for the longest comes first.
+    /// The last request that asked for this combination; 0 if none has. The least recently asked goes first.
     asked: u64,
-    /// There was nothing to ask for: look again then.
+    /// When to check again after there was nothing to request.
     not_before_us: u64,
 }
 
-/// A request that is not answered yet.
+/// A request awaiting its reply.
 #[derive(Debug)]
 struct PendingAcquire {
     acquire: Acquire,
     /// When it was first sent.
     sent_us: u64,
-    /// The accounts that it asks something for.
+    /// The accounts for which it requests tokens.
     asked: Vec<u64>,
 }
 
-/// What is about to be sent.
+/// The request being assembled.
 #[derive(Default)]
 struct AcquireBuilder {
     reports: Vec<(BucketId, Spent)>,
     wants: Vec<Want>,
     asked: Vec<u64>,
-    /// What the buckets that it names take, about.
+    /// The approximate encoded size so far.
     bytes: usize,
 }
 
-/// What naming a bucket with a few numbers takes in a request, about.
+/// The approximate bytes that a bucket's id and a few numbers take in a request.
 fn bytes_of(bucket: &BucketId) -> usize {
     bucket.limit.as_str().len().saturating_add(bucket.subject.len()).saturating_add(48)
 }
 
 impl Ledger {
-    /// An empty ledger: a process that starts holds nothing. `incarnation` is random.
+    /// Creates an empty ledger: a new process holds no tokens. `incarnation` is random.
     #[must_use]
     pub fn new(node: NodeId, incarnation: Incarnation, pace: RefreshSettings) -> Self {
         Self {
@@ -171,19 +168,19 @@ impl Ledger {
         }
     }
 
-    /// The same, with the node's lease, under which it spends standing shares.
+    /// Sets the node's lease, which must be valid for standing shares to be spent.
     #[must_use]
     pub fn with_lease(self, lease: Arc<Lease>) -> Self {
         Self { lease, ..self }
     }
 
-    /// The same, of another process of the node: for simulations of a restart.
+    /// Changes the incarnation, for simulations of a restart.
     #[must_use]
     pub fn of_process(self, incarnation: Incarnation) -> Self {
         Self { incarnation, ..self }
     }
 
-    /// The slot of a bucket: made when it is first asked for. `burst` is the most that the bucket can hold.
+    /// Returns the slot of a bucket, creating it on first use. `burst` is the bucket's capacity.
     pub fn slot(&mut self, id: &BucketId, burst: u64, now_us: u64) -> Arc<Slot> {
         if let Some(account) = self.numbers.get(id).and_then(|number| self.accounts.get(number)) {
             account.slot.burst.store(burst, Ordering::Relaxed);
@@ -223,7 +220,7 @@ impl Ledger {
         self.accounts.is_empty()
     }
 
-    /// A request waits for tokens of this combination; call it for each, and [`Ledger::done_waiting`] when it ends.
+    /// Registers one client request as waiting for this combination. Call [`Ledger::done_waiting`] when it stops.
     pub fn wait(&mut self, parts: &[(Arc<Slot>, u64)]) {
         for (slot, cost) in parts {
             if let Some(account) = self.accounts.get_mut(&slot.number) {
@@ -234,7 +231,7 @@ impl Ledger {
         waiting.requests = waiting.requests.saturating_add(1);
     }
 
-    /// A waiting request was admitted, refused or gave up.
+    /// Unregisters a waiting request that was admitted, was rejected or gave up.
     pub fn done_waiting(&mut self, parts: &[(Arc<Slot>, u64)]) {
         let combination = combination(parts);
         if let Some(waiting) = self.waiting.get_mut(&combination) {
@@ -245,10 +242,10 @@ impl Ledger {
         }
     }
 
-    /// A limit has another rule, or is gone (`None`): what its buckets were refused counts no more, neither what is
-    /// remembered nor what an answer on the way may say. Standing shares by the rule before are closed.
+    /// Handles a limit whose rule changed or that was deleted (`None`). Discards its buckets' denials, both cached ones
+    /// and any in a reply still in flight. Closes standing shares granted under the old rule.
     ///
-    /// Call it before a lease that asks for the state with the change comes into force.
+    /// Call it before a lease that requires the changed state takes effect.
     pub fn limit_changed(&mut self, limit: &Name, now: Option<&Limit>, now_us: u64) {
         let burst = now.map(|limit| limit.rule.burst());
         let generation = now.map_or(u64::MAX, |limit| limit.generation);
@@ -274,11 +271,11 @@ impl Ledger {
         }
     }
 
-    /// The node enforces a state in which it has this tenancy. Shares of earlier ones are gone: the cluster has written them
-    /// off, for it took their process for dead or without a lease.
+    /// Records the node's tenancy in the state it now enforces, and drops shares of earlier tenancies. The cluster has
+    /// counted those as spent, because it considered their process dead or without a lease.
     ///
-    /// Call it before a lease that asks for that state comes into force, and once the cluster knows standing shares: until
-    /// then none is asked for.
+    /// Call it before a lease that requires that state takes effect, and only once the cluster supports standing
+    /// shares. No share is requested before the first call.
     pub fn enforce_tenancy(&mut self, number: u32, now_us: u64) {
         if self.tenancy.replace(number).is_none_or(|before| before == number) {
             return;
@@ -291,7 +288,7 @@ impl Ledger {
         }
     }
 
-    /// The cluster wants shares back, for requests that wait elsewhere.
+    /// Handles the cluster's recall of shares whose tokens other requests are waiting for.
     pub fn recall<'a>(&mut self, recalls: impl IntoIterator<Item = &'a Recall>, now_us: u64) {
         for recall in recalls {
             if self.early_recalls.len() < EARLY_RECALLS_MAX {
@@ -301,8 +298,8 @@ impl Ledger {
         self.answer_recalls(now_us);
     }
 
-    /// Closes what was recalled, also what is not here: it was never received, or is lost. But while a request is under way
-    /// that may still bring it, nothing is known.
+    /// Closes recalled shares, including any that the node does not hold because they never arrived or were lost. A
+    /// missing share is deferred while a request is in flight, because the reply may still deliver it.
     fn answer_recalls(&mut self, now_us: u64) {
         for (id, share) in std::mem::take(&mut self.early_recalls) {
             let is_here =
@@ -324,8 +321,8 @@ impl Ledger {
         }
     }
 
-    /// When [`Ledger::collect`] has something to do next, as far as is known now: never, if nothing is in use. A call of
-    /// [`Ledger::wait`], [`Ledger::accept`] or [`Ledger::slot`] may bring it nearer.
+    /// When [`Ledger::collect`] next has work, as far as is known now; `None` if no bucket is in use. Calling
+    /// [`Ledger::wait`], [`Ledger::accept`] or [`Ledger::slot`] may make it earlier.
     #[must_use]
     pub fn next_us(&self) -> Option<u64> {
         if let Some(under_way) = &self.under_way {
@@ -340,13 +337,13 @@ impl Ledger {
         next_us.into_iter().chain(looks_us.map(|due_us| due_us.max(self.next_cycle_us()))).min()
     }
 
-    /// When what is known may be sent: after a cycle.
+    /// The earliest time for the next regular request: one cycle after the last.
     fn next_cycle_us(&self) -> u64 {
         self.last_sent_us.map_or(0, |sent_us| sent_us.saturating_add(self.pace.cycle_us))
     }
 
-    /// When a combination may be asked for: at once if a bucket of it was not asked for within the last cycle, and not
-    /// while one of its limits is known to be used up.
+    /// When a combination may be requested: at once if any of its buckets was not requested within the last cycle, but
+    /// never while one of its limits is known to be exhausted.
     fn may_ask_us(&self, combination: &[(u64, u64)]) -> u64 {
         let (mut cycle_us, mut refused_us) = (u64::MAX, 0);
         for (number, cost) in combination {
@@ -359,11 +356,11 @@ impl Ledger {
         cycle_us.max(refused_us)
     }
 
-    /// What to send to the leader now, if anything. The time of the first call that returned a request is the time
-    /// from which its allowances count.
+    /// Returns the request to send to the leader now, if any. The lifetime of its allowances counts from `now_us`, even
+    /// if the request is later resent.
     ///
-    /// A request keeps within what the cluster looks at in one. What does not fit goes with the next, the oldest first,
-    /// so that every bucket gets its turn.
+    /// A request stays within the cluster's caps for one request. Whatever does not fit goes in the next one, oldest
+    /// first, so that every bucket gets its turn.
     pub fn collect(&mut self, now_us: u64) -> Option<Acquire> {
         if let Some(under_way) = &self.under_way {
             if now_us.saturating_sub(under_way.sent_us) < self.pace.patience_us {
@@ -380,7 +377,7 @@ impl Ledger {
         self.send(draft, now_us)
     }
 
-    /// Asks for what requests wait for, and says what was spent of the same buckets.
+    /// Adds wants for waiting client requests, and spend reports for the same buckets.
     fn ask_for_waiting(&mut self, now_us: u64, draft: &mut AcquireBuilder) {
         for (number, cost) in self.waiting.keys().flatten() {
             if let Some(account) = self.accounts.get_mut(number) {
@@ -401,7 +398,7 @@ impl Ledger {
             }
             match self.want(combination, now_us) {
                 Some(want) => {
-                    // Each bucket of it is likely to be reported, too.
+                    // Count double, because each of its buckets will probably be reported too.
                     let bytes: usize = want.parts.iter().map(|part| bytes_of(&part.bucket)).sum();
                     draft.bytes = draft.bytes.saturating_add(bytes.saturating_mul(2));
                     draft.wants.push(want);
@@ -431,25 +428,25 @@ impl Ledger {
         numbers.dedup();
         for number in &numbers {
             self.look(*number, now_us, true, WAITING_REPORTS_MAX, draft);
-            // After what is closed: what was closed and is not answered yet goes back by that.
+            // `NO_SHARE` goes after the closes, so that a share with an unacknowledged close returns its tokens.
             if self.wants_share(*number) && draft.reports.len() < WAITING_REPORTS_MAX {
                 let Some(account) = self.accounts.get(number) else { continue };
                 draft.reports.push((account.slot.id().clone(), Spent::NO_SHARE));
             }
         }
-        // In order, and each once: those that were looked at.
+        // The accounts that were checked, sorted and without duplicates.
         draft.asked = numbers;
     }
 
-    /// Whether a standing share may take the place of an allowance that is asked for. Of a single token there is no part.
+    /// Whether to accept a standing share instead of an allowance. A burst of one token cannot be divided.
     fn wants_share(&self, number: u64) -> bool {
         let Some(account) = self.accounts.get(&number) else { return false };
         let has_room = self.tenancy.is_some() && self.accounts.len() <= SLOTS_WITH_SHARES_MAX;
         has_room && account.share_id().is_none() && account.slot.burst.load(Ordering::Relaxed) > 1
     }
 
-    /// What to ask for a combination: nothing while one of its limits is known to be used up. One that is used up but
-    /// of which the node holds enough is left out, or the others would be asked for without use.
+    /// The want for a combination; `None` while one of its limits is known to be exhausted. An exhausted limit of which
+    /// the node holds enough is left out, because its denial would block the grant of the others.
     fn want(&self, combination: &[(u64, u64)], now_us: u64) -> Option<Want> {
         let mut parts = Vec::with_capacity(combination.len());
         for (number, cost) in combination {
@@ -473,8 +470,8 @@ impl Ledger {
         }
     }
 
-    /// Looks at an account: adds to the draft what is to be said and asked, as far as there is room, and says when to
-    /// look again. One that is over is forgotten.
+    /// Checks an account: adds its reports and wants to the draft as far as they fit, and schedules the next check.
+    /// Removes the account if it is no longer needed.
     fn look(&mut self, number: u64, now_us: u64, is_waited_for: bool, reports_max: usize, draft: &mut AcquireBuilder) {
         let Some(account) = self.accounts.get_mut(&number) else { return };
         account.look(now_us, self.pace);
@@ -510,7 +507,7 @@ impl Ledger {
                 account.asked_us = Some(now_us);
             }
         }
-        // What found no room keeps its place in the queue.
+        // An account that did not fit keeps its position in the schedule.
         let due_us = if has_room { account.next_look_us(now_us, self.pace) } else { account.due_us };
         self.look_again(number, due_us);
     }
@@ -527,7 +524,7 @@ impl Ledger {
         if draft.reports.is_empty() && draft.wants.is_empty() {
             return None;
         }
-        // In order of buckets: who serves many requests at once merges long runs.
+        // Sort by bucket, so that the state machine only has to merge long runs when it serves a batch.
         draft.reports.sort_by(|(one, _), (other, _)| one.cmp(other));
         let bucket = |want: &Want| want.parts.first().map(|part| part.bucket.clone());
         draft.wants.sort_by_cached_key(bucket);
@@ -544,8 +541,8 @@ impl Ledger {
         Some(acquire)
     }
 
-    /// The request under way, to send again when the stream to the leader was cut: it is answered again, and what it
-    /// grants still counts from when it was first sent.
+    /// The request in flight, for resending after the stream to the leader broke. It is answered again, and its grants
+    /// still count from when it was first sent.
     #[must_use]
     pub fn under_way(&self) -> Option<&Acquire> {
         self.under_way.as_ref().map(|under_way| &under_way.acquire)
@@ -564,10 +561,10 @@ impl Ledger {
         }
     }
 
-    /// Takes the answer to the request under way; any other is ignored, a second one to the same request included.
-    /// Returns whether it was taken.
+    /// Accepts the reply to the request in flight. Any other reply is ignored, including a duplicate. Returns whether
+    /// the reply was accepted.
     ///
-    /// What a request that was given up is granted after all goes back unspent: of a quota it would be lost for the
+    /// Tokens in a late reply to an abandoned request are returned unspent. Otherwise a quota would lose them for the
     /// rest of the window.
     pub fn accept(&mut self, request: u64, answer: &AcquireReply, now_us: u64) -> bool {
         let Some(under_way) = self.under_way.take_if(|under_way| under_way.acquire.request == request) else {
@@ -624,8 +621,8 @@ impl Ledger {
         true
     }
 
-    /// Takes over a standing share that has arrived. One of a tenancy that has ended is nothing any more; one by a rule that
-    /// has changed since is closed.
+    /// Installs a share that has just arrived. A share from an ended tenancy is discarded. One granted under an
+    /// outdated rule is closed.
     fn take_share(&mut self, number: u64, grant: &ShareGrant, sent_us: u64, now_us: u64) {
         if self.tenancy.is_some_and(|tenancy| grant.tenancy < tenancy) {
             return;
@@ -633,7 +630,7 @@ impl Ledger {
         let is_outdated =
             self.generations.get(&grant.bucket.limit).is_some_and(|generation| grant.generation < *generation);
         let Some(account) = self.accounts.get_mut(&number) else { return };
-        // There is none, for the node asks only then; if there were, it would be lost here, and never spent twice.
+        // The node asks only when it holds no share. If there were one, it would be closed here, never spent twice.
         account.close_share(now_us);
         account.slot.left.store(grant.left, Ordering::Relaxed);
         account.hold_share(LocalShare::new(grant, sent_us, now_us), now_us);
@@ -647,7 +644,7 @@ impl Ledger {
         let unspent = |grant: &ShareGrant| grant.burst.saturating_sub(grant.level);
         let shares = answer.shares.iter().map(|grant| (&grant.bucket, grant.share, unspent(grant)));
         for (bucket, id, spent) in allowances.chain(shares) {
-            // Its slot may be forgotten: then one is made for the time it takes.
+            // The slot may have been removed. If so, create one until the close is reported.
             self.slot_to_close(bucket, now_us);
             let Some(&number) = self.numbers.get(bucket) else { continue };
             if let Some(account) = self.accounts.get_mut(&number) {
@@ -667,9 +664,9 @@ impl Ledger {
         self.accounts.get_mut(self.numbers.get(id)?)
     }
 
-    /// Gives everything back, as a node that stops does: the last requests of the process. Call it until it returns
-    /// nothing, each time after the answer to the one before was taken: one request does not hold everything of a node
-    /// that holds very much. An answer to what was under way may still come; what it grants goes back with the next.
+    /// Builds the final requests of a stopping node, which return all its tokens. One request may not fit everything,
+    /// so call this again after accepting each reply, until it returns `None`. A reply to the request that was in
+    /// flight may still arrive; its grants are returned in the next request.
     pub fn close_all(&mut self, now_us: u64) -> Option<Acquire> {
         self.give_up();
         self.waiting.clear();

@@ -1,15 +1,16 @@
-//! One stream of appends to a peer: what is sent, what comes back, and how it ends.
+//! One stream of append requests to a peer: its requests, its responses, and how it ends.
 //!
-//! openraft gives the streams to a peer, one after the other, the same state, from which each takes its requests. So a
-//! stream that was given up must stop taking: the connection can keep the body of a call long after the call has failed
-//! (a peer that is cut off reads nothing), and the new stream lacks what the old body takes. openraft then sees a
-//! stream that ends without having sent anything, and adopts the last order that it was given, even one that it
-//! finished long ago. If the entries of that order have been purged, it finds none and sends the peer empty requests
-//! without end, while newer orders wait. Hence three rules:
+//! Successive streams to a peer share one state inside openraft, from which each pulls its requests. An abandoned
+//! stream must therefore stop pulling. The connection can keep the body of a call long after the call has failed (a
+//! partitioned peer reads nothing), and every request that the old body pulls is missing from the new stream. openraft
+//! then sees a stream that ends without having sent anything, and adopts its last replication command, even one that it
+//! finished long ago. If the entries of that command have been purged, it finds none and sends the peer empty requests
+//! indefinitely, while newer commands wait. Hence three rules:
 //!
-//! - the requests are dropped together with the answers, even if the connection still holds the body;
-//! - a stream ends without an error only when every request is answered;
-//! - a stream whose requests stay hollow ends with an error: openraft then reads the peer's progress and orders again.
+//! - the request stream is dropped together with the response stream, even if the connection still holds the body;
+//! - a stream ends without an error only when every request has a response;
+//! - a stream whose requests stay empty although the peer lacks entries ends with an error: openraft then reads the
+//!   peer's progress and issues a new command.
 
 use crate::{
     adapt::followers::Followers,
@@ -35,31 +36,31 @@ use std::{
 use tokio::time::Instant;
 use tonic::Status;
 
-/// So many requests in a row that could carry entries and carry none, with the same entry before them, are not chance: a commit that
-/// overtakes its entries in openraft's channels makes one, now and then.
+/// Number of consecutive requests, with the same previous entry, that could carry entries but are empty before the
+/// stream counts as stuck. A single one is normal: occasionally a commit overtakes its entries in openraft's channels.
 const HOLLOW_REQUESTS: u32 = 3;
 
-/// A peer is not silent while it may still be receiving: a link between sites, or a machine that is short of processor, takes in
-/// at least so many bytes a second. Otherwise an entry of some megabytes would be begun again and again, and nothing behind it
-/// would ever be committed.
+/// The lowest rate at which a peer is assumed to receive, even over a link between sites or when short of CPU. A peer
+/// does not count as silent while it may still be receiving. Otherwise an entry of several megabytes would be resent
+/// again and again, and no later entry would ever be committed.
 const BYTES_PER_SECOND_MIN: u32 = 128 * 1024;
 
-/// Why a stream has ended early.
+/// Why a stream ended early.
 #[derive(Debug)]
 pub(super) enum StreamFailure {
-    /// The call has failed.
+    /// The gRPC call failed.
     Failed(Status),
-    /// Nothing was heard for too long, although something is unanswered.
+    /// The peer sent no response for too long while a request was outstanding.
     Silent,
-    /// A message cannot be read or written.
+    /// A message cannot be encoded or decoded.
     Garbled(CodecError),
-    /// The peer has ended the stream and owes so many answers.
+    /// The peer closed the stream with this many responses outstanding.
     Unanswered(usize),
-    /// The requests carry nothing, although the peer lacks entries.
+    /// The requests are empty although the peer lacks entries.
     Hollow,
 }
 
-/// Notices requests that carry nothing although there is something to carry.
+/// Detects repeated empty requests while there are committed entries to send.
 #[derive(Default)]
 struct EmptyAppendDetector {
     before: Option<LogId>,
@@ -67,7 +68,7 @@ struct EmptyAppendDetector {
 }
 
 impl EmptyAppendDetector {
-    /// Whether the requests are hollow, `request` included.
+    /// Records `request`, and returns whether the stream is stuck sending empty requests.
     fn see(&mut self, request: &AppendEntriesRequest<TypeConfig>) -> bool {
         if !request.entries.is_empty() || request.leader_commit <= request.prev_log_id {
             *self = Self::default();
@@ -79,13 +80,13 @@ impl EmptyAppendDetector {
     }
 }
 
-/// What both directions of the stream know.
+/// State shared by both directions of the stream.
 struct AppendState<S> {
-    /// `None` once the requests have ended, or once the stream of answers is dropped.
+    /// `None` once the requests have ended, or once the response stream is dropped.
     requests: Mutex<Option<S>>,
-    /// The requests that are not answered, in their order.
+    /// The requests that await a response, oldest first.
     unanswered: Mutex<VecDeque<SentAppend>>,
-    /// Why no more requests are sent, if it is not that there are none.
+    /// The failure that stopped the sending of requests, if any.
     stopped: Mutex<Option<StreamFailure>>,
 }
 
@@ -95,7 +96,7 @@ struct SentAppend {
     bytes: u32,
 }
 
-/// The stream, seen from the answers. Its end is the end of the requests as well.
+/// The response side of the stream. Dropping it also ends the requests.
 pub(super) struct Appends<S> {
     shared: Arc<AppendState<S>>,
     stall: Duration,
@@ -114,8 +115,9 @@ impl<S> Appends<S>
 where
     S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
 {
-    /// The stream for `requests` to a peer, and the messages that they become. It ends when something is unanswered and nothing
-    /// was heard for `stall`, once or twice, and for as long as receiving the requests may take.
+    /// Returns the response side for `requests` to a peer, and the encoded messages to send. The stream fails if a
+    /// request is outstanding and the peer stays silent for one to two `stall` periods, plus the time that receiving
+    /// the requests may take.
     pub(super) fn new(
         requests: S,
         stall: Duration,
@@ -129,7 +131,7 @@ where
         let messages = stream::poll_fn(move |context| {
             let mut requests = lock(&shared.requests);
             let Some(open) = requests.as_mut() else { return Poll::Ready(None) };
-            // Before openraft makes it: what is read of its answer is true of a later time.
+            // Read before openraft creates the request, so the response proves something about a time after `asked_at`.
             let asked_at = Instant::now();
             let Some(request) = ready!(open.poll_next_unpin(context)) else {
                 *requests = None;
@@ -156,7 +158,7 @@ where
         (appends, messages)
     }
 
-    /// The answers as openraft takes them; an early end as `error` makes it of its reason.
+    /// The responses as openraft's results. If the stream ends early, `error` converts the reason.
     pub(super) fn results<'a, A, E>(
         self,
         answers: A,
@@ -195,7 +197,7 @@ where
                 }
                 Ok(None) => self.end().map(Err),
                 Ok(Some(Err(status))) => Some(Err(StreamFailure::Failed(status))),
-                // Nothing to answer, or perhaps something that was only just sent.
+                // Nothing is outstanding, or (next arm) a request may have been sent only just now.
                 Err(_) if self.unanswered() == 0 => continue,
                 Err(_) if silence <= self.receiving() => {
                     silence += self.stall;
@@ -206,7 +208,7 @@ where
         }
     }
 
-    /// How long the peer may take to receive what is unanswered.
+    /// How long the peer may take to receive the outstanding requests.
     fn receiving(&self) -> Duration {
         let bytes = lock(&self.shared.unanswered).iter().fold(0_u32, |sum, request| sum.saturating_add(request.bytes));
         Duration::from_secs(1) * bytes / BYTES_PER_SECOND_MIN
@@ -216,7 +218,7 @@ where
         lock(&self.shared.unanswered).len()
     }
 
-    /// What is wrong with a stream that the peer has ended in order.
+    /// The failure, if any, of a stream that the peer closed cleanly.
     fn end(&self) -> Option<StreamFailure> {
         let stopped = lock(&self.shared.stopped).take();
         stopped.or_else(|| match self.unanswered() {

@@ -1,4 +1,5 @@
-//! What the rest of the crate asks of openraft, in this cluster's words: who leads, propose, confirm, change members.
+//! The crate's interface to openraft, in its own types: leader status, proposals, leadership confirmation and
+//! membership changes.
 
 use crate::{
     adapt::{followers::Followers, log::RaftLog, machine::Machine, network::Network},
@@ -28,13 +29,13 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// Log entries sent at once; their bytes are bounded where they are read.
+/// Maximum entries in one append request. Their size in bytes is bounded where they are read from the log.
 const ENTRIES_PER_APPEND_MAX: u64 = 512;
 
 /// A leader that was removed from the cluster hands over leadership and steps down after this time.
 const STEP_DOWN_MS: u64 = 150;
 
-/// One leader's time: its term and its number.
+/// Identifies one leadership: the term and the leader's node id.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct LeaderTerm {
     pub(crate) term: u64,
@@ -42,35 +43,35 @@ pub(crate) struct LeaderTerm {
 }
 
 impl LeaderTerm {
-    /// Whether this leader made that entry.
+    /// Whether this leader created `entry`.
     pub(crate) fn made(self, entry: LogIdForm) -> bool {
         self.term == entry.term && self.node == entry.node
     }
 }
 
-/// How this node stands in raft.
+/// This node's Raft status.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct RaftStatus {
     pub(crate) role: RaftRole,
     pub(crate) term: u64,
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub(crate) leader: Option<NodeId>,
-    /// This node leads.
+    /// `Some` while this node is the leader.
     pub(crate) leader_term: Option<LeaderTerm>,
     pub(crate) last_index: u64,
     pub(crate) committed: u64,
     pub(crate) snapshot: u64,
-    /// All voters, of both sets while one replaces the other.
+    /// All voters. During joint consensus, the union of both sets.
     pub(crate) voters: BTreeSet<NodeId>,
-    /// Everybody in raft's membership, and where.
+    /// Every node in Raft's membership, with its address.
     pub(crate) peers: BTreeMap<NodeId, String>,
-    /// Two sets of voters, one about to replace the other.
+    /// Whether the membership is in joint consensus: one set of voters is replacing another.
     pub(crate) joint: bool,
-    /// The membership is committed.
+    /// Whether the membership is committed.
     pub(crate) settled: bool,
-    /// On a leader: up to where each peer's log is known to be the leader's.
+    /// On a leader: the highest index at which each peer's log is known to match the leader's.
     pub(crate) matched: BTreeMap<NodeId, u64>,
-    /// Why raft has stopped here.
+    /// Why Raft has stopped on this node, if it has.
     pub(crate) failed: Option<String>,
 }
 
@@ -108,21 +109,21 @@ impl RaftStatus {
     }
 }
 
-/// Why an entry was not applied by this node as a leader.
+/// Why this node did not apply an entry as the leader.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum WriteError {
-    /// This node does not lead; nothing was appended.
+    /// This node is not the leader; nothing was appended.
     NotLeader,
-    /// It was appended, and may be committed yet.
+    /// The entry was appended, and may still be committed.
     Unknown,
-    /// Raft has stopped here; nothing was appended.
+    /// Raft has stopped on this node; nothing was appended.
     Stopped,
 }
 
-/// What became of an entry.
+/// The result of writing an entry.
 pub(crate) type WriteOutcome = Result<EntryResult, WriteError>;
 
-/// Why a change of members did not happen, for the log.
+/// Why a membership change failed, as text for logging.
 #[derive(Clone, Debug, thiserror::Error)]
 #[error("{0}")]
 pub(crate) struct ChangeError(pub(crate) String);
@@ -133,14 +134,14 @@ pub(crate) struct Engine {
     node: NodeId,
     raft: Raft,
     followers: Followers,
-    /// How long a majority may take to say that this node leads.
+    /// Timeout for a majority to confirm that this node is the leader.
     patience: Duration,
     raft_status: watch::Receiver<Arc<RaftStatus>>,
     leader: watch::Receiver<Option<NodeId>>,
 }
 
 impl Engine {
-    /// Opens it on what the disk holds, and takes part.
+    /// Starts openraft on the stored log and state.
     pub(crate) async fn open(
         node: NodeId,
         timing: &Timing,
@@ -159,27 +160,27 @@ impl Engine {
         Ok(Self { node, raft, followers, patience, raft_status, leader })
     }
 
-    /// For the serving side, which speaks openraft too.
+    /// The openraft handle, for the peer service.
     pub(crate) fn raft(&self) -> Raft {
         self.raft.clone()
     }
 
-    /// How this node stands, as it changes.
+    /// Watches this node's Raft status.
     pub(crate) fn watch(&self) -> watch::Receiver<Arc<RaftStatus>> {
         self.raft_status.clone()
     }
 
-    /// Who leads, as it changes: the status changes with every entry, this does not.
+    /// Watches the leader. Unlike the status, this does not change with every entry.
     pub(crate) fn watch_leader(&self) -> watch::Receiver<Option<NodeId>> {
         self.leader.clone()
     }
 
-    /// How this node stands.
+    /// This node's current Raft status.
     pub(crate) fn raft_status(&self) -> Arc<RaftStatus> {
         Arc::clone(&self.raft_status.borrow())
     }
 
-    /// Makes this node the only voter of a new cluster. Nothing happens where there is one.
+    /// Makes this node the only voter of a new cluster. Does nothing if Raft is already initialized.
     pub(crate) async fn initialize(&self, node: NodeId, address: String) -> Result<(), WriteError> {
         match self.raft.initialize(BTreeMap::from([(node, Peer { address })])).await {
             Ok(()) | Err(RaftError::APIError(InitializeError::NotAllowed(_))) => Ok(()),
@@ -189,7 +190,8 @@ impl Engine {
         }
     }
 
-    /// Appends an entry, if this term still lasts. Returns once openraft has it in order; the outcome comes later.
+    /// Appends an entry if `leader_term` is still current. Returns once openraft has queued the entry, which fixes its
+    /// order. The returned future yields the outcome.
     pub(crate) async fn write(
         &self,
         leader_term: LeaderTerm,
@@ -208,24 +210,26 @@ impl Engine {
                     tracing::debug!(reason = ?forward.reason, leader = forward.leader_id, "not appended");
                     Err(WriteError::NotLeader)
                 }
-                // Discarded from this log, and perhaps committed by the leader that came after.
+                // The entry was discarded from this log, but the next leader may have committed it.
                 _ => Err(WriteError::Unknown),
             }
         })
     }
 
-    /// The index that a read must have applied to see everything acknowledged before. Asks a majority each time: a
-    /// lease is not safe across a follower's restart.
+    /// The index that a read must have applied to see every earlier acknowledged write. Confirms leadership with a
+    /// majority on each call, because a leader lease is not safe across a follower's restart.
     pub(crate) async fn read_index(&self) -> Result<u64, WriteError> {
         let began = Instant::now();
         let voters = self.raft.metrics().borrow_watched().membership_config.membership().get_joint_config().clone();
-        // It asks the followers, and may take an old answer for a new one.
+        // openraft asks the followers, but may mistake an old response for a new one. So leadership is confirmed again
+        // below.
         let index = match self.raft.get_read_log_id(ReadPolicy::ReadIndex).await {
             Ok((read, _)) => read.index(),
             Err(RaftError::APIError(_)) => return Err(WriteError::NotLeader),
             Err(RaftError::Fatal(_)) => return Err(WriteError::Stopped),
         };
-        // Followers that have a large entry to write answer late, and follow all the same.
+        // Wait for late responses: a follower that is writing a large entry responds late but still follows this
+        // leader.
         let mut status = self.raft_status.clone();
         let confirmed = async {
             tokio::select! {
@@ -239,37 +243,38 @@ impl Engine {
         }
     }
 
-    /// Adds a node that follows without a vote.
+    /// Adds a learner: a node that replicates the log without voting.
     pub(crate) async fn add_learner(&self, node: NodeId, address: String) -> Result<(), ChangeError> {
         changed(self.raft.add_learner(node, Peer { address }, false).await)
     }
 
-    /// Makes these the voters. Who was one stays a learner.
+    /// Replaces the set of voters. Former voters stay as learners.
     pub(crate) async fn set_voters(&self, voters: BTreeSet<NodeId>) -> Result<(), ChangeError> {
         changed(self.raft.change_membership(ChangeMembers::ReplaceAllVoters(voters), true).await)
     }
 
-    /// Lets go of learners altogether.
+    /// Removes learners from Raft's membership.
     pub(crate) async fn let_go(&self, learners: BTreeSet<NodeId>) -> Result<(), ChangeError> {
         changed(self.raft.change_membership(ChangeMembers::RemoveNodes(learners), true).await)
     }
 
-    /// Ends a change of voters that is half done.
+    /// Completes a voter change that was left in joint consensus.
     pub(crate) async fn settle(&self) -> Result<(), ChangeError> {
         changed(self.raft.change_membership(ChangeMembers::AddVoterIds(BTreeSet::new()), true).await)
     }
 
-    /// Hands leadership to this voter once it has the whole log. Until there is a new leader, no node takes proposals.
+    /// Transfers leadership to this voter once it has the whole log. No node accepts proposals until there is a new
+    /// leader.
     pub(crate) async fn transfer(&self, to: NodeId) -> Result<(), WriteError> {
         self.raft.trigger().transfer_leader(to).await.map_err(|_| WriteError::Stopped)
     }
 
-    /// Writes a snapshot file, and cuts the log behind it.
+    /// Triggers a snapshot, after which the log up to it is purged.
     pub(crate) async fn snapshot(&self) -> Result<(), WriteError> {
         self.raft.trigger().snapshot().await.map_err(|_| WriteError::Stopped)
     }
 
-    /// Since a majority last answered this leader; `None` if none ever did.
+    /// Milliseconds since a majority last acknowledged this leader; `None` if that never happened.
     pub(crate) fn quorum_heard_ms(&self) -> Option<u64> {
         if self.raft_status.borrow().voters.len() <= 1 {
             return Some(0);
@@ -278,7 +283,7 @@ impl Engine {
         u64::try_from(acked.elapsed().as_millis()).ok()
     }
 
-    /// Ends raft on this node.
+    /// Shuts Raft down on this node.
     pub(crate) async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
             tracing::warn!(%error, "raft has ended badly");
@@ -290,13 +295,13 @@ fn changed<T>(result: Result<T, RaftError<TypeConfig, ClientWriteError<TypeConfi
     result.map(|_| ()).map_err(|error| ChangeError(error.to_string()))
 }
 
-/// The status and the leader, as openraft's own metrics change.
+/// Derives watches of the status and of the leader from openraft's metrics.
 fn watch_raft_status(raft: &Raft) -> (watch::Receiver<Arc<RaftStatus>>, watch::Receiver<Option<NodeId>>) {
     let mut metrics = raft.metrics();
     let first = RaftStatus::of(&metrics.borrow_watched());
     let (leaders, leader) = watch::channel(first.leader);
     let (status_sender, raft_status) = watch::channel(Arc::new(first));
-    // Ends with raft, which drops the other end.
+    // This task ends when Raft stops and drops the metrics sender.
     tokio::spawn(async move {
         while metrics.changed().await.is_ok() {
             let next = RaftStatus::of(&metrics.borrow_and_update());
@@ -328,14 +333,14 @@ fn config(timing: &Timing, maintenance: &Maintenance) -> Result<Config, StartErr
         election_timeout_min: ms(timing.election_min),
         election_timeout_max: ms(timing.election_max),
         max_payload_entries: ENTRIES_PER_APPEND_MAX,
-        // When to write one is decided in `maintenance`, by bytes.
+        // `maintenance` decides when to write a snapshot, based on bytes.
         snapshot_policy: SnapshotPolicy::Never,
         max_in_snapshot_log_to_keep: maintenance.keep_entries,
         purge_batch_size: 1,
         removed_leader_step_down: StepDownPolicy::After(STEP_DOWN_MS),
-        // A node that was cut off must not depose a leader that a majority follows.
+        // A node that was partitioned must not depose a leader that a majority follows.
         enable_pre_vote: Some(true),
-        // Leadership ends with the process: the table of members and the clocks belong to one leader's term.
+        // Leadership must not survive a restart: the member table and the clocks belong to one leader's term.
         enable_leader_restore: Some(false),
         ..Config::default()
     };

@@ -1,8 +1,9 @@
-//! Since when peers follow this node: by the instant at which a request was made, once that very request is answered.
+//! Tracks when each peer last accepted this node as its leader. The recorded time is when a request was created, and it
+//! is recorded only when the response to that exact request arrives.
 //!
-//! openraft keeps such a book too, and takes an answer for one to the newest request that it could belong to. A request without
-//! entries counts as answered with the one before it. So an answer that was given before another leader was elected, and that is
-//! read later (the process was stopped, or the line was bad), can confirm a leader that leads no more.
+//! openraft tracks this too, but attributes a response to the newest request that it could belong to: a request without
+//! entries counts as acknowledged together with the one before it. A response that was sent before another leader was
+//! elected, and is read late (the process was paused, or the network was slow), can therefore confirm a deposed leader.
 
 use machine::member::NodeId;
 use std::{
@@ -11,12 +12,12 @@ use std::{
 };
 use tokio::{sync::watch, time::Instant};
 
-/// When each peer last did as this node asked. Clones are the same.
+/// For each peer, the creation time of the newest request that it has accepted. Clones share their state.
 #[derive(Clone, Debug, Default)]
 pub(crate) struct Followers(Arc<watch::Sender<BTreeMap<NodeId, Instant>>>);
 
 impl Followers {
-    /// A peer has accepted a request that was made at this instant.
+    /// Records that a peer accepted a request created at `asked_at`.
     pub(crate) fn followed(&self, peer: NodeId, asked_at: Instant) {
         self.0.send_if_modified(|followers| {
             let last = followers.entry(peer).or_insert(asked_at);
@@ -26,8 +27,8 @@ impl Followers {
         });
     }
 
-    /// Resolves when a majority of each of these sets of voters, `node` itself included, has accepted a request that was made
-    /// since then.
+    /// Resolves when a majority of each set of voters, counting `node` itself, has accepted a request created at or
+    /// after `since`.
     pub(crate) async fn confirm(&self, node: NodeId, voters: &[BTreeSet<NodeId>], since: Instant) {
         let confirms = |followers: &BTreeMap<NodeId, Instant>, voter: &NodeId| {
             *voter == node || followers.get(voter).is_some_and(|asked_at| *asked_at >= since)
@@ -35,7 +36,7 @@ impl Followers {
         let is_led = |followers: &BTreeMap<NodeId, Instant>| {
             voters.iter().all(|set| set.iter().filter(|voter| confirms(followers, voter)).count() * 2 > set.len())
         };
-        // It ends only with the sender, which is here.
+        // Cannot fail: `self` holds the sender.
         let _ = self.0.subscribe().wait_for(|followers| is_led(followers)).await;
     }
 }

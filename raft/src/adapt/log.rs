@@ -1,9 +1,10 @@
-//! openraft's log over [`storage::Log`]: entries, vote, the committed and the purged mark, each a versioned record.
+//! openraft's log on top of [`storage::Log`]: entries, the vote, and the committed and purged markers, each as a
+//! versioned record.
 //!
-//! Nothing here blocks the executor: appends queue to the storage's I/O thread and call back once they are durable, and
-//! a read that is not in the cache of decoded entries goes to a blocking thread. The cache spares the common case (the
-//! newest entries, read once for each follower and once to apply) the decoding. A damaged record is an error to its
-//! reader: openraft stops, and so does the node.
+//! Nothing here blocks the executor. Appends are queued to the storage's I/O thread, which calls back once they are
+//! durable. A read that misses the cache of decoded entries runs on a blocking thread. The cache avoids decoding in the
+//! common case: the newest entries, read once for each follower and once to apply. Reading a damaged record returns an
+//! error, which stops openraft and then the node.
 
 use crate::{
     codec::{
@@ -36,33 +37,33 @@ use tokio::{
     time::Instant,
 };
 
-/// Decoded entries kept: enough for followers that keep up.
+/// Maximum entries in the cache of decoded entries: enough for followers that keep up.
 const RECENT_ENTRIES_MAX: usize = 1024;
 
-/// Encoded bytes of the entries kept decoded.
+/// Maximum size of that cache, measured in encoded bytes.
 const RECENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
-/// How often a stopping node looks whether others still hold the log.
+/// How often a stopping node checks whether other tasks still hold the log.
 const LET_GO_LOOK: Duration = Duration::from_millis(5);
 
-/// A log is idle when nothing was written for so long.
+/// A log counts as idle after this long without a write.
 const IDLE: Duration = Duration::from_millis(100);
 
-/// Bytes read at a time for a follower or to apply: bounds a message and a batch.
+/// Maximum bytes read at a time for replication or apply. Bounds the size of a message and of a batch.
 const READ_BYTES_MAX: usize = 2 * 1024 * 1024;
 
-/// The log, and every reader of it: clones are the same log.
+/// The Raft log and its readers. Clones share the same log.
 #[derive(Clone)]
 pub(crate) struct RaftLog {
     store: storage::Log,
     recent: Arc<Mutex<RecentEntries>>,
     appended_bytes: Arc<AtomicU64>,
     blocking: Blocking,
-    /// Whom to tell that something is queued, if the store has no thread of its own.
+    /// Wakes the stepping task when a write is queued. `None` if the store has its own I/O thread.
     work: Option<Arc<WriteSignal>>,
 }
 
-/// There is something to write; and when this is dropped, nothing more will come.
+/// Signals that a write is queued. Dropping it signals that no more will follow.
 #[derive(Default)]
 struct WriteSignal(Arc<Notify>);
 
@@ -72,7 +73,7 @@ impl Drop for WriteSignal {
     }
 }
 
-/// The newest entries, decoded; consecutive, ending with the last of the log.
+/// Cache of the newest entries, decoded. They are consecutive and end with the last entry of the log.
 #[derive(Default)]
 struct RecentEntries {
     entries: VecDeque<(LogEntry, usize)>,
@@ -110,7 +111,7 @@ impl RecentEntries {
         }
     }
 
-    /// The entries from `start` up to `end`, at most about so many bytes, if the first of them is here.
+    /// The entries in `start..end`, up to about `bytes_max` bytes. `None` if the entry at `start` is not cached.
     fn read(&self, start: u64, end: u64, bytes_max: usize) -> Option<Vec<LogEntry>> {
         let skip = usize::try_from(start.checked_sub(self.first()?)?).ok()?;
         let mut bytes = 0_usize;
@@ -136,7 +137,8 @@ impl RaftLog {
         Self { store, recent: Arc::default(), appended_bytes: Arc::default(), blocking, work: None }
     }
 
-    /// A log whose store has no thread: the future writes what is queued, as slowly as the disk is, and ends with the log.
+    /// A log whose store has no I/O thread. The returned future writes the queue with the simulated disk latency, and
+    /// ends when the log is dropped.
     pub(crate) fn stepped(
         store: storage::Log,
         mut stepper: Stepper,
@@ -169,28 +171,29 @@ impl RaftLog {
         self.appended_bytes.load(Ordering::Relaxed)
     }
 
-    /// Waits until openraft's tasks hold this log no more, and lets go of it: then its files may be opened again.
+    /// Waits until openraft's tasks have released the log, then drops it so that its files can be opened again. Returns
+    /// `false` if the log is still in use at the deadline.
     pub(crate) async fn let_go(self, patience: Instant) -> bool {
         while Arc::strong_count(&self.recent) > 1 && Instant::now() < patience {
             tokio::time::sleep(LET_GO_LOOK).await;
         }
         let alone = Arc::strong_count(&self.recent) == 1;
-        // Ends the storage's thread, which finishes its queue.
+        // Dropping stops the storage's I/O thread, which first finishes its queue.
         let dropped = self.blocking.run(move || drop(self)).await;
         alone && dropped.is_ok()
     }
 
-    /// Tells whether the log lives on its reserve.
+    /// The flag that is set while the disk is full and the log is writing into its reserve.
     pub(crate) fn shortage(&self) -> storage::log::Shortage {
         self.store.shortage()
     }
 
-    /// Why nothing is written any more.
+    /// The storage failure that has stopped all writes, if any.
     pub(crate) fn failure(&self) -> Option<storage::Error> {
         self.store.failure()
     }
 
-    /// Whether a vote was ever saved: a node without one has never taken part.
+    /// Whether a vote was ever saved. A node without one has never participated in a cluster.
     pub(crate) fn has_vote(&self) -> bool {
         self.store.vote().is_some()
     }
@@ -229,7 +232,7 @@ impl RaftLog {
         Ok(entries)
     }
 
-    /// The range cut to what the log holds.
+    /// Clamps a range to the entries that the log holds.
     fn range(&self, range: &impl RangeBounds<u64>) -> (u64, u64) {
         let start = match range.start_bound() {
             Bound::Included(start) => *start,
@@ -252,7 +255,7 @@ impl RaftLog {
     }
 }
 
-/// Damage and full disks keep their text, which names the file and the offset.
+/// Converts a storage error. Its message is kept, because it names the file and the offset.
 pub(crate) fn disk(error: storage::Error) -> io::Error {
     let kind = match &error {
         storage::Error::Corrupt { .. } | storage::Error::Newer { .. } => io::ErrorKind::InvalidData,
@@ -272,7 +275,7 @@ fn decode_entry(index: u64, record: &Bytes) -> io::Result<LogEntry> {
     form.try_into()
 }
 
-/// A completion to give to the storage, and the future that it resolves.
+/// A completion callback for the storage, and the future that it resolves.
 fn completion() -> (impl FnOnce(Result<(), storage::Error>) + Send + 'static, impl Future<Output = io::Result<()>>) {
     let (done, wait) = oneshot::channel();
     let complete = move |result: Result<(), storage::Error>| {
@@ -302,7 +305,7 @@ impl RaftLogReader<TypeConfig> for RaftLog {
         self.read(start, end, READ_BYTES_MAX).await
     }
 
-    /// In pieces, so that applying a long log does not hold all of it in memory.
+    /// Reads in chunks, so that applying a long log does not hold all of it in memory.
     async fn entries_stream<RB>(&mut self, range: RB) -> impl Stream<Item = io::Result<LogEntry>> + OptionalSend
     where
         RB: RangeBounds<u64> + Clone + Debug + OptionalSend,
@@ -348,7 +351,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         wait.await
     }
 
-    /// Not synced: after a power cut an older mark only means that the newest entries are applied a moment later.
+    /// Not synced: after a power cut, an older marker only means that the newest entries are applied a moment later.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.store.save_committed(codec::encode(&committed.as_ref().map(LogIdForm::from))?);
         self.wake();

@@ -1,5 +1,5 @@
-//! openraft's state machine over [`machine::State`]: applies entries in order, answers their proposers, and hands out
-//! the state after each batch. The disk is the state store's.
+//! openraft's state machine on top of [`machine::State`]: applies entries in order, responds to their proposers, and
+//! publishes the state after each batch. Persistence is the state store's job.
 
 use crate::{
     applied::AppliedState,
@@ -18,10 +18,10 @@ use openraft::{
 use std::{io, sync::Arc};
 use tokio::sync::watch;
 
-/// Entries applied before readers see them, when many come at once.
+/// Maximum entries applied before the state is published to readers.
 const BATCH_ENTRIES_MAX: usize = 256;
 
-/// The state, and everybody who watches it.
+/// The replicated state and the channels that publish it.
 pub(crate) struct Machine {
     state: State,
     last: Option<LogIdForm>,
@@ -52,7 +52,7 @@ impl Machine {
         }
     }
 
-    /// The state after each batch, and what readers get of it; some are skipped when they come fast.
+    /// Watches the applied state and its View, published after each batch. A slow receiver skips intermediate values.
     pub(crate) fn watch(&self) -> (watch::Receiver<Arc<AppliedState>>, watch::Receiver<Arc<View>>) {
         (self.applied.subscribe(), self.views.subscribe())
     }
@@ -80,7 +80,7 @@ impl Machine {
         });
         let revision = self.state.registry.revision;
         let Effects { applied, answers, recalls } = self.state.apply_entry(id.index, entry);
-        // Requests for allowances can suspend a caller.
+        // An allowance request can change the registry by suspending a caller.
         if self.state.registry.revision != revision {
             self.news = id.index;
         }
@@ -130,7 +130,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
                 }
             }
             if applied > 0 && (is_last || applied >= BATCH_ENTRIES_MAX) {
-                // Readers before proposers: who was answered finds its own write.
+                // Publish before responding, so that a proposer can read its own write.
                 self.hand_out();
                 for (responder, done) in answers.drain(..) {
                     responder.send(done);
@@ -168,7 +168,7 @@ impl RaftStateMachine<TypeConfig> for Machine {
     }
 }
 
-/// Writes a snapshot of the state as it was when it was asked for.
+/// Writes a snapshot of the state as it was when the builder was requested.
 pub(crate) struct SnapshotBuilder {
     applied: Arc<AppliedState>,
     state_store: Arc<StateStore>,

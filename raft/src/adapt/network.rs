@@ -1,5 +1,6 @@
-//! openraft's calls to a peer, over the peer protocol. Appends are pipelined on one stream ([`super::append`]). It is
-//! given up if entries are on the way and the peer is silent for an election's time: so a hung peer is dialed again.
+//! openraft's calls to a peer, over the peer protocol. Appends are pipelined on one stream ([`super::append`]). The
+//! stream is abandoned if entries are in flight and the peer is silent for an election timeout, so a hung peer is
+//! dialed again.
 
 use super::{
     append::{Appends, StreamFailure},
@@ -42,33 +43,34 @@ use tokio::sync::{mpsc, watch};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::{Code, Status, transport::Channel};
 
-/// The largest message of the peer protocol: one log entry is smaller, and no batch that is sent is larger unless it is
-/// one entry.
+/// Maximum message size of the peer protocol. Any single log entry fits, and a batch of several entries stays below it
+/// too.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 24 * 1024 * 1024;
 
 /// Bytes of a snapshot file sent at a time.
 const PIECE_BYTES: usize = 256 * 1024;
 
-/// Pieces read ahead of the network.
+/// Number of chunks read ahead of the network.
 const PIECES_AHEAD: usize = 4;
 
-/// A snapshot of which no byte moves for so long is given up; taking it in (one piece, at the end) is within it too.
+/// A snapshot transfer is abandoned after this long without progress. The receiver must also install the snapshot,
+/// after the last chunk, within this time.
 const SNAPSHOT_STALL: Duration = Duration::from_secs(60);
 
-/// After a peer could not be reached, appends wait for so long.
+/// Delay before the next append after a peer could not be reached.
 const UNREACHABLE_PAUSE: Duration = Duration::from_millis(100);
 
-/// Makes the clients to all peers.
+/// Creates the clients for all peers.
 pub(crate) struct Network {
     pub(crate) node: NodeId,
     pub(crate) peers: Arc<Peers>,
     pub(crate) state_store: Arc<StateStore>,
     pub(crate) applied: watch::Receiver<Arc<AppliedState>>,
-    /// Whose answers may end this node's lead.
+    /// Decides which peers' responses may end this node's leadership.
     pub(crate) electorate: Arc<Electorate>,
-    /// Who does as this node asks.
+    /// Tracks which peers accept this node as their leader.
     pub(crate) followers: Followers,
-    /// An append that is not answered for so long breaks its stream.
+    /// An append stream fails if a request gets no response for this long.
     pub(crate) stall: Duration,
 }
 
@@ -116,7 +118,7 @@ impl PeerClient {
         RPCError::Timeout(Timeout { action, id: self.node, target: self.target, timeout })
     }
 
-    /// One request and one answer, within the time that openraft gives.
+    /// A unary call, with the timeout that openraft sets.
     async fn ask<F>(
         &self,
         action: RPCTypes,
@@ -150,7 +152,7 @@ impl PeerClient {
         Ok(form.into())
     }
 
-    /// Refuses an answer that would end this node's lead and may not.
+    /// Rejects a response whose vote must not end this node's leadership.
     fn check_answer(&self, vote: VoteForm) -> Result<(), RpcFailure> {
         self.electorate.check_answer(self.target, vote).map_err(|why| {
             tracing::warn!(why, "the answer of a peer is not believed");
@@ -191,8 +193,8 @@ impl PeerClient {
         }
     }
 
-    /// Reads the whole file before a byte is sent, so that damage on this disk does not stop a new node. A damaged file
-    /// is replaced, and the next attempt sends the new one.
+    /// Verifies the whole file before any byte is sent, so that damage on this disk does not block a new node. A
+    /// damaged file is replaced, and the next attempt sends the new one.
     async fn verify(&self, held: &CurrentSnapshot) -> Result<(), RpcFailure> {
         let (state_store, held, applied) =
             (Arc::clone(&self.state_store), held.clone(), Arc::clone(&self.applied.borrow()));
@@ -206,7 +208,7 @@ impl PeerClient {
     }
 }
 
-/// The bytes of a snapshot file as messages, read a few pieces ahead.
+/// Streams a snapshot file as messages, reading a few chunks ahead.
 fn pieces(
     head: Bytes,
     state_store: Arc<StateStore>,
@@ -216,7 +218,7 @@ fn pieces(
     let (send, receive) = mpsc::channel(PIECES_AHEAD);
     tokio::spawn(async move {
         let path = held.stored.path.clone();
-        // When it fails, the stream ends early; the peer sees that the file is not whole.
+        // On failure the stream ends early, and the peer detects that the file is incomplete.
         if let Err(error) = send_pieces(head, &state_store, held, moved, &send).await {
             tracing::warn!(%error, file = %path.display(), "snapshot file");
         }
@@ -256,7 +258,7 @@ async fn send_pieces(
     }
 }
 
-/// What a failed call means for openraft. It waits a little longer before the next call to an unreachable peer.
+/// Converts a failed call into openraft's `Unreachable`, which makes it back off before the next call.
 fn failure(peers: &Peers, link: &Link, status: &Status) -> RpcFailure {
     peers.blame(link, status);
     if status.code() == Code::NotFound {
@@ -283,7 +285,7 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
             let (mut client, link) = match self.link().await {
                 Ok(linked) => linked,
                 Err(error) => {
-                    // openraft's own pause begins only once it has handed out a request.
+                    // openraft's own backoff starts only after it has handed out a request.
                     tokio::time::sleep(UNREACHABLE_PAUSE).await;
                     return Err(error);
                 }

@@ -1,4 +1,4 @@
-//! openraft's calls from peers: the serving side of `network`.
+//! Raft calls from peers: the server side of `network`.
 
 use crate::{
     adapt::network::MESSAGE_BYTES_MAX,
@@ -27,7 +27,7 @@ use proto::peer::{Message, SnapshotPiece, raft_server};
 use std::sync::{Arc, Mutex, PoisonError};
 use tonic::{Request, Response, Status, Streaming};
 
-/// Serves raft to peers.
+/// The gRPC service for Raft calls from peers.
 #[derive(Clone)]
 pub struct RaftService {
     raft: Raft,
@@ -56,7 +56,7 @@ fn invalid(error: std::io::Error) -> Status {
     Status::invalid_argument(error.to_string())
 }
 
-/// Raft has stopped on this node: it can no longer answer calls.
+/// The status for calls that arrive after Raft has stopped on this node.
 fn stopped(error: impl std::fmt::Display) -> Status {
     Status::unavailable(format!("raft has stopped on this node: {error}"))
 }
@@ -84,10 +84,12 @@ impl raft_server::Raft for RaftService {
         self.electorate.check_caller(caller)?;
         let refused = Arc::new(Mutex::new(None));
         let (noted, room, electorate) = (Arc::clone(&refused), Arc::clone(&self.disk), Arc::clone(&self.electorate));
-        // openraft's stream has no place for errors: what is wrong with a request ends it, and is said at the end.
+        // openraft's request stream cannot carry errors. An invalid request ends the stream, and its error is sent
+        // last.
         let requests = tokio_stream::StreamExt::map_while(request.into_inner(), move |received| {
             let decoded = received.and_then(|message| append_request(&electorate, caller, &message));
-            // Behind, but alive and voting: what an append does that meets a full disk is to end the node.
+            // Reject entries while the disk is full: a failed append would stop the node. This way it lags but still
+            // votes.
             let decoded = match decoded {
                 Ok(request) if !request.entries.is_empty() && room.is_short() => Err(full()),
                 decoded => decoded,
@@ -146,7 +148,7 @@ impl raft_server::Raft for RaftService {
             let what = format!("{} of {} bytes of the snapshot have arrived", incoming.received(), head.bytes);
             return Err(Status::data_loss(what));
         }
-        // It may have taken minutes.
+        // Check again: the transfer may have taken minutes.
         self.electorate.check_call(caller, head.vote)?;
         let last = head.place.last.map(|last: LogIdForm| last.index);
         tracing::info!(leader = head.vote.node, last, "a snapshot has arrived");

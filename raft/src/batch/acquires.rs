@@ -1,5 +1,5 @@
-//! What nodes ask of the limits, until a log entry takes it. One request for each node: a newer one replaces one that
-//! still waits, because the node has given that one up.
+//! The queue of allowance requests (acquires) waiting for a log entry. It holds one request per node. A newer request
+//! replaces a queued one, because the node has abandoned the older one.
 
 use super::BatchError;
 use crate::types::lock;
@@ -11,18 +11,18 @@ use machine::{
 use std::{collections::BTreeMap, sync::Mutex};
 use tokio::sync::{Notify, oneshot};
 
-/// The largest request of a node, and the most that one entry carries of all of them. With the proposals of the entry it
-/// stays within what peers send each other.
+/// Maximum size of one node's request, and of all requests in one entry. Together with the entry's proposals, this
+/// stays within the message size of the peer protocol.
 pub(crate) const ACQUIRE_BYTES_MAX: usize = 15 * 1024 * 1024;
 
-/// A request that waits.
+/// A queued request.
 pub(super) struct QueuedAcquire {
     pub(super) acquire: Acquire,
     bytes: usize,
     pub(super) answer: oneshot::Sender<Result<AcquireReply, BatchError>>,
 }
 
-/// What nodes ask of the limits.
+/// The queued allowance requests, by node.
 #[derive(Default)]
 pub(super) struct AcquireQueue {
     waiting: Mutex<BTreeMap<NodeId, QueuedAcquire>>,
@@ -30,7 +30,7 @@ pub(super) struct AcquireQueue {
 }
 
 impl AcquireQueue {
-    /// Puts a request in, for the next entry.
+    /// Queues a request for the next entry.
     pub(super) fn put(&self, acquire: Acquire, bytes: usize) -> oneshot::Receiver<Result<AcquireReply, BatchError>> {
         let (answer, wait) = oneshot::channel();
         lock(&self.waiting).insert(acquire.node, QueuedAcquire { acquire, bytes, answer });
@@ -38,14 +38,14 @@ impl AcquireQueue {
         wait
     }
 
-    /// Resolves when something waits.
+    /// Resolves when the queue is not empty.
     pub(super) async fn arrived(&self) {
         while lock(&self.waiting).is_empty() {
             self.arrived.notified().await;
         }
     }
 
-    /// Takes what waits, as far as an entry may carry it: the rest is for the next.
+    /// Takes as many requests as fit into one entry. The rest stay queued for the next.
     pub(super) fn take(&self) -> Vec<QueuedAcquire> {
         let mut waiting = lock(&self.waiting);
         waiting.retain(|_, asking| !asking.answer.is_closed());

@@ -1,5 +1,5 @@
-//! Our own shapes of what openraft hands us, for disk and wire: its types may change with any of its releases, these do
-//! not. Each shape converts both ways.
+//! Our own disk and wire equivalents of openraft's types. openraft's types may change with any release; these do not.
+//! Each converts in both directions.
 
 use crate::types::{
     EntryBatch, LeaderId, LogEntry, LogId, Membership, Payload, Peer, SnapshotMeta, StoredMembership, TypeConfig, Vote,
@@ -18,7 +18,7 @@ use std::{
     sync::Arc,
 };
 
-/// Which entry: the leader that made it, and its place.
+/// Identifies a log entry: the leader that created it, and its index.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LogIdForm {
     pub(crate) term: u64,
@@ -43,7 +43,7 @@ fn id_form(id: &Option<LogId>) -> Option<LogIdForm> {
     id.as_ref().map(Into::into)
 }
 
-/// For whom a node has voted, or whom it follows.
+/// The candidate that a node has voted for, or the leader that it follows.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteForm {
     pub(crate) term: u64,
@@ -64,7 +64,7 @@ impl From<VoteForm> for Vote {
     }
 }
 
-/// Who votes (two sets while one replaces the other), and who is there at all.
+/// Raft's membership: the voters (two sets during joint consensus), and the addresses of all nodes.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct MembershipForm {
     pub(crate) voters: Vec<BTreeSet<NodeId>>,
@@ -119,14 +119,14 @@ pub(crate) struct EntryForm {
     pub(crate) payload: PayloadForm,
 }
 
-/// What a log entry carries.
+/// The payload of a log entry.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum PayloadForm {
-    /// Nothing: a leader's first.
+    /// No payload: a leader's first entry.
     Blank,
     /// Proposals.
     Proposals(Arc<machine::Entry>),
-    /// A change of raft's membership.
+    /// A change of Raft's membership.
     Membership(MembershipForm),
 }
 
@@ -154,18 +154,18 @@ impl TryFrom<EntryForm> for LogEntry {
     }
 }
 
-/// Where a state stands: the marker of a checkpoint and the head of a snapshot.
+/// The position of a state in the log. Stored as a checkpoint's marker and a snapshot's header.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct PlaceForm {
-    /// The last entry in it.
+    /// The last applied entry.
     pub(crate) last: Option<LogIdForm>,
-    /// Raft's membership as of then.
+    /// Raft's membership as of that entry.
     pub(crate) membership: StoredMembershipForm,
-    /// For people and for `snapshot inspect`: which cluster, at what revision, when.
+    /// The cluster's id. Like `revision` and `at`, it is informational, for people and for `snapshot inspect`.
     pub(crate) cluster: [u8; 16],
-    /// See `cluster`.
+    /// The cluster revision.
     pub(crate) revision: u64,
-    /// See `cluster`.
+    /// The cluster's time.
     pub(crate) at: At,
 }
 
@@ -177,7 +177,7 @@ impl TryFrom<PlaceForm> for SnapshotMeta {
     }
 }
 
-/// A leader's entries for a follower, or none as a sign of life.
+/// A leader's entries for a follower. Without entries it is a heartbeat.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct AppendForm {
     pub(crate) vote: VoteForm,
@@ -210,14 +210,14 @@ impl TryFrom<AppendForm> for AppendEntriesRequest<TypeConfig> {
     }
 }
 
-/// A follower's answer to an [`AppendForm`].
+/// A follower's response to an [`AppendForm`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum AppendedForm {
-    /// Its log is the leader's up to here.
+    /// The follower's log matches the leader's up to this entry.
     Matched(Option<LogIdForm>),
-    /// Its log differs here.
+    /// The follower's log conflicts at this entry.
     Conflict(LogIdForm),
-    /// It knows a later leader or candidate.
+    /// The follower knows a later leader or candidate.
     HigherVote(VoteForm),
 }
 
@@ -241,14 +241,14 @@ impl From<AppendedForm> for StreamAppendResult<TypeConfig> {
     }
 }
 
-/// A candidate's request.
+/// A candidate's vote request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteRequestForm {
-    /// Only asks whether it would be granted.
+    /// Whether this is a pre-vote, which only asks whether the vote would be granted.
     pub(crate) preliminary: bool,
     pub(crate) vote: VoteForm,
     pub(crate) last: Option<LogIdForm>,
-    /// The leader itself asked for this election.
+    /// Whether the leader requested this election to transfer leadership.
     pub(crate) transfer: bool,
 }
 
@@ -271,7 +271,7 @@ impl From<VoteRequestForm> for VoteRequest<TypeConfig> {
     }
 }
 
-/// The answer to a [`VoteRequestForm`].
+/// The response to a [`VoteRequestForm`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct VoteReplyForm {
     pub(crate) vote: VoteForm,
@@ -291,7 +291,7 @@ impl From<VoteReplyForm> for VoteResponse<TypeConfig> {
     }
 }
 
-/// A leader's wish that another leads.
+/// A leader's request to transfer leadership to another node.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct TransferForm {
     pub(crate) from: VoteForm,
@@ -315,14 +315,14 @@ impl From<TransferForm> for TransferLeaderRequest<TypeConfig> {
     }
 }
 
-/// The answer to a [`TransferForm`].
+/// The response to a [`TransferForm`].
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) enum TransferredForm {
-    /// It will seek election.
+    /// The target will start an election.
     Accepted,
-    /// It knows of another leader or candidate.
+    /// The target knows another leader or candidate.
     VoteChanged { expected: VoteForm, actual: VoteForm },
-    /// It does not hold the whole log yet.
+    /// The target does not have the whole log yet.
     Behind { expected: Option<LogIdForm>, actual: Option<LogIdForm> },
 }
 
@@ -355,11 +355,11 @@ impl From<TransferredForm> for TransferLeaderResponse<TypeConfig> {
     }
 }
 
-/// What goes before the bytes of a snapshot file on its way to a newcomer.
+/// The header that precedes the bytes of a snapshot file sent to a peer.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeadForm {
     pub(crate) vote: VoteForm,
     pub(crate) place: PlaceForm,
-    /// How many bytes follow: a stream that ends early is not a snapshot.
+    /// The size of the file, so that a truncated stream is detected.
     pub(crate) bytes: u64,
 }

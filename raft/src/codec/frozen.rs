@@ -1,5 +1,5 @@
-//! Bytes that were written once and must stay readable, and be written the same way again. A fixture never changes: a
-//! new shape gets a new file. With `QUORATE_FREEZE=1` missing files are written.
+//! Tests against frozen bytes, which must stay readable and must be encoded the same way again. A fixture never
+//! changes: a new format gets a new file. With `QUORATE_FREEZE=1`, missing files are written.
 
 use super::{decode, encode, form::*};
 use machine::{

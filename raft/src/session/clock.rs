@@ -1,8 +1,8 @@
-//! The cluster's time on a node that follows. The leader's own clocks are [`::session::clock`].
+//! The cluster's time on a follower. The leader's own clocks are [`::session::clock`].
 
 use machine::{At, Tick};
 
-/// The cluster's time as a follower reckons it: what the leader said last, plus what has passed here since.
+/// A follower's estimate of the cluster's time: the leader's last value plus the local time elapsed since.
 #[derive(Clone, Copy, Debug, Default)]
 pub(crate) struct FollowerClock {
     at: At,
@@ -10,17 +10,17 @@ pub(crate) struct FollowerClock {
 }
 
 impl FollowerClock {
-    /// The leader has said this just now. Time never goes back, not even under another leader.
+    /// Records a time just received from the leader. Time never goes back, even under a new leader.
     pub(crate) fn hear(&mut self, at: At, now_us: u64) {
         *self = Self { at: at.max(self.now(now_us)), heard_us: now_us };
     }
 
-    /// Whether any leader ever said anything.
+    /// Whether a time was ever received from a leader.
     pub(crate) fn is_heard(&self) -> bool {
         self.at != At::default()
     }
 
-    /// The time now; the beginning of time if nothing was heard.
+    /// The current estimate; zero if no time was ever received.
     pub(crate) fn now(&self, now_us: u64) -> At {
         if !self.is_heard() {
             return self.at;

@@ -1,6 +1,6 @@
-//! One leader's time, from the moment at which the first entry of its own term is applied: then everything that earlier
-//! leaders committed is applied too, and it may answer. Its table of members, its lease book and its clocks begin and end
-//! with it.
+//! The state of one leadership. It begins when the first entry of the leader's own term is applied. At that point
+//! everything that earlier leaders committed is applied too, so the leader may serve requests. The member table, the
+//! lease table and the clocks begin and end with it.
 
 use crate::{
     adapt::engine::{LeaderTerm, RaftStatus},
@@ -34,25 +34,26 @@ use tokio::{
     time::Instant,
 };
 
-/// A leader that no other told the time waits at most so long for a majority to report its UTC before it stamps: after
-/// all nodes were down, the time in the log is as old as the last write.
+/// How long a leader that never received the time from another leader waits for a majority's UTC before it timestamps
+/// entries. After all nodes were down, the time in the log is as old as the last write.
 const UNLED_US_MAX: u64 = 1_000_000;
 
-/// A fence looks again after this at the latest: timers do not count the time that the machine was suspended, leases do.
+/// Maximum interval between a fence's checks. Timers do not count time during which the machine was suspended, but
+/// leases do.
 const FENCE_LOOK: Duration = Duration::from_millis(100);
 
-/// Recalls that a session may have to pass on yet. A recall is repeated for as long as it is needed, so what goes over is not
-/// lost.
+/// Maximum recall messages queued for a session. Overflow is harmless, because a recall is repeated for as long as it
+/// is needed.
 const RECALLS_MAX: usize = 16;
 
-/// One of the sessions of a leader.
+/// Identifies one of a leader's sessions.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) struct SessionId(u64);
 
-/// One leader's time.
+/// The state of one leadership.
 pub(crate) struct LeaderState {
     pub(crate) leader_term: LeaderTerm,
-    /// The first entry of the leader's term: everything that was committed before is at or before it.
+    /// An index in the leader's own term. Everything committed by earlier leaders is at or before it.
     pub(crate) began_at: u64,
     clock: Arc<dyn Clock>,
     inner: Mutex<LeaderTables>,
@@ -65,18 +66,18 @@ pub(crate) struct LeaderState {
 struct LeaderTables {
     table: MemberTable,
     leases: LeaseTable,
-    /// The session in which each member was granted a lease last.
+    /// The session in which each member was last granted a lease.
     granted_in: BTreeMap<NodeId, SessionId>,
     clock: ClusterClock,
     /// Whether the wall clock comes from an earlier leader or from a majority of the voters.
     led: bool,
     specs: BTreeMap<NodeId, MemberSpec>,
-    /// Tenancies that are about to end: their nodes are granted nothing until that is applied.
+    /// Tenancies that are about to end. Their nodes get no lease until the end is applied.
     ending: BTreeMap<NodeId, u32>,
 }
 
 impl LeaderState {
-    /// Begins, on this state; `heard` is what the leader before said, carried on to now.
+    /// Begins a leadership on this state. `heard` is the previous leader's wall clock, extrapolated to now.
     fn begin(
         leader_term: LeaderTerm,
         applied: &AppliedState,
@@ -85,11 +86,12 @@ impl LeaderState {
         clock: Arc<dyn Clock>,
     ) -> Self {
         let last = applied.state.at;
-        // After the election, so it bounds whatever earlier leaders granted: a leader answers no report after a majority
-        // has voted for another.
+        // Read after the election, so it is later than every grant of an earlier leader: a leader grants no lease after
+        // a majority has voted for another.
         let now_us = clock.boot_us();
         let members = applied.state.registry.members.keys().copied();
-        // Only the wall: a tick that jumped forward would expire what is still being spent.
+        // Only the wall clock is carried forward. A tick that jumped forward would expire allowances that are still
+        // being spent.
         let wall = heard.map_or(last.wall, |heard| heard.max(last.wall));
         let inner = LeaderTables {
             table: MemberTable::open(now_us, timing.silence),
@@ -118,12 +120,12 @@ impl LeaderState {
         SessionId(self.sessions.fetch_add(1, Ordering::Relaxed))
     }
 
-    /// Takes a member's report.
+    /// Records a member's report.
     pub(crate) fn report(&self, session: SessionId, node: NodeId, said: MemberReport, spec: Option<MemberSpec>) {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
         inner.leases.report(node, said.enforced);
-        // A goodbye that comes late must not free what the same node was granted after a restart.
+        // A late goodbye from an old session must not release a lease that the node was granted after a restart.
         if said.leaving && inner.granted_in.get(&node) == Some(&session) {
             inner.leases.gave_up(node);
         }
@@ -137,7 +139,7 @@ impl LeaderState {
         }
     }
 
-    /// The cluster's time now, steered by what these voters report.
+    /// The cluster's current time, steered by the UTC that these voters report.
     pub(crate) fn time(&self, voters: &BTreeSet<NodeId>) -> At {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
@@ -147,8 +149,8 @@ impl LeaderState {
         inner.clock.now(now_us)
     }
 
-    /// By how many milliseconds a member's UTC is ahead of what a majority of these voters has; `None` if not enough is
-    /// known.
+    /// How many milliseconds a member's UTC is ahead of the voters' median. `None` unless the member and a majority of
+    /// the voters have reported recently.
     pub(crate) fn off_by_ms(&self, node: NodeId, voters: &BTreeSet<NodeId>) -> Option<i64> {
         let now_us = self.clock.boot_us();
         let inner = lock(&self.inner);
@@ -170,35 +172,35 @@ impl LeaderState {
         inner.led || inner.table.open_us(self.clock.boot_us()) > UNLED_US_MAX
     }
 
-    /// Looks into the table.
+    /// Calls `look` with the member table and the current boot clock time.
     pub(crate) fn look<T>(&self, look: impl FnOnce(&MemberTable, u64) -> T) -> T {
         let now_us = self.clock.boot_us();
         look(&lock(&self.inner).table, now_us)
     }
 
-    /// What was last heard of a member.
+    /// A member's last report.
     pub(crate) fn heard(&self, node: NodeId) -> Option<LastReport> {
         lock(&self.inner).table.heard(node).cloned()
     }
 
-    /// What a member says that it is.
+    /// The spec that a member last reported.
     pub(crate) fn spec(&self, node: NodeId) -> Option<MemberSpec> {
         lock(&self.inner).specs.get(&node).cloned()
     }
 
-    /// Forgets what a member says that it is, until it says so again.
+    /// Forgets a member's reported spec until it is reported again.
     pub(crate) fn forget_spec(&self, node: NodeId) {
         lock(&self.inner).specs.remove(&node);
     }
 
-    /// Books a grant of a lease to a process of a node. The report that asks for it has arrived, and `read_index` is taken
-    /// afterwards.
+    /// Records a lease grant to one process of a node. Call this after the report has arrived and before `read_index`
+    /// is taken.
     ///
-    /// Returns `false`, and books nothing, while a tenancy of the node is about to end: its next lease then asks for a
-    /// state in which it has.
+    /// Returns `false`, and records nothing, while a tenancy of the node is about to end. The node's next lease then
+    /// requires a state in which that tenancy has ended.
     #[must_use]
     pub(crate) fn grant(&self, session: SessionId, node: NodeId, process: Incarnation) -> bool {
-        // Under the lock: a fence that is begun later finds it, and so does the end of a tenancy.
+        // Recorded under the lock, so that any later fence or tenancy check sees the grant.
         let mut inner = lock(&self.inner);
         if inner.ending.contains_key(&node) {
             return false;
@@ -209,8 +211,8 @@ impl LeaderState {
         true
     }
 
-    /// The tenancies whose process can hold no lease any more, by the state that this leader has applied. Until they have
-    /// ended there, their nodes are granted none.
+    /// The tenancies in this leader's applied state whose process can no longer hold a lease. Their nodes get no lease
+    /// until the end of the tenancy is applied.
     pub(crate) fn tenancies_over(&self, tenancies: &Tenancies) -> Vec<(NodeId, u32)> {
         let mut inner = lock(&self.inner);
         let now_us = self.clock.boot_us();
@@ -224,7 +226,7 @@ impl LeaderState {
         ending.iter().map(|(node, number)| (*node, *number)).collect()
     }
 
-    /// Asks nodes for standing shares, in the sessions that they have now.
+    /// Recalls standing shares from nodes, over their current sessions.
     pub(crate) fn recall(&self, recalls: Vec<Recall>) {
         if !recalls.is_empty() {
             // Fails if there is no session: then there is no node to ask.
@@ -232,7 +234,7 @@ impl LeaderState {
         }
     }
 
-    /// What is recalled from now on.
+    /// Subscribes to future recalls.
     pub(crate) fn recalls(&self) -> broadcast::Receiver<Arc<[Recall]>> {
         self.recalls.subscribe()
     }
@@ -242,26 +244,27 @@ impl LeaderState {
         lock(&self.inner).leases.ttl_us()
     }
 
-    /// How long a member may hold a lease yet, at most; `None` if it surely holds none.
+    /// The longest that a member may still hold a lease; `None` if it certainly holds none.
     pub(crate) fn lease_left_us(&self, node: NodeId) -> Option<u64> {
         let inner = lock(&self.inner);
         inner.leases.remaining_us(node, self.clock.boot_us())
     }
 
-    /// Whether no lease of this member can be left, by this leader's clock.
+    /// Whether all leases of this member have certainly expired, by this leader's clock.
     pub(crate) fn is_over(&self, node: NodeId) -> bool {
         let inner = lock(&self.inner);
         inner.leases.over_us(node).is_none_or(|over_us| self.clock.boot_us() >= over_us)
     }
 
-    /// Forgets a member that the state has forgotten, and to which therefore nothing is granted any more.
+    /// Drops the lease records of a member that the replicated state has forgotten, and that therefore gets no more
+    /// grants.
     pub(crate) fn forget(&self, node: NodeId) {
         let mut inner = lock(&self.inner);
         inner.leases.forget(node);
         inner.granted_in.remove(&node);
     }
 
-    /// Who the members are: what others have said is forgotten.
+    /// Sets the current members, and drops the reports of all other nodes.
     pub(crate) fn set_members(&self, members: &BTreeSet<NodeId>) {
         let now_us = self.clock.boot_us();
         let mut inner = lock(&self.inner);
@@ -269,7 +272,7 @@ impl LeaderState {
         inner.specs.retain(|node, _| members.contains(node));
     }
 
-    /// An id for what this leader itself proposes, never used again: no two leaders have the same term.
+    /// A unique request id for the leader's own proposals. It is built from the term, the node id and a counter.
     pub(crate) fn request(&self, issued: Wall) -> RequestId {
         let count = self.requests.fetch_add(1, Ordering::Relaxed);
         let random =
@@ -277,8 +280,8 @@ impl LeaderState {
         RequestId { issued, random }
     }
 
-    /// Waits until each of these members enforces the entry with this number or can hold no lease from before it, at
-    /// most so long. The entry has been committed, and this leader's time had not ended then.
+    /// Waits until each of these members enforces the entry at `index` or can no longer hold a lease from before it,
+    /// for at most `within`. The entry must have been committed before this leadership ended.
     pub(crate) async fn fence(&self, index: u64, members: &[NodeId], within: Duration) -> Vec<(NodeId, FenceState)> {
         let deadline = Instant::now() + within;
         let mut news = self.news.subscribe();
@@ -296,13 +299,13 @@ impl LeaderState {
             let over_us = fence.next_us().map_or(u64::MAX, |over_us| over_us.saturating_sub(now_us));
             let look = FENCE_LOOK.min(Duration::from_micros(over_us.saturating_add(1)));
             let look_again = deadline.min(Instant::now() + look);
-            // The other end is `self`, so a change or the time ends the wait.
+            // `self` holds the sender, so only a change or the timeout ends the wait.
             let _: Result<_, _> = tokio::time::timeout_at(look_again, news.changed()).await;
         }
     }
 }
 
-/// The next shares that are recalled from this node; never, once its time as leader has ended.
+/// Waits for the next recalls addressed to `node`. Never resolves once the leadership has ended.
 pub(crate) async fn recalled(recalls: &mut broadcast::Receiver<Arc<[Recall]>>, node: NodeId) -> Vec<Recall> {
     loop {
         match recalls.recv().await {
@@ -328,7 +331,7 @@ impl From<Option<Fenced>> for FenceState {
     }
 }
 
-/// Makes and ends [`LeaderState`] as raft makes this node leader. Ends with raft.
+/// Creates and drops the [`LeaderState`] as this node gains and loses leadership. Runs until Raft stops.
 pub(crate) async fn keep(
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
     mut standing: watch::Receiver<Arc<RaftStatus>>,

@@ -1,8 +1,9 @@
-//! Refreshes this node's allowances: asks the leader in time for what is used and what is waited for, and gives
-//! back what is not. At most one request is on the way; while it is, wishes gather. With nothing in use it sleeps.
+//! Refreshes this node's allowances. It asks the leader in time for buckets that are in use or have waiting requests,
+//! and returns unused allowances. At most one request is in flight, and new demand accumulates meanwhile. With no
+//! bucket in use, the task sleeps.
 //!
-//! It only says what to ask, in the [`RequestQueue`]: the session carries it to the leader, again if the leader
-//! changes, and brings the answer.
+//! This module only puts the request into the [`RequestQueue`]. The session sends it to the leader, resends it if the
+//! leader changes, and delivers the reply.
 
 use crate::{codec, node::Node};
 use allowances::{Allowances, Clock};
@@ -15,30 +16,30 @@ use tokio::{
 };
 use tokio_util::sync::CancellationToken;
 
-/// The least time between two looks that find nothing to say.
+/// Minimum interval between two passes that find nothing to request.
 const LOOK_MIN: Duration = Duration::from_millis(1);
 
-/// After a look the refresher rests so many times as long as it took: it grows with the number of buckets in use, and
-/// workers that meet a new bucket wait for it.
+/// After each pass the refresher rests for this multiple of the pass's duration. A pass takes longer with more buckets
+/// in use, and blocks workers that encounter a new bucket.
 const REST: u32 = 4;
 
-/// How long a stopping node waits for the answer that is on the way, and then for the one to its last request: what it
-/// does not give back is lost to all nodes until it ends.
+/// How long a stopping node waits for the reply in flight, and then again for the reply to its last request. Allowances
+/// that it fails to return are unavailable to all nodes until they expire.
 const CLOSE_PATIENCE: Duration = Duration::from_millis(500);
 
-/// How often a stopping node looks for the answer.
+/// How often a stopping node checks for the reply.
 const CLOSE_LOOK: Duration = Duration::from_millis(5);
 
 /// A request to the leader.
 #[derive(Debug)]
 pub(crate) struct PendingRequest {
     pub(crate) acquire: Acquire,
-    /// The same as it travels.
+    /// `acquire`, encoded for the wire.
     pub(crate) record: Bytes,
     written: Instant,
 }
 
-/// The request that is to be answered, for the task that keeps the session with the leader.
+/// Holds the pending request for the task that runs the session with the leader.
 #[derive(Debug)]
 pub(crate) struct RequestQueue {
     pending: watch::Sender<Option<Arc<PendingRequest>>>,
@@ -53,7 +54,7 @@ impl Default for RequestQueue {
 }
 
 impl RequestQueue {
-    /// What is to be sent, as it changes. A new session sends what is there.
+    /// Watches the pending request. A new session sends the current one.
     pub(crate) fn watch(&self) -> watch::Receiver<Option<Arc<PendingRequest>>> {
         self.pending.subscribe()
     }
@@ -63,15 +64,15 @@ impl RequestQueue {
             Ok(record) => {
                 self.pending.send_replace(Some(Arc::new(PendingRequest { acquire, record, written: Instant::now() })));
             }
-            // Its parts are bounded, so it always fits; if it did not, it would be given up like one that is lost.
+            // The request's parts are bounded, so it always fits. If it did not, it would time out like a lost request.
             Err(error) => tracing::error!(%error, "a request for allowances could not be written"),
         }
     }
 
-    /// The leader has answered.
+    /// Delivers the leader's reply.
     pub(crate) fn answered(&self, allowances: &Allowances, clock: &dyn Clock, request: u64, answer: &AcquireReply) {
         let taken = allowances.accept(request, answer, clock.boot_us());
-        // An answer that comes too late has something to give back.
+        // Wake the refresher in any case: a reply that arrives too late leaves allowances to return.
         self.answered.notify_one();
         if !taken {
             return;
@@ -86,12 +87,12 @@ impl RequestQueue {
     }
 }
 
-/// Asks until the node gives back what it holds.
+/// Requests allowances until the node starts returning them at shutdown.
 pub(crate) async fn ask(node: Arc<Node>) {
     let (allowances, request_queue) = (node.allowances(), node.request_queue());
     while !request_queue.closing.is_cancelled() {
         let began = Instant::now();
-        // Before anything of the request: what it brings counts from here.
+        // Read the clock before building the request: the lifetime of the granted allowances counts from here.
         let now_us = node.clock.boot_us();
         let acquire = allowances.collect(now_us);
         let rested = Instant::now() + began.elapsed() * REST;
@@ -102,7 +103,7 @@ pub(crate) async fn ask(node: Arc<Node>) {
         let pause = Duration::from_micros(next_us.unwrap_or(0).saturating_sub(now_us)).max(LOOK_MIN);
         tokio::select! {
             () = tokio::time::sleep(pause), if next_us.is_some() => {}
-            // What is wanted while a request is on the way goes with the next.
+            // Demand that arises while a request is in flight goes into the next request.
             () = allowances.wanted(), if !asking => {}
             () = request_queue.answered.notified() => {}
             () = request_queue.closing.cancelled() => {}
@@ -111,11 +112,11 @@ pub(crate) async fn ask(node: Arc<Node>) {
     }
 }
 
-/// Gives everything back, as a node that stops does, and waits a moment for the leader to have taken it.
+/// Returns all allowances when the node stops, and waits briefly for the leader to confirm.
 pub(crate) async fn give_back(node: &Node) {
     let (allowances, request_queue) = (node.allowances(), node.request_queue());
     request_queue.closing.cancel();
-    // What is on the way brings something to give back.
+    // Wait for the request in flight first: its reply may grant allowances that must be returned too.
     answered(&allowances, Instant::now() + CLOSE_PATIENCE).await;
     let until = Instant::now() + CLOSE_PATIENCE;
     while let Some(acquire) = allowances.close_all(node.clock.boot_us()) {

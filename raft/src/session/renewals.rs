@@ -1,17 +1,17 @@
-//! How often a session renews its member's lease. A report comes with all news; a round of the quorum for each of them
-//! would cost more than the lease is worth.
+//! Limits how often a session renews its member's lease. A member reports on every change, and a quorum round for each
+//! report would be too expensive.
 
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// When a session last renewed, or tried to.
+/// When a session last tried to renew its lease.
 #[derive(Debug, Default)]
 pub(crate) struct Renewals {
     tried: Option<Instant>,
 }
 
 impl Renewals {
-    /// Whether it is time to renew, for a member that has reported just now; then it counts as done.
+    /// Whether a member that just reported is due for a renewal. If so, records the attempt.
     pub(crate) fn is_due(&mut self, report: Duration) -> bool {
         if self.tried.is_some_and(|tried| tried.elapsed() < pause(report)) {
             return false;
@@ -21,7 +21,7 @@ impl Renewals {
     }
 }
 
-/// Well below the time between reports without news, each of which must renew.
+/// Minimum interval between renewals. Well below the interval of periodic reports, each of which must renew.
 fn pause(report: Duration) -> Duration {
     report / 2
 }

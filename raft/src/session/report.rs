@@ -1,9 +1,9 @@
-//! The node's side of its session: finds the leader, reports to it what this node enforces, and hears from it the
+//! The node's side of its session: finds the leader, reports the index that this node enforces, and receives the
 //! cluster's time and its lease to admit requests. A leader reports to itself, without a stream.
 //!
-//! A report is sent when there is news and at least every so often, and one at a time: while it is not answered, news
-//! gathers. So the number of reports follows the round trip, not the number of writes. What the node asks of the limits
-//! goes along by itself, likewise one request at a time.
+//! A report is sent on every change and at least once per report interval. Only one is in flight at a time, and changes
+//! accumulate meanwhile. The number of reports therefore depends on the round trip time, not on the number of writes.
+//! Allowance requests are sent independently, also one at a time.
 
 use crate::{
     adapt::{engine::LeaderTerm, network::MESSAGE_BYTES_MAX},
@@ -30,24 +30,24 @@ use tokio::{sync::mpsc, time::Instant};
 use tokio_stream::wrappers::ReceiverStream;
 use tonic::Code;
 
-/// How long to wait before a leader that could not be reached is tried again.
+/// Delay before retrying a leader that could not be reached.
 const PAUSE: Duration = Duration::from_millis(50);
 
-/// Messages that wait to be taken by the connection: a report, a request for allowances, those that take the place of
-/// requests that were given up, and the goodbye.
+/// Capacity of the outgoing queue: a report, an allowance request, replacements for abandoned requests, and the
+/// goodbye.
 const UPWARDS_MAX: usize = 8;
 
 /// Why a session ended.
 enum SessionEnd {
-    /// The leader has changed or is unknown, or this node stops.
+    /// The leader has changed or is unknown, or this node is stopping.
     Moved,
-    /// The leader did not answer.
+    /// The session failed, for this reason.
     Broken(String),
-    /// The leader says that this node is no member.
+    /// The leader says that this node is not a member.
     Removed,
 }
 
-/// Keeps the session until the node stops.
+/// Maintains the session until the node stops.
 pub(crate) async fn report(node: Arc<Node>) {
     let mut leaders = node.watch_leader();
     let mut stopping = node.watch_stopping();
@@ -91,7 +91,7 @@ pub(crate) async fn report(node: Arc<Node>) {
         };
         tokio::select! {
             () = tokio::time::sleep(pause) => {}
-            // Raft has ended on this node: there is nothing to report any more.
+            // Raft has stopped on this node, so there is nothing more to report.
             changed = leaders.changed() => if changed.is_err() { break },
             _ = stopping.changed() => {}
         }
@@ -99,7 +99,7 @@ pub(crate) async fn report(node: Arc<Node>) {
     node.session_is(status::SessionStatus::Seeking);
 }
 
-/// Reports to this node itself while it leads.
+/// Reports locally while this node is the leader.
 async fn here(node: &Arc<Node>) {
     let mut enforced = node.watch_enforced();
     let mut leader_state = node.watch_leader_state();
@@ -113,7 +113,7 @@ async fn here(node: &Arc<Node>) {
         let held: Option<Arc<LeaderState>> = leader_state.borrow_and_update().clone();
         enforced.mark_unchanged();
         if let Some(held) = held {
-            // Before anything of the report: the lease counts from here.
+            // Read the clock before building the report: the lease counts from here.
             let sent_us = node.clock.boot_us();
             let (session, mut renewed) = match renewals.take() {
                 Some((leader_term, session, renewed)) if leader_term == held.leader_term => (session, renewed),
@@ -143,7 +143,7 @@ async fn here(node: &Arc<Node>) {
     }
 }
 
-/// Serves what this node asks of the limits, while it leads.
+/// Serves this node's own allowance requests while it is the leader.
 async fn serve_here(node: &Arc<Node>) {
     let mut requests = node.request_queue().watch();
     loop {
@@ -162,13 +162,13 @@ async fn serve_here(node: &Arc<Node>) {
         };
         tokio::select! {
             () = changed => {}
-            // A newer request, or none.
+            // The request was replaced or cleared.
             changed = requests.changed() => if changed.is_err() { return },
         }
     }
 }
 
-/// Closes the standing shares that this node recalls from itself, while it leads.
+/// Closes this node's own recalled standing shares while it is the leader.
 async fn recall_here(node: &Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
     loop {
@@ -188,7 +188,7 @@ async fn recall_here(node: &Arc<Node>) {
     }
 }
 
-/// Reports to another node while it leads.
+/// Runs a session with a remote leader until it fails or the leader changes.
 async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
     let link = match node.peers.link(leader).await {
         Ok(link) => link,
@@ -205,7 +205,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
         .max_decoding_message_size(MESSAGE_BYTES_MAX)
         .max_encoding_message_size(MESSAGE_BYTES_MAX);
 
-    // Read before the report is handed over: the lease that answers it counts from here.
+    // Read the clock before sending the report: the lease in its reply counts from here.
     let mut sent_us = node.clock.boot_us();
     let mut sequence = 1;
     if send.try_send(message(node, sequence, true)).is_err() {
@@ -225,7 +225,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
     };
     let (mut answered, mut news, mut moved) = (false, false, false);
     let mut began_at = None;
-    // What another leader did not answer is asked again.
+    // Resend a request that a previous leader left without a reply.
     requests.mark_changed();
     let mut deadline = Instant::now() + node.timing.silence;
     let mut next = Instant::now() + node.timing.report;
@@ -252,7 +252,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                     Ok(recalls) => node.recalled(&recalls),
                     Err(error) => return SessionEnd::Broken(format!("what the leader recalls: {error}")),
                 },
-                // It answers the one report that is on the way, and its lease counts from when that was sent.
+                // The reply to the one report in flight. Its lease counts from when that report was sent.
                 Ok(Some(said)) if said.sequence == sequence => {
                     let Advice { tick_us, wall_ms, committed, lease_ttl_us: ttl_us, read_index, .. } = said;
                     if ttl_us > 0 {
@@ -287,7 +287,8 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                 }
             }
             _ = stopping.changed() => {
-                // Said once, and the stream is given a moment to carry it; if it is lost, silence says the same later.
+                // Send the goodbye once, and give the stream a moment to deliver it. If it is lost, a timeout has the
+                // same effect later.
                 if send.try_send(message(node, sequence + 1, false)).is_ok() {
                     let _: Result<_, _> = tokio::time::timeout(PAUSE, async {
                         while let Ok(Some(_)) = advice.message().await {}

@@ -1,5 +1,5 @@
-//! What nodes ask of the leader: the serving side. Everything is answered by the node's own methods; here it becomes
-//! messages.
+//! The gRPC service for requests from nodes to the leader. The node's own methods do the work; this module converts to
+//! and from messages.
 
 use crate::{
     adapt::network::MESSAGE_BYTES_MAX,
@@ -37,10 +37,11 @@ use std::{
 use tokio::sync::broadcast;
 use tonic::{Request, Response, Status, Streaming};
 
-/// The longest that a caller may have the leader wait.
+/// Upper limit on the timeouts that a caller may request.
 const PATIENCE_MAX: Duration = Duration::from_secs(60);
 
-/// Serves the leader's part to members. Holds the node weakly: a server that outlives it answers that it has stopped.
+/// The leader's gRPC service for members. Holds the node weakly: a server that outlives the node responds that it has
+/// stopped.
 #[derive(Clone)]
 pub struct LeaderService {
     node: Weak<Node>,
@@ -74,9 +75,10 @@ fn encode<T: serde::Serialize>(value: &T) -> Result<Bytes, Status> {
     codec::encode(value).map_err(|error| Status::internal(error.to_string()))
 }
 
-/// Refuses a proposal that its caller may not make. The actor in the log is who the caller has proved to be, or an operator whom a voter
-/// has authenticated: a voter holds the key of the cluster's authority and is worth an admin. A member that may vote and does not yet is
-/// worth a learner. Everything else that nodes propose is proposed by the leader itself.
+/// Rejects a proposal that its caller may not make. The actor in the log is either the authenticated caller, or an
+/// operator that a voter has authenticated: a voter holds the cluster's CA key and is as trusted as an admin. A member
+/// that is eligible but not yet a voter cannot act for operators. All other node commands are proposed by the leader
+/// itself.
 fn permit(node: &Node, caller: AuthenticatedNode, proposal: &Proposal) -> Result<(), Status> {
     if !node.is_eligible(caller.node) {
         return Err(Status::permission_denied(format!("node {} has no vote and proposes nothing", caller.node)));
@@ -212,11 +214,11 @@ impl leader_server::Leader for LeaderService {
     }
 }
 
-/// What is said to a member once it is known.
+/// A reply to a member that is still being computed.
 type PendingReply = BoxFuture<'static, Result<Advice, Status>>;
 
-/// One member's session, on the leader. A lease waits for a majority and an answer for an entry of the log: each goes out
-/// when it is there.
+/// One member's session on the leader. A lease waits for a quorum round, and an allowance reply waits for a log entry.
+/// Each is sent as soon as it is ready.
 struct MemberSession {
     node: Weak<Node>,
     leader_state: Arc<LeaderState>,
@@ -224,23 +226,23 @@ struct MemberSession {
     id: SessionId,
     renewals: Renewals,
     reports: Streaming<Report>,
-    /// What answers the last report.
+    /// The pending reply to the last report.
     advice: Option<PendingReply>,
-    /// What answers the last request for allowances.
+    /// The pending reply to the last allowance request.
     answer: Option<PendingReply>,
-    /// Standing shares that are wanted back, of any node.
+    /// Recalls of standing shares, for all nodes.
     recalls: broadcast::Receiver<Arc<[Recall]>>,
 }
 
 impl MemberSession {
-    /// What to say next, while this leader leads; `None` when the member has ended the session.
+    /// The next message for the member; `None` when the member has closed the session. Fails once this leadership ends.
     async fn next(&mut self) -> Result<Option<Advice>, Status> {
         let Some(mut leader_state) = self.node.upgrade().map(|node| node.watch_leader_state()) else {
             return Err(Status::unavailable("this node has stopped"));
         };
         let leader_term = self.leader_state.leader_term;
         let over = async {
-            // An error means that the node is gone, which ends its time as leader as well.
+            // An error means that the node is gone, which also ends its leadership.
             let _: Result<_, _> = leader_state
                 .wait_for(|now| now.as_ref().is_none_or(|leader_state| leader_state.leader_term != leader_term))
                 .await
@@ -269,8 +271,8 @@ impl MemberSession {
         }
     }
 
-    /// Begins to answer. A member has one of each kind on the way at a time; if it sends another, it does not wait for
-    /// the one before any more.
+    /// Starts processing a report or an allowance request. A member has one of each kind in flight. If it sends
+    /// another, it no longer waits for the previous reply, which is dropped.
     fn take(&mut self, report: Report) -> Result<(), Status> {
         self.proved.speaks_for(report.node)?;
         let node = self.node.upgrade().ok_or_else(|| Status::unavailable("this node has stopped"))?;
@@ -319,7 +321,7 @@ impl MemberSession {
     }
 }
 
-/// Serves a member's request for allowances, which it may make for itself alone.
+/// Serves a member's allowance request. A member may only request allowances for itself.
 fn serve(node: &Arc<Node>, member: NodeId, record: &[u8]) -> Result<PendingReply, Status> {
     if record.len() > ACQUIRE_BYTES_MAX {
         return Err(Status::resource_exhausted(format!("a request for allowances of {} bytes", record.len())));
@@ -331,7 +333,7 @@ fn serve(node: &Arc<Node>, member: NodeId, record: &[u8]) -> Result<PendingReply
     let (node, request, bytes) = (Arc::clone(node), acquire.request, record.len());
     Ok(Box::pin(async move {
         let answer = node.lead_acquire(acquire, bytes).await;
-        // After an error the node asks the next leader again.
+        // After an error the node retries with the next leader.
         let answer = answer.map_err(|why| Status::failed_precondition(format!("not served: {why:?}")))?;
         let shares = if answer.shares.is_empty() { Bytes::new() } else { encode(&answer.shares)? };
         Ok(Advice { answer: encode(&answer)?, shares, request, ..Advice::default() })
@@ -362,8 +364,8 @@ impl From<peer::FenceState> for FenceState {
             peer::FenceState::Applied => Self::Applied,
             peer::FenceState::Expired => Self::Expired,
             peer::FenceState::ServingIsolated => Self::ServingIsolated,
-            // What a later release may say is not known to be enforced, and what a leader without leases did not hear of
-            // either.
+            // Treat these as not known to be enforced: a state from a later release, and `Unreachable` from a leader
+            // without leases.
             peer::FenceState::Pending | peer::FenceState::Unreachable | peer::FenceState::Unspecified => Self::Pending,
         }
     }

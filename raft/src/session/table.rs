@@ -1,9 +1,9 @@
-//! The leader's table of members: when each was last heard of, and what it said. A plain value: time comes in as an
-//! argument, and nothing here sends or waits.
+//! The leader's member table: the time and content of each member's last report. A plain value: time is passed in, and
+//! nothing here sends or waits.
 //!
-//! A table is opened when a leader begins to lead and dropped when it ends: what an earlier leader knew does not count.
-//! Therefore silence is measured from the later of the last report and the opening, or a new leader would call everybody
-//! unreachable before they could find it; and that of a newcomer from when it became a member, or an old leader would do the same.
+//! A table lasts for one leadership, so an earlier leader's knowledge does not count. Silence is measured from the last
+//! report, or from when this leader first knew of the member if that is later. Otherwise a new leader would declare all
+//! members silent before they could find it, and an established leader would do the same to a new member.
 
 use machine::member::NodeId;
 use std::{
@@ -11,31 +11,31 @@ use std::{
     time::Duration,
 };
 
-/// What a member says of itself, each time.
+/// The status that a member sends in every report.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub(crate) struct MemberReport {
-    /// The number of the last entry whose View all its workers enforce.
+    /// The index of the last entry whose View all its workers enforce.
     pub(crate) enforced: u64,
-    /// Its UTC when it said so, in milliseconds since the Unix epoch.
+    /// Its UTC at the time of the report, in milliseconds since the Unix epoch.
     pub(crate) utc_ms: u64,
-    /// SHA-256 of the authority that signed its certificate.
+    /// SHA-256 of the CA that signed its certificate.
     pub(crate) authority_sha256: Vec<u8>,
-    /// When its certificate ends.
+    /// When its certificate expires.
     pub(crate) not_after_ms: u64,
-    /// The newest endorsement that it shows.
+    /// The revision of the newest endorsement that it presents; 0 for none.
     pub(crate) endorsed_at: u64,
-    /// Its disk has less room than its low watermark.
+    /// Whether its free disk space is below its low watermark.
     pub(crate) disk_low: bool,
-    /// It is stopping, and has given its lease up: do not wait for it.
+    /// Whether it is stopping and has given up its lease, so that fences need not wait for it.
     pub(crate) leaving: bool,
 }
 
-/// What was last heard of a member.
+/// A member's last report.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct LastReport {
-    /// When, by this machine's boot clock.
+    /// Arrival time, by this machine's boot clock.
     pub(crate) at_us: u64,
-    /// What.
+    /// The report's content.
     pub(crate) said: MemberReport,
 }
 
@@ -45,18 +45,18 @@ pub(crate) struct MemberTable {
     opened_us: u64,
     silence_us: u64,
     members: BTreeMap<NodeId, LastReport>,
-    /// Since when this leader knows of each member.
+    /// When this leader first knew of each member.
     known_us: BTreeMap<NodeId, u64>,
 }
 
 impl MemberTable {
-    /// An empty table, opened now. Who is silent for longer than `silence` is unreachable.
+    /// Creates an empty table. A member that is silent for longer than `silence` is unreachable.
     pub(crate) fn open(now_us: u64, silence: Duration) -> Self {
         let silence_us = u64::try_from(silence.as_micros()).unwrap_or(u64::MAX);
         Self { opened_us: now_us, silence_us, members: BTreeMap::new(), known_us: BTreeMap::new() }
     }
 
-    /// Takes a report. Returns whether it could settle a fence.
+    /// Records a report. Returns whether it could settle a fence.
     pub(crate) fn report(&mut self, node: NodeId, now_us: u64, said: MemberReport) -> bool {
         let news = self
             .members
@@ -66,12 +66,12 @@ impl MemberTable {
         news
     }
 
-    /// What was last heard of a member.
+    /// A member's last report.
     pub(crate) fn heard(&self, node: NodeId) -> Option<&LastReport> {
         self.members.get(&node)
     }
 
-    /// Who the members are: what others have said is forgotten.
+    /// Sets the current members, and drops the reports of all other nodes.
     pub(crate) fn set_members(&mut self, members: &BTreeSet<NodeId>, now_us: u64) {
         self.members.retain(|node, _| members.contains(node));
         self.known_us.retain(|node, _| members.contains(node));
@@ -80,26 +80,26 @@ impl MemberTable {
         }
     }
 
-    /// How long this leader has not heard of a member, at most since it knows of it.
+    /// How long a member has been silent, counted at most from when this leader first knew of it.
     pub(crate) fn silent_us(&self, node: NodeId, now_us: u64) -> u64 {
         let heard_us = self.members.get(&node).map(|heard| heard.at_us);
         let since = heard_us.max(self.known_us.get(&node).copied()).unwrap_or(now_us);
         now_us.saturating_sub(since)
     }
 
-    /// How long this leader leads.
+    /// How long this node has been the leader.
     pub(crate) fn open_us(&self, now_us: u64) -> u64 {
         now_us.saturating_sub(self.opened_us)
     }
 
-    /// Whether a member was heard of lately and is not on its way out of the process.
+    /// Whether a member has reported recently and is not stopping.
     pub(crate) fn reachable(&self, node: NodeId, now_us: u64) -> bool {
         self.members
             .get(&node)
             .is_some_and(|heard| !heard.said.leaving && now_us.saturating_sub(heard.at_us) <= self.silence_us)
     }
 
-    /// The UTC of each of these members now, by what it last said plus what has passed since, if it is reachable.
+    /// The current UTC of each reachable one of these members: its last reported value plus the time elapsed since.
     pub(crate) fn utc_ms(&self, members: impl Iterator<Item = NodeId>, now_us: u64) -> Vec<u64> {
         members
             .filter(|node| self.reachable(*node, now_us))

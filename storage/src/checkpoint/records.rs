@@ -1,4 +1,4 @@
-//! How a record lies in sled, and the running total that proves a checkpoint complete.
+//! The layout of records in sled, and the running total that proves a checkpoint complete.
 
 use std::fmt;
 
@@ -11,13 +11,15 @@ use crate::KeyValue;
 const MARKER: u8 = 0;
 const RECORD: u8 = 1;
 const PART: u8 = 2;
-/// The layout of the marker and the records. Another one is not worth reading: a checkpoint is rebuilt.
+/// Layout version of the marker and the records. Other versions are not read: the checkpoint is rebuilt instead.
 const FORMAT: u32 = 1;
-/// Values are split into parts of this size. A leaf of sled holds up to 17 of them, and one of more than 128 KiB gets a file of its own.
+/// Values are split into parts of this size. A sled leaf holds up to 17 of them, and a leaf over 128 KiB gets its own
+/// file.
 const PART_BYTES: usize = 4 << 10;
 const RECORD_HEADER: usize = 8;
 
-/// The records of a checkpoint in sum: a number, and a sum of checksums that any missing, stale or foreign record changes.
+/// The totals of a checkpoint: the record count, and a sum of checksums that any missing, stale or foreign record
+/// changes.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(super) struct Total {
     pub(super) count: u64,
@@ -45,7 +47,7 @@ impl fmt::Display for Total {
     }
 }
 
-/// What a record contributes to the total.
+/// A record's contribution to the total.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct RecordChecksum {
     crc: u32,
@@ -62,7 +64,7 @@ impl RecordChecksum {
         RecordChecksum { crc: crc.finalize(), key: key.len() as u32, value: value.len() as u32 }
     }
 
-    /// The stamp in front of a stored record's value.
+    /// Parses the checksum and length in front of a stored record's value.
     pub(super) fn stored(key: &[u8], head: &[u8]) -> Option<RecordChecksum> {
         Some(RecordChecksum { crc: u32_at(head, 0)?, key: key.len() as u32, value: u32_at(head, 4)? })
     }
@@ -76,7 +78,7 @@ impl RecordChecksum {
         u64::from(self.key) + u64::from(self.value)
     }
 
-    /// Spread over 64 bits, so that sums of different sets differ.
+    /// Mixes the checksum over 64 bits, so that different sets of records have different sums.
     fn mixed(&self) -> u64 {
         let mut mixed = (u64::from(self.value) << 32 | u64::from(self.crc)).wrapping_add(0x9e37_79b9_7f4a_7c15);
         mixed = (mixed ^ (mixed >> 30)).wrapping_mul(0xbf58_476d_1ce4_e5b9);
@@ -105,7 +107,7 @@ pub(super) fn part_key(key: &[u8], part: u32) -> Vec<u8> {
     stored
 }
 
-/// The record's own value in sled, and the parts after it.
+/// Splits a value into the head, which is stored under the record's key, and the remaining parts.
 pub(super) fn split<'a>(stamp: &RecordChecksum, value: &'a [u8]) -> (Vec<u8>, impl Iterator<Item = &'a [u8]>) {
     let (first, rest) = value.split_at_checked(PART_BYTES).unwrap_or((value, &[]));
     let mut head = Vec::with_capacity(RECORD_HEADER + first.len());
@@ -134,8 +136,8 @@ pub(super) fn decode_marker(bytes: &[u8]) -> Option<(Total, Bytes)> {
     Some((total, Bytes::copy_from_slice(bytes.get(32..)?)))
 }
 
-/// The records of a checkpoint, each verified as it is read. It ends early at one that is damaged: whether they were all is said in
-/// the end.
+/// An iterator over a checkpoint's records, each verified as it is read. It ends early at a damaged record.
+/// Completeness is only checked at the end.
 pub struct Records {
     db: sled::Db,
     iter: sled::Iter,
@@ -148,13 +150,13 @@ impl Records {
         Records { db: db.clone(), iter: db.scan_prefix([RECORD]), total: Total::default(), failed: None }
     }
 
-    /// Reads what has not been read, and adds it all up; or why it cannot be had.
+    /// Reads the remaining records and returns the total, or the reason why a record is unreadable.
     pub(super) fn finish(mut self) -> Result<Total, String> {
         self.by_ref().for_each(drop);
         self.failed.map_or(Ok(self.total), Err)
     }
 
-    /// The next record with its stamp, or why it cannot be had.
+    /// The next record with its checksum, or the reason why it is unreadable.
     fn step(&mut self) -> Option<Result<(RecordChecksum, KeyValue), String>> {
         let (db, iter) = (&self.db, &mut self.iter);
         match guarded(|| iter.next().transpose()) {

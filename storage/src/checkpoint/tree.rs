@@ -1,4 +1,4 @@
-//! The only file that calls sled. Every call may panic on damaged files, and is caught.
+//! The only file that calls sled. Any call may panic on damaged files, so panics are caught.
 
 use std::fs::File;
 use std::io;
@@ -14,22 +14,23 @@ use super::records::{self, RecordChecksum, Records, Total};
 use crate::Error;
 use crate::fs::before_sync;
 
-/// sled's page cache. The state itself is in memory anyway; this serves the scan at start and the lookups of a commit.
+/// Size of sled's page cache. The state itself is in memory anyway, so this only serves the startup scan and a commit's
+/// lookups.
 const CACHE_BYTES: u64 = 64 << 20;
-/// sled cannot free a page's old versions (some 4 KiB for each write) before the batch ends, so one batch of 20,000 writes takes 80 MiB
-/// for the moment; a million would take gigabytes.
+/// Maximum writes in one batch. sled cannot free a page's old versions (about 4 KiB per write) before the batch ends,
+/// so 20,000 writes temporarily take 80 MiB, and a million would take gigabytes.
 const BATCH_WRITES: usize = 20_000;
 const BATCH_BYTES: usize = 16 << 20;
-/// sled's threads may hold its lock a little longer than its handle lives.
+/// How long to wait for sled's file lock. Its threads may hold the lock a little longer than its handle lives.
 const LOCK_WAIT: Duration = Duration::from_secs(10);
 
-/// sled's files in use.
+/// An open sled database.
 pub(super) struct SledTree {
     dir: PathBuf,
     db: sled::Db,
 }
 
-/// Writes to sled, gathered for one batch. Of several to one key the last counts.
+/// The writes collected for one batch. The last write to a key wins.
 #[derive(Default)]
 pub(super) struct Writes {
     batch: Batch,
@@ -50,18 +51,18 @@ impl Writes {
         self.batch.remove(key);
     }
 
-    /// Whether one batch should not hold more.
+    /// Whether the batch has reached its maximum size.
     pub(super) fn full(&self) -> bool {
         self.count >= BATCH_WRITES || self.bytes >= BATCH_BYTES
     }
 
-    /// Whether to write them where nothing is gained by having many in one batch.
+    /// Whether the batch is large enough to write when atomicity is not needed.
     pub(super) fn enough(&self) -> bool {
         self.count >= BATCH_WRITES / 10 || self.bytes >= BATCH_BYTES / 10
     }
 }
 
-/// Why sled did not do as asked.
+/// Why a call to sled failed.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum SledError {
     #[error("{0}")]
@@ -70,14 +71,15 @@ pub(super) enum SledError {
     Panic(String),
 }
 
-/// Whether there is anything that could be a checkpoint.
+/// Whether the directory has files that could be a checkpoint.
 pub(super) fn exists(dir: &Path) -> bool {
     dir.join("db").exists() || dir.join("conf").exists()
 }
 
 /// Deletes the files; the directory stays, empty.
 pub(super) fn delete(dir: &Path) -> Result<(), Error> {
-    // Emptied first: after a failure sled's threads may hold its files, and their space, for as long as this process lives.
+    // Truncate first: after a failure, sled's threads may keep the files open, and their space in use, until the
+    // process exits.
     for file in files(dir)? {
         match File::options().write(true).truncate(true).open(&file) {
             Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(Error::io(&file, "empty", error)),
@@ -91,17 +93,18 @@ pub(super) fn delete(dir: &Path) -> Result<(), Error> {
 }
 
 impl SledTree {
-    /// Opens or makes it. The outer error is this machine's, the inner one says what is wrong with the files.
+    /// Opens or creates the database. The outer error is a failure of this machine. The inner error says what is wrong
+    /// with the files.
     pub(super) fn open(dir: &Path) -> Result<Result<SledTree, String>, Error> {
         crate::fs::Fs::create_dir(&crate::fs::Real, dir).map_err(|error| Error::io(dir, "create", error))?;
         remove_leftovers(dir)?;
         wait_for_lock(dir)?;
-        // Not flushed behind our back: commits do it, and sync afterwards.
+        // No background flushing: each commit flushes and then syncs.
         let config = sled::Config::new().path(dir).cache_capacity(CACHE_BYTES).flush_every_ms(None);
         Ok(guarded(|| config.open()).map(|db| SledTree { dir: dir.to_owned(), db }).map_err(|fault| fault.to_string()))
     }
 
-    /// The marker, and the total that it promises.
+    /// The stored marker, with the expected total.
     pub(super) fn marker(&self) -> Result<Option<(Total, Bytes)>, String> {
         match guarded(|| self.db.get(records::marker_key())).map_err(|fault| fault.to_string())? {
             Some(bytes) => Ok(Some(records::decode_marker(&bytes).ok_or("its marker does not match its checksum")?)),
@@ -109,12 +112,12 @@ impl SledTree {
         }
     }
 
-    /// Everything, verified and added up as it is read.
+    /// All records, verified and totalled as they are read.
     pub(super) fn records(&self) -> Records {
         Records::new(&self.db)
     }
 
-    /// The writes that add, replace or remove a record, whatever is there.
+    /// Adds the writes that insert, replace or remove a record, depending on what is stored.
     pub(super) fn change(
         &self,
         writes: &mut Writes,
@@ -139,12 +142,13 @@ impl SledTree {
         }
     }
 
-    /// From here to [`SledTree::finish`] a crash leaves something that is not taken for a checkpoint.
+    /// Removes the marker, so that a crash before [`SledTree::finish`] leaves data that is not mistaken for a
+    /// checkpoint.
     pub(super) fn begin(&self, writes: &mut Writes) {
         writes.remove(records::marker_key().to_vec());
     }
 
-    /// Writes what has been gathered, all or nothing.
+    /// Writes the collected batch atomically.
     pub(super) fn apply(&self, writes: &mut Writes) -> Result<(), Error> {
         let Writes { batch, count, .. } = std::mem::take(writes);
         let applied = guarded(|| self.db.apply_batch(batch)).map_err(|fault| self.error("write", fault));
@@ -164,7 +168,7 @@ impl SledTree {
         guarded(|| self.db.size_on_disk()).unwrap_or_default()
     }
 
-    /// Closes it, even if sled panics in doing so.
+    /// Closes the database, catching any panic from sled.
     pub(super) fn close(self) {
         drop(catch_unwind(AssertUnwindSafe(move || drop(self.db))));
     }
@@ -177,7 +181,7 @@ impl SledTree {
     }
 }
 
-/// The writes that add a record which is not there yet.
+/// Adds the writes that insert a record which does not exist yet.
 pub(super) fn add(writes: &mut Writes, total: &mut Total, key: &[u8], value: &[u8]) -> Result<(), Error> {
     if key.len().saturating_add(value.len()) > u32::MAX as usize {
         return Err(Error::refused(format!("a record of {} bytes", value.len())));
@@ -192,8 +196,8 @@ pub(super) fn add(writes: &mut Writes, total: &mut Total, key: &[u8], value: &[u
     Ok(())
 }
 
-/// Frees the versions of pages that these writes have replaced. Left to itself sled frees a few with each later call, far fewer than a
-/// batch makes: without this, writing a million records left 5 GiB behind (with it, 0.2).
+/// Frees the page versions that these writes have replaced. By itself, sled frees only a few with each later call, far
+/// fewer than a batch creates. Without this, writing a million records left 5 GiB allocated (with it, 0.2 GiB).
 fn collect_garbage(writes: usize) {
     // A round frees up to eight bags of 62; each write leaves about two versions behind.
     for _ in 0..=writes * 2 / (8 * 62) * 2 {
@@ -201,7 +205,7 @@ fn collect_garbage(writes: usize) {
     }
 }
 
-/// Calls sled; a panic is an error like others.
+/// Calls sled, converting a panic into an error.
 pub(super) fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, SledError> {
     match catch_unwind(AssertUnwindSafe(call)) {
         Ok(result) => result.map_err(SledError::Sled),
@@ -213,7 +217,7 @@ pub(super) fn guarded<T>(call: impl FnOnce() -> sled::Result<T>) -> Result<T, Sl
     }
 }
 
-/// A crash while sled wrote its index of pages leaves files that it trips over.
+/// Removes the files left by a crash while sled was writing its page index. sled fails on them.
 fn remove_leftovers(dir: &Path) -> Result<(), Error> {
     for file in files(dir)? {
         if file.extension().is_some_and(|extension| extension == "generating") {
@@ -223,7 +227,8 @@ fn remove_leftovers(dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// Told apart from damage, because a checkpoint in use must not be deleted.
+/// Waits for sled's file lock. A held lock is reported separately from damage, because a checkpoint in use must not be
+/// deleted.
 fn wait_for_lock(dir: &Path) -> Result<(), Error> {
     let file = match File::open(dir.join("db")) {
         Ok(file) => file,
@@ -239,7 +244,7 @@ fn wait_for_lock(dir: &Path) -> Result<(), Error> {
     Ok(())
 }
 
-/// sled's flush only starts the writing of its file; this waits until files and names are on the disk.
+/// Syncs all files and directories. sled's flush only starts the write-back; this waits until it is on disk.
 fn sync_all(dir: &Path) -> Result<(), Error> {
     for place in [dir.to_owned(), dir.join("blobs")] {
         for file in files(&place)? {

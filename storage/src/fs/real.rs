@@ -11,12 +11,12 @@ use super::{File, Fs, before_sync};
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Real;
 
-/// Directories are for the owner alone: they hold key hashes, identities and private keys.
+/// Directories are accessible only to their owner: they hold key hashes, identities and private keys.
 const DIR_MODE: u32 = 0o700;
 const FILE_MODE: u32 = 0o600;
 
 impl Real {
-    /// Opens a file that may belong to another user, on a disk that may be read-only.
+    /// Opens a file read-only, because it may belong to another user or be on a read-only disk.
     pub(crate) fn open_to_read(path: &Path) -> io::Result<Box<dyn File>> {
         Ok(Box::new(RealFile(OpenOptions::new().read(true).open(path)?)))
     }
@@ -107,7 +107,7 @@ impl File for RealFile {
     }
 
     fn release(&self) -> io::Result<()> {
-        // To cut a file to the length that it has frees what is allocated behind it.
+        // Truncating a file to its current length frees the space allocated beyond it.
         self.0.set_len(self.0.metadata()?.len())
     }
 }

@@ -1,7 +1,9 @@
-//! A disk in memory that behaves as badly as a disk may: it forgets names and contents that were not synced, keeps unsynced writes in
-//! any part and order, fills up, and fails to sync in the way of kernels, which then take the lost pages for clean.
+//! An in-memory disk that behaves as badly as a real one may. It forgets names and contents that were not synced, keeps
+//! any subset of the unsynced writes in any order, and fills up. Its syncs can fail the way they do in kernels, which
+//! then mark the lost pages as clean.
 //!
-//! Deterministic: what survives a power cut follows from a seed. Faults are counted in steps; each operation that changes the disk is one.
+//! It is deterministic: a seed decides what survives a power cut. Faults are scheduled in steps, and each operation
+//! that changes the disk is one step.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -13,20 +15,20 @@ use super::{File, Fs};
 /// Unsynced writes survive in pieces of this size, as sectors of a disk do.
 const SECTOR_BYTES: usize = 512;
 
-/// The simulated disk. Clones are the same disk.
+/// The simulated disk. Clones share the same disk.
 #[derive(Debug, Clone, Default)]
 pub struct SimulatedDisk {
     disk: Arc<Mutex<DiskState>>,
 }
 
-/// What a power cut does to what was not synced.
+/// The effect of a power cut on unsynced data.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Loss {
     /// Everything unsynced is gone.
     All,
-    /// Everything unsynced happens to be there.
+    /// Everything unsynced survives.
     Nothing,
-    /// Any part of it, following from the seed.
+    /// A random subset survives, determined by this seed.
     Some(u64),
 }
 
@@ -57,7 +59,7 @@ struct FileContents {
     durable: Vec<u8>,
     /// Writes since the last sync.
     pending: Vec<(usize, Vec<u8>)>,
-    /// Up to where room is held. A power cut gives it back.
+    /// The offset up to which space is reserved. A power cut releases it.
     reserved: u64,
 }
 
@@ -78,13 +80,14 @@ impl SimulatedDisk {
         disk.power_ends_at = Some(disk.steps + steps);
     }
 
-    /// Lets the first sync after this many more steps fail. What it should have saved is lost although later syncs succeed.
+    /// Makes the first sync after this many more steps fail. The data it should have saved is lost, although later
+    /// syncs succeed.
     pub fn sync_fails_after(&self, steps: u64) {
         let mut disk = self.disk();
         disk.sync_fails_at = Some(disk.steps + steps);
     }
 
-    /// Limits (or, with `None`, frees) the space for file contents.
+    /// Limits the space for file contents; `None` removes the limit.
     pub fn limit(&self, bytes: Option<u64>) {
         self.disk().capacity = bytes;
     }
@@ -107,7 +110,7 @@ impl SimulatedDisk {
         Ok(())
     }
 
-    /// The disk as the next start of the machine finds it. The old one is dead: all its open files fail.
+    /// Cuts the power, and returns the disk as the next boot finds it. The old disk is dead: all its open files fail.
     pub fn power_cut(&self, loss: Loss) -> SimulatedDisk {
         let mut disk = self.disk();
         disk.power_ends_at = Some(0);
@@ -122,17 +125,17 @@ impl SimulatedDisk {
         SimulatedDisk { disk: Arc::new(Mutex::new(survivor)) }
     }
 
-    /// The disk as the next process finds it after this one was killed with the power on: nothing is lost yet, and nothing synced
-    /// either. The old one is dead: all its open files fail.
+    /// Kills the process with the power on, and returns the disk as the next process finds it. Nothing is lost yet, and
+    /// nothing more is synced. The old disk is dead: all its open files fail.
     pub fn killed(&self) -> SimulatedDisk {
         let mut disk = self.disk();
-        // Under one lock: nothing may be synced between the copy and the end.
+        // Under one lock, so that nothing is synced between copying the disk and killing it.
         let survivor = disk.copy();
         disk.power_ends_at = Some(0);
         survivor
     }
 
-    /// Another disk with the same on it, without the faults that were ordered for this one.
+    /// A copy of the disk, without the faults scheduled for this one.
     pub fn copy(&self) -> SimulatedDisk {
         self.disk().copy()
     }
@@ -219,7 +222,7 @@ impl NameChange {
 }
 
 impl FileContents {
-    /// What it takes of the disk.
+    /// The disk space that the file uses, including its reservation.
     fn takes(&self) -> u64 {
         (self.now.len() as u64).max(self.reserved)
     }
@@ -238,7 +241,7 @@ impl FileContents {
         let mut bytes = self.durable.clone();
         for (offset, written) in &self.pending {
             let mut at = *offset;
-            // Pieces end at sector borders of the file, not of the write.
+            // Pieces end at the file's sector boundaries, regardless of where the write starts.
             let mut rest = written.as_slice();
             while !rest.is_empty() {
                 let piece = (SECTOR_BYTES - at % SECTOR_BYTES).min(rest.len());
@@ -337,7 +340,7 @@ impl File for SimulatedFile {
         disk.step()?;
         let space = disk.capacity.map_or(u64::MAX, |capacity| capacity.saturating_sub(disk.used()));
         let contents = disk.contents(self.id)?;
-        // Only what lies past the end, and past what is reserved, takes space.
+        // Only bytes beyond both the end of the file and its reservation take new space.
         let inside = contents.takes().saturating_sub(offset);
         let fits = bytes.len().min(inside.saturating_add(space).min(usize::MAX as u64) as usize);
         let written = bytes.get(..fits).unwrap_or_default();
@@ -388,7 +391,7 @@ impl File for SimulatedFile {
         Ok(())
     }
 
-    /// Not a step: a power cut forgets it, whenever it comes.
+    /// Not counted as a step: a power cut drops the reservation whenever it happens.
     fn reserve(&self, offset: u64, bytes: u64) -> io::Result<()> {
         let mut disk = self.disk.disk();
         disk.powered()?;
@@ -410,12 +413,12 @@ impl File for SimulatedFile {
     }
 }
 
-/// A coin for each unsynced piece.
+/// Decides at random whether each unsynced piece survives.
 #[derive(Debug)]
 struct Chance {
     loss: Loss,
     state: u64,
-    /// How likely survival is, in 256ths: some cuts lose nearly all, some nearly nothing.
+    /// The probability of survival, in 256ths: some power cuts lose nearly everything, some nearly nothing.
     odds: u64,
 }
 

@@ -1,30 +1,30 @@
-//! What a test makes the operating system's syncs get wrong. Nothing, outside of tests: only a node that was started to be lied to
-//! calls [`go_wrong`].
+//! Fault injection for the operating system's syncs. Inactive outside of tests: only a node started with fault
+//! injection calls [`go_wrong`].
 
 use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread;
 use std::time::Duration;
 
-/// What goes wrong.
+/// The faults to inject.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DiskFault {
-    /// Every sync takes so much longer.
+    /// Extra delay for every sync.
     pub sync_delay_ms: u64,
-    /// Syncs fail, and what they should have saved stays unsaved.
+    /// Whether syncs fail without saving anything.
     pub sync_fails: bool,
 }
 
 static SYNC_DELAY_MS: AtomicU64 = AtomicU64::new(0);
 static SYNC_FAILS: AtomicBool = AtomicBool::new(false);
 
-/// From now on, in this process.
+/// Injects these faults into all later syncs of this process.
 pub fn go_wrong(wrong: DiskFault) {
     SYNC_DELAY_MS.store(wrong.sync_delay_ms, Ordering::Relaxed);
     SYNC_FAILS.store(wrong.sync_fails, Ordering::Relaxed);
 }
 
-/// Before each sync of a file or a directory.
+/// Applies the injected faults. Called before each sync of a file or a directory.
 pub(crate) fn before_sync() -> io::Result<()> {
     let delay_ms = SYNC_DELAY_MS.load(Ordering::Relaxed);
     if delay_ms > 0 {

@@ -1,4 +1,5 @@
-//! What the log holds, in memory: a position for each entry, the latest entries themselves, and the vote, committed and purged markers.
+//! The log's in-memory index: the location of each entry, the latest entries themselves, and the vote, committed and
+//! purged markers.
 //!
 //! Entries are a contiguous run of indexes. No I/O here.
 
@@ -6,12 +7,13 @@ use std::collections::VecDeque;
 
 use bytes::Bytes;
 
-/// Where an entry lies.
+/// Where an entry is stored.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum EntryLocation {
-    /// In a segment. The segment's number modulo 2³² is enough: more segments than that never live at once.
+    /// In a segment. The segment's number modulo 2³² is enough, because that many segments never exist at once.
     Stored { segment: u32, len: u32, offset: u64 },
-    /// Not written yet; the ticket tells it from an earlier entry of the same index that was truncated in the queue.
+    /// Not written yet. The ticket distinguishes it from an earlier entry with the same index that was truncated while
+    /// queued.
     Queued { ticket: u64 },
 }
 
@@ -27,11 +29,11 @@ pub(crate) struct Markers {
 pub(crate) struct LogContents {
     pub(crate) markers: Markers,
     first: u64,
-    /// How many entries, from the first on, are in segments before the oldest one found. Counted, not listed: a segment says how many
-    /// there were, and that may be anything.
+    /// How many entries, starting at `first`, are in segments before the oldest one found. Counted rather than listed,
+    /// because the number comes from a segment and may be arbitrarily large.
     unfound: u64,
     places: VecDeque<EntryLocation>,
-    /// The last entries; everything that is still queued is among them.
+    /// The latest entries, including all that are still queued.
     recent: VecDeque<Bytes>,
     recent_bytes: usize,
 }
@@ -45,7 +47,7 @@ impl LogContents {
         Some(self.first()? + self.unfound + self.places.len() as u64 - 1)
     }
 
-    /// How many can be read.
+    /// The number of readable entries.
     pub(crate) fn len(&self) -> usize {
         self.places.len()
     }
@@ -69,12 +71,13 @@ impl LogContents {
                 self.recent_bytes += bytes.len();
                 self.recent.push_back(bytes);
             }
-            // The recent entries are the last ones without a gap.
+            // The cache must be a contiguous suffix of the log, so an uncached entry clears it.
             None => self.forget_recent(),
         }
     }
 
-    /// Begins with entries that were held when the oldest segment found was begun, and that are in others.
+    /// Starts with the entries that the log held when the oldest segment found was created. They were in earlier
+    /// segments.
     pub(crate) fn begin_unfound(&mut self, first: u64, last: u64) {
         (self.first, self.unfound) = (first, last - first + 1);
     }
@@ -105,7 +108,7 @@ impl LogContents {
         self.markers.purged = Some((index, marker));
     }
 
-    /// Notes where a queued entry was written, if it is still the one.
+    /// Records where a queued entry was written, unless it has been truncated or replaced since.
     pub(crate) fn stored(&mut self, index: u64, ticket: u64, stored: EntryLocation) {
         if let Some(place) = self.slot(index).and_then(|slot| self.places.get_mut(slot))
             && *place == (EntryLocation::Queued { ticket })
@@ -114,7 +117,7 @@ impl LogContents {
         }
     }
 
-    /// Forgets the oldest recent entries beyond this many bytes, except queued ones and the last.
+    /// Evicts the oldest cached entries above `bytes_max`, except queued entries and the last one.
     pub(crate) fn shrink_recent(&mut self, bytes_max: usize) {
         while self.recent_bytes > bytes_max && self.recent.len() > 1 {
             let oldest = self.places.len() - self.recent.len();

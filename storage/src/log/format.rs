@@ -6,13 +6,14 @@
 //! record  = crc u32 | body_crc u32 | len u32 | kind u8, 0 0 0 | index u64 | synced u64 | body | zeros to a multiple of 8
 //! ```
 //!
-//! A record's `crc` covers the rest of its 32-byte header, its own position and the segment's salt, so that neither stale bytes nor
-//! a record copied elsewhere (into the body of another one, say) pass for a record of this place. `body_crc` covers body and padding.
+//! A record's `crc` covers the rest of its 32-byte header, its own offset and the segment's salt. So neither stale
+//! bytes nor a record copied elsewhere (into the body of another one, say) can pass for a record at this position.
+//! `body_crc` covers body and padding.
 //!
-//! `synced` is how a torn tail is told from damage: the length of the segment that was known to be on the disk when this record was
-//! written. Bytes before the largest `synced` of any intact record were durable once: if they do not check, they have been damaged.
-//! Bytes after it may be what a power cut left of an unacknowledged batch. `durable` says the same for the records at the head, which
-//! are synced before the segment gets its name.
+//! `synced` distinguishes a torn tail from damage. It is the length of the segment that was known to be on the disk
+//! when this record was written. Bytes before the largest `synced` of any intact record were once durable, so a
+//! checksum failure there is damage. Bytes after it may be the remains of an unacknowledged batch after a power cut.
+//! `durable` does the same for the records at the head, which are synced before the segment gets its final name.
 
 use crc32fast::Hasher;
 
@@ -22,25 +23,26 @@ pub(crate) const FORMAT: u32 = 1;
 pub(crate) const SEGMENT_HEADER: u64 = 64;
 pub(crate) const RECORD_HEADER: u64 = 32;
 const ALIGNMENT: u64 = 8;
-/// The longest body. A length above it is damage; it also keeps a position's length in 32 bits.
+/// Maximum body size. A greater length indicates damage. The limit also lets a location store the length in 32 bits.
 pub(crate) const BODY_BYTES_MAX: usize = 64 << 20;
 
-/// What a record says.
+/// The type of a record.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecordKind {
     /// An entry of the log, at `index`.
     Entry,
     /// The vote; replaces the one before.
     Vote,
-    /// How far the log is committed; replaces the one before.
+    /// The committed marker; replaces the one before.
     Committed,
     /// Entries from `index` on are gone.
     Truncate,
     /// Entries up to and including `index` are gone; the body is the caller's marker.
     Purge,
-    /// At the head of a segment: the entries held when it began, from `index` to the body's u64; an empty body means none.
+    /// At the head of a segment: the entries that the log held when the segment was created, from `index` to the body's
+    /// u64. An empty body means none.
     Held,
-    /// Nothing but a newer `synced`, written when the log falls idle or closes.
+    /// Carries only a newer `synced`. Written when the log becomes idle or closes.
     Mark,
 }
 
@@ -111,7 +113,7 @@ impl SegmentHeader {
         if u32_at(bytes, SEGMENT_HEADER as usize - 4) != Some(crc32fast::hash(checked)) {
             return Err(HeaderFault::Damaged);
         }
-        // After the checksum: a damaged format number is damage, not the future.
+        // Checked after the checksum, so that a damaged format number is not mistaken for a newer format.
         match u32_at(bytes, 8) {
             Some(FORMAT) => {}
             Some(newer) if newer > FORMAT => return Err(HeaderFault::Newer(newer)),
@@ -124,10 +126,10 @@ impl SegmentHeader {
     }
 }
 
-/// A record's header once it has checked.
+/// A record header with a valid checksum.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct RecordHeader {
-    /// None: written by a later release.
+    /// `None` for a kind written by a later release.
     pub(crate) kind: Option<RecordKind>,
     pub(crate) index: u64,
     pub(crate) len: u32,
@@ -136,7 +138,7 @@ pub(crate) struct RecordHeader {
 }
 
 impl RecordHeader {
-    /// Reads the header of the record that starts with these bytes; `None` if it does not check.
+    /// Parses the header of the record that starts with these bytes; `None` if it is invalid.
     pub(crate) fn decode(bytes: &[u8], salt: u64, offset: u64) -> Option<RecordHeader> {
         let header = bytes.get(..RECORD_HEADER as usize)?;
         if u32_at(header, 0)? != header_crc(header, salt, offset)? {
@@ -155,7 +157,7 @@ impl RecordHeader {
         })
     }
 
-    /// The body of the record that starts with these bytes; `None` if it is cut short or does not check.
+    /// The body of the record that starts with these bytes; `None` if it is truncated or fails its checksum.
     pub(crate) fn body<'a>(&self, bytes: &'a [u8]) -> Option<&'a [u8]> {
         let padded = bytes.get(RECORD_HEADER as usize..footprint(self.len as usize) as usize)?;
         (crc32fast::hash(padded) == self.body_crc).then(|| padded.get(..self.len as usize)).flatten()
@@ -167,7 +169,7 @@ pub(crate) fn footprint(body: usize) -> u64 {
     RECORD_HEADER + (body as u64).next_multiple_of(ALIGNMENT)
 }
 
-/// Where and when a record is written.
+/// The context in which a record is written: the segment's salt, the offset and the synced length.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Stamp {
     pub(crate) salt: u64,
@@ -176,7 +178,7 @@ pub(crate) struct Stamp {
     pub(crate) synced: u64,
 }
 
-/// Appends a record to the buffer that will be written at its place.
+/// Appends an encoded record to `out`. The record is valid only at the offset in `stamp`.
 pub(crate) fn encode(out: &mut Vec<u8>, stamp: Stamp, kind: RecordKind, index: u64, body: &[u8]) {
     let mut padding = [0; ALIGNMENT as usize].as_slice();
     padding = padding.get(..body.len().next_multiple_of(ALIGNMENT as usize) - body.len()).unwrap_or_default();
@@ -197,7 +199,7 @@ pub(crate) fn encode(out: &mut Vec<u8>, stamp: Stamp, kind: RecordKind, index: u
     out.extend_from_slice(padding);
 }
 
-/// Whether an intact record after the damage at `damaged` says that those bytes had been on the disk.
+/// Whether an intact later record proves that the bytes at offset `damaged` had been synced.
 pub(crate) fn was_durable(bytes: &[u8], salt: u64, damaged: u64) -> bool {
     let mut offset = damaged;
     loop {

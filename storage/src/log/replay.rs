@@ -1,4 +1,4 @@
-//! Opening a log: reading every segment in order, cutting a torn tail, and refusing everything else that does not check.
+//! Opens a log: reads every segment in order, truncates a torn tail, and reports any other invalid data as damage.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -17,11 +17,11 @@ use crate::fs::Fs;
 #[derive(Debug)]
 pub(crate) struct Replayed {
     pub(crate) contents: LogContents,
-    /// In order; the last one is written on.
+    /// The segments in order. New records go to the last one.
     pub(crate) segments: Vec<ReplayedSegment>,
     /// The length of the last segment.
     pub(crate) end: u64,
-    /// Bytes of an unacknowledged batch that a crash had left behind and that were cut off.
+    /// Size of the torn tail that was truncated: the remains of an unacknowledged batch after a crash.
     pub(crate) torn_bytes: u64,
 }
 
@@ -29,7 +29,7 @@ pub(crate) struct Replayed {
 pub(crate) struct ReplayedSegment {
     pub(crate) segment: Arc<Segment>,
     pub(crate) bytes: u64,
-    /// The highest index of any entry in it: purged to there, it can go.
+    /// The highest index of any entry in the segment. Once the log is purged to there, the segment can be removed.
     pub(crate) highest: Option<u64>,
 }
 
@@ -46,8 +46,9 @@ pub(crate) fn replay(fs: &dyn Fs, dir: &Path) -> Result<Replayed, Error> {
         let file = fs.open(&path).map_err(|error| Error::io(&path, "open", error))?;
         let newest = at + 1 == numbers.len();
         if newest {
-            // After a mere crash of the process, its last writes may be in the kernel's memory alone: they must not be taken for
-            // durable. And after a sync that failed, that memory may hold what the disk never got, and call it clean.
+            // After a process crash, the last writes may exist only in the page cache, so sync them before treating
+            // them as durable. After a failed sync, the page cache may hold data marked clean that never reached the
+            // disk, so drop it too.
             file.sync().map_err(|error| Error::io(&path, "sync", error))?;
             file.forget().map_err(|error| Error::io(&path, "read", error))?;
         }
@@ -159,7 +160,8 @@ impl SegmentReplay<'_> {
         Ok(())
     }
 
-    /// The oldest segment tells what the removed ones held; each later one must continue where the one before it ends.
+    /// Applies a `Held` record. In the oldest segment it gives the entries that were in removed segments. In each later
+    /// one it must match what the earlier segments hold.
     fn held(&mut self, offset: u64, first: u64, body: &[u8]) -> Result<(), Error> {
         let held = format::u64_at(body, 0).map(|last| (first, last));
         if self.oldest {

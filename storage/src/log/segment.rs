@@ -1,4 +1,4 @@
-//! One file of the log: its name, how it is begun, and reading records back with their checksums verified.
+//! One file of the log: its name, its creation, and reading records back with checksum verification.
 
 use std::hash::{BuildHasher, Hasher, RandomState};
 use std::path::{Path, PathBuf};
@@ -12,7 +12,7 @@ use crate::Error;
 use crate::fs::{File, Fs};
 
 const SUFFIX: &str = ".log";
-/// A segment under this name was not finished and holds nothing acknowledged.
+/// Suffix of an unfinished segment, which holds nothing acknowledged.
 pub(crate) const UNFINISHED: &str = ".new";
 
 /// A segment that exists under its final name.
@@ -34,10 +34,10 @@ pub(crate) fn number(name: &str) -> Option<u64> {
 }
 
 impl Segment {
-    /// Begins a segment: what earlier segments said and must outlive them is written at its head, synced, and only then named. With a
-    /// reserve, so much room is held in it.
+    /// Creates a segment. The state that must outlive earlier segments is written at its head and synced, and only then
+    /// does the file get its final name. `reserve` is the number of bytes to preallocate.
     ///
-    /// [`Error::Full`] means that nothing has changed: what came before may go on.
+    /// [`Error::Full`] means that nothing has changed, so writing to the previous segment may continue.
     pub(crate) fn begin(
         fs: &dyn Fs,
         dir: &Path,
@@ -46,7 +46,7 @@ impl Segment {
         markers: &Markers,
         reserve: Option<u64>,
     ) -> Result<(Segment, u64), Error> {
-        // Not a secret: it only keeps bytes of other files and places from passing for records of this one.
+        // The salt is not a secret. It only keeps bytes from other files from passing for records of this one.
         let salt = RandomState::new().build_hasher().finish();
         let mut records = Vec::new();
         let mut put = |kind, index, body: &[u8]| {
@@ -76,14 +76,14 @@ impl Segment {
         if let Some(reserve) = reserve
             && let Err(error) = file.reserve(0, reserve)
         {
-            // It would only be in the way.
+            // Remove the unfinished file, which is of no use.
             drop(fs.remove(&unfinished));
             return Err(Error::io(&unfinished, "hold room for", error));
         }
         file.write_at(&bytes, 0).map_err(|error| Error::io(&unfinished, "write", error))?;
         file.sync().map_err(|error| Error::io(&unfinished, "sync", error))?;
         fs.rename(&unfinished, &path).map_err(|error| Error::io(&unfinished, "rename", error))?;
-        // Never "full": from the rename on, nothing may be written to the segment before.
+        // Never report this as `Full`: after the rename, nothing may be written to the previous segment.
         let sync = |error| Error::Io { file: dir.to_owned(), action: "sync", source: Arc::new(error) };
         fs.sync_dir(dir).map_err(sync)?;
         Ok((Segment { number, path, salt, file }, durable))
@@ -93,7 +93,7 @@ impl Segment {
         self.file.write_at(bytes, offset).map_err(|error| Error::io(&self.path, "write", error))
     }
 
-    /// Holds room for so many bytes from here on.
+    /// Preallocates `bytes` bytes from `offset`.
     pub(crate) fn reserve(&self, offset: u64, bytes: u64) -> Result<(), Error> {
         self.file.reserve(offset, bytes).map_err(|error| Error::io(&self.path, "hold room for", error))
     }
@@ -102,7 +102,7 @@ impl Segment {
         self.file.sync().map_err(|error| Error::io(&self.path, "sync", error))
     }
 
-    /// Reads entries that lie close together with one read: `(index, offset, body length)`, ascending.
+    /// Reads neighbouring entries with one read. `run` lists `(index, offset, body length)` in ascending order.
     pub(crate) fn read_run(&self, run: &[(u64, u64, u32)]) -> Result<Vec<(u64, Bytes)>, Error> {
         let (Some((_, start, _)), Some((_, last, len))) = (run.first(), run.last()) else {
             return Ok(Vec::new());

@@ -1,10 +1,12 @@
-//! The log's writer without a thread of its own. When to write is the caller's; what, and in which order, is as ever.
+//! The log's writer without its own thread. The caller decides when to write. What is written, and in which order, is
+//! the same as with the thread.
 
 use super::writer::{IoThread, WriterExitGuard};
 use std::fmt;
 
-/// Writes what is queued when it is told to. Once it is dropped, it writes nothing more, and callers that wait are told
-/// that the log is closed. What is queued is lost, as in a crash; closing the log would write it.
+/// Writes the queue on demand. Once it is dropped, nothing more is written, and waiting callers get an error that the
+/// log is closed. Queued writes are then lost as in a crash, whereas closing a log with its own thread would write
+/// them.
 pub struct Stepper {
     writer: IoThread,
     _end: WriterExitGuard,
@@ -16,12 +18,13 @@ impl Stepper {
         Stepper { writer, _end: end }
     }
 
-    /// Writes a batch of what is queued, makes it durable and completes it. `false`: nothing is queued.
+    /// Writes one batch from the queue, syncs it and runs its completions. Returns `false` if nothing is queued.
     pub fn step(&mut self) -> bool {
         self.writer.step()
     }
 
-    /// What a log does that has been idle for [`LogSettings::idle_mark`](super::LogSettings::idle_mark).
+    /// Writes the mark that a log writes after being idle for
+    /// [`LogSettings::idle_mark`](super::LogSettings::idle_mark).
     pub fn rest(&mut self) {
         self.writer.rest();
     }

@@ -1,4 +1,5 @@
-//! The I/O thread: takes what is queued, writes it, syncs once, completes. The only code that changes the log's files once it is open.
+//! The I/O thread: takes the queued jobs, writes them, syncs once, and runs their completions. It is the only code that
+//! changes the log's files once the log is open.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::path::{Path, PathBuf};
@@ -13,13 +14,13 @@ use super::{Completion, Job, LogSettings, LogState, SharedLog, Shortage};
 use crate::Error;
 use crate::fs::Fs;
 
-/// One write and sync take at most about this much: larger batches gain nothing and make the first in line wait for the last.
+/// Approximate maximum size of one batch. Larger batches gain nothing and make the first job wait for the last.
 const BATCH_BYTES: usize = 8 << 20;
 
-/// A log that is short looks this often whether there is room again.
+/// How often a log that is short of space checks whether there is space again.
 const SHORT_LOOK: Duration = Duration::from_millis(500);
 
-/// The reserve is filled up in steps of this part of it, not with each write.
+/// The reserve is topped up in steps of this fraction of its size, not on every write.
 const RESERVE_STEPS: u64 = 4;
 
 pub(super) struct IoThread {
@@ -29,29 +30,29 @@ pub(super) struct IoThread {
     segment_bytes: u64,
     cache_bytes: usize,
     idle_mark: Duration,
-    /// 0 if none is wanted, or the file system cannot hold room.
+    /// Size of the reserve; 0 if it is disabled or the file system cannot preallocate.
     reserve_bytes: u64,
-    /// Up to where room is held in the current segment.
+    /// The offset up to which space is preallocated in the current segment.
     reserved: u64,
     shortage: Shortage,
     segment: Arc<Segment>,
-    /// Where its head ends.
+    /// The offset at which the segment's head ends; 0 for a reopened segment.
     begun_at: u64,
-    /// Where the next write goes.
+    /// The offset of the next write.
     end: u64,
     /// How much of the segment is durable.
     synced: u64,
-    /// Whether a record says so.
+    /// Whether a record in the segment carries the current `synced`.
     marked: bool,
-    /// The highest entry in the current segment.
+    /// The highest entry index in the current segment.
     highest: Option<u64>,
     /// Complete segments, oldest first.
     complete: VecDeque<ReplayedSegment>,
-    /// What has been written, as opposed to queued.
+    /// The first and last index of the entries that have been written, as opposed to queued.
     held: Option<(u64, u64)>,
     markers: Markers,
     buffer: Vec<u8>,
-    /// Entries in the buffer: index, ticket, place.
+    /// The entries in the buffer: index, ticket, location.
     placed: Vec<(u64, u64, EntryLocation)>,
 }
 
@@ -96,7 +97,7 @@ impl IoThread {
             begun_at: if fresh { end } else { 0 },
             end,
             synced: end,
-            // What was found may include records after the last one that says how much is durable.
+            // The replayed segment may have records after the last one that says how much is durable.
             marked: false,
             highest: current.highest,
             complete,
@@ -116,12 +117,12 @@ impl IoThread {
         }
     }
 
-    /// The guard that answers the callers that still wait when this writer ends, for whatever reason.
+    /// A guard that fails all waiting callers when this writer ends, for whatever reason.
     pub(super) fn end(&self) -> WriterExitGuard {
         WriterExitGuard { shared: self.shared.clone() }
     }
 
-    /// Writes one batch of what is queued now, and completes it. `false` if nothing is.
+    /// Writes one batch from the queue and runs its completions. Returns `false` if nothing is queued.
     pub(super) fn step(&mut self) -> bool {
         let shared = self.shared.clone();
         let Some(jobs) = take_batch(&mut shared.lock()) else { return false };
@@ -130,7 +131,7 @@ impl IoThread {
         true
     }
 
-    /// What a writer does for which there is nothing to do: see [`LogSettings::idle_mark`].
+    /// Writes the idle mark if one is due: see [`LogSettings::idle_mark`].
     pub(super) fn rest(&mut self) {
         if !self.marked && self.shared.lock().failure.is_none() {
             self.mark();
@@ -152,7 +153,7 @@ impl IoThread {
                 drop(inner);
                 if idle {
                     self.mark();
-                    // A lost mark loses nothing but the power to tell damage from a torn tail.
+                    // Losing the mark only loses the ability to distinguish damage from a torn tail.
                     drop(self.segment.sync());
                 }
                 return None;
@@ -183,7 +184,7 @@ impl IoThread {
         }
     }
 
-    /// Writes a batch, syncs once, completes everyone in order.
+    /// Writes a batch, syncs once, and runs the completions in order (those of purges last).
     fn serve(&mut self, jobs: Vec<Job>) {
         if let Some(failure) = self.shared.lock().failure.as_ref().map(Error::poison) {
             jobs.into_iter().filter_map(Job::done).for_each(|done| done(Err(failure.clone())));
@@ -213,7 +214,7 @@ impl IoThread {
         self.complete(&result, purging);
     }
 
-    /// Encodes a job behind what is already in the buffer.
+    /// Encodes a job and appends it to the buffer.
     fn put(&mut self, job: &Job) -> Result<(), Error> {
         match job {
             Job::Append { first, ticket, entries, .. } => {
@@ -251,10 +252,11 @@ impl IoThread {
         Ok(())
     }
 
-    /// Adds one record to the buffer, beginning a new segment first if this one is full. Returns where it will lie.
+    /// Adds one record to the buffer, first starting a new segment if this one is full. Returns the record's offset.
     fn record(&mut self, kind: RecordKind, index: u64, body: &[u8]) -> Result<u64, Error> {
         let mut offset = self.end + self.buffer.len() as u64;
-        // However small the limit, a segment holds something besides its head: else one would follow another without end.
+        // However small the size limit, a segment holds at least one record after its head. Otherwise rotation would
+        // never end.
         if self.is_full(offset) && !self.shortage.is_now() {
             self.flush(true)?;
             self.rotate()?;
@@ -265,7 +267,7 @@ impl IoThread {
         Ok(offset)
     }
 
-    /// Writes the buffer out and, if wanted, makes everything so far durable.
+    /// Writes the buffer out. With `durable`, also syncs everything written so far.
     fn flush(&mut self, durable: bool) -> Result<(), Error> {
         self.hold_room();
         if !self.buffer.is_empty() {
@@ -290,12 +292,12 @@ impl IoThread {
         Ok(())
     }
 
-    /// Whether a segment of so many bytes is to be followed by another.
+    /// Whether a segment of this size is full and must be rotated.
     fn is_full(&self, bytes: u64) -> bool {
         bytes >= self.segment_bytes && bytes > self.begun_at
     }
 
-    /// A log that is short: does now what there was no room for.
+    /// While the log is short of space, retries the preallocation or rotation that failed.
     fn look_for_room(&mut self) -> Result<(), Error> {
         if !self.is_full(self.end) {
             self.hold_room();
@@ -305,7 +307,8 @@ impl IoThread {
         self.rotate()
     }
 
-    /// Sees to it that what is in the buffer, and the reserve behind it, has room in the current segment; or notes that it has not.
+    /// Preallocates space in the current segment for the buffer plus the reserve. Sets the shortage flag if the disk is
+    /// full.
     fn hold_room(&mut self) {
         let needed = self.end + self.buffer.len() as u64 + self.reserve_bytes;
         if self.reserve_bytes == 0 || needed <= self.reserved {
@@ -318,7 +321,7 @@ impl IoThread {
                 self.shortage.set(false);
             }
             Err(Error::Full { .. }) => self.shortage.set(true),
-            // Not every file system can. If the disk itself has failed, the write that follows says so.
+            // Not every file system can preallocate. If the disk itself has failed, the next write reports it.
             Err(_) => {
                 self.reserve_bytes = 0;
                 self.shortage.set(false);
@@ -330,14 +333,14 @@ impl IoThread {
         self.reserve_bytes / RESERVE_STEPS
     }
 
-    /// Begins the next segment, if there is room for it. Everything in the current one is durable.
+    /// Starts the next segment, if there is space for it. Everything in the current one must be durable.
     fn rotate(&mut self) -> Result<(), Error> {
         let number = self.segment.number + 1;
         let reserve = (self.reserve_bytes > 0).then(|| self.reserve_bytes + self.reserve_step());
         let begun = Segment::begin(self.fs.as_ref(), &self.dir, number, self.held, &self.markers, reserve);
         let (segment, end) = match begun {
             Ok(begun) => begun,
-            // The segment grows over its size meanwhile, by no more than the reserve.
+            // Meanwhile the current segment grows beyond its size limit, by no more than the reserve.
             Err(Error::Full { .. }) if self.reserve_bytes > 0 => {
                 self.shortage.set(true);
                 return Ok(());
@@ -347,7 +350,7 @@ impl IoThread {
         self.reserved = reserve.unwrap_or(0);
         self.shortage.set(false);
         let segment = Arc::new(segment);
-        // What it held beyond its end; if that fails, the space comes back when the segment is purged.
+        // Release the old segment's reserve. If that fails, the space is freed when the segment is purged.
         drop(self.segment.file.release());
         let before = std::mem::replace(&mut self.segment, segment.clone());
         self.complete.push_back(ReplayedSegment { segment: before, bytes: self.end, highest: self.highest.take() });
@@ -358,7 +361,7 @@ impl IoThread {
         Ok(())
     }
 
-    /// Removes the oldest segments as far as nothing in them is needed. The record of the purge is durable already.
+    /// Removes the oldest segments that hold only purged entries. The purge record is already durable.
     fn remove_purged(&mut self) -> Result<(), Error> {
         let Some(purged) = self.markers.purged.as_ref().map(|(index, _)| *index) else {
             return Ok(());
@@ -368,7 +371,8 @@ impl IoThread {
         {
             let path = &found.segment.path;
             self.fs.remove(path).map_err(|error| Error::io(path, "remove", error))?;
-            // Before the next one goes: a power cut must not bring back an older segment without those that follow it.
+            // Sync before removing the next one: a power cut must not bring back an older segment without its
+            // successors.
             self.fs.sync_dir(&self.dir).map_err(|error| Error::io(&self.dir, "sync", error))?;
             let mut inner = self.shared.lock();
             inner.segments.remove(&(found.segment.number as u32));
@@ -379,7 +383,8 @@ impl IoThread {
         Ok(())
     }
 
-    /// Notes that everything so far is durable. Not synced: it matters only once it has reached the disk.
+    /// Writes a mark that records how much is durable. The mark is not synced: it only matters once it has reached the
+    /// disk.
     fn mark(&mut self) {
         self.marked = true;
         let stamp = Stamp { salt: self.segment.salt, offset: self.end, synced: self.synced };
@@ -390,7 +395,7 @@ impl IoThread {
                 self.end += record.len() as u64;
                 self.shared.lock().bytes += record.len() as u64;
             }
-            // What was written of it will be overwritten.
+            // A partly written mark will be overwritten.
             Err(Error::Full { .. }) => {}
             Err(error) => self.fail(&error),
         }
@@ -405,7 +410,7 @@ impl IoThread {
         }
     }
 
-    /// From here on nothing succeeds.
+    /// Records a failure. All later writes fail.
     fn fail(&mut self, error: &Error) {
         let mut inner = self.shared.lock();
         inner.failure.get_or_insert_with(|| error.clone());
@@ -414,7 +419,7 @@ impl IoThread {
     }
 }
 
-/// Takes what is queued, as much as one write should have.
+/// Takes one batch of jobs from the queue.
 fn take_batch(inner: &mut LogState) -> Option<Vec<Job>> {
     let mut weight = 0;
     let mut jobs = Vec::new();
@@ -428,7 +433,7 @@ fn take_batch(inner: &mut LogState) -> Option<Vec<Job>> {
     (!jobs.is_empty()).then_some(jobs)
 }
 
-/// Answers the callers that still wait when the I/O thread ends, also after a panic in a completion.
+/// Fails all waiting callers when the I/O thread ends, also after a panic in a completion.
 pub(super) struct WriterExitGuard {
     shared: Arc<SharedLog>,
 }

@@ -1,4 +1,4 @@
-//! Reading a snapshot file, block by block, each verified before any record of it is given out.
+//! Reads a snapshot file block by block. Each block is verified before any of its records is returned.
 
 use std::path::{Path, PathBuf};
 
@@ -13,8 +13,8 @@ use crate::{Error, KeyValue};
 const HEADER: usize = 24;
 const BLOCK_BYTES_MAX: usize = BLOCK_BYTES + RECORD_BYTES_MAX + 8;
 
-/// The records of a snapshot file, in the order they were put. The iterator ends with `None` only after the trailer has proved that
-/// nothing is missing: build aside from it, and use what was built only then.
+/// An iterator over the records of a snapshot file, in the order they were written. It ends without an error only after
+/// the trailer has proved that nothing is missing, so use the result built from the records only then.
 #[derive(Debug)]
 pub struct Reader {
     path: PathBuf,
@@ -32,12 +32,12 @@ pub struct Reader {
 }
 
 impl Reader {
-    /// Opens a snapshot file anywhere, for reading alone, and verifies its header.
+    /// Opens a snapshot file at any path, read-only, and verifies its header.
     pub fn open(path: &Path) -> Result<Reader, Error> {
         Reader::of(path, Real::open_to_read(path))
     }
 
-    /// The same on another file system than the real one.
+    /// Like `open`, on the given file system.
     pub fn open_on(fs: &dyn Fs, path: &Path) -> Result<Reader, Error> {
         Reader::of(path, fs.open(path))
     }
@@ -67,17 +67,17 @@ impl Reader {
         self.index
     }
 
-    /// How long the file is.
+    /// The file's size.
     pub fn file_bytes(&self) -> Result<u64, Error> {
         self.file.len().map_err(|error| Error::io(&self.path, "read", error))
     }
 
-    /// The caller's head.
+    /// The caller's metadata from the header.
     pub fn head(&self) -> &Bytes {
         &self.head
     }
 
-    /// Reads everything; returns the number of records.
+    /// Reads and verifies the whole file. Returns the number of records.
     pub fn verify(mut self) -> Result<u64, Error> {
         for record in self.by_ref() {
             record?;
@@ -176,7 +176,7 @@ impl Reader {
         }
     }
 
-    /// Reads the bytes here; if they are not there, the damage is what began at `part`.
+    /// Reads `length` bytes at `offset`. If the file is too short, reports damage at offset `part`.
     fn bytes(&self, part: u64, offset: u64, length: usize) -> Result<Vec<u8>, Error> {
         // A damaged length must not ask for more memory than the file could fill.
         let end = self.file.len().map_err(|error| Error::io(&self.path, "read", error))?;

@@ -1,4 +1,4 @@
-//! Making a snapshot file: from records, or from the bytes of another node's file.
+//! Creates a snapshot file, from records or from the bytes of another node's file.
 
 use bytes::Bytes;
 use crc32fast::Hasher;
@@ -6,7 +6,8 @@ use crc32fast::Hasher;
 use super::{BLOCK_BYTES, BLOCK_HEADER, FORMAT, MAGIC, RECORD_BYTES_MAX, Reader, Stored, TemporaryFile};
 use crate::Error;
 
-/// Writes records into a new snapshot. It exists once [`Writer::finish`] has returned; dropped before, nothing remains.
+/// Writes records into a new snapshot. The snapshot exists once [`Writer::finish`] has returned. If the writer is
+/// dropped earlier, nothing remains.
 #[derive(Debug)]
 pub struct Writer {
     aside: TemporaryFile,
@@ -48,7 +49,7 @@ impl Writer {
         if self.block.len() >= BLOCK_BYTES { self.end_block() } else { Ok(()) }
     }
 
-    /// Makes the snapshot durable under its final name. One of the same index is replaced.
+    /// Makes the snapshot durable under its final name, replacing any snapshot with the same index.
     pub fn finish(mut self) -> Result<Stored, Error> {
         if !self.block.is_empty() {
             self.end_block()?;
@@ -90,7 +91,7 @@ pub(super) fn block_crc(position: u64, length: &[u8], count: &[u8], payload: &[u
     crc.finalize()
 }
 
-/// Takes in the bytes of a snapshot file in order. It exists once [`Incoming::finish`] has verified it.
+/// Receives the bytes of a snapshot file in order. The snapshot exists once [`Incoming::finish`] has verified it.
 #[derive(Debug)]
 pub struct Incoming {
     aside: TemporaryFile,
@@ -106,7 +107,7 @@ impl Incoming {
         self.aside.append(bytes)
     }
 
-    /// Bytes so far.
+    /// The number of bytes received so far.
     pub fn received(&self) -> u64 {
         self.aside.end
     }

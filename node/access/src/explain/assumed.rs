@@ -1,5 +1,5 @@
-//! Requests of callers who show no credential: expected decisions, tested before anything is applied. The caller gets the credentials
-//! that it could have, in a copy of the state, and [`crate::decide()`] decides as it always does.
+//! Explains requests without real credentials, to test expected decisions before a change is applied. The caller is
+//! given the credentials it could have, in a copy of the state, and [`crate::decide()`] runs as usual.
 
 use super::{Explanation, HypotheticalRequest, explained};
 use crate::decide::Stage;
@@ -13,34 +13,35 @@ use resources::compile::Compiled;
 use std::{collections::BTreeSet, net::IpAddr, sync::Arc};
 use tokens::Claims;
 
-/// Stands for the text of a token. It is no API key, in any form.
+/// Placeholder for the text of a token. It is not an API key in any format.
 const TOKEN: &str = "assumed";
 
-/// Who calls. With neither a consumer nor a token, the request has no credential.
+/// The assumed caller. With neither a consumer nor a token, the request has no credential.
 #[derive(Clone, Debug, Default)]
 pub struct AssumedCaller {
     /// A consumer, with an API key and the certificates that it lists.
     pub consumer: Option<Name>,
-    /// The scopes of its key.
+    /// The scopes of the consumer's key.
     pub scopes: BTreeSet<Name>,
-    /// An issuer, and what its token says. With a consumer too, the token is shown beside the consumer's certificate.
+    /// An issuer and the claims of its token. If a consumer is set too, the token is presented together with the
+    /// consumer's certificate.
     pub token: Option<(Name, Claims)>,
 }
 
-/// A request of such a caller.
+/// A request from an assumed caller.
 #[derive(Clone, Debug)]
 pub struct AssumedRequest {
-    /// Who calls.
+    /// The caller.
     pub caller: AssumedCaller,
-    /// `GET`.
+    /// The HTTP method, such as `GET`.
     pub method: String,
     /// A whole URL, or a path.
     pub url: String,
-    /// The client's address; loopback if nothing is said.
+    /// The client's address. Defaults to loopback.
     pub client: Option<IpAddr>,
 }
 
-/// Explains many requests by the same state, which is compiled once.
+/// Explains many requests against the same state, which is compiled once.
 pub struct Explainer {
     compiled: Compiled,
     view: View,
@@ -48,14 +49,14 @@ pub struct Explainer {
 }
 
 impl Explainer {
-    /// By what the registry holds.
+    /// Compiles the registry's resources.
     #[must_use]
     pub fn new(registry: &Registry, now: Wall) -> Self {
         let compiled = Compiled::new(registry, &Compiled::default());
         Self { compiled, view: View { registry: registry.clone(), ..View::default() }, now }
     }
 
-    /// Says what would become of a request.
+    /// Explains how a request would be handled.
     #[must_use]
     pub fn explain(&self, request: &AssumedRequest) -> Explanation {
         self.explained(request).unwrap_or_else(Explanation::none)
@@ -94,7 +95,7 @@ impl Explainer {
         let explain = |view: &View| explained(&self.compiled, view, tokens.as_ref(), self.now, &request);
         let explanation = explain(&view)?;
         match &caller.consumer {
-            // It could have a password as well as a key.
+            // The consumer could also have a password, so try again with one.
             Some(name) if caller.token.is_none() && explanation.stage == Stage::Identify.name() => {
                 view.registry.keys.insert(key(name, &caller.scopes, KeyOrigin::Password));
                 explain(&view)

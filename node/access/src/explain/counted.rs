@@ -1,5 +1,5 @@
-//! Which limits would count an imagined request, and whom. What is left of them only the cluster knows, and it changes by
-//! the millisecond: `limits usage` asks for that.
+//! The limits that would count a hypothetical request, and against which subjects. Only the cluster knows their
+//! remaining capacity, which changes every millisecond; `limits usage` queries it.
 
 use crate::identify::Identity;
 use machine::{Name, Registry, resource::Kind};
@@ -12,23 +12,24 @@ use resources::{
 /// A limit that would count a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct AppliedLimit {
-    /// Its name.
+    /// The limit's name.
     pub limit: Name,
-    /// Whom it counts, the parts in the order of `per`. What only a real request has stands in `<>`.
+    /// The subject that is counted, with its parts in the order of `per`. Parts that only a real request has appear in
+    /// `<>`.
     pub subject: String,
-    /// `consumer,route`.
+    /// The limit's `per`, such as `consumer,route`.
     pub per: String,
-    /// `100/s, burst 200`.
+    /// The limit's rule, such as `100/s, burst 200`.
     pub rule: String,
-    /// What the request takes of it; where calls tell, what they reserve at the least.
+    /// The tokens that the request costs. For a metered cost, the minimum that is reserved.
     pub cost: u64,
-    /// `enforce`, or `shadow`: it counts and never refuses.
+    /// `enforce`, or `shadow` (counts but never rejects).
     pub mode: &'static str,
-    /// `cluster`, or `node`: each node counts by itself.
+    /// `cluster`, or `node` (each node counts separately).
     pub scope: &'static str,
 }
 
-/// The limits of a route, in its order.
+/// The limits of a route, in the route's order.
 pub(super) fn counted(registry: &Registry, route_name: &Name, caller: Option<&Identity>) -> Vec<AppliedLimit> {
     let Some(route) = route_of(registry, route_name) else { return Vec::new() };
     let counts = |name: &Name| {
@@ -64,7 +65,7 @@ fn part(per: &Per, route: &Name, caller: Option<&Identity>) -> String {
     known.map_or_else(|| format!("<{per}>"), |part| part.to_string())
 }
 
-// A document that cannot be read closes its route, and that is explained before.
+// An unreadable document makes its route unavailable, which is reported before this point.
 fn route_of(registry: &Registry, name: &Name) -> Option<Route> {
     match resource_set::stored(Kind::Route, name, registry.document(Kind::Route, name)?) {
         Ok(Resource::Route(route)) => Some(*route),

@@ -1,4 +1,4 @@
-//! The examples of `docs/policies.md` are accepted without a remark, and decide as the document says.
+//! Checks that the examples in `docs/policies.md` are accepted without warnings and decide as documented.
 
 use super::{AssumedCaller, AssumedRequest, Explainer};
 use machine::{Name, Registry, Tick, Wall};
@@ -7,7 +7,7 @@ use serde_json::Value;
 
 const DOCUMENT: &str = include_str!("../../../../docs/policies.md");
 
-/// The indented blocks of a section, as they stand in a file.
+/// The indented blocks of a section, with the indentation removed.
 fn blocks(section: &str) -> Vec<String> {
     let mut blocks = vec![String::new()];
     for line in section.lines() {
@@ -48,7 +48,7 @@ fn the_examples_decide_as_they_say() {
         let file = resources::parse(title, &format!("{common}{policies}")).unwrap();
         let plan = resources::plan(&Registry::default(), &file, false);
         let plan = plan.unwrap_or_else(|places| panic!("{title}: {places:#?}"));
-        // Each example permits something on its own routes alone.
+        // Only policy warnings count: each example permits something only on its own routes.
         let remarks: Vec<_> = plan
             .warnings
             .iter()

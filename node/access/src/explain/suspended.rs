@@ -1,4 +1,4 @@
-//! Whether the caller of an imagined request is suspended.
+//! Checks whether the caller of a hypothetical request is suspended.
 
 use super::Explanation;
 use crate::{decide::Stage, identify::Identity, problem::ProblemType};
@@ -6,17 +6,17 @@ use machine::{Name, Registry, Wall, suspension::Suspended};
 use resources::compile::{Suspensions, suspended_address};
 use std::net::IpAddr;
 
-/// What is known of a caller.
+/// The known facts about a caller.
 pub(super) struct ExplainedCaller<'c> {
-    /// None if nothing was said of it.
+    /// `None` if no address was given.
     pub(super) client: Option<IpAddr>,
     pub(super) identity: Option<&'c Identity>,
-    /// The route that takes the request.
+    /// The matched route.
     pub(super) route: Option<&'c Name>,
 }
 
 impl ExplainedCaller<'_> {
-    /// The explanation, or that the caller is suspended: then nothing else is asked.
+    /// Returns `explanation`, unless the caller is suspended. A suspension overrides every other result.
     pub(super) fn unless_suspended(
         &self,
         registry: &Registry,

@@ -1,6 +1,7 @@
-//! API keys, in `X-Api-Key` or `Authorization: Bearer` unless the resource file says otherwise. The first of these headers
-//! that holds something is the credential. If it is wrong, the client always gets the same 401: it does not learn whether a
-//! key exists, is revoked, has expired or belongs to a disabled consumer. The access log says which.
+//! API keys, in `X-Api-Key` or `Authorization: Bearer` unless the resource file names other headers. The first of these
+//! headers that holds a value is the credential. For an invalid key the client always gets the same 401, so it cannot
+//! learn whether the key exists, is revoked, has expired or belongs to a disabled consumer. The access log records the
+//! reason.
 
 use super::{API_KEY, Caller, CredentialPlace, CredentialRef, Identity, Presented, Unidentified, reason};
 use crate::credential::{self, Credential, Malformed};
@@ -12,10 +13,10 @@ use machine::{
 use resources::key_header::KeyHeader;
 use std::{borrow::Cow, sync::Arc};
 
-/// Longer than any credential that is worth hashing.
+/// Longer credentials are rejected without being hashed.
 const CREDENTIAL_BYTES_MAX: usize = 4096;
 
-/// Finds the key that is shown and its consumer.
+/// Looks up the presented key and its consumer.
 pub(super) fn identify<'p>(
     view: &View,
     presented: Presented<'_>,
@@ -37,7 +38,7 @@ pub(super) fn identify<'p>(
     Ok((found?, CredentialPlace::Nowhere))
 }
 
-/// Finds the identity that a credential stands for.
+/// Looks up the identity for the text of a key.
 ///
 /// # Errors
 /// One of [`reason`].
@@ -45,13 +46,13 @@ fn find(view: &View, text: &str, now: impl FnOnce() -> Wall) -> Result<Identity,
     let registry = &view.registry;
     let (key, shown) = match Credential::parse(text) {
         Ok(credential) => {
-            // Hashed before it is looked up: the time does not tell whether the id exists.
+            // Hash before the lookup, so that timing does not reveal whether the id exists.
             let shown = credential.hash();
             let key = registry.keys.get(&credential.id()).filter(|key| key.origin == KeyOrigin::Issued);
             (key, shown)
         }
         Err(Malformed::Mistyped) => return Err(reason::MISTYPED),
-        // Where no key was imported, tokens of others need no hash.
+        // If no keys were imported, foreign tokens need not be hashed.
         Err(Malformed::Foreign) if registry.keys_by_hash.is_empty() => return Err(reason::UNKNOWN),
         Err(Malformed::Foreign) => {
             let shown = credential::hash_of_text(text);
@@ -62,8 +63,8 @@ fn find(view: &View, text: &str, now: impl FnOnce() -> Wall) -> Result<Identity,
     check(view, key, Some(&shown), now)
 }
 
-/// Whether a key is in force: its secret (if one is shown), its end, its consumer. Most keys have no end: the time is asked
-/// for where there is one.
+/// Checks that a key is valid: its secret (if one is presented), its expiry and its consumer. Most keys never expire,
+/// so `now` is called only for those that do.
 pub(super) fn check(
     view: &View,
     key: &Key,
@@ -87,7 +88,7 @@ pub(super) fn check(
     }
 }
 
-/// The credential of a request and the header in which it stands: the first of the places where there is one.
+/// Returns a request's credential and its header: the first of `places` that holds one.
 fn in_headers<'h, 'p>(
     headers: &'h HeaderMap,
     places: &'p [KeyHeader],

@@ -1,5 +1,6 @@
-//! User names and passwords in `Authorization: Basic` (RFC 7617), for clients that can show nothing better. Each is a key of a consumer,
-//! which the user name finds. A password whose hash is not known yet is left to the caller of [`crate::decide()`].
+//! User names and passwords in `Authorization: Basic` (RFC 7617), for clients that support nothing better. Each pair is
+//! a key of a consumer, looked up by user name. If a password's hash is not cached, the caller of [`crate::decide()`]
+//! must compute it.
 
 use super::{CredentialPlace, Identity, Presented, Unidentified, api_key, reason};
 use crate::{
@@ -13,10 +14,10 @@ use machine::{Wall, key::KeyOrigin};
 use std::str;
 use zeroize::Zeroizing;
 
-/// More than the longest user name and password that there can be.
+/// Upper bound on the length of a valid `user:password`.
 const SHOWN_BYTES_MAX: usize = password::USER_BYTES_MAX + 1 + password::BYTES_MAX;
 
-/// Finds the key whose user name and password are shown, and its consumer.
+/// Looks up the key for the presented user name and password, and its consumer.
 pub(super) fn identify(
     rules: &Rules<'_>,
     presented: Presented<'_>,
@@ -35,7 +36,7 @@ pub(super) fn identify(
     let colon = shown.iter().position(|byte| *byte == b':').ok_or(reason::MALFORMED_BASIC)?;
     let (user, password) = shown.split_at(colon);
     let password = password.strip_prefix(b":").unwrap_or_default();
-    // What is no text is the name of no user, and is hashed as any other.
+    // A user name that is not UTF-8 matches no user, but the password is still hashed as usual.
     let key = str::from_utf8(user).ok().and_then(|user| registry.key_of_user(user));
     let resolved = rules.resolved.ok_or(reason::UNKNOWN_USER)?;
     let digest = resolved.digest(&shown);
@@ -47,7 +48,7 @@ pub(super) fn identify(
     Ok((api_key::check(rules.view, key, Some(&hash), now)?, CredentialPlace::Authorization))
 }
 
-/// `user:password`
+/// The decoded `user:password`.
 fn authorization(headers: &HeaderMap) -> Result<Zeroizing<Vec<u8>>, &'static str> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
     let value = values.next().ok_or(reason::NONE)?.as_bytes();

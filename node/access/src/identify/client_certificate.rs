@@ -1,5 +1,5 @@
-//! Client certificates as identities: a consumer lists the names or fingerprints of its own. That the certificate chains to an
-//! authority that the node trusts, and that the client has its key, the TLS handshake has proved before.
+//! Client certificates as identities: a consumer lists the names or fingerprints of its certificates. The TLS handshake
+//! has already verified that the certificate chains to a trusted CA and that the client holds its key.
 
 use super::{Caller, CredentialRef, Identity, ProvenCredential, Unidentified, reason};
 use crate::decide::Rules;
@@ -8,35 +8,35 @@ use sha2::{Digest, Sha256};
 use std::{iter, sync::Arc};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
 
-/// Alternative names of a certificate that are looked at; the rest identify no consumer.
+/// Maximum number of alternative names read from a certificate. Further names identify no consumer.
 const NAMES_MAX: usize = 16;
 
-/// What a client's certificate says of it.
+/// The identity data in a client certificate.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientCertificate {
-    /// The subject, as RFC 4514 writes it.
+    /// The subject, in RFC 4514 format.
     pub subject: String,
-    /// What a consumer may list, the most exact first: `sha256:…`, then the alternative names (`uri:…`, `dns:…`, `email:…`), then
-    /// `cn:…` if there is one common name.
+    /// The names that a consumer may list, most specific first: `sha256:…`, then the alternative names (`uri:…`,
+    /// `dns:…`, `email:…`), then `cn:…` if there is exactly one common name.
     pub names: Vec<String>,
     /// SHA-256 of the certificate.
     pub sha256: [u8; 32],
-    /// From when on it is not valid.
+    /// When the certificate expires.
     pub not_after: Wall,
 }
 
 impl ClientCertificate {
-    /// Reads a certificate in DER. Whether it is to be trusted is not judged here.
+    /// Parses a DER certificate. Does not check whether it is trusted.
     ///
     /// # Errors
-    /// Why it is none.
+    /// The bytes are not a valid certificate.
     pub fn read(der: &[u8]) -> Result<Self, String> {
         let (_, parsed) = X509Certificate::from_der(der).map_err(|error| error.to_string())?;
         let alternative = parsed.subject_alternative_name().map_err(|error| error.to_string())?;
         let alternative = alternative.map_or(&[][..], |extension| &extension.value.general_names);
         let uris =
             || alternative.iter().filter_map(|name| if let GeneralName::URI(uri) = name { Some(uri) } else { None });
-        // A SPIFFE id stands alone (X.509-SVID, section 2): of several it cannot be said whose certificate it is.
+        // A SPIFFE id must be the only URI (X.509-SVID, section 2). With several, the certificate's owner is ambiguous.
         let is_ambiguous = uris().count() > 1 && uris().any(|uri| is_spiffe_id(uri));
         let alternative = alternative.iter().filter_map(|name| match name {
             GeneralName::DNSName(name) => Some(format!("dns:{}", name.to_ascii_lowercase())),
@@ -61,7 +61,8 @@ impl ClientCertificate {
         })
     }
 
-    /// Leaves it to the other names to say whose it is: who signed the certificate may not sign for every common name.
+    /// Drops the common name, so that only the other names identify the client. Used when the CA may not sign for
+    /// arbitrary common names.
     pub fn forget_common_name(&mut self) {
         self.names.retain(|name| !name.starts_with("cn:"));
     }
@@ -102,7 +103,7 @@ impl ProvenCredential for ListedCertificate {
     }
 }
 
-/// Whether a certificate still stands for a consumer.
+/// Checks that a certificate is still valid for a consumer.
 fn check(view: &View, certificate: &ClientCertificate, consumer: &Name, now: Wall) -> Result<Caller, &'static str> {
     if view.registry.is_certificate_revoked(&certificate.sha256) {
         return Err(reason::REVOKED_CERTIFICATE);

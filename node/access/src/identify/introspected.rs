@@ -1,5 +1,5 @@
-//! Tokens that only their issuer can read: it is asked about each (RFC 7662), by the caller of [`crate::decide()`], and what it has said
-//! holds for a while.
+//! Opaque tokens, which only their issuer can read. The caller of [`crate::decide()`] introspects each one (RFC 7662),
+//! and the result is cached.
 
 use super::{KnownToken, Unidentified};
 use crate::{
@@ -12,8 +12,9 @@ use resources::compile::ClaimSource;
 use std::sync::Arc;
 use tokens::{TOKEN_BYTES_MAX, TokenError, TrustedIssuer, claimed_issuer};
 
-/// The token as its issuer has described it. `error` is why none of the others takes it. `is_assertion` if it came as a SAML
-/// assertion that is to be traded: no other token is read as one, and none of these is shown to an issuer.
+/// Returns the token as introspection described it. `error` is why the issuers with local keys rejected it.
+/// `is_assertion` is set for a SAML assertion in a token exchange. No other token is parsed as an assertion, and an
+/// assertion is never sent to an issuer.
 pub(super) fn identify<'r>(
     rules: &Rules<'_>,
     token: &str,
@@ -22,7 +23,7 @@ pub(super) fn identify<'r>(
     now: Wall,
 ) -> Result<Arc<KnownToken>, Unidentified> {
     let mut refused = Unidentified::from(error);
-    // What may be a key of ours is no business of an issuer, nor is the token of another one.
+    // Never send an issuer what may be one of our API keys, or a token of another issuer.
     let is_key = token.starts_with(PREFIX) || rules.view.registry.key_of_hash(&hash_of_text(token)).is_some();
     if is_key || token.len() > TOKEN_BYTES_MAX {
         return Err(refused);

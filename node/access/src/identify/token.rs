@@ -1,6 +1,6 @@
-//! Tokens of the issuers that the resource file names, in `Authorization: Bearer` (RFC 6750), or `Authorization: DPoP` with a proof
-//! that the client has the key to which the token is bound (RFC 9449). A token that was verified
-//! before costs a hash and a look at the revocations: its signature is not checked again.
+//! Tokens of the issuers that the resource file names. They come in `Authorization: Bearer` (RFC 6750), or in
+//! `Authorization: DPoP` with a proof that the client holds the key that the token is bound to (RFC 9449). A cached
+//! token costs one hash and a revocation check; its signature is not verified again.
 
 use super::{Caller, CredentialPlace, CredentialRef, Identity, Presented, Unidentified, introspected, reason};
 use crate::{
@@ -18,25 +18,26 @@ use std::{
 };
 use tokens::{Confirmation, TokenError, TrustedIssuer, VerifiedToken, certificate, dpop};
 
-/// Bytes of tokens in each half of a [`TokenCache`]. What a token says takes about three times as much as its text.
+/// Bytes of token text in each half of a [`TokenCache`]. A parsed token takes about three times as much memory as its
+/// text.
 const CACHED_BYTES_MAX: usize = 8 << 20;
 
-/// A token that was verified, and what is made of it once.
+/// A verified token, with values that are derived from it once.
 #[derive(Debug)]
 pub struct KnownToken {
-    /// What it says.
+    /// The token's contents.
     pub token: VerifiedToken,
-    /// SHA-256 of its text: who has seen this has not seen the token.
+    /// SHA-256 of the token's text. It does not reveal the token.
     pub(crate) sha256: [u8; 32],
-    /// SHA-256 of whom it names, and as what.
+    /// SHA-256 of the token's issuer, subject, consumer and roles.
     named: [u8; 32],
     /// `corp/alice`, if it has a subject.
     subject: Option<Arc<str>>,
-    /// The consumer that it names.
+    /// The consumer that the token names.
     consumer: Option<Name>,
-    /// Made when the cluster first has a revocation to compare it with.
+    /// Computed lazily, when the cluster first has a revocation to compare it with.
     revocable: OnceLock<Box<RevocableToken>>,
-    /// The credentials behind it, if the cluster gave it for others.
+    /// The credentials that were exchanged for this token, if the cluster issued it.
     sources: Vec<TradedSource>,
 }
 
@@ -44,12 +45,12 @@ pub struct KnownToken {
 pub struct TokenCache(RecentMap<CachedToken>);
 
 struct CachedToken {
-    /// By whose keys and settings it was verified. Others, also of the same issuer, may refuse it.
+    /// The keys and settings that verified the token. Other keys or settings, even of the same issuer, may reject it.
     issuer: Arc<TrustedIssuer>,
     known: Arc<KnownToken>,
 }
 
-/// Verifies the token that is shown, of one issuer or of any that is trusted.
+/// Verifies the presented token against the issuer `only`, or against any trusted issuer.
 pub(super) fn identify(
     rules: &Rules<'_>,
     only: Option<&Name>,
@@ -86,19 +87,20 @@ pub(super) fn identify(
     Ok((Identity { caller, credential: CredentialRef::Token(known) }, place))
 }
 
-/// The scheme with which the gateway shows the SAML assertion of an exchange. In a header of a client it means nothing.
+/// The scheme under which the gateway passes on the SAML assertion of a token exchange. It is ignored in a client's
+/// header.
 pub const ASSERTION_SCHEME: &str = "Saml";
 
-/// How a token is shown.
+/// How a token is presented.
 #[derive(Clone, Copy)]
 enum Scheme {
     Bearer,
     Dpop,
-    /// A SAML assertion that came in the body of an exchange.
+    /// A SAML assertion from the body of a token exchange.
     Saml,
 }
 
-/// The proof in the header `DPoP` must be for this request and token, and must not have been used on this node.
+/// Checks that the proof in the `DPoP` header matches this request and token and has not been used on this node before.
 fn check_proof(
     rules: &Rules<'_>,
     request: &AccessRequest<'_>,
@@ -144,7 +146,7 @@ fn authorization(headers: &HeaderMap, is_exchange: bool) -> Result<(Scheme, &str
     }
 }
 
-/// The token as it was verified before, or is now.
+/// Returns the token from the cache, or verifies and caches it.
 fn known<'r>(
     rules: &Rules<'_>,
     (text, is_assertion): (&str, bool),
@@ -156,12 +158,12 @@ fn known<'r>(
         return Ok(known);
     }
     let asked = &rules.compiled.introspections;
-    // Those that are asked about their tokens have no keys.
+    // Issuers that use introspection have no keys.
     let is_asked = |issuer: &Arc<TrustedIssuer>| asked.iter().any(|one| Arc::ptr_eq(&one.issuer, issuer));
     let verifying = issuers.clone().filter(|issuer| !is_asked(issuer));
     let token = match tokens::verify(text, verifying.map(|issuer| &**issuer), now) {
         Ok(token) => token,
-        // Of no issuer whose keys are here.
+        // The token is not from any issuer with local keys.
         Err(error @ (TokenError::Malformed | TokenError::Encrypted | TokenError::UnknownIssuer))
             if !asked.is_empty() =>
         {
@@ -179,7 +181,7 @@ fn known<'r>(
     Ok(known)
 }
 
-/// The consumer that a token names if it is there, or else the token's subject.
+/// The consumer that a token names if that consumer exists, otherwise the token's subject.
 fn caller(view: &View, known: &KnownToken) -> Result<Caller, Unidentified> {
     match known.consumer.as_ref().and_then(|name| view.registry.consumers.get(name)) {
         Some(consumer) if consumer.enabled => Ok(Caller::Consumer(Arc::clone(consumer))),
@@ -191,8 +193,8 @@ fn caller(view: &View, known: &KnownToken) -> Result<Caller, Unidentified> {
     }
 }
 
-/// Whether a request that began with a token may go on. What the issuer's keys and settings have become since does not
-/// matter, but that it is trusted does.
+/// Whether an in-flight request that began with this token may continue. Later changes to the issuer's keys and
+/// settings do not matter, but the issuer must still be trusted.
 pub(super) fn still_holds(view: &View, known: &KnownToken, now: Wall) -> bool {
     now < known.token.refused_from
         && view.registry.document(Kind::Issuer, &known.token.issuer).is_some()
@@ -203,16 +205,17 @@ pub(super) fn still_holds(view: &View, known: &KnownToken, now: Wall) -> bool {
 impl KnownToken {
     pub(crate) fn new(token: VerifiedToken, sha256: [u8; 32]) -> Self {
         let subject = token.subject.as_ref().map(|subject| [token.issuer.as_str(), "/", subject].concat().into());
-        // What cannot be the name of a consumer names none.
+        // An invalid consumer name is ignored.
         let consumer = token.consumer.as_ref().and_then(|name| Name::new(name).ok());
         let revocable = OnceLock::new();
-        // What cannot be read is of a key that does not exist, so the token is refused.
+        // Unreadable sources are replaced by a key that does not exist, so the token is rejected.
         let sources =
             TradedSource::read(&token.claims).unwrap_or_else(|()| vec![TradedSource::Key(KeyId([0; 10]), None)]);
         Self { named: named(&token), token, sha256, subject, consumer, revocable, sources }
     }
 
-    /// What stands for all that policies read of it. The tokens of a caller differ each time, and mostly say the same of it.
+    /// A digest of everything that policies read from the token. A caller's tokens differ each time but mostly carry
+    /// the same identity.
     pub(crate) const fn read_by(&self, context: ContextUse) -> &[u8; 32] {
         match context {
             ContextUse::Nothing => &self.named,
@@ -220,7 +223,7 @@ impl KnownToken {
         }
     }
 
-    /// Whether it is revoked, or a credential has ended for which the cluster gave it.
+    /// Whether the token is revoked, or a credential that was exchanged for it is no longer valid.
     fn is_revoked(&self, view: &View, now: Wall) -> bool {
         let registry = &view.registry;
         let revocable = || self.revocable.get_or_init(|| Box::new(self.token.revocable()));
@@ -228,13 +231,13 @@ impl KnownToken {
             || !self.sources.iter().all(|source| source.holds(view, now))
     }
 
-    /// The name of the issuer and the token's subject, `corp/alice`; nothing if it has none.
+    /// The issuer's name and the token's subject, such as `corp/alice`. `None` if the token has no subject.
     #[must_use]
     pub const fn subject(&self) -> Option<&Arc<str>> {
         self.subject.as_ref()
     }
 
-    /// Whether it must be shown with a proof that the client has a key or certificate.
+    /// The key or certificate that the client must prove it holds, if the token is bound to one.
     #[must_use]
     pub const fn is_bound(&self) -> Option<&Confirmation> {
         self.token.confirmation.as_ref()
@@ -253,7 +256,7 @@ fn named(token: &VerifiedToken) -> [u8; 32] {
 }
 
 impl TokenCache {
-    /// One that holds a token that no issuer has signed: for questions about requests that are not sent.
+    /// Creates a cache that holds one unsigned token, for explaining hypothetical requests.
     pub(crate) fn assuming(text: &str, issuer: &Arc<TrustedIssuer>, token: VerifiedToken) -> Self {
         let mut cache = Self::default();
         let sha256 = Sha256::digest(text).into();

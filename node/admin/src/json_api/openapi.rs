@@ -1,4 +1,4 @@
-//! Describes the JSON form of the API in OpenAPI 3.1, from the protocol files and their comments.
+//! Generates the OpenAPI 3.1 document of the JSON API from the proto files and their comments.
 
 use machine::operator::Role;
 use proto::{
@@ -8,12 +8,12 @@ use proto::{
 use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
-/// What is said of the API as a whole.
+/// The top-level description of the API.
 const ABOUT: &str = "The admin API of a Quorate cluster, as JSON. Any node answers on its cluster port, by mutual TLS with an operator's \
                      certificate. What changes something is a POST with JSON, and is done once the nodes enforce it; everything else is \
                      a GET. Times are milliseconds since the Unix epoch.";
 
-/// The whole description of these paths.
+/// The complete OpenAPI document for these paths.
 pub(super) fn document(
     methods: &BTreeMap<String, &'static MethodDescription>,
     role: fn(Method) -> Option<Role>,
@@ -82,7 +82,7 @@ fn put(object: &mut Value, name: &str, value: impl Into<Value>) {
     }
 }
 
-/// `SetConsumerEnabled`: set consumer enabled.
+/// Splits a name into words: `SetConsumerEnabled` becomes "set consumer enabled".
 fn words(name: &str) -> String {
     let mut words = String::new();
     for letter in name.chars() {
@@ -94,7 +94,7 @@ fn words(name: &str) -> String {
     words
 }
 
-/// Whether messages are pieces of one file.
+/// Whether messages of this type are chunks of one file.
 pub(super) fn is_octets(message: &MessageDescription) -> bool {
     matches!(message.fields, [FieldDescription { kind: FieldKind::Bytes, .. }])
 }
@@ -111,14 +111,15 @@ fn content(method: &MethodDescription, schemas: &mut BTreeMap<String, Value>) ->
     json!({ "application/x-ndjson": { "schema": { "type": "string", "description": each } } })
 }
 
-/// Requests name no unknown field; answers hold every field that has a default, and may hold more.
+/// Requests may not contain unknown fields. Responses contain every field that has a default, and may contain more.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum SchemaDirection {
     Request,
     Response,
 }
 
-/// Refers to the schema of a message, and adds it to the others. No message is in requests and in answers.
+/// Returns a `$ref` to a message's schema, and adds the schema to `schemas`. No message is used in both requests and
+/// responses.
 fn reference(message: &MessageDescription, direction: SchemaDirection, schemas: &mut BTreeMap<String, Value>) -> Value {
     if !schemas.contains_key(message.name) {
         schemas.insert(message.name.to_owned(), Value::Null);
@@ -161,7 +162,7 @@ fn schema(field: &FieldDescription, direction: SchemaDirection, schemas: &mut BT
     whole
 }
 
-/// What `problem.rs` writes.
+/// The schema of the errors that `problem.rs` writes.
 fn problem() -> Value {
     let text = |description: &str| json!({ "type": "string", "description": description });
     json!({

@@ -1,4 +1,5 @@
-//! Refusals of the JSON form: `application/problem+json` (RFC 9457), with the types, texts and hints that gRPC's details carry.
+//! Errors of the JSON API: `application/problem+json` (RFC 9457), with the same types, messages and hints as the gRPC
+//! status details.
 
 use super::answer;
 use http::{HeaderValue, Response, StatusCode, header};
@@ -8,10 +9,11 @@ use proto::admin::{Place, Problem};
 use serde_json::{Map, Value};
 use tonic::{Code, Status, body::Body};
 
-/// What is not as the description of the API says. What is, and is refused for what it says, is `invalid`.
+/// The problem type for a request that does not match the OpenAPI document. A well-formed request with bad values gets
+/// `invalid`.
 pub(super) const MALFORMED: &str = "malformed";
 
-/// A refusal on its way to a client.
+/// An error response for a client.
 pub(super) struct HttpProblem {
     status: StatusCode,
     problem: Problem,
@@ -24,13 +26,13 @@ impl HttpProblem {
         Self { status, problem, allow: None }
     }
 
-    /// There is nothing at this path.
+    /// The path does not exist.
     pub(super) fn no_path(document: &str) -> Self {
         let hint = format!("GET {document} describes what there is; paths are like /v1/keys/create");
         Self::new(StatusCode::NOT_FOUND, "no_such_path", "there is nothing at this path", hint)
     }
 
-    /// The path takes other methods.
+    /// The path does not allow this HTTP method.
     pub(super) fn method(allowed: &[http::Method]) -> Self {
         let names: Vec<&str> = allowed.iter().map(http::Method::as_str).collect();
         let names = names.join(", ");
@@ -41,20 +43,20 @@ impl HttpProblem {
         }
     }
 
-    /// The body is not said to be JSON.
+    /// The `Content-Type` is not JSON.
     pub(super) fn media_type() -> Self {
         let hint = "send the header `Content-Type: application/json`, also with an empty body".to_owned();
         Self::new(StatusCode::UNSUPPORTED_MEDIA_TYPE, "unsupported_media_type", "this path takes JSON", hint)
     }
 
-    /// The client has shown no certificate.
+    /// The client presented no certificate.
     pub(super) fn no_certificate() -> Self {
         let hint = "use the certificate and the key of an operator's context".to_owned();
         let message = "this needs a client certificate of the cluster";
         Self::new(StatusCode::UNAUTHORIZED, "unauthenticated", message, hint)
     }
 
-    /// The whole answer.
+    /// Builds the HTTP response.
     pub(super) fn response(self) -> Response<Body> {
         let Self { status, problem, allow } = self;
         let Problem { r#type, message, hint, places, cluster_wall_ms, ask } = problem;
@@ -82,7 +84,7 @@ impl HttpProblem {
             response.headers_mut().insert(header::ALLOW, allow);
         }
         if status == StatusCode::UNAUTHORIZED {
-            // RFC 9110 wants a challenge. No scheme is registered for certificates of the connection.
+            // RFC 9110 requires a challenge. No scheme is registered for TLS client certificates.
             response.headers_mut().insert(header::WWW_AUTHENTICATE, HeaderValue::from_static("ClientCertificate"));
         }
         response

@@ -1,5 +1,6 @@
-//! From JSON, or the query of a URL, to the bytes of a message, by its description. Strict: what the description does not name is refused,
-//! not ignored, and a number is a number. The text is read once, without a tree of it in memory.
+//! Encodes JSON or a URL query as a protobuf message, using the message's description. Parsing is strict: unknown
+//! fields are rejected, and numbers must be JSON numbers. The text is parsed in one pass, without building a tree in
+//! memory.
 
 use super::problem::MALFORMED;
 use data_encoding::BASE64;
@@ -10,10 +11,10 @@ use serde::de::{DeserializeSeed, Deserializer, Error, MapAccess, SeqAccess, Unex
 use std::fmt;
 use tonic::Code;
 
-/// Up to here a floating-point number that is whole is exactly what was written.
+/// 2^53: up to this value, an `f64` represents every integer exactly.
 const EXACT_MAX: f64 = 9_007_199_254_740_992.0;
 
-/// A message from JSON; from nothing, an empty one.
+/// Encodes a message from JSON. Empty input gives an empty message.
 pub(super) fn from_json(description: &'static MessageDescription, text: &[u8]) -> Result<Vec<u8>, Problem> {
     let mut message = Vec::new();
     if text.iter().all(u8::is_ascii_whitespace) {
@@ -25,7 +26,7 @@ pub(super) fn from_json(description: &'static MessageDescription, text: &[u8]) -
     Ok(message)
 }
 
-/// A message from the query of a URL. What can be several is repeated: `subject=acme&subject=orders`.
+/// Encodes a message from a URL query. A repeated field repeats its parameter: `subject=acme&subject=orders`.
 pub(super) fn from_query(description: &'static MessageDescription, query: &str) -> Result<Vec<u8>, Problem> {
     let mut message = Vec::new();
     let mut seen = Vec::new();
@@ -51,7 +52,7 @@ pub(super) fn from_query(description: &'static MessageDescription, query: &str) 
                 let number = value.parse().ok().filter(|number| is_plain && *number <= most(field.kind));
                 put_number(&mut message, field.number, number.ok_or_else(|| wrong("a whole number"))?);
             }
-            // No method that is asked by a URL takes one.
+            // No GET method has a field of these kinds.
             FieldKind::I64 | FieldKind::Bytes | FieldKind::Message(_) => return Err(wrong("nothing in a URL")),
         }
     }
@@ -84,7 +85,7 @@ const fn most(kind: FieldKind) -> u64 {
     }
 }
 
-/// Adds a field that holds bytes.
+/// Appends a length-delimited field.
 pub(super) fn put_bytes(into: &mut Vec<u8>, number: u32, bytes: &[u8]) {
     put_varint(into, u64::from(number) << 3 | 2);
     put_varint(into, bytes.len() as u64);
@@ -141,7 +142,7 @@ impl<'de> Visitor<'de> for MessageVisitor<'_> {
     }
 }
 
-/// Reads the value of a field, or one of several.
+/// Reads the value of a field, or one element of a repeated field.
 struct FieldVisitor<'a> {
     field: &'static FieldDescription,
     into: &'a mut Vec<u8>,
@@ -159,7 +160,7 @@ impl FieldVisitor<'_> {
         if self.is_list() || !is_number || value < least || value > i128::from(most(self.field.kind)) {
             return Err(E::invalid_value(unexpected, &self));
         }
-        // Two's complement where it is negative.
+        // Negative values are encoded in two's complement.
         let value = u64::try_from(value).or_else(|_| i64::try_from(value).map(i64::cast_unsigned));
         put_number(self.into, self.field.number, value.map_err(E::custom)?);
         Ok(())
@@ -207,7 +208,7 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
     }
 
     fn visit_f64<E: Error>(self, value: f64) -> Result<(), E> {
-        // To JSON Schema, 1.0 is an integer.
+        // JSON Schema treats 1.0 as an integer.
         if value.fract() == 0.0 && value.abs() <= EXACT_MAX {
             #[allow(clippy::cast_possible_truncation, reason = "it is whole and small")]
             return self.number(value as i128, Unexpected::Float(value));
@@ -220,7 +221,7 @@ impl<'de> Visitor<'de> for FieldVisitor<'_> {
             FieldKind::Text if !self.is_list() => put_bytes(self.into, self.field.number, value.as_bytes()),
             FieldKind::Bytes if !self.is_list() => {
                 let bytes = BASE64.decode(value.as_bytes());
-                // The value may be a secret, so it is not repeated.
+                // The value may be a secret, so the error does not quote it.
                 let bytes = bytes.map_err(|_| E::invalid_value(Unexpected::Other("other text"), &self))?;
                 put_bytes(self.into, self.field.number, &bytes);
             }

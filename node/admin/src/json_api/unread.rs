@@ -1,17 +1,18 @@
-//! The body of a request that may be refused before it is read. HTTP/2 resets a stream whose answer ends before its request
-//! (RFC 9113, 8.1), and curl 7.88 then reports a stream error instead of the refusal. So a refusal waits for a short body.
+//! The body of a request that may be rejected before it is read. HTTP/2 resets a stream whose response ends before its
+//! request (RFC 9113, 8.1), and curl 7.88 then reports a stream error instead of the rejection. So a short body is
+//! drained before the rejection is sent.
 
 use http_body_util::{BodyExt, Limited};
 use parking_lot::Mutex;
 use std::{sync::Arc, time::Duration};
 use tonic::body::Body;
 
-/// More than most requests have. The rest of a longer one is not waited for.
+/// Larger than most requests. The rest of a longer body is not drained.
 const DISCARDED_BYTES_MAX: usize = 64 * 1024;
-/// Clients send the body right behind the head.
+/// Short, because clients send the body right after the headers.
 const DISCARD_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// A body that is either taken to be read, or discarded. Clones are the same body.
+/// A body that is either taken for reading or discarded. Clones share the body.
 #[derive(Clone)]
 pub(super) struct UnreadBody(Arc<Mutex<Body>>);
 
@@ -20,12 +21,12 @@ impl UnreadBody {
         Self(Arc::new(Mutex::new(body)))
     }
 
-    /// The body; an empty one if it was taken before.
+    /// Takes the body. Returns an empty one if it was already taken.
     pub(super) fn take(&self) -> Body {
         std::mem::take(&mut self.0.lock())
     }
 
-    /// Waits for the end of the body, unless it was taken, and keeps nothing of it.
+    /// Drains and discards the body, unless it was taken.
     pub(super) async fn discard(self) {
         let mut rest = Limited::new(self.take(), DISCARDED_BYTES_MAX);
         let to_the_end = async { while let Some(Ok(_)) = rest.frame().await {} };

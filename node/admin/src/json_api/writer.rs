@@ -1,11 +1,11 @@
-//! From the bytes of a message to JSON, by its description. What the message leaves out stands there with its default, so that a script
-//! finds every field; only what may be absent is.
+//! Decodes a protobuf message into JSON, using the message's description. Omitted fields are written with their
+//! defaults, so that a script finds every field. Only optional and message fields can be absent.
 
 use data_encoding::BASE64;
 use proto::describe::{FieldDescription, FieldKind, MessageDescription};
 use serde_json::{Map, Value};
 
-/// A message as JSON; nothing if it is damaged.
+/// A message as JSON, or `None` if it is malformed.
 pub(super) fn to_json(description: &MessageDescription, mut message: &[u8]) -> Option<Value> {
     let mut object = Map::new();
     for field in description.fields {
@@ -15,7 +15,7 @@ pub(super) fn to_json(description: &MessageDescription, mut message: &[u8]) -> O
     }
     while !message.is_empty() {
         let (number, wire) = next(&mut message)?;
-        // Fields of a later release are not for this one.
+        // Skip unknown fields, which come from a later release.
         let Some(field) = description.fields.iter().find(|field| field.number == number) else { continue };
         match (object.get_mut(field.name), wire) {
             (Some(Value::Array(values)), WireValue::Bytes(packed)) if is_number(field.kind) => {
@@ -33,7 +33,7 @@ pub(super) fn to_json(description: &MessageDescription, mut message: &[u8]) -> O
     Some(Value::Object(object))
 }
 
-/// The last of a message's fields of this number that holds bytes.
+/// The last length-delimited field with this number in a message.
 pub(super) fn field(mut message: &[u8], wanted: u32) -> Option<&[u8]> {
     let mut found = None;
     while !message.is_empty() {
@@ -46,7 +46,7 @@ pub(super) fn field(mut message: &[u8], wanted: u32) -> Option<&[u8]> {
     found
 }
 
-/// What a field holds on the wire.
+/// A field's value on the wire.
 enum WireValue<'a> {
     Number(u64),
     Bytes(&'a [u8]),
@@ -63,7 +63,7 @@ fn next<'a>(message: &mut &'a [u8]) -> Option<(u32, WireValue<'a>)> {
             *message = rest;
             Some((number, WireValue::Bytes(bytes)))
         }
-        // Fixed numbers and groups: no message of ours has any.
+        // Fixed-width numbers and groups: none of our messages uses them.
         _ => None,
     }
 }

@@ -1,4 +1,4 @@
-//! Who changed what, and when: the audit log, by time, operator and thing.
+//! The audit log page, filtered by time, operator and object.
 
 use super::{PageContent, Visit};
 use crate::{
@@ -9,12 +9,12 @@ use crate::{
 use proto::admin::{AuditEntry, ReadAuditRequest};
 use std::{collections::VecDeque, time::Duration};
 
-/// Entries on a page.
+/// Maximum entries on a page.
 const ENTRIES_MAX: usize = 200;
-/// How long the log is searched.
+/// Maximum time spent searching the log.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
 const HOUR_MS: u64 = 60 * 60 * 1_000;
-/// Choices of time: name, text and hours.
+/// The time ranges on offer: name, label and hours.
 const SINCE: [(&str, &str, u64); 5] = [
     ("hour", "the last hour", 1),
     ("day", "the last 24 hours", 24),
@@ -23,12 +23,12 @@ const SINCE: [(&str, &str, u64); 5] = [
     ("all", "everything that is kept", u64::MAX),
 ];
 
-/// Which entries are of interest.
+/// A filter on audit entries.
 #[derive(Clone, Debug, Default)]
 pub(super) struct AuditFilter {
     pub since_ms: u64,
     pub actor: String,
-    /// Words in what was done and to what, in lower case.
+    /// Lower-case words that must all occur in the entry's action or subject.
     pub about: String,
 }
 
@@ -56,7 +56,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         .into())
 }
 
-/// The newest entries that match, the newest first.
+/// The newest matching entries, newest first.
 pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> Result<Vec<AuditEntry>, ApiFailure> {
     let mut client = visit.admin.audit(ReadAt::Here);
     let request =
@@ -73,7 +73,7 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
         }
         Ok::<_, ApiFailure>(())
     };
-    // What was found in time is shown: the log can be long.
+    // The log can be long. On timeout, show the entries found so far.
     if let Ok(searched) = tokio::time::timeout(SEARCH_TIMEOUT, search).await {
         searched?;
     }
@@ -94,7 +94,7 @@ pub(super) fn entries(entries: &[AuditEntry], now_ms: u64) -> Html {
     table("Changes", &["When", "Who", "Did", "To", "Revision"], &rows, &Html::default())
 }
 
-/// `key.revoke` as `revoked a key`; what is not known stays as it is.
+/// Describes an action in words: `key.revoke` becomes `revoked a key`. Unknown actions are returned unchanged.
 fn in_words(action: &str) -> &str {
     match action {
         "resources.apply" => "changed resources",

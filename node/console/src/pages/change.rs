@@ -1,5 +1,5 @@
-//! Changes of one thing by a button: a consumer, a key, a suspension. What would change is shown first, and the change is
-//! made only if the thing is still at the revision that was seen.
+//! One-click changes to a consumer, a key or a suspension. The change is previewed first, and is applied only if the
+//! object is still at the previewed revision.
 
 use super::{PageContent, Visit, resource};
 use crate::{
@@ -14,17 +14,17 @@ use proto::admin::{
     ShowKeyRequest, WriteResult,
 };
 
-/// What a person is about to do.
+/// A change that the operator is asked to confirm.
 struct Proposed {
     /// `Revoke the key ds5yiz4nyccdevat`
     title: String,
-    /// The difference that it makes.
+    /// The change as a diff.
     diff: String,
-    /// What follows from it.
+    /// The effect of the change, in words.
     consequence: &'static str,
-    /// Of the thing, as it was seen.
+    /// The object's revision at the time of the preview.
     revision: Option<u64>,
-    /// Back to the thing.
+    /// The path of the object's page, for the link back.
     path: &'static str,
     query: (&'static str, String),
 }
@@ -138,7 +138,7 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
     }
 }
 
-/// What became of a write on every node.
+/// Renders the result of a write on every node.
 pub(super) async fn done(visit: &Visit, result: &WriteResult) -> Html {
     let name = visit.node_names().await;
     let pending: Vec<String> =
@@ -177,7 +177,7 @@ fn fence_state(state: &str) -> &str {
     }
 }
 
-/// The id of a request that changes something, made with its form.
+/// Generates the random request id that a form carries for its write.
 pub(super) fn request_random() -> Result<String, ApiFailure> {
     let mut random = [0; 16];
     aws_lc_rs::rand::fill(&mut random)

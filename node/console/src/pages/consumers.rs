@@ -1,4 +1,4 @@
-//! Who calls: whether they are let in, their keys, and what is left of their limits.
+//! The consumers page: whether each is enabled, its keys, and what is left of its limits.
 
 use super::{PageContent, Visit, limits, resource};
 use crate::{

@@ -1,5 +1,5 @@
-//! Resources as the text of a resource file: written, compared with what the cluster has, and applied as one revision, if
-//! the resources are still those of the comparison.
+//! Edits resources as the text of a resource file. The text is compared with the cluster's resources, then applied as
+//! one revision if they have not changed since the comparison.
 
 use super::{
     PageContent, Visit,
@@ -13,7 +13,7 @@ use crate::{
 };
 use proto::admin::{AccessChange, ApplyReply, ApplyRequest, Place, ResourceFile};
 
-/// As errors name the text.
+/// The file name that error messages use for the text.
 const FILE: &str = "the text";
 const EXAMPLE: &str = "routes:\n  orders: { paths: [\"/orders/{*rest}\"], upstream: orders }\n";
 
@@ -26,7 +26,7 @@ pub(super) async fn edit(visit: &Visit) -> Result<PageContent, ApiFailure> {
             editor(visit, EXAMPLE, "", &html!("<p class=\"lead\">{}</p>", intro)),
         ));
     }
-    // From the cluster, because what is edited here replaces what is there.
+    // Read from the cluster, not the local state, because the edited text replaces the current resource.
     let info = resource::get(visit, ReadAt::Cluster, kind, name).await?;
     let text = resource::text(resource::view(kind)?, &info);
     Ok(PageContent::titled(
@@ -37,7 +37,7 @@ pub(super) async fn edit(visit: &Visit) -> Result<PageContent, ApiFailure> {
 
 fn editor(visit: &Visit, text: &str, seen: &str, before: &Html) -> Html {
     let rows = text.lines().count().clamp(12, 40).to_string();
-    // Below a comparison the next step is to apply it, not to compare again.
+    // After a comparison the primary action is to apply, not to compare again.
     let button = if visit.is_form { "again" } else { "primary" };
     let form = html!(
         "<form method=\"post\" action=\"/review\">{}{}{}<label>Resource file (YAML or JSON)\
@@ -54,7 +54,7 @@ fn editor(visit: &Visit, text: &str, seen: &str, before: &Html) -> Html {
 }
 
 fn files(visit: &Visit) -> Vec<ResourceFile> {
-    // Browsers send line ends of their own.
+    // Browsers submit CRLF line endings.
     let text = visit.fields.raw("text").replace("\r\n", "\n");
     vec![ResourceFile { name: FILE.to_owned(), text, attached: Vec::new() }]
 }
@@ -65,7 +65,7 @@ pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let request = ApplyRequest { files, dry_run: true, compare_access: true, ..ApplyRequest::default() };
     let reply = match read(visit.admin.resources(ReadAt::Cluster).apply(request)).await {
         Ok(reply) => reply,
-        // The text must not be lost.
+        // Show the editor again, so that the text is not lost.
         Err(trouble) => {
             return Ok(PageContent::titled(
                 "Not applied",
@@ -94,7 +94,7 @@ pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
     .into())
 }
 
-/// Warns if the resource is another than the one whose text was edited.
+/// Warns if the resource has changed since the editor was opened.
 async fn crossed(visit: &Visit) -> Html {
     let (kind, name) = (visit.fields.get("kind"), visit.fields.get("name"));
     let Some(seen) = visit.fields.number("seen") else { return Html::default() };

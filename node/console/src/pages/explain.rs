@@ -1,4 +1,5 @@
-//! Why a request is refused, or what becomes of it: by the same rules that decide about real ones, without sending any.
+//! Explains how a request would be handled, or why it would be rejected. Uses the same rules as real traffic, but sends
+//! nothing.
 
 use super::{PageContent, Visit, resource};
 use crate::{
@@ -28,7 +29,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     Ok(html!("{}{}", answer, still("request", "The request", &form(visit))).into())
 }
 
-/// The form, filled in with what was asked before. A credential is sent in the body, and not shown again.
+/// The form, filled in with the previous input. Credentials are sent in the body, and only a key id is shown again.
 pub(super) fn form(visit: &Visit) -> Html {
     let id = visit.fields.get("credential");
     let id = if kind(id) == CredentialKind::KeyId { id } else { "" };
@@ -49,7 +50,8 @@ enum CredentialKind {
     Token,
 }
 
-/// What people paste: three parts with dots are a token, `qk_` begins a key, a short word is the id of one.
+/// Classifies pasted text: three dot-separated parts are a token, a short alphanumeric word is a key id, and anything
+/// else is a key (`qk_`).
 fn kind(text: &str) -> CredentialKind {
     match text {
         "" => CredentialKind::None,
@@ -80,7 +82,7 @@ async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
     Ok(explained(&format!("{method} {url}"), &reply, &next))
 }
 
-/// By what policies know the caller, where none of them permits the request.
+/// Shows the caller's roles, which policies match on, when policies deny the request.
 async fn what_policies_miss(visit: &Visit, reply: &ExplainReply) -> Html {
     let caller = match resource::get(visit, ReadAt::Here, "consumer", &reply.consumer).await {
         Ok(info) => match resource::field(&info, "roles").as_str() {

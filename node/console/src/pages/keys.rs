@@ -1,4 +1,4 @@
-//! API keys: whose they are, whether they are good, and why one is refused.
+//! The API keys page: each key's consumer and state, and why a request with it is rejected.
 
 use super::{PageContent, Visit, limits};
 use crate::{

@@ -1,4 +1,5 @@
-//! Limits: the rules, and for one caller what is left, what nodes hold of it, what calls have reserved, and what is owed.
+//! The limits page: the rules and, for one caller, the tokens that are left, held by nodes, reserved by calls, and
+//! owed.
 
 use super::{PageContent, Visit, resource};
 use crate::{
@@ -11,7 +12,7 @@ use futures::future::join_all;
 use proto::admin::{LimitUsageReply, LimitUsageRequest};
 use serde_json::Value;
 
-/// Limits that are shown of one caller.
+/// Maximum limits shown for one caller.
 const OF_ONE_MAX: usize = 8;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -51,7 +52,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     ))
 }
 
-/// By what a limit counts.
+/// The parts of a limit's `per` field.
 fn per(json: &str) -> Vec<String> {
     let spec: Value = serde_json::from_str(json).unwrap_or_default();
     match spec.get("per") {
@@ -67,7 +68,7 @@ async fn usage(visit: &Visit, name: &str, subject: &str) -> Result<LimitUsageRep
     read(visit.admin.resources(ReadAt::Here).limit_usage(request)).await
 }
 
-/// What one caller has left of the limits that count by this alone. Nothing if there is none.
+/// Renders what one caller has left of each limit that counts by `by` alone. Empty if there is no such limit.
 pub(super) async fn left_for(visit: &Visit, by: &str, subject: &str) -> Html {
     let Ok(limits) = resource::all(visit, "limit").await else { return Html::default() };
     let counting = limits.iter().filter(|limit| per(&limit.json) == [by]).take(OF_ONE_MAX);
@@ -80,7 +81,7 @@ pub(super) async fn left_for(visit: &Visit, by: &str, subject: &str) -> Html {
     if left.is_empty() { left } else { section("left", "Limits", &left) }
 }
 
-/// The bar and its sentence. What nodes hold can still be spent there.
+/// The usage bar and its caption. Tokens that nodes hold count as left, because they can still be spent there.
 fn left_of(reply: &LimitUsageReply) -> Html {
     let held: u64 = reply.outstanding.iter().map(|node| node.amount).sum();
     let left = reply.available.saturating_add(held);

@@ -1,4 +1,4 @@
-//! The first page: what needs attention, the nodes and what holds a write up, and the ways to an answer.
+//! The overview page: problems that need attention, the nodes and what delays writes, and links for further diagnosis.
 
 use super::{PageContent, Visit, audit, explain, traffic, upstreams};
 use crate::{
@@ -11,11 +11,11 @@ use crate::{
 use proto::admin::{ListSuspensionsRequest, NodeStatus, StatusReply};
 use std::time::Duration;
 
-/// So long before the last admin's certificate ends, it is time to make another one.
+/// Warn this long before the last admin certificate expires.
 const ADMINS_END_MS: u64 = 30 * 24 * 60 * 60 * 1_000;
-/// An answer this old is said to be.
+/// A cluster status at least this old is shown with its age.
 const OLD: Duration = Duration::from_secs(3);
-/// The last changes.
+/// The number of recent changes shown.
 const CHANGES: usize = 5;
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -66,7 +66,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     .into())
 }
 
-/// What is wrong with this very node.
+/// Notices about problems on this node itself.
 fn own_concerns(visit: &Visit) -> Vec<Html> {
     let mut concerns = Vec::new();
     if let Some(reason) = &visit.here.failed {
@@ -80,7 +80,7 @@ fn own_concerns(visit: &Visit) -> Vec<Html> {
     concerns
 }
 
-/// What it means for this node that there is no leader, and how old everything is that its pages show.
+/// Explains how losing the leader affects this node, and how stale its pages are.
 fn cut_off(visit: &Visit) -> Html {
     if visit.here.authority_ms > 0 {
         return Html::default();
@@ -111,7 +111,7 @@ fn nodes(visit: &Visit, status: Option<&Dated<StatusReply>>, outlook: &WriteOutl
         return html!("<p class=\"quiet\">{} is asking the other nodes.</p>", visit.here.name);
     };
     let rows: Vec<Vec<Html>> = answer.nodes.iter().map(|node| row(node, answer.leader, outlook)).collect();
-    // A row has a cell more than there are columns where no node has a zone.
+    // Rows always have a zone cell. It is not rendered if no node has a zone.
     let columns = ["Node", "State", "Role", "Behind", "Lease", "Clock", "Version", "Zone"];
     let has_zones = answer.nodes.iter().any(|node| !node.zone.is_empty());
     let columns = columns.get(..columns.len() - usize::from(!has_zones)).unwrap_or(&columns);
@@ -133,7 +133,7 @@ fn nodes(visit: &Visit, status: Option<&Dated<StatusReply>>, outlook: &WriteOutl
     html!("{}{}", told_table(&caption, columns, &rows, &Html::default()), upgrade)
 }
 
-/// Names the nodes that run an older release than others: what is new cannot be used before they have it too.
+/// Names the nodes that run an older release than the others. New features are unavailable until these are upgraded.
 fn upgrade_waits_for(nodes: &[NodeStatus]) -> Html {
     let members = || nodes.iter().filter(|node| node.role != "leaving");
     let newest = members().map(|node| node.feature_level_max).max().unwrap_or(0);

@@ -1,4 +1,4 @@
-//! Who may what, in Cedar.
+//! The policies page: the Cedar policies that authorize requests.
 
 use super::{PageContent, Visit, resource};
 use crate::api::ApiFailure;

@@ -1,5 +1,5 @@
-//! What all resources have in common: a list, and one of them as a resource file would say it. What one kind has more is in
-//! its page.
+//! Rendering shared by all resource kinds: the list, and a single resource as resource file text. Anything specific to
+//! one kind is in that kind's page.
 
 use super::Visit;
 use crate::{
@@ -10,18 +10,18 @@ use crate::{
 use proto::admin::{GetResourceRequest, ListResourcesRequest, ResourceInfo};
 use serde_json::{Value, json};
 
-/// Rows of a list; a search finds the others.
+/// Maximum rows in a list. The others can be found by searching.
 const ROWS_MAX: usize = 200;
-/// A list shows the beginning of what is long.
+/// Longer cells in a list are truncated.
 const CELL_CHARS_MAX: usize = 60;
 
 /// A kind of resource, as the console shows it.
 pub(super) struct ResourceView {
-    /// As the admin API calls it.
+    /// The kind's name in the admin API.
     kind: &'static str,
-    /// As resource files and people call several.
+    /// The plural, as used in resource files and in text.
     pub plural: &'static str,
-    /// The page that shows it.
+    /// The path of the kind's page.
     pub path: &'static str,
     title: &'static str,
     /// Columns of a list, each with the field that it shows.
@@ -106,13 +106,13 @@ pub(super) async fn all(visit: &Visit, kind: &str) -> Result<Vec<ResourceInfo>, 
     Ok(read(visit.admin.resources(ReadAt::Here).list(request)).await?.resources)
 }
 
-/// One resource, where this is read.
+/// Reads one resource with the given consistency.
 pub(super) async fn get(visit: &Visit, at: ReadAt, kind: &str, name: &str) -> Result<ResourceInfo, ApiFailure> {
     let request = GetResourceRequest { kind: kind.to_owned(), name: name.to_owned() };
     read(visit.admin.resources(at).get(request)).await
 }
 
-/// The list of a kind, as far as it matches what is searched for.
+/// Renders the list of one kind, filtered by the search field.
 pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, ApiFailure> {
     let view = view(kind)?;
     let search = visit.fields.get("search");
@@ -168,7 +168,7 @@ fn row(view: &ResourceView, info: &ResourceInfo) -> Vec<Html> {
     row
 }
 
-/// A field of a resource in a few words; empty if it is not there.
+/// A short rendering of a resource's field. Empty if the field is absent.
 pub(super) fn field(info: &ResourceInfo, name: &str) -> String {
     let spec: Value = serde_json::from_str(&info.json).unwrap_or_default();
     spec.get(name).map(|value| cell(Some(value))).unwrap_or_default()
@@ -195,7 +195,7 @@ fn cell(value: Option<&Value>) -> String {
     text.chars().take(CELL_CHARS_MAX - 1).chain(['…']).collect()
 }
 
-/// One resource: its text, its revision, and the ways to change it and to see who did.
+/// Renders one resource: its text, its revision, and links to the editor and the audit log.
 pub(super) async fn one(visit: &Visit, kind: &'static str, name: &str) -> Result<Html, ApiFailure> {
     let view = view(kind)?;
     let info = get(visit, ReadAt::Here, kind, name).await?;
@@ -214,7 +214,8 @@ pub(super) async fn one(visit: &Visit, kind: &'static str, name: &str) -> Result
     Ok(still("text", "As a resource file", &html!("<pre tabindex=\"0\">{}</pre>{}", text(view, &info), actions)))
 }
 
-/// What finds a resource in the audit log. Consumers also stand there by their name alone: when they are disabled.
+/// The search text that finds a resource in the audit log. Consumers use the bare name, because that is how the log
+/// records disabling one.
 pub(super) fn in_audit(kind: &str, name: &str) -> String {
     if kind == "consumer" { name.to_owned() } else { format!("{kind}/{name}") }
 }

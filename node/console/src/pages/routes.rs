@@ -1,4 +1,4 @@
-//! Which requests go where.
+//! The routes page.
 
 use super::{PageContent, Visit, resource};
 use crate::api::ApiFailure;

@@ -1,4 +1,4 @@
-//! Who is refused for a while, by which rule, and how to let them in again.
+//! The suspensions page: suspended callers, the rule that suspended each, and a button to lift the suspension.
 
 use super::{PageContent, Visit, resource};
 use crate::{

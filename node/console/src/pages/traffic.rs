@@ -1,4 +1,4 @@
-//! Requests and refusals of this node: graphs of a quarter of an hour, and which routes and reasons they were.
+//! The traffic page: this node's requests and rejections, as 15-minute graphs and by route and reason.
 
 use super::{PageContent, Visit};
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 };
 use std::time::Instant;
 
-/// Rows of a table; the rest is in the metrics.
+/// Maximum rows in a table. The rest is available in the metrics.
 const ROWS_MAX: usize = 50;
 /// Points of a full graph.
 const POINTS: usize = 180;
@@ -29,7 +29,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     .into())
 }
 
-/// The graphs alone, for the first page.
+/// Only the graphs, for the overview page.
 pub(super) fn graphs(visit: &Visit) -> Html {
     let samples = visit.console.history.samples();
     let each = |of: fn(&Sample) -> u64| samples.iter().map(of).collect::<Vec<_>>();

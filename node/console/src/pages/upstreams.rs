@@ -1,4 +1,4 @@
-//! The servers behind the gateway: which are well, as every node sees them, and why the others get no requests.
+//! The upstreams page: the health of each target as every node sees it, and why unhealthy targets get no requests.
 
 use super::{PageContent, Visit, resource};
 use crate::{
@@ -10,11 +10,11 @@ use crate::{
 use proto::admin::UpstreamHealthReply;
 use std::collections::BTreeMap;
 
-/// How a target is seen by the nodes.
+/// The nodes' reports on one target.
 #[derive(Default)]
 struct TargetReports {
     well: Vec<String>,
-    /// Node, reason, and for how long.
+    /// The nodes that consider the target unhealthy: node name, reason, and duration in ms.
     away: Vec<(String, String, u64)>,
 }
 
@@ -36,7 +36,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     Ok(html!("{}{}", section("health", "Targets", &health), all).into())
 }
 
-/// What the first page says of targets that are not well.
+/// Notices about unhealthy targets, for the overview page.
 pub(super) fn concerns(reply: &UpstreamHealthReply) -> Vec<Html> {
     let seen = seen(reply);
     let sick = seen.iter().filter(|(_, seen)| !seen.away.is_empty()).map(|((upstream, target), seen)| {
@@ -105,7 +105,7 @@ fn reasons(seen: &TargetReports) -> String {
     each.collect::<Vec<_>>().join("; ")
 }
 
-/// What a reason means; the word itself is in the log and in the metrics.
+/// Describes a reason in words. Logs and metrics use the reason code itself.
 fn in_words(reason: &str) -> &str {
     match reason {
         "connect-refused" => "the connection is refused",

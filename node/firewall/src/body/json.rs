@@ -1,21 +1,21 @@
-//! JSON: each string is an argument, named by the members that lead to it: `json.order.note`. The items of a list share the name
-//! of the list, so that an exclusion can name them. What repeats is looked at once; numbers cannot attack, and only their names
-//! are looked at.
+//! JSON bodies. Each string becomes an argument named by its path: `json.order.note`. Array items share the array's
+//! name, so that an exclusion can name them. Duplicates are inspected once. Numbers cannot carry an attack, so only
+//! their names need inspecting.
 
 use std::{
     borrow::Cow,
     collections::{HashMap, HashSet},
 };
 
-/// Levels of a value.
+/// Maximum nesting depth.
 const DEPTH_MAX: usize = 64;
-/// Bytes of the names that lead to a value: they are in the name of each value below.
+/// Maximum path length in bytes, because the path is repeated in the name of every value below it.
 const PATH_BYTES_MAX: usize = 512;
 
-/// Gives each argument to `argument`, which says whether it takes more.
+/// Passes each argument to `argument`, which returns whether it accepts more.
 ///
 /// # Errors
-/// If it is no JSON, or deeper than is read.
+/// If the body is not JSON, is nested too deeply, or has too many values.
 pub(crate) fn read<'a>(
     body: &'a [u8],
     argument: &mut dyn FnMut(Cow<'a, [u8]>, Cow<'a, [u8]>) -> bool,
@@ -31,9 +31,9 @@ struct JsonBodyReader<'a, 'r> {
     text: &'a str,
     at: usize,
     path: Vec<u8>,
-    /// Names that were given already, with their values.
+    /// The names reported so far, with their values.
     named: HashMap<Vec<u8>, HashSet<Cow<'a, [u8]>>>,
-    /// Arguments so far.
+    /// Number of arguments so far, including duplicates.
     told: usize,
     argument: &'r mut dyn FnMut(Cow<'a, [u8]>, Cow<'a, [u8]>) -> bool,
 }
@@ -111,7 +111,7 @@ impl<'a> JsonBodyReader<'a, '_> {
             self.path.extend_from_slice(&name);
             let told = self.told;
             self.value(depth + 1)?;
-            // A member without a value that is looked at has a name all the same.
+            // A member that produced no argument still has a name to inspect.
             if self.told == told && !self.named.contains_key(&self.path) {
                 self.tell(Cow::Borrowed(&[]))?;
             }
@@ -170,7 +170,7 @@ impl<'a> JsonBodyReader<'a, '_> {
         }
     }
 
-    /// What stands behind a backslash.
+    /// Parses the escape sequence after a backslash.
     fn escape(&mut self) -> Result<char, &'static str> {
         let letter = self.peek().ok_or(MALFORMED)?;
         self.at += 1;
@@ -202,7 +202,8 @@ impl<'a> JsonBodyReader<'a, '_> {
     }
 }
 
-/// Whether it is `true`, `false`, `null` or made like a number. A number that is not quite one cannot attack either.
+/// Whether the text is `true`, `false`, `null` or looks like a number. The check is loose because a malformed number
+/// cannot carry an attack either.
 fn is_scalar(text: &[u8]) -> bool {
     matches!(text, b"true" | b"false" | b"null")
         || text.iter().any(u8::is_ascii_digit)

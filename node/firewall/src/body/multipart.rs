@@ -1,22 +1,23 @@
-//! Forms in parts (RFC 7578). What two readers could take apart in two ways is an error: a file for one is a field for the other.
+//! Multipart forms (RFC 7578). Ambiguous input is an error, because one parser could see a file where another sees a
+//! field.
 
-/// Parts of a body.
+/// Maximum parts per body.
 const PARTS_MAX: usize = 1_000;
-/// Header lines of a part.
+/// Maximum header lines per part.
 const HEADERS_MAX: usize = 16;
 
 /// A field or a file.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct FormPart<'a> {
     pub(crate) name: Vec<u8>,
-    /// Of a file.
+    /// `None` unless the part is a file.
     pub(crate) file_name: Option<Vec<u8>>,
-    /// Whole lines.
+    /// The part's complete header lines.
     pub(crate) headers: Vec<&'a [u8]>,
     pub(crate) content: &'a [u8],
 }
 
-/// The boundary that a content type names. None if there is none, or one that is none.
+/// Extracts the boundary from a content type. `None` if it is missing, repeated or invalid.
 pub(crate) fn boundary(content_type: &[u8]) -> Option<&[u8]> {
     let mut found = content_type.split(|byte| matches!(byte, b';' | b',')).filter_map(|parameter| {
         let (name, value) = parameter.split_at_checked(memchr::memchr(b'=', parameter)?)?;
@@ -35,14 +36,14 @@ pub(crate) fn boundary(content_type: &[u8]) -> Option<&[u8]> {
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct FormParts<'a> {
     pub(crate) parts: Vec<FormPart<'a>>,
-    /// Whether lines end as they must. Some readers take a lone line feed for a line end, and others do not.
+    /// Whether all lines end in CRLF. Parsers disagree on whether a bare LF ends a line.
     pub(crate) is_strict: bool,
 }
 
-/// Reads all parts.
+/// Parses all parts.
 ///
 /// # Errors
-/// If it is not exactly what the boundary says, but for line ends.
+/// If the body deviates from the multipart format in anything but its line endings.
 pub(crate) fn read<'a>(body: &'a [u8], boundary: &[u8]) -> Result<FormParts<'a>, &'static str> {
     let delimiter = [b"--", boundary].concat();
     let line = [b"\n", delimiter.as_slice()].concat();
@@ -65,7 +66,8 @@ pub(crate) fn read<'a>(body: &'a [u8], boundary: &[u8]) -> Result<FormParts<'a>,
             return Err("the body has too many parts");
         }
         let (mut part, content) = part(headers, &mut all.is_strict)?;
-        // The line end before a boundary belongs to the boundary; where there is no content it is that of the headers.
+        // The line ending before a boundary belongs to the boundary. In a part without content, it is the one that ends
+        // the headers.
         rest = content.strip_prefix(delimiter.as_slice());
         if rest.is_none() {
             let end = finder.find(content).ok_or("the last part does not end")?;
@@ -80,7 +82,7 @@ pub(crate) fn read<'a>(body: &'a [u8], boundary: &[u8]) -> Result<FormParts<'a>,
     }
 }
 
-/// A line without its end, and what follows.
+/// Splits off one line. Returns the line without its ending, and the remainder.
 fn take_line<'a>(text: &'a [u8], is_strict: &mut bool) -> Option<(&'a [u8], &'a [u8])> {
     let end = memchr::memchr(b'\n', text)?;
     let line = text.get(..end)?;
@@ -88,7 +90,7 @@ fn take_line<'a>(text: &'a [u8], is_strict: &mut bool) -> Option<(&'a [u8], &'a 
     Some((line.strip_suffix(b"\r").unwrap_or(line), text.get(end + 1..)?))
 }
 
-/// The headers of a part, and what follows them.
+/// Parses a part's headers. Returns the part and the remainder.
 fn part<'a>(text: &'a [u8], is_strict: &mut bool) -> Result<(FormPart<'a>, &'a [u8]), &'static str> {
     let mut part = FormPart::default();
     let mut rest = text;
@@ -117,7 +119,7 @@ fn part<'a>(text: &'a [u8], is_strict: &mut bool) -> Result<(FormPart<'a>, &'a [
     }
 }
 
-/// Reads `form-data; name="a"; filename="b"`. Whether there is a name.
+/// Parses `form-data; name="a"; filename="b"`. Returns `true` on success; a missing `name` is treated as empty.
 fn disposition(value: &[u8], part: &mut FormPart<'_>) -> Result<bool, &'static str> {
     const MALFORMED: &str = "the name of a part is malformed";
     let is_form = value.get(..9).is_some_and(|start| start.eq_ignore_ascii_case(b"form-data"));
@@ -132,7 +134,7 @@ fn disposition(value: &[u8], part: &mut FormPart<'_>) -> Result<bool, &'static s
         let slot = match key.as_slice() {
             b"name" => &mut name,
             b"filename" => &mut part.file_name,
-            // What `filename*` says some prefer to `filename`: it is looked at as a name as well.
+            // Some parsers prefer `filename*` to `filename`, so it is inspected as a file name too.
             b"filename*" if part.file_name.is_none() => &mut part.file_name,
             _ => return Err(MALFORMED),
         };
@@ -144,7 +146,7 @@ fn disposition(value: &[u8], part: &mut FormPart<'_>) -> Result<bool, &'static s
     if rest.is_empty() { Ok(true) } else { Err(MALFORMED) }
 }
 
-/// A value with or without quotes, and what follows.
+/// Parses a quoted or unquoted value. Returns the value and the remainder.
 fn quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
     let Some(text) = text.strip_prefix(b"\"") else {
         let end = memchr::memchr(b';', text).unwrap_or(text.len());
@@ -158,7 +160,7 @@ fn quoted(text: &[u8]) -> Option<(Vec<u8>, &[u8])> {
         match bytes.next()? {
             (at, b'"') => return Some((value, text.get(at + 1..)?)),
             (_, b'\\') => match bytes.next()?.1 {
-                // Browsers escape nothing but quotes; paths of Windows have backslashes.
+                // Browsers escape only quotes, and Windows paths contain backslashes.
                 b'"' => value.push(b'"'),
                 other => value.extend([b'\\', *other]),
             },

@@ -1,13 +1,13 @@
-//! XML: the text of all elements as one, and each value of an attribute. Nothing is fetched and no entity of the document is
-//! expanded.
+//! XML bodies. Extracts the concatenated text of all elements and each attribute value. Nothing is fetched, and
+//! entities defined by the document are never expanded.
 
 use crate::transform::entities_decoded;
 use std::borrow::Cow;
 
-/// Levels of elements.
+/// Maximum nesting depth.
 const DEPTH_MAX: usize = 256;
 
-/// What a document says.
+/// A document's text and attribute values.
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct Markup<'a> {
     pub(crate) text: Vec<u8>,
@@ -16,10 +16,10 @@ pub(crate) struct Markup<'a> {
 
 const MALFORMED: &str = "the body is no XML";
 
-/// Reads a document.
+/// Parses a document.
 ///
 /// # Errors
-/// If an element or a value does not end, or there is no element.
+/// If an element or value is unterminated, or there is no element.
 pub(crate) fn read(body: &[u8]) -> Result<Markup<'_>, &'static str> {
     let mut markup = Markup::default();
     let mut open: Vec<&[u8]> = Vec::new();
@@ -41,7 +41,7 @@ pub(crate) fn read(body: &[u8]) -> Result<Markup<'_>, &'static str> {
         } else if rest.starts_with(b"<?") {
             rest = until(b"?>")?;
         } else if rest.starts_with(b"<!") {
-            // Entities that a document defines are what attacks on XML readers are made of.
+            // Attacks on XML parsers rely on entities that the document defines.
             return Err("a document type is not accepted");
         } else if let Some(end) = rest.strip_prefix(b"</") {
             let after = until(b">")?;
@@ -66,7 +66,7 @@ pub(crate) fn read(body: &[u8]) -> Result<Markup<'_>, &'static str> {
     if elements == 0 || !open.is_empty() { Err(MALFORMED) } else { Ok(markup) }
 }
 
-/// Its name, whether it has no end tag, and what follows.
+/// Parses a start tag. Returns its name, whether it is self-closing, and the remainder.
 fn element<'a>(
     text: &'a [u8],
     attributes: &mut Vec<Cow<'a, [u8]>>,

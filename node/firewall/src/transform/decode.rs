@@ -1,17 +1,17 @@
-//! Transformations that undo an encoding. What is not validly encoded stays as it is, so that a broken sequence hides nothing
-//! that follows it.
+//! Decoding transformations. Invalid sequences are left unchanged, so that they cannot hide the text that follows.
 
 /// The value of a hexadecimal digit.
 fn digit(byte: Option<&u8>) -> Option<u8> {
     byte.and_then(|byte| char::from(*byte).to_digit(16)).and_then(|digit| u8::try_from(digit).ok())
 }
 
-/// The byte that two hexadecimal digits from `at` on mean.
+/// Decodes the two hexadecimal digits at `at`.
 fn pair(text: &[u8], at: usize) -> Option<u8> {
     Some(digit(text.get(at))? << 4 | digit(text.get(at + 1))?)
 }
 
-/// The byte that four digits mean: the lower one, and the ASCII letter of a full-width one, as which some servers read it.
+/// Decodes four hexadecimal digits to their low byte. Full-width characters map to ASCII, because some servers read
+/// them that way.
 fn quad(text: &[u8], at: usize) -> Option<u8> {
     let (high, low) = (pair(text, at)?, pair(text, at + 2)?);
     Some(full_width(high, low))
@@ -21,7 +21,7 @@ fn full_width(high: u8, low: u8) -> u8 {
     if high == 0xff && (0x01..0x5f).contains(&low) { low + 0x20 } else { low }
 }
 
-/// `%3c` and `+`; with `unicode`, `%u003c` as well.
+/// Decodes `%3c` and `+`; with `unicode`, also `%u003c`.
 pub(super) fn url(text: &[u8], unicode: bool) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut at = 0;
@@ -38,7 +38,7 @@ pub(super) fn url(text: &[u8], unicode: bool) -> Vec<u8> {
     out
 }
 
-/// `%3c` alone.
+/// Decodes only the `%3c` form.
 pub(super) fn percent(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut at = 0;
@@ -57,7 +57,7 @@ pub(super) fn hex(text: &[u8]) -> Vec<u8> {
     (0..text.len() / 2).map_while(|index| pair(text, index * 2)).collect()
 }
 
-/// Reads up to the first character that is none of base64, like the servers that are attacked.
+/// Decodes up to the first non-base64 character, as the servers under attack do.
 pub(super) fn base64(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len() * 3 / 4 + 3);
     let (mut bits, mut count) = (0u32, 0);
@@ -80,7 +80,7 @@ pub(super) fn base64(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// The names of HTML that attacks are written with.
+/// The named HTML entities that attacks use.
 const ENTITIES: [(&[u8], u8); 20] = [
     (b"quot", b'"'),
     (b"amp", b'&'),
@@ -104,7 +104,7 @@ const ENTITIES: [(&[u8], u8); 20] = [
     (b"rbrace", b'}'),
 ];
 
-/// `&lt;`, `&#60;` and `&#x3c;`, with or without the semicolon.
+/// Decodes `&lt;`, `&#60;` and `&#x3c;`, with or without the semicolon.
 pub(super) fn html(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut at = 0;
@@ -126,7 +126,7 @@ pub(super) fn html(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// What follows the ampersand: the byte that it means and how long it is.
+/// Parses the reference after an ampersand. Returns the decoded byte and the reference's length.
 fn entity(text: &[u8]) -> Option<(u8, usize)> {
     if text.first() == Some(&b'#') {
         let (radix, start) = if matches!(text.get(1), Some(b'x' | b'X')) { (16, 2) } else { (10, 1) };
@@ -141,7 +141,8 @@ fn entity(text: &[u8]) -> Option<(u8, usize)> {
     Some((found.1, length))
 }
 
-/// `\x3c`, `\u003c`, `\74` and the short ones of JavaScript. Any other backslash means nothing there and goes.
+/// Decodes `\x3c`, `\u003c`, `\74` and JavaScript's single-letter escapes. Other backslashes have no meaning there and
+/// are dropped.
 pub(super) fn javascript(text: &[u8]) -> Vec<u8> {
     unescaped(text, |text| match text.first()? {
         b'u' => quad(text, 1).map(|byte| (byte, 5)),
@@ -151,7 +152,7 @@ pub(super) fn javascript(text: &[u8]) -> Vec<u8> {
     })
 }
 
-/// `\x2f`, `\057` and the short ones of C.
+/// Decodes `\x2f`, `\057` and C's single-letter escapes.
 pub(super) fn ansi_c(text: &[u8]) -> Vec<u8> {
     unescaped(text, |text| match text.first()? {
         b'x' | b'X' => pair(text, 1).map(|byte| (byte, 3)),
@@ -160,7 +161,7 @@ pub(super) fn ansi_c(text: &[u8]) -> Vec<u8> {
     })
 }
 
-/// `\3c ` and `\00003c`: up to six digits and one space that ends them.
+/// Decodes `\3c ` and `\00003c`: up to six digits and one optional terminating space.
 pub(super) fn css(text: &[u8]) -> Vec<u8> {
     unescaped(text, |text| {
         let digits = text.iter().take(6).take_while(|byte| byte.is_ascii_hexdigit()).count();
@@ -172,7 +173,7 @@ pub(super) fn css(text: &[u8]) -> Vec<u8> {
     })
 }
 
-/// Replaces what follows each backslash by what `read` makes of it. If it makes nothing of it only the backslash goes.
+/// Decodes each backslash escape with `read`. If `read` returns `None`, only the backslash is dropped.
 fn unescaped(text: &[u8], read: impl Fn(&[u8]) -> Option<(u8, usize)>) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -186,7 +187,7 @@ fn unescaped(text: &[u8], read: impl Fn(&[u8]) -> Option<(u8, usize)>) -> Vec<u8
                 rest = rest.get(taken..).unwrap_or_default();
             }
             None => {
-                // A backslash that is escaped must not escape what follows.
+                // An escaped backslash must not escape the next character.
                 let Some((first, after)) = rest.split_first() else {
                     out.push(b'\\');
                     break;
@@ -221,7 +222,7 @@ fn short(letter: u8) -> Option<u8> {
     })
 }
 
-/// Writes characters that are not ASCII as `%uff1c`, for `urlDecodeUni` to read.
+/// Encodes non-ASCII characters as `%uff1c`, for `urlDecodeUni` to decode.
 pub(super) fn utf_8_to_unicode(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     for chunk in text.utf8_chunks() {

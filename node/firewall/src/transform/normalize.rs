@@ -1,6 +1,7 @@
-//! Transformations that remove what means nothing to the one who is attacked but splits the words that rules look for.
+//! Transformations that remove padding which the attacked system ignores but which splits the words that rules search
+//! for.
 
-/// White space, with the one that is not broken.
+/// Whitespace, including the non-breaking space.
 pub(super) fn is_space(byte: u8) -> bool {
     matches!(byte, b' ' | b'\t' | b'\n' | b'\r' | 0x0b | 0x0c | 0xa0)
 }
@@ -18,7 +19,7 @@ pub(super) fn compress_whitespace(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// What a shell makes of a command: no quotes, carets and backslashes, one space, lower case.
+/// Normalizes a shell command: drops quotes, carets and backslashes, collapses spaces, and converts to lower case.
 pub(super) fn command_line(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut after_space = false;
@@ -47,7 +48,7 @@ pub(super) fn command_line(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Puts `with` for each `/* … */`. One that does not end takes the rest with it.
+/// Replaces each `/* … */` with `with`. An unterminated comment extends to the end of the text.
 pub(super) fn replace_comments(text: &[u8], with: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -61,7 +62,7 @@ pub(super) fn replace_comments(text: &[u8], with: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Removes the signs of comments and leaves what is in them.
+/// Removes comment markers but keeps the comments' contents.
 pub(super) fn remove_comment_characters(text: &[u8]) -> Vec<u8> {
     let mut out = Vec::with_capacity(text.len());
     let mut rest = text;
@@ -79,7 +80,8 @@ pub(super) fn remove_comment_characters(text: &[u8]) -> Vec<u8> {
     out
 }
 
-/// Resolves `.`, `..` and empty parts. What leads above the root of an absolute path ends there; in a relative one it stays.
+/// Resolves `.`, `..` and empty segments. Excess `..` segments are dropped in an absolute path and kept in a relative
+/// one.
 pub(super) fn path(text: &[u8]) -> Vec<u8> {
     let absolute = text.first() == Some(&b'/');
     let mut parts: Vec<&[u8]> = Vec::new();

@@ -1,5 +1,6 @@
-//! Which requests can get the same stored answer. The upstream knows callers by what the gateway tells it, and by what they send
-//! themselves: all of that is part of the key, but for answers that are for everyone.
+//! Decides which requests can share a cached response. The upstream identifies callers by headers that the gateway adds
+//! and headers that they send themselves. All of those are part of the key, except for responses that are shared by
+//! everyone.
 
 use access::{API_KEY, Caller};
 use cache::{CacheKey, CacheKeys, TargetDigest};
@@ -7,7 +8,7 @@ use http::{HeaderMap, HeaderName, header};
 use resources::compile::{CompiledRoute, CompiledUpstream};
 use std::sync::Arc;
 
-/// Where the upstream is told that it was asked: an answer can hold it, in a link or a redirect.
+/// Headers that tell the upstream the URL that the client used. A response can contain it, in a link or a redirect.
 static ASKED_AT: [HeaderName; 5] = [
     header::HOST,
     HeaderName::from_static("x-forwarded-host"),
@@ -16,7 +17,8 @@ static ASKED_AT: [HeaderName; 5] = [
     HeaderName::from_static("x-forwarded-proto"),
 ];
 
-/// What the names of fields have in them that say who calls. Upstreams that were never behind a cache do not name them in `Vary`.
+/// Substrings of header names that suggest a caller's identity. Upstreams that were never behind a cache do not list
+/// such headers in `Vary`.
 const OF_CALLERS: [&str; 13] = [
     "account",
     "auth",
@@ -33,7 +35,7 @@ const OF_CALLERS: [&str; 13] = [
     "user",
 ];
 
-/// The place of the answers for callers like this one, and of those for all callers.
+/// Returns two keys: one for callers with the same identity, and one for all callers.
 pub(super) fn keys(
     keys: &CacheKeys,
     target: TargetDigest,
@@ -68,8 +70,8 @@ pub(super) fn keys(
     (keys.key(target, parts), shared)
 }
 
-/// Fields that hold credentials. An answer that depends on one is for its caller alone, whatever it says: the upstream may not have
-/// got it.
+/// The headers that carry credentials. A response that varies on one is private to its caller, whatever it says,
+/// because the upstream may not have received the header.
 pub(super) fn credentials(route: &CompiledRoute) -> Arc<[HeaderName]> {
     let of_route = route.key_headers.iter().map(|header| header.name.clone());
     [header::AUTHORIZATION, API_KEY].into_iter().chain(of_route).collect()

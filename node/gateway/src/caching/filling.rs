@@ -1,6 +1,7 @@
-//! An answer that is stored while its client gets it. Each piece goes to the client as soon as it comes. The upstream is read at its
-//! own pace and to the end, so that neither a slow client nor one that leaves holds up those who wait for the answer. If it turns
-//! out to be too long, it goes on at the pace of its client, and nothing is kept.
+//! Stores a response while streaming it to its client. Each frame goes to the client as soon as it arrives. The
+//! upstream is read at its own pace and to the end, so that a slow or departed client does not delay the requests that
+//! wait for the response. If the body turns out to be too large, nothing is stored and it continues at the client's
+//! pace.
 
 use crate::{filter::FilterError, forward::UpstreamBody, validate::HeldBytes};
 use bytes::Bytes;
@@ -13,10 +14,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// How far the upstream may be ahead of the client with what is not kept.
+/// How far the upstream may be ahead of the client once the body is no longer being stored.
 const AHEAD_BYTES_MAX: usize = 64 * 1024;
 
-/// What has come and the client has not taken.
+/// Frames that have arrived and that the client has not yet taken.
 #[derive(Default)]
 struct Pipe {
     frames: VecDeque<Frame<Bytes>>,
@@ -28,29 +29,29 @@ struct Pipe {
     upstream: Option<Waker>,
 }
 
-/// The client's end.
+/// The client's end of the pipe.
 pub(crate) struct FillingBody(Arc<Mutex<Pipe>>);
 
-/// The upstream's end. A task can end before its answer does, when its worker stops: then the answer has broken off.
+/// The upstream's end of the pipe. If its worker stops, the task is dropped early and the body ends with an error.
 struct FillSender(Arc<Mutex<Pipe>>);
 
-/// An answer that is read and handed on.
+/// Reads an upstream body and passes it on.
 pub(super) struct FillSource {
     pipe: FillSender,
     incoming: UpstreamBody,
-    /// Room for what is kept.
+    /// Memory reserved for the copy to be stored.
     held: HeldBytes,
     bytes_max: usize,
 }
 
-/// A body on its way to a client and into the store.
+/// Creates a pipe that feeds a body to both a client and the store.
 pub(super) fn pipe(incoming: UpstreamBody, held: HeldBytes, bytes_max: usize) -> (FillingBody, FillSource) {
     let pipe = Arc::<Mutex<Pipe>>::default();
     (FillingBody(Arc::clone(&pipe)), FillSource { pipe: FillSender(pipe), incoming, held, bytes_max })
 }
 
 impl FillSource {
-    /// Reads the answer to its end. The whole body, if it can be stored; `too_long` is called as soon as it cannot.
+    /// Reads the body to its end, and returns it if it can be stored. Calls `too_long` as soon as it cannot.
     pub(super) async fn read(mut self, too_long: impl FnOnce()) -> Option<Bytes> {
         let mut kept = Some(Vec::new());
         let mut too_long = Some(too_long);
@@ -65,7 +66,7 @@ impl FillSource {
                 None => break,
             };
             kept = kept.filter(|kept: &Vec<u8>| {
-                // Trailers belong to the exchange, and are not stored.
+                // Trailers belong to one exchange, so a response that has them is not stored.
                 frame
                     .data_ref()
                     .is_some_and(|data| kept.len() + data.len() <= self.bytes_max && self.held.grow(data.len()))
@@ -88,7 +89,7 @@ impl FillSource {
 }
 
 impl FillSender {
-    /// Hands a piece on. False if no one needs the rest.
+    /// Passes a frame on. Returns false if neither the client nor the store needs the rest.
     async fn push(&self, frame: Frame<Bytes>, is_kept: bool) -> bool {
         {
             let mut pipe = self.0.lock();

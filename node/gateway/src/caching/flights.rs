@@ -1,5 +1,5 @@
-//! One fetch for many waiters: who fetches an answer, and how the others learn what came of it. A fetch that ends without a word,
-//! because its client has gone, frees those who wait: one of them fetches next.
+//! Request coalescing: one request fetches a response, and the others wait for the result. If a fetch ends without a
+//! result because its client has gone, the waiters are released and one of them fetches next.
 
 use access::problem::ProblemType;
 use cache::{CacheKey, TargetDigest};
@@ -14,34 +14,35 @@ use std::{
 };
 use tokio::{sync::watch, time::timeout};
 
-/// How long the others wait for the rest of an answer that has begun. What takes longer they fetch themselves.
+/// How long waiters wait for the body once the response has begun. After that they fetch on their own.
 const BODY_WAIT: Duration = Duration::from_secs(2);
 
-/// How far a fetch is.
+/// The progress of a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FetchProgress {
     Asking,
-    /// The answer has begun, and will be stored.
+    /// The response has begun, and will be stored.
     Answering,
     Stored,
-    /// The answer is for its own client alone.
+    /// The response is only for its own client.
     NotStored,
-    /// The upstream failed: how, and why in one word.
+    /// The upstream failed: the problem type and a one-word reason.
     Failed(ProblemType, &'static str),
 }
 
-/// The fetches of this node whose answers others may wait for.
+/// This node's fetches in flight that other requests may wait for.
 #[derive(Default)]
 pub(super) struct Flights(Mutex<BTreeMap<CacheKey, Flight>>);
 
 struct Flight {
     progress: watch::Receiver<FetchProgress>,
-    /// What the request saw of the cluster: who begins after a purge does not wait for an answer of before.
+    /// The revision that the fetching request saw. A request that starts after a purge does not wait for a fetch from
+    /// before it.
     revision: u64,
     is_outdated: Arc<AtomicBool>,
 }
 
-/// Who fetches. When it is dropped, those who wait go on.
+/// Held by the fetching request. Dropping it releases the waiters.
 pub(super) struct FetchGuard {
     flights: Arc<super::NodeCache>,
     key: CacheKey,
@@ -49,15 +50,15 @@ pub(super) struct FetchGuard {
     is_outdated: Arc<AtomicBool>,
 }
 
-/// What a request does that finds no answer.
+/// The role of a request after a cache miss.
 pub(super) enum FlightRole {
     Fetch(FetchGuard),
     Wait(watch::Receiver<FetchProgress>),
 }
 
 impl super::NodeCache {
-    /// Lets a request fetch, or wait for one that does. `revision` is what it saw of the cluster, `since` the oldest that it may
-    /// use an answer of.
+    /// Lets a request fetch, or wait for a fetch in flight. `revision` is the cluster revision that it saw, and `since`
+    /// is the oldest revision whose responses it may use.
     pub(super) fn turn(self: &Arc<Self>, key: CacheKey, revision: u64, since: u64) -> FlightRole {
         let mut flights = self.flights.0.lock();
         if let Some(flight) = flights.get(&key)
@@ -72,7 +73,8 @@ impl super::NodeCache {
         FlightRole::Fetch(FetchGuard { flights: Arc::clone(self), key, progress, is_outdated })
     }
 
-    /// Has the answers that are on their way for a target not stored: it was changed after they were asked for.
+    /// Marks a target's fetches in flight as outdated, so that their responses are not stored: the target changed after
+    /// they began.
     pub(super) fn outdate(&self, target: TargetDigest) {
         for flight in self.flights.0.lock().range(CacheKey::all_of(target)).map(|(_, flight)| flight) {
             flight.is_outdated.store(true, Ordering::Relaxed);
@@ -85,7 +87,7 @@ impl FetchGuard {
         self.progress.send_replace(progress);
     }
 
-    /// Whether what was asked for has been changed since.
+    /// Whether the target has changed since the fetch began.
     pub(super) fn is_outdated(&self) -> bool {
         self.is_outdated.load(Ordering::Relaxed)
     }
@@ -100,16 +102,16 @@ impl Drop for FetchGuard {
     }
 }
 
-/// What came of waiting for a fetch.
+/// The result of waiting for a fetch.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum FlightResult {
-    /// The answer is stored.
+    /// The response was stored.
     Stored,
-    /// The answer is of no use to others, or takes too long to end.
+    /// The response cannot be shared, or its body takes too long.
     Alone,
-    /// Its client has gone before there was an answer.
+    /// The fetch ended without a result, as when its client disconnects.
     GivenUp,
-    /// The upstream failed: how, and why in one word.
+    /// The upstream failed: the problem type and a one-word reason.
     Failed(ProblemType, &'static str),
 }
 
@@ -118,7 +120,7 @@ pub(super) async fn ended(mut progress: watch::Receiver<FetchProgress>) -> Fligh
     loop {
         let now = *progress.borrow_and_update();
         let changed = match now {
-            // The one who fetches waits for its upstream no longer than its route says.
+            // No timeout is needed here: the route's timeout bounds the fetching request.
             FetchProgress::Asking => progress.changed().await,
             FetchProgress::Answering => match timeout(BODY_WAIT, progress.changed()).await {
                 Ok(changed) => changed,

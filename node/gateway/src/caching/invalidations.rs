@@ -1,30 +1,31 @@
-//! What writes on this node have outdated, for the stores of the other nodes. It is told on a best effort: what does not fit or does not
-//! arrive is counted, and ends there when it is no longer fresh.
+//! Queues the URLs that writes on this node have invalidated, for the caches of the other nodes. Delivery is best
+//! effort. An invalidation that does not fit or does not arrive is counted, and the other nodes serve the response
+//! until it expires.
 
 use metrics::counter;
 use parking_lot::Mutex;
 use std::time::Duration;
 use tokio::sync::Notify;
 
-/// Writes that wait to be told. More in one interval are not told.
+/// Maximum queued invalidations. Further ones in the same interval are dropped.
 const WAITING_MAX: usize = 1_000;
-/// A longer URL is not told: of the longest, all that wait take some megabytes.
+/// Longer URLs are not sent. At this length a full queue takes a few megabytes.
 const URL_BYTES_MAX: usize = 4 * 1024;
-/// Writes that follow each other so closely are told together.
+/// Invalidations within this interval are sent as one batch.
 const INTERVAL: Duration = Duration::from_millis(20);
 
-/// A URL whose stored answers are no longer valid.
+/// A URL whose cached responses are no longer valid.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct OutdatedUrl {
-    /// Without a port, in lower case.
+    /// The host, in lower case and without a port.
     pub host: String,
-    /// In its canonical form.
+    /// The path, in canonical form.
     pub path: String,
-    /// As it was sent.
+    /// The query, as it was sent.
     pub query: Option<String>,
 }
 
-/// Writes that the other nodes have not been told of.
+/// Invalidations not yet sent to the other nodes.
 #[derive(Default)]
 pub(crate) struct InvalidationQueue {
     waiting: Mutex<Vec<OutdatedUrl>>,
@@ -47,7 +48,7 @@ impl InvalidationQueue {
         self.came.notify_one();
     }
 
-    /// Waits for some.
+    /// Waits for the next batch.
     pub(crate) async fn next(&self) -> Vec<OutdatedUrl> {
         loop {
             self.came.notified().await;

@@ -1,4 +1,4 @@
-//! Renews a stored answer while clients still get it (RFC 5861, section 3).
+//! Revalidates a stale response while clients are still served from it (RFC 5861, section 3).
 
 use super::{CacheFetch, StoreResult};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 use http::{HeaderMap, Method, Request, Uri, Version};
 use std::{net::IpAddr, sync::Arc};
 
-/// Asks the upstream in the background. If that fails, the next request after this one tries again.
+/// Revalidates in the background. If that fails, the next request tries again.
 pub(super) fn refresh(
     worker: &Arc<Worker>,
     pool: &Arc<UpstreamPool>,

@@ -1,5 +1,5 @@
-//! The addresses of a target's name, and a TCP connection to one of them. An address that is silent does not keep the
-//! others waiting (RFC 8305, "Happy Eyeballs"), and for a while they are tried first.
+//! Resolves a target's name and opens a TCP connection to one of its addresses. An unresponsive address does not delay
+//! the others (RFC 8305, "Happy Eyeballs"), and is tried last for the next 30 s.
 
 use futures::{StreamExt, stream::FuturesUnordered};
 use parking_lot::Mutex;
@@ -13,25 +13,25 @@ use tokio::{
     time::{Instant, timeout},
 };
 
-/// How long an address may be silent before the next one is tried as well (RFC 8305, section 8).
+/// How long to wait for one address before also trying the next (RFC 8305, section 8).
 const NEXT_ADDRESS_DELAY: Duration = Duration::from_millis(250);
-/// How long an address that did not answer is tried after the others. Then one connection finds out whether it is back,
-/// and is made [`NEXT_ADDRESS_DELAY`] later if it is not.
+/// How long an unresponsive address is tried last. After that, one connection probes it, and is delayed by
+/// [`NEXT_ADDRESS_DELAY`] if it is still down.
 const AVOIDED_FOR: Duration = Duration::from_secs(30);
-/// Addresses of one name that are tried, and that are remembered.
+/// Maximum addresses per name that are tried and remembered.
 const ADDRESSES_MAX: usize = 16;
 
-/// What a worker remembers of a target's addresses.
+/// A worker's state for a target's addresses.
 #[derive(Default)]
 pub(super) struct ResolvedAddresses {
-    /// What the last lookup found, and when.
+    /// The time and result of the last lookup.
     found: tokio::sync::Mutex<Option<(Instant, Vec<SocketAddr>)>>,
-    /// Those that did not answer while another one did, and when that was.
+    /// Addresses that did not respond while another one did, and when.
     silent: Mutex<Vec<(SocketAddr, Instant)>>,
 }
 
 impl ResolvedAddresses {
-    /// Connects to the first of these addresses that answers.
+    /// Connects to the first of these addresses that responds.
     pub(super) async fn connect(&self, found: Vec<SocketAddr>) -> io::Result<TcpStream> {
         let found = self.in_order(found);
         let mut next = found.iter().copied();
@@ -56,8 +56,9 @@ impl ResolvedAddresses {
         }
     }
 
-    /// Looks the name up, once for all who ask meanwhile: the system does it on a bounded number of threads, and a name
-    /// whose server is silent must not take them away from other upstreams. If there is no answer, the last one is good.
+    /// Resolves the name, with one lookup for all concurrent callers. Lookups run on a bounded thread pool, and a name
+    /// whose DNS server hangs must not starve other upstreams of threads. If the lookup fails, the previous result is
+    /// used.
     pub(super) async fn look_up(&self, host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
         if let Ok(address) = host.parse::<IpAddr>() {
             return Ok(vec![SocketAddr::new(address, port)]);
@@ -77,7 +78,7 @@ impl ResolvedAddresses {
         Ok(addresses)
     }
 
-    /// Addresses that have been silent come last; otherwise the order is that of the resolver, which spreads load.
+    /// Moves unresponsive addresses to the end. Otherwise keeps the resolver's order, which spreads load.
     fn in_order(&self, mut found: Vec<SocketAddr>) -> Vec<SocketAddr> {
         let mut silent = self.silent.lock();
         silent.retain(|(_, since)| since.elapsed() < AVOIDED_FOR);
@@ -85,7 +86,7 @@ impl ResolvedAddresses {
         found
     }
 
-    /// Remembers addresses that did not answer before another one did.
+    /// Records addresses that did not respond before another one did.
     fn note<'a>(&self, without_answer: impl Iterator<Item = &'a SocketAddr>) {
         let mut silent = self.silent.lock();
         for address in without_answer {
@@ -102,7 +103,7 @@ mod tests {
     use super::*;
     use tokio::net::TcpListener;
 
-    /// A listener whose queue is full: the kernel drops what would begin another connection.
+    /// A listener whose accept queue is full, so that the kernel drops further SYNs.
     async fn silent() -> (SocketAddr, Vec<TcpStream>, TcpListener) {
         let socket = tokio::net::TcpSocket::new_v4().unwrap();
         socket.bind("127.0.0.1:0".parse().unwrap()).unwrap();
@@ -124,9 +125,9 @@ mod tests {
         let addresses = ResolvedAddresses::default();
         let stream = addresses.connect(vec![silent, refusing, answers]).await.unwrap();
         assert_eq!(stream.peer_addr().unwrap(), answers);
-        // It is remembered who answered.
+        // The address that responded is now tried first.
         assert_eq!(addresses.in_order(vec![silent, refusing, answers]), [answers, silent, refusing]);
-        // A silent address is better than none.
+        // An unresponsive address is better than none.
         assert_eq!(addresses.in_order(vec![silent]), [silent]);
     }
 

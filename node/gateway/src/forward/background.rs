@@ -1,5 +1,5 @@
-//! Requests that no client waits for: copies of others, and those that renew stored answers. Each is sent once, and not at all if
-//! no connection is free, or the upstream has as many requests as it can answer.
+//! Requests that no client waits for: mirrored copies and cache revalidations. Each is sent once, or skipped if no
+//! connection is free or the upstream is at its concurrency limit.
 
 use super::{
     UpstreamBody, UpstreamResponse,
@@ -12,17 +12,18 @@ use crate::Worker;
 use http::{Request, header};
 use std::{net::IpAddr, sync::Arc};
 
-/// Why a request has no answer.
+/// Why a background request got no response.
 pub(crate) enum BackgroundError {
-    /// It was not sent: there is no room for it.
+    /// The request was skipped for lack of capacity.
     LeftOut,
     Failed,
 }
 
-/// Sends a request and waits for the head of its answer. `client` is whose address an upstream is told that asks for it.
+/// Sends a request and waits for the response head. `client` is the address reported to an upstream that uses the PROXY
+/// protocol.
 ///
 /// # Errors
-/// If there is no answer.
+/// If there is no response.
 pub(crate) async fn ask(
     worker: &Worker,
     pool: &Arc<UpstreamPool>,
@@ -52,14 +53,14 @@ pub(crate) async fn ask(
         request.headers_mut().insert(header::HOST, target.authority.clone());
     }
     if upstream.proxy_protocol.is_some() {
-        // It says whose it is, and this request is no client's.
+        // The connection is tied to a client address, but this request belongs to no client connection.
         pooled.close_after_answer();
     }
     let watch = worker.deadlines.watch(upstream.response_timeout);
     let (mut head, body) = request.into_parts();
     pooled.begin(&(&mut head).into(), body, Some(target));
     let sent = wait_for_answer(&mut pooled, &watch, None, upstream.response_timeout).await;
-    // What fails at once does not make the upstream look idle.
+    // A fast failure must not make the upstream look idle.
     let tells = match &sent {
         Ok(answer) => !answer.status().is_server_error(),
         Err(failure) => matches!(failure, SendFailure::TimedOut),

@@ -1,23 +1,23 @@
-//! Which target of an upstream takes the next request. A pure function of what a worker knows of them.
+//! Chooses the target for the next request, as a pure function of what a worker knows about the targets.
 //!
-//! Each target has a *turn*, a point in virtual time, and the earliest one is next. A request moves the turn of its target
-//! on by what it costs there: more where many requests are in flight or answers are slow, less where the weight is high. So
-//! a target that is twice as expensive gets half as many requests, and none is forgotten (start-time fair queueing, Goyal
-//! et al., 1996). With `balance: round-robin` all requests cost the same.
+//! Each target has a *turn*, a point in virtual time, and the target with the earliest turn is next. A request advances
+//! its target's turn by its cost there. The cost rises with requests in flight and with latency, and falls with weight.
+//! So a target that is twice as expensive gets half as many requests, and none is starved (start-time fair queueing,
+//! Goyal et al., 1996). With `balance: round-robin` all requests cost the same.
 
 use resources::document::Balance;
 use std::hash::{DefaultHasher, Hasher};
 
-/// What a request costs a target that answers at once, has nothing else to do and has weight 1.
+/// The cost of a request on an idle target with no latency and weight 1.
 pub(super) const COST: u64 = 64_000;
-/// An answer that comes so much later makes a request cost as much again. Below it, differences are noise.
+/// Each such amount of latency adds the base cost once more. Smaller differences are noise.
 const SLOW_US: u64 = 1_000;
 
-/// What the cost of a request depends on.
+/// The inputs to the cost of a request.
 pub(super) struct TargetLoad {
-    /// Requests that the target has from this worker.
+    /// This worker's requests in flight to the target.
     pub(super) busy: usize,
-    /// How long its answers take to begin, on average; 0 if that is not known.
+    /// The average time to the response head; 0 if unknown.
     pub(super) latency_us: u64,
     pub(super) weight: u32,
     /// See [`super::health::UpstreamTargets::spared_tenths`].
@@ -25,7 +25,7 @@ pub(super) struct TargetLoad {
 }
 
 impl TargetLoad {
-    /// By how much a request moves the target's turn on.
+    /// How far one request advances the target's turn.
     pub(super) fn cost(&self, balance: &Balance) -> u64 {
         let base = match balance {
             Balance::LeastBusy => {
@@ -38,7 +38,7 @@ impl TargetLoad {
     }
 }
 
-/// The average over about the last eight answers. One that failed fast does not make a target look quick.
+/// A moving average over about the last eight responses. A fast failure does not lower it.
 pub(super) fn average_latency(before_us: u64, latency_us: u64, has_failed: bool) -> u64 {
     match before_us {
         0 => latency_us.max(1),
@@ -47,15 +47,15 @@ pub(super) fn average_latency(before_us: u64, latency_us: u64, has_failed: bool)
     }
 }
 
-/// The hash of what requests have in common, the same on every node.
+/// Hashes the value that requests are grouped by. The hash is the same on every node.
 pub(crate) fn affinity(subject: &[u8]) -> u64 {
     let mut hasher = DefaultHasher::new();
     hasher.write(subject);
     hasher.finish()
 }
 
-/// How well a target suits requests of this affinity: the best one takes them (rendezvous hashing, Thaler and Ravishankar,
-/// 1998). If a target goes, only its own requests move. A target with weight 3 has three chances.
+/// Scores a target for requests with this affinity; the highest score wins (rendezvous hashing, Thaler and Ravishankar,
+/// 1998). If a target is removed, only its own requests move. A target with weight 3 gets the best of three hashes.
 pub(super) fn suits(affinity: u64, target: &str, weight: u32) -> u64 {
     let chance = |number: u32| {
         let mut hasher = DefaultHasher::new();
@@ -71,7 +71,7 @@ pub(super) fn suits(affinity: u64, target: &str, weight: u32) -> u64 {
 mod tests {
     use super::*;
 
-    /// How many of so many requests each target gets, if a request takes `latency_us` there and they come every 100 µs.
+    /// How many of `requests` each target gets, if they arrive every 100 µs and each takes the target's `latency_us`.
     fn shares(balance: &Balance, targets: &[(u32, u64)], requests: usize) -> Vec<usize> {
         let mut turns = vec![0; targets.len()];
         let mut ends: Vec<Vec<usize>> = vec![Vec::new(); targets.len()];

@@ -1,5 +1,5 @@
-//! The beginning of an answer that something has to judge before its client gets any of it. What has been read is handed on first, as it
-//! came.
+//! Buffers the start of a response body that must be checked before the client gets any of it. The buffered frames are
+//! then passed on first, unchanged.
 
 use super::{UpstreamBody, UpstreamResponse};
 use crate::{filter::FilterError, validate::HeldBytes};
@@ -12,34 +12,34 @@ use std::{
     task::{Context, Poll},
 };
 
-/// What has been read of a body.
+/// The buffered start of a body.
 #[derive(Default)]
 pub(super) struct BegunBody {
     frames: VecDeque<Frame<Bytes>>,
     bytes: usize,
     has_ended: bool,
-    /// Room for it.
+    /// The memory reserved for the frames.
     held: Option<HeldBytes>,
 }
 
-/// The same with what follows.
+/// The buffered start of a body, followed by the rest.
 pub(crate) struct ContinuedBody {
     begun: BegunBody,
     incoming: UpstreamBody,
 }
 
 impl UpstreamResponse {
-    /// Reads the body, up to so many bytes. What there is of it, and whether that is all.
+    /// Reads the body until it ends or reaches `bytes_max`. Returns what was read, and whether that is the whole body.
     ///
     /// # Errors
-    /// It does not come: why, in one word.
+    /// A one-word reason if the body cannot be read.
     pub(crate) async fn read_begin(
         &mut self,
         bytes_max: usize,
         held: HeldBytes,
     ) -> Result<(Bytes, bool), &'static str> {
         let Self { response, begun, .. } = self;
-        // Two may look at it, one after the other.
+        // Two checks may read the body in turn; they share one buffer.
         let begun = begun.get_or_insert_with(|| Box::new(BegunBody { held: Some(held), ..BegunBody::default() }));
         let incoming = response.body_mut();
         std::future::poll_fn(|cx| {
@@ -75,7 +75,7 @@ impl UpstreamResponse {
 }
 
 impl UpstreamResponse {
-    /// Puts something else in the place of a body that was read as a whole.
+    /// Replaces a body that was read completely.
     pub(crate) fn replace_body(&mut self, bytes: Bytes) {
         if let Some(begun) = &mut self.begun {
             begun.bytes = bytes.len();
@@ -83,7 +83,7 @@ impl UpstreamResponse {
         }
     }
 
-    /// Leaves the head alone.
+    /// Drops the body and the headers that describe it, keeping the rest of the head.
     pub(crate) fn drop_body(&mut self) {
         let headers = self.response.headers_mut();
         for name in [header::CONTENT_ENCODING, header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRAILER] {

@@ -1,4 +1,4 @@
-//! Bodies on their way through: never held whole, one piece at a time, and only as fast as the side that takes them.
+//! Streams request and response bodies one frame at a time, only as fast as the receiver takes them.
 
 use super::{UpstreamResponse, buffer::BodyBuffer, headers::clean_trailers};
 use crate::{
@@ -26,16 +26,16 @@ use std::{
 };
 use strict_http::http1::Fault;
 
-/// How far a request body has come.
+/// The progress of a request body.
 #[derive(Debug, Default)]
 pub(crate) struct Upload {
     bytes: AtomicU64,
     state: AtomicU8,
-    /// Why it broke off, if that was its form.
+    /// The protocol error, if the body broke off because it was malformed.
     fault: OnceLock<Fault>,
 }
 
-/// States of an upload; it begins with 0, moving.
+/// Upload states. The initial state is 0: in progress.
 const RECEIVED: u8 = 1;
 const DONE: u8 = 2;
 const TOO_LARGE: u8 = 3;
@@ -51,12 +51,12 @@ impl Upload {
         matches!(self.state.load(Ordering::Relaxed), RECEIVED | DONE)
     }
 
-    /// Whether the last byte has been handed on.
+    /// Whether the last byte has been passed on to the upstream.
     pub(crate) fn is_done(&self) -> bool {
         self.state.load(Ordering::Relaxed) == DONE
     }
 
-    /// What is wrong with it, if that is why forwarding failed.
+    /// The rejection to send if forwarding failed because of the request body.
     pub(crate) fn rejection(&self) -> Option<Rejection> {
         match self.state.load(Ordering::Relaxed) {
             TOO_LARGE => Some(Rejection::new(ProblemType::RequestTooLarge, "over-its-limit")),
@@ -75,33 +75,33 @@ impl Upload {
 pub(crate) struct UploadBody(Option<Box<StreamingUpload>>);
 
 struct StreamingUpload {
-    /// None of a copy, which is in the buffer as a whole.
+    /// `None` for a mirrored copy or a replaced body, which is entirely in the buffer.
     incoming: Option<ClientBody>,
-    /// What has come and was not handed on.
+    /// Data received and not yet passed on.
     buffer: BodyBuffer,
     upload: Arc<Upload>,
     bytes_max: u64,
-    /// Who sends it: the stream, where there are several.
+    /// The client's connection and, over HTTP/2, its stream.
     client: (Arc<Connection>, Option<Arc<Stream>>),
-    /// Its own: an upload can outlive the answer.
+    /// The upload has its own guard because it can outlive the response.
     guard: Option<RevocationGuard>,
-    /// Whether the client is the one we wait for.
+    /// Whether the gateway is waiting for the client.
     waits: bool,
-    /// Room for all of it, if it was looked at as a whole.
+    /// Memory reserved for the body, if it was buffered for inspection.
     held: Option<HeldBytes>,
 }
 
-/// What came of reading a body as a whole.
+/// The result of trying to buffer a whole body.
 pub(crate) enum WholeBody {
-    /// It is here, and will be sent on.
+    /// The whole body is buffered, and will be forwarded.
     Read(Bytes),
-    /// It is longer than was asked for. What has come is kept, and the rest follows as a stream.
+    /// The body exceeds the requested size. The part read is kept, and the rest is streamed.
     Long,
-    /// The node or the client holds too many bodies. As above.
+    /// The node or the client has too many bodies buffered. The part read is kept, as for `Long`.
     NoRoom,
 }
 
-/// Why a body does not go on.
+/// Why a body was aborted.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 pub(crate) enum BodyError {
     #[error("the request body is over its limit")]
@@ -146,7 +146,7 @@ impl UploadBody {
         })))
     }
 
-    /// The same body for another request, without its trailers. None if it has not come as a whole.
+    /// Copies the body for another request, without trailers. `None` if it has not arrived completely.
     pub(super) fn copy(&self) -> Option<Self> {
         let Some(moving) = &self.0 else { return Some(Self::empty()) };
         if !moving.upload.is_received() {
@@ -166,13 +166,12 @@ impl UploadBody {
         }))))
     }
 
-    /// Bytes that are held.
+    /// The number of bytes buffered.
     pub(super) fn buffered_bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |moving| moving.buffer.bytes())
     }
 
-    /// Reads the beginning of the body, as much as is held for one request. Ready when that has come: true if it is the
-    /// whole body.
+    /// Reads the start of the body until it ends or the buffer is full. Resolves to true if the whole body is buffered.
     pub(super) fn poll_buffer(&mut self, cx: &mut Context<'_>) -> Poll<Result<bool, BodyError>> {
         let Some(moving) = &mut self.0 else { return Poll::Ready(Ok(true)) };
         loop {
@@ -191,10 +190,11 @@ impl UploadBody {
         }
     }
 
-    /// Reads the whole body, up to so many bytes. It stays here to be sent on, and what `held` counts lasts as long.
+    /// Buffers the whole body, up to `bytes_max`. The body is kept for forwarding, and so is the memory reservation
+    /// `held`.
     pub(crate) async fn read_whole(&mut self, bytes_max: u64, held: HeldBytes) -> Result<WholeBody, BodyError> {
         let Some(moving) = &mut self.0 else { return Ok(WholeBody::Read(Bytes::new())) };
-        // Two may look at it, one after the other: it is counted once.
+        // Two checks may read the body in turn; count its memory only once.
         let mut held = moving.held.take().unwrap_or(held);
         let read = std::future::poll_fn(|cx| {
             while !moving.upload.is_received() {
@@ -211,12 +211,12 @@ impl UploadBody {
             Poll::Ready(Ok(WholeBody::Read(moving.buffer.whole())))
         })
         .await;
-        // If it was read before, the first has counted it.
+        // Keep the reservation, which is the first reader's if the body was read before.
         moving.held.get_or_insert(held);
         read
     }
 
-    /// Puts something else in the place of a body that was read as a whole.
+    /// Replaces a body that was read completely.
     pub(crate) fn replace(&mut self, bytes: Bytes) {
         let Some(moving) = &mut self.0 else { return };
         let held = &moving.client.0.worker.buffered_bytes;
@@ -260,13 +260,13 @@ impl HttpBody for UploadBody {
         let Some(moving) = &self.0 else { return SizeHint::with_exact(0) };
         let coming = moving.incoming.as_ref().map_or(SizeHint::with_exact(0), HttpBody::size_hint);
         let held = moving.buffer.bytes() as u64;
-        // A body without a length stays one, also where all of it has come.
+        // A body of unknown length stays so, even once all of it has arrived.
         coming.exact().map_or_else(SizeHint::default, |coming| SizeHint::with_exact(held.saturating_add(coming)))
     }
 }
 
 impl StreamingUpload {
-    /// What the client sends next.
+    /// Polls the client for the next frame.
     fn poll_next(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         let Some(incoming) = &mut self.incoming else { return Poll::Ready(None) };
         let polled = Pin::new(incoming).poll_frame(cx);
@@ -331,12 +331,13 @@ impl Drop for StreamingUpload {
     }
 }
 
-/// The body of a response, on its way to the client. It carries the exchange, which ends with it.
+/// The body of a response, on its way to the client. It owns the request context, so the exchange ends with the body.
 pub(crate) struct ResponseBody {
     context: Option<Box<RequestContext>>,
-    /// Of HTTP/2: told what the client has been handed, also after the exchange has ended.
+    /// The HTTP/2 stream, or `None` over HTTP/1. It is told how many bytes were handed to the client, even after the
+    /// exchange has ended.
     stream: Option<Arc<Stream>>,
-    /// Fields of the head that are written already, `Date` among them; none if all fields are in the response's map.
+    /// Headers that are already serialized, including `Date`. `None` if all headers are in the response's map.
     pub(crate) lines: Option<PooledBuffer>,
     content: BodySource,
 }
@@ -344,12 +345,12 @@ pub(crate) struct ResponseBody {
 enum BodySource {
     Nothing,
     Text(Bytes),
-    /// Of an upstream or the cache.
+    /// A body from an upstream or the cache.
     Answer(FilteredBody),
 }
 
 impl ResponseBody {
-    /// An answer of the gateway itself.
+    /// The body of a response generated by the gateway itself.
     pub(crate) const fn text(bytes: Bytes) -> Self {
         Self::new(BodySource::Text(bytes))
     }
@@ -358,7 +359,7 @@ impl ResponseBody {
         Self { context: None, stream: None, lines: None, content }
     }
 
-    /// An answer of an upstream or of the cache.
+    /// The body of a response from an upstream or the cache.
     pub(crate) const fn answer(body: FilteredBody) -> Self {
         Self::new(BodySource::Answer(body))
     }
@@ -377,7 +378,7 @@ impl ResponseBody {
         }
     }
 
-    /// Ends an answer before its end: the credential of its request holds no more.
+    /// Aborts the response because the request's credential is no longer valid.
     fn cancel(&mut self) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         self.fail(BodyError::Cancelled, in_flight::CANCELLED)
     }
@@ -392,7 +393,7 @@ impl ResponseBody {
 }
 
 impl UpstreamResponse {
-    /// The answer as the client gets it, but for its headers.
+    /// Converts this into the client's response. Does not change the headers.
     pub(crate) fn into_response(self, filters: AnswerFilters) -> http::Response<ResponseBody> {
         let Self { response, begun, .. } = self;
         response.map(|incoming| {
@@ -467,7 +468,7 @@ impl ResponseBody {
         }
     }
 
-    /// Hands on what came of an answer.
+    /// Passes a polled frame or error on to the client.
     fn pass(
         &mut self,
         polled: Poll<Option<Result<Frame<Bytes>, FilterError>>>,

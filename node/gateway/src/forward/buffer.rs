@@ -1,6 +1,6 @@
-//! The beginning of a request body, held until there is something worth a connection to the upstream. Most bodies end
-//! within it: then a slow client has kept no connection, and the request goes out in one piece. A body that pauses or is
-//! long goes on as a stream, if its client does not hold too many connections that way.
+//! Buffers the start of a request body before an upstream connection is taken. Most bodies fit in the buffer: then a
+//! slow client ties up no connection, and the request goes out in one piece. A body that pauses or is long is streamed,
+//! provided that its client does not already hold too many connections with uploads.
 
 use super::{body::UploadBody, deadline::Watch, pool::UpstreamPool};
 use access::problem::{ProblemType, Rejection};
@@ -14,16 +14,16 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// What is held of one body.
+/// Maximum bytes buffered per body.
 const BUFFER_BYTES_MAX: usize = 64 * 1024;
-/// What one worker holds of all bodies. Beyond it they are streams from their first byte.
+/// Maximum bytes buffered per worker. Beyond that, bodies are streamed from their first byte.
 const WORKER_BUFFERS_BYTES_MAX: usize = 64 * 1024 * 1024;
-/// A client that sends nothing for so long may be waiting for an answer to what it has sent.
+/// A client that pauses this long may be waiting for a response to what it has sent.
 const PAUSE: Duration = Duration::from_millis(250);
-/// A body that goes on in small pieces is a stream after so long, and the upstream is to see it.
+/// A body that is still trickling in after this long is treated as a stream and forwarded.
 const HOLDING_TIMEOUT: Duration = Duration::from_secs(2);
 
-/// What has come of a body. Several pieces are copied into one: each would keep the buffer alive that it was read into.
+/// The buffered part of a body. Multiple frames are copied into one, since each would keep its read buffer alive.
 #[derive(Default)]
 pub(super) struct BodyBuffer {
     first: Bytes,
@@ -40,7 +40,7 @@ impl BodyBuffer {
         self.bytes() == 0 && self.trailers.is_none()
     }
 
-    /// Whether nothing more is to be read ahead. `held` is the sum of the worker.
+    /// Whether to stop reading ahead. `held` is the worker's total of buffered bytes.
     pub(super) fn is_full(&self, held: &AtomicUsize) -> bool {
         self.bytes() >= BUFFER_BYTES_MAX || held.load(Relaxed) >= WORKER_BUFFERS_BYTES_MAX
     }
@@ -60,7 +60,7 @@ impl BodyBuffer {
         }
     }
 
-    /// The same, but for trailers.
+    /// Copies the buffer, without trailers.
     pub(super) fn copy(&self, held: &AtomicUsize) -> Self {
         let first = if self.joined.is_empty() { self.first.clone() } else { Bytes::copy_from_slice(&self.joined) };
         held.fetch_add(first.len(), Relaxed);
@@ -77,7 +77,7 @@ impl BodyBuffer {
         Some(Frame::data(if first.is_empty() { std::mem::take(&mut self.joined).freeze() } else { first }))
     }
 
-    /// All that has come, which stays here.
+    /// Returns all buffered data, leaving it in the buffer.
     pub(super) fn whole(&mut self) -> Bytes {
         if !self.joined.is_empty() {
             self.first = std::mem::take(&mut self.joined).freeze();
@@ -90,11 +90,11 @@ impl BodyBuffer {
     }
 }
 
-/// Waits until a body is worth a connection: until it is whole, or its beginning has come, or it pauses. As long as its
-/// client holds too many connections with uploads it waits on, at most for `patience`.
+/// Waits until a body is worth an upstream connection: it is complete, fills the buffer, or pauses. While the client
+/// holds too many connections with uploads, an incomplete body waits longer, up to the timeout `patience`.
 ///
 /// # Errors
-/// What is wrong with the body is in its [`super::Upload`]; `None` stands for that.
+/// `None` means that the body itself failed: the cause is in its [`super::Upload`].
 pub(super) async fn buffer_body(
     body: &mut UploadBody,
     watch: &Watch,

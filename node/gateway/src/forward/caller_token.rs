@@ -1,4 +1,4 @@
-//! The header that tells an upstream who calls, signed by the cluster.
+//! The header that identifies the caller to an upstream, with a token signed by the cluster.
 
 use super::UpstreamPool;
 use crate::context::RequestContext;
@@ -8,13 +8,14 @@ use access::{
 };
 use http::{HeaderMap, HeaderName};
 
-/// Where the token stands. What clients say under such names never reaches an upstream.
+/// The header that carries the token. Client headers with such names never reach an upstream.
 const IDENTITY: HeaderName = HeaderName::from_static("x-quorate-identity");
 
-/// Writes the token, if the upstream wants one and it is known who calls.
+/// Adds the token, if the upstream wants one and the caller is identified.
 ///
 /// # Errors
-/// There are no keys yet, or it could not be signed: without it the upstream could take the caller for none.
+/// If there are no signing keys yet, or signing fails. Without the token, the upstream could treat the caller as
+/// anonymous.
 pub(crate) fn write(
     context: &RequestContext,
     pool: &UpstreamPool,

@@ -1,4 +1,4 @@
-//! Making a connection to a target: TCP (to which address is decided in `addresses`), TLS if it speaks that, and HTTP.
+//! Opens a connection to a target: TCP (`addresses` picks the address), TLS if the target uses it, then HTTP.
 
 use super::{
     addresses::ResolvedAddresses,
@@ -25,21 +25,21 @@ pub(crate) struct ConnectError {
     pub(crate) reason: &'static str,
 }
 
-/// How a connection is to be made.
+/// Options for a new connection.
 #[derive(Clone, Copy)]
 pub(crate) struct ConnectOptions {
-    /// Whether requests may share it, if the target speaks HTTP/2.
+    /// Whether requests may share the connection, if the target speaks HTTP/2.
     pub(crate) may_share: bool,
     pub(crate) now_us: u64,
-    /// After which it takes no further request.
+    /// The time after which the connection takes no new requests.
     pub(crate) ends_us: u64,
-    /// Whether the node's settings allow such targets.
+    /// Whether the node's settings allow link-local targets.
     pub(crate) may_be_link_local: bool,
-    /// Whose request it is made for.
+    /// The client whose request needs the connection.
     pub(crate) client: IpAddr,
 }
 
-/// Makes a connection, or waits for one that another request makes and that can be shared.
+/// Opens a connection, or waits for a shareable one that another request is opening.
 pub(crate) async fn connect(
     permit: Permit,
     at_most: Duration,
@@ -57,7 +57,7 @@ pub(crate) async fn connect(
 async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConnection, &'static str> {
     let ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client } = options;
     let pool = Arc::clone(permit.pool());
-    // Requests that come together share what the first of them makes.
+    // Concurrent requests share the connection that the first of them opens.
     let _turn = match pool.handshakes(permit.target()).filter(|_| may_share) {
         Some(turn) => Some(turn.lock().await),
         None => None,
@@ -79,7 +79,7 @@ async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConn
             Ok(alone(permit, UpstreamStream::Plain(stream), ends_us))
         };
     };
-    // As with other credentials: nothing goes out without it.
+    // As with other credentials: if the certificate is missing, nothing is sent.
     if pool.upstream().client_identity.as_ref().is_some_and(|identity| !identity.is_known()) {
         return Err("no-client-certificate");
     }
@@ -90,7 +90,7 @@ async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConn
             share(permit, stream, options).await
         }
         _ => {
-            // Where nothing else was offered, that says nothing of the target.
+            // If HTTP/2 was not offered, this says nothing about the target.
             if may_share {
                 pool.speaks_http1(permit.target());
             }
@@ -99,7 +99,7 @@ async fn establish(permit: Permit, options: ConnectOptions) -> Result<PooledConn
     }
 }
 
-/// Begins HTTP/2 on a connection, and lets others have a part of it.
+/// Starts HTTP/2 on a connection, and makes it available to other requests.
 async fn share<S>(permit: Permit, stream: S, options: ConnectOptions) -> Result<PooledConnection, &'static str>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -109,13 +109,13 @@ where
     Ok(PooledConnection::sharing(permit, sender, false))
 }
 
-/// Begins HTTP/1.1 on a connection, which carries one request at a time.
+/// Starts HTTP/1.1 on a connection, which carries one request at a time.
 fn alone(permit: Permit, stream: UpstreamStream, ends_us: u64) -> PooledConnection {
     let title_case = permit.pool().upstream().title_case_headers;
     PooledConnection::new(permit, Http1Connection::new(stream, title_case), ends_us)
 }
 
-/// A TCP connection to a target.
+/// Opens a TCP connection to a target.
 pub(super) async fn reach(
     target: &CompiledTarget,
     addresses: &ResolvedAddresses,
@@ -126,7 +126,7 @@ pub(super) async fn reach(
         "connect-refused"
     };
     let mut found = addresses.look_up(&target.host, target.port).await.map_err(refused)?;
-    // Here and not only when a file is applied: names lead where their owner wants, and another time elsewhere.
+    // Checked here, not only when a file is applied: the owner of a name can point it elsewhere at any time.
     if !may_be_link_local && found.iter().any(|address| is_link_local(address.ip())) {
         found.retain(|address| !is_link_local(address.ip()));
         if found.is_empty() {
@@ -140,7 +140,7 @@ pub(super) async fn reach(
     Ok(CoalescedWriter(stream))
 }
 
-/// TLS over a connection to a target that speaks it.
+/// Performs the TLS handshake with a target.
 pub(super) async fn secure<S>(
     target: &CompiledTarget,
     config: &Arc<ClientConfig>,

@@ -1,5 +1,5 @@
-//! With what the gateway identifies itself to an upstream. The value is found when the resources, the secrets or files change, never
-//! while a request waits; a request that would go without it is refused.
+//! The credential that the gateway presents to an upstream. Its value is resolved when resources, secrets or files
+//! change, never while a request waits. If the value is missing, requests to that upstream are rejected.
 
 use access::problem::{ProblemType, Rejection};
 use arc_swap::ArcSwapOption;
@@ -14,12 +14,12 @@ use resources::{
 use std::{fmt::Debug, sync::Arc};
 use zeroize::Zeroizing;
 
-/// Where the node has secrets from.
+/// The node's source of secrets.
 pub trait SecretSource: Debug + Send + Sync + 'static {
-    /// The value of a secret. It may read files.
+    /// Resolves a secret. May read files.
     ///
     /// # Errors
-    /// Why it cannot be had, for the node's log. Never the secret, or a part of it.
+    /// Why the secret is unavailable, for the node's log. Never contains any part of the secret.
     fn value(&self, registry: &Registry, reference: &SecretReference) -> Result<Zeroizing<Vec<u8>>, String>;
 }
 
@@ -28,7 +28,7 @@ pub(crate) struct UpstreamCredential {
     credentials: Credentials,
     header: HeaderName,
     value: ArcSwapOption<HeaderValue>,
-    /// Why there is no value, as it was logged: once, not at each look.
+    /// The logged reason why there is no value, kept so that it is logged once and not at each check.
     missing: Mutex<Option<String>>,
 }
 
@@ -38,7 +38,7 @@ impl UpstreamCredential {
         Self { credentials, header, value: ArcSwapOption::empty(), missing: Mutex::default() }
     }
 
-    /// Adds the credential to a request, in place of whatever stands there.
+    /// Adds the credential to a request, replacing any existing value of the header.
     pub(crate) fn write(&self, headers: &mut HeaderMap) -> Result<(), Rejection> {
         let value = self.value.load();
         let unavailable = || Rejection::new(ProblemType::UpstreamUnavailable { sent: false }, "no-credential");
@@ -46,7 +46,7 @@ impl UpstreamCredential {
         Ok(())
     }
 
-    /// Finds the value. One that cannot be found any more is not used any more.
+    /// Resolves the value. If that fails, the previous value is dropped.
     pub(crate) fn find(&self, upstream: &Name, registry: &Registry, source: &dyn SecretSource) {
         let reference = self.credentials.secret().0;
         let found = source.value(registry, reference).and_then(|secret| header_value(&self.credentials, &secret));
@@ -71,7 +71,7 @@ impl UpstreamCredential {
     }
 }
 
-/// Finds the certificate that an upstream is shown. One that cannot be found any more is not shown any more.
+/// Resolves the client certificate presented to an upstream. If that fails, the previous certificate is dropped.
 pub(super) fn find_certificate(
     upstream: &Name,
     identity: &ClientIdentity,
@@ -89,24 +89,25 @@ pub(super) fn find_certificate(
     }
 }
 
-/// A secret without the end of its line.
+/// Returns a secret without its trailing newline.
 ///
 /// # Errors
-/// It is no credential.
+/// If the secret is empty, too long, or contains control characters.
 pub(crate) fn one_line(secret: &[u8]) -> Result<&[u8], String> {
     let secret = secret.strip_suffix(b"\n").unwrap_or(secret);
     let secret = secret.strip_suffix(b"\r").unwrap_or(secret);
     if secret.is_empty() {
         return Err("it is empty".to_owned());
     }
-    // Several lines are no credential, but maybe a private key of this machine.
+    // A multi-line secret is not a credential, and might be a private key of this machine.
     if secret.len() > SECRET_BYTES_MAX || secret.iter().any(u8::is_ascii_control) {
         return Err(format!("it is no credential: it must be one line of at most {SECRET_BYTES_MAX} bytes"));
     }
     Ok(secret)
 }
 
-/// The value of the header. It is never written to a log, nor kept in the tables by which HTTP/2 compresses headers.
+/// Builds the header value. It is marked sensitive, so it is never logged or kept in HTTP/2's header compression
+/// tables.
 fn header_value(credentials: &Credentials, secret: &[u8]) -> Result<HeaderValue, String> {
     let secret = one_line(secret)?;
     let text = match credentials {

@@ -1,6 +1,6 @@
-//! Deadlines of requests in flight, for one worker. Nearly none is ever reached, so they are made to cost little: a place
-//! in a list instead of a timer each, looked over by one task some times a second, and not at all while there is none. A
-//! deadline is therefore noticed up to two looks late, never early.
+//! Deadlines of one worker's requests in flight. Almost none expires, so they are built to be cheap: each is a slot in
+//! a list instead of a timer. One task scans the list every 25 ms, and sleeps while it is empty. A deadline therefore
+//! fires up to two ticks late, never early.
 
 use parking_lot::Mutex;
 use std::{
@@ -13,24 +13,24 @@ use tokio::{
     time::{Instant, MissedTickBehavior, interval},
 };
 
-/// How often the list is looked over.
+/// How often the list is scanned: one tick.
 const LOOK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The deadlines of one worker.
 pub(crate) struct Deadlines {
     began: Instant,
     list: Mutex<DeadlineList>,
-    /// Told when there is a deadline again.
+    /// Notified when a deadline is added while the scanning task sleeps.
     some: Notify,
 }
 
 #[derive(Default)]
 struct DeadlineList {
-    /// The time of the last look, in looks since the worker started.
+    /// The time of the last scan, in ticks since the worker started.
     now: u64,
     places: Vec<DeadlineEntry>,
     free: Vec<usize>,
-    /// Whether it is not looked over until there is a deadline again.
+    /// Whether scanning is paused until a deadline is added.
     rests: bool,
 }
 
@@ -40,13 +40,13 @@ struct DeadlineEntry {
     waker: Option<Waker>,
 }
 
-/// One deadline. It ends when it is dropped.
+/// One deadline. Dropping it cancels the deadline.
 pub(crate) struct Watch {
     deadlines: Arc<Deadlines>,
     index: usize,
 }
 
-/// When an unused place is due.
+/// The due time of an unused slot.
 const NEVER: u64 = u64::MAX;
 
 impl Deadlines {
@@ -75,7 +75,7 @@ impl Deadlines {
         Watch { deadlines: Arc::clone(self), index }
     }
 
-    /// Looks at the list again and again, until its worker ends.
+    /// Scans the list periodically, until the worker stops.
     pub(crate) async fn look(self: Arc<Self>) {
         let mut looks = interval(LOOK_INTERVAL);
         looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
@@ -101,7 +101,7 @@ impl Deadlines {
         }
     }
 
-    /// Counted from the clock, not from looks made: a busy worker looks less often.
+    /// The current tick. Derived from the clock, not by counting scans, because a busy worker scans less often.
     fn now(&self) -> u64 {
         let looks = self.began.elapsed().as_millis() / LOOK_INTERVAL.as_millis();
         u64::try_from(looks).unwrap_or(NEVER - 1)
@@ -111,7 +111,7 @@ impl Deadlines {
 impl DeadlineList {
     fn due(&self, after: Duration) -> u64 {
         let looks = u64::try_from(after.as_millis()).unwrap_or(NEVER).div_ceil(LOOK_INTERVAL.as_millis() as u64);
-        // The present look began up to one interval ago.
+        // The current tick began up to one interval ago.
         self.now.saturating_add(looks).saturating_add(1).min(NEVER - 1)
     }
 }
@@ -162,7 +162,7 @@ mod tests {
         let deadlines = Arc::new(Deadlines::new());
         let look = tokio::spawn(deadlines.clone().look());
         for ms in [0, 1, 24, 25, 26, 120, 1] {
-            // Nothing is watched for a while: the list is not looked at.
+            // With no deadline set, scanning pauses.
             tokio::time::sleep(3 * LOOK_INTERVAL).await;
             let after = Duration::from_millis(ms);
             let began = Instant::now();

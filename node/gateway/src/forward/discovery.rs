@@ -1,7 +1,7 @@
-//! The servers that names stand for: `dns://` and `srv://` targets. Each name is asked for again when its answer ends (its TTL), by
-//! one task of the node. The last good answer is kept until there is another one: a DNS server that is down takes no upstream away.
+//! DNS discovery for `dns://` and `srv://` targets. One task of the node re-resolves each name when its TTL expires.
+//! The last good answer is kept until there is a new one, so a DNS outage takes no upstream away.
 //!
-//! What is found becomes targets like those that documents name, with their health and their part of the requests.
+//! Discovered servers become targets like those listed in documents, with their own health and share of the requests.
 
 use super::{UpstreamPool, health::NodeTargets};
 use crate::worker::{Published, Shared, Snapshot, Worker};
@@ -28,47 +28,47 @@ use tokio::{
     time::{Instant, sleep, timeout},
 };
 
-/// A name is not asked for more often, whatever its answer says.
+/// Minimum interval between lookups of a name, whatever its TTL.
 const TTL_MIN: Duration = Duration::from_secs(1);
-/// Nor less often: answers with a TTL of days are mostly mistakes.
+/// Maximum interval between lookups: TTLs of days are mostly mistakes.
 const TTL_MAX: Duration = Duration::from_secs(300);
-/// After a question without a good answer; then twice as long each time.
+/// Initial backoff after a failed lookup. It doubles with each further failure.
 const RETRY_MIN: Duration = Duration::from_secs(1);
 const RETRY_MAX: Duration = Duration::from_secs(30);
-/// How long one question may take, other attempts and servers included.
+/// Timeout for one lookup, including retries and other DNS servers.
 const TIMEOUT: Duration = Duration::from_secs(10);
-/// Servers of one upstream, those of its document included: as many as a set of targets holds.
+/// Maximum servers per upstream, including those in its document. This is the capacity of a target set.
 const TARGETS_MAX: usize = 256;
-/// A weight of our own has as many steps.
+/// The largest target weight. SRV weights are scaled to it.
 const WEIGHT_MAX: u32 = 100;
 
-/// A name that is looked for, and how.
+/// A lookup type and the name to look up.
 type DnsQuery = (TargetLookup, String);
 
-/// What names stand for, as this node knows it.
+/// This node's current DNS results.
 #[derive(Default)]
 pub(crate) struct Discovery {
-    /// None while there was no good answer yet.
+    /// `None` until the name has had a good answer.
     answers: Mutex<HashMap<DnsQuery, Option<Arc<[DiscoveredServer]>>>>,
-    /// Told when other names may be in use.
+    /// Notified when the set of names in use may have changed.
     names: Notify,
-    /// Told when upstreams have other targets.
+    /// Notified when the targets of an upstream have changed.
     found: Notify,
 }
 
-/// Where a name has led to.
+/// A server that a name resolved to.
 #[derive(Clone, Debug, PartialEq, Eq, PartialOrd, Ord)]
 struct DiscoveredServer {
     address: IpAddr,
-    /// What its records call it.
+    /// The host name from its DNS records.
     host: String,
-    /// None for the port of the document.
+    /// `None` means the port from the document.
     port: Option<u16>,
     weight: u32,
 }
 
 impl Discovery {
-    /// The upstream with the servers that its names stand for. None if it has no names.
+    /// Returns the upstream with its discovered servers added. `None` if it has no names to resolve.
     pub(super) fn complete(&self, upstream: &CompiledUpstream) -> Option<CompiledUpstream> {
         if upstream.names.is_empty() {
             return None;
@@ -83,7 +83,7 @@ impl Discovery {
         Some(complete)
     }
 
-    /// Looks again which names are in use.
+    /// Triggers a new check of which names are in use.
     pub(crate) fn look(&self) {
         self.names.notify_one();
     }
@@ -101,7 +101,7 @@ fn target(
     name.server(*address, host, port.unwrap_or(name.port), weight).ok()
 }
 
-/// Follows the names of all upstreams, until the worker that runs it ends.
+/// Tracks the names of all upstreams, until the worker that runs it stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let mut resolver: Option<Arc<TokioResolver>> = None;
     loop {
@@ -120,7 +120,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
                 tokio::spawn(follow(Arc::clone(&shared), Arc::clone(resolver), question));
             }
         }
-        // An answer may have come while a view was published that did not know it.
+        // A DNS answer may have arrived while a view without it was being published.
         if has_names {
             publish(&shared);
         }
@@ -133,7 +133,7 @@ fn names(shared: &Shared) -> Vec<DnsQuery> {
     published.compiled.upstreams.iter().flat_map(|upstream| &upstream.names).map(question).collect()
 }
 
-/// Asks for one name again and again, as long as an upstream has it.
+/// Re-resolves one name for as long as an upstream uses it.
 async fn follow(shared: Arc<Shared>, resolver: Arc<TokioResolver>, question: DnsQuery) {
     let mut retry = RETRY_MIN;
     loop {
@@ -164,7 +164,7 @@ async fn follow(shared: Arc<Shared>, resolver: Arc<TokioResolver>, question: Dns
             }
         };
         sleep(wait).await;
-        // Under the lock, so that who looks for names that are not followed sees one or the other.
+        // Check and remove under the lock, so that `run` sees the name as either still tracked or gone.
         let mut answers = shared.discovery.answers.lock();
         if !names(&shared).contains(&question) {
             answers.remove(&question);
@@ -173,7 +173,7 @@ async fn follow(shared: Arc<Shared>, resolver: Arc<TokioResolver>, question: Dns
     }
 }
 
-/// Lets the workers have the targets that are known now, if that is a change.
+/// Publishes the current targets to the workers, if they have changed.
 fn publish(shared: &Shared) {
     let mut has_changed = false;
     shared.published.rcu(|published| {
@@ -192,8 +192,8 @@ fn publish(shared: &Shared) {
     }
 }
 
-/// Waits until it is known what the names of an upstream stand for, and returns its pool with those targets. None if that takes longer than
-/// a connection may.
+/// Waits until an upstream's names are resolved, and returns its pool with those targets. `None` if that takes longer
+/// than the connect timeout.
 pub(super) async fn found(
     worker: &Worker,
     before: Arc<Snapshot>,
@@ -204,7 +204,7 @@ pub(super) async fn found(
     loop {
         let changed = worker.shared.discovery.found.notified();
         let snapshot = worker.snapshot();
-        // Another document may mean another upstream.
+        // After a change of documents, the route may refer to a different upstream.
         let is_same = Arc::ptr_eq(&snapshot.plan.compiled, &before.plan.compiled);
         let route = snapshot.plan.route_states.get(route.filter(|_| is_same)?)?;
         let of_document = |of: &&Arc<UpstreamPool>| Arc::ptr_eq(of.targets().document(), pool.targets().document());
@@ -229,12 +229,12 @@ fn resolver(servers: &[SocketAddr]) -> Result<TokioResolver, NetError> {
         }
         Resolver::builder_with_config(config, TokioRuntimeProvider::default())
     };
-    // An answer is asked for when the last one has ended: none is to come from a cache.
+    // Disable the resolver's cache: a name is only looked up once its last answer has expired.
     builder.options_mut().cache_size = 0;
     builder.build()
 }
 
-/// The servers of a name, in an order that does not change, and how long that is good.
+/// Resolves a name. Returns its servers in a stable order, and the TTL.
 async fn ask(resolver: &TokioResolver, (lookup, name): &DnsQuery) -> Result<(Vec<DiscoveredServer>, Duration), String> {
     let mut servers = Vec::new();
     let mut valid_until = None;
@@ -257,7 +257,7 @@ async fn ask(resolver: &TokioResolver, (lookup, name): &DnsQuery) -> Result<(Vec
             note_end(found.valid_until());
             let records = || {
                 found.answers().iter().filter_map(|record| match &record.data {
-                    // A root name says that there is no such service (RFC 2782).
+                    // The root name as target means that there is no such service (RFC 2782).
                     RData::SRV(record) if !record.target.is_root() => Some(record),
                     _ => None,
                 })
@@ -265,7 +265,7 @@ async fn ask(resolver: &TokioResolver, (lookup, name): &DnsQuery) -> Result<(Vec
             let first = records().map(|record| record.priority).min().ok_or("there is no such service")?;
             let most = records().map(|record| record.weight).max().unwrap_or(0).max(1);
             for record in records().filter(|record| record.priority == first) {
-                // A name that leads nowhere does not take the others away.
+                // A target that does not resolve must not take the others away.
                 let Ok(found) = resolver.lookup_ip(record.target.clone()).await else { continue };
                 note_end(found.valid_until());
                 let host = record.target.to_utf8().trim_end_matches('.').to_owned();

@@ -1,6 +1,6 @@
-//! Header fields on their way through: what belongs to one connection stays behind, what a client may not claim is
-//! removed, and what the upstream may rely on is added. Here are the names and what holds in both directions; each
-//! direction, and what is never believed, has its own file.
+//! Header handling while proxying: hop-by-hop headers are dropped, headers that a client may not set are removed, and
+//! headers that the upstream may rely on are added. This file has the names and the rules for both directions. Each
+//! direction, and the list of untrusted headers, has its own file.
 
 mod claims;
 mod origin;
@@ -23,32 +23,32 @@ use strict_http::http1::is_named;
 
 /// Set by the gateway for the upstream.
 pub(crate) const CONSUMER: HeaderName = HeaderName::from_static("x-quorate-consumer");
-/// The same for a caller whom a token names who is no consumer.
+/// Set instead if the caller is a token's subject and not a consumer.
 pub(crate) const SUBJECT: HeaderName = HeaderName::from_static("x-quorate-subject");
-/// When the secret of the caller's key ends, if that is soon.
+/// When the secret of the caller's key expires, if that is soon.
 const KEY_EXPIRES: HeaderName = HeaderName::from_static("x-quorate-key-expires");
 /// On every response.
 pub(crate) const NODE: HeaderName = HeaderName::from_static("x-quorate-node");
 /// On every request and response.
 pub(crate) const REQUEST_ID: HeaderName = HeaderName::from_static("x-request-id");
-/// Where a key may be shown.
+/// A header in which a key may be presented.
 pub(crate) const API_KEY: HeaderName = HeaderName::from_static("x-api-key");
 pub(crate) const FORWARDED_FOR: HeaderName = HeaderName::from_static("x-forwarded-for");
 pub(crate) const FORWARDED_PROTO: HeaderName = HeaderName::from_static("x-forwarded-proto");
 const FORWARDED_HOST: HeaderName = HeaderName::from_static("x-forwarded-host");
 
-/// The value of a field that is another one in each message. HTTP/2 keeps values that may come again in a small table, from which this
-/// one would only drive them out: it is marked as one that the table must not hold.
+/// Marks a value that differs in every message as never indexed. HTTP/2 keeps recurring values in a small table, and
+/// this value would only evict them.
 fn unique(value: HeaderValue) -> HeaderValue {
     let mut value = value;
     value.set_sensitive(true);
     value
 }
 
-/// Fields that do not go on. Nearly always there are none, or few.
+/// Names of headers to remove. Nearly always there are few or none.
 type Names = SmallVec<[HeaderName; 8]>;
 
-/// Whether a field belongs to one connection. The name may be in any case.
+/// Whether a header is hop-by-hop. The name may be in any case.
 fn is_of_connection(name: &[u8]) -> bool {
     is_named(name, b"connection")
         || is_named(name, b"keep-alive")
@@ -61,7 +61,7 @@ fn is_of_connection(name: &[u8]) -> bool {
         || is_named(name, b"http2-settings")
 }
 
-/// Fields that `Connection` names, but for those that never go on.
+/// The headers that `Connection` lists, except those that are always dropped or always kept.
 fn named_by_connection(headers: &HeaderMap) -> Names {
     let mut names = Names::new();
     for value in headers.get_all(header::CONNECTION) {
@@ -77,8 +77,9 @@ fn named_by_connection(headers: &HeaderMap) -> Names {
     names
 }
 
-/// Whether `Connection` cannot take it away: what tells loops (RFC 8586), what frames the message, says where it goes and who sends it, and what a
-/// trusted proxy says of its client, who may have written the `Connection` that the proxy passes on.
+/// Whether a header is kept even if `Connection` lists it. This covers loop detection (RFC 8586), framing, routing and
+/// credentials. It also covers what a trusted proxy reports about its client, because that client may have written the
+/// `Connection` that the proxy passes on.
 fn is_kept(name: &HeaderName) -> bool {
     matches!(
         name.as_str(),
@@ -86,7 +87,8 @@ fn is_kept(name: &HeaderName) -> bool {
     ) || claims::is_of_proxies(name)
 }
 
-/// Removes what an upstream must not get. Underscores count as hyphens: some upstreams read them so.
+/// Removes headers that an upstream must not get. Underscores count as hyphens, since some upstreams read them that
+/// way.
 pub(crate) fn remove_named(headers: &mut HeaderMap, names: &[HeaderName]) {
     if !names.is_empty() {
         let is_named = |there: &HeaderName| {

@@ -1,8 +1,8 @@
-//! Which targets of an upstream are well, as the whole node sees it: its workers share what each of them finds out.
+//! Target health, shared by all workers of the node.
 //!
-//! A target is passed over while the upstream's health check fails, and after requests to it have failed. Requests do not
-//! find out whether it is back: the node connects to it, or runs the check, and only then sends requests again, few at
-//! first. If no target is well, requests try them all the same: the fault may be in the check.
+//! A target is skipped while the upstream's health check fails, and after requests to it have failed. Client requests
+//! are not used to probe it: the node connects to it or runs the check, and only then sends requests again, with a slow
+//! start. If no target is healthy, requests try them anyway, since the check itself may be at fault.
 
 use super::{
     addresses::ResolvedAddresses,
@@ -44,31 +44,31 @@ use tokio::{
     time::{sleep, timeout},
 };
 
-/// How soon a target that has failed is looked at; twice as long after each further failure.
+/// Initial delay before a failed target is probed. It doubles with each further failure.
 const RETURN_MIN_US: u64 = 500_000;
-/// The longest that a target waits to be looked at.
+/// Maximum delay before a failed target is probed.
 const RETURN_MAX_US: u64 = 10_000_000;
-/// How long a connection may take by which the node finds out whether a target is back.
+/// Timeout for the connection that probes whether a target is back.
 const RETURN_TIMEOUT: Duration = Duration::from_secs(2);
-/// Requests in a row without an answer after which a target that takes connections is passed over.
+/// Consecutive requests without a response after which a target is skipped although it accepts connections.
 const UNANSWERED_MAX: u32 = 5;
-/// Checks in a row that must fail before a target is passed over: a single one may have lost a packet.
+/// Consecutive failed checks before a target is skipped. A single failure may be just a lost packet.
 const FAILED_CHECKS_MAX: u32 = 2;
-/// Over this time the part of a target that is back grows from a tenth to all of it.
+/// Over this time, a recovered target's share of requests grows from a tenth to its full share.
 const SLOW_START_US: u64 = 10_000_000;
-/// Checks at the same time; the others wait.
+/// Maximum concurrent checks; the others wait.
 const CHECKS_MAX: usize = 64;
-/// Between two looks at what is due, at least: with thousands of targets something always is.
+/// Minimum pause between scans for due checks. With thousands of targets, one is always due.
 const LOOK_MIN: Duration = Duration::from_millis(20);
-/// A check runs, or none is due.
+/// The due time while a check is running or none is scheduled.
 const NOT_DUE: u64 = u64::MAX;
-/// What gRPC's standard service is asked (<https://grpc.io/docs/guides/health-checking/>): an empty message stands for the
-/// server as a whole, and `SERVING` is what it answers then.
+/// The standard gRPC health check (<https://grpc.io/docs/guides/health-checking/>). An empty message asks about the
+/// server as a whole, and a healthy server responds with `SERVING`.
 const GRPC_HEALTH_METHOD: &str = "/grpc.health.v1.Health/Check";
 const GRPC_HEALTH_REQUEST: &[u8] = &[0; 5];
 const GRPC_SERVING: &[u8] = &[0, 0, 0, 0, 2, 8, 1];
 const GRPC_ANSWER_BYTES_MAX: usize = 1024;
-/// Who asks, in the logs of upstreams.
+/// Identifies health checks in the logs of upstreams.
 const USER_AGENT: HeaderValue = HeaderValue::from_static("quorate-health-check");
 
 /// The targets of all upstreams, in the order of the compiled resources.
@@ -77,34 +77,34 @@ pub(crate) struct NodeTargets(Vec<Arc<UpstreamTargets>>);
 
 /// The targets of one upstream.
 pub(crate) struct UpstreamTargets {
-    /// As its document has it.
+    /// The upstream as its document defines it.
     document: Arc<CompiledUpstream>,
-    /// The same, with the servers that names stand for.
+    /// The upstream including the servers discovered through DNS.
     upstream: Arc<CompiledUpstream>,
     credential: Option<Arc<UpstreamCredential>>,
-    /// None where the upstream gets all that comes.
+    /// `None` if the upstream has no concurrency limit.
     throttle: Option<Arc<Throttle>>,
-    /// In the order of its document.
+    /// In the order of `upstream.targets`.
     targets: Vec<Arc<TargetHealth>>,
 }
 
-/// What the node knows of one target.
+/// The node's health state for one target.
 #[derive(Default)]
 struct TargetHealth {
     addresses: ResolvedAddresses,
     /// Whether the upstream's check fails.
     fails_checks: AtomicBool,
-    /// Whether requests have failed, and nothing has shown since that it is back.
+    /// Whether requests have failed and the target has not been seen to recover since.
     fails_requests: AtomicBool,
-    /// Times that it was passed over since it last answered a request.
+    /// How often the target has failed since it last responded to a request. Determines the backoff.
     failures: AtomicU32,
-    /// Requests in a row without an answer.
+    /// Consecutive requests without a response.
     unanswered: AtomicU32,
     failed_checks: AtomicU32,
     next_check_us: AtomicU64,
-    /// When requests were sent again; 0 if they always were.
+    /// When the target last recovered; 0 if it has never been skipped.
     back_since_us: AtomicU64,
-    /// Why it is passed over, and since when on the boot clock.
+    /// Why the target is skipped, and since when on the boot clock.
     away: Mutex<Option<(&'static str, u64)>>,
 }
 
@@ -115,12 +115,12 @@ pub struct TargetStatus {
     pub upstream: Arc<str>,
     /// `https://10.0.0.5:8443`
     pub target: Arc<str>,
-    /// Why it gets no requests while others do, in one word, and for how long.
+    /// If the target is skipped: a one-word reason, and how long it has been skipped.
     pub away: Option<(&'static str, Duration)>,
 }
 
 impl NodeTargets {
-    /// What is known of a target stays known when its upstream's document is edited.
+    /// Builds the targets of these upstreams. A target keeps its health state when its upstream's document is edited.
     pub(crate) fn of(upstreams: &[Arc<CompiledUpstream>], before: &Self, discovery: &Discovery) -> Self {
         let known = |name: &str| {
             before.0.binary_search_by(|of| of.upstream.name.as_str().cmp(name)).ok().and_then(|at| before.0.get(at))
@@ -157,7 +157,7 @@ impl NodeTargets {
         self.0.iter().any(|of| of.credential.is_some() || of.upstream.client_identity.is_some())
     }
 
-    /// Finds the credentials of all upstreams. It may read files.
+    /// Resolves the credentials of all upstreams. May read files.
     pub(crate) fn find_credentials(&self, registry: &Registry, source: &dyn SecretSource) {
         for of in &self.0 {
             if let Some(credential) = &of.credential {
@@ -169,7 +169,7 @@ impl NodeTargets {
         }
     }
 
-    /// What those upstreams have that do not get all that comes.
+    /// The load of each upstream that has a concurrency limit.
     pub(crate) fn loads(&self) -> Vec<UpstreamLoad> {
         self.0.iter().filter_map(|of| Some(of.throttle()?.load(&of.upstream))).collect()
     }
@@ -194,10 +194,10 @@ impl UpstreamTargets {
         let targets = upstream.targets.iter().map(|target| known(&target.text).unwrap_or_default());
         let targets: Vec<_> = targets.collect();
         if upstream.health.is_none() {
-            // There may have been a check before.
+            // The upstream may have had a health check before.
             targets.iter().for_each(|health| health.fails_checks.store(false, Relaxed));
         }
-        // Its value is looked for only when documents or secrets change.
+        // Keep the credential: its value is resolved only when documents or secrets change.
         let credential = match before.filter(|before| Arc::ptr_eq(&before.document, &document)) {
             Some(before) => before.credential.clone(),
             None => document.credentials.as_ref().map(|credentials| Arc::new(UpstreamCredential::new(credentials))),
@@ -206,7 +206,7 @@ impl UpstreamTargets {
         Self { document, upstream, credential, throttle, targets }
     }
 
-    /// Whether it was made from this document, with these servers.
+    /// Whether this was built from this document, with these servers.
     fn is_of(&self, document: &Arc<CompiledUpstream>, complete: Option<&CompiledUpstream>) -> bool {
         let texts = |of: &CompiledUpstream| -> Vec<(Arc<str>, u32)> {
             of.targets.iter().map(|target| (Arc::clone(&target.text), target.weight)).collect()
@@ -215,7 +215,7 @@ impl UpstreamTargets {
             && complete.is_none_or(|complete| texts(complete) == texts(&self.upstream))
     }
 
-    /// The upstream as its document has it.
+    /// The upstream as its document defines it.
     pub(crate) const fn document(&self) -> &Arc<CompiledUpstream> {
         &self.document
     }
@@ -228,12 +228,12 @@ impl UpstreamTargets {
         &self.upstream
     }
 
-    /// With what the gateway identifies itself.
+    /// The credential that the gateway presents to the upstream.
     pub(crate) fn credential(&self) -> Option<&UpstreamCredential> {
         self.credential.as_deref()
     }
 
-    /// What keeps it from getting more than it can answer.
+    /// The upstream's concurrency limiter.
     pub(crate) const fn throttle(&self) -> Option<&Arc<Throttle>> {
         self.throttle.as_ref()
     }
@@ -246,19 +246,19 @@ impl UpstreamTargets {
         self.targets.get(target).is_some_and(|health| health.is_well())
     }
 
-    /// By how many tenths of its part a target is to be spared: nine when it has just come back, none later.
+    /// Slow start: the tenths of its share that a target does not get yet. Nine right after recovery, falling to zero.
     pub(super) fn spared_tenths(&self, target: usize, now_us: u64) -> u64 {
         let since = self.targets.get(target).map_or(0, |health| health.back_since_us.load(Relaxed));
         let left = since.saturating_add(SLOW_START_US).saturating_sub(now_us).min(SLOW_START_US);
         if since == 0 { 0 } else { left * 9 / SLOW_START_US }
     }
 
-    /// Notes that a target could not be connected to. True if that is news.
+    /// Records a failed connection to a target. Returns true if the target is newly skipped.
     pub(super) fn unreachable(&self, target: usize, reason: &'static str, now_us: u64) -> bool {
         self.targets.get(target).is_some_and(|health| self.pass_over(health, target, reason, now_us))
     }
 
-    /// Notes that a target has taken a request and not answered. True if it is passed over from now on.
+    /// Records that a target accepted a request and did not respond. Returns true if the target is newly skipped.
     pub(super) fn unanswered(&self, target: usize, reason: &'static str, now_us: u64) -> bool {
         let Some(health) = self.targets.get(target) else { return false };
         let in_a_row = health.unanswered.fetch_add(1, Relaxed).saturating_add(1);
@@ -266,10 +266,10 @@ impl UpstreamTargets {
         is_enough && self.pass_over(health, target, reason, now_us)
     }
 
-    /// Notes that a target has answered.
+    /// Records that a target has responded.
     pub(super) fn answered(&self, target: usize, now_us: u64) {
         let Some(health) = self.targets.get(target) else { return };
-        // Nearly always there is nothing to write, and workers do not take the line from each other.
+        // Read first: there is nearly always nothing to write, and writes would bounce the cache line between workers.
         if health.unanswered.load(Relaxed) > 0 || health.failures.load(Relaxed) > 0 {
             health.unanswered.store(0, Relaxed);
             health.failures.store(0, Relaxed);
@@ -289,7 +289,7 @@ impl UpstreamTargets {
         true
     }
 
-    /// Notes what a check has found, and when the next one is due.
+    /// Records the result of a check, and schedules the next one.
     fn checked(&self, target: usize, outcome: Result<(), &'static str>, now_us: u64) {
         let Some(health) = self.targets.get(target) else { return };
         let interval = self.upstream.health.as_ref().map(|check| check.interval);
@@ -298,7 +298,8 @@ impl UpstreamTargets {
             (None, Ok(())) => NOT_DUE,
             (None, Err(_)) => return_delay_us(health.failures.fetch_add(1, Relaxed)),
         };
-        // Before the target gets requests again: if one fails at once, that decides when to look next, or nothing ever would.
+        // Store this before the target gets requests again. If one fails at once, it schedules the next check, and
+        // overwriting that could leave the target unchecked permanently.
         health.next_check_us.store(now_us.saturating_add(next_us), Relaxed);
         match outcome {
             Ok(()) => {
@@ -362,7 +363,7 @@ fn return_delay_us(failures: u32) -> u64 {
     RETURN_MIN_US.saturating_mul(1_u64.checked_shl(failures).unwrap_or(u64::MAX)).min(RETURN_MAX_US)
 }
 
-/// Checks targets when that is due, until the worker that runs it ends.
+/// Runs checks when they are due, until the worker that runs it stops.
 pub(crate) async fn run(shared: Arc<Shared>) {
     let running = Arc::new(AtomicUsize::new(0));
     loop {
@@ -425,7 +426,7 @@ async fn check(of: &UpstreamTargets, index: usize, may_be_link_local: bool) -> R
     timeout(settings.map_or(RETURN_TIMEOUT, |check| check.timeout), asking).await.unwrap_or(Err("check-timeout"))
 }
 
-/// Whether a target is well by its own account. If nothing is to be asked, it is enough that it took the connection.
+/// Sends the health probe. For a TCP probe, accepting the connection is enough.
 async fn ask<S>(
     stream: S,
     target: &CompiledTarget,
@@ -461,7 +462,7 @@ where
     judge(sender.send_request(request), connection, probe).await
 }
 
-/// What the answer says of the target, while its connection runs.
+/// Evaluates the probe's response while driving its connection.
 async fn judge(
     answer: impl Future<Output = hyper::Result<Response<Incoming>>>,
     connection: impl Future,
@@ -481,7 +482,7 @@ async fn judge(
     });
     tokio::select! {
         judged = &mut judging => judged,
-        // It may have brought the answer with its end.
+        // The response may have arrived together with the end of the connection.
         _ = connection => judging.await,
     }
 }

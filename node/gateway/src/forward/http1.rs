@@ -1,10 +1,10 @@
-//! HTTP/1.1 to upstreams. A connection is a value: who sends a request writes it, reads the answer, and leaves the connection
-//! to the next one. There is no task for a connection and no channel for a request, so a request that finds an idle connection
-//! costs one system call to write it and one to read its answer.
+//! HTTP/1.1 to upstreams. A connection is a plain value: the request's own task writes the request, reads the response,
+//! and leaves the connection to the next request. There is no task per connection and no channel per request. So on an
+//! idle connection, a request costs one system call to write it and one to read its response.
 //!
-//! Both directions are looked at together ([`Http1Connection::poll_answer`]), because an upstream may answer before it has
-//! the whole request. What is left of the request then goes on in a task of its own ([`overtaken`]). How an answer is
-//! read is decided by the crate `strict-http`.
+//! Both directions are polled together ([`Http1Connection::poll_answer`]), because an upstream may respond before it
+//! has the whole request. The rest of the request is then sent by a separate task ([`overtaken`]). The `strict-http`
+//! crate parses responses.
 
 mod inbox;
 mod overtaken;
@@ -34,17 +34,17 @@ use strict_http::http1::answer::{AnswerBodyReader, AnswerHead, AnswerPiece, Answ
 pub(crate) struct Http1Connection {
     stream: UpstreamStream,
     request: RequestWriter<UploadBody>,
-    /// Whether the answer has no body whatever it says.
+    /// Whether the response has no body regardless of its headers, as for HEAD.
     is_bare: bool,
     inbox: Inbox,
     answer: AnswerReader,
     body: AnswerBodyReader,
-    /// Whether the last answer lets another request follow.
+    /// Whether the connection may be reused after the last response.
     keeps_alive: bool,
 }
 
 impl Http1Connection {
-    /// Begins to use a connection; `title_case` says how the names of header fields are written.
+    /// Wraps a new connection. `title_case` says whether header names are written in Title-Case.
     pub(super) fn new(stream: UpstreamStream, title_case: bool) -> Self {
         Self {
             stream,
@@ -57,7 +57,7 @@ impl Http1Connection {
         }
     }
 
-    /// Whether the upstream has closed it while it was idle, or sent what no request has asked for.
+    /// Whether the upstream closed the idle connection, or sent unsolicited data.
     pub(super) fn is_closed(&mut self) -> bool {
         !self.stream.is_quiet()
     }
@@ -68,9 +68,10 @@ impl Http1Connection {
         self.request.begin(head, body);
     }
 
-    /// Sends the request, and reads the head of its answer.
+    /// Sends the request, and reads the response head.
     pub(super) fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<Response<FieldLines>, SendFailure>> {
-        // An upstream that takes no more may have answered before, and then that is what the client gets (RFC 9112, 9.5).
+        // An upstream that stops reading may already have responded, and then the client gets that response (RFC 9112,
+        // 9.5).
         if let Poll::Ready(Err(SendError::Body)) = self.request.poll_send(&mut self.stream, cx) {
             return Poll::Ready(Err(SendFailure::Broken));
         }
@@ -100,7 +101,7 @@ impl Http1Connection {
         response
     }
 
-    /// Lets what is left of the request go on by itself, if the answer has come before its end.
+    /// Moves the rest of the request to its own task, if the response arrived before it was fully sent.
     pub(super) fn release_request(self: Box<Self>) -> Box<Self> {
         if self.request.is_over() {
             return self;
@@ -110,7 +111,7 @@ impl Http1Connection {
         Box::new(Self { stream, request: RequestWriter::new(false), ..*self })
     }
 
-    /// The body of the answer, if it has a length and exactly that much has come.
+    /// Takes the response body, if it has a length and exactly that many bytes have arrived.
     pub(super) fn take_whole(&mut self) -> Option<Bytes> {
         if self.body.is_over() {
             return Some(Bytes::new());
@@ -121,7 +122,7 @@ impl Http1Connection {
         })
     }
 
-    /// The next part of the answer's body.
+    /// Polls the next frame of the response body.
     pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BrokenAnswer>>> {
         loop {
             match self.body.read(&mut self.inbox.come) {
@@ -139,7 +140,7 @@ impl Http1Connection {
         }
     }
 
-    /// Whether the answer has been read to its end.
+    /// Whether the response has been read to its end.
     pub(super) const fn is_over(&self) -> bool {
         self.body.is_over()
     }
@@ -148,8 +149,8 @@ impl Http1Connection {
         self.body.bytes_left().map_or_else(SizeHint::default, SizeHint::with_exact)
     }
 
-    /// The connection for the next request, if the last one and its answer are through and left nothing behind. If the request
-    /// is not through it goes on, and keeps its place among the connections to the target.
+    /// Returns the connection for reuse if the request and the response are complete and no bytes are left over. An
+    /// unfinished request continues, and keeps its connection permit.
     pub(super) fn settle(mut self: Box<Self>, permit: Permit) -> Option<(Box<Self>, Permit)> {
         if let UpstreamStream::Overtaken(stream) = &mut self.stream {
             if self.body.is_over() {
@@ -158,17 +159,17 @@ impl Http1Connection {
             return None;
         }
         let is_reusable = self.keeps_alive && self.body.is_over() && self.inbox.come.is_empty();
-        // What it read a long body into is not kept while it is idle.
+        // An idle connection does not keep the buffer of a long body.
         self.inbox = Inbox::default();
         is_reusable.then_some((self, permit))
     }
 
-    /// The connection behind an answer that has changed its protocol.
+    /// Takes the connection after a response that switched protocols.
     pub(super) fn into_upgraded(self, permit: Permit) -> UpgradedConnection {
         UpgradedConnection::new(self.stream, self.inbox.come, permit)
     }
 }
 
-/// An answer that does not come to its end.
+/// A response that broke off before its end.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct BrokenAnswer;

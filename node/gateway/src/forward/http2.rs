@@ -1,5 +1,5 @@
-//! HTTP/2 to upstreams. Requests share connections, so what the pool counts and divides among clients are requests, not
-//! connections. Until a target is chosen every request is one of HTTP/1.1.
+//! HTTP/2 to upstreams. Requests share connections, so the pool counts requests, not connections, and divides those
+//! among clients. Every request is in HTTP/1.1 form until a target is chosen.
 
 use super::{UpstreamHead, body::UploadBody, http1::BrokenAnswer, pool::SendFailure};
 
@@ -25,15 +25,16 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncWrite};
 
-/// Requests at a time on one connection: what servers commonly allow. More make another connection.
+/// Maximum concurrent requests per connection, which is what servers commonly allow. More requests open another
+/// connection.
 const STREAMS_MAX: usize = 100;
-/// What an upstream may send of one answer before its client has taken it.
+/// Flow-control window per response: what an upstream may send before the client has taken it.
 const STREAM_WINDOW_BYTES: u32 = 128 * 1024;
-/// The same of all answers of a connection: clients that take nothing must not hold up the others.
+/// Flow-control window per connection. It covers all streams, so that stalled clients cannot block the others.
 const CONNECTION_WINDOW_BYTES: u32 = 100 * STREAM_WINDOW_BYTES;
-/// The most bytes of an answer's head.
+/// Maximum size of a response head.
 const HEAD_BYTES_MAX: u32 = 128 * 1024;
-/// What waits to be sent of one request.
+/// Maximum send buffer per request.
 const SEND_BYTES_MAX: usize = 128 * 1024;
 
 /// The connections of one worker to one target.
@@ -43,18 +44,18 @@ pub(super) struct SharedConnections(Vec<SharedConnection>);
 #[derive(Clone)]
 struct SharedConnection {
     requests: SendRequest<UploadBody>,
-    /// One for each request that it carries, and one for itself.
+    /// Has one reference per request in flight, plus this one.
     users: Arc<()>,
     used_us: u64,
-    /// From then on it takes no further request.
+    /// The time after which the connection takes no new requests.
     ends_us: u64,
 }
 
-/// What sends one request over a shared connection, and reads its answer.
+/// Sends one request over a shared connection, and reads its response.
 pub(crate) struct StreamSender {
     requests: SendRequest<UploadBody>,
     users: Arc<()>,
-    /// While the answer is waited for.
+    /// Set while waiting for the response head.
     sending: Option<BoxFuture<'static, SendResult>>,
     answer: Option<Incoming>,
 }
@@ -62,7 +63,7 @@ pub(crate) struct StreamSender {
 type SendResult = Result<Response<Incoming>, TrySendError<Request<UploadBody>>>;
 
 impl SharedConnections {
-    /// The fullest connection that has room: the others may end.
+    /// Finds the busiest connection with a free stream, so that the others can go idle and close.
     pub(super) fn find(&mut self, now_us: u64, idle_max_us: u64) -> Option<SharedSender> {
         self.0.retain(|shared| {
             let is_idle = Arc::strong_count(&shared.users) == 1;
@@ -83,13 +84,13 @@ impl SharedConnections {
         sender
     }
 
-    /// Gives no further request to a connection. Those that it carries go on.
+    /// Gives a connection no new requests. Those in flight continue.
     pub(super) fn retire(&mut self, sender: &StreamSender) {
         self.0.retain(|shared| !Arc::ptr_eq(&shared.users, &sender.users));
     }
 }
 
-/// A share in a connection, without a place among the requests yet.
+/// A handle to a shared connection, not yet paired with a pool permit.
 pub(super) struct SharedSender(SendRequest<UploadBody>, Arc<()>);
 
 impl StreamSender {
@@ -147,7 +148,7 @@ impl StreamSender {
     }
 }
 
-/// Begins HTTP/2 on a connection, which ends when no sender of it is left.
+/// Starts HTTP/2 on a connection. The connection closes when its last sender is dropped.
 pub(super) async fn handshake<S>(stream: S) -> Result<SendRequest<UploadBody>, &'static str>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
@@ -194,7 +195,8 @@ where
     }
 }
 
-/// Writes a request as HTTP/2 has it: the host is in the address, and no field is for one connection (RFC 9113, 8.2.2 and 8.3.1).
+/// Converts a request to HTTP/2 form: the host moves into the URI, and hop-by-hop headers are removed (RFC 9113, 8.2.2
+/// and 8.3.1).
 fn adapt(request: &mut Request<UploadBody>, target: &CompiledTarget) {
     let host = request.headers_mut().remove(header::HOST);
     let authority = host.as_ref().and_then(|host| host.as_bytes().try_into().ok());

@@ -1,5 +1,5 @@
-//! Mirrored traffic: a copy of a request goes to another upstream, and its answer is thrown away. It must not hurt, so it is
-//! sent once, never waited for, and not at all while many copies are on their way.
+//! Traffic mirroring: a copy of a request goes to another upstream, and its response is discarded. Mirroring must not
+//! affect real traffic, so a copy is sent once, never waited for, and skipped while many copies are in flight.
 
 use super::{
     background::{self, BackgroundError},
@@ -21,15 +21,15 @@ use std::{
     },
 };
 
-/// Copies of one worker that are on their way. With more of them their upstream is too slow to be shown everything.
+/// Maximum copies in flight per worker. Beyond that, the mirror is too slow to receive everything.
 const COPIES_MAX: usize = 64;
-/// The most that is read of an answer to keep its connection.
+/// Maximum bytes of a response that are drained to keep its connection reusable.
 const ANSWER_BYTES_MAX: usize = 1024 * 1024;
 
-/// Where the copies of a route's requests go.
+/// The mirror of a route.
 pub(crate) struct Mirror {
     pool: Arc<UpstreamPool>,
-    /// Of a hundred requests.
+    /// The percentage of requests to mirror.
     percent: u32,
     answered: Counter,
     failed: Counter,
@@ -42,7 +42,7 @@ pub(crate) struct MirroredRequest {
     headers: HeaderMap,
 }
 
-/// Counts a copy for as long as it is on its way.
+/// Counts a copy while it is in flight.
 struct MirrorPermit(Arc<AtomicUsize>);
 
 impl Drop for MirrorPermit {
@@ -62,8 +62,8 @@ impl Mirror {
         &self.pool
     }
 
-    /// The copy of a request whose fields are those for an upstream, but for what its own upstream alone is to get. None for
-    /// those that are not mirrored.
+    /// Prepares the copy of a request. `fields` are the headers for an upstream, before the changes specific to the
+    /// primary upstream. `None` if this request is not mirrored.
     pub(crate) fn copy(
         self: &Arc<Self>,
         worker: &Worker,
@@ -89,7 +89,7 @@ impl Mirror {
 }
 
 impl MirroredRequest {
-    /// Sends the copy, if the whole body has come.
+    /// Sends the copy, if the whole body has arrived.
     pub(super) fn send(self, context: &RequestContext, method: &Method, uri: &Uri, body: &UploadBody) {
         let worker = Arc::clone(&context.connection.worker);
         let counted = MirrorPermit(Arc::clone(&worker.mirrored));
@@ -119,7 +119,7 @@ impl MirroredRequest {
     }
 }
 
-/// Sends a request and reads its answer.
+/// Sends a request and drains its response.
 async fn exchange(
     worker: &Worker,
     pool: &Arc<UpstreamPool>,
@@ -130,7 +130,7 @@ async fn exchange(
     let mut left = ANSWER_BYTES_MAX;
     while let Some(frame) = answer.frame().await {
         let length = frame.map_err(|_| BackgroundError::Failed)?.data_ref().map_or(0, bytes::Bytes::len);
-        // What is longer costs more than another connection.
+        // Draining a longer response costs more than a new connection.
         let Some(rest) = left.checked_sub(length) else { return Ok(()) };
         left = rest;
     }

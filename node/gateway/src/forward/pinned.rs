@@ -1,6 +1,6 @@
-//! Connections to upstreams that a client has logged in. NTLM and Negotiate authenticate a connection and not a request
-//! (RFC 4559, section 6): whatever comes next on it is taken for the same user's. So such a connection serves the client
-//! connection that logged it in, and no other.
+//! Upstream connections that a client has authenticated. NTLM and Negotiate authenticate a connection, not a request
+//! (RFC 4559, section 6): every later request on it counts as the same user's. So such a connection is pinned to the
+//! client connection that authenticated it.
 
 use super::pool::{PooledConnection, UpstreamPool};
 use http::{HeaderMap, header};
@@ -10,12 +10,12 @@ use std::sync::{
     atomic::{AtomicBool, Ordering},
 };
 
-/// Schemes that log a connection in. Each begins with a request: what an answer offers need not be looked at.
+/// Schemes that authenticate a connection. Each starts with a request, so responses need not be checked.
 const SCHEMES: [&[u8]; 4] = [b"ntlm", b"negotiate", b"kerberos", b"credssp"];
-/// Connections that one client connection keeps: HTTP/1 needs one for each upstream, HTTP/2 one for each request at a time.
+/// Maximum pinned connections per client connection. HTTP/1 needs one per upstream, HTTP/2 one per concurrent request.
 const KEPT_MAX: usize = 8;
 
-/// Whether a request logs its connection in.
+/// Whether a request authenticates its connection.
 pub(crate) fn authenticates_connection(headers: &HeaderMap) -> bool {
     headers.get_all(header::AUTHORIZATION).iter().any(|value| {
         let scheme = value.as_bytes().split(|byte| *byte == b' ').next().unwrap_or_default();
@@ -23,10 +23,10 @@ pub(crate) fn authenticates_connection(headers: &HeaderMap) -> bool {
     })
 }
 
-/// What one client connection has logged in. The connections end with it.
+/// The upstream connections pinned to one client connection. They close with it.
 #[derive(Default)]
 pub(crate) struct PinnedConnections {
-    /// Nearly never, and asked for every request.
+    /// Whether any connection was pinned. Checked on every request and almost never true, so it avoids the lock.
     some: AtomicBool,
     idle: Mutex<Vec<PooledConnection>>,
 }

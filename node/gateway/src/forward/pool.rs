@@ -1,5 +1,5 @@
-//! Connections of one worker to one upstream: those that are idle, how many there are, who holds them, and whose turn is
-//! next. Targets that are not well are passed over, unless there is no other.
+//! One worker's connection pool for one upstream. Tracks idle connections, connection counts, the clients that hold
+//! them, and which target is next. Unhealthy targets are skipped unless there is no other.
 
 mod connection;
 
@@ -23,75 +23,76 @@ use resources::{
 };
 use std::{net::IpAddr, sync::Arc};
 
-/// Idle connections are kept this long: less than the 60 s and more that servers commonly allow.
+/// Idle connections are kept for 50 s, less than the 60 s or more that servers commonly allow.
 const IDLE_MAX_US: u64 = 50_000_000;
-/// Requests that earn one retry, so that retries add at most a fifth to the load of an upstream that fails.
+/// Requests that earn one retry, so that retries add at most a fifth to the load of a failing upstream.
 const REQUESTS_PER_RETRY: u32 = 5;
-/// Retries that can be saved up, for when a target dies with requests in flight.
+/// Maximum retries that can be saved up, for when a target dies with requests in flight.
 const RETRIES_SAVED_MAX: u32 = 100;
 
 /// A client may hold at most this many times as many connections to a target as are still free. So a new client always
-/// finds some, even if many others take all they can; a client that is alone gets four fifths of all.
+/// finds some, even if many others take all they can. A single client gets four fifths of the total.
 const HELD_PER_FREE: usize = 4;
 
 /// Connections of one worker to one upstream.
 pub(crate) struct UpstreamPool {
-    /// What the node knows of them.
+    /// The node-wide state of the upstream's targets.
     targets: Arc<UpstreamTargets>,
     state: Mutex<PoolState>,
-    /// For each target, whose turn it is to make a connection that can be shared; none where none can be.
+    /// One lock per target, held while opening a shareable connection. Empty if the upstream only uses HTTP/1.
     handshakes: Vec<tokio::sync::Mutex<()>>,
-    /// Connections that were made, and attempts that failed.
+    /// Counters of successful and of failed connection attempts.
     pub(super) connected: Counter,
     pub(super) refused: Counter,
-    /// Requests that were sent once more.
+    /// Requests that were resent.
     pub(super) repeated: Counter,
     pub(super) meter: UpstreamMeter,
 }
 
 struct PoolState {
-    /// As many as the upstream has.
+    /// One entry per target of the upstream.
     targets: Vec<PooledTarget>,
-    /// The turn of the target that was taken last: who had nothing to do for a while does not get all that follows.
+    /// The turn of the target picked last. Earlier turns are raised to it, so that a target that was unused for a while
+    /// does not get all following requests.
     turn: u64,
-    /// Requests since the last retry, of those that still count.
+    /// The retry budget, in requests not yet spent on retries.
     earned: u32,
 }
 
 #[derive(Default)]
 struct PooledTarget {
-    /// The one used last is used first: the others may go to sleep.
+    /// A stack: the most recently used connection is reused first, so that the others can time out.
     idle: Vec<Idle>,
-    /// Those of HTTP/2, which many requests share.
+    /// HTTP/2 connections, which many requests share.
     shared: SharedConnections,
-    /// Whether it was offered HTTP/2 and chose HTTP/1.1.
+    /// Whether the target was offered HTTP/2 and chose HTTP/1.1.
     speaks_http1: bool,
-    /// Of each connection that is open or being made, the client whose request it carries; none while it is idle, or for
-    /// a proxy, which brings everybody's. Of a shared connection, each request counts as one.
+    /// One slot per open or opening connection, with the client whose request it carries. `None` while it is idle, or
+    /// for a proxy, which carries many clients. On a shared connection, each request has its own slot.
     holders: Vec<Option<IpAddr>>,
-    /// Places among the holders that are no connection's.
+    /// Indices of the free slots in `holders`.
     unused: Vec<usize>,
     /// See [`balance`].
     turn: u64,
     latency_us: u64,
 }
 
-/// What a request wants of the pool.
+/// A request's requirements for a connection.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct PoolRequest {
-    /// The client whose request it is; none for a proxy, which brings everybody's.
+    /// The request's client. `None` for a proxy, which carries many clients.
     pub(crate) client: Option<IpAddr>,
-    /// Whether a new connection is better than an idle one.
+    /// Whether to prefer a new connection to an idle one.
     pub(crate) fresh: bool,
-    /// Whether it can share a connection.
+    /// Whether the request can share a connection.
     pub(crate) may_share: bool,
-    /// What requests have in common that go to the same target.
+    /// The hash that sends related requests to the same target.
     pub(crate) affinity: u64,
     /// Targets that the request could not reach.
     pub(crate) tried: TargetSet,
 }
 
-/// Targets by their place: a bit for each of the most that an upstream can have.
+/// A bit set of target indices, large enough for the most targets that an upstream can have.
 #[derive(Clone, Copy, Default)]
 pub(crate) struct TargetSet([u64; 4]);
 
@@ -109,24 +110,24 @@ impl TargetSet {
 
 struct Idle {
     connection: Box<Http1Connection>,
-    /// Among the target's holders.
+    /// Index into the target's `holders`.
     place: usize,
     since_us: u64,
     ends_us: u64,
 }
 
-/// What the pool has to offer.
+/// The result of asking the pool for a connection.
 pub(crate) enum PoolCheckout {
     Idle(PooledConnection),
-    /// There is room for a new one.
+    /// There is capacity for a new connection.
     Connect(Permit),
-    /// All connections that there may be are busy, or too many of them with requests of this client: which, in one word.
+    /// All allowed connections are busy, or this client holds too many of them. Carries a one-word reason.
     Full(&'static str),
     NoTarget,
 }
 
 impl UpstreamPool {
-    /// `random` decides whose turn is first: workers that start together do not begin with the same target.
+    /// `random` sets the initial turns, so that workers that start together do not all begin with the same target.
     pub(crate) fn new(targets: Arc<UpstreamTargets>, worker: usize, random: u64) -> Self {
         let upstream = targets.upstream();
         let pooled = (0_u32..).zip(&upstream.targets).map(|(number, _)| PooledTarget {
@@ -157,18 +158,18 @@ impl UpstreamPool {
         &self.targets
     }
 
-    /// Whether requests can share connections, as far as that is known.
+    /// Whether requests can share connections, according to the upstream's protocol setting.
     pub(crate) const fn can_share(&self) -> bool {
         !self.handshakes.is_empty()
     }
 
-    /// Whose turn it is to make a connection to this target, if it is not known to speak HTTP/1.1 alone.
+    /// The lock for opening a connection to this target. `None` if the target is known to speak only HTTP/1.1.
     pub(super) fn handshakes(&self, target: usize) -> Option<&tokio::sync::Mutex<()>> {
         let speaks_http1 = || self.state.lock().targets.get(target).is_some_and(|target| target.speaks_http1);
         self.handshakes.get(target).filter(|_| !speaks_http1())
     }
 
-    /// Notes that a target does not speak HTTP/2.
+    /// Records that a target does not speak HTTP/2.
     pub(super) fn speaks_http1(&self, target: usize) {
         if self.can_share()
             && let Some(target) = self.state.lock().targets.get_mut(target)
@@ -177,12 +178,12 @@ impl UpstreamPool {
         }
     }
 
-    /// A part in a connection of HTTP/2.
+    /// Finds an HTTP/2 connection with a free stream.
     pub(super) fn shared(&self, target: usize, now_us: u64) -> Option<SharedSender> {
         self.state.lock().targets.get_mut(target)?.shared.find(now_us, IDLE_MAX_US)
     }
 
-    /// Lets others have a part in a connection of HTTP/2.
+    /// Adds an HTTP/2 connection for other requests to share.
     pub(super) fn share(
         &self,
         target: usize,
@@ -196,7 +197,8 @@ impl UpstreamPool {
         }
     }
 
-    /// A connection for a request, or the right to make one; if a fresh one is wanted and there is room, the latter.
+    /// Returns a connection for a request, or a permit to open one. Prefers the permit if `fresh` is set and there is
+    /// capacity.
     pub(crate) fn take(self: &Arc<Self>, now_us: u64, wanted: PoolRequest) -> PoolCheckout {
         let PoolRequest { client, fresh, tried, may_share, .. } = wanted;
         let connections_max = self.upstream().connections_max;
@@ -252,7 +254,7 @@ impl UpstreamPool {
         self.state.lock().targets.iter_mut().for_each(|target| target.close_idle(now_us));
     }
 
-    /// Whose turn it is, but for those that were passed. Of those that are well, if there is one.
+    /// Picks the next target that is not in `passed`, preferring healthy ones.
     fn next(&self, state: &PoolState, affinity: u64, passed: TargetSet) -> Option<usize> {
         let upstream = self.upstream();
         let rank = |index: usize, target: &PooledTarget| match &upstream.balance {
@@ -275,16 +277,17 @@ impl UpstreamPool {
         }
     }
 
-    /// Whether a request that may have been sent can be sent again: not if so many are that they make things worse.
+    /// Takes one retry from the budget, for a request that may already have been sent. The budget keeps retries from
+    /// worsening an outage.
     pub(super) fn may_retry(&self) -> bool {
         let mut state = self.state.lock();
-        // The retry itself earns one again.
+        // Plus one, because the retry itself earns one back.
         let left = state.earned.checked_sub(REQUESTS_PER_RETRY + 1);
         state.earned = left.unwrap_or(state.earned);
         left.is_some()
     }
 
-    /// Notes how long an answer took to begin: targets that answer late get fewer requests.
+    /// Records the time to the response head. Slower targets get fewer requests.
     pub(super) fn note_answer(&self, target: usize, status: StatusCode, latency_us: u64) {
         self.meter.answered(status.as_u16(), latency_us);
         if self.upstream().targets.len() > 1
@@ -294,8 +297,8 @@ impl UpstreamPool {
         }
     }
 
-    /// Whether a request of this client may take a connection although its body is still to come, and keep it for as long
-    /// as the client likes: at most as many as half of those that are free.
+    /// Whether this client may take a connection for a request whose body is still arriving, which it can hold as long
+    /// as it likes. The client must hold fewer connections than half the number of free ones.
     pub(crate) fn has_room_for_upload(&self, client: Option<IpAddr>) -> bool {
         self.state.lock().targets.iter().any(|target| {
             let free = target.free(self.upstream().connections_max);
@@ -303,19 +306,19 @@ impl UpstreamPool {
         })
     }
 
-    /// Tells the metrics how many requests it has.
+    /// Updates the metric of requests in flight.
     pub(crate) fn show_in_flight(&self) {
         self.meter.show_in_flight(self.busy());
     }
 
-    /// Connections that carry a request, or are made for one.
+    /// Connections that carry a request, or are being opened for one.
     pub(super) fn busy(&self) -> usize {
         self.state.lock().targets.iter().map(PooledTarget::busy).sum()
     }
 }
 
 impl PooledTarget {
-    /// Connections that are open or being made.
+    /// Connections that are open or being opened.
     const fn open(&self) -> usize {
         self.holders.len().saturating_sub(self.unused.len())
     }
@@ -325,13 +328,13 @@ impl PooledTarget {
         self.open().saturating_sub(self.idle.len())
     }
 
-    /// Connections that a request could have: idle ones, and those that may still be made.
+    /// Connections available to a request: idle ones, and those that may still be opened.
     const fn free(&self, connections_max: usize) -> usize {
         connections_max.saturating_sub(self.busy())
     }
 
-    /// Whether a client holds fewer connections than so many. They are counted only where all that are busy would be too
-    /// many.
+    /// Whether a client holds fewer than `most` connections. They are only counted if the total of busy connections
+    /// reaches `most`.
     fn may_hold_more(&self, client: Option<IpAddr>, most: usize) -> bool {
         self.busy() < most || client.is_none() || self.holders.iter().filter(|holder| **holder == client).count() < most
     }
@@ -342,7 +345,7 @@ impl PooledTarget {
         }
     }
 
-    /// A place for one more connection.
+    /// Allocates a slot for a new connection.
     fn hold_new(&mut self, client: Option<IpAddr>) -> usize {
         let place = self.unused.pop().unwrap_or_else(|| {
             self.holders.push(None);
@@ -352,7 +355,7 @@ impl PooledTarget {
         place
     }
 
-    /// Gives a place back.
+    /// Frees a slot.
     fn release(&mut self, place: usize) {
         self.hold(place, None);
         self.unused.push(place);
@@ -375,7 +378,7 @@ impl PooledTarget {
 }
 
 impl Idle {
-    /// Whether it can take a request.
+    /// Whether the connection can take a request.
     fn is_good(&mut self, now_us: u64) -> bool {
         let is_young = now_us.saturating_sub(self.since_us) <= IDLE_MAX_US && self.ends_us > now_us;
         is_young && !self.connection.is_closed()

@@ -1,12 +1,12 @@
-//! The PROXY protocol towards upstreams that want it: a connection begins with whose it is. So each serves one client
-//! connection alone, as one that a client has logged in does.
+//! The PROXY protocol towards upstreams that want it. A connection starts with the client's address, so it serves only
+//! one client connection, like a connection that a client has authenticated.
 
 use proxy_header::{ProxiedAddress, ProxyHeader};
 use resources::document::ProxyProtocol;
 use std::net::{IpAddr, SocketAddr};
 use tokio::{io::AsyncWriteExt, net::TcpStream};
 
-/// Says whose a new connection is; without a client, that it is the gateway's own.
+/// Sends the PROXY header on a new connection. Without a `client`, it marks the connection as the gateway's own.
 pub(super) async fn introduce(
     stream: &mut TcpStream,
     version: ProxyProtocol,
@@ -24,7 +24,8 @@ pub(super) async fn introduce(
     stream.write_all(&bytes).await.map_err(|_| "closed-at-once")
 }
 
-/// Both of one family, as the protocol wants it. The client's port is not known behind other proxies, and 0.
+/// Maps both addresses to one family, as the protocol requires. The client's port is 0, since it is unknown behind
+/// other proxies.
 fn addresses(client: IpAddr, target: SocketAddr) -> ProxiedAddress {
     let (source, destination) = match (client, target.ip()) {
         (IpAddr::V4(client), IpAddr::V6(address)) => (client.to_ipv6_mapped().into(), address.into()),

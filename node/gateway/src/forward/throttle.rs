@@ -1,9 +1,10 @@
-//! Keeps an upstream from getting more requests than it can answer in time, where its `requests_max` says so. What is over is
-//! refused at once, or after a moment, while it is still worth an attempt elsewhere: in a queue before a server that is too slow
-//! every request would wait until its client has gone.
+//! The concurrency limit for upstreams that set `requests_max`. It keeps an upstream from getting more requests than it
+//! can serve in time. Excess requests are rejected at once or after a short wait, while a retry elsewhere is still
+//! worthwhile. In a long queue for a slow server, every request would wait until its client has gone.
 //!
-//! A request counts from when it is sent until its answer begins. So neither slow clients nor streams take places, and an upstream that
-//! does not answer at all has only so many requests. How many there may be is found in [`adaptive`], who is next in [`waiting`].
+//! A request counts from when it is sent until its response begins. So neither slow clients nor streams hold slots, and
+//! an upstream that does not respond at all gets only a bounded number of requests. [`adaptive`] finds the limit, and
+//! [`waiting`] decides which request is next.
 
 mod adaptive;
 mod waiting;
@@ -31,31 +32,31 @@ use std::{
 use tokio::{sync::oneshot, time::timeout};
 use waiting::{EnqueueResult, WaitingRoom};
 
-/// A request waits for its turn as long as an answer takes when nothing waits, within these bounds. Where the number is fixed, that
-/// is not known, and it waits as it would for a connection.
+/// Bounds of the queue timeout, which is the upstream's unloaded latency. With a fixed limit that latency is unknown,
+/// and the connect timeout is used instead.
 const PATIENCE_MIN: Duration = Duration::from_millis(100);
 const PATIENCE_MAX: Duration = Duration::from_secs(2);
-/// Why a request was refused, in one word.
+/// The one-word reason for rejections.
 const REASON: &str = "upstream-saturated";
 
-/// The requests that the workers of a node send to one upstream.
+/// The concurrency limiter for one upstream, shared by all workers of a node.
 pub(crate) struct Throttle {
     requests_max: RequestsMax,
-    /// Where the number is fixed.
+    /// The queue timeout if the limit is fixed.
     patience: Duration,
     state: Mutex<ThrottleState>,
     limit: Gauge,
     refused: AtomicU64,
-    /// The same by priority, the lowest first.
+    /// Rejection counters by priority, lowest first.
     rejections: [Counter; 3],
 }
 
 struct ThrottleState {
-    /// None if the number is fixed.
+    /// `None` if the limit is fixed.
     adaptive: Option<AdaptiveLimit>,
     fixed: usize,
     room: WaitingRoom,
-    /// By their tickets.
+    /// The queued requests, by ticket.
     waiting: HashMap<u64, ThrottleWaiter>,
 }
 
@@ -64,20 +65,20 @@ struct ThrottleWaiter {
     turn: oneshot::Sender<()>,
 }
 
-/// What a node lets an upstream have.
+/// An upstream's concurrency limit and load on this node.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpstreamLoad {
     /// The upstream's name.
     pub upstream: Arc<str>,
-    /// Requests that may wait for an answer at a time.
+    /// Maximum requests that may be waiting for a response at once.
     pub requests_max: u64,
-    /// Those that do.
+    /// Requests that are waiting for a response.
     pub in_flight: u64,
-    /// Requests that were refused since the node started, or since the upstream got another `requests_max`.
+    /// Requests rejected since the node started, or since the upstream's `requests_max` changed.
     pub refused: u64,
 }
 
-/// A place among the requests that an upstream has. It is free again when this is dropped.
+/// A slot under an upstream's concurrency limit. Dropping it frees the slot.
 pub(crate) struct UpstreamPlace {
     throttle: Arc<Throttle>,
     caller: u64,
@@ -85,7 +86,8 @@ pub(crate) struct UpstreamPlace {
 }
 
 impl Throttle {
-    /// None where the upstream has no `requests_max`. What was found out `before` stays known.
+    /// Returns `None` if the upstream has no `requests_max`. Reuses `before`, with its measurements, if the settings
+    /// are unchanged.
     pub(super) fn of(upstream: &CompiledUpstream, before: Option<&Arc<Self>>) -> Option<Arc<Self>> {
         let requests_max = upstream.requests_max?;
         if let Some(before) =
@@ -119,11 +121,11 @@ impl Throttle {
         }
     }
 
-    /// Refuses a request for which there is no room, before it has cost its caller anything.
+    /// Rejects a request early if there is no capacity, before it has cost its caller anything.
     pub(crate) fn check(&self, context: &RequestContext) -> Result<(), Rejection> {
         let mut state = self.state.lock();
         let (priority, limit) = (priority(context), state.limit());
-        // Nearly always there is: then it need not be known who calls.
+        // There is nearly always capacity, and then the caller need not be identified.
         if !state.room.is_full(limit) || !state.room.is_closed(limit, priority, caller(context)) {
             return Ok(());
         }
@@ -132,7 +134,7 @@ impl Throttle {
         Err(self.refuse(priority))
     }
 
-    /// Takes a place, or waits for one for a moment.
+    /// Takes a slot, or waits briefly for one.
     pub(super) async fn enter(
         self: &Arc<Self>,
         (priority, caller): (Priority, u64),
@@ -145,7 +147,7 @@ impl Throttle {
                 EnqueueResult::Now => (None, Duration::ZERO),
                 EnqueueResult::Waits { ticket, instead_of } => {
                     state.note_full();
-                    // It hears of it by the end of its channel.
+                    // The displaced request notices when its channel closes.
                     let _makes_way = instead_of.and_then(|ticket| state.waiting.remove(&ticket));
                     let (turn, answer) = oneshot::channel();
                     state.waiting.insert(ticket, ThrottleWaiter { caller, turn });
@@ -165,13 +167,13 @@ impl Throttle {
             if !matches!(timeout(patience, &mut turn.answer).await, Ok(Ok(()))) {
                 return Err(self.refuse(priority));
             }
-            // The place is taken over.
+            // The slot passes to the returned guard.
             turn.ticket = 0;
         }
         Ok(UpstreamPlace { throttle: Arc::clone(self), caller, sent_us: shared.clock.boot_us() })
     }
 
-    /// Takes a place for a request that no client waits for, if one is free.
+    /// Takes a slot for a background request, if one is free.
     pub(super) fn enter_if_free(self: &Arc<Self>, shared: &Shared) -> Option<UpstreamPlace> {
         let caller = 0;
         let mut state = self.state.lock();
@@ -192,7 +194,7 @@ impl Throttle {
         Rejection::new(ProblemType::Overloaded, REASON).telling("the upstream has as many requests as it can answer")
     }
 
-    /// A place is free. Whose turn it is goes on.
+    /// Frees a slot, and admits the next queued request.
     fn leave(&self, caller: u64) {
         let mut state = self.state.lock();
         state.room.leave(caller);
@@ -201,10 +203,10 @@ impl Throttle {
         self.call(next);
     }
 
-    /// Tells requests that it is their turn. Without the lock: what is told may end at once.
+    /// Wakes admitted requests. Must be called without the lock, since a woken request may finish at once.
     fn call(&self, next: SmallVec<[ThrottleWaiter; 1]>) {
         for ThrottleWaiter { caller, turn } in next {
-            // Its client has gone in this very moment.
+            // The send fails if the client has just gone.
             if turn.send(()).is_err() {
                 self.leave(caller);
             }
@@ -217,7 +219,7 @@ impl ThrottleState {
         self.adaptive.as_ref().map_or(self.fixed, |adaptive| usize::try_from(adaptive.limit()).unwrap_or(usize::MAX))
     }
 
-    /// None if the number is fixed.
+    /// The queue timeout. `None` if the limit is fixed.
     fn patience(&self) -> Option<Duration> {
         let base_us = self.adaptive.as_ref()?.base_us();
         Some(Duration::from_micros(base_us).clamp(PATIENCE_MIN, PATIENCE_MAX))
@@ -229,17 +231,17 @@ impl ThrottleState {
         }
     }
 
-    /// The requests whose turn it is.
+    /// Dequeues the requests that can proceed now.
     fn next(&mut self) -> SmallVec<[ThrottleWaiter; 1]> {
         let limit = self.limit();
         std::iter::from_fn(|| self.room.next(limit)).filter_map(|ticket| self.waiting.remove(&ticket)).collect()
     }
 }
 
-/// A request that waits for its turn. It leaves the queue when this is dropped.
+/// A queued request. Dropping it removes the request from the queue.
 struct ThrottleTicket<'t> {
     throttle: &'t Throttle,
-    /// 0 once it has its place.
+    /// 0 once the request has its slot.
     ticket: u64,
     caller: u64,
     answer: oneshot::Receiver<()>,
@@ -255,7 +257,7 @@ impl Drop for ThrottleTicket<'_> {
         let gone = state.waiting.remove(&self.ticket);
         drop(state);
         drop(gone);
-        // If it was called a moment ago, the place is another's.
+        // If the request was admitted just now, pass its slot on.
         self.answer.close();
         if self.answer.try_recv().is_ok() {
             self.throttle.leave(self.caller);
@@ -264,7 +266,7 @@ impl Drop for ThrottleTicket<'_> {
 }
 
 impl UpstreamPlace {
-    /// The answer has begun, or has not come in time: how long that took says how busy the upstream is.
+    /// Records that the response has begun or timed out. The latency shows how busy the upstream is.
     pub(super) fn answered(self, shared: &Shared) {
         let now_us = shared.clock.boot_us();
         let mut state = self.throttle.state.lock();
@@ -283,7 +285,7 @@ impl Drop for UpstreamPlace {
     }
 }
 
-/// What decides whose turn it is.
+/// The priority and caller by which a request is queued.
 pub(super) fn rank(context: &RequestContext) -> (Priority, u64) {
     (priority(context), caller(context))
 }
@@ -293,7 +295,7 @@ fn priority(context: &RequestContext) -> Priority {
     route.map_or(Priority::Normal, |route| route.priority())
 }
 
-/// Who has a part of the upstream: the consumer or subject of a token, or the address of a client that no one knows.
+/// The caller for fair sharing: the consumer, the token's subject, or the address of an anonymous client.
 fn caller(context: &RequestContext) -> u64 {
     match (&context.consumer, &context.subject, context.counted_client()) {
         (Some(consumer), ..) => affinity(consumer.as_str().as_bytes()),

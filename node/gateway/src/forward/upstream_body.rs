@@ -1,5 +1,5 @@
-//! The body of an upstream's answer. It has the connection that it comes through, gives it back at its end, and closes it if
-//! it is dropped before.
+//! The body of an upstream response. It owns its connection, returns it to the pool at the end, and closes it if
+//! dropped earlier.
 
 use super::{deadline::Watch, http1::UpgradedConnection, pool::PooledConnection};
 use crate::filter::FilterError;
@@ -14,7 +14,7 @@ use std::{
 /// The default is empty.
 #[derive(Default)]
 pub(crate) struct UpstreamBody {
-    /// All of it, if it came with its head, as most do. The connection is free by then.
+    /// The whole body, if it arrived with the head, as most do. The connection has then already been returned.
     whole: Bytes,
     coming: Option<Box<StreamingBody>>,
 }
@@ -24,14 +24,14 @@ struct StreamingBody {
     pooled: PooledConnection,
     watch: Watch,
     idle_timeout: Duration,
-    /// When the answer began.
+    /// When the response began.
     since_us: u64,
-    /// It has no end. Said when what had come before is on its way to the client.
+    /// The body broke off. The error is reported on the next poll, so that earlier data is sent to the client first.
     is_broken: bool,
 }
 
 impl UpstreamBody {
-    /// The body of an answer that began just now. It may stand still for `idle_timeout`.
+    /// Creates the body of a response that has just begun. It may stall for up to `idle_timeout`.
     pub(super) fn new(pooled: PooledConnection, watch: Watch, idle_timeout: Duration, now_us: u64) -> Self {
         let mut pooled = pooled.release_request();
         if let Some(whole) = pooled.take_whole() {
@@ -43,13 +43,13 @@ impl UpstreamBody {
         Self { whole: Bytes::new(), coming: Some(Box::new(coming)) }
     }
 
-    /// The connection behind an answer that has changed its protocol, and how long that may stand still.
+    /// Takes the connection after a response that switched protocols, with its idle timeout.
     pub(crate) fn into_upgraded(self) -> Option<(UpgradedConnection, Duration)> {
         let StreamingBody { pooled, idle_timeout, .. } = *self.coming?;
         Some((pooled.into_upgraded()?, idle_timeout))
     }
 
-    /// Gives the connection back if this was all.
+    /// Returns the connection to the pool if the body is complete.
     fn settle(&mut self) {
         if let Some(over) = self.coming.take_if(|coming| coming.pooled.is_over()) {
             over.pooled.give_back(over.since_us);

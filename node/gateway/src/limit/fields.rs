@@ -1,16 +1,16 @@
-//! What a client is told of its limits: `RateLimit-Policy` and `RateLimit`, as draft-ietf-httpapi-ratelimit-headers-11 has
-//! them (structured fields, RFC 9651), on every response to a request that came as far as its limits.
+//! The `RateLimit-Policy` and `RateLimit` headers of draft-ietf-httpapi-ratelimit-headers-11 (structured fields, RFC
+//! 9651). They are set on every response to a request that reached the limit stage.
 //!
-//! `RateLimit-Policy` says what was configured: `"burst";q=200;w=2` for a rate of 100/s with a burst of 200, which is 200
-//! within two seconds, and `"plan";q=10000;w=86400` for a quota. `qu="tokens"` follows if it counts something else than
-//! requests.
+//! `RateLimit-Policy` reports the configuration: `"burst";q=200;w=2` for a rate of 100/s with a burst of 200, which is
+//! 200 within two seconds, and `"plan";q=10000;w=86400` for a quota. `qu="tokens"` follows if the limit counts
+//! something other than requests.
 //!
-//! `RateLimit` says what this node knows without asking the cluster. For a limit with `scope: node` that is exact. For
-//! a limit of the cluster, `r` is what the node holds plus what no node held when the cluster last answered, about a
-//! second ago: other nodes may have taken from that since. `t` is then 1, because a node asks about once a second; or 0
-//! if no tokens are known to be left and the cluster has not refused any, because the node would ask at once. Only a
-//! refusal knows more: then `t` is when to try again, as in `Retry-After`. Shadow limits are not shown, because no
-//! client should slow down for them.
+//! `RateLimit` reports what this node knows without asking the cluster. For a limit with `scope: node` that is exact.
+//! For a cluster limit, `r` is the tokens that this node holds plus those that no node held when the cluster last
+//! responded, about a second ago. Other nodes may have taken some of the latter since. `t` is then 1, because a node
+//! asks about once a second. `t` is 0 if no tokens are known to be left and the cluster has not denied any, because the
+//! node would ask immediately. Only on a rejection is `t` the time until a retry, as in `Retry-After`. Shadow limits
+//! are omitted, because no client should slow down for them.
 
 use crate::{forward::headers::OwnFields, memory::PooledBuffer};
 use http::{HeaderName, HeaderValue};
@@ -22,23 +22,23 @@ use strict_http::http1::is_named;
 
 const RATE_LIMIT: HeaderName = HeaderName::from_static("ratelimit");
 const RATE_LIMIT_POLICY: HeaderName = HeaderName::from_static("ratelimit-policy");
-/// How the fields of older drafts begin, which an upstream may still send: with ours beside them they would contradict.
+/// The prefix of the headers of older drafts. An upstream may still send them, and they would contradict the gateway's.
 const OLDER: &str = "ratelimit-";
 /// The largest integer of a structured field.
 const INTEGER_MAX: u64 = 999_999_999_999_999;
-/// The longest month, in seconds: a client that spreads a quota over it stays within any.
+/// The longest month, in seconds. A client that spreads a quota over this time stays within it in any month.
 const MONTH_SECONDS: u64 = 31 * 86_400;
 
-/// Where a request stands with one limit.
+/// The status of one limit, as reported to a request.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RateLimitStatus {
-    /// Tokens that are left, as far as this node can tell.
+    /// Remaining tokens, as far as this node knows.
     pub(crate) left: u64,
-    /// Seconds for which to reckon with that.
+    /// For how many seconds the client should rely on `left`.
     pub(crate) seconds: u64,
 }
 
-/// The fields of a route's limits, as far as they do not depend on a request.
+/// The parts of a route's rate limit headers that are the same for every request.
 #[derive(Debug, Default)]
 pub(crate) struct RateLimitFields {
     policy: Option<HeaderValue>,
@@ -51,7 +51,7 @@ impl RateLimitFields {
         let mut fields = Self::default();
         let mut policy = String::new();
         for limit in limits {
-            // The name of a limit needs no escape in a quoted text.
+            // A limit name needs no escaping in a quoted string.
             let (name, comma) = (limit.name.as_str(), if policy.is_empty() { "" } else { ", " });
             let (quota, window) = (limit.rule.burst().min(INTEGER_MAX), window_seconds(&limit.rule).min(INTEGER_MAX));
             let _ = write!(policy, "{comma}\"{name}\";q={quota};w={window}");
@@ -64,8 +64,8 @@ impl RateLimitFields {
         fields
     }
 
-    /// Puts them on a response, in place of what an upstream has said. One status for each limit; without any, the
-    /// response was made before the limits were looked at, and says nothing of them.
+    /// Sets the headers on a response, replacing the upstream's. `statuses` has one entry for each limit. If it is
+    /// empty, the request did not reach the limit stage and no header is set.
     pub(crate) fn write(&self, ours: &mut OwnFields<'_>, statuses: &[RateLimitStatus]) {
         let Some(policy) = self.policy.as_ref().filter(|_| !statuses.is_empty()) else { return };
         if let OwnFields::Map(headers) = ours {
@@ -91,13 +91,13 @@ impl RateLimitFields {
     }
 }
 
-/// Whether [`RateLimitFields::write`] replaces an upstream's field of this name.
+/// Whether [`RateLimitFields::write`] replaces an upstream header with this name.
 pub(crate) fn is_rate_limit_field(name: &[u8]) -> bool {
     name.split_first_chunk::<9>()
         .is_some_and(|(begin, rest)| matches!(rest, [] | [b'-', ..]) && is_named(begin, b"ratelimit"))
 }
 
-/// In how many seconds a limit gives as much as its burst or quota.
+/// The seconds in which a limit grants its whole burst or quota.
 fn window_seconds(rule: &Rule) -> u64 {
     match rule {
         Rule::Rate(Rate { tokens, period_us, burst }) => {
@@ -113,9 +113,9 @@ fn window_seconds(rule: &Rule) -> u64 {
     }
 }
 
-/// How long to wait for tokens that are due in so much time of the cluster. A rate refills by the cluster's `tick`, which
-/// runs a little slower than any clock, so that no rate is ever exceeded: who waited by the clock would come too early. The
-/// windows of quotas follow UTC.
+/// How long a client must wait for tokens that are due in `due_us` of cluster time. A rate refills by the cluster's
+/// `tick`, which runs slightly slower than any clock so that no rate is ever exceeded. Without a correction for that
+/// drift, the client would retry too early. Quota windows follow UTC.
 pub(crate) const fn wait_us(rule: &Rule, due_us: u64) -> u64 {
     match rule {
         Rule::Rate(_) => allowances::with_drift(due_us),

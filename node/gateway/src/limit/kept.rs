@@ -1,5 +1,5 @@
-//! What is kept of limits between requests: by the node for all of its workers, by each worker, and by each worker for
-//! each route. What becomes of a request is decided in [`super`].
+//! The limit state that is kept between requests: per node, per worker, and per worker and route. Decisions on requests
+//! are made in [`super`].
 
 use super::{
     fields::RateLimitFields,
@@ -22,19 +22,18 @@ use std::{
     time::Duration,
 };
 
-/// Subjects of a limit with `scope: node` that have a bucket of their own, where the limit does not say: some ten
-/// megabytes.
+/// The default number of subjects that get their own bucket in a limit with `scope: node`: about ten megabytes.
 const LOCAL_SUBJECTS_MAX: u32 = 100_000;
-/// The most requests of one worker that are still to be counted by shadow limits. Few, because each takes one of the
-/// places to wait for an allowance, which requests under enforced limits need.
+/// Maximum requests per worker that wait to be counted by shadow limits. Kept low because each occupies a position in
+/// the queue for allowances, which requests under enforced limits need.
 const SHADOWS_MAX: usize = 256;
 
-/// What all workers of a node share of a limit.
+/// The state of a limit that all workers of a node share.
 pub(crate) struct NodeLimit {
     pub(super) compiled: Arc<CompiledLimit>,
-    /// With `scope: node`.
+    /// The buckets, if the limit has `scope: node`.
     pub(super) locals: Option<Arc<LocalBuckets>>,
-    /// Of a limit of the cluster whose subjects are chosen by clients.
+    /// The subjects in use, for a cluster limit whose subjects are chosen by clients.
     subjects: Option<Arc<Subjects>>,
     pub(super) meter: LimitMeter,
 }
@@ -43,10 +42,10 @@ pub(crate) struct NodeLimit {
 #[derive(Default)]
 pub(crate) struct NodeLimits(HashMap<Name, Arc<NodeLimit>>);
 
-/// A limit, and what one worker keeps for it.
+/// A limit together with one worker's state for it.
 pub(crate) struct WorkerLimit {
     pub(super) node: Arc<NodeLimit>,
-    /// Of a limit of the cluster.
+    /// The cached slots, used only by cluster limits.
     pub(super) slots: Slots,
 }
 
@@ -57,25 +56,25 @@ pub(crate) struct WorkerLimits(HashMap<Name, Arc<WorkerLimit>>);
 /// The limits of a route, for one worker.
 #[derive(Default)]
 pub(crate) struct RouteLimits {
-    /// Those that refuse, in the order in which the route names them.
+    /// The limits that can reject a request, in the order in which the route lists them.
     pub(super) enforced: Vec<Arc<WorkerLimit>>,
-    /// Of those, by their places, what this node counts alone.
+    /// Indices into `enforced` of the limits with `scope: node`.
     pub(super) locals: Vec<usize>,
-    /// Of those, by their places, what the cluster counts.
+    /// Indices into `enforced` of the cluster limits.
     pub(super) shared: Vec<usize>,
-    /// Those that only count.
+    /// The limits that count but never reject.
     pub(super) shadow: Vec<Arc<WorkerLimit>>,
     fields: RateLimitFields,
     pub(super) cost: u64,
-    /// What calls tell of their cost.
+    /// The metered costs, if the route has any.
     pub(crate) told: Option<Arc<RouteCosts>>,
     pub(super) wait: Duration,
-    /// Whether each message of a WebSocket counts like a request.
+    /// Whether each WebSocket message counts as a request.
     pub(super) of_messages: bool,
 }
 
 impl WorkerLimit {
-    /// The slot of a subject that this worker does not know; `None` if the node has as many as it may.
+    /// Gets and caches the slot of a subject that is new to this worker. `None` if the node has its maximum of slots.
     #[cold]
     pub(super) fn fetch(&self, worker: &Worker, subject: &[u8]) -> Option<Arc<Slot>> {
         let limit = &self.node.compiled;
@@ -97,7 +96,7 @@ impl WorkerLimit {
         Some(slot)
     }
 
-    /// Counts a request; whether it would have been refused.
+    /// Counts a request against this shadow limit. Returns whether the limit would have rejected it.
     pub(super) fn would_refuse(self: &Arc<Self>, worker: &Worker, limits: &RouteLimits, subject: &[u8]) -> bool {
         if let Some(locals) = &self.node.locals {
             let rule = self.node.compiled.rule;
@@ -116,7 +115,7 @@ impl WorkerLimit {
         false
     }
 
-    /// The request goes on; what it costs is spent when the cluster has answered.
+    /// Charges the cost in the background once the cluster has responded. The request does not wait.
     fn count_later(self: &Arc<Self>, worker: &Worker, parts: [SlotCharge; 1], wait: Duration) {
         let under_way = Arc::clone(&worker.shadows);
         if under_way.fetch_add(1, Ordering::Relaxed) >= SHADOWS_MAX {
@@ -125,7 +124,7 @@ impl WorkerLimit {
             return;
         }
         let (limit, allowances) = (Arc::clone(&self.node), Arc::clone(&worker.shared.settings.allowances));
-        // It ends with its waiting, or with the worker's runtime.
+        // The task ends when the wait does, or with the worker's runtime.
         tokio::spawn(async move {
             match allowances.wait(&parts, wait).await {
                 TokenResult::Admitted { .. } => {}
@@ -138,7 +137,7 @@ impl WorkerLimit {
 }
 
 impl NodeLimits {
-    /// What the workers share of these limits; what has not changed is taken over, and so is what was counted.
+    /// Builds the shared state of these limits. Unchanged limits and existing counts are carried over from `before`.
     pub(crate) fn of(limits: &[Arc<CompiledLimit>], before: &Self) -> Self {
         let share = |limit: &Arc<CompiledLimit>| {
             let known = before.0.get(&limit.name);
@@ -162,7 +161,7 @@ impl NodeLimits {
         Self(limits.iter().map(|limit| (limit.name.clone(), share(limit))).collect())
     }
 
-    /// Forgets some of what this node counts alone and what is full again.
+    /// Drops the node buckets that have refilled, in one shard of each limit per call.
     pub(crate) fn sweep(&self, worker: &Worker) {
         let now = now(worker, None);
         self.0.values().filter_map(|limit| limit.locals.as_ref()).for_each(|locals| locals.sweep(now));
@@ -170,7 +169,7 @@ impl NodeLimits {
 }
 
 impl WorkerLimits {
-    /// What a worker keeps of these limits; what has not changed is taken over.
+    /// Builds a worker's state of these limits. Unchanged limits are carried over from `before`.
     pub(crate) fn of(limits: &NodeLimits, before: Option<&Self>) -> Self {
         let keep = |(name, node): (&Name, &Arc<NodeLimit>)| {
             let known = before.and_then(|before| before.0.get(name)).filter(|known| Arc::ptr_eq(&known.node, node));
@@ -178,7 +177,8 @@ impl WorkerLimits {
             (name.clone(), known.cloned().unwrap_or_else(new))
         };
         let kept: HashMap<_, _> = limits.0.iter().map(keep).collect();
-        // A request that takes long keeps the plan it began with, but not the slots and permits of that time.
+        // A long request keeps its old plan alive. Clear replaced limits so that it does not also keep slots and
+        // permits.
         for (name, limit) in before.iter().flat_map(|before| &before.0) {
             if !kept.get(name).is_some_and(|kept| Arc::ptr_eq(kept, limit)) {
                 limit.slots.clear();
@@ -191,14 +191,14 @@ impl WorkerLimits {
         self.0.get(name)
     }
 
-    /// Lets go of slots that were not used since the last time, and hands them out to be dropped.
+    /// Evicts the slots that were not used since the last call, and returns them for the caller to drop.
     pub(crate) fn age(&self) -> Vec<Entries> {
         self.0.values().map(|limit| limit.slots.age()).filter(|entries| !entries.is_empty()).collect()
     }
 }
 
 impl RouteLimits {
-    /// Whether the route has no limit, not even in shadow.
+    /// Whether the route has no limits, enforced or shadow.
     pub(crate) fn is_empty(&self) -> bool {
         self.enforced.is_empty() && self.shadow.is_empty()
     }
@@ -217,7 +217,7 @@ impl RouteLimits {
         Self { enforced, locals, shared, shadow, fields, cost, told, wait, of_messages }
     }
 
-    /// What the client is told.
+    /// The route's rate limit headers.
     pub(crate) const fn fields(&self) -> &RateLimitFields {
         &self.fields
     }
@@ -233,7 +233,7 @@ impl RouteLimits {
         }
     }
 
-    /// The place of the limit of which too little is held.
+    /// The index of the enforced limit for which the node holds too few tokens.
     pub(super) fn dry(&self, parts: &[SlotCharge], now_us: u64) -> usize {
         let is_dry = |(slot, cost): &SlotCharge| slot.remaining(now_us) < *cost;
         let part = parts.iter().position(is_dry).unwrap_or(0);
@@ -241,7 +241,8 @@ impl RouteLimits {
     }
 }
 
-/// The calendar is read for limits that go by it alone: it is the cluster's, and dearer than this machine's clock.
+/// The current time for a rule. Rates skip the cluster's wall clock: only quotas need it, and it costs more to read
+/// than this machine's clock.
 pub(super) fn now(worker: &Worker, rule: Option<Rule>) -> Now {
     let wall = if matches!(rule, Some(Rule::Rate(_))) { Wall::default() } else { worker.shared.clock.time().wall };
     Now { us: worker.shared.clock.boot_us(), wall }

@@ -1,42 +1,43 @@
-//! One bucket of a limit with `scope: node`: what this node alone counts for one subject. Plain values, with the time
-//! passed in; where buckets are kept is [`super::locals`].
+//! One bucket of a limit with `scope: node`: this node's count for one subject. It is a plain value, and the time is
+//! passed in. [`super::locals`] stores the buckets.
 //!
-//! INVARIANT: of a rate, `available + reserved <= burst` at all times, so that in every interval of length d at most
-//! `burst + rate·d` is admitted (watched by `no_interval_has_more_than_burst_and_rate` below). Tokens are reserved while
-//! it is not yet known whether the limits of the cluster admit the request, too. A reserved token keeps its room in the
-//! bucket: if the bucket could fill up meanwhile, a token put back into it would be one too many.
+//! INVARIANT: for a rate, `available + reserved <= burst` at all times, so that any interval of length d admits at most
+//! `burst + rate·d` (watched by `no_interval_has_more_than_burst_and_rate` below). Tokens are reserved until it is
+//! known whether the cluster limits also admit the request. A reserved token still takes up capacity in the bucket.
+//! Otherwise the bucket could fill up meanwhile, and returning the token would exceed the burst.
 
 use machine::{
     Wall,
     limit::{Quota, Rate, Rule},
 };
 
-/// The instant of a step: local time, and the cluster's calendar.
+/// The time of an operation, by the boot clock and by the cluster's wall clock.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct Now {
     pub(crate) us: u64,
     pub(crate) wall: Wall,
 }
 
-/// What is counted for one subject.
+/// The token bucket or quota counter of one subject.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalBucket {
     level: BucketLevel,
     /// Tokens of requests that are not decided yet, or whose cost is not known yet.
     reserved: u64,
-    /// Tokens that calls have cost beyond what they had reserved, and that nothing has paid yet.
+    /// Unpaid tokens that calls have used beyond their reservations.
     owed: u64,
 }
 
 #[derive(Clone, Debug)]
 enum BucketLevel {
-    /// `available` is in parts of a token, as many as the period has microseconds, so that nothing is rounded away.
+    /// `available` counts fractions of a token, `period_us` of them per token, so that refills lose nothing to
+    /// rounding.
     Rate { rate: Rate, available: u128, updated_us: u64 },
-    /// `used` includes what is reserved.
+    /// `used` includes the reserved tokens.
     Quota { quota: Quota, used: u64, ends: Wall },
 }
 
-/// What is left, and in how many microseconds there is more.
+/// The remaining tokens, and the microseconds until more are available.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub(crate) struct RemainingTokens {
     pub(crate) tokens: u64,
@@ -44,16 +45,16 @@ pub(crate) struct RemainingTokens {
 }
 
 impl LocalBucket {
-    /// A full one: what an absent bucket is.
+    /// Creates a full bucket, which is equivalent to an absent one.
     pub(crate) fn full(rule: Rule, now: Now) -> Self {
         Self { level: BucketLevel::full(rule, 0, now), reserved: 0, owed: 0 }
     }
 
-    /// Takes tokens for a request that is not decided yet: [`Self::settle`] must follow. The rule may have changed since
-    /// the last time.
+    /// Reserves tokens for a request that is not decided yet. [`Self::settle`] must follow. The rule may have changed
+    /// since the last call.
     ///
     /// # Errors
-    /// In how many microseconds there may be so many tokens. Nothing was taken.
+    /// The microseconds until enough tokens may be available. Nothing was reserved.
     pub(crate) fn reserve(&mut self, rule: Rule, cost: u64, now: Now) -> Result<(), u64> {
         self.bring_up_to(rule, now);
         match &mut self.level {
@@ -61,7 +62,8 @@ impl LocalBucket {
                 let price = parts(cost, *rate);
                 match available.checked_sub(price) {
                     Some(rest) => *available = rest,
-                    // What can never be there at once is told to wait for as long as a whole bucket takes.
+                    // A cost above the burst can never be met, so its wait is capped at the time until the bucket is
+                    // full.
                     None => {
                         let missing = price.min(parts(rate.burst, *rate)).saturating_sub(*available);
                         return Err(time_of(missing.max(1), *rate));
@@ -80,9 +82,9 @@ impl LocalBucket {
         Ok(())
     }
 
-    /// Ends a reservation, of which so many tokens are spent: the others go back. What was spent beyond it is owed.
+    /// Settles a reservation. Unspent tokens are returned, and tokens spent beyond the reservation are owed.
     pub(crate) fn settle(&mut self, reserved: u64, spent: u64, now: Now) {
-        // As the room was until now: see the head of this file.
+        // Refill first, while the reservation still takes up capacity: see the invariant at the top of this file.
         self.advance(now);
         self.reserved = self.reserved.saturating_sub(reserved);
         if spent >= reserved {
@@ -100,7 +102,7 @@ impl LocalBucket {
         }
     }
 
-    /// What is left.
+    /// The remaining tokens at `now`.
     pub(crate) fn left(&mut self, now: Now) -> RemainingTokens {
         self.advance(now);
         match &self.level {
@@ -115,7 +117,7 @@ impl LocalBucket {
         }
     }
 
-    /// Whether it says no more than its absence would.
+    /// Whether the bucket is equivalent to an absent one: full, with nothing reserved or owed.
     pub(crate) fn is_absent(&mut self, now: Now) -> bool {
         self.advance(now);
         self.reserved == 0
@@ -126,7 +128,7 @@ impl LocalBucket {
             }
     }
 
-    /// Takes what is owed, as far as there is anything.
+    /// Pays off owed tokens from the available ones, as far as they suffice.
     fn pay(&mut self) {
         if self.owed == 0 {
             return;
@@ -162,7 +164,7 @@ impl LocalBucket {
             }
             BucketLevel::Quota { quota, used, ends } => {
                 if now.wall >= *ends {
-                    // What is not decided yet will count in the window in which it is.
+                    // An open reservation counts in the window in which it is settled.
                     *used = self.reserved;
                     *ends = quota.window.end(now.wall);
                 }
@@ -170,8 +172,8 @@ impl LocalBucket {
         }
     }
 
-    /// Time passes by the rule that it knows; then the rule is another one, and the level is carried over: never more than
-    /// the larger of the two would have given.
+    /// Advances the bucket under its old rule, then switches to `rule` and carries the level over. This never grants
+    /// more than the larger of the two rules would have.
     fn bring_up_to(&mut self, rule: Rule, now: Now) {
         self.advance(now);
         match (&mut self.level, rule) {
@@ -204,7 +206,7 @@ fn parts(tokens: u64, rate: Rate) -> u128 {
     u128::from(tokens).saturating_mul(u128::from(rate.period_us.max(1)))
 }
 
-/// How long the rate takes for so many parts.
+/// The microseconds that the rate needs to refill this many fractions of a token.
 fn time_of(parts: u128, rate: Rate) -> u64 {
     u64::try_from(parts.div_ceil(u128::from(rate.tokens.max(1)))).unwrap_or(u64::MAX)
 }
@@ -274,7 +276,7 @@ mod tests {
         assert_eq!(bucket.left(at(0)).tokens, 0);
         bucket.settle(2, 0, at(0));
         assert_eq!(bucket.left(at(0)).tokens, 2);
-        // Held for long: what would have come in meanwhile had no room.
+        // During a long reservation the bucket has no capacity for refills.
         bucket.reserve(rule, 2, at(0)).unwrap();
         bucket.settle(2, 0, at(60_000_000));
         assert_eq!(spend(&mut bucket, rule, 2, at(60_000_000)), Ok(()));
@@ -293,7 +295,7 @@ mod tests {
         assert_eq!(spend(&mut bucket, quota(5), 5, at(90_000)), Ok(()));
     }
 
-    /// What a request does: it reserves, and later is admitted or not.
+    /// A request that reserves tokens and is later admitted or rejected.
     #[derive(Clone, Debug)]
     struct Asked {
         after_us: u64,

@@ -1,6 +1,6 @@
-//! The buckets of one limit with `scope: node`, by subject: shared by the workers of this node, never asked of the
-//! cluster. How many there may be is bounded; what finds no room shares one bucket. One that is full again is forgotten,
-//! because an absent bucket is a full one.
+//! The buckets of one limit with `scope: node`, by subject. The workers of this node share them, and the cluster is not
+//! involved. Their number is bounded, and subjects beyond the bound share one overflow bucket. A bucket that has
+//! refilled is dropped, because an absent bucket counts as full.
 
 use super::local::{LocalBucket, Now, RemainingTokens};
 use machine::limit::Rule;
@@ -11,7 +11,7 @@ use std::{
     sync::atomic::{AtomicUsize, Ordering},
 };
 
-/// Parts with a lock each: workers seldom meet at one.
+/// The number of shards, each with its own lock, so that workers rarely contend.
 const SHARDS: usize = 16;
 
 /// The buckets of one limit on this node.
@@ -20,20 +20,20 @@ pub(crate) struct LocalBuckets {
     subjects: AtomicUsize,
     hasher: RandomState,
     shards: [Mutex<HashMap<Box<[u8]>, LocalBucket>>; SHARDS],
-    /// For subjects that found no room.
+    /// The bucket shared by subjects beyond `subjects_max`.
     overflow: Mutex<Option<LocalBucket>>,
     next_sweep: AtomicUsize,
 }
 
-/// What was taken, and of what there is how much left.
+/// A successful reservation, with the remaining tokens.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct Reserved {
-    /// Of the bucket that is shared by those who found no room.
+    /// Whether the tokens came from the overflow bucket.
     pub(crate) is_overflow: bool,
     pub(crate) left: RemainingTokens,
 }
 
-/// A request that this node cannot admit.
+/// A failed reservation: the bucket has too few tokens.
 #[derive(Clone, Copy, Debug)]
 pub(crate) struct UsedUp {
     pub(crate) retry_us: u64,
@@ -52,7 +52,7 @@ impl LocalBuckets {
         }
     }
 
-    /// Takes tokens: for good if `for_good`, else until [`Self::settle`].
+    /// Spends tokens if `for_good` is set, otherwise reserves them until [`Self::settle`].
     pub(crate) fn reserve(
         &self,
         rule: Rule,
@@ -85,7 +85,7 @@ impl LocalBuckets {
         take(shard.entry(subject.into()).or_insert_with(|| LocalBucket::full(rule, now)), false)
     }
 
-    /// Ends a reservation, of which so many tokens are spent: see [`LocalBucket::settle`].
+    /// Settles a reservation of `cost` tokens, of which `spent` were used: see [`LocalBucket::settle`].
     pub(crate) fn settle(&self, subject: &[u8], is_overflow: bool, cost: u64, spent: u64, now: Now) {
         if is_overflow {
             if let Some(bucket) = self.overflow.lock().as_mut() {
@@ -96,13 +96,13 @@ impl LocalBuckets {
         }
     }
 
-    /// What is left for a subject.
+    /// The remaining tokens of a subject.
     pub(crate) fn left(&self, rule: Rule, subject: &[u8], now: Now) -> RemainingTokens {
         let mut shard = self.shard(subject).lock();
         shard.get_mut(subject).map_or_else(|| LocalBucket::full(rule, now).left(now), |bucket| bucket.left(now))
     }
 
-    /// Forgets what is full again, of the part whose turn it is. All of them have had their turn after 16 calls.
+    /// Drops the buckets that have refilled from the next shard. 16 calls cover all shards.
     pub(crate) fn sweep(&self, now: Now) {
         let turn = self.next_sweep.fetch_add(1, Ordering::Relaxed) % SHARDS;
         if let Some(shard) = self.shards.get(turn) {
@@ -152,7 +152,7 @@ mod tests {
         assert!(take(&buckets, "c", 0).unwrap().is_overflow);
         assert!(take(&buckets, "d", 0).unwrap().is_overflow);
         assert!(take(&buckets, "e", 0).is_err(), "they share one");
-        // What is full again makes room: at the latest when its part has been swept.
+        // Refilled buckets free their capacity, at the latest when their shard is swept.
         for _ in 0..SHARDS {
             buckets.sweep(at(2_000_000));
         }

@@ -1,5 +1,5 @@
-//! Messages of WebSockets, where the route says that each counts like a request. One that its limits refuse cannot be answered with
-//! a 429, so it ends the WebSocket: the upstream gets no message that is too much.
+//! Limits on WebSocket messages, for routes that count each message as a request. A message cannot get a 429, so a
+//! rejected message closes the WebSocket. The upstream never receives a message over the limit.
 
 use super::{SlotCharges, kept, kept::RouteLimits};
 use crate::worker::Worker;
@@ -23,11 +23,11 @@ pub(crate) struct MessageLimits {
     limits: SmallVec<[MessageLimit; 2]>,
     cost: u64,
     wait: Duration,
-    /// Tokens of the cluster that the node does not hold yet. The lock is never contended: it makes this `Sync`.
+    /// The pending wait for an allowance. The lock is never contended and only makes this type `Sync`.
     waiting: Option<Mutex<BoxFuture<'static, TokenResult>>>,
 }
 
-/// A limit, and whom it counts.
+/// A limit and the subject that it counts.
 struct MessageLimit {
     limit: Name,
     per: Vec<Per>,
@@ -35,7 +35,7 @@ struct MessageLimit {
 }
 
 impl MessageLimits {
-    /// `traits` are those of the request that opens the WebSocket.
+    /// `traits` come from the request that opens the WebSocket.
     pub(super) fn new(limits: &RouteLimits, traits: &SubjectInputs<'_>) -> Box<Self> {
         let counted = limits.enforced.iter().map(|limit| {
             let compiled = &limit.node.compiled;
@@ -46,9 +46,9 @@ impl MessageLimits {
         Box::new(Self { limits: counted.collect(), cost: limits.cost, wait: limits.wait, waiting: None })
     }
 
-    /// Ready when it is decided whether so many messages more may pass: all of them or none.
+    /// Resolves to whether `messages` more messages are admitted, all of them or none.
     pub(crate) fn poll_admit(&mut self, messages: u64, worker: &Worker, cx: &mut Context<'_>) -> Poll<bool> {
-        // By the limits that are in force now: a WebSocket can be older than they are.
+        // Use the current limits, which may have changed since the WebSocket was opened.
         let plan = Arc::clone(&worker.snapshot().plan);
         let cost = self.cost.saturating_mul(messages);
         if self.waiting.is_none() {
@@ -87,7 +87,7 @@ impl MessageLimits {
         Poll::Ready(matches!(verdict, TokenResult::Admitted { .. }) || self.refuse(worker))
     }
 
-    /// Counts it. False, as the answer.
+    /// Counts a rejection in the metrics. Always returns false, for use as the verdict.
     fn refuse(&self, worker: &Worker) -> bool {
         let plan = Arc::clone(&worker.snapshot().plan);
         if let Some(limit) = self.limits.iter().find_map(|counted| plan.limits.get(&counted.limit)) {

@@ -1,5 +1,5 @@
-//! Limits of a call that tells itself what it costs: it reserves at all of them what it may cost at the most, or at none, and
-//! settles when it has ended ([`crate::cost`]). Limits of which it costs a fixed number are settled at once.
+//! Limits for metered calls. A call reserves its maximum cost against all limits or none, and settles when it ends
+//! ([`crate::cost`]). Limits for which the call has a fixed cost are settled immediately.
 
 use super::{
     Attempt, ChargeResult, LimitState, SlotCharges, fields, kept,
@@ -21,9 +21,9 @@ use resources::{subject, subject::SubjectInputs};
 use smallvec::SmallVec;
 use std::{cell::Cell, pin::pin, sync::Arc};
 
-/// What a call has reserved of one limit.
+/// A call's reservation against one limit.
 pub(crate) struct HeldCost {
-    /// Among the enforced limits of the route.
+    /// Index into the route's enforced limits.
     pub(crate) place: usize,
     pub(crate) tokens: u64,
     origin: CostSource,
@@ -31,7 +31,7 @@ pub(crate) struct HeldCost {
 
 enum CostSource {
     Cluster(Reservation),
-    /// A bucket of this node alone.
+    /// A bucket of a limit with `scope: node`.
     Node {
         limit: Arc<WorkerLimit>,
         subject: Box<[u8]>,
@@ -40,7 +40,7 @@ enum CostSource {
 }
 
 impl HeldCost {
-    /// The call has ended before `now_us`, and has cost so much of this limit.
+    /// Settles the reservation with the actual `cost` of a call that ended before `now_us`.
     #[inline]
     pub(crate) fn settle(self, cost: u64, worker: &Worker, now_us: u64) {
         match self.origin {
@@ -57,17 +57,17 @@ impl HeldCost {
     }
 }
 
-/// What became of an attempt.
+/// The result of an attempt to reserve.
 pub(super) enum CallAttempt {
     Decided(Result<(), Rejection>),
-    /// Nothing is held of some of these limits of the cluster.
+    /// The node holds no allowance for at least one of these cluster limits.
     Waits(SlotCharges),
 }
 
-/// What a call has reserved.
+/// All reservations of a call.
 pub(crate) type HeldCosts = SmallVec<[HeldCost; 1]>;
 
-/// Reserves what the call of `context` may cost, refuses it, or says what it must wait for.
+/// Reserves the maximum cost of the call in `context`, rejects the call, or returns what it must wait for.
 pub(super) fn reserve(
     context: &mut RequestContext,
     worker: &Worker,
@@ -80,8 +80,8 @@ pub(super) fn reserve(
     reserve_each(context, worker, limits, traits)
 }
 
-/// The way of nearly all calls: their route has one limit, of the cluster, whose slot is known and has enough. None if it
-/// must be looked at more closely; nothing is reserved then.
+/// The fast path for nearly all calls: the route has a single cluster limit, whose slot is cached and has enough
+/// tokens. Returns `None`, with nothing reserved, if the general path is needed.
 fn reserve_alone(
     context: &mut RequestContext,
     worker: &Worker,
@@ -97,7 +97,7 @@ fn reserve_alone(
     let mut subject = worker.scratch.lock();
     subject::encode(&limit.node.compiled.per, traits, &mut subject);
     let (reservation, left, now_us) = limit.slots.with(&subject, |(slot, _)| {
-        // Read now and not before: by an older reading, what has expired since could be spent.
+        // Read the clock only now: an older reading could let an expired allowance be spent.
         let now_us = worker.shared.clock.boot_us();
         let reservation = Reservation::of(slot, tokens, now_us)?;
         Some((reservation, slot.outlook(now_us), now_us))
@@ -109,7 +109,7 @@ fn reserve_alone(
     Some(())
 }
 
-/// The same for any limits.
+/// The general path, for any set of limits.
 #[inline(never)]
 fn reserve_each(
     context: &mut RequestContext,
@@ -161,11 +161,11 @@ fn reserve_each(
             return refused(ChargeResult::UsedUp { place, retry_us: seconds }, limited);
         };
         let origin = CostSource::Node { limit: Arc::clone(limit), subject: subject.as_slice().into(), is_overflow };
-        // The call has it from here on: if the client goes away while it waits, it goes back.
+        // The call now owns the reservation, and returns it if the client disconnects during the wait.
         call.held.push(HeldCost { place, tokens, origin });
     }
     drop(subject);
-    // Read now and not before: by an older reading, what has expired since could be spent.
+    // Read the clock only now: an older reading could let an expired allowance be spent.
     let now_us = worker.shared.clock.boot_us();
     let reserved = if parts.is_empty() { Ok(Reservations::new()) } else { allowances::reserve(&parts, now_us) };
     if matches!(reserved, Err(TokenResult::Dry)) {
@@ -175,7 +175,7 @@ fn reserve_each(
     CallAttempt::Decided(decide(context, worker, limits, traits, &parts, (reserved, now_us)))
 }
 
-/// Waits for the tokens of a call. `guard` ends that if its credential ends.
+/// Waits for the tokens of a call. `guard` cancels the wait if the credential becomes invalid.
 pub(super) async fn wait(
     context: &mut RequestContext,
     worker: &Worker,
@@ -192,7 +192,7 @@ pub(super) async fn wait(
     decide(context, worker, limits, traits, &parts, (reserved, now_us))
 }
 
-/// The limits of the cluster have answered, at this reading of the clock.
+/// Admits or rejects the call by the result that the cluster limits gave at `now_us`.
 fn decide(
     context: &mut RequestContext,
     worker: &Worker,
@@ -232,7 +232,7 @@ fn give_back(held: &mut HeldCosts, worker: &Worker) {
     }
 }
 
-/// The refusal of a call that reserves more than a limit ever has.
+/// The rejection of a call that reserves more than a limit's full capacity.
 pub(super) fn unfit(limits: &RouteLimits, place: usize, cost: u64) -> Rejection {
     let rejection = Rejection::new(ProblemType::RateLimited, "over-the-limit").for_good();
     let Some(limit) = limits.enforced.get(place).map(|limit| &limit.node.compiled) else { return rejection };

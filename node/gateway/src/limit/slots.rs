@@ -1,16 +1,16 @@
-//! The slots of one limit of the cluster that one worker has used lately, by subject. With them a request needs no
-//! lookup in the ledger, which all workers share. A slot that was not used for some seconds is dropped, so that the
-//! ledger can drop it too.
+//! One worker's cache of the recently used slots of one cluster limit, by subject. It saves requests a lookup in the
+//! ledger, which all workers share. A slot that is unused for 5 to 10 seconds is dropped, so that the ledger can drop
+//! it too.
 //!
-//! Entries live in two generations. What is used is in the young one, or moves there; every few seconds the old one is
-//! dropped and the young one takes its place. That needs no time in an entry, and no walk over all of them.
+//! Entries live in two generations. Using an entry moves it to the young one. Every 5 seconds the old generation is
+//! dropped and the young one replaces it. This needs neither a timestamp in each entry nor a scan of all entries.
 
 use super::subjects::SubjectPermit;
 use allowances::Slot;
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
 
-/// What one limit takes of a request: the form in which [`allowances::admit`] wants it.
+/// A slot and the cost to charge to it, in the form that [`allowances::admit`] takes.
 pub(crate) type SlotCharge = (Arc<Slot>, u64);
 
 /// The slots of one limit, for one worker.
@@ -28,15 +28,15 @@ struct Generations {
 /// Entries by subject.
 pub(crate) type Entries = HashMap<Arc<[u8]>, CachedSlot>;
 
-/// A slot that was used lately.
+/// A recently used slot.
 pub(crate) struct CachedSlot {
     part: SlotCharge,
-    /// Its place among the subjects of this node, where those are counted.
+    /// Counts the subject against this node's cap on subjects, if the limit has one.
     _permit: Option<SubjectPermit>,
 }
 
 impl Slots {
-    /// Calls `act` with the slot and cost of a subject, if it is known. No other task uses them during the call. The
+    /// Calls `act` with the slot and cost of a subject, if it is cached. No other task uses them during the call. The
     /// cost is still the one that the last call set.
     pub(crate) fn with<R>(&self, subject: &[u8], act: impl FnOnce(&mut SlotCharge) -> R) -> Option<R> {
         let mut generations = self.generations.lock();
@@ -49,24 +49,24 @@ impl Slots {
         Some(done)
     }
 
-    /// The slot of a subject, if it is known.
+    /// The slot of a subject, if it is cached.
     pub(crate) fn find(&self, subject: &[u8]) -> Option<Arc<Slot>> {
         self.with(subject, |(slot, _)| Arc::clone(slot))
     }
 
-    /// Remembers a slot.
+    /// Caches a slot.
     pub(crate) fn keep(&self, subject: Arc<[u8]>, slot: Arc<Slot>, permit: Option<SubjectPermit>) {
         self.generations.lock().young.insert(subject, CachedSlot { part: (slot, 1), _permit: permit });
     }
 
-    /// Lets go of what was not used since the last time, and hands it out to be dropped.
+    /// Evicts the entries that were not used since the last call, and returns them for the caller to drop.
     pub(crate) fn age(&self) -> Entries {
         let mut generations = self.generations.lock();
         let young = std::mem::take(&mut generations.young);
         std::mem::replace(&mut generations.old, young)
     }
 
-    /// Lets go of all of them.
+    /// Drops all entries.
     pub(crate) fn clear(&self) {
         let all = std::mem::take(&mut *self.generations.lock());
         drop(all);

@@ -1,6 +1,6 @@
-//! Bounds how many subjects of a limit are in use on this node, if clients choose their subject (`per: ip`,
-//! `per: header:…`). Otherwise a client that sends ever new values could fill the cluster with buckets. Subjects that
-//! find no permit share one bucket.
+//! Bounds how many subjects of a limit are in use on this node, if clients choose their subject (`per: ip`, `per:
+//! header:…`). Otherwise a client that keeps sending new values could fill the cluster with buckets. Subjects that get
+//! no permit share one bucket.
 
 use parking_lot::Mutex;
 use std::{collections::HashMap, sync::Arc};
@@ -8,11 +8,11 @@ use std::{collections::HashMap, sync::Arc};
 /// The subjects of one limit that are in use on this node.
 pub(crate) struct Subjects {
     most: usize,
-    /// With how many workers know each.
+    /// For each subject, the number of workers that hold a permit.
     permits: Mutex<HashMap<Arc<[u8]>, usize>>,
 }
 
-/// A place among the subjects. It is free again when the last worker drops it.
+/// A permit to use a subject. The subject stops counting against the bound when the last worker drops its permit.
 pub(crate) struct SubjectPermit {
     subjects: Arc<Subjects>,
     subject: Arc<[u8]>,
@@ -23,7 +23,7 @@ impl Subjects {
         Self { most: usize::try_from(most).unwrap_or(usize::MAX), permits: Mutex::default() }
     }
 
-    /// A permit for a subject; `None` if all are taken by others.
+    /// A permit for a subject, or `None` if other subjects hold all permits.
     pub(crate) fn permit(self: &Arc<Self>, subject: &Arc<[u8]>) -> Option<SubjectPermit> {
         let mut permits = self.permits.lock();
         if let Some(workers) = permits.get_mut(subject) {

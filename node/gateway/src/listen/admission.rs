@@ -1,5 +1,5 @@
-//! Accepts client connections, and keeps them within the node's bounds, which hold for all its listeners together. Who makes
-//! room for whom is decided by `connection_limit`.
+//! Accepts client connections within the node's limits, which apply to all its listeners together. The `connections`
+//! crate decides which connections are evicted.
 
 use super::{
     connection::is_trusted, encrypted, patiently, plain, proxy_protocol, proxy_protocol::ProxyProtocolError,
@@ -12,13 +12,13 @@ use metrics::{Counter, Gauge, gauge};
 use std::{net::SocketAddr, sync::Arc, time::Duration};
 use tokio::net::{TcpListener, TcpStream};
 
-/// After an error that will not go away at once: no descriptors left, say.
+/// The pause after an accept error, such as running out of file descriptors, which will not clear at once.
 const ACCEPT_PAUSE: Duration = Duration::from_millis(50);
 
 /// The client connections of a node.
 pub(crate) struct ClientConnections {
     open: Arc<ConnectionLimiter>,
-    /// Those over TLS whose handshake is not done.
+    /// TLS connections whose handshake is not complete.
     handshakes: Arc<ConnectionLimiter>,
 }
 
@@ -36,28 +36,28 @@ impl ClientConnections {
     }
 }
 
-/// What every connection of a listener passes.
+/// Admission control for the connections of one listener.
 pub(super) struct ConnectionAdmission {
     pub(super) worker: Arc<Worker>,
-    /// With what counts its handshakes.
+    /// The TLS configuration, and the metrics for the handshake limit.
     tls: Option<(Arc<ArcSwap<WorkerTls>>, ConnectionMeter)>,
     open: Gauge,
     connections: ConnectionMeter,
-    /// Refused for want of memory.
+    /// Connections rejected because memory is low.
     memory: Counter,
-    /// Of proxies that did not say whose they are.
+    /// Proxy connections rejected for a missing or invalid PROXY header.
     unproxied: Counter,
 }
 
-/// A connection that counts.
+/// A connection that counts against the limits.
 pub(super) struct AdmittedConnection {
     pub(super) state: Arc<ConnectionState>,
-    // Dropped before what tells others that it is gone.
+    // Must be dropped before `shown`, whose drop checks whether any connection is left.
     _permit: ConnectionPermit,
     shown: ConnectionGauge,
 }
 
-/// A connection that is shown in the metrics.
+/// Counts a connection in the metrics.
 struct ConnectionGauge {
     worker: Arc<Worker>,
     open: Gauge,
@@ -82,7 +82,7 @@ impl ConnectionAdmission {
                 Ok((stream, peer)) => self.admit(stream, peer),
                 Err(error) => {
                     tracing::warn!(%error, "a connection could not be accepted");
-                    // For want of descriptors, most likely.
+                    // Most likely the process is out of file descriptors.
                     self.worker.shared.connections.open.make_room(None);
                     tokio::time::sleep(ACCEPT_PAUSE).await;
                 }
@@ -90,11 +90,11 @@ impl ConnectionAdmission {
         }
     }
 
-    /// Serves a connection, if there is room for it or can be made.
+    /// Serves a connection if there is capacity, evicting others if necessary.
     pub(super) fn admit(self: &Arc<Self>, stream: TcpStream, peer: SocketAddr) {
         let shared = &self.worker.shared;
         if shared.overload.is_short_of_memory() {
-            // What idle connections hold is given back first.
+            // Free the memory of idle connections first.
             shared.connections.open.make_room(None);
             return self.memory.increment(1);
         }
@@ -109,13 +109,13 @@ impl ConnectionAdmission {
         }
     }
 
-    /// Serves a connection of a proxy that says whose it is, as if the client had made it itself.
+    /// Reads a proxy's PROXY header, then serves the connection as if the client had opened it directly.
     async fn admit_proxied(self: Arc<Self>, place: AdmittedConnection, mut stream: TcpStream, proxy: SocketAddr) {
         let reading = proxy_protocol::read(&mut stream);
         let read = patiently(&place, proxy_protocol::TIMEOUT, "proxy-header", reading).await;
         match read {
             None => {}
-            // Some balancers only look whether the port is open.
+            // Some load balancers only check whether the port is open.
             Some(Err(ProxyProtocolError::Broken(_))) => {}
             Some(Err(error)) => {
                 self.unproxied.increment(1);
@@ -124,7 +124,7 @@ impl ConnectionAdmission {
             Some(Ok(None)) => self.serve(place, None, stream, proxy),
             Some(Ok(Some(peer))) => {
                 let client = self.client(peer);
-                // From here on it counts as the client's.
+                // From here on the connection counts as the client's.
                 if let Some(counted) = self.place(client) {
                     drop(place);
                     self.serve(counted, client, stream, peer);
@@ -133,12 +133,13 @@ impl ConnectionAdmission {
         }
     }
 
-    /// Whose connections one from this address counts among. None for a proxy: it brings everybody's.
+    /// The client that a connection from this address counts against. `None` for a trusted proxy, which carries many
+    /// clients.
     fn client(&self, peer: SocketAddr) -> Option<ClientKey> {
         (!is_trusted(&self.worker, peer.ip().to_canonical())).then(|| ClientKey::at(peer.ip()))
     }
 
-    /// Counts a connection, if there is room for it or can be made.
+    /// Counts a connection if there is capacity, evicting others if necessary.
     fn place(&self, client: Option<ClientKey>) -> Option<AdmittedConnection> {
         let state = Arc::<ConnectionState>::default();
         let permit = self.worker.shared.connections.open.admit(client, &state, &self.connections)?;

@@ -1,4 +1,4 @@
-//! The body of a request, as the client's connection hands it on: the same for both protocols.
+//! A request body as it comes from the client's connection, with one type for both protocols.
 
 use super::http1::BodyReceiver;
 use bytes::Bytes;
@@ -11,14 +11,14 @@ use std::{
 
 /// The body of a client's request.
 pub(crate) enum ClientBody {
-    /// All of it has come; empty if there is none.
+    /// The body has arrived completely. Empty if the request has none.
     Whole(Bytes),
-    /// It comes over HTTP/1.
+    /// The body is streaming in over HTTP/1.
     Http1(BodyReceiver),
     Http2(Incoming),
 }
 
-/// A body has no end: the client has gone, or what it sends cannot be read.
+/// The body broke off: the client has gone, or sent malformed data.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
 #[error("the client's body broke off")]
 pub(crate) struct BrokenBody;

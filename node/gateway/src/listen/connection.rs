@@ -1,5 +1,5 @@
-//! One client connection: what is known of the other side, and what is counted of it. Whether it keeps us waiting is told
-//! from that by `watch` (for the streams of HTTP/2 by `stream`); `serving` drives it.
+//! One client connection: facts about the peer, and activity counters. From these, `watch` detects stalled clients
+//! (`stream` does so for HTTP/2 streams). `serving` drives the connection.
 
 use super::{stream::Stream, tls::PresentedCertificate};
 use crate::{
@@ -25,39 +25,39 @@ pub(crate) struct Connection {
     pub(crate) worker: Arc<Worker>,
     pub(crate) id: u64,
     pub(crate) peer: IpAddr,
-    /// As `X-Forwarded-For` says it.
+    /// The peer address as an `X-Forwarded-For` value.
     pub(crate) peer_header: HeaderValue,
-    /// Whether the peer may say where a request came from.
+    /// Whether the peer is trusted to report where a request came from.
     pub(crate) is_trusted: bool,
-    /// Which certificate it was shown.
+    /// The certificate presented to the client, or `None` without TLS.
     pub(crate) tls: Option<PresentedCertificate>,
     moved: AtomicU64,
     requests: AtomicU64,
     in_flight: AtomicU32,
-    /// Bytes of a request that is not whole have come.
+    /// Whether part of a request has arrived, but not all of it.
     is_partial: AtomicBool,
     write_waits: AtomicBool,
     body_waits: AtomicU32,
-    /// Bytes of request bodies that have come.
+    /// Request body bytes received.
     body_bytes: AtomicU64,
-    /// Connections to upstreams that are its own.
+    /// Upstream connections pinned to this connection.
     pub(crate) pinned: PinnedConnections,
-    /// The stream that has begun last, until it runs.
+    /// The newest HTTP/2 stream, until its task is spawned.
     pub(super) newest: Mutex<Option<Arc<Stream>>>,
-    /// A request that became a WebSocket, until its task takes it.
+    /// A request that was upgraded to a WebSocket, until its task takes it.
     pub(crate) upgraded: Mutex<Option<(Box<RequestContext>, NegotiatedUpgrade)>>,
-    /// It is to end when nothing is in flight: for HTTP/1.
+    /// HTTP/1 only: the connection must close once nothing is in flight.
     is_leaving: AtomicBool,
     is_http_1_0: AtomicBool,
-    /// An answer broke off.
+    /// A response broke off.
     is_cut_short: AtomicBool,
-    /// What others know of it; told only when that changes, which is not with every request.
+    /// The state shared with the connection limiter. Updated only when the phase changes, not on every request.
     state: Arc<ConnectionState>,
     may_be_closed: AtomicBool,
-    /// What the client sent that must not be read.
+    /// The protocol error in the client's input, if there was one.
     wrong: OnceLock<Fault>,
     protocol: Protocol,
-    /// How far the node was on its way out when the connection was made.
+    /// The node's drain stage when the connection was opened.
     born: DrainStage,
 }
 
@@ -103,9 +103,9 @@ impl Connection {
         }
     }
 
-    /// Bytes came or went.
+    /// Records that bytes were received (`came`) or sent.
     pub(super) fn moved(&self, came: bool) {
-        // Its worker alone writes these: no need for the dearer `fetch_add`.
+        // Only the connection's worker writes these, so the costlier `fetch_add` is not needed.
         self.moved.store(self.moved.load(Relaxed).wrapping_add(1), Relaxed);
         if came {
             self.is_partial.store(true, Relaxed);
@@ -116,7 +116,7 @@ impl Connection {
         self.write_waits.store(waits, Relaxed);
     }
 
-    /// The header of a request is whole.
+    /// Records that a request head is complete.
     pub(crate) fn request_began(&self) {
         self.requests.fetch_add(1, Relaxed);
         self.in_flight.fetch_add(1, Relaxed);
@@ -127,7 +127,7 @@ impl Connection {
         }
     }
 
-    /// It has waited for the next request for a while: it may be closed to make room for others.
+    /// Marks the connection as evictable, after it has waited some time for the next request.
     pub(super) fn mark_idle(&self) {
         self.may_be_closed.store(true, Relaxed);
         self.state.set(ConnectionPhase::Idle);
@@ -138,22 +138,22 @@ impl Connection {
         self.is_partial.store(false, Relaxed);
     }
 
-    /// What came of the next request is not all of it.
+    /// Records that only part of the next request has arrived.
     pub(super) fn is_partial(&self) {
         self.is_partial.store(true, Relaxed);
     }
 
-    /// The client's message is not to be read, and nothing behind it: its request is refused.
+    /// Records that the client's message is malformed. Its request is rejected, and nothing after it is read.
     pub(super) fn refuse(&self, wrong: Fault) {
         let _ = self.wrong.set(wrong);
     }
 
-    /// What is wrong with the message of the present request, which is the last one then.
+    /// The protocol error in the current request, which is then the connection's last.
     pub(crate) fn fault(&self) -> Option<Fault> {
         self.wrong.get().copied()
     }
 
-    /// Whether a request waits for the client to go on with its body.
+    /// Records that a request starts or stops waiting for more of its body.
     pub(crate) fn waits_for_body(&self, waits: bool) {
         if waits {
             self.body_waits.fetch_add(1, Relaxed);
@@ -166,7 +166,7 @@ impl Connection {
         self.body_bytes.store(self.body_bytes.load(Relaxed).wrapping_add(bytes), Relaxed);
     }
 
-    /// What the watch goes by.
+    /// A snapshot of the counters, for stall detection.
     pub(super) fn counts(&self) -> ConnectionActivity {
         ConnectionActivity {
             moved: self.moved.load(Relaxed),
@@ -179,8 +179,8 @@ impl Connection {
         }
     }
 
-    /// Whether the answer that is being made is the last one: the client must be told, or it could send its next request
-    /// into a connection that closes. HTTP/2 has its own way of saying so.
+    /// Whether the current response is the last one. The client must be told, or it could send its next request on a
+    /// closing connection. HTTP/2 signals this separately, with GOAWAY.
     pub(crate) fn is_ending(&self) -> bool {
         let stage = self.worker.shared.draining.stage();
         self.protocol == Protocol::Http1 && (stage >= DrainStage::Parting || stage > self.born)
@@ -195,37 +195,37 @@ impl Connection {
         self.is_leaving.load(Relaxed)
     }
 
-    /// The client speaks HTTP/1.0, in which the end of the connection can be the end of an answer.
+    /// Records that the client speaks HTTP/1.0, where closing the connection can mark the end of a response.
     pub(crate) fn speaks_http_1_0(&self) {
         self.is_http_1_0.store(true, Relaxed);
     }
 
-    /// An answer breaks off, and the connection with it.
+    /// Records that a response broke off, which also ends the connection.
     pub(crate) fn cut_short(&self) {
         self.is_cut_short.store(true, Relaxed);
     }
 
-    /// Whether its end would look like the end of an answer that broke off.
+    /// Whether a normal close would make a truncated response look complete.
     pub(super) fn ends_in_an_answer(&self) -> bool {
         self.is_http_1_0.load(Relaxed) && self.is_cut_short.load(Relaxed)
     }
 
-    /// Which task looks at the connection.
+    /// Registers the task that drives the connection.
     pub(super) fn is_driven_by(&self, waker: &Waker) {
         self.state.is_driven_by(waker);
     }
 
-    /// Whether it is to end, whatever is in flight on it.
+    /// Whether the connection must close, even with requests in flight.
     pub(super) fn is_ended(&self) -> bool {
         self.state.is_ended()
     }
 
-    /// Whether that is only because others need its place.
+    /// Whether the connection must close only because it was evicted.
     pub(super) fn is_evicted(&self) -> bool {
         self.state.is_evicted()
     }
 
-    /// Looks at the connection again: the node drains.
+    /// Wakes the connection's task so that it notices that the node is draining.
     pub(crate) fn wake(&self) {
         self.state.wake();
     }
@@ -236,9 +236,9 @@ impl Connection {
     }
 }
 
-/// What is known of a connection at one moment.
+/// A snapshot of a connection's activity counters.
 pub(super) struct ConnectionActivity {
-    /// How often bytes came or went.
+    /// The number of reads and writes.
     pub(super) moved: u64,
     pub(super) requests: u64,
     pub(super) in_flight: u32,
@@ -248,12 +248,12 @@ pub(super) struct ConnectionActivity {
     pub(super) body_bytes: u64,
 }
 
-/// Counts a connection or stream that ends because its client kept us waiting.
+/// Counts a connection or stream that is closed because its client stalled.
 pub(super) fn end_stalled(what: &'static str) {
     counter!("quorate_clients_stalled_total", "waiting_for" => what).increment(1);
 }
 
-/// Whether an address is one of a proxy that is believed.
+/// Whether an address belongs to a trusted proxy.
 pub(crate) fn is_trusted(worker: &Worker, address: IpAddr) -> bool {
     worker.shared.settings.trusted_proxies.iter().any(|network| network.contains(&address))
 }

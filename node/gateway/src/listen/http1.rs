@@ -1,8 +1,8 @@
-//! HTTP/1 with a client: one request after the other. The bytes of a head are read once, by `strict_http::http1`, which
-//! judges them and hands on their parts; an answer is written in one piece where it is short.
+//! Serves HTTP/1 to a client, one request at a time. `strict_http::http1` validates and parses each head in a single
+//! pass. A short response is sent in one write.
 //!
-//! `client` reads requests and looks after the client while one is answered, `exchange` is the way of one request,
-//! `answer` frames what it is answered. Between requests a connection holds neither buffers nor futures.
+//! `client` reads requests and watches the client while one is handled, `exchange` runs one request, and `answer`
+//! frames the response. Between requests a connection holds neither buffers nor futures.
 
 mod answer;
 mod body_channel;
@@ -43,10 +43,11 @@ where
     }
 }
 
-/// Answers requests until the client or the gateway ends the connection.
+/// Serves requests until the client or the gateway ends the connection.
 async fn answer_all<S: AsyncRead + AsyncWrite + Unpin + Send>(client: &mut Http1Client<S>) {
     loop {
-        // Boxed, so that nothing of it is left while the connection rests; and no request is held beside its box.
+        // Boxed so that an idle connection holds none of this future. The request moves into the box, so it is not
+        // stored twice.
         let exchange = match client.next_request().await {
             Some(request) => Box::into_pin(memory::boxed(|| exchange(client, request))),
             None => break,
@@ -61,7 +62,7 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin + Send>(client: &mut Http1
             Err(ClientGone) => return,
         }
     }
-    // Boxed, so that a connection has no room for its end before that comes.
+    // Boxed so that the connection's future needs no space for closing until then.
     Box::pin(client.say_goodbye()).await;
 }
 
@@ -77,8 +78,8 @@ mod tests {
         size_of::<F>()
     }
 
-    /// There are tens of thousands of these in a node, and most of them rest. If this test fails, something that only a request needs is
-    /// held over the wait for the next one.
+    /// A node has tens of thousands of connections, most of them idle. If this test fails, state that only a request
+    /// needs is held while waiting for the next one.
     #[test]
     fn a_connection_at_rest_is_small() {
         let plain = size_of_future(serve::<CoalescedWriter<TcpStream>>);

@@ -1,5 +1,5 @@
-//! HTTP/2 with a client: by hyper, within bounds for what a client may make it do. What its frames cost us is counted before
-//! hyper sees them (`strict_http::http2`).
+//! Serves HTTP/2 to a client using hyper, with limits on the work that a client can cause. The cost of its frames is
+//! counted before hyper sees them (`strict_http::http2`).
 
 use super::{
     PREFACE,
@@ -24,20 +24,20 @@ use std::{
 use strict_http::http2::Frames;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
-/// HTTP/2 has no idle exchange of bytes to tell a dead peer by.
+/// An idle HTTP/2 connection exchanges no bytes, so pings are needed to detect a dead peer.
 const PING_INTERVAL: Duration = Duration::from_secs(30);
 const PING_TIMEOUT: Duration = Duration::from_secs(20);
-/// Streams that the client reset before the gateway looked at them; one more ends the connection (CVE-2023-44487). Those
-/// that it had looked at come out of the budget of `http2`.
+/// Maximum streams that the client reset before the gateway accepted them; one more closes the connection
+/// (CVE-2023-44487). Resets of accepted streams are charged to the budget in `http2`.
 const RESETS_PENDING_MAX: usize = 20;
-/// Streams of a connection that the gateway had to reset because of what the client did with them.
+/// Maximum streams per connection that the gateway resets because of client errors.
 const RESETS_OWN_MAX: usize = 128;
-/// What a client may send of one body, and of all bodies of a connection, before the gateway has passed it on.
+/// Flow-control windows per stream and per connection: what a client may send before the gateway has passed it on.
 const STREAM_WINDOW_BYTES: u32 = 512 * 1024;
 const CONNECTION_WINDOW_BYTES: u32 = 1024 * 1024;
-/// What waits to be sent on one stream.
+/// Maximum send buffer per stream.
 const SEND_BYTES_MAX: usize = 128 * 1024;
-/// The table that header fields are compressed with.
+/// The size of the header compression table.
 const HEADER_TABLE_BYTES: u32 = 4096;
 
 /// Serves a connection to its end.
@@ -52,7 +52,7 @@ where
         *connection.newest.lock() = Some(Arc::clone(&stream));
         let (mut parts, body) = request.into_parts();
         let context = RequestContext::begin(connection, Some(stream), &mut parts);
-        // Boxed: hyper, the stream and the runtime hand it on, and it is large.
+        // Boxed: the future is large, and is moved by hyper, the stream and the runtime.
         Box::into_pin(memory::boxed(|| async move {
             Ok::<_, Infallible>(crate::handle(context, &mut parts, ClientBody::Http2(body)).await)
         }))
@@ -83,12 +83,12 @@ fn builder(caps: &ClientCaps, connection: Arc<Connection>) -> http2::Builder<Str
         .header_table_size(HEADER_TABLE_BYTES)
         // WebSockets (RFC 8441).
         .enable_connect_protocol()
-        // Twice, so that what is a little too much is answered in words.
+        // Twice the limit, so that a slightly oversized head gets a readable error response.
         .max_header_list_size(u32::try_from(caps.header_bytes_max * 2).unwrap_or(u32::MAX));
     builder
 }
 
-/// A stream whose frames are counted. It fails when there is too much of what asks for nothing.
+/// A transport that counts the client's frames. Reading fails if too many of them request nothing.
 struct CountedFrames<S> {
     wire: Wire<S>,
     frames: Frames,

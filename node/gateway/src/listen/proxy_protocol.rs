@@ -1,6 +1,6 @@
-//! The PROXY protocol, version 1 (a line) and 2 (binary): with it a load balancer that forwards TCP says whose connection it
-//! is, before anything else. Only trusted proxies are asked; from others it would be a way to be anyone.
-//! <https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt>
+//! The PROXY protocol, versions 1 (text) and 2 (binary). A TCP load balancer uses it to send the client's address at
+//! the start of a connection. It is only accepted from trusted proxies, since other peers could use it to spoof any
+//! address. <https://www.haproxy.org/download/3.0/doc/proxy-protocol.txt>
 
 use proxy_header::{ParseConfig, ProxyHeader};
 use std::{
@@ -10,18 +10,19 @@ use std::{
 };
 use tokio::{io::AsyncReadExt, net::TcpStream};
 
-/// How long the header may take: it is sent at once, and this leaves time to repeat a lost packet.
+/// Timeout for the header. It is sent at once, and this leaves time to retransmit a lost packet.
 pub(super) const TIMEOUT: Duration = Duration::from_secs(5);
-/// What version 2 begins with.
+/// The prefix of a version 2 header.
 const SIGNATURE: &[u8; 12] = b"\r\n\r\n\0\r\nQUIT\n";
-/// What version 1 begins with.
+/// The prefix of a version 1 header.
 const WORD: &[u8] = b"PROXY ";
-/// The longest line of version 1, its end included.
+/// The longest version 1 line, including its line ending.
 const LINE_BYTES_MAX: usize = 107;
-/// Addresses and extensions of version 2. Balancers send 12 to some hundred.
+/// Maximum size of the addresses and extensions in version 2. Load balancers send from 12 to a few hundred bytes.
 const EXTENSIONS_BYTES_MAX: u16 = 4096;
 
-/// Who is behind a header that names no address, as of a balancer's UNIX socket: one client for all, who is not trusted.
+/// The client address for headers that name none, such as from a load balancer's UNIX socket. All such connections
+/// count as one untrusted client.
 const UNNAMED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0);
 
 /// Why a connection of a trusted proxy cannot be served.
@@ -39,8 +40,8 @@ pub(super) enum ProxyProtocolError {
     Broken(#[from] io::Error),
 }
 
-/// Reads the header, and nothing behind it. The address of the client; none if the balancer speaks for itself, as in health
-/// checks.
+/// Reads the header, and nothing after it. Returns the client's address, or `None` if the connection is the load
+/// balancer's own, as for health checks.
 pub(super) async fn read(stream: &mut TcpStream) -> Result<Option<SocketAddr>, ProxyProtocolError> {
     let mut header = Vec::with_capacity(LINE_BYTES_MAX);
     let mut is_local = false;
@@ -55,7 +56,7 @@ pub(super) async fn read(stream: &mut TcpStream) -> Result<Option<SocketAddr>, P
         read_more(stream, &mut header, usize::from(length)).await?;
     } else if header.starts_with(WORD) {
         while header.last() != Some(&b'\n') {
-            // What comes behind the line belongs to the client.
+            // Peek first: the bytes after the line belong to the client.
             let mut ahead = [0; LINE_BYTES_MAX];
             let there = stream.peek(&mut ahead).await?;
             let line = ahead.iter().take(there).position(|byte| *byte == b'\n').map_or(there, |end| end + 1);
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
     use tokio::{io::AsyncWriteExt, net::TcpListener};
 
-    /// What is read of a connection that sends these pieces, and what is left of them.
+    /// Sends these pieces over a connection. Returns the parsed result and the unread bytes.
     async fn read_from(pieces: &[&[u8]]) -> (Result<Option<SocketAddr>, ProxyProtocolError>, Vec<u8>) {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
@@ -116,7 +117,7 @@ mod tests {
         for (sent, source, rest) in [
             (line.to_vec(), client, b"GET".as_slice()),
             (wide.to_vec(), Some("[2001:db8::1]:1".parse().unwrap()), b"\x16\x03"),
-            // A client that the balancer does not name must not be taken for another one.
+            // A client that the load balancer does not name must not be mistaken for another one.
             (b"PROXY UNKNOWN\r\n".to_vec(), Some(UNNAMED), b""),
             (version_2(1, 0, &[]), Some(UNNAMED), b""),
             ([version_2(1, 0x11, &v4), b"\r\n".to_vec()].concat(), client, b"\r\n"),

@@ -1,4 +1,4 @@
-//! Serves one connection to its end, and watches over it meanwhile. How it speaks is decided in `http1` and `http2`.
+//! Serves one connection to its end, and watches it for timeouts. The protocols themselves are in `http1` and `http2`.
 
 use super::{
     admission::AdmittedConnection,
@@ -22,11 +22,11 @@ use tokio::{
     time::{Instant, sleep},
 };
 
-/// How long saying goodbye to a connection that rested may take.
+/// Timeout for gracefully closing an idle connection.
 pub(super) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Serves a connection to its end. `prefix` has been read already. Boxed, so that who begins a connection need not keep
-/// room for what serves it.
+/// Serves a connection to its end. `prefix` has already been read. Boxed, so that the future that sets up a connection
+/// needs no space for serving it.
 pub(super) fn serve<S>(
     place: &AdmittedConnection,
     peer: SocketAddr,
@@ -49,7 +49,7 @@ where
     }
 }
 
-/// A connection that its worker knows of.
+/// A connection registered with its worker, until this is dropped.
 pub(super) struct KnownConnection(pub(super) Arc<Connection>);
 
 impl Drop for KnownConnection {
@@ -58,8 +58,8 @@ impl Drop for KnownConnection {
     }
 }
 
-/// Drives what serves a connection, watches over it, and ends it when it drains or keeps us waiting. `shut_down` has it end
-/// as soon as nothing is in flight.
+/// Drives the future that serves a connection, and ends it when the node drains or the client stalls. `shut_down` tells
+/// the future to finish as soon as nothing is in flight.
 pub(super) async fn attend<F: Future>(
     connection: &Connection,
     protocol: Protocol,
@@ -71,7 +71,7 @@ pub(super) async fn attend<F: Future>(
     let mut is_shut_down = false;
     let mut is_closing = false;
     let mut evicted_until = None;
-    // The waker of a task stays the same as long as the task.
+    // A task's waker never changes, so it is registered only once.
     let mut is_known = false;
     std::future::poll_fn(|cx: &mut Context<'_>| {
         if !is_known {
@@ -82,7 +82,7 @@ pub(super) async fn attend<F: Future>(
             if connection.is_ended() {
                 let may_say_goodbye = protocol == Protocol::Http2 && connection.is_evicted();
                 match evicted_until {
-                    // The client is told to go, because a request of its may be on the way: it learns whether that was taken.
+                    // Send GOAWAY, because a request may be in transit: the client learns whether it was accepted.
                     None if may_say_goodbye => {
                         let until = Instant::now() + GOODBYE_TIMEOUT;
                         evicted_until = Some(until);
@@ -100,12 +100,12 @@ pub(super) async fn attend<F: Future>(
             if !is_closing && draining.is_closing() {
                 is_closing = true;
                 match protocol {
-                    // The client is told to open no more streams, and then which ones were taken.
+                    // GOAWAY tells the client to open no more streams, and then which streams were accepted.
                     Protocol::Http2 => {
                         is_shut_down = true;
                         shut_down(served.as_mut());
                     }
-                    // It would close at once if it is idle, with a request perhaps on its way.
+                    // A shutdown would close an idle connection at once, although a request may be in transit.
                     Protocol::Http1 => {
                         watch.hurry(draining.last_call());
                         timer.as_mut().reset(Instant::now());

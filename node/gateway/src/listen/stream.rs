@@ -1,5 +1,5 @@
-//! One stream of an HTTP/2 connection, as far as its client can keep it waiting: other streams of the connection may move
-//! all the while, so each is watched by itself. Who keeps one waiting for too long loses that stream alone.
+//! Stall detection for one HTTP/2 stream. Other streams of the connection may make progress meanwhile, so each is
+//! watched separately. A client that stalls a stream for too long loses only that stream.
 
 use super::{
     connection::{Connection, end_stalled},
@@ -17,16 +17,16 @@ use std::{
 };
 use tokio::time::Instant;
 
-/// A piece of an answer that is longer may take longer to be taken, in proportion.
+/// The client gets one more idle timeout to take a response piece for each this many bytes in it.
 const PIECE_BYTES: u64 = 64 * 1024;
 
-/// What is counted of a stream. Its worker alone writes it.
+/// A stream's activity counters. Only its worker writes them.
 #[derive(Default)]
 pub(crate) struct Stream {
-    /// Its request waits for the client to go on with its body, of which so much has come.
+    /// Whether the request waits for more of its body, and how many body bytes have arrived.
     body_waits: AtomicBool,
     body_bytes: AtomicU64,
-    /// The piece of the answer that the client has not taken yet: its length, and how many there were before.
+    /// The length of the response piece that the client has not yet taken, and the number of pieces so far.
     piece: AtomicU64,
     pieces: AtomicU64,
 }
@@ -40,7 +40,8 @@ impl Stream {
         self.body_bytes.store(self.body_bytes.load(Relaxed).wrapping_add(bytes), Relaxed);
     }
 
-    /// A piece of the answer was handed over, and the one before it was taken; 0 if there is none.
+    /// Records that the previous response piece was taken and the next was handed over. `bytes` is 0 if there is no
+    /// next piece.
     pub(crate) fn handed(&self, bytes: u64) {
         self.piece.store(bytes, Relaxed);
         self.pieces.store(self.pieces.load(Relaxed).wrapping_add(1), Relaxed);
@@ -56,7 +57,7 @@ where
     F: Future<Output = ()> + Send + 'static,
 {
     fn execute(&self, future: F) {
-        // Hyper hands over each stream right after it has asked for its answer.
+        // hyper spawns each stream's task right after calling the service for it.
         let stream = self.0.newest.lock().take();
         match stream {
             // Boxed: the runtime copies a task ten times before it runs.
@@ -66,7 +67,7 @@ where
     }
 }
 
-/// Runs a stream to its end, or until its client has kept it waiting for too long; dropping it resets it.
+/// Runs a stream until it ends or its client stalls. Dropping the future resets the stream.
 async fn until_stalled(
     mut future: Pin<Box<impl Future<Output = ()>>>,
     stream: Arc<Stream>,
@@ -93,17 +94,17 @@ async fn until_stalled(
     .await;
 }
 
-/// What was seen of a stream, and since when.
+/// The counters last seen for a stream, and since when.
 #[derive(Default)]
 struct StreamSample {
     body: Option<(u64, Instant)>,
-    /// How often the body was fast enough.
+    /// The number of periods in which the body was fast enough.
     fast_enough: u64,
     piece: Option<(u64, Instant)>,
 }
 
 impl StreamSample {
-    /// What the client has kept waiting for too long, if anything.
+    /// Returns what the client has stalled, if anything: the request body or the response.
     fn stalled(&mut self, stream: &Stream, caps: &ClientCaps, interval: Duration) -> Option<&'static str> {
         let now = Instant::now();
         let waited = |since: Instant| now.saturating_duration_since(since) + interval;

@@ -1,5 +1,6 @@
-//! TLS of the data plane: which certificate a client is shown, whose certificates clients may show, and what was shown
-//! on either side. TLS 1.2 and 1.3 with what rustls offers for them: forward secrecy and authenticated encryption alone.
+//! TLS for the data plane: certificate selection, client certificate verification, and a record of what each side
+//! presented. Supports TLS 1.2 and 1.3 with the cipher suites of rustls, which all have forward secrecy and
+//! authenticated encryption.
 
 mod certificate;
 mod certificates;
@@ -28,11 +29,11 @@ use shown::CertificatesByName;
 use std::{fmt, sync::Arc};
 use verifier::{ClientVerifier, ConstrainedAuthorities};
 
-/// Tickets that a client gets for coming back, after a handshake over TLS 1.3. Each costs an encryption
-/// and some hundred bytes on the wire; a client that opens several connections at once may use the same again.
+/// Session tickets sent after a TLS 1.3 handshake. Each costs an encryption and a few hundred bytes on the wire. A
+/// client that opens several connections at once may reuse the same ticket.
 const TICKETS: usize = 1;
 
-/// What a worker needs to take TLS connections.
+/// The configuration that a worker needs to accept TLS connections.
 pub(crate) struct WorkerTls {
     pub(super) config: Arc<ServerConfig>,
     chosen: Arc<CertificatesByName>,
@@ -40,18 +41,18 @@ pub(crate) struct WorkerTls {
     constrained: ConstrainedAuthorities,
 }
 
-/// A certificate of the gateway, and when it ends.
+/// A certificate of the gateway, and when it expires.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Expiry {
-    /// The first name that it carries.
+    /// The first name in the certificate.
     pub certificate: String,
     /// Milliseconds since 1970.
     pub not_after_ms: u64,
 }
 
 impl WorkerTls {
-    /// `before` is what was in force: sessions that were made by it are resumed, if clients are still judged the same. Where there is no
-    /// certificate yet, every handshake fails.
+    /// `before` is the previous configuration. Its sessions can be resumed if client verification is unchanged. Without
+    /// any certificate, every handshake fails.
     fn new(
         chosen: CertificatesByName,
         clients: Option<&ClientAuthorities>,
@@ -69,8 +70,8 @@ impl WorkerTls {
         let mut config = builder.with_cert_resolver(Arc::clone(&chosen) as Arc<dyn ResolvesServerCert>);
         config.alpn_protocols = vec![b"h2".to_vec(), b"http/1.1".to_vec()];
         config.send_tls13_tickets = TICKETS;
-        // Sessions resume on whichever worker a client comes back to. A ticket carries the client's certificate, which is
-        // not judged again: where the judgement has changed, tickets from before must not be taken.
+        // Sessions resume on any worker. A ticket carries the client's certificate, which is not verified again. So if
+        // the verification rules have changed, older tickets must be rejected.
         config.ticketer = match before {
             Some(before) if before.clients.as_ref() == clients => Arc::clone(&before.config.ticketer),
             _ => ticketer()?,
@@ -82,18 +83,18 @@ impl WorkerTls {
         Ok(tls)
     }
 
-    /// Whether it shows these certificates.
+    /// Whether this configuration presents these certificates.
     fn shows(&self, chosen: &CertificatesByName) -> bool {
         self.chosen.is_same(chosen)
     }
 
-    /// Notes what a client that asked for this name was shown, and who it is.
+    /// Records the certificate presented for this server name, and the client's identity.
     pub(super) fn shown(&self, name: Option<&str>, identity: Option<ClientCertificate>) -> PresentedCertificate {
         PresentedCertificate::new(&self.chosen, name, identity)
     }
 
-    /// Who the client is, if it has shown a certificate. Rustls has judged that; where a session is resumed it did so then,
-    /// and the certificate may have ended since.
+    /// The client's identity, if it presented a certificate. Rustls has verified it, but for a resumed session that was
+    /// in the original handshake, and the certificate may have expired since.
     pub(super) fn identity(
         &self,
         session: &ServerConnection,
@@ -111,18 +112,19 @@ impl WorkerTls {
         Ok(Some(identity))
     }
 
-    /// When each certificate ends.
+    /// When each certificate expires.
     pub(crate) fn expiries(&self) -> Vec<Expiry> {
         self.chosen.expiries()
     }
 
     fn measure(&self, before: Option<&Self>) {
         let expiry = |certificate: String| gauge!("quorate_gateway_certificate_expiry_timestamp_seconds", "certificate" => certificate);
-        // What is shown no more does not end.
+        // A removed certificate must not raise an expiry alert: set its gauge to infinity.
         for gone in before.iter().flat_map(|before| before.expiries()) {
             expiry(gone.certificate).set(f64::INFINITY);
         }
-        // Of several with the same first name, the one that is shown stands first, and is said last.
+        // Among certificates with the same first name, the one presented comes first. Iterate in reverse so that its
+        // value wins.
         for one in self.expiries().into_iter().rev() {
             let seconds = u32::try_from(one.not_after_ms / 1000).unwrap_or(u32::MAX);
             expiry(one.certificate).set(seconds);
@@ -130,7 +132,8 @@ impl WorkerTls {
     }
 }
 
-/// For another listener of the node, with the same certificates: HTTP/1.1, and clients are asked for none.
+/// Builds a TLS configuration for another listener of the node: the same certificates, HTTP/1.1 only, and no client
+/// certificates.
 ///
 /// # Errors
 /// There is no certificate.

@@ -1,63 +1,63 @@
-//! Notices that a client keeps us waiting. A connection is looked at every now and then, instead of setting a timer for
-//! every request: the hot path only counts. A bound is therefore noticed up to a quarter late.
+//! Detects stalled clients. Each connection is checked periodically instead of setting a timer per request, so the hot
+//! path only updates counters. A timeout is therefore noticed up to a quarter of its length late.
 
 use super::connection::{Connection, Protocol};
 use crate::ClientCaps;
 use std::time::Duration;
 use tokio::time::Instant;
 
-/// A body that goes on for long must be so many times as fast as `body_rate_min` in the end, which it is from its 16th
-/// `idle_timeout` on: a client that only just moves keeps what it holds for a while, and not for good.
+/// The required body rate grows with each `idle_timeout`, up to this multiple of `body_rate_min` from the 16th on. So a
+/// client that barely makes progress cannot hold its resources indefinitely.
 const RATE_GROWTH_MAX: u64 = 16;
-/// Nothing is looked at more often.
+/// The minimum interval between checks.
 const INTERVAL_MIN: Duration = Duration::from_millis(5);
 
-/// Watches over one connection.
+/// Watches one connection for timeouts.
 pub(super) struct ConnectionWatch {
     protocol: Protocol,
     pub(super) interval: Duration,
     header_read_timeout: Duration,
     idle_timeout: Duration,
     rate_min: u64,
-    /// The same for a connection that could be idle or new, when the node closes.
+    /// The timeout for idle and new connections while the node shuts down.
     last_call: Option<Duration>,
     seen: Option<(ConnectionWait, u64, Instant)>,
-    /// The request whose body was fast enough, by its number, and how often.
+    /// The number of the request whose body was fast enough, and in how many periods.
     fast_enough: (u64, u64),
 }
 
 /// What a connection waits for.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum ConnectionWait {
-    /// The rest of a header, or the first request.
+    /// The rest of a request head, or the first request.
     Header,
     /// The next request.
     Request,
-    /// That the client goes on with its body.
+    /// More of the request body.
     Body,
-    /// That the client takes what it asked for.
+    /// The client reading the response.
     Taking,
-    /// Ourselves.
+    /// Nothing from the client: the gateway is working.
     Nothing,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum ConnectionHealth {
     Fine,
-    /// It waits for the next request since the last look at least.
+    /// The connection has been waiting for the next request since at least the last check.
     Silent,
-    /// It can be ended politely.
+    /// The connection can be closed gracefully.
     Idle,
-    /// It cannot: what kept us waiting.
+    /// The client stalled, and the connection is dropped. Names what it was waiting for.
     Stalled(&'static str),
 }
 
-/// How often to look, where this is the shortest time that matters.
+/// The check interval for this shortest timeout.
 pub(super) fn interval(shortest: Duration) -> Duration {
     (shortest / 4).max(INTERVAL_MIN)
 }
 
-/// Whether so many bytes are too few for so long a wait, after a body was fast enough so many times.
+/// Whether `bytes` are too few for `waited`, for a body that was fast enough in `times_before` earlier periods.
 pub(super) fn is_too_slow(bytes: u64, waited: Duration, rate_min: u64, times_before: u64) -> bool {
     let rate_min = rate_min.saturating_mul(times_before.saturating_add(1).min(RATE_GROWTH_MAX));
     bytes == 0 || bytes < rate_min.saturating_mul(waited.as_secs())
@@ -77,7 +77,7 @@ impl ConnectionWatch {
         }
     }
 
-    /// From now on only what is in flight, or on its way, is waited for.
+    /// Switches to shutdown: from now on, waits only for requests that are in flight or in transit.
     pub(super) fn hurry(&mut self, last_call: Duration) {
         self.last_call = Some(last_call);
         self.interval = self.interval.min(interval(last_call));
@@ -87,8 +87,8 @@ impl ConnectionWatch {
         let counts = connection.counts();
         let is_busy = counts.in_flight > 0;
         let is_http1 = self.protocol == Protocol::Http1;
-        // What tells that it has not moved: for a header, the number of requests, so that a byte now and then is no way
-        // out. Bodies over HTTP/2 are watched stream by stream.
+        // `mark` changes when there is progress. For a head it is the number of requests, so that trickling bytes does
+        // not reset the timeout. HTTP/2 bodies are watched per stream.
         let (wait, mark) = if counts.write_waits {
             (ConnectionWait::Taking, counts.moved)
         } else if is_busy && counts.body_waits {
@@ -120,7 +120,7 @@ impl ConnectionWatch {
             }
             ConnectionWait::Header if waited > self.header_read_timeout => ConnectionHealth::Stalled("head"),
             ConnectionWait::Request if waited > self.idle_timeout => ConnectionHealth::Idle,
-            // Frames of HTTP/2 that ask for nothing come at any time.
+            // Over HTTP/2, frames that request nothing can arrive at any time.
             ConnectionWait::Request if (is_silent || !is_http1) && since < now => ConnectionHealth::Silent,
             ConnectionWait::Taking if waited > self.idle_timeout => ConnectionHealth::Stalled("answer"),
             ConnectionWait::Body if waited > self.idle_timeout => {
@@ -146,7 +146,7 @@ mod tests {
         let ten_seconds = Duration::from_secs(10);
         let least = |times| (0..).find(|bytes| !is_too_slow(*bytes, ten_seconds, 100, times)).unwrap();
         assert_eq!([0, 1, 2, 15, 16, 1000].map(least), [1_000, 2_000, 3_000, 16_000, 16_000, 16_000]);
-        // At 0 a byte is enough.
+        // With a minimum rate of 0, one byte is enough.
         assert!(is_too_slow(0, ten_seconds, 0, 9) && !is_too_slow(1, ten_seconds, 0, 9));
     }
 }

@@ -1,5 +1,5 @@
-//! The bytes of a connection on their way, counted, so that the connection learns whether anything moves. What they mean is
-//! read in `http1` and `http2`.
+//! A client's byte stream. Reads and writes are counted so that the connection can detect stalls. `http1` and `http2`
+//! interpret the bytes.
 
 use super::connection::Connection;
 use crate::coalesced_writer::Abort;
@@ -13,14 +13,14 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, ReadBuf};
 
-/// How much is read at a time where it is not known how much will come.
+/// The read size when the amount of incoming data is unknown.
 const PIECE_BYTES: usize = 8 * 1024;
 
-/// A client's stream, and what has been read ahead of it.
+/// A client's stream, with a read-ahead buffer.
 pub(super) struct Wire<S> {
     stream: S,
     connection: Arc<Connection>,
-    /// What has come and was not taken yet.
+    /// Bytes received and not yet consumed.
     pub(super) come: BytesMut,
 }
 
@@ -30,7 +30,8 @@ impl<S> Wire<S> {
         Self { stream, connection, come: prefix.into() }
     }
 
-    /// Has the client see that an answer broke off, where nothing else would tell.
+    /// Makes closing abort the connection, so that the client notices a truncated response that it could not otherwise
+    /// detect.
     pub(super) fn abort_on_close(&self)
     where
         S: Abort,
@@ -55,9 +56,9 @@ impl<S> Wire<S> {
 }
 
 impl<S: AsyncRead + Unpin> Wire<S> {
-    /// Waits until more has come. False if the client sends no more.
+    /// Waits for more data. Returns false at EOF.
     ///
-    /// There is no room for it before it is there: most connections wait most of the time.
+    /// No buffer is allocated until data arrives, since most connections are idle most of the time.
     pub(super) fn poll_more(&mut self, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         let mut room = [MaybeUninit::uninit(); PIECE_BYTES];
         let mut room = ReadBuf::uninit(&mut room);
@@ -70,7 +71,8 @@ impl<S: AsyncRead + Unpin> Wire<S> {
         Poll::Ready(self.has_read(read.map(|()| room.filled().len())))
     }
 
-    /// The same for a body, which is read to where it stays. `room` is for how much, if there is not some room left.
+    /// Like `poll_more`, but for a body: reads directly into the buffer. Reserves `room` bytes if little capacity is
+    /// left.
     pub(super) fn poll_more_body(&mut self, room: usize, cx: &mut Context<'_>) -> Poll<io::Result<bool>> {
         if self.come.capacity() - self.come.len() < room.min(PIECE_BYTES / 2) {
             self.come.reserve(room);
@@ -79,7 +81,7 @@ impl<S: AsyncRead + Unpin> Wire<S> {
         Poll::Ready(self.has_read(read))
     }
 
-    /// Reads up to so many bytes and forgets them, or until the client sends no more.
+    /// Reads and discards up to `bytes_max` bytes, or until EOF.
     pub(super) async fn discard(&mut self, bytes_max: usize) {
         self.come = BytesMut::new();
         let mut left = bytes_max;
@@ -108,7 +110,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for Wire<S> {
             buf.put_slice(self.come.get(..count).unwrap_or_default());
             self.come.advance(count);
             if self.come.is_empty() {
-                // The room goes with it: most connections need none.
+                // Free the buffer: most connections need none.
                 self.come = BytesMut::new();
             }
         }
@@ -139,7 +141,7 @@ impl<S: AsyncWrite + Unpin> AsyncWrite for Wire<S> {
 
     fn poll_flush(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         let result = Pin::new(&mut self.stream).poll_flush(cx);
-        // TLS may have taken what the socket has not.
+        // TLS may have buffered data that the socket has not accepted.
         self.connection.write_waits(result.is_pending());
         result
     }

@@ -1,5 +1,5 @@
-//! Requests in flight of each client, so that none takes the node away from the others. Nothing is counted while the node
-//! has little to do: then no client can have too many.
+//! Counts the requests in flight of each client, so that no client can monopolize the node. Nothing is counted under
+//! low load, when no client can be over its cap.
 
 use parking_lot::Mutex;
 use std::{
@@ -8,10 +8,10 @@ use std::{
     net::IpAddr,
 };
 
-/// Clients are counted behind as many locks, so that workers seldom wait for one another.
+/// The number of shards, each with its own lock, so that workers rarely contend.
 const SHARDS: usize = 16;
 
-/// Requests of each client that has any.
+/// The number of requests in flight for each client that has any.
 #[derive(Default)]
 pub(crate) struct ClientRequests {
     hasher: RandomState,
@@ -19,7 +19,7 @@ pub(crate) struct ClientRequests {
 }
 
 impl ClientRequests {
-    /// Counts one more request of a client, unless it has as many as it may.
+    /// Counts one more request of a client. Returns false, without counting, if the client already has `most`.
     pub(crate) fn enter(&self, client: IpAddr, most: usize) -> bool {
         let mut shard = self.shard(client).lock();
         let count = shard.entry(client).or_default();

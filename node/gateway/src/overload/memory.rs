@@ -1,20 +1,20 @@
-//! How much memory the process uses, and how much it may: what the control group allows, or what the machine has.
+//! The memory use of the process, and its limit: the cgroup's limit or the machine's memory.
 
 use std::{
     fs,
     path::{Path, PathBuf},
 };
 
-/// How much of the memory the node may use before it refuses requests. The rest is for buffers that fill up before the
-/// next check, and for other programs on the machine.
+/// The percentage of memory that the node may use before it rejects requests. The rest is for buffers that fill up
+/// before the next check, and for other programs on the machine.
 const PERCENT: u64 = 80;
 
-/// What this process holds and cannot give back by itself, in bytes: not the pages of files.
+/// The resident anonymous memory of this process, in bytes. File-backed pages can be reclaimed and are excluded.
 pub(super) fn used() -> Option<u64> {
     kib(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
 }
 
-/// The memory above which requests are refused, if the settings do not say.
+/// The default memory use, in bytes, above which requests are rejected.
 pub fn memory_default() -> u64 {
     let machine = fs::read_to_string("/proc/meminfo").ok().and_then(|text| kib(&text, "MemTotal:"));
     let group = fs::read_to_string("/proc/self/cgroup").ok().and_then(|text| group_limit(&text, Path::new(GROUPS)));
@@ -23,8 +23,8 @@ pub fn memory_default() -> u64 {
 
 const GROUPS: &str = "/sys/fs/cgroup";
 
-/// The least that the control group of a process, or one above it, allows (version 2). In a container the path may lead
-/// out of what is mounted: then what is mounted is the container's own group.
+/// The lowest memory limit of the process's cgroup (v2) and its ancestors. In a container the path may not exist under
+/// the mount. The mounted root is then the container's own cgroup.
 fn group_limit(membership: &str, root: &Path) -> Option<u64> {
     let path = membership.lines().find_map(|line| line.strip_prefix("0::/")).unwrap_or("");
     let own: PathBuf = root.join(path);
@@ -34,7 +34,7 @@ fn group_limit(membership: &str, root: &Path) -> Option<u64> {
         .min()
 }
 
-/// A line such as `MemTotal:  16303428 kB`, in bytes.
+/// Parses a line such as `MemTotal:  16303428 kB` into bytes.
 fn kib(text: &str, name: &str) -> Option<u64> {
     let line = text.lines().find_map(|line| line.strip_prefix(name))?;
     line.trim().strip_suffix("kB")?.trim().parse::<u64>().ok()?.checked_mul(1024)

@@ -1,6 +1,6 @@
-//! The access log: lines are made in a buffer of the worker and written by a thread of its own, so that no request ever
-//! waits for a disk. The buffer is bounded; what does not fit is dropped and counted
-//! (`quorate_access_log_dropped_total`), never silently.
+//! The access log. Each worker formats lines into its own buffer and a dedicated thread writes them, so no request ever
+//! waits for a disk. The buffer is bounded. Lines that do not fit are dropped and always counted
+//! (`quorate_access_log_dropped_total`).
 
 use super::meter::decision;
 use crate::{AccessLogTarget, GatewayStartError, context::RequestContext};
@@ -22,18 +22,18 @@ use std::{
     time::Duration,
 };
 
-/// Bytes of lines that wait for one worker: a second of a busy worker's log.
+/// Maximum bytes of unwritten lines per worker: one second of a busy worker's log.
 const BUFFER_BYTES_MAX: usize = 16 * 1024 * 1024;
-/// A path that is longer is cut in the log.
+/// Longer paths are truncated in the log.
 const PATH_BYTES_MAX: usize = 2048;
-/// How often the buffers are written out while there is something in them.
+/// How often the buffers are written out while they have lines.
 const WRITE_INTERVAL: Duration = Duration::from_millis(20);
-/// How often they are looked at while there is not.
+/// How often the buffers are checked while they are empty.
 const REST_INTERVAL: Duration = Duration::from_millis(100);
 
 /// The lines of one worker that are not written yet.
 pub(crate) struct LogBuffer {
-    /// None if there is no log.
+    /// `None` if the access log is off.
     lines: Option<Mutex<Lines>>,
     dropped: Counter,
 }
@@ -44,13 +44,13 @@ pub(super) struct Lines {
     date: Date,
 }
 
-/// The last second that was written: many lines are of the same.
+/// Caches the last formatted second, which many lines share.
 struct Date {
     second: u64,
     text: String,
 }
 
-/// The thread that writes.
+/// The thread that writes the access log.
 pub(crate) struct LogWriter {
     order: Arc<Order>,
     thread: Mutex<Option<JoinHandle<()>>>,
@@ -68,12 +68,12 @@ enum Sink {
 }
 
 impl LogBuffer {
-    /// Whether there is a log.
+    /// Whether the access log is on.
     pub(crate) const fn is_kept(&self) -> bool {
         self.lines.is_some()
     }
 
-    /// Room for a line, or `None` if there is no log or no room.
+    /// Locks the buffer to append a line. Returns `None` if the access log is off or the buffer is full.
     pub(super) fn lines(&self) -> Option<MutexGuard<'_, Lines>> {
         let lines = self.lines.as_ref()?.lock();
         if lines.text.len() >= BUFFER_BYTES_MAX {
@@ -122,7 +122,7 @@ impl LogWriter {
         self.order.reopen.store(true, Ordering::Relaxed);
     }
 
-    /// Writes what is there and ends the thread. Blocks as long as the disk does.
+    /// Writes the remaining lines and stops the thread. Blocks as long as the disk does.
     pub(crate) fn stop(&self) {
         self.order.stop.store(true, Ordering::Release);
         let thread = self.thread.lock().take();
@@ -143,7 +143,7 @@ fn write_out(mut sink: Sink, order: &Order, buffers: &[Arc<LogBuffer>], dropped:
     let mut spare = Vec::new();
     let mut failing = false;
     loop {
-        // Read before the buffers: what is recorded before `stop` is written.
+        // Read the flag before the buffers, so that every line recorded before `stop` is written.
         let stop = order.stop.load(Ordering::Acquire);
         if order.reopen.swap(false, Ordering::Relaxed) {
             sink.reopen();
@@ -203,12 +203,12 @@ impl Sink {
     }
 }
 
-/// Opens the file at its end. Who reads logs is in its group; others would learn who calls what.
+/// Opens the file for appending. Only its owner and group may read it, because it reveals which caller calls what.
 fn open(path: &Path) -> io::Result<File> {
     OpenOptions::new().create(true).append(true).mode(0o640).open(path)
 }
 
-/// Writes the line of an exchange.
+/// Appends the log line of a request.
 pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     let Lines { text: line, date } = lines;
     let shared = &context.connection.worker.shared;
@@ -217,7 +217,7 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
         Some(decided) => (decided, context.decided_us),
         None => (shared.clock.time(), now_us),
     };
-    // Dated by its beginning.
+    // The line is dated at the start of the request.
     let wall_ms = at.wall.0.saturating_sub(at_us.saturating_sub(context.began_us) / 1000);
     let since = |from: u64, to: u64| if to > 0 { to.saturating_sub(from) } else { 0 };
     let route = context.route.and_then(|route| context.snapshot.plan.compiled.routes.get(route));
@@ -251,7 +251,7 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
         None => word(line, r#","key_id":"#, None),
     }
     word(line, r#","route":"#, route.map(|route| route.name.as_str()));
-    // What is not a token is no method.
+    // A method is an HTTP token, so it needs no escaping.
     word(line, r#","method":"#, Some(context.method.as_str()));
     let path = path(context);
     let cut = (0..=PATH_BYTES_MAX.min(path.len())).rev().find(|end| path.is_char_boundary(*end)).unwrap_or(0);
@@ -296,23 +296,24 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     line.extend_from_slice(b"}\n");
 }
 
-/// The path, without the secret of a key that a client has put into it, and without what masks of its route look for.
+/// The path for the log, without any key secret that a client put into it and without values that the route's masks
+/// match.
 fn path(context: &RequestContext) -> Cow<'_, str> {
     let path = context.path();
     if context.stage == Stage::Route && path.contains('%') {
-        // It may have been refused before its escapes were looked at.
+        // The request may have been rejected before its percent-escapes were normalized.
         let decoded = percent_decode_str(path).decode_utf8_lossy();
         if let Cow::Owned(cut) = credential::without_secrets(&decoded) {
             return Cow::Owned(cut);
         }
     }
     let path = credential::without_secrets(path);
-    // Who reads logs is no caller who may see more than others.
+    // All masks apply: readers of the log are exempt from none.
     let masks = context.route().and_then(|route| route.masks.as_ref());
     masks.and_then(|masks| masks.logged(&path)).map_or(path, Cow::Owned)
 }
 
-/// The limit that decided, or came nearest to it, and those in shadow that would have refused.
+/// Appends the limit that rejected the request or came closest, and the shadow limits that would have rejected it.
 fn limits(line: &mut Vec<u8>, context: &RequestContext) {
     let limits = context.limits();
     match limits.and_then(|limits| context.limited.decided_by(limits)) {
@@ -332,7 +333,7 @@ fn limits(line: &mut Vec<u8>, context: &RequestContext) {
     }
 }
 
-/// What the call has cost of each limit that it tells of.
+/// Appends the call's cost for each metered limit.
 fn costs<'l>(line: &mut Vec<u8>, used: impl Iterator<Item = (&'l str, u64)>) {
     line.extend_from_slice(b",\"cost\":{");
     for (place, (label, used)) in used.enumerate() {
@@ -345,7 +346,7 @@ fn costs<'l>(line: &mut Vec<u8>, used: impl Iterator<Item = (&'l str, u64)>) {
     line.push(b'}');
 }
 
-/// A name or a word of this program, which needs no escapes, behind what stands before it; or `null`.
+/// Appends `before`, then either `null` or a quoted name or keyword that needs no escaping.
 #[inline(always)]
 fn word(line: &mut Vec<u8>, before: &str, word: Option<&str>) {
     line.extend_from_slice(before.as_bytes());
@@ -359,7 +360,7 @@ fn word(line: &mut Vec<u8>, before: &str, word: Option<&str>) {
     }
 }
 
-/// Any text, with JSON's own escapes: a line stays one line whatever a client sends.
+/// Appends `before` and arbitrary text with JSON escapes, so that a line stays one line whatever a client sends.
 fn text(line: &mut Vec<u8>, before: &str, text: &str) {
     if !text.bytes().any(|byte| matches!(byte, b'"' | b'\\' | 0..0x20 | 0x7f)) {
         return word(line, before, Some(text));
@@ -424,7 +425,7 @@ mod tests {
         assert_eq!(timed(951_782_400_001), "2000-02-29T00:00:00.001Z");
         assert_eq!(timed(951_782_400_987), "2000-02-29T00:00:00.987Z");
         assert_eq!(timed(951_782_399_999), "2000-02-28T23:59:59.999Z");
-        // Beyond what can be said.
+        // Outside the range of timestamps.
         assert_eq!(timed(u64::MAX), "1970-01-01T00:00:00.615Z");
     }
 

@@ -1,6 +1,6 @@
-//! The numbers of the data plane. Every handle is made once and kept, and every histogram belongs to one worker: two
-//! threads on one series would cost more than the rest of the record. Label values are bounded: names of routes, known
-//! status codes, numbers of workers.
+//! The metrics of the data plane. Every handle is created once and kept. Every histogram belongs to one worker, because
+//! contention on one series would cost more than the rest of the recording. Label values are bounded: route names,
+//! known status codes, worker indices.
 
 use crate::{caching::CacheUse, context::RequestContext};
 use http::StatusCode;
@@ -10,17 +10,17 @@ use parking_lot::Mutex;
 /// Counts the requests of one route.
 pub(crate) struct RouteMeter {
     route: String,
-    /// By status and decision; made when first needed. A handful, so a list is quickest.
+    /// Counters by status and decision, created on first use. There are only a few, so a list is fastest.
     requests: Mutex<Vec<(u16, bool, Counter)>>,
     duration: Histogram,
 }
 
-/// What alerts compare with all requests is there before the first of it: a counter that begins with 1 has not grown.
+/// Series that alerts compare with the total are created at zero, because a counter that starts at 1 shows no increase.
 const REQUESTS_FROM_START: [(u16, bool); 6] =
     [(200, true), (502, true), (504, true), (401, false), (403, false), (429, false)];
 
 impl RouteMeter {
-    /// Requests without a route have the empty name, which no route can have.
+    /// Unrouted requests use the empty name, which no route can have.
     pub(crate) fn new(route: &str, worker: usize) -> Self {
         let duration =
             histogram!("quorate_request_duration_seconds", "route" => route.to_owned(), "worker" => worker.to_string());
@@ -51,17 +51,17 @@ impl RouteMeter {
     }
 }
 
-/// Counts what one upstream does with the requests of one worker.
+/// The metrics of one worker's requests to one upstream.
 pub(crate) struct UpstreamMeter {
     upstream: String,
     duration: Histogram,
     in_flight: Gauge,
     unanswered: Counter,
-    /// By status; made when first needed.
+    /// Counters by status, created on first use.
     answers: Mutex<Vec<(u16, Counter)>>,
 }
 
-/// Answers that an upstream can give, whose counters are there before the first of them.
+/// The upstream statuses whose counters are created at zero.
 const ANSWERS_FROM_START: [u16; 3] = [200, 500, 503];
 
 impl UpstreamMeter {
@@ -81,7 +81,7 @@ impl UpstreamMeter {
         counter!("quorate_upstream_requests_total", "upstream" => upstream.to_owned(), "status" => status)
     }
 
-    /// An answer has begun, so long after its request was sent.
+    /// Records a response that began `latency_us` after its request was sent.
     pub(crate) fn answered(&self, status: u16, latency_us: u64) {
         self.duration.record(seconds(latency_us));
         let mut answers = self.answers.lock();
@@ -94,7 +94,7 @@ impl UpstreamMeter {
         answers.push((status, counter));
     }
 
-    /// A request was taken and not answered.
+    /// Counts a request that got no response.
     pub(crate) fn unanswered(&self) {
         self.unanswered.increment(1);
     }
@@ -105,7 +105,7 @@ impl UpstreamMeter {
 }
 
 impl Drop for UpstreamMeter {
-    /// An upstream that is gone has no requests.
+    /// Resets the in-flight gauge, because a removed upstream has no requests.
     fn drop(&mut self) {
         self.in_flight.set(0);
     }
@@ -126,13 +126,13 @@ impl CacheMeter {
     }
 }
 
-/// Counts what a limit does.
+/// The counters of one limit.
 pub(crate) struct LimitMeter {
-    /// Requests that it refused; in shadow, that it would have refused.
+    /// Requests that the limit rejected or, for a shadow limit, would have rejected.
     pub(crate) refused: Counter,
-    /// Requests for which the node got no allowance; in shadow, that could not be counted.
+    /// Requests for which the node got no allowance or, for a shadow limit, that could not be counted.
     pub(crate) unavailable: Counter,
-    /// Requests that shared a bucket because too many subjects have one of their own.
+    /// Requests that used the overflow bucket because too many subjects have their own.
     pub(crate) overflowed: Counter,
 }
 
@@ -148,18 +148,18 @@ impl LimitMeter {
     }
 }
 
-/// How long the stages of a request take, and what goes through.
+/// The metrics for stage durations, body bytes and rejections.
 pub(crate) struct StageMeters {
     decide: Histogram,
     limit: Histogram,
     upstream: Histogram,
     bytes_in: Counter,
     bytes_out: Counter,
-    /// By problem and reason, both of which are words of this program; made when first needed.
+    /// Counters by problem and reason, created on first use. Both labels are constants of this program.
     rejections: Mutex<Vec<(&'static str, &'static str, Counter)>>,
 }
 
-/// What alerts and dashboards ask for, with the labels that it mostly has.
+/// Creates at zero the counters that alerts and dashboards query, with their most common labels.
 fn count_from_zero() {
     for (problem, reason) in [
         ("unauthenticated", "no-credential"),
@@ -238,7 +238,7 @@ impl StageMeters {
     }
 }
 
-/// As the log and the metrics name the decision.
+/// The name of the decision in the log and the metrics.
 pub(crate) const fn decision(admitted: bool) -> &'static str {
     if admitted { "allowed" } else { "refused" }
 }

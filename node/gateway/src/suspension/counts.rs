@@ -1,25 +1,26 @@
-//! Refusals that this node has seen and not told the cluster of yet. Most callers are refused once or twice, and cost the
+//! Rejections that this node has not reported to the cluster yet. Most callers are rejected once or twice and cost the
 //! cluster nothing.
 //!
-//! Callers are kept in two generations, as [`crate::limit`] keeps its slots: what is used moves to the young one, and the old one
-//! is dropped after a while, or when there are too many callers. Then those who were refused lately stay.
+//! Callers are kept in two generations, like the slots in [`crate::limit`]. Using an entry moves it to the young
+//! generation. The old one is dropped after 15 minutes, or when there are too many callers, so recently rejected
+//! callers stay.
 
 use machine::{Name, suspension::Suspended};
 use resources::compile::CompiledSuspension;
 use std::collections::{HashMap, VecDeque};
 
-/// How long a caller is remembered at the least.
+/// How long a generation lasts, unless it fills up first.
 const GENERATION_US: u64 = 15 * 60 * 1_000_000;
-/// Callers of one generation: together a few megabytes.
+/// Maximum callers in one generation: a few megabytes in total.
 const CALLERS_MAX: usize = 5_000;
-/// Credentials of one address that are remembered, the last ones.
+/// How many of the most recent credentials are remembered for each address.
 const CREDENTIALS_MAX: usize = 32;
-/// Callers of whom the cluster is told in a minute who were not known to it. Each has a bucket in the cluster's state for some
-/// minutes, so this bounds what an attacker with many addresses can fill of the log and of the node's ledger.
+/// Maximum new callers reported to the cluster per minute. Each gets a bucket in the cluster's state for some minutes,
+/// so this bounds how much of the log and of the node's ledger an attacker with many addresses can fill.
 const NEW_PER_MINUTE_MAX: u32 = 6_000;
 const MINUTE_US: u64 = 60 * 1_000_000;
 
-/// Refusals of callers, by rule.
+/// Rejection counts, by rule and caller.
 #[derive(Default)]
 pub(crate) struct RejectionCounts {
     young: CountsByCaller,
@@ -32,28 +33,28 @@ pub(crate) struct RejectionCounts {
 
 type CountsByCaller = HashMap<(Name, Suspended), CallerRejections>;
 
-/// A request that was refused.
+/// A rejected request.
 pub(super) struct RejectedRequest {
-    /// Whose.
+    /// The caller that the rejection counts against.
     pub(super) who: Suspended,
-    /// The credential that it showed, if each counts only once.
+    /// The credential that the request presented, if each credential counts only once.
     pub(super) once_per: Option<[u8; 16]>,
 }
 
 #[derive(Default)]
 struct CallerRejections {
-    /// Not told yet.
+    /// Rejections not yet reported to the cluster.
     untold: u64,
     is_known: bool,
     credentials: VecDeque<[u8; 16]>,
 }
 
-/// The cluster is told of too many callers already.
+/// Too many new callers have already been reported to the cluster in this minute.
 #[derive(Debug, PartialEq, Eq)]
 pub(super) struct TooManyCallers;
 
 impl RejectionCounts {
-    /// Counts a refusal. How many to tell the cluster of now; 0 for none.
+    /// Counts a rejection. Returns how many rejections to report to the cluster now, or 0 for none.
     pub(super) fn count(
         &mut self,
         rule: &CompiledSuspension,
@@ -64,7 +65,7 @@ impl RejectionCounts {
         if age_us > GENERATION_US || self.young.len() >= CALLERS_MAX {
             self.old = std::mem::take(&mut self.young);
             if age_us > 2 * GENERATION_US {
-                // For a whole generation no request was refused.
+                // No request was rejected for a whole generation.
                 self.old.clear();
             }
             self.since_us = now_us;
@@ -143,7 +144,7 @@ mod tests {
         assert_eq!([told(3 * GENERATION_US), told(5 * GENERATION_US + 9), told(8 * GENERATION_US)], [2, 0, 0]);
     }
 
-    /// A flood of addresses forgets the oldest, and tells the cluster of a bounded number.
+    /// Under a flood of addresses the oldest are dropped, and only a bounded number is reported to the cluster.
     #[test]
     fn many_callers_are_bounded() {
         let (mut counts, rule) = (RejectionCounts::default(), rule(1));

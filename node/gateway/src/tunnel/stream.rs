@@ -1,5 +1,6 @@
-//! WebSockets over one stream of HTTP/2 (RFC 8441). The client asks by `CONNECT` and shows no key, so the gateway makes the request of
-//! HTTP/1.1 that this stands for, which passes the same stages, and checks the upstream's answer to its own key.
+//! WebSockets over one HTTP/2 stream (RFC 8441). The client sends `CONNECT` without a `Sec-WebSocket-Key`. The gateway
+//! converts that into the equivalent HTTP/1.1 request, which passes the usual stages, and checks the upstream's
+//! response against a key of its own.
 
 use super::{GOODBYE_TIMEOUT, NegotiatedUpgrade, Tunnel, write_upgrade};
 use crate::{context::RequestContext, random::Random};
@@ -13,20 +14,21 @@ use hyper_util::rt::TokioIo;
 use std::{pin::pin, sync::Arc, time::Duration};
 use tokio::{io::AsyncWriteExt, time::timeout};
 
-/// How long the client's stream may take to be handed over: its task only has to run.
+/// Timeout for handing over the client's stream, which only needs its task to run.
 const UPGRADE_TIMEOUT: Duration = Duration::from_secs(5);
-/// What an upstream adds to a key before it takes the hash (RFC 6455, section 1.3).
+/// The suffix that an upstream appends to the key before hashing it (RFC 6455, section 1.3).
 const KEY_SUFFIX: &str = "258EAFA5-E914-47DA-95CA-C5AB0DC85B11";
 
 /// The stream of a client that wants a WebSocket.
 pub(crate) struct StreamUpgrade {
     client: OnUpgrade,
-    /// What the upstream must say that agrees.
+    /// The `Sec-WebSocket-Accept` value expected from the upstream.
     accept: String,
 }
 
 impl StreamUpgrade {
-    /// Makes the request of HTTP/1.1 for which a `CONNECT` stands. None if it is none for a WebSocket.
+    /// Converts a `CONNECT` into the equivalent HTTP/1.1 upgrade request. `None` if it is not a `CONNECT` for a
+    /// WebSocket.
     pub(crate) fn read(parts: &mut Parts, random: &Random) -> Option<Box<Self>> {
         if parts.method != Method::CONNECT || parts.extensions.get::<Protocol>()?.as_str() != "websocket" {
             return None;
@@ -39,7 +41,7 @@ impl StreamUpgrade {
         Some(Box::new(Self { client, accept: accept_of(&key) }))
     }
 
-    /// Makes the upstream's agreement the answer to a `CONNECT`.
+    /// Checks the upstream's upgrade response, and converts it into the response to the `CONNECT`.
     pub(crate) fn accept<B>(&self, response: &mut Response<B>) -> Result<(), Rejection> {
         let headers = response.headers_mut();
         if headers.remove(header::SEC_WEBSOCKET_ACCEPT).is_none_or(|accept| accept != self.accept) {
@@ -51,7 +53,7 @@ impl StreamUpgrade {
         Ok(())
     }
 
-    /// Carries the WebSocket to its end, in a task of its own: other streams of the connection go on.
+    /// Runs the WebSocket to its end in its own task, so that other streams of the connection continue.
     pub(crate) fn carry(self: Box<Self>, context: Box<RequestContext>, agreed: NegotiatedUpgrade) {
         tokio::spawn(async move {
             let worker = Arc::clone(&context.connection.worker);
@@ -60,7 +62,7 @@ impl StreamUpgrade {
             let mut client = TokioIo::new(client);
             let mut closing = pin!(worker.shared.draining.closing().fuse());
             std::future::poll_fn(|cx| {
-                // The tunnel itself looks whether the node drains. This wakes it.
+                // The tunnel itself checks whether the node is draining. This poll only registers the waker.
                 let _ = closing.as_mut().poll(cx);
                 tunnel.poll(&mut client, cx)
             })

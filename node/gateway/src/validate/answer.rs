@@ -1,5 +1,5 @@
-//! Whether an answer of the upstream is what the description of its API says. Where that is only reported, the answer passes as it
-//! comes and is looked at when its last byte has passed. Where wrong answers are blocked, it is read as a whole first.
+//! Validates upstream responses against the API description. In report mode a response streams through and is checked
+//! after its last byte. In block mode the whole response is buffered and checked first.
 
 use super::{HeldBytes, SHORT_BYTES_MAX, check_json, media_type};
 use crate::{caching::CacheUse, context::RequestContext, forward::UpstreamResponse, worker::Shared};
@@ -11,42 +11,42 @@ use resources::compile::{CompiledRoute, RequestRules, RouteValidation};
 use std::sync::{Arc, atomic::Ordering};
 use validation::{BodyRule, BodySchema, InvalidBody};
 
-/// How often the log tells of a wrong answer. All are counted.
+/// Minimum interval between log messages about invalid responses. The metrics count all of them.
 const TOLD_INTERVAL_US: u64 = 1_000_000;
 
-/// What the description says of an answer by its head.
+/// What the API description requires of a response, given its head.
 enum ExpectedResponse {
-    /// Nothing, or nothing that could be checked.
+    /// There is no requirement that can be checked.
     Anything,
-    /// Its body must be this.
+    /// The body must match this schema.
     Json(Arc<BodySchema>),
-    /// It is wrong: why, in one word.
+    /// The response is invalid, for this one-word reason.
     Nothing(&'static str),
 }
 
-/// What an answer belongs to, for the log and the metrics.
+/// Identifies a response in the log and the metrics.
 struct AnswerPlace {
     shared: Arc<Shared>,
     route: String,
     method: Method,
-    /// As the document has it: `/orders/{id}`.
+    /// The path template from the API description: `/orders/{id}`.
     path: String,
     status: StatusCode,
     mode: &'static str,
 }
 
-/// Looks at an answer that passes.
+/// Validates a response as it streams through.
 pub(crate) struct AnswerCheck {
     place: AnswerPlace,
     schema: Arc<BodySchema>,
     body: Vec<u8>,
     held: HeldBytes,
     bytes_max: usize,
-    /// What its head says: with the last of these bytes it may be dropped.
+    /// The declared `Content-Length`. The body may be dropped as soon as that many bytes have passed.
     length: Option<usize>,
 }
 
-/// What looks at an answer on its way, where wrong ones are reported. Stored answers were looked at when they came.
+/// Creates the streaming check of a response in report mode. Cached responses were checked when they were fetched.
 pub(crate) fn observe<B: Body>(
     context: &RequestContext,
     route: &CompiledRoute,
@@ -73,10 +73,10 @@ pub(crate) fn observe<B: Body>(
     }
 }
 
-/// Checks an answer as a whole before its client gets any of it, where wrong ones are blocked.
+/// In block mode, checks a whole response before the client receives any of it.
 ///
 /// # Errors
-/// If it is not what the document describes, or does not come: why, in one word.
+/// A one-word reason if the response does not match the API description or does not arrive.
 pub(crate) async fn check_answer(
     context: &RequestContext,
     route: &CompiledRoute,
@@ -94,7 +94,7 @@ pub(crate) async fn check_answer(
         }
     };
     let held = HeldBytes::new(&place.shared.held_bodies, context.counted_client());
-    // One byte more says that there is more.
+    // Read one extra byte to detect a body over the limit.
     let bytes_max = usize::try_from(validation.bytes_max).unwrap_or(usize::MAX).saturating_add(1);
     let (body, is_whole) = answer.read_begin(bytes_max, held).await?;
     if !is_whole {
@@ -111,7 +111,8 @@ pub(crate) async fn check_answer(
     }
 }
 
-/// What the document says of an answer, and where. None if it does not know the request, which is told elsewhere.
+/// What the API description requires of a response, and the labels for reporting it. `None` if the description does not
+/// cover the request, which is reported elsewhere.
 fn expected<B: Body>(
     context: &RequestContext,
     route: &CompiledRoute,
@@ -129,7 +130,7 @@ fn expected<B: Body>(
         status,
         mode: if answers.reports { "report" } else { "block" },
     };
-    // It says of an answer that the client has already what that was.
+    // A 304 only refers to a response that the client already has.
     if status == StatusCode::NOT_MODIFIED {
         return Some((place, ExpectedResponse::Anything));
     }
@@ -149,7 +150,7 @@ fn expected<B: Body>(
     Some((place, expected))
 }
 
-/// None if it could not be found out.
+/// Validates a body. Returns `None` if the check could not be run.
 async fn check(shared: &Arc<Shared>, schema: Arc<BodySchema>, body: Bytes) -> Option<Result<(), InvalidBody>> {
     if body.len() <= SHORT_BYTES_MAX {
         return Some(schema.check(&body));
@@ -164,7 +165,7 @@ async fn check(shared: &Arc<Shared>, schema: Arc<BodySchema>, body: Bytes) -> Op
 }
 
 impl AnswerCheck {
-    /// Takes the next piece as it came. None if nothing more is to be seen of the answer.
+    /// Buffers the next chunk as the upstream sent it. Returns `None` if the check needs no more of the response.
     pub(crate) fn see(mut self: Box<Self>, data: &[u8]) -> Option<Box<Self>> {
         if self.body.len() + data.len() > self.bytes_max {
             self.place.tell("too-long-to-check", None);
@@ -182,7 +183,7 @@ impl AnswerCheck {
         Some(self)
     }
 
-    /// The answer has passed as a whole.
+    /// Validates the body after the whole response has passed.
     pub(crate) fn finish(self) {
         let Self { place, schema, body, held, .. } = self;
         let body = Bytes::from(body);
@@ -202,7 +203,7 @@ impl AnswerCheck {
 }
 
 impl AnswerPlace {
-    /// Counts a wrong answer, and tells of it in the log.
+    /// Counts an invalid response, and logs it unless another was logged within the last second.
     fn tell(&self, reason: &'static str, invalid: Option<&InvalidBody>) {
         let Self { shared, route, method, path, status, mode } = self;
         counter!("quorate_invalid_responses_total", "route" => route.clone(), "mode" => *mode, "reason" => reason)

@@ -1,17 +1,17 @@
-//! Memory for bodies that are held as a whole: bounded for the node, and for each client by what the node has left. So the
-//! first client can take much, and many together still leave room for the next.
+//! The memory budget for fully buffered bodies. The node has a fixed bound, and each client may use a fraction of what
+//! is still free. So the first client can use a lot, and many clients together still leave capacity for the next.
 
 use parking_lot::Mutex;
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
-/// What a node holds of all such bodies, if it has memory enough.
+/// Maximum total of buffered bodies on a node with enough memory.
 const BYTES_MAX: usize = 256 * 1024 * 1024;
-/// The part of the node's memory that they may take.
+/// Buffered bodies may use at most the node's memory divided by this.
 const MEMORY_PART: u64 = 8;
-/// A client may hold this part of what is free.
+/// One client may use at most the free budget divided by this.
 const CLIENT_PART: usize = 4;
 
-/// What is held on this node.
+/// The node's budget for buffered bodies, and its current use.
 pub(crate) struct HeldBodies {
     bytes_max: usize,
     held: Mutex<BufferUsage>,
@@ -23,16 +23,16 @@ struct BufferUsage {
     clients: HashMap<IpAddr, usize>,
 }
 
-/// Room for one body; it comes back when this is dropped.
+/// The budget reserved for one body, which is released on drop.
 pub(crate) struct HeldBytes {
     bodies: Arc<HeldBodies>,
-    /// None for a proxy that does not say for whom it asks.
+    /// `None` for a trusted proxy that does not name the client.
     client: Option<IpAddr>,
     bytes: usize,
 }
 
 impl HeldBodies {
-    /// `memory_bytes_max` is what the node may use for everything.
+    /// `memory_bytes_max` is the node's total memory limit.
     pub(crate) fn new(memory_bytes_max: u64) -> Self {
         let part = usize::try_from(memory_bytes_max / MEMORY_PART).unwrap_or(usize::MAX);
         Self { bytes_max: part.min(BYTES_MAX), held: Mutex::default() }
@@ -44,7 +44,7 @@ impl HeldBytes {
         Self { bodies: Arc::clone(bodies), client, bytes: 0 }
     }
 
-    /// Takes room for so many bytes more. False if there is none: then none is taken.
+    /// Reserves `bytes` more. Returns false, and reserves nothing, if the budget does not allow it.
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
         let mut held = self.bodies.held.lock();
         let Some(free) = self.bodies.bytes_max.checked_sub(held.bytes.saturating_add(bytes)) else { return false };

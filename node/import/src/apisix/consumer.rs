@@ -1,4 +1,4 @@
-//! Consumers of APISIX and the SHA-256 of their keys.
+//! Imports APISIX consumers and the SHA-256 hashes of their keys.
 
 use crate::{
     draft::{Draft, Section},
@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 
 /// Reads all consumers.
 pub fn read(draft: &mut Draft, root: Lookup<'_>) {
-    // Credentials can stand beside their consumer, under `jack/credentials/one`.
+    // Credentials may be separate entries with ids like `jack/credentials/one`.
     let mut credentials: BTreeMap<String, Vec<Lookup<'_>>> = BTreeMap::new();
     for node in root.get("consumers").maps().into_iter().chain(root.get("credentials").maps()) {
         if let Some(owner) =

@@ -1,5 +1,5 @@
-//! What the plugins of APISIX do, as fields of a route, limits and policies. One that could refuse requests and has no
-//! counterpart closes the route; so does one that is not known here.
+//! Translates APISIX plugins into route fields, limits and policies. A route is closed if it has an unknown plugin, or
+//! one that could reject requests and has no equivalent.
 
 use crate::{
     cors::{self, CorsDraft},
@@ -31,7 +31,8 @@ fn identifies(name: &str) -> bool {
     ["-auth", "openid-connect", "authz-", "wolf-rbac", "opa"].iter().any(|part| name.contains(part))
 }
 
-/// Adds to a route what its plugins do: first whom it lets in, because limits count by the caller only where there is one.
+/// Applies a route's plugins. Authentication plugins come first, because limits can count per caller only on
+/// authenticated routes.
 pub fn apply_all(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDraft) {
     let (identifying, others): (Vec<&PluginUse<'_>>, Vec<&PluginUse<'_>>) =
         plugins.iter().partition(|plugin| identifies(&plugin.name));
@@ -71,7 +72,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, name: &str, config: Looku
             plugin.close(draft, route, text);
         }
         "basic-auth" => plugin.close(draft, route, UnsupportedFeature::BasicAuthentication.as_str()),
-        // Any of several, as a list of methods here.
+        // Any one of several methods, which maps to a list of methods.
         "multi-auth" => {
             for (name, config) in
                 config.get("auth_plugins").maps().into_iter().flat_map(|one| one.entries().collect::<Vec<_>>())
@@ -143,7 +144,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     }
 }
 
-/// Texts with commas between their words; all that is not said is permitted.
+/// Translates the `cors` plugin. Its lists are comma-separated strings, and omitted ones allow everything.
 fn cors(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let words = |field: &str| cors::words(&plugin.config.get(field).text().unwrap_or_default());
     let by_expression = plugin.config.get("allow_origins_by_regex").is_there();
@@ -191,7 +192,7 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let (rule, is_of_node) = if plugin.name == "limit-count" {
         let (count, seconds) = (config.get("count").number(), config.get("time_window").number());
         let rule = count.zip(seconds).and_then(|(count, seconds)| Allowed { count, seconds }.rule());
-        // It counts on each node by itself unless there is a Redis.
+        // Without Redis, APISIX counts per node.
         (rule, config.get("policy").text().is_none_or(|policy| policy == "local"))
     } else {
         let rate = config.get("rate").number().unwrap_or_default();
@@ -213,7 +214,7 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     }
 }
 
-/// Consumers and their groups that may or may not.
+/// Translates the allow and deny lists of consumers or consumer groups.
 fn restrict(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
     let kind = config.get("type").text().unwrap_or_else(|| "consumer_name".to_owned());

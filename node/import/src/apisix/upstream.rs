@@ -1,4 +1,4 @@
-//! Upstreams of APISIX: nodes with weights, in one of two notations.
+//! Imports APISIX upstreams: weighted nodes, in either of two notations.
 
 use crate::{
     draft::{Draft, Section},
@@ -8,15 +8,15 @@ use crate::{
 };
 use serde_json::{Map, Value, json};
 
-/// How long APISIX waits for an answer, unless it is told otherwise.
+/// APISIX's default read timeout.
 const READ_TIMEOUT: &str = "60s";
-/// The most attempts that an upstream may be given.
+/// Maximum `retries` that an upstream accepts.
 const RETRIES_MAX: u64 = 5;
 
-/// The name of the upstream for this one; routes with the same share it.
+/// Imports an upstream and returns its name. Routes with identical upstreams share one.
 ///
 /// # Errors
-/// Why there is no counterpart.
+/// The reason why the upstream has no equivalent.
 pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str) -> Result<String, &'static str> {
     if node.get("discovery_type").is_there() || node.get("service_name").is_there() {
         return Err("targets of service discovery are not in the file: name them, or a DNS name that leads to them");
@@ -87,7 +87,7 @@ pub fn read(draft: &mut Draft, node: Lookup<'_>, route: &str) -> Result<String, 
     Ok(draft.shared(Section::Upstreams, &name, Value::Object(fields), remarks))
 }
 
-/// `{ "10.0.0.5:80": 1 }` or `[{ host: 10.0.0.5, port: 80, weight: 1 }]`, without those of weight 0.
+/// Parses `{ "10.0.0.5:80": 1 }` or `[{ host: 10.0.0.5, port: 80, weight: 1 }]`. Drops nodes with weight 0.
 fn nodes(node: Lookup<'_>) -> Vec<(String, u64)> {
     let listed = node.maps().into_iter().filter_map(|one| {
         let host = one.get("host").text()?;
@@ -118,7 +118,7 @@ fn health(active: Lookup<'_>) -> Option<Value> {
     Some(Value::Object(fields))
 }
 
-/// Seconds, perhaps with a fraction, as a duration; none for 0.
+/// Converts possibly fractional seconds to a duration string. `None` for 0.
 pub fn seconds(text: &str) -> Option<String> {
     let (whole, fraction) = text.split_once('.').unwrap_or((text, ""));
     let fraction: String = fraction.chars().chain("000".chars()).take(3).collect();

@@ -1,30 +1,30 @@
-//! Whom a route lets in, and the policies that say it.
+//! A route's access rules, and the policies that express them.
 
 use crate::network;
 use serde_json::{Map, Value, json};
 use std::fmt::Write;
 
-/// Whom a route lets in: every caller, unless something is said.
+/// A route's access rules. The default admits every caller.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Guard {
-    /// How callers are identified: `api_key`, `token`, `client_certificate`. None for an open route.
+    /// Authentication methods: `api_key`, `token`, `client_certificate`. Empty for an open route.
     pub methods: Vec<String>,
-    /// Where their keys stand.
+    /// The headers that carry API keys.
     pub key_headers: Vec<String>,
-    /// Who may: `Role::"partner"`. All that are identified, if none is named.
+    /// Allowed principals, such as `Role::"partner"`. Empty allows every authenticated caller.
     pub allowed: Vec<String>,
-    /// Who may not.
+    /// Denied principals.
     pub denied: Vec<String>,
-    /// Networks from which alone callers may come.
+    /// If not empty, callers must come from one of these networks.
     pub allowed_networks: Vec<String>,
-    /// Networks from which they may not.
+    /// Networks from which callers are denied.
     pub denied_networks: Vec<String>,
-    /// What protected it has no counterpart.
+    /// The route rejects all requests, because its original protection has no equivalent.
     pub is_closed: bool,
 }
 
 impl Guard {
-    /// Why policies cannot say it, if they cannot.
+    /// The reason why policies cannot express these rules, if any.
     pub fn is_beyond_policies(&self) -> Option<&'static str> {
         let lists = [&self.allowed_networks, &self.denied_networks];
         if lists.iter().any(|list| !list.is_empty() && network::in_any(list).is_none()) {
@@ -36,10 +36,10 @@ impl Guard {
         )
     }
 
-    /// Adds what the route says of it.
+    /// Adds the authentication and policy fields to a route.
     pub fn write(&self, fields: &mut Map<String, Value>) {
         if self.methods.is_empty() {
-            // A closed route identifies callers, because policies judge no others.
+            // A closed route must authenticate, because policies are evaluated only for authenticated callers.
             if !self.is_closed {
                 fields.insert("authenticate".to_owned(), json!(["none"]));
             }
@@ -56,12 +56,12 @@ impl Guard {
         }
     }
 
-    /// Whether more is asked of callers than to be identified.
+    /// Whether there are conditions beyond authentication.
     fn has_conditions(&self) -> bool {
         [&self.allowed, &self.denied, &self.allowed_networks, &self.denied_networks].iter().any(|list| !list.is_empty())
     }
 
-    /// The policy for a route of this name; none if it needs none.
+    /// The policy for the named route; `None` if it needs none.
     pub fn policy(&self, route: &str) -> Option<String> {
         if self.is_closed || self.methods.is_empty() || !self.has_conditions() {
             return None;

@@ -1,29 +1,29 @@
-//! Protected routes that have no counterpart: whether an open route takes their requests instead.
+//! Checks whether an open route now receives the requests of a protected route that could not be imported.
 
 use super::{Draft, PathClaim};
 use crate::{path, remark::RemarkKind};
 
-/// Routes that are looked at: each is compared with all that there are.
+/// Maximum omitted routes to check, because each is compared with every imported route.
 const LOST_MAX: usize = 1_000;
 
-/// A route that was protected, and that is not in the resource file.
+/// A protected route that was omitted from the resource file.
 #[derive(Clone, Debug)]
 pub struct LostRoute {
     pub name: String,
     pub line: u32,
-    /// None for any.
+    /// Empty means any host.
     pub hosts: Vec<String>,
-    /// Its paths as patterns; none if they are not known.
+    /// The path patterns; empty if they are unknown.
     pub patterns: Vec<String>,
 }
 
 impl Draft {
-    /// Remembers a route that is left out. Only at the end is it known which routes there are.
+    /// Records an omitted route. It is checked at the end, when all routes are known.
     pub fn lose(&mut self, route: LostRoute) {
         self.lost.push(route);
     }
 
-    /// Says which protected requests an open route takes now.
+    /// Reports omitted protected routes whose requests an open route may now receive.
     pub fn find_exposed(&mut self) {
         let lost = std::mem::take(&mut self.lost);
         if lost.len() > LOST_MAX {
@@ -38,7 +38,7 @@ impl Draft {
             };
             let mut heirs: Vec<_> = self.taken.iter().filter(fits).collect();
             if !lost.patterns.is_empty() {
-                // The most specific one gets them: by host, then by path.
+                // The most specific route receives the requests: by host, then by path.
                 heirs
                     .sort_by_key(|((host, shape), _)| (host.is_empty(), std::cmp::Reverse(shape.matches('/').count())));
                 heirs.truncate(1);

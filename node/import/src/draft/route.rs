@@ -1,5 +1,5 @@
-//! Routes of the draft: one of another gateway can become several, because a rewrite names parameters of all paths that
-//! share it.
+//! Routes in the draft. One source route can become several, because a route has a single rewrite whose parameters must
+//! exist in all its paths.
 
 use super::{Draft, DraftBody, DraftEntry, Guard, LostRoute, PathClaim, Section};
 use crate::{
@@ -10,27 +10,27 @@ use crate::{
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// A route as another gateway has it.
+/// A route as the source gateway defines it.
 #[derive(Clone, Debug, Default)]
 pub struct RouteDraft {
-    /// As it should be called.
+    /// The preferred name.
     pub name: String,
-    /// Where it stands in the configuration.
+    /// The route's line in the configuration.
     pub line: u32,
-    /// The included file in which it stands, if it is not the configuration's own.
+    /// The included file that defines the route; `None` for the main file.
     pub file: Option<Arc<str>>,
-    /// None for any.
+    /// Empty means any host.
     pub hosts: Vec<String>,
-    /// None for any.
+    /// Empty means any method.
     pub methods: Vec<String>,
     pub paths: Vec<PathRule>,
-    /// Whether it had others, which have no counterpart.
+    /// Whether some of the route's paths have no equivalent and were dropped.
     pub has_lost_paths: bool,
-    /// Empty if it had none.
+    /// Empty if the route has no upstream.
     pub upstream: String,
-    /// Instead of it: several, each with its weight.
+    /// Weighted upstreams, used instead of `upstream`.
     pub split: BTreeMap<String, u64>,
-    /// Instead of an upstream.
+    /// A response that is sent instead of calling an upstream.
     pub answer: Option<AnswerDraft>,
     /// The field `cors`.
     pub cors: Option<Value>,
@@ -47,7 +47,7 @@ pub struct RouteDraft {
     pub remarks: Vec<Remark>,
 }
 
-/// Headers that are set, or removed where there is no value.
+/// Headers to set, or to remove if the value is `None`.
 #[derive(Clone, Debug, Default)]
 pub struct HeaderEdits(pub BTreeMap<String, Option<String>>);
 
@@ -68,7 +68,7 @@ impl HeaderEdits {
 }
 
 impl Draft {
-    /// Adds a route, or says why it is not there.
+    /// Adds a route, or records why it is omitted.
     pub fn put_route(&mut self, mut route: RouteDraft) {
         if let Some(reason) = route.guard.is_beyond_policies() {
             route.guard.is_closed = true;
@@ -93,7 +93,7 @@ impl Draft {
             let rewrite = match &route.answer {
                 Some(AnswerDraft::Redirect { .. }) => Some(rule.target()),
                 Some(AnswerDraft::Fixed { .. }) => None,
-                // No request of a closed route arrives, so its upstream's paths do not matter.
+                // A closed route forwards no requests, so its rewrites do not matter.
                 None => rule.rewrite.clone().filter(|_| !route.guard.is_closed),
             };
             match parts.iter_mut().find(|(of, _)| *of == rewrite) {
@@ -101,7 +101,7 @@ impl Draft {
                 None => parts.push((rewrite, vec![rule.pattern.clone()])),
             }
         }
-        // What is below a path matters more than the path itself.
+        // The part that matches subpaths matters more than the exact path, so it comes first.
         parts.sort_by_key(|(_, patterns)| !patterns.iter().any(|pattern| pattern.contains("{*")));
         let mut remarks = std::mem::take(&mut route.remarks);
         for (index, (rewrite, patterns)) in parts.into_iter().enumerate() {
@@ -123,7 +123,7 @@ impl Draft {
         }
     }
 
-    /// Removes paths that a route before takes already: two such routes would be refused.
+    /// Removes paths that an earlier route already claims. Validation would reject the overlap.
     fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) {
         let hosts = if route.hosts.is_empty() { vec![String::new()] } else { route.hosts.clone() };
         let is_open = route.guard.methods.is_empty() && !route.guard.is_closed;
@@ -157,7 +157,7 @@ impl Draft {
         }
     }
 
-    /// Says something of a route as a whole.
+    /// Adds a remark about the whole route.
     fn say(&self, route: &mut RouteDraft, kind: RemarkKind, message: &str) {
         let mut remark = self.remark(kind, route.line, format!("{}: {message}", route.name));
         if let Some(file) = &route.file {
@@ -206,7 +206,7 @@ impl RouteDraft {
             }
         }
         self.guard.write(&mut fields);
-        // A closed route identifies callers, whatever the one before did; its limits would count nothing.
+        // A closed route authenticates callers whatever the original did, and its limits would count nothing.
         if !self.limits.is_empty() && !self.guard.is_closed {
             fields.insert("limits".to_owned(), json!(self.limits));
         }

@@ -1,4 +1,4 @@
-//! What a configuration of Kong holds, by what belongs together: entities are nested or refer to each other by name or id.
+//! Indexes a Kong configuration and links its entities, which are either nested or reference each other by name or id.
 
 use crate::{draft::Draft, lookup::Lookup, plugin::PluginUse, remark::RemarkKind};
 use std::collections::{BTreeMap, BTreeSet};
@@ -44,17 +44,18 @@ const OWNED: [&str; 9] = [
     "mtls_auth_credentials",
 ];
 
-/// All of it.
+/// An indexed Kong configuration.
 pub struct Config<'a> {
     pub root: Lookup<'a>,
     pub services: Vec<KongService<'a>>,
     pub routes: Vec<KongRoute<'a>>,
-    /// Plugins for everything.
+    /// Global plugins.
     pub plugins: Vec<PluginUse<'a>>,
     upstreams: BTreeMap<String, Lookup<'a>>,
-    /// Entities of sections of their own, by the name or id of what they belong to.
+    /// Entities from top-level sections, keyed by section and by their owner's name or id.
     owned: BTreeMap<(&'static str, String), Vec<Lookup<'a>>>,
-    /// Formats before 3.0 tell expressions from prefixes by their characters.
+    /// Whether regular expressions are explicitly marked. Formats before 3.0 distinguish them from prefixes by their
+    /// characters.
     marks_expressions: bool,
 }
 
@@ -65,7 +66,7 @@ pub struct KongService<'a> {
 
 pub struct KongRoute<'a> {
     pub node: Lookup<'a>,
-    /// Its place in the list of services.
+    /// Index into the list of services.
     pub service: Option<usize>,
     pub plugins: Vec<PluginUse<'a>>,
 }
@@ -145,7 +146,7 @@ impl<'a> Config<'a> {
         config
     }
 
-    /// The plugins that are in force for a route, one of each name: the nearest counts.
+    /// The plugins that apply to a route. For each name, the most specific definition wins.
     pub fn plugins_for<'s>(&'s self, route: &'s KongRoute<'a>) -> Vec<&'s PluginUse<'a>> {
         let service = route.service.and_then(|service| self.services.get(service));
         let of_service = service.map(|service| service.plugins.as_slice()).unwrap_or_default();
@@ -156,12 +157,12 @@ impl<'a> Config<'a> {
         found.into_values().collect()
     }
 
-    /// The upstream that the host of a service names, if there is one.
+    /// The upstream that a service's host refers to, if any.
     pub fn upstream(&self, name: &str) -> Option<Lookup<'a>> {
         self.upstreams.get(name).copied()
     }
 
-    /// Entities that belong to another one: nested in it, or in a section of their own that refers to it.
+    /// The entities that belong to `owner`: nested in it, or in a top-level section with a reference to it.
     pub fn owned(&self, section: &'static str, owner: Lookup<'a>) -> Vec<Lookup<'a>> {
         let names = ["name", "username", "custom_id", "id"].map(|key| owner.get(key).text());
         let mut found = owner.get(section).maps();
@@ -171,7 +172,7 @@ impl<'a> Config<'a> {
         found
     }
 
-    /// The expression of a path, if it is one.
+    /// The path's regular expression, or `None` if the path is a plain prefix.
     pub fn expression<'t>(&self, path: &'t str) -> Option<&'t str> {
         if self.marks_expressions {
             return path.strip_prefix('~');
@@ -185,7 +186,7 @@ fn plugins_of<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Vec<Plugi
     node.get("plugins").maps().into_iter().filter_map(|node| plugin(draft, node, owner)).collect()
 }
 
-/// A plugin that is in force for all callers.
+/// Reads a plugin. `None` if it is disabled or applies only to some consumers.
 fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<PluginUse<'a>> {
     let name = node.get("name").text()?;
     if node.get("enabled").truth() == Some(false) {

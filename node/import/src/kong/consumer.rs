@@ -1,4 +1,4 @@
-//! Consumers of Kong, their groups as roles, and the SHA-256 of their keys.
+//! Imports Kong consumers, their groups as roles, and the SHA-256 hashes of their keys.
 
 use super::config::Config;
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 };
 use serde_json::{Map, Value, json};
 
-/// Credentials of other kinds, and what to do instead.
+/// Credential types that are not imported, each with advice on what to do instead.
 const OTHER_CREDENTIALS: [(&str, &str); 5] = [
     ("basicauth_credentials", "passwords are not taken over: create a key for the consumer"),
     ("jwt_secrets", "tokens are verified by the keys that their issuer publishes: see docs/tokens.md"),

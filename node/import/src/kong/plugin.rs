@@ -1,5 +1,5 @@
-//! What the plugins of a route do, as fields of the route, limits and policies. A plugin that could refuse requests and has
-//! no counterpart closes the route; so does one that is not known here.
+//! Translates a route's plugins into route fields, limits and policies. A route is closed if it has an unknown plugin,
+//! or one that could reject requests and has no equivalent.
 
 mod answers;
 mod headers;
@@ -15,7 +15,7 @@ use crate::{
     remark::RemarkKind,
 };
 
-/// Plugins that do what the gateway does by itself, or what has no bearing on who is let through.
+/// Plugins whose function is built into the gateway, or that do not affect access control.
 const HARMLESS: [(&str, RemarkKind, &str); 19] = [
     ("prometheus", RemarkKind::Changed, "metrics are built in: docs/metrics.md"),
     ("file-log", RemarkKind::Changed, LOG),
@@ -45,16 +45,16 @@ pub fn protects(name: &str) -> bool {
     identity::is_known(name)
 }
 
-/// Whether a plugin answers in place of the service.
+/// Whether a plugin responds instead of the service.
 pub fn answers(name: &str) -> bool {
     matches!(name, "request-termination" | "redirect")
 }
 
-/// Adds to a route what its plugins do.
+/// Applies a route's plugins.
 pub fn apply_all(draft: &mut Draft, config: &Config<'_>, of: &KongRoute<'_>, route: &mut RouteDraft) {
     let plugins = config.plugins_for(of);
     identity::apply(draft, &plugins, route);
-    // Limits count by the caller only where there is one: the guard must be whole by then.
+    // Limits can count per caller only on authenticated routes, so the guard must be complete first.
     for plugin in &plugins {
         if !identity::is_known(&plugin.name) {
             apply(draft, plugin, route);

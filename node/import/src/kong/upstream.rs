@@ -1,4 +1,4 @@
-//! Services of Kong as upstreams, with the targets of the upstream that their host names.
+//! Imports Kong services as upstreams. If a service's host names a Kong upstream, that upstream's targets are used.
 
 use super::{
     config::{Config, KongService},
@@ -13,7 +13,7 @@ use crate::{
 use serde_json::{Map, Value, json};
 use url::Url;
 
-/// Fields of a service that are read here, or that mean nothing to a gateway.
+/// Service fields that are either imported or irrelevant to a gateway.
 const SERVICE_FIELDS: [&str; 21] = [
     "_comment",
     "name",
@@ -37,17 +37,17 @@ const SERVICE_FIELDS: [&str; 21] = [
     "tls_verify_depth",
     "ca_certificates",
 ];
-/// The most attempts that an upstream may be given.
+/// Maximum `retries` that an upstream accepts.
 const RETRIES_MAX: u64 = 5;
-/// How long Kong waits for an answer, unless a service says otherwise.
+/// Kong's default read timeout.
 const READ_TIMEOUT_MS: u64 = 60_000;
 
-/// Where a service leads.
+/// The destination of a service.
 #[derive(Default)]
 pub struct ServiceAddress {
     /// The name of the upstream.
     pub upstream: String,
-    /// What stands before the path of each request.
+    /// The prefix added to each request's path.
     pub path: String,
 }
 
@@ -59,7 +59,7 @@ struct KongServer {
     path: String,
 }
 
-/// The upstream for a service. None if there can be none: then the route is told why.
+/// Imports a service as an upstream. If that is impossible, adds a remark to the route and returns `None`.
 pub fn read(
     draft: &mut Draft,
     config: &Config<'_>,
@@ -128,7 +128,7 @@ pub fn read(
     Some(ServiceAddress { upstream, path: server.path })
 }
 
-/// Reads the address of a service, in one piece or in several.
+/// Parses a service's address, given either as `url` or as separate fields.
 fn server(node: Lookup<'_>) -> Result<KongServer, &'static str> {
     let of_protocol = |protocol: &str| match protocol {
         "http" | "ws" => Ok((false, false)),
@@ -174,7 +174,7 @@ fn targets(
                 say(RemarkKind::Missing, target.line(), message);
                 return None;
             }
-            // Kong's own port for targets.
+            // 8000 is Kong's default port for targets.
             let has_port = address.rsplit_once(':').is_some_and(|(_, port)| port.parse::<u16>().is_ok());
             Some((if has_port { address } else { format!("{address}:8000") }, weight))
         })
@@ -191,7 +191,7 @@ fn targets(
 fn balance(upstream: Lookup<'_>, name: &str, say: &mut impl FnMut(RemarkKind, u32, String)) -> Option<String> {
     let hash_on = upstream.get("hash_on").text().unwrap_or_default();
     match upstream.get("algorithm").text().as_deref() {
-        // It is the default there as least-busy is here, and rarely a choice.
+        // Round-robin is Kong's default and rarely a deliberate choice, so use the default here, least-busy.
         None | Some("round-robin" | "least-connections" | "latency") if hash_on.is_empty() || hash_on == "none" => None,
         _ => match hash_on.as_str() {
             "consumer" => Some("hash:consumer".to_owned()),
@@ -208,7 +208,7 @@ fn balance(upstream: Lookup<'_>, name: &str, say: &mut impl FnMut(RemarkKind, u3
     }
 }
 
-/// Active checks; Kong has none unless one of the intervals is above 0.
+/// Translates active health checks. Kong runs none unless one of the intervals is above 0.
 fn health(active: Lookup<'_>) -> Option<Value> {
     let interval = |state: &str| active.get(state).get("interval").text()?.parse::<f64>().ok().filter(|s| *s > 0.0);
     let seconds = interval("healthy").or_else(|| interval("unhealthy"))?;

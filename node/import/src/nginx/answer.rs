@@ -1,4 +1,4 @@
-//! `return`, and `rewrite` that answers with a redirect.
+//! Translates `return`, and `rewrite` directives that redirect.
 
 use super::{BlockScope, remark, syntax::Directive};
 use crate::{
@@ -9,10 +9,10 @@ use crate::{
 };
 use std::sync::Arc;
 
-/// Lets a route answer as `return` does. `server` is the first name of the server.
+/// Makes a route respond as `return` does. `server` is the server's first name.
 ///
 /// # Errors
-/// Why it has no counterpart.
+/// The reason why the directive has no equivalent.
 pub fn apply(
     draft: &mut Draft,
     scope: &BlockScope<'_>,
@@ -35,7 +35,8 @@ pub fn apply(
     if text.contains('$') {
         return Err("return: only answers that are the same for all requests have a counterpart".to_owned());
     }
-    // As nginx is installed all files without a known ending are a stream of bytes, which is not meant here.
+    // A stock nginx sets `application/octet-stream` for files with unknown extensions. That default is not meant for
+    // `return`.
     let content_type = scope.nearest_one("default_type").map(|one| one.word(0).to_owned());
     let content_type = content_type.filter(|one| !["text/plain", "application/octet-stream"].contains(&one.as_str()));
     let answer = AnswerDraft::fixed(status, content_type, text.to_owned());
@@ -43,7 +44,7 @@ pub fn apply(
     Ok(())
 }
 
-/// Whether `rewrite` answers with a redirect.
+/// Whether a `rewrite` redirects.
 pub fn redirects(rewrite: &Directive) -> bool {
     rewrite.word(1).contains("://") || matches!(rewrite.word(2), "redirect" | "permanent")
 }
@@ -51,12 +52,12 @@ pub fn redirects(rewrite: &Directive) -> bool {
 /// The route for a `rewrite` that redirects.
 ///
 /// # Errors
-/// Why it has no counterpart.
+/// The reason why the directive has no equivalent.
 pub fn redirect_route(rewrite: &Directive, hosts: &[String]) -> Result<RouteDraft, String> {
     let (expression, replacement) = (rewrite.word(0), rewrite.word(1));
     let wrong = || format!("rewrite {expression}: write redirect on a route for its paths");
     let (origin, target) = answer::split_origin(replacement);
-    // Two ways to write the whole path, of which groups of patterns know the part behind the slash.
+    // Normalize two idioms for the whole path, because a pattern's group captures only the part after the slash.
     let (expression, target) = match expression {
         "^(.*)$" | "^(.*)" => ("^/(.*)$", target.replace("$1", "/$1")),
         "^" | "^/" if target.ends_with("$request_uri?") => ("^/(.*)$", target.replace("$request_uri?", "/$1")),
@@ -64,7 +65,7 @@ pub fn redirect_route(rewrite: &Directive, hosts: &[String]) -> Result<RouteDraf
     };
     let found = regex::translate(expression).filter(|found| expression.starts_with('^') && !found.is_wider);
     let found = found.ok_or_else(wrong)?;
-    // A `?` at the end drops the query of the request, and one before it stands beside that.
+    // Unsupported: a trailing `?` drops the request's query, and a query in the target is combined with it.
     if target.contains('?') {
         return Err(wrong());
     }

@@ -1,9 +1,10 @@
-//! What is said of directives that are not read anywhere: most say how nginx works inside and mean nothing elsewhere.
+//! Remarks on directives that the importer does not handle. Most of them tune nginx's internals and mean nothing
+//! elsewhere.
 
 use super::{remark, syntax::Directive};
 use crate::{draft::Draft, later::UnsupportedFeature, remark::RemarkKind};
 
-/// Directives that are read, or that have no meaning outside of nginx. A `*` stands for any end.
+/// Directives that are either handled or meaningless outside nginx. A trailing `*` matches any suffix.
 const KNOWN: [&str; 84] = [
     "user",
     "worker_*",
@@ -90,7 +91,7 @@ const KNOWN: [&str; 84] = [
     "satisfy",
     "if",
 ];
-/// Further ones.
+/// More directives of the same kind.
 const KNOWN_TOO: [&str; 22] = [
     "allow",
     "deny",
@@ -116,7 +117,7 @@ const KNOWN_TOO: [&str; 22] = [
     "absolute_redirect",
 ];
 
-/// Adds a remark for each directive that did something and has no counterpart.
+/// Adds a remark for each directive that had an effect and has no equivalent.
 pub fn remark_unknown(draft: &mut Draft, level: &[Directive]) {
     for directive in level {
         let name = directive.name.as_str();

@@ -1,4 +1,5 @@
-//! Whom a location lets in. Nothing in nginx identifies callers as Quorate does, so nearly everything here closes the route.
+//! A location's access rules. nginx has no authentication that matches Quorate's, so almost every rule here closes the
+//! route.
 
 use super::{BlockScope, is_redirect, remark, syntax::Directive};
 use crate::{
@@ -6,7 +7,7 @@ use crate::{
     remark::RemarkKind,
 };
 
-/// Conditions on what every client can choose: to refuse by them protects nothing.
+/// Variables that the client controls. Rejecting requests based on them protects nothing.
 const CHOSEN: [&str; 12] = [
     "$http_user_agent",
     "$http_referer",
@@ -22,7 +23,7 @@ const CHOSEN: [&str; 12] = [
     "$invalid_referer",
 ];
 
-/// Reads what protects a location.
+/// Translates the directives that protect a location.
 pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     conditions(draft, scope, route);
     let mut close = |directive: &Directive, message: &str| {
@@ -58,7 +59,7 @@ pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) 
     addresses(scope, route);
 }
 
-/// `if` of the server and of the location itself.
+/// Handles the `if` blocks of the server and of the location itself.
 fn conditions(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     let levels = [scope.levels.get(1), scope.levels.last().filter(|_| scope.levels.len() > 2)];
     for condition in levels.into_iter().flatten().flat_map(|level| level.iter().copied()).filter(|one| one.name == "if")
@@ -78,7 +79,7 @@ fn conditions(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft)
     }
 }
 
-/// `allow` and `deny`, of which the first that fits decides.
+/// Translates `allow` and `deny`. In nginx the first matching rule decides.
 fn addresses(scope: &BlockScope<'_>, route: &mut RouteDraft) {
     let rules = scope.nearest(&["allow", "deny"]);
     let Some(last) = rules.last() else { return };

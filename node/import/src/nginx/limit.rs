@@ -1,4 +1,4 @@
-//! `limit_req`: a leaky bucket for each value of a variable, on each machine.
+//! `limit_req`: one leaky bucket per value of a variable, local to each machine.
 
 use super::{BlockScope, NginxGlobals, remark};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 use serde_json::{Map, Value, json};
 
-/// Adds the limits that hold for a location.
+/// Adds the limits that apply to a location.
 pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     for limit in scope.nearest(&["limit_req"]) {
         let name = limit.words.iter().find_map(|word| word.strip_prefix("zone=")).unwrap_or_default();
@@ -31,7 +31,7 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
         }
         let mut fields = Map::new();
         fields.insert("rate".to_owned(), json!(rate));
-        // One request, and as many more as may come at once.
+        // nginx's `burst` counts requests in addition to the first.
         fields.insert("burst".to_owned(), json!(burst.unwrap_or_default().saturating_add(1)));
         fields.insert("per".to_owned(), json!(per));
         fields.insert("scope".to_owned(), json!("node"));
@@ -42,7 +42,7 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
     }
 }
 
-/// `10r/s` as `10/s`.
+/// Converts `10r/s` to `10/s`.
 fn rate(text: &str) -> Option<String> {
     let (number, unit) = text.split_once("r/")?;
     let unit = match unit {
@@ -53,7 +53,7 @@ fn rate(text: &str) -> Option<String> {
     Some(format!("{}/{unit}", number.parse::<u64>().ok().filter(|number| *number > 0)?))
 }
 
-/// What a limit counts by.
+/// Maps a zone's key variable to a limit's `per`.
 fn subject(variable: &str) -> Option<String> {
     match variable {
         "$binary_remote_addr" | "$remote_addr" => Some("ip".to_owned()),

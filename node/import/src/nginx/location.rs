@@ -1,4 +1,4 @@
-//! Locations as routes.
+//! Imports locations as routes.
 
 use super::{
     BlockScope, NginxGlobals, answer, guard, limit, remark,
@@ -15,31 +15,31 @@ use crate::{
 
 use std::sync::Arc;
 
-/// Said of headers that are made by hand for pages of other origins.
+/// The remark for hand-written CORS headers.
 const CORS: &str = "add_header: CORS by hand is not taken over: write cors on the route";
 
-/// Said of a server that listens on the loopback address.
+/// The remark for a server that listens only on loopback.
 pub const LOCAL: &str = "only nginx's own machine could reach it: say who may";
 
-/// The server that locations are in.
+/// The server that contains the locations.
 pub struct NginxServer {
-    /// The first of its names.
+    /// The server's first name.
     pub label: String,
     pub hosts: Vec<String>,
-    /// Said of the first route.
+    /// Remarks to attach to the first route.
     pub remarks: Vec<Remark>,
-    /// Whether only its own machine could reach it.
+    /// Whether the server was reachable only from its own machine.
     pub is_local: bool,
 }
 
-/// What a location says about paths.
+/// How a location matches paths.
 enum LocationKind {
     Exact,
     Prefix,
     Expression,
 }
 
-/// Reads the locations of a server, also those inside others.
+/// Reads a server's locations, including nested ones.
 pub fn read_all(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, mut server: NginxServer) {
     let mut waiting: Vec<(BlockScope<'_>, &Directive)> =
         scope.locations().map(|location| (scope.with(location.inside()), location)).collect();
@@ -103,14 +103,14 @@ fn read<'a>(
     let is_guarded = route.guard != Guard::default();
     let address = upstream(draft, shared, &scope, location, &mut route);
     let Some(mut paths) = paths(&kind, text, location, address.as_ref(), &mut route.remarks, is_guarded) else {
-        // No path, so there is no route that could be closed.
+        // Without a path there is no route to close.
         route.remarks.retain(|remark| remark.kind != RemarkKind::Closed);
         draft.leave_out(Section::Routes, &route.name, route.remarks);
         return;
     };
     redirects(draft, &scope, &mut paths, &mut route);
     if paths.is_empty() {
-        // Redirects take all of its requests.
+        // Redirect routes have taken all of this location's paths.
         route.remarks.retain(|remark| remark.kind != RemarkKind::Closed);
         server.remarks = route.remarks;
         return;
@@ -123,7 +123,7 @@ fn read<'a>(
             route.remarks.push(remark(RemarkKind::Closed, answer, reason));
         }
     } else {
-        // nginx answers before it counts.
+        // In nginx, `return` responds before limits are checked.
         limit::apply(draft, shared, &scope, &mut route);
     }
     headers(draft, &scope, &mut route);
@@ -133,7 +133,7 @@ fn read<'a>(
     draft.put_route(route);
 }
 
-/// `orders` for `/orders/`; with the server's name where there are several.
+/// Derives a route name: `orders` for `/orders/`. Includes the server's name if there are several servers.
 fn name(shared: &NginxGlobals<'_>, server: &NginxServer, path: &str) -> String {
     let words: Vec<&str> = path
         .split(|letter: char| !letter.is_ascii_alphanumeric() && !"._-".contains(letter))
@@ -150,7 +150,8 @@ fn passes<'a>(scope: &BlockScope<'a>) -> Option<&'a Directive> {
     scope.here("proxy_pass").next().or_else(|| scope.here("grpc_pass").next())
 }
 
-/// Where the requests go. None if the location answers itself, or closes the route because it has no counterpart.
+/// Resolves a location's upstream. `None` if the location responds itself, or if it has no equivalent and the route is
+/// closed.
 fn upstream(
     draft: &mut Draft,
     shared: &NginxGlobals<'_>,
@@ -185,7 +186,7 @@ fn upstream(
     }
 }
 
-/// The paths of a location. None if an expression has no counterpart.
+/// A location's paths. `None` if its regular expression has no equivalent.
 fn paths(
     kind: &LocationKind,
     text: &str,
@@ -236,7 +237,7 @@ fn paths(
     Some(found.patterns.into_iter().map(rule).collect())
 }
 
-/// Makes a route of each `rewrite` that redirects, and takes its paths from those of the location.
+/// Creates a route for each redirecting `rewrite`, and removes that route's paths from the location.
 fn redirects(draft: &mut Draft, scope: &BlockScope<'_>, paths: &mut Vec<PathRule>, route: &mut RouteDraft) {
     for rewrite in scope.here("rewrite").filter(|rewrite| answer::redirects(rewrite)) {
         match answer::redirect_route(rewrite, &route.hosts) {
@@ -265,7 +266,7 @@ fn rewrites(scope: &BlockScope<'_>, paths: &mut Vec<PathRule>, remarks: &mut Vec
     }
 }
 
-/// `limit_except GET { deny all; }` leaves these methods.
+/// Translates `limit_except GET { deny all; }` into the route's allowed methods.
 fn methods(scope: &BlockScope<'_>, route: &mut RouteDraft) {
     let Some(limit) = scope.here("limit_except").next() else { return };
     if limit.inside().iter().any(|one| one.name == "deny" && one.word(0) == "all") {
@@ -284,7 +285,7 @@ fn headers(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     for header in scope.nearest(&["proxy_set_header", "grpc_set_header"]) {
         let (name, value) = (header.word(0), header.word(1));
         let lower = name.to_ascii_lowercase();
-        // The gateway says these itself, or needs them for its own connections.
+        // The gateway sets these headers itself or needs them for its own connections.
         if matches!(lower.as_str(), "host" | "connection" | "upgrade" | "x-request-id")
             || lower.starts_with("x-forwarded-")
         {
@@ -330,7 +331,7 @@ fn headers(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     }
 }
 
-/// `10m` as `10MiB`; none for 0, which means no limit.
+/// Converts `10m` to `10MiB`. `None` for 0, which means no limit.
 fn size(text: &str) -> Option<String> {
     let number = text.trim_end_matches(|letter: char| letter.is_ascii_alphabetic());
     let unit = match text.get(number.len()..)?.to_ascii_lowercase().as_str() {

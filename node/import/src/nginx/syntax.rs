@@ -1,17 +1,17 @@
-//! The language of nginx: directives, each with words and perhaps a block. Read strictly and within bounds; what directives
-//! mean is not known here. Included files are put in place while the tree is built.
+//! A strict, bounded parser for nginx's syntax: directives with arguments and an optional block. It does not interpret
+//! directives. Includes are expanded while the tree is built.
 
 use crate::{FindIncluded, TEXT_BYTES_MAX, mistake};
 use resources::Diagnostic;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// Blocks inside blocks, and files that include files.
+/// Maximum nesting of blocks and includes.
 const DEPTH_MAX: usize = 32;
-/// Directives of all files.
+/// Maximum directives across all files.
 const DIRECTIVES_MAX: usize = 1_000_000;
-/// What `nginx -T` writes before each file.
+/// The marker that `nginx -T` prints before each file.
 const DUMP_MARK: &str = "# configuration file ";
-/// Included files that say nothing about routing: they may be missing where the configuration is read.
+/// Included files that do not affect routing. They may be missing on the machine that runs the import.
 const IRRELEVANT: [&str; 7] =
     ["mime.types", "fastcgi_params", "fastcgi.conf", "uwsgi_params", "scgi_params", "koi-utf", "modules-enabled"];
 
@@ -20,7 +20,7 @@ const IRRELEVANT: [&str; 7] =
 pub struct Directive {
     pub name: String,
     pub words: Vec<String>,
-    /// None if it ends with a semicolon.
+    /// `None` if the directive ends with a semicolon.
     pub block: Option<Vec<Directive>>,
     pub file: Arc<str>,
     pub line: u32,
@@ -44,10 +44,10 @@ enum NginxToken {
     Semicolon,
 }
 
-/// Reads a file and what it includes.
+/// Parses a file and its includes.
 ///
 /// # Errors
-/// The first place that is not nginx's language.
+/// The first syntax error.
 pub fn read(file: &str, text: &str, included: FindIncluded<'_>) -> Result<Vec<Directive>, Diagnostic> {
     let dumped = dumped_files(text);
     let find = |pattern: &str| match &dumped {
@@ -59,7 +59,7 @@ pub fn read(file: &str, text: &str, included: FindIncluded<'_>) -> Result<Vec<Di
     budget.file(name, text, 0)
 }
 
-/// The files of `nginx -T`, the first of which is the one that nginx starts with.
+/// Splits the output of `nginx -T` into files. The first is the main configuration file.
 #[allow(clippy::type_complexity)]
 fn dumped_files(text: &str) -> Option<((String, String), BTreeMap<String, String>)> {
     let mut files: Vec<(String, String)> = Vec::new();
@@ -76,13 +76,13 @@ fn dumped_files(text: &str) -> Option<((String, String), BTreeMap<String, String
 
 fn matching(files: &BTreeMap<String, String>, pattern: &str) -> Vec<(String, String)> {
     let fits = |name: &str| {
-        // A relative one is below the folder of the main file.
+        // A relative pattern is resolved against the main file's folder.
         if pattern.starts_with('/') { is_match(pattern, name) } else { is_match(&format!("*/{pattern}"), name) }
     };
     files.iter().filter(|(name, _)| fits(name)).map(|(name, text)| (name.clone(), text.clone())).collect()
 }
 
-/// Whether a name fits a pattern with `*` and `?`.
+/// Whether a name matches a glob pattern with `*` and `?`.
 pub fn is_match(pattern: &str, name: &str) -> bool {
     let (pattern, name): (Vec<char>, Vec<char>) = (pattern.chars().collect(), name.chars().collect());
     let (mut at, mut place) = (0, 0);
@@ -114,7 +114,7 @@ impl Budget<'_> {
     fn file(&mut self, name: &str, text: &str, depth: usize) -> Result<Vec<Directive>, Diagnostic> {
         let file: Arc<str> = Arc::from(name);
         let mut reader = NginxReader { file: &file, text, line: 1 };
-        // Directives whose blocks are open, and what was read of each.
+        // The directives with open blocks, each with the directives that precede it.
         let mut open: Vec<(Directive, Vec<Directive>)> = Vec::new();
         let mut read: Vec<Directive> = Vec::new();
         let mut words: Vec<String> = Vec::new();
@@ -266,7 +266,7 @@ impl NginxReader<'_> {
         Err(mistake(self.file, line, format!("a text in {quote} does not end")))
     }
 
-    /// A word without quotes. `${name}` belongs to it, any other brace ends it.
+    /// Reads an unquoted word. `${name}` is part of the word; any other opening brace ends it.
     fn plain(&mut self, first: char) -> String {
         let mut word = String::new();
         match first {
@@ -292,7 +292,7 @@ impl NginxReader<'_> {
         word
     }
 
-    /// Skips a block in another language, up to its brace.
+    /// Skips a block of embedded code up to its closing brace.
     fn skip_block(&mut self) -> Result<(), Diagnostic> {
         let line = self.line;
         let mut depth = 1_u32;
@@ -310,7 +310,8 @@ impl NginxReader<'_> {
     }
 }
 
-/// nginx takes away the backslash before quotes and backslashes, and leaves it before everything else: expressions need it.
+/// Unescapes as nginx does: the backslash is removed before quotes and backslashes, and `\t`, `\r` and `\n` are
+/// decoded. It is kept elsewhere, because regular expressions need it.
 fn escaped(word: &mut String, letter: Option<char>) {
     match letter {
         Some('t') => word.push('\t'),

@@ -1,4 +1,4 @@
-//! Where `proxy_pass` leads, and the upstream for it.
+//! Resolves the destination of `proxy_pass` and creates its upstream.
 
 use super::{BlockScope, NginxGlobals, remark, syntax::Directive};
 use crate::{
@@ -9,25 +9,25 @@ use crate::{
 use serde_json::{Map, Value, json};
 use units::Span;
 
-/// How long nginx waits for an answer, unless it is told otherwise.
+/// nginx's default read timeout.
 pub const READ_TIMEOUT: &str = "1min";
-/// Ends of an address that stand for the path of the request.
+/// Address suffixes that stand for the request's path.
 const WHOLE_PATH: [&str; 5] = ["$request_uri", "$uri$is_args$args", "$is_args$args", "$uri", "$document_uri"];
 
-/// An address with its variables filled in.
+/// An address with its variables expanded.
 #[derive(Debug, PartialEq, Eq)]
 pub struct PassAddress {
     is_tls: bool,
-    /// Of a group of servers, or a host with its port.
+    /// The name of a server group, or a host with its port.
     server: String,
-    /// What stands for the location in the path; none if the path stays.
+    /// Replaces the location's prefix in the path. `None` leaves the path unchanged.
     pub path: Option<String>,
 }
 
-/// Reads the address of `proxy_pass` or `grpc_pass`.
+/// Parses the address of `proxy_pass` or `grpc_pass`.
 ///
 /// # Errors
-/// Why it leads to no upstream.
+/// The reason why the address cannot become an upstream.
 pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, &'static str> {
     let text = with_variables(scope, pass.word(0));
     let (scheme, rest) = match text.split_once("://") {
@@ -54,7 +54,7 @@ pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, 
     Ok(PassAddress { is_tls, server: server.to_owned(), path })
 }
 
-/// A text in which variables that `set` gives a value are filled in; others stay.
+/// Expands the variables defined by `set`, and leaves all others unchanged.
 fn with_variables(scope: &BlockScope<'_>, text: &str) -> String {
     let mut filled = String::new();
     let mut parts = text.split('$');
@@ -121,7 +121,7 @@ pub fn upstream(
         remarks.push(remark(RemarkKind::Changed, pass, message));
     }
     let name = draft.shared(Section::Upstreams, &address.server, Value::Object(fields), remarks);
-    // Locations differ in how long an upstream may be silent; upstreams here have one time for all.
+    // nginx sets the read timeout per location, but an upstream here has one idle timeout, so keep the longest.
     if let Some(read) = time("proxy_read_timeout") {
         draft.keep_idle(&name, read);
     }
@@ -176,7 +176,7 @@ fn balance(group: &Directive, remarks: &mut Vec<Remark>) -> Option<String> {
     None
 }
 
-/// `60`, `60s`, `5m`, `1h` as nginx writes them.
+/// Parses an nginx duration: `60`, `60s`, `5m`, `1h`.
 pub fn duration(text: &str) -> Option<Span> {
     let unit = text.trim_start_matches(|letter: char| letter.is_ascii_digit());
     let number: u64 = text.get(..text.len() - unit.len())?.parse().ok()?;

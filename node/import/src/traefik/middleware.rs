@@ -1,5 +1,5 @@
-//! Middlewares of Traefik, each with what it does for a route. One that could refuse requests and has no counterpart closes
-//! the route; so does one that is not known here.
+//! Translates Traefik middlewares for a route. A route is closed if it has an unknown middleware, or one that could
+//! reject requests and has no equivalent.
 
 use super::{local_name, service::duration};
 use crate::{
@@ -15,15 +15,15 @@ use crate::{
 };
 use serde_json::json;
 
-/// Chains inside chains.
+/// Maximum nesting of chains.
 const DEPTH_MAX: usize = 8;
-/// Headers that a switch of `headers` sets.
+/// Boolean options of `headers`, with the header and value that each sets.
 const SWITCHES: [(&str, &str, &str); 3] = [
     ("frameDeny", "X-Frame-Options", "DENY"),
     ("contentTypeNosniff", "X-Content-Type-Options", "nosniff"),
     ("browserXssFilter", "X-XSS-Protection", "1; mode=block"),
 ];
-/// Headers that a text of `headers` sets.
+/// String options of `headers`, with the header that each sets.
 const TEXTS: [(&str, &str); 4] = [
     ("customFrameOptionsValue", "X-Frame-Options"),
     ("contentSecurityPolicy", "Content-Security-Policy"),
@@ -31,11 +31,11 @@ const TEXTS: [(&str, &str); 4] = [
     ("permissionsPolicy", "Permissions-Policy"),
 ];
 
-/// Whether a middleware answers plain requests with a redirect.
+/// Whether a middleware redirects plain HTTP requests to another scheme.
 pub fn redirects(http: Lookup<'_>, name: &str) -> bool {
     let node = http.get("middlewares").get(local_name(name));
     let inner = node.get("chain").get("middlewares").texts();
-    // A chain inside a chain is rare, and its routers are written like others.
+    // Nested chains are rare and not searched. Their routers are imported like any other.
     let inside =
         inner.iter().any(|name| http.get("middlewares").get(local_name(name)).get("redirectScheme").is_there());
     node.get("redirectScheme").is_there() || inside
@@ -50,9 +50,9 @@ pub fn protects(http: Lookup<'_>, name: &str, depth: usize) -> bool {
         || depth < DEPTH_MAX && inner.iter().any(|name| protects(http, name, depth + 1))
 }
 
-/// Adds to a route what a middleware does.
+/// Applies a middleware to a route.
 pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteDraft, depth: usize) {
-    // The first that answers is the last.
+    // Middlewares after one that responds never run.
     if route.answer.is_some() {
         return;
     }
@@ -144,8 +144,8 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteD
     }
 }
 
-/// `^https?://old.example.com/(.*)` to `https://new.example.com/${1}`, for the host that it names: if the route has others,
-/// that one gets a route of its own.
+/// Translates a redirect from `^https?://old.example.com/(.*)` to `https://new.example.com/${1}`. If the route has
+/// other hosts too, the redirected host gets its own route.
 fn redirect(draft: &mut Draft, config: Lookup<'_>, route: &mut RouteDraft) -> Result<(), String> {
     let expression = config.get("regex").text().unwrap_or_default().replace('\\', "");
     let url = config.get("replacement").text().unwrap_or_default().replace("${", "$").replace('}', "");
@@ -174,7 +174,7 @@ fn redirect(draft: &mut Draft, config: Lookup<'_>, route: &mut RouteDraft) -> Re
     Ok(())
 }
 
-/// Said beside the first route that has the middleware.
+/// Adds a remark, but only to the first route that uses the middleware.
 fn say(draft: &mut Draft, route: &mut RouteDraft, kind: RemarkKind, line: u32, message: String) {
     if draft.is_news(&message) {
         route.remarks.push(draft.remark(kind, line, message));
@@ -242,12 +242,12 @@ fn headers(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut RouteD
     }
 }
 
-/// The fields for pages of other origins.
+/// Translates the CORS options.
 fn cors(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut RouteDraft) {
     if !config.entries().any(|(field, _)| field.starts_with("accessControlAllow")) {
         return;
     }
-    // What Traefik does not name is left to browsers: they let pages use these methods, and few headers besides Accept.
+    // If a list is omitted, the browser's defaults apply: these methods, and few headers besides Accept.
     let or = |found: Vec<String>, usual: &[&str]| {
         if found.is_empty() { usual.iter().map(|one| (*one).to_owned()).collect() } else { found }
     };
@@ -268,7 +268,7 @@ fn cors(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut RouteDraf
     }
 }
 
-/// A token bucket, as here: `average` in each `period`, and `burst` at once.
+/// Translates `rateLimit`, which is a token bucket as in Quorate: `average` per `period`, with a capacity of `burst`.
 fn rate_limit(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut RouteDraft) {
     let criterion = config.get("sourceCriterion");
     let per = match criterion.get("requestHeaderName").text() {
@@ -285,14 +285,14 @@ fn rate_limit(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut Rou
     let units = [("s", 1), ("min", 60), ("hour", 3_600), ("day", 86_400)];
     let rate = units.iter().find_map(|(name, length)| Some((rate(*length).filter(|rate| *rate > 0)?, name)));
     let Some((rate, unit)) = rate else {
-        // Without an average it limits nothing.
+        // Without an average the middleware limits nothing.
         return;
     };
     let burst = config.get("burst").number().unwrap_or(1).max(1);
     let rule = [("rate".to_owned(), json!(format!("{rate}/{unit}"))), ("burst".to_owned(), json!(burst))]
         .into_iter()
         .collect();
-    // Each Traefik counts by itself, unless it has a Redis.
+    // Without Redis, each Traefik instance counts separately.
     let limit = limit::put(draft, local_name(name), rule, &per, !config.get("redis").is_there());
     if !route.limits.contains(&limit) {
         route.limits.push(limit);

@@ -1,32 +1,32 @@
-//! Rules of routers: `Host(`a`) && (PathPrefix(`/b`) || Path(`/c`))`, with the matchers of Traefik 2 and 3. A rule becomes
-//! alternatives, each of hosts, paths and methods that must all fit.
+//! Parses router rules such as ``Host(`a`) && (PathPrefix(`/b`) || Path(`/c`))``, with the matchers of Traefik 2 and 3.
+//! A rule becomes a list of alternatives, each with hosts, paths and methods that must all match.
 
 use crate::{
     path::{self, PathRule},
     regex,
 };
 
-/// Alternatives of one rule.
+/// Maximum alternatives per rule.
 const ALTERNATIVES_MAX: usize = 64;
-/// Brackets inside brackets.
+/// Maximum nesting of parentheses.
 const DEPTH_MAX: usize = 16;
-/// Characters of a rule.
+/// Maximum length of a rule.
 const LENGTH_MAX: usize = 8 * 1024;
 
-/// What must fit together; `None` for anything.
+/// Conditions that must all match. `None` matches anything.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Alternative {
     pub hosts: Option<Vec<String>>,
     pub paths: Option<Vec<PathRule>>,
     pub methods: Option<Vec<String>>,
-    /// What is said of it.
+    /// Remarks on this alternative.
     pub notes: Vec<String>,
 }
 
-/// Reads a rule.
+/// Parses a rule.
 ///
 /// # Errors
-/// Why there is no counterpart.
+/// The reason why the rule has no equivalent.
 pub fn read(text: &str) -> Result<Vec<Alternative>, String> {
     if text.len() > LENGTH_MAX {
         return Err("its rule is too long".to_owned());
@@ -55,10 +55,10 @@ pub fn read(text: &str) -> Result<Vec<Alternative>, String> {
     Ok(merged)
 }
 
-/// The hosts that a rule names, whatever else it says.
+/// Extracts the hosts from a rule and ignores the rest.
 pub fn hosts(text: &str) -> Vec<String> {
     let arguments = text.split("Host(").skip(1).filter_map(|rest| rest.split(')').next());
-    // Between the quotes is every other part.
+    // After splitting at backticks, every second part is a quoted value.
     arguments.flat_map(|list| list.split('`').skip(1).step_by(2)).map(str::to_owned).collect()
 }
 
@@ -138,7 +138,7 @@ fn bounded(found: Vec<Alternative>) -> Result<Vec<Alternative>, String> {
     }
 }
 
-/// What fits two alternatives at once; none if nothing does.
+/// The intersection of two alternatives; `None` if it is empty.
 fn both(one: &Alternative, other: &Alternative) -> Option<Alternative> {
     fn common<T: Clone + PartialEq>(one: Option<&Vec<T>>, other: Option<&Vec<T>>) -> Option<Option<Vec<T>>> {
         match (one, other) {
@@ -151,7 +151,7 @@ fn both(one: &Alternative, other: &Alternative) -> Option<Alternative> {
     }
     let paths = match (&one.paths, &other.paths) {
         (Some(one), Some(other)) => {
-            // Of a path and what encloses it, the path.
+            // If one path covers the other, keep the narrower one.
             let within = |list: &[PathRule], outer: &[PathRule]| -> Vec<PathRule> {
                 let fits = |rule: &&PathRule| outer.iter().any(|other| path::covers(&other.pattern, &rule.pattern));
                 list.iter().filter(fits).cloned().collect()
@@ -213,7 +213,7 @@ fn matcher(name: &str, arguments: &[String]) -> Result<Vec<Alternative>, String>
     Ok(vec![found])
 }
 
-/// Any name below a domain, as Traefik 2 and 3 write it.
+/// Translates a subdomain wildcard in the syntax of Traefik 2 or 3.
 fn host(text: &str) -> Result<String, String> {
     let none = || format!("the expression {text} is no host: write *.example.com");
     if let Some((_, domain)) = text.strip_prefix('{').and_then(|rest| rest.split_once("}.")) {
@@ -227,7 +227,7 @@ fn host(text: &str) -> Result<String, String> {
     if is_plain { Ok(format!("*.{domain}")) } else { Err(none()) }
 }
 
-/// `/products/{id:[0-9]+}` of Traefik 2, and whether it takes more than before.
+/// Translates Traefik 2 parameters such as `/products/{id:[0-9]+}`. Also returns whether the result matches more paths.
 fn parameters(path: &str) -> (String, bool) {
     let mut is_wider = false;
     let segment = |(place, segment): (usize, &str)| {

@@ -1,4 +1,4 @@
-//! Services of Traefik as upstreams, and weighted ones as splits.
+//! Imports Traefik services as upstreams, and weighted services as splits.
 
 use super::local_name;
 use crate::{
@@ -10,7 +10,7 @@ use crate::{
 use serde_json::{Map, Value, json};
 use url::Url;
 
-/// Says where the requests of a route go.
+/// Sets a route's upstream or split.
 pub fn apply(draft: &mut Draft, http: Lookup<'_>, service: Lookup<'_>, route: &mut RouteDraft) {
     let name = service.text().unwrap_or_default();
     let result = destination(draft, http, &name, route);
@@ -106,7 +106,7 @@ fn upstream(draft: &mut Draft, http: Lookup<'_>, name: &str) -> Result<String, S
     Ok(draft.shared(Section::Upstreams, local_name(name), Value::Object(fields), remarks))
 }
 
-/// `10s`, `1m30s`, or a number of seconds.
+/// Parses `10s`, `1m30s`, or a number of seconds.
 pub fn duration(text: &str) -> Option<String> {
     let text = if text.bytes().all(|byte| byte.is_ascii_digit()) { format!("{text}s") } else { text.to_owned() };
     text.parse::<units::Span>().ok().filter(|span| *span > units::Span::default()).map(|span| span.to_string())

@@ -1,6 +1,6 @@
-//! How members endorse each other: see [`crate::endorsement`]. Members that may vote ask each other for
-//! endorsements, and ask again whenever their own record in the registry changes. The leader gives a node a vote only
-//! after that node reports that it is endorsed, so every later leader has an endorsement to show.
+//! How members endorse each other: see [`crate::endorsement`]. Members that are eligible to vote ask each other for
+//! endorsements, and ask again whenever their own record in the registry changes. The leader makes a node a voter only
+//! after that node reports that it is endorsed, so every later leader has an endorsement to present.
 
 use super::{MESSAGE_BYTES_MAX, PATIENCE, Registrar, SignError, eligible};
 use crate::{
@@ -14,12 +14,13 @@ use std::{cmp::Reverse, sync::Arc, time::Duration};
 use tokio::task::JoinHandle;
 use tonic::Status;
 
-/// After a failure. Others may learn only a moment later that this node may vote, and a vote waits for it.
+/// Initial backoff after a failure. Short, because other members may learn only a moment later that this node is
+/// eligible, and its promotion to voter waits for the endorsement.
 const RETRY: Duration = Duration::from_millis(200);
-/// The longest pause between two tries: the others may be down for hours.
+/// Maximum backoff: the other members may be down for hours.
 const RETRY_MAX: Duration = Duration::from_secs(10);
 
-/// Keeps this node endorsed; ends when it is aborted.
+/// Starts the task that keeps this node endorsed. It runs until aborted.
 pub fn start(registrar: Registrar) -> JoinHandle<()> {
     tokio::spawn(async move {
         let mut views = registrar.raft().watch();
@@ -39,7 +40,8 @@ pub fn start(registrar: Registrar) -> JoinHandle<()> {
             };
             let changed = async {
                 match pause {
-                    // A View that says the same changes nothing, and there may be thousands a second.
+                    // Ignore new Views during the backoff: most change nothing relevant, and there may be thousands a
+                    // second.
                     Some(pause) => tokio::time::timeout(pause, std::future::pending::<()>()).await.is_err(),
                     None => views.changed().await.is_ok(),
                 }
@@ -52,8 +54,9 @@ pub fn start(registrar: Registrar) -> JoinHandle<()> {
 }
 
 impl Registrar {
-    /// Signs an endorsement of another member, if that member may vote. The endorsements of this node follow it: a
-    /// follower that does not know this node, but knows one that endorsed it, can still verify the chain.
+    /// Signs an endorsement of another member, if that member is eligible to vote. This node's own endorsements are
+    /// appended, so a follower that does not know this node, but knows one of its endorsers, can still verify the
+    /// chain.
     ///
     /// # Errors
     /// This node's key cannot be used.
@@ -70,7 +73,7 @@ impl Registrar {
         Ok(Some(std::iter::once(signed).chain(store.endorsements()?).collect()))
     }
 
-    /// Has the other members that may vote endorse this one, unless they have done so since its record last changed.
+    /// Asks the other eligible members to endorse this node, unless it has been endorsed since its record last changed.
     async fn be_endorsed(&self, view: &View) -> Result<(), SignError> {
         let Some(member) = view.registry.members.get(&self.node) else { return Ok(()) };
         let others = eligible(view, self.node);
@@ -105,7 +108,7 @@ impl Registrar {
         }
         let mut known: Vec<_> = said.into_iter().filter_map(|der| Some((endorsement::read(&der)?, der))).collect();
         known.sort_by_key(|(endorsement, _)| (Reverse(endorsement.revision), endorsement.by, endorsement.of));
-        // Of what one member says of another, the newest.
+        // Keep only the newest endorsement for each pair of endorser and endorsed node.
         let mut pairs = std::collections::BTreeSet::new();
         known.retain(|(endorsement, _)| pairs.insert((endorsement.by, endorsement.of)));
         let is_new = |(endorsement, _): &(Endorsement, _)| {

@@ -1,7 +1,7 @@
-//! What a node does that wants into a cluster: it makes a key, signs its request with the token, and gives it to a node whose
-//! certificate leads to the authority that the token names. It keeps what a member of the cluster answers: a node that was removed
-//! can neither use what it sees nor answer. Until the last file is written the directory stays new, and trying again is the same
-//! request.
+//! The joining node's side of a join. The node creates a key, signs its request with the join token, and sends it to a
+//! peer whose certificate chains to the CA that the token names. It accepts only a response that provably comes from a
+//! member: a removed node can neither reuse the request nor forge a response. The data directory counts as new until
+//! the last file is written, and a retry sends the same request.
 
 use super::MESSAGE_BYTES_MAX;
 use crate::{
@@ -29,42 +29,42 @@ use zeroize::{Zeroize, Zeroizing};
 
 /// How long dialing one peer may take.
 const DIAL_TIMEOUT: Duration = Duration::from_secs(5);
-/// How long one peer may take to answer: an election fits.
+/// Timeout for one peer's response, long enough to cover an election.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(20);
-/// Between rounds over all peers.
+/// Interval between rounds over all peers.
 const PAUSE: Duration = Duration::from_secs(1);
 
-/// How a node wants in.
+/// The parameters of a join.
 #[derive(Clone, Debug)]
 pub struct Join {
     /// `host:port` of the cluster listeners of members, at least one.
     pub peers: Vec<String>,
-    /// What it signs with.
+    /// The token that signs the join request.
     pub token: JoinToken,
-    /// Never votes unless promoted.
+    /// Whether to join as a learner, which never votes unless promoted.
     pub learner: bool,
-    /// How long it goes on trying.
+    /// How long to keep retrying.
     pub patience: Duration,
 }
 
-/// Why a node did not get in.
+/// Why a join failed.
 #[derive(Debug, thiserror::Error)]
 pub enum JoinError {
-    /// The cluster answered, and the answer is no.
+    /// The cluster rejected the join.
     #[error("the cluster refused: {0}")]
     Refused(String),
-    /// No peer answered in time.
+    /// No peer responded in time.
     #[error("no node of the cluster could be asked: {0}")]
     Unreachable(String),
-    /// What the cluster answered does not fit together.
+    /// The cluster's response is inconsistent.
     #[error("the answer of the cluster cannot be used: {0}")]
     Answer(String),
-    /// This node's files.
+    /// This node's keys or files cannot be used.
     #[error(transparent)]
     Pki(#[from] PkiError),
 }
 
-/// A join that was begun: kept, so that a second try is the same request.
+/// A join in progress. Persisted so that a retry sends the same request.
 #[derive(Serialize, Deserialize)]
 struct PendingJoin {
     /// The token's public key.
@@ -99,7 +99,8 @@ pub async fn join(
     Ok(identity)
 }
 
-/// Gets a number in a cluster whose certificates are signed outside, and keeps what is to become of this node.
+/// Reserves a node id in a cluster with an external CA, and persists the pending identity until the certificate
+/// arrives.
 ///
 /// # Errors
 /// [`JoinError`]; the directory stays new.
@@ -116,7 +117,7 @@ pub async fn reserve(spec: &MemberSpec, store: &Store, join: &Join, clock: Syste
     Ok(pending)
 }
 
-/// Asks until the cluster has answered.
+/// Retries all peers until the cluster admits or rejects this node, or the timeout passes.
 async fn admission(
     spec: &MemberSpec,
     store: &Store,
@@ -131,7 +132,7 @@ async fn admission(
     let mut why = String::new();
     loop {
         pause.tick().await;
-        // A node that was removed may say anything: a refusal counts once no other peer has let this node in.
+        // A removed node may send any response, so a rejection counts only if no other peer admits this node.
         let mut refusal = None;
         for peer in &join.peers {
             let request = request(spec, join, signed_outside, &begun)?;
@@ -156,7 +157,7 @@ async fn admission(
     }
 }
 
-/// The join that was begun with this token and name, or a new one.
+/// Resumes the persisted join with this token and name, or starts a new one. Passing `issued_ms` forces a new one.
 fn begin(
     spec: &MemberSpec,
     store: &Store,
@@ -209,13 +210,13 @@ fn request(
     Ok(JoinRequest { statement: statement.into(), token: join.token.public_key().to_vec().into(), signature })
 }
 
-/// What came of asking one peer.
+/// How an attempt to join through one peer failed.
 enum JoinAttempt {
-    /// Nothing: ask another one, or again.
+    /// A temporary failure: try another peer, or retry.
     Again(String),
-    /// The request is too old or too new for the cluster's clock, which this is.
+    /// The request's timestamp is too old or too new. Holds the cluster's time in milliseconds.
     Outdated(u64),
-    /// No, for good.
+    /// A permanent rejection.
     Refused(String),
 }
 
@@ -257,7 +258,7 @@ fn judge(status: &Status) -> JoinAttempt {
     }
 }
 
-/// Checks that the answer makes this node a member, and writes it down.
+/// Validates the certificate in the response, and stores it with the node's key and the CAs.
 fn accept(spec: &MemberSpec, store: &Store, begun: &PendingJoin, reply: JoinAnswer) -> Result<NodeIdentity, JoinError> {
     let wrong = |what: &str| JoinError::Answer(what.to_owned());
     let identity = identity(spec, &reply)?;
@@ -275,7 +276,7 @@ fn accept(spec: &MemberSpec, store: &Store, begun: &PendingJoin, reply: JoinAnsw
     Ok(identity)
 }
 
-/// Who the answer says that this node is.
+/// The identity that the response assigns to this node.
 fn identity(spec: &MemberSpec, reply: &JoinAnswer) -> Result<NodeIdentity, JoinError> {
     let cluster: [u8; 16] = reply
         .cluster

@@ -1,8 +1,8 @@
-//! How sealing keys get to the nodes that serve: each fetches what it lacks from another member, over mutual TLS. There is no other way,
-//! so it is the same for a cluster's first secret, for a node that has joined, and after an upgrade.
+//! Distribution of sealing keys: each serving node fetches the keys it lacks from another member, over mutual TLS. This
+//! one mechanism covers a cluster's first secret, a newly joined node and an upgrade.
 //!
-//! INVARIANT: a majority of the voters has a key before the first secret is sealed with it; so a secret that the cluster has
-//! acknowledged can be opened for as long as the cluster itself survives.
+//! INVARIANT: a majority of the voters holds a key before the first secret is sealed with it. An acknowledged secret
+//! can therefore be decrypted for as long as the cluster itself survives.
 
 use super::{PATIENCE, Registrar, others};
 use crate::{
@@ -19,34 +19,34 @@ use proto::peer::{HoldSealingKeyRequest, SealingKeyRequest, enrol_client::EnrolC
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::sync::Notify;
 
-/// After a look that did not find every key.
+/// Retry delay while a key is still missing.
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 
 /// Why no secret can be sealed now.
 #[derive(Debug, thiserror::Error)]
 pub enum SealingKeyError {
-    /// Too few voters can be given the key.
+    /// The key could not be distributed to a majority of the voters.
     #[error("only {holding} of {voters} voters could be given the key that opens secrets; a majority is needed")]
     TooFew {
-        /// Those that have it.
+        /// Number of voters that hold the key.
         holding: usize,
-        /// All of them.
+        /// Total number of voters.
         voters: usize,
     },
-    /// This node's own files.
+    /// This node's own key files cannot be used.
     #[error(transparent)]
     Pki(#[from] PkiError),
 }
 
 impl Registrar {
-    /// The sealing keys that are here.
+    /// The sealing keys that this node holds.
     #[must_use]
     pub const fn sealing(&self) -> &SealingKeys {
         &self.sealing
     }
 
-    /// The key to seal with: that of the latest secret, if it can be had. Without one, the key that came here last, or a new one; it is
-    /// given to the other nodes first.
+    /// The key for sealing a secret: the key of the most recent secret, if it can be obtained. Otherwise the key that
+    /// this node stored last, or a new one, which is first distributed to the other nodes.
     ///
     /// # Errors
     /// [`SealingKeyError`].
@@ -65,7 +65,7 @@ impl Registrar {
         Ok(key)
     }
 
-    /// A new key, which the other nodes have too. Who has left the cluster never gets it.
+    /// Creates a key and distributes it to the other nodes. A node that has left the cluster never gets it.
     ///
     /// # Errors
     /// [`SealingKeyError`].
@@ -75,7 +75,7 @@ impl Registrar {
         Ok(key)
     }
 
-    /// Has the other nodes fetch a key from this one.
+    /// Asks the other nodes to fetch a key from this one. Fails unless a majority of the voters then holds it.
     async fn share_sealing_key(&self, view: &View, id: &SealingKeyId) -> Result<(), SealingKeyError> {
         let asking = others(view, self.node).map(|member| {
             let (member, id) = (Arc::clone(member), id.to_vec());
@@ -100,8 +100,8 @@ impl Registrar {
         Err(SealingKeyError::TooFew { holding, voters: voters.len() })
     }
 
-    /// A sealing key: the one that is here, or else from another member, `first` before the others. Nothing if none of them answers
-    /// with it.
+    /// Returns a sealing key, fetching it from another member if this node lacks it. `first` is asked before the
+    /// others. `None` if no member supplies the key.
     ///
     /// # Errors
     /// [`PkiError::File`].
@@ -130,7 +130,8 @@ impl Registrar {
         Ok(None)
     }
 
-    /// Fetches the keys of all secrets that cannot be opened here. How many keys came, and whether any is still missing.
+    /// Fetches the keys of all secrets that this node cannot decrypt. Returns how many keys arrived, and whether any is
+    /// still missing.
     pub async fn fetch_sealing_keys(&self, view: &View) -> (usize, bool) {
         let mut wanted: BTreeSet<SealingKeyId> = view.registry.secrets.values().map(|secret| secret.key).collect();
         wanted.retain(|id| self.sealing.get(id).is_none());
@@ -146,7 +147,7 @@ impl Registrar {
     }
 }
 
-/// Keeps this node able to open all secrets, and tells `arrived` when a key has come.
+/// Keeps this node supplied with the keys of all secrets, and notifies `arrived` when a key has been fetched.
 pub async fn keep(registrar: Registrar, arrived: Arc<Notify>) {
     let mut views = registrar.raft().watch();
     loop {

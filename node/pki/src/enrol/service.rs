@@ -1,6 +1,6 @@
 //! The service `peer.v1.Enrol`. `Join` is open to clients without a certificate, so a request must cost an attacker
-//! more than it costs the cluster: few are handled at a time, everything is bounded, and nothing is proposed for a
-//! token that the cluster does not know.
+//! more than it costs the cluster: concurrency is limited, all sizes are bounded, and nothing is proposed for an
+//! unknown token.
 
 use super::{MESSAGE_BYTES_MAX, Registrar, SignError, authorities_pem, eligible};
 use crate::{
@@ -28,16 +28,16 @@ use std::{sync::Arc, time::Duration};
 use tokio::sync::Semaphore;
 use tonic::{Code, Request, Response, Status};
 
-/// Joins at a time: they come by hand, or a handful when a deployment starts.
+/// Maximum concurrent joins. Joins are manual, or come a handful at a time when a deployment starts.
 const JOINS_MAX: usize = 8;
-/// A join that another member answers.
+/// Timeout for a join that is forwarded to another member.
 const FORWARD_PATIENCE: Duration = Duration::from_secs(15);
-/// Marks a join that was passed on once, so that it is not passed on again.
+/// Metadata key that marks a join as forwarded, so that it is not forwarded again.
 const FORWARDED: &str = "quorate-forwarded";
-/// Bytes of what a newcomer asks for: a request to sign, and what it tells of itself.
+/// Maximum size of a join statement: a CSR plus the node's description of itself.
 const STATEMENT_BYTES_MAX: usize = PEM_BYTES_MAX + 8 * 1024;
 
-/// The service.
+/// The implementation of `peer.v1.Enrol`.
 #[derive(Clone)]
 pub struct EnrolService {
     registrar: Registrar,
@@ -52,7 +52,8 @@ impl EnrolService {
             .max_decoding_message_size(MESSAGE_BYTES_MAX)
     }
 
-    /// The member that asks, which must not be on its way out. The authority's key is for those that vote.
+    /// The id of the calling member, which must not be leaving. With `voter`, the caller must also be a voter, as is
+    /// required to obtain the CA key.
     fn member<T>(&self, request: &Request<T>, voter: bool) -> Result<NodeId, Problem> {
         let refused = |message: &str| Problem::new(Code::PermissionDenied, "not_permitted", message);
         let raft::PeerIdentity(id) =
@@ -68,7 +69,8 @@ impl EnrolService {
         }
     }
 
-    /// A newcomer must know who signs before its token is spent.
+    /// Rejects a join that expects the wrong kind of CA (the cluster's own or an external one), before its token is
+    /// spent.
     fn refuse_other_signing(&self, outside: bool) -> Result<(), Problem> {
         match (self.registrar.signed_outside, outside) {
             (true, false) => {
@@ -117,7 +119,7 @@ impl EnrolService {
 
         let view = self.registrar.raft().read().await?;
         let authority = self.registrar.active(&view).map_err(internal)?;
-        // Only members that may vote admit others, even if certificates are signed outside the cluster.
+        // Only members that are eligible to vote admit nodes, even with an external CA.
         let may_admit = raft::Endorsed::by(&view, self.registrar.node).is_some();
         if !may_admit || (authority.is_none() && !self.registrar.signed_outside) {
             if forwarded {
@@ -134,8 +136,8 @@ impl EnrolService {
             Outcome::Refused(refusal) => return Err(refused(refusal, self.registrar.raft().time().wall)),
             Outcome::Done { .. } => return Err(Problem::invalid("this request id was used for something else")),
         };
-        // The cluster answers a repeated request id as it did the first time, even if another node repeats it. So check
-        // that this token admitted the node `id`, and that the key in this request is the registered key of that node.
+        // A repeated request id gets the original outcome, even if a different node repeats it. So check that this
+        // token admitted the node `id`, and that the key in this request is the registered key of that node.
         let view = self.registrar.raft().read().await?;
         let used_by = view.registry.join_tokens.get(&token).and_then(|token| token.used_by);
         let member = view.registry.members.get(&id).filter(|member| member.public_key == public_key);
@@ -170,7 +172,7 @@ impl EnrolService {
         Ok(JoinReply { answer: answer.into(), proof })
     }
 
-    /// The token that signed a request, if it is good.
+    /// Looks up the join token, and validates it and its signature on the request.
     fn token(
         &self,
         view: &machine::View,
@@ -179,7 +181,7 @@ impl EnrolService {
         join: &JoinStatement,
     ) -> Result<TokenSpec, Problem> {
         let refuse = |refusal| Err(refused(refusal, view.at.wall));
-        // The request is for this cluster and no other.
+        // The request must name a CA of this cluster.
         let is_named =
             |authority: &[u8; 32]| authority.first_chunk::<16>().is_some_and(|half| half[..] == join.authority);
         match view.registry.join_tokens.get(key).filter(|_| view.registry.authorities.keys().any(is_named)) {
@@ -194,7 +196,7 @@ impl EnrolService {
         }
     }
 
-    /// Passes a join on to a member that can sign.
+    /// Forwards a join to a voter that can sign.
     async fn forward(&self, view: &machine::View, join: JoinRequest) -> Result<JoinReply, Problem> {
         let mut last = Problem::new(Code::Unavailable, "no_key", "no node that can sign is reachable");
         for member in self.registrar.voters(view) {
@@ -206,7 +208,7 @@ impl EnrolService {
                 Ok(Ok(reply)) => return Ok(reply.into_inner()),
                 Ok(Err(status)) if status.code() == Code::Unavailable => last = Problem::passed_on(&status),
                 Ok(Err(status)) => return Err(Problem::passed_on(&status)),
-                // It may have been done; the newcomer repeats the same request.
+                // The join may have succeeded. The joining node retries with the same request.
                 Err(_) => {
                     last = Problem::new(Code::Unavailable, "unknown_outcome", "another node did not answer in time")
                 }
@@ -243,8 +245,8 @@ impl Enrol for EnrolService {
     ) -> Result<Response<AuthorityKeyReply>, Status> {
         let id = self.member(&request, true)?;
         let sha256 = fingerprint(&request.get_ref().sha256)?;
-        // Only the key of a registered authority is handed out. Other voters do not need the key of a prepared one, and
-        // a voter that is removed before it is registered must not have it.
+        // Only the key of a registered CA is handed out. Other voters do not need the key of a prepared CA, and a voter
+        // that is removed before that CA is registered must not have it.
         let view = self.registrar.raft().read().await.map_err(Problem::from)?;
         let is_registered = view.registry.authorities.contains_key(&sha256);
         let authority = self.registrar.held(&sha256).map_err(internal)?.filter(|_| is_registered).ok_or_else(no_key)?;
@@ -269,7 +271,7 @@ impl Enrol for EnrolService {
 
     async fn sealing_key(&self, request: Request<SealingKeyRequest>) -> Result<Response<SealingKeyReply>, Status> {
         let id = self.member(&request, false)?;
-        // This node may not have heard yet that the caller was removed.
+        // Linearizable read: the local View may not yet show that the caller was removed.
         let view = self.registrar.raft().read().await.map_err(Problem::from)?;
         let stays = view.registry.members.get(&id).is_some_and(|member| !member.is_leaving());
         let key = self.registrar.sealing().get(&sealing_id(&request.get_ref().id)?).filter(|_| stays);
@@ -317,7 +319,7 @@ impl Enrol for EnrolService {
 
     async fn vouch(&self, request: Request<VouchRequest>) -> Result<Response<VouchReply>, Status> {
         let id = self.member(&request, false)?;
-        // This node may not have heard yet that the caller was removed.
+        // Linearizable read: the local View may not yet show that the caller was removed.
         let view = self.registrar.raft().read().await.map_err(Problem::from)?;
         let vouched = self.registrar.vouch(&view, id, &request.get_ref().challenge).map_err(internal)?;
         let vouched = vouched.ok_or_else(|| {

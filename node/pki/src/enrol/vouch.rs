@@ -1,6 +1,6 @@
-//! How a voter proves to `quoratectl` that it is one now. Its certificate does not: a removed node has one until it ends, and may have
-//! kept the authority's key. So another voter, which the operator's context knows by its key, signs for it, once a majority has
-//! confirmed who may vote.
+//! How a node proves to `quoratectl` that it is currently a voter. Its certificate is not enough: a removed node keeps
+//! its certificate until it expires, and may have kept the CA key. So another voter, whose key the operator's context
+//! knows, signs a statement for it after a majority has confirmed the current voters.
 
 use super::{MESSAGE_BYTES_MAX, PATIENCE, Registrar, eligible, service::internal};
 use crate::{PkiError, authority, problem::Problem, sha256};
@@ -20,15 +20,15 @@ use tonic::{Code, Status};
 
 /// Bytes of a challenge.
 const CHALLENGE_BYTES: usize = 32;
-/// Voters that a context knows: a cluster has seven at most.
+/// Maximum number of known voters that a context may name. A cluster has seven voters at most.
 const KNOWN_MAX: usize = 64;
 
 impl Registrar {
-    /// Has a voter that the client knows vouch for this node; if there is none but this node, it vouches for itself. What that is worth
-    /// the client decides.
+    /// Asks a voter that the client knows to vouch for this node. If this node is the only such voter, it vouches for
+    /// itself. The client decides whether to accept the proof.
     ///
     /// # Errors
-    /// None of them does.
+    /// No known voter vouches for this node.
     pub async fn prove_membership(
         &self,
         view: &View,
@@ -74,13 +74,14 @@ impl Registrar {
         }
     }
 
-    /// Signs that a node votes, by this View, which must be up to date; `None` if it does not.
+    /// Signs a statement that `node` is a voter according to `view`, which must be up to date. `None` if it is not a
+    /// voter.
     ///
     /// # Errors
     /// This node's key cannot be used.
     pub fn vouch(&self, view: &View, node: NodeId, challenge: &[u8]) -> Result<Option<VouchReply>, PkiError> {
         let members = &view.registry.members;
-        // A member that has not run yet has no vote, and cannot answer either.
+        // A member that has not run yet is not a voter, and cannot respond either.
         let voting = self.raft().voters();
         let votes = |member: &&Arc<Member>| member.standing == MemberStanding::Eligible && voting.contains(&member.id);
         let Some(member) = members.get(&node).filter(votes) else { return Ok(None) };
@@ -94,7 +95,7 @@ impl Registrar {
     }
 }
 
-/// How contexts name a public key.
+/// The fingerprint by which contexts identify a public key: its SHA-256 in hex.
 #[must_use]
 pub fn fingerprint(public_key: &[u8]) -> String {
     hex::encode(sha256(public_key))

@@ -1,4 +1,4 @@
-//! What a route says of stored answers, as the cache reads it.
+//! Converts a route's cache settings to the rules that the cache uses.
 
 use super::CompiledRoute;
 use crate::document::RouteCache;
@@ -6,7 +6,7 @@ use cache::CacheRules;
 use units::Span;
 
 impl CompiledRoute {
-    /// Whether all callers get the same answers, by what the route says.
+    /// Whether the route declares that all callers get the same responses.
     pub fn shares_answers(&self) -> bool {
         self.source.1.cache.as_ref().is_some_and(|cache| cache.shared)
     }

@@ -1,4 +1,4 @@
-//! Certificates of the HTTPS listener, as far as documents say them. Their keys are secrets, which the node finds.
+//! The certificate documents for the HTTPS listener. Their private keys are secrets, which the node resolves.
 
 use crate::{
     document::{CertificateDocument, Resource},
@@ -6,7 +6,7 @@ use crate::{
 };
 use machine::{Name, Registry, resource::Kind};
 
-/// All of them that can be read, by name.
+/// All readable certificate documents, sorted by name.
 pub(super) fn certificates(registry: &Registry, unreadable: &mut Vec<String>) -> Vec<(Name, CertificateDocument)> {
     let read = |(name, document): (&Name, _)| match resource_set::stored(Kind::Certificate, name, document) {
         Ok(Resource::Certificate(certificate)) => Some((name.clone(), certificate)),

@@ -1,5 +1,5 @@
-//! The certificate that the gateway shows to an upstream. The key is a secret, which the node finds; the settings of TLS are made before
-//! that, and ask here for what there is.
+//! The client certificate that the gateway presents to an upstream. Its key is a secret that the node resolves later.
+//! The TLS configuration is built before that, and gets the current certificate from here.
 
 use crate::document::SecretReference;
 use rustls::{SignatureScheme, client::ResolvesClientCert, crypto::aws_lc_rs, sign::CertifiedKey};
@@ -9,11 +9,11 @@ use std::{
     sync::{Arc, PoisonError, RwLock},
 };
 
-/// A certificate of the gateway with its key, once that is known.
+/// A client certificate of the gateway and its key, once they are resolved.
 pub struct ClientIdentity {
-    /// Where both are, as PEM.
+    /// The secret that holds both, as PEM.
     pub reference: SecretReference,
-    /// Or why there is none.
+    /// The certificate and key, or why they are unavailable.
     key: RwLock<Result<Arc<CertifiedKey>, String>>,
 }
 
@@ -22,8 +22,8 @@ impl ClientIdentity {
         Self { reference, key: RwLock::new(Err(String::new())) }
     }
 
-    /// Takes what the secret holds: a key, and certificates from the gateway's own to those of its authorities. If they cannot be shown,
-    /// nothing is. Says whether they can, or why not, if that is news; never a part of the secret.
+    /// Loads the secret: a private key and a certificate chain, leaf first. If they are unusable, no certificate is
+    /// presented. Returns the new status if it changed. An error never contains part of the secret.
     pub fn set(&self, secret: Result<&[u8], String>) -> Option<Result<(), String>> {
         let now = secret.and_then(read).map(Arc::new);
         let said = now.as_ref().map(drop).map_err(Clone::clone);
@@ -31,7 +31,7 @@ impl ClientIdentity {
         (before.map(drop) != said).then_some(said)
     }
 
-    /// Whether there is one to show.
+    /// Whether a certificate is available.
     #[must_use]
     pub fn is_known(&self) -> bool {
         self.key.read().unwrap_or_else(PoisonError::into_inner).is_ok()

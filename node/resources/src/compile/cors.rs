@@ -1,22 +1,22 @@
-//! What browsers are told of a route whose answers pages of other origins may read.
+//! The CORS headers of a route whose responses may be read by pages of other origins.
 
 use crate::document::{Cors, OriginPattern};
 use http::{HeaderName, HeaderValue};
 use std::fmt;
 use units::Span;
 
-/// Headers of the gateway that every page may read: when to try again, and what to name in a complaint.
+/// Gateway headers that every page may read: when to retry, and the request id to quote in a support request.
 const EXPOSED: [&str; 4] = ["retry-after", "ratelimit", "ratelimit-policy", "x-request-id"];
-/// How long browsers remember what is allowed if the route does not say. Without a word they do for 5 s.
+/// Default time for which browsers cache a preflight response. Without the header they cache it for 5 s.
 const MAX_AGE: Span = Span::from_ms(600_000);
 
-/// The `cors` of a route, as header fields say it.
+/// A route's `cors` settings, as header values.
 #[derive(Debug)]
 pub struct CorsPolicy {
     origins: Vec<OriginPattern>,
-    /// `Access-Control-Allow-Methods`; none for the method that is asked about.
+    /// `Access-Control-Allow-Methods`, or `None` to echo the requested method.
     pub allowed_methods: Option<HeaderValue>,
-    /// `Access-Control-Allow-Headers`; none for those that are asked about.
+    /// `Access-Control-Allow-Headers`, or `None` to echo the requested headers.
     pub allowed_headers: Option<HeaderValue>,
     /// `Access-Control-Expose-Headers`.
     pub exposed_headers: HeaderValue,
@@ -27,7 +27,7 @@ pub struct CorsPolicy {
 }
 
 impl CorsPolicy {
-    /// Prepares the fields.
+    /// Builds the header values.
     #[must_use]
     pub fn new(cors: &Cors) -> Self {
         let exposed = EXPOSED.into_iter().chain(cors.expose.iter().map(HeaderName::as_str));
@@ -41,13 +41,13 @@ impl CorsPolicy {
         }
     }
 
-    /// Whether every page may.
+    /// Whether every origin is allowed.
     #[must_use]
     pub fn allows_any(&self) -> bool {
         self.origins.contains(&OriginPattern::Any)
     }
 
-    /// Whether pages of this origin may.
+    /// Whether this origin is allowed.
     #[must_use]
     pub fn allows(&self, origin: &HeaderValue) -> bool {
         origin.to_str().is_ok_and(|origin| self.origins.iter().any(|pattern| pattern.matches(origin)))

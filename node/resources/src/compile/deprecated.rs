@@ -1,4 +1,4 @@
-//! The header fields that tell the callers of a deprecated route.
+//! The response headers that mark a route as deprecated.
 
 use crate::document::Deprecated;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
@@ -7,17 +7,17 @@ use jiff::fmt::rfc2822::DateTimePrinter;
 const DEPRECATION: HeaderName = HeaderName::from_static("deprecation");
 const SUNSET: HeaderName = HeaderName::from_static("sunset");
 
-/// What the answers of a deprecated route carry.
+/// The headers added to the responses of a deprecated route.
 #[derive(Debug)]
 pub struct DeprecationFields(Vec<(HeaderName, HeaderValue)>);
 
 impl DeprecationFields {
-    /// Prepares the fields.
+    /// Builds the header values.
     #[must_use]
     pub fn new(deprecated: &Deprecated) -> Self {
         let Deprecated { since, sunset, link } = deprecated;
         let texts = [
-            // A date of structured fields (RFC 9651, section 3.3.7).
+            // A structured field date (RFC 9651, section 3.3.7).
             (DEPRECATION, Some(format!("@{}", since.0.as_second()))),
             (SUNSET, sunset.and_then(|sunset| DateTimePrinter::new().timestamp_to_rfc9110_string(&sunset.0).ok())),
             (header::LINK, link.as_ref().map(|link| format!("<{link}>; rel=\"deprecation\""))),
@@ -25,7 +25,7 @@ impl DeprecationFields {
         Self(texts.into_iter().filter_map(|(name, text)| Some((name, HeaderValue::try_from(text?).ok()?))).collect())
     }
 
-    /// Writes them, in place of what the upstream says. Its links stay.
+    /// Adds the headers, replacing the upstream's `Deprecation` and `Sunset`. The upstream's `Link` headers are kept.
     pub fn write(&self, headers: &mut HeaderMap) {
         headers.remove(DEPRECATION);
         headers.remove(SUNSET);

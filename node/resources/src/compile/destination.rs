@@ -1,4 +1,4 @@
-//! Where the requests of a route go: by which path to its upstream, or to which URL their clients are sent.
+//! The destination of a route's requests: the path sent to the upstream, or the URL of a redirect.
 
 use super::{Compiled, CompiledRoute, CompiledUpstream, Read};
 use crate::document::{Destination, Redirect, Route};
@@ -14,20 +14,20 @@ impl Compiled {
 }
 
 impl CompiledRoute {
-    /// Where its requests go, or what they are answered.
+    /// Where the route's requests go, or how the gateway responds to them.
     pub fn destination(&self) -> &Destination {
         &self.source.1.destination
     }
 
-    /// The path that the upstream sees, if it is another one.
+    /// The path to send upstream, if the route rewrites it.
     pub fn rewritten(&self, path: &str) -> Option<String> {
         let template = &self.source.1.rewrite.as_ref()?.path;
         let captures = self.captures(path)?;
         template.fill(|name| value(&captures, name))
     }
 
-    /// Where a redirect of this route leads, for a request to `host` (without port) with this path and query. None if the
-    /// route does not have this path.
+    /// The redirect URL for a request to `host` (without port) with this path and query. `None` if the route does not
+    /// match the path.
     pub fn location(&self, redirect: &Redirect, host: &str, path: &str, query: Option<&str>) -> Option<String> {
         let captures = self.captures(path)?;
         redirect.to.fill(host, query, |name| value(&captures, name))
@@ -38,7 +38,7 @@ impl CompiledRoute {
     }
 }
 
-/// The upstream that gets copies of a route's requests. One that cannot be used gets none: the route goes on without.
+/// The upstream that gets copies of a route's requests. If it is unusable, the route keeps serving without a mirror.
 pub(super) fn mirror(
     route: &Route,
     by_name: &HashMap<&Name, &Read<CompiledUpstream>>,
@@ -48,7 +48,7 @@ pub(super) fn mirror(
     Some((Arc::clone(upstream), mirror.percent.unwrap_or(100)))
 }
 
-/// What a parameter stands for.
+/// The captured value of a path parameter.
 fn value<'p>(captures: &[(&'p str, &'p str)], name: &str) -> Option<&'p str> {
     captures.iter().find(|(of, _)| *of == name).map(|(_, value)| *value)
 }

@@ -1,4 +1,4 @@
-//! Issuers whose tokens are not verified by keys when a request comes: they are asked about each, or sign assertions in XML.
+//! Issuers whose tokens are not verified with a key set: they introspect each token, or they sign SAML assertions.
 
 use super::{Compiled, CompiledTarget};
 use crate::document::{self, Target};
@@ -8,38 +8,38 @@ use std::{sync::Arc, time::Duration};
 use tokens::TrustedIssuer;
 use units::Span;
 
-/// How long an answer holds where nothing is said: so long a token is taken after its issuer has revoked it.
+/// Default time for which an introspection result is cached. A token is accepted for up to this long after its issuer
+/// revokes it.
 const CACHE: Duration = Duration::from_secs(60);
 
-/// How it is found out what a token of an issuer says.
+/// How the claims of an issuer's tokens are obtained.
 #[derive(Debug)]
 pub struct CompiledIntrospection {
     /// The issuer. It has no keys here.
     pub issuer: Arc<TrustedIssuer>,
-    /// What says so.
+    /// The source of the claims.
     pub source: ClaimSource,
-    /// How long an answer holds.
+    /// How long a result is cached.
     pub cache: Duration,
 }
 
-/// What says what a token says.
+/// The source of a token's claims.
 #[derive(Debug)]
 pub enum ClaimSource {
-    /// Its issuer (RFC 7662).
+    /// The issuer's introspection endpoint (RFC 7662).
     Server(Arc<IntrospectionServer>),
-    /// The token itself, a SAML assertion that is signed with one of these certificates, in PEM. Only taken where it is traded
-    /// for another token.
+    /// The token itself: a SAML assertion signed with one of these PEM certificates. Accepted only in a token exchange.
     Saml(Arc<str>),
 }
 
-/// Where and how an issuer is asked about a token.
+/// An issuer's introspection endpoint and the credentials for it.
 #[derive(Debug)]
 pub struct IntrospectionServer {
-    /// Its server.
+    /// The server to connect to.
     pub server: CompiledTarget,
-    /// The address that is asked.
+    /// The endpoint's URL.
     pub url: Uri,
-    /// The gateway's name and secret there. The value is the node's to find.
+    /// The gateway's client id at the issuer. The node resolves the value of the matching secret.
     pub client_id: String,
     /// See [`Self::client_id`].
     pub client_secret: document::SecretReference,
@@ -47,7 +47,7 @@ pub struct IntrospectionServer {
 
 impl CompiledIntrospection {
     /// # Errors
-    /// Which of the settings cannot be used, and why.
+    /// Which setting is unusable, and why.
     pub(super) fn new(
         issuer: &Arc<TrustedIssuer>,
         introspection: document::Introspection,
@@ -64,14 +64,14 @@ impl CompiledIntrospection {
         Ok(Self { issuer: Arc::clone(issuer), source: ClaimSource::Server(Arc::new(server)), cache })
     }
 
-    /// Of an issuer that signs assertions.
+    /// Creates the settings for an issuer that signs SAML assertions.
     pub(super) fn saml(issuer: &Arc<TrustedIssuer>, certificates: String) -> Self {
         Self { issuer: Arc::clone(issuer), source: ClaimSource::Saml(certificates.into()), cache: CACHE }
     }
 }
 
 impl Compiled {
-    /// How an issuer is asked about its tokens; none if they are verified here.
+    /// An issuer's introspection settings, or `None` if its tokens are verified with its keys.
     #[must_use]
     pub fn introspection_of(&self, issuer: &Name) -> Option<&Arc<CompiledIntrospection>> {
         self.introspections.iter().find(|one| one.issuer.settings.name == *issuer)

@@ -10,13 +10,13 @@ use std::{sync::Arc, time::Duration};
 use tokens::{ClaimPath, IssuerSettings, KeySet, TrustedIssuer};
 use units::Span;
 
-/// How far an issuer's clock and the cluster's may differ where nothing is said.
+/// Default tolerance for the difference between an issuer's clock and the cluster's.
 const CLOCK_SKEW: Duration = Duration::from_secs(30);
 
 /// The revisions of an issuer's document and of its keys, if they were fetched.
 pub(super) type Revisions = (u64, Option<u64>);
 
-/// All issuers that can be read. Tokens of the others are refused.
+/// Compiles all readable issuers. Tokens of unreadable issuers are rejected.
 pub(super) fn compile_all(
     registry: &Registry,
     before: &Compiled,
@@ -55,7 +55,7 @@ pub(super) fn compile_all(
     (issuers, revisions, introspections)
 }
 
-/// The keys of an issuer; none if they were fetched from another place than its document names now.
+/// The keys of an issuer. Empty if they were fetched from a source that its document no longer names.
 fn keys(registry: &Registry, name: &Name, issuer: &document::Issuer, unreadable: &mut Vec<String>) -> KeySet {
     let Some(stored) = registry.key_sets.get(name).filter(|stored| *stored.source == *issuer.key_source()) else {
         return KeySet::default();

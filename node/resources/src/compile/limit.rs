@@ -8,27 +8,27 @@ use crate::{
 use machine::{Name, Registry, limit::Rule, resource::Kind};
 use std::{collections::HashMap, sync::Arc, time::Duration};
 
-/// How long a request waits for an allowance where the defaults do not say.
+/// How long a request waits for an allowance, unless the defaults set another time.
 pub(super) const ALLOWANCE_WAIT: Duration = Duration::from_millis(250);
 
 /// A limit, ready to count.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CompiledLimit {
-    /// Its name.
+    /// The limit's name.
     pub name: Name,
-    /// Of its document.
+    /// The revision of the limit's document.
     pub revision: u64,
     /// Rate and burst.
     pub rule: Rule,
-    /// What it counts by.
+    /// The request attributes that select a bucket.
     pub per: Vec<Per>,
-    /// Whether it counts over the cluster or on each node.
+    /// Whether the limit is cluster-wide or per node.
     pub scope: Scope,
-    /// Whether it refuses; one in shadow only counts.
+    /// Whether the limit rejects requests. A shadow limit only counts.
     pub is_enforced: bool,
-    /// Subjects with a bucket of their own, where clients choose who they are.
+    /// Maximum subjects with their own bucket, for limits where clients choose their subject.
     pub subjects_max: Option<u32>,
-    /// What it counts; none for requests.
+    /// The unit that is counted, or `None` for requests.
     pub unit: Option<Name>,
 }
 
@@ -47,7 +47,7 @@ impl CompiledLimit {
     }
 }
 
-/// All limits that the cluster holds; `before` lends what has not changed.
+/// Compiles all limits, reusing unchanged ones from `before`.
 pub(super) fn compile_all(
     registry: &Registry,
     before: &Compiled,
@@ -73,7 +73,7 @@ pub(super) fn compile_all(
         .collect()
 }
 
-/// The limits of a route, or why one of them cannot be had: then nothing passes.
+/// The limits of a route. If one is missing or unreadable, returns the reason, and the route admits nothing.
 pub(super) fn of_route(
     route: &Route,
     limits: &HashMap<&Name, &Read<CompiledLimit>>,

@@ -1,4 +1,4 @@
-//! The policies of a cluster, as they were read. Those that have not changed are taken over.
+//! The cluster's parsed policies. Unchanged policies are reused.
 
 use super::Compiled;
 use crate::{document::Resource, resource_set};
@@ -6,7 +6,7 @@ use machine::{Name, Registry, resource::Kind};
 use policy::Policy;
 use std::{collections::BTreeMap, sync::Arc};
 
-/// All policies, or none if one cannot be read.
+/// All policies, or `None` if any of them is unreadable.
 pub(super) fn compile(
     registry: &Registry,
     before: &Compiled,

@@ -1,4 +1,4 @@
-//! Schemas and APIs, compiled, and what a route does with one.
+//! Compiled schemas and APIs, and the validation settings of routes.
 
 use super::Read;
 use crate::{
@@ -12,61 +12,60 @@ use std::{
 };
 use validation::{ApiAnswers, ApiRules, BodySchema};
 
-/// The most bytes of a body that is checked, if its route does not say. Above it there are mostly files, which no schema
-/// describes.
+/// Default maximum size of a validated body. Larger bodies are mostly files, which no schema describes.
 pub const CHECKED_BYTES_DEFAULT: u64 = 1024 * 1024;
-/// The most that a route can say: the body is held as a whole.
+/// The largest size that a route can configure, because the whole body is buffered.
 pub const CHECKED_BYTES_MAX: u64 = 16 * 1024 * 1024;
 
-/// A document that describes requests, ready to check them.
+/// A compiled JSON Schema or API description.
 #[derive(Debug)]
 pub struct CompiledSchema {
     /// A schema or an API.
     pub kind: Kind,
-    /// Its name.
+    /// The document's name.
     pub name: Name,
     /// The revision that it was compiled from.
     pub revision: u64,
-    /// What checks.
+    /// The rules for validating requests.
     pub rules: RequestRules,
-    /// What checks answers, once a route wants that.
+    /// The rules for validating responses, compiled when a route first needs them.
     answers: OnceLock<Result<Arc<ApiAnswers>, Arc<str>>>,
 }
 
-/// What checks requests.
+/// The rules for validating requests.
 #[derive(Debug)]
 pub enum RequestRules {
-    /// Their bodies alone.
+    /// Validates only the body.
     Body(Arc<BodySchema>),
-    /// Their paths, parameters and bodies.
+    /// Validates the path, parameters and body.
     Api(Box<ApiRules>),
 }
 
-/// What a route's requests must look like.
+/// The validation settings of a route.
 #[derive(Clone, Debug)]
 pub struct RouteValidation {
-    /// What describes them.
+    /// The schema or API that describes requests.
     pub schema: Arc<CompiledSchema>,
-    /// What stands before the paths of an API, if that is not what its document says.
+    /// The prefix of the API's paths, if it overrides the one in the API's document.
     pub base_path: Option<String>,
-    /// Whether wrong requests pass and are reported.
+    /// Whether invalid requests are reported and passed instead of rejected.
     pub reports: bool,
-    /// The most bytes of a body that is checked.
+    /// Maximum bytes of a validated body.
     pub bytes_max: u64,
-    /// What its answers must look like; none if they are not checked.
+    /// The settings for validating responses, or `None` if they are not validated.
     pub answers: Option<AnswerValidation>,
 }
 
-/// What a route's answers must look like.
+/// The response validation settings of a route.
 #[derive(Clone, Debug)]
 pub struct AnswerValidation {
-    /// What describes them.
+    /// The API's description of its responses.
     pub rules: Arc<ApiAnswers>,
-    /// Whether wrong answers pass and are reported.
+    /// Whether invalid responses are reported and passed instead of rejected.
     pub reports: bool,
 }
 
-/// All schemas and APIs; those that have not changed are taken over.
+/// Compiles all schemas and APIs, reusing unchanged ones.
 pub(super) fn compile_all(
     registry: &Registry,
     before: &[Arc<CompiledSchema>],
@@ -108,7 +107,8 @@ pub(super) fn compile_all(
 }
 
 impl CompiledSchema {
-    /// What checks answers, compiled when the first route asks for it. The registry is the one that this was compiled from.
+    /// The rules for validating responses, compiled on first use. `registry` must be the one that this schema was
+    /// compiled from.
     fn answers(&self, registry: &Registry) -> Result<Arc<ApiAnswers>, Arc<str>> {
         let compile = || {
             let document = registry.documents.get(&(self.kind, self.name.clone())).ok_or("it is gone")?;
@@ -122,7 +122,7 @@ impl CompiledSchema {
     }
 }
 
-/// What a route checks, or why it cannot: then nothing passes.
+/// The validation settings of a route. On an error, the route admits nothing.
 pub(super) fn of_route(
     route: &Route,
     schemas: &HashMap<(Kind, &Name), &Read<CompiledSchema>>,
@@ -145,8 +145,8 @@ pub(super) fn of_route(
     Ok(Some(Arc::new(RouteValidation { schema, base_path, reports, bytes_max, answers })))
 }
 
-/// The most bytes of a body. Where wrong bodies are refused, one that is too long to be checked is, too. An API can describe files,
-/// which are not checked.
+/// The route's maximum body size. If the route rejects invalid bodies, it also rejects bodies too large to check. This
+/// does not apply to an API, which can describe files that are not checked.
 pub(super) fn body_bytes_max(route: &Route, defaults: &Defaults) -> Option<u64> {
     let said = route.body_bytes_max.or(defaults.body_bytes_max);
     let is_checked = match &route.validate {

@@ -1,4 +1,4 @@
-//! Suspensions, ready to count, and what callers are counted by.
+//! Compiled suspension rules, and the identifiers that callers are counted by.
 
 use super::CompiledRoute;
 use crate::{
@@ -11,40 +11,40 @@ use machine::{Name, Registry, resource::Kind, suspension::Suspended};
 use sha2::{Digest, Sha256};
 use std::{collections::HashMap, net::IpAddr, sync::Arc};
 
-/// A node tells the cluster of every so many refusals of a caller together: one in so many of those that are let pass. Who
-/// is refused once or twice costs the cluster nothing.
+/// A node reports a caller's rejections to the cluster in batches of the rule's threshold divided by this number. A
+/// caller that is rejected once or twice then costs the cluster nothing.
 const LOTS: u64 = 10;
 
-/// A rule, ready to count.
+/// A compiled suspension rule.
 #[derive(Debug, PartialEq, Eq)]
 pub struct CompiledSuspension {
-    /// Its name.
+    /// The rule's name.
     pub name: Name,
-    /// Of its document.
+    /// The revision of the rule's document.
     pub revision: u64,
-    /// What it says.
+    /// The rule's settings.
     pub document: SuspensionDocument,
-    /// Refusals of one caller that a node tells the cluster of together.
+    /// The number of rejections of one caller that a node reports to the cluster in one batch.
     pub lot: u64,
 }
 
 /// All rules.
 #[derive(Debug, Default)]
 pub struct Suspensions {
-    /// By name.
+    /// Sorted by name.
     pub rules: Vec<Arc<CompiledSuspension>>,
-    /// The headers in which credentials can stand; none where there is no rule.
+    /// The headers that can carry credentials. Empty if there are no rules.
     credential_headers: Vec<HeaderName>,
 }
 
 impl Suspensions {
-    /// Whether nothing is counted.
+    /// Whether there are no rules.
     #[must_use]
     pub const fn is_empty(&self) -> bool {
         self.rules.is_empty()
     }
 
-    /// All rules that the cluster holds; `before` lends what has not changed.
+    /// Compiles all rules, reusing unchanged ones from `before`.
     pub(super) fn compile(
         registry: &Registry,
         before: &Self,
@@ -79,8 +79,8 @@ impl Suspensions {
         Self { rules, credential_headers }
     }
 
-    /// Names the credential that a request shows, whatever it is; `None` if it shows none. The same on every node, and only as
-    /// telling as any hash of a secret.
+    /// A digest of the credential that a request presents, of any kind, or `None` if it presents none. The digest is
+    /// the same on every node and reveals no more than any hash of a secret.
     #[must_use]
     pub fn credential(&self, headers: &HeaderMap) -> Option<[u8; 16]> {
         let mut hash = Sha256::new();
@@ -99,7 +99,7 @@ impl Suspensions {
     }
 }
 
-/// An address as suspensions name it: of IPv6 the /64.
+/// The suspension subject for a client address. For IPv6 this is the /64 network.
 #[must_use]
 pub fn suspended_address(client: IpAddr) -> Suspended {
     match client_network(client) {

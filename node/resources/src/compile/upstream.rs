@@ -1,4 +1,4 @@
-//! Upstreams, ready to be connected to. Connections themselves belong to the workers.
+//! Compiled upstreams, ready for connecting. The connections themselves belong to the workers.
 
 use super::ClientIdentity;
 use crate::document::{
@@ -18,82 +18,82 @@ use units::Span;
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(30);
-/// Between two pieces of a response.
+/// Default timeout between two chunks of a response.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
-/// Open connections of one worker to one target.
+/// Default maximum of open connections from one worker to one target.
 const CONNECTIONS_MAX: usize = 1024;
-/// Times that a request which got no answer is sent again.
+/// Default number of retries for a request that got no response.
 const RETRIES: u32 = 2;
-/// Between two checks of a server.
+/// Default interval between health checks of a server.
 const CHECK_INTERVAL: Duration = Duration::from_secs(2);
 const CHECK_TIMEOUT: Duration = Duration::from_secs(2);
-/// As long as names are commonly kept by those who ask for them: so soon a name that has moved is followed.
+/// Default maximum age of a connection. It matches common DNS caching times, so a changed name is followed as quickly.
 const CONNECTION_AGE_MAX: Duration = Duration::from_secs(60);
 
-/// An upstream, ready to be connected to.
+/// A compiled upstream, ready for connecting.
 #[derive(Clone, Debug)]
 pub struct CompiledUpstream {
-    /// Its name.
+    /// The upstream's name.
     pub name: Name,
-    /// Of its document.
+    /// The revision of the upstream's document.
     pub revision: u64,
-    /// Its servers, in the order of the document. Those that names stand for are the node's to find.
+    /// The static servers, in document order. The node discovers the servers behind `names` separately.
     pub targets: Vec<CompiledTarget>,
-    /// Names that stand for servers.
+    /// DNS names that resolve to servers.
     pub names: Vec<CompiledName>,
-    /// How requests are spread over them.
+    /// The load balancing strategy.
     pub balance: Balance,
-    /// Which version of HTTP they speak.
+    /// The HTTP version that the servers speak.
     pub protocol: UpstreamProtocol,
-    /// How they are told whose connections they get, if they want to know.
+    /// The PROXY protocol version that tells servers the client's address, if they expect it.
     pub proxy_protocol: Option<ProxyProtocol>,
-    /// How often a request that got no answer is sent again, where that is safe.
+    /// How often a request that got no response is retried, where that is safe.
     pub retries: u32,
-    /// How a node finds out which servers are well; without it, by what becomes of requests alone.
+    /// The active health check. With `None`, health is inferred only from the outcome of requests.
     pub health: Option<CompiledHealthCheck>,
     /// How long connecting may take, TLS included.
     pub connect_timeout: Duration,
-    /// How long it may take to begin a response.
+    /// How long the upstream may take to begin a response.
     pub response_timeout: Duration,
-    /// How long an unused connection is kept.
+    /// How long the upstream may be silent between two chunks of a response.
     pub idle_timeout: Duration,
-    /// Open connections of one worker to one target.
+    /// Maximum open connections from one worker to one target.
     pub connections_max: usize,
-    /// After which a connection takes no further request.
+    /// The age after which a connection takes no new requests.
     pub connection_age_max: Duration,
-    /// Requests of one node that may wait for its answers at a time; without it, that is not counted.
+    /// Maximum requests per node that may wait for a response at once. With `None`, they are not counted.
     pub requests_max: Option<RequestsMax>,
     /// Whether the upstream sees the client's `Host`.
     pub keeps_host: bool,
-    /// Whether it gets the token of a caller.
+    /// Whether the caller's token is forwarded.
     pub forwards_token: bool,
-    /// The issuer whose token tells it who calls.
+    /// The issuer of the token that identifies the caller to the upstream.
     pub identity_token: Option<Name>,
-    /// With what the gateway itself identifies to it. The value is the node's to find.
+    /// The credentials that the gateway presents to the upstream. The node resolves the secret.
     pub credentials: Option<Credentials>,
-    /// The certificate that the gateway shows to it. The key is the node's to find.
+    /// The client certificate that the gateway presents to the upstream. The node resolves the key.
     pub client_identity: Option<Arc<ClientIdentity>>,
-    /// Whether the names of headers are written as `Content-Type`.
+    /// Whether header names are sent in title case, as in `Content-Type`.
     pub title_case_headers: bool,
-    /// What of a request it does not get, with hyphens.
+    /// Request headers that are not forwarded, with underscores normalized to hyphens.
     pub remove_headers: Vec<HeaderName>,
 }
 
-/// How a node finds out whether a server is well.
+/// The settings of an active health check.
 #[derive(Clone, Debug)]
 pub struct CompiledHealthCheck {
-    /// What is asked.
+    /// The probe to send.
     pub probe: CompiledProbe,
-    /// Between two checks.
+    /// The time between two checks.
     pub interval: Duration,
     /// How long a check may take.
     pub timeout: Duration,
 }
 
-/// What a health check asks a server: see [`HealthProbe`].
+/// The probe of a health check: see [`HealthProbe`].
 #[derive(Clone, Debug)]
 pub enum CompiledProbe {
-    /// Whether it takes a connection.
+    /// Opens a TCP connection.
     Tcp,
     /// A `GET` of this path.
     Get(Uri),
@@ -101,20 +101,20 @@ pub enum CompiledProbe {
     Grpc,
 }
 
-/// A name that stands for servers of an upstream.
+/// A DNS name that resolves to servers of an upstream.
 #[derive(Clone, Debug)]
 pub struct CompiledName {
-    /// Where they are looked for.
+    /// The name to look up.
     pub name: String,
-    /// And how.
+    /// The type of lookup.
     pub lookup: TargetLookup,
-    /// Of all of them, unless their records say it.
+    /// The port of all servers, unless their records give one.
     pub port: u16,
-    /// Of each of them.
+    /// The weight of each server.
     pub weight: u32,
-    /// Whose certificates they must show, if they all show those of one.
+    /// The name that all servers' certificates must carry, if they share one.
     server_name: Option<String>,
-    /// How to speak TLS with them, if they do.
+    /// The TLS configurations, if the servers use TLS.
     tls: Option<[Arc<ClientConfig>; 2]>,
 }
 
@@ -123,19 +123,19 @@ pub struct CompiledName {
 pub struct CompiledTarget {
     /// `https://10.0.0.5:8443`, for logs.
     pub text: Arc<str>,
-    /// A name or address without brackets, and the port.
+    /// A host name, or an address without brackets.
     pub host: String,
     /// The TCP port.
     pub port: u16,
-    /// As `Host` says it.
+    /// The value for the `Host` header.
     pub authority: HeaderValue,
-    /// It gets so many times as many requests as one with weight 1.
+    /// The server's share of requests, relative to a server with weight 1.
     pub weight: u32,
-    /// Without it, requests go unencrypted.
+    /// The TLS settings, or `None` for plain text.
     pub tls: Option<TargetTls>,
 }
 
-/// How to speak TLS with a target.
+/// The TLS settings for a target.
 #[derive(Clone, Debug)]
 pub struct TargetTls {
     /// Offers HTTP/1.1.
@@ -149,7 +149,7 @@ impl CompiledUpstream {
     /// Compiles the document of an upstream.
     ///
     /// # Errors
-    /// Which of its settings cannot be used, and why.
+    /// Which setting is unusable, and why.
     pub fn new(name: &Name, revision: u64, upstream: &Upstream) -> Result<Self, String> {
         let client_identity =
             upstream.client_certificate.clone().map(|reference| Arc::new(ClientIdentity::new(reference)));
@@ -216,8 +216,8 @@ impl CompiledUpstream {
 }
 
 impl CompiledUpstream {
-    /// How old a connection may become, in microseconds: up to a quarter less than the most, by chance, so that those that
-    /// were made together do not end together.
+    /// The maximum age of one connection, in microseconds. It is randomly shortened by up to a quarter, so that
+    /// connections opened together do not expire together.
     pub fn connection_age_us(&self, random: u64) -> u64 {
         let most = u64::try_from(self.connection_age_max.as_micros()).unwrap_or(u64::MAX);
         most - random % (most / 4 + 1)
@@ -225,10 +225,10 @@ impl CompiledUpstream {
 }
 
 impl CompiledName {
-    /// The server at an address, which the name or one of its records has led to.
+    /// Creates the target for an address that the name, or one of its records, resolved to.
     ///
     /// # Errors
-    /// If `host` cannot be the name of a server.
+    /// `host` is not a valid server name.
     pub fn server(&self, address: IpAddr, host: &str, port: u16, weight: u32) -> Result<CompiledTarget, String> {
         let of = |host: String| Target { tls: self.tls.is_some(), host, port };
         let at = of(if address.is_ipv6() { format!("[{address}]") } else { address.to_string() });
@@ -241,10 +241,10 @@ impl CompiledName {
 }
 
 impl CompiledTarget {
-    /// A server that is no upstream. `ca` as an upstream has it.
+    /// Creates a target that belongs to no upstream. `ca` has the same meaning as in an upstream.
     ///
     /// # Errors
-    /// What of it cannot be used, and why.
+    /// Which setting is unusable, and why.
     pub fn with_ca(target: &Target, ca: Option<&str>) -> Result<Self, String> {
         let configs = target.tls.then(|| client_configs(ca, UpstreamProtocol::Http1, None)).transpose()?;
         Self::new(target, 1, None, configs.as_ref())
@@ -270,7 +270,7 @@ impl CompiledTarget {
     }
 }
 
-/// How to speak TLS for HTTP/1.1, and for the upstream's own protocol.
+/// Builds two TLS configurations: one for HTTP/1.1 and one for the upstream's own protocol.
 fn client_configs(
     ca: Option<&str>,
     protocol: UpstreamProtocol,
@@ -315,7 +315,7 @@ fn client_config(ca: Option<&str>, identity: Option<Arc<ClientIdentity>>) -> Res
     })
 }
 
-/// Read once: hundreds of files on some systems.
+/// The system's CA certificates. Loaded once, because some systems spread them over hundreds of files.
 static SYSTEM_ROOTS: LazyLock<Option<Arc<RootCertStore>>> = LazyLock::new(|| {
     let mut roots = RootCertStore::empty();
     roots.add_parsable_certificates(rustls_native_certs::load_native_certs().certs);

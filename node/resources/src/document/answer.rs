@@ -1,4 +1,4 @@
-//! What a route answers that has no upstream: always the same, or that its requests go elsewhere.
+//! The responses of routes without an upstream: fixed responses, redirects and token exchanges.
 
 use super::PathTemplate;
 use crate::pattern::HostPattern;
@@ -8,15 +8,15 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::{collections::BTreeMap, fmt};
 use units::Span;
 
-/// Stands for the host that a client asked for.
+/// Placeholder for the host of the request.
 const HOST: &str = "{host}";
 
-/// An answer that is the same for all requests of a route.
+/// A response that is the same for all requests of a route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct FixedAnswer {
-    /// 200 if nothing is said.
+    /// Defaults to 200.
     pub status: StatusCode,
-    /// By name.
+    /// Sorted by name.
     pub headers: Vec<(HeaderName, HeaderValue)>,
     /// May be empty.
     pub body: String,
@@ -41,17 +41,17 @@ impl Serialize for FixedAnswer {
     }
 }
 
-/// An answer that sends the client elsewhere.
+/// A redirect response.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Redirect {
-    /// Where to.
+    /// The redirect's target.
     pub to: RedirectTarget,
     /// One of 301, 302, 303, 307 and 308.
     pub status: StatusCode,
 }
 
 impl Redirect {
-    /// For a while, and with the same method.
+    /// The default status: a temporary redirect that preserves the method.
     pub const STATUS: StatusCode = StatusCode::TEMPORARY_REDIRECT;
 }
 
@@ -66,12 +66,12 @@ impl Serialize for Redirect {
     }
 }
 
-/// That a route trades credentials for tokens that the cluster signs (RFC 8693).
+/// The settings of a route that exchanges credentials for cluster-signed tokens (RFC 8693).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct TokenExchange {
-    /// Whose tokens: an issuer whose keys are the cluster's own.
+    /// The issuer of the tokens. It must use the cluster's own keys.
     pub issuer: Name,
-    /// How long they live.
+    /// The lifetime of the tokens.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lifetime: Option<Span>,
 }
@@ -79,18 +79,18 @@ pub struct TokenExchange {
 /// Where a redirect leads: `https://{host}/new/{rest}`, or `/new/{rest}` on the same host.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct RedirectTarget {
-    /// `https://{host}:8443`; empty for the one that the request came to.
+    /// For example `https://{host}:8443`. Empty means the request's own origin.
     origin: String,
     path: PathTemplate,
-    /// In place of the request's own.
+    /// If set, replaces the request's query.
     query: Option<String>,
 }
 
 impl RedirectTarget {
-    /// Reads a target.
+    /// Parses a target.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Why the text is invalid.
     pub fn new(text: &str) -> Result<Self, String> {
         let (before, query) = text.split_once('?').map_or((text, None), |(before, query)| (before, Some(query)));
         if query.is_some_and(|query| !query.bytes().all(is_of_query)) {
@@ -107,12 +107,12 @@ impl RedirectTarget {
         Ok(Self { origin, path: PathTemplate::new(path)?, query: query.map(str::to_owned) })
     }
 
-    /// The parameters of the route's paths that it needs.
+    /// The path parameters that the target uses.
     pub fn parameters(&self) -> impl Iterator<Item = &str> {
         self.path.parameters()
     }
 
-    /// Whether it names the host that the client asked for.
+    /// Whether the target contains `{host}`.
     #[must_use]
     pub fn names_host(&self) -> bool {
         self.origin.contains(HOST)
@@ -123,7 +123,7 @@ impl RedirectTarget {
         let path = self.path.fill(value)?;
         let mut url = self.origin.replace(HOST, host);
         if url.is_empty() {
-            // A client would take `//elsewhere` for a host.
+            // Collapse leading slashes: a client would read `//elsewhere` as a host.
             url.push('/');
             url.push_str(path.trim_start_matches('/'));
         } else {
@@ -144,11 +144,11 @@ impl fmt::Display for RedirectTarget {
     }
 }
 
-/// `{host}` or a name, with or without a port.
+/// Parses `{host}` or a host name, with an optional port.
 fn read_authority(text: &str) -> Result<String, String> {
     let wrong = || format!("{text:?} is not a host: write {{host}}, www.example.com or www.example.com:8443");
     let lower = text.to_ascii_lowercase();
-    // A name in its place shows whether the rest is right.
+    // Substitute a dummy name for `{host}` to validate the rest.
     let port = lower.strip_prefix(HOST).filter(|port| port.is_empty() || port.starts_with(':'));
     let named = port.map_or_else(|| lower.clone(), |port| format!("host{port}"));
     let authority: Authority = named.parse().map_err(|_| wrong())?;
@@ -158,7 +158,7 @@ fn read_authority(text: &str) -> Result<String, String> {
     if is_name && (port.is_empty() || port.strip_prefix(':').is_some_and(is_port)) { Ok(lower) } else { Err(wrong()) }
 }
 
-/// What may stand in a query (RFC 3986, section 3.4).
+/// Whether a byte is allowed in a query (RFC 3986, section 3.4).
 fn is_of_query(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@/?%".contains(&byte)
 }

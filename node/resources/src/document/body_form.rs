@@ -1,22 +1,22 @@
-//! The two forms of a body between which the gateway translates.
+//! The two body formats that the gateway translates between.
 
 use serde::Serialize;
 
-/// In which form a body has its fields.
+/// The format of a body's fields.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum BodyForm {
     /// `application/x-www-form-urlencoded`, as browsers send forms.
     Form,
-    /// One object.
+    /// A single JSON object.
     Json,
 }
 
 impl BodyForm {
-    /// All of them, as they are written.
+    /// All formats, with their names in resource files.
     pub const NAMED: [(&str, Self); 2] = [("form", Self::Form), ("json", Self::Json)];
 
-    /// The one that it is translated from, and back to.
+    /// The opposite format, which bodies are translated from and back to.
     #[must_use]
     pub const fn other(self) -> Self {
         match self {

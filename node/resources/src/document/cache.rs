@@ -1,25 +1,25 @@
-//! Which answers of an upstream are stored, and for whom they are used again.
+//! Which upstream responses are cached, and which callers they are reused for.
 
 use http::HeaderName;
 use serde::Serialize;
 use units::Span;
 
-/// That answers to a route are stored.
+/// The response caching settings of a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct RouteCache {
-    /// How long an answer is fresh that does not say so itself.
+    /// The freshness lifetime of a response that does not specify its own.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ttl: Option<Span>,
-    /// For how long after that an answer is used while it is fetched again, if it does not say so itself.
+    /// How long a stale response is served while it is revalidated, unless the response specifies this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stale_while_revalidate: Option<Span>,
-    /// For how long after that an answer is used while the upstream fails, if it does not say so itself.
+    /// How long a stale response is served while the upstream fails, unless the response specifies this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub stale_if_error: Option<Span>,
-    /// Whether answers are the same for all callers, also those that do not say `public`.
+    /// Whether responses are shared among all callers, even those not marked `public`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub shared: bool,
-    /// Header fields of requests on which answers depend, beside those that `Vary` names.
+    /// Request headers that responses depend on, in addition to those in `Vary`.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "super::as_texts")]
     pub vary: Vec<HeaderName>,
 }

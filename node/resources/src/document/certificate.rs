@@ -1,5 +1,5 @@
-//! Certificates that the HTTPS listener shows. Either they were made elsewhere, or the cluster orders and renews them itself (ACME, RFC
-//! 8555). What an order has brought is in [`crate::acme`].
+//! Certificates for the HTTPS listener. They are either uploaded, or ordered and renewed by the cluster itself (ACME,
+//! RFC 8555). The results of orders are in [`crate::acme`].
 
 use super::SecretReference;
 use serde::{Deserialize, Serialize, Serializer, ser::SerializeMap};
@@ -11,51 +11,51 @@ const DIRECTORY: &str = "https://acme-v02.api.letsencrypt.org/directory";
 /// Where a certificate comes from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum CertificateDocument {
-    /// From an operator.
+    /// Uploaded by an operator.
     Uploaded {
         /// The chain in PEM, the server's own certificate first.
         chain: String,
         /// The private key in PEM.
         key: SecretReference,
     },
-    /// From an authority, by the cluster itself.
+    /// Ordered from a CA by the cluster.
     Ordered(CertificateOrder),
 }
 
-/// What is ordered, and of whom.
+/// The certificate to order, and the CA to order it from.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct CertificateOrder {
     /// The names that the certificate carries, in lower case; at least one.
     pub domains: Vec<String>,
-    /// Where the authority describes itself; without it, that is Let's Encrypt.
+    /// The CA's ACME directory URL. Defaults to Let's Encrypt.
     pub directory: Option<String>,
-    /// An e-mail address at which the authority reaches the operators.
+    /// An e-mail address at which the CA can reach the operators.
     pub contact: Option<String>,
-    /// How the cluster shows that the names are its own.
+    /// How the cluster proves that it controls the names.
     pub challenge: AcmeChallenge,
-    /// PEM certificates that the authority's server must chain to; without it, the system's.
+    /// PEM CA certificates for verifying the ACME server. Defaults to the system's.
     pub ca: Option<String>,
 }
 
-/// How the cluster shows that a name is its own.
+/// How the cluster proves that it controls a name.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AcmeChallenge {
-    /// The authority asks for a file, over plain HTTP on port 80.
+    /// The CA fetches a file over plain HTTP on port 80.
     #[default]
     #[serde(rename = "http-01")]
     Http,
-    /// The authority looks at a certificate, on port 443 (RFC 8737).
+    /// The CA inspects a certificate on port 443 (RFC 8737).
     #[serde(rename = "tls-alpn-01")]
     TlsAlpn,
 }
 
 impl AcmeChallenge {
-    /// All of them, by the names in resource files.
+    /// All challenge types, with their names in resource files.
     pub const ALL: [(&str, Self); 2] = [("http-01", Self::Http), ("tls-alpn-01", Self::TlsAlpn)];
 }
 
 impl CertificateOrder {
-    /// Where the authority describes itself.
+    /// The CA's ACME directory URL.
     #[must_use]
     pub fn directory(&self) -> &str {
         self.directory.as_deref().unwrap_or(DIRECTORY)
@@ -80,7 +80,7 @@ impl Serialize for CertificateOrder {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         map.serialize_entry("domains", &FlowSeq(&self.domains))?;
-        // Without it nothing is ordered, so there is no document that does not say it.
+        // Always true: a document without this agreement is never accepted.
         map.serialize_entry("terms_agreed", &true)?;
         for (field, value) in [("directory", &self.directory), ("contact", &self.contact)] {
             if let Some(value) = value {

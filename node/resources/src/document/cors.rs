@@ -7,25 +7,25 @@ use serde::Serialize;
 use std::fmt;
 use units::Span;
 
-/// Which pages may use a route, and how.
+/// The CORS settings of a route.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Cors {
-    /// Where they are from; at least one.
+    /// The allowed origins; at least one.
     #[serde(serialize_with = "as_texts")]
     pub origins: Vec<OriginPattern>,
-    /// By which methods; none for all that the route takes.
+    /// The allowed methods. Empty allows all of the route's methods.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub methods: Vec<Method>,
-    /// Which headers they may send; none for any.
+    /// The allowed request headers. Empty allows any.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub headers: Vec<HeaderName>,
-    /// Which headers of answers they may read, beside those of the gateway.
+    /// The response headers that pages may read, in addition to the gateway's own.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub expose: Vec<HeaderName>,
-    /// Whether browsers send cookies and client certificates along.
+    /// Whether browsers may send cookies and client certificates.
     #[serde(skip_serializing_if = "is_false")]
     pub credentials: bool,
-    /// How long browsers remember what is allowed.
+    /// How long browsers cache a preflight response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub max_age: Option<Span>,
 }
@@ -35,27 +35,27 @@ const fn is_false(value: &bool) -> bool {
     !*value
 }
 
-/// Origins of pages.
+/// A pattern that matches origins.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum OriginPattern {
     /// `*`
     Any,
-    /// `https://app.example.com`, as browsers write it.
+    /// `https://app.example.com`, in the form that browsers send.
     Exact(String),
-    /// `https://*.example.com`: every name below.
+    /// `https://*.example.com`: every subdomain.
     Below {
         /// `https://`
         scheme: String,
-        /// `.example.com`, with the port if it is not the usual one.
+        /// `.example.com`, with the port unless it is the scheme's default.
         suffix: String,
     },
 }
 
 impl OriginPattern {
-    /// Reads a pattern.
+    /// Parses a pattern.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Why the text is invalid.
     pub fn new(text: &str) -> Result<Self, String> {
         let wrong =
             || format!("{text:?} is not an origin: write https://app.example.com, https://*.example.com or \"*\"");
@@ -76,7 +76,7 @@ impl OriginPattern {
         if authority.contains('/') {
             return Err(format!("{text:?}: an origin has no path, and no slash at its end"));
         }
-        // An address of IPv6 has colons in its brackets.
+        // An IPv6 address has colons inside its brackets.
         let (host, port) = match authority.rsplit_once(':') {
             Some((host, port)) if !port.ends_with(']') => {
                 let is_number = port.bytes().all(|byte| byte.is_ascii_digit());
@@ -89,7 +89,7 @@ impl OriginPattern {
             "https" => Some(443),
             _ => None,
         };
-        // Browsers leave out the usual port.
+        // Browsers omit the default port.
         let port = port.filter(|port| Some(*port) != usual).map_or_else(String::new, |port| format!(":{port}"));
         match HostPattern::new(host).map_err(|_| wrong())? {
             HostPattern::Exact(host) => Ok(Self::Exact(format!("{scheme}://{host}{port}"))),
@@ -99,7 +99,7 @@ impl OriginPattern {
         }
     }
 
-    /// Whether a page of this origin is meant. Browsers write origins in one way only, so that they are compared to the letter.
+    /// Whether this origin matches. Browsers send origins in one canonical form, so the comparison is exact.
     #[must_use]
     pub fn matches(&self, origin: &str) -> bool {
         match self {

@@ -1,44 +1,44 @@
-//! What a request takes of the limits of its route.
+//! The cost of a request in its route's limits.
 
 use costs::{Amount, Decimal, PriceTable, Quantity, ValuePath};
 use machine::Name;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 
-/// What a request takes of the limits of its route.
+/// The cost of a request in its route's limits.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Cost {
-    /// So much of each.
+    /// The same number of tokens in each limit.
     Fixed(u64),
-    /// Of some limits as much as the calls themselves tell; of each other one 1.
+    /// Metered costs for some limits. A request costs 1 in each other limit.
     Told(Vec<MeteredCost>),
 }
 
-/// What calls take of one limit, told by them.
+/// How calls are metered against one limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct MeteredCost {
-    /// Of which limit; without it, of the only one of the route.
+    /// The limit, or `None` for the route's only limit.
     pub limit: Option<Name>,
-    /// The most that a call is expected to cost: it begins only if there is as much.
+    /// The maximum expected cost of a call. The call is admitted only if this much is available.
     pub reserve: Amount,
-    /// What it has cost, by its answer. Empty if that is what it has reserved.
+    /// The actual cost, read from the response. If empty, the call costs what it reserved.
     pub settle: Amount,
-    /// What one of each term costs, by model; none if it costs one.
+    /// The unit price of each term, by model. With `None`, every price is 1.
     pub prices: Option<PriceTable>,
-    /// The field of a request that names its model, if there are prices.
+    /// The request field that names the model, if there are prices.
     pub model: Option<ValuePath>,
-    /// What becomes of an answer that costs more than was reserved.
+    /// What happens to a response that costs more than was reserved.
     pub on_overrun: OnOverrun,
 }
 
-/// What becomes of an answer that costs more than was reserved.
+/// What happens to a response that costs more than was reserved.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum OnOverrun {
-    /// It goes on; the difference is owed.
+    /// The response continues, and the difference becomes a debt.
     #[default]
     Finish,
-    /// It is ended.
+    /// The response is cut off.
     Cut,
 }
 
@@ -49,7 +49,7 @@ impl Default for Cost {
 }
 
 impl Cost {
-    /// What is not told costs so much.
+    /// The cost in limits that are not metered.
     #[must_use]
     pub const fn fixed(&self) -> u64 {
         match self {
@@ -58,7 +58,7 @@ impl Cost {
         }
     }
 
-    /// What calls tell.
+    /// The metered costs.
     #[must_use]
     pub fn told(&self) -> &[MeteredCost] {
         match self {
@@ -67,13 +67,13 @@ impl Cost {
         }
     }
 
-    /// What calls tell of a limit.
+    /// The metered cost for one limit, if it has one.
     #[must_use]
     pub fn of(&self, limit: &Name) -> Option<&MeteredCost> {
         self.told().iter().find(|told| told.limit.as_ref().is_none_or(|named| named == limit))
     }
 
-    /// Whether it says nothing that a route without it would not say.
+    /// Whether this is the default cost.
     #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
@@ -81,10 +81,10 @@ impl Cost {
 }
 
 impl MeteredCost {
-    /// Where the model of a request stands if nothing is said.
+    /// The default request field that names the model.
     pub const MODEL: &str = "model";
 
-    /// What is reserved whatever the request holds.
+    /// The minimum that any request reserves.
     #[must_use]
     pub fn least(&self) -> u64 {
         if self.prices.is_some() { 1 } else { self.reserve.least().max(1) }
@@ -103,7 +103,7 @@ impl Serialize for Cost {
     }
 }
 
-/// A number or a text, as a file has it.
+/// A number or a string, as written in a resource file.
 #[derive(Serialize)]
 #[serde(untagged)]
 enum WrittenAmount {
@@ -114,7 +114,7 @@ enum WrittenAmount {
 
 impl WrittenAmount {
     fn of(text: String) -> Self {
-        // Beyond these bounds a number is written with an exponent, or loses digits.
+        // Outside these bounds a number would be written with an exponent or lose digits.
         const DIGITS_MAX: usize = 15;
         match (text.parse::<u64>(), text.parse::<f64>()) {
             (Ok(number), _) if text.len() <= DIGITS_MAX => Self::Whole(number),
@@ -168,7 +168,7 @@ impl Serialize for Prices<'_> {
     }
 }
 
-/// Whether a request can tell this: it has no trailers and no events.
+/// Whether this quantity can be read from a request. Requests have no trailers and no events.
 pub(crate) const fn is_of_request(quantity: &Quantity) -> bool {
     !matches!(quantity, Quantity::Trailer(_) | Quantity::Events)
 }

@@ -1,11 +1,11 @@
-//! Where a resource needs a secret, it says where nodes find it. The secret itself never stands in a resource.
+//! References to secrets. A resource says where nodes find a secret and never contains the secret itself.
 
 use http::{HeaderName, header};
 use machine::Name;
 use serde::{Serialize, Serializer, ser::SerializeMap};
 use std::fmt;
 
-/// Where a secret is.
+/// The location of a secret.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum SecretReference {
     /// `secret:NAME`: in the replicated state, sealed.
@@ -16,21 +16,21 @@ pub enum SecretReference {
     Environment(String),
 }
 
-/// With what the gateway itself identifies to an upstream.
+/// The credentials that the gateway presents to an upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Credentials {
     /// `Authorization: Bearer SECRET`
     Bearer(SecretReference),
     /// `Authorization: Basic …`
     Basic {
-        /// Without a colon.
+        /// The user name, which contains no colon.
         user: String,
         /// The secret.
         password: SecretReference,
     },
     /// The secret alone in a header of this name.
     Header {
-        /// Which.
+        /// The header's name.
         name: HeaderName,
         /// The secret.
         value: SecretReference,
@@ -38,7 +38,7 @@ pub enum Credentials {
 }
 
 impl Credentials {
-    /// The secret that it needs, and the field that names it.
+    /// The required secret, and the document field that names it.
     pub const fn secret(&self) -> (&SecretReference, &'static str) {
         match self {
             Self::Bearer(secret) => (secret, "credentials.bearer"),
@@ -47,7 +47,7 @@ impl Credentials {
         }
     }
 
-    /// The header that it is sent in.
+    /// The header that the credentials are sent in.
     pub fn header(&self) -> HeaderName {
         match self {
             Self::Bearer(_) | Self::Basic { .. } => header::AUTHORIZATION,

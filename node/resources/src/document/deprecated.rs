@@ -1,31 +1,31 @@
-//! What callers are told of a route that they should leave: since when, until when, and where to read more.
+//! The deprecation notice of a route: since when, until when, and where to read more.
 
 use jiff::{Timestamp, civil::Date, tz::TimeZone};
 use serde::{Serialize, Serializer};
 use std::fmt;
 
-/// That a route is deprecated (RFC 9745), and when it goes (RFC 8594).
+/// A route's deprecation (RFC 9745) and sunset (RFC 8594).
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Deprecated {
-    /// When it became so, or will.
+    /// When the route was or will be deprecated.
     pub since: Moment,
-    /// When it stops to answer, if that is known. The gateway does not end it by itself.
+    /// When the route will stop responding, if known. The gateway does not enforce this.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub sunset: Option<Moment>,
-    /// The URL of a page about it.
+    /// The URL of a page about the deprecation.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub link: Option<String>,
 }
 
-/// A day (its beginning in UTC), or a second of it.
+/// A date (its start in UTC) or a timestamp in whole seconds.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Moment(pub Timestamp);
 
 impl Moment {
-    /// Reads `2026-03-31` or `2026-03-31T12:00:00Z`.
+    /// Parses `2026-03-31` or `2026-03-31T12:00:00Z`.
     ///
     /// # Errors
-    /// What to write instead.
+    /// A message that shows the expected format.
     pub fn new(text: &str) -> Result<Self, String> {
         let wrong = || format!("{text:?} is not a date: write 2026-03-31 or 2026-03-31T12:00:00Z");
         let time = if text.contains('T') {
@@ -34,7 +34,7 @@ impl Moment {
             let date = text.parse::<Date>().map_err(|_| wrong())?;
             date.to_zoned(TimeZone::UTC).map_err(|_| wrong())?.timestamp()
         };
-        // Header fields say whole seconds, and HTTP dates have four digits of a year.
+        // The headers carry whole seconds, and HTTP dates have four-digit years.
         let is_sayable = (0..=253_402_300_799).contains(&time.as_second()) && time.subsec_nanosecond() == 0;
         if is_sayable { Ok(Self(time)) } else { Err(wrong()) }
     }

@@ -1,44 +1,44 @@
-//! What a route's firewall looks for.
+//! The firewall settings of a route.
 
 use super::ValidationMode;
 use serde::{Serialize, Serializer};
 use serde_saphyr::FlowSeq;
 
-/// That requests are held against the node's firewall rules.
+/// The settings for checking a route's requests against the node's firewall rules.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RequestFirewall {
-    /// 1 to 4: higher levels find more, and more that is none.
+    /// 1 to 4. Higher levels detect more attacks and cause more false positives.
     pub paranoia: u8,
-    /// What becomes of a request that the rules deny.
+    /// What happens to a request that the rules deny.
     #[serde(skip_serializing_if = "is_default")]
     pub mode: ValidationMode,
-    /// Whether answers are searched as well, for what must not leave.
+    /// Whether responses are also searched, for data leaks.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub responses: bool,
-    /// What is left out.
+    /// The rule exclusions.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub exclude: Vec<FirewallExclusion>,
 }
 
-/// Rules that are left out: for some values, or altogether.
+/// Rules that are skipped, either for some values or entirely.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct FirewallExclusion {
-    /// By their ids: `942100` or `942100-942199`.
+    /// Rule ids: `942100` or `942100-942199`.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "in_a_line")]
     pub rules: Vec<String>,
-    /// By their tags: `attack-sqli`.
+    /// Rule tags: `attack-sqli`.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "in_a_line")]
     pub tags: Vec<String>,
-    /// The values that they do not look at: `ARGS:comment`. None for all.
+    /// The values that the rules skip, such as `ARGS:comment`. Empty means all values.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "in_a_line")]
     pub targets: Vec<String>,
 }
 
 impl FirewallExclusion {
-    /// As the firewall takes it.
+    /// Converts the exclusion to the firewall's form.
     ///
     /// # Errors
-    /// What is wrong with it, for people.
+    /// A readable message on why the exclusion is invalid.
     pub fn compiled(&self) -> Result<firewall::RuleExclusion, String> {
         let [rules, tags, targets] =
             [&self.rules, &self.tags, &self.targets].map(|texts| texts.iter().map(String::as_str));

@@ -1,4 +1,4 @@
-//! What a route does with its requests on their way: to which upstream they go, and what of them is changed.
+//! How a route forwards requests: which upstream they go to, and how they are modified.
 
 use super::{FixedAnswer, Per, Redirect, Route, TokenExchange};
 use http::{HeaderName, HeaderValue};
@@ -14,21 +14,21 @@ use units::Span;
 pub enum Destination {
     /// To one upstream.
     Upstream(Name),
-    /// To several, each with its weight.
+    /// To several upstreams, each with its weight.
     Split(BTreeMap<Name, u32>),
-    /// Nowhere: the gateway answers them.
+    /// No upstream: the gateway sends a fixed response.
     Respond(FixedAnswer),
-    /// Nowhere: their clients are sent elsewhere.
+    /// No upstream: the gateway redirects the client.
     Redirect(Redirect),
-    /// Nowhere: the gateway trades their credentials for tokens.
+    /// No upstream: the gateway exchanges the credential for a token.
     Exchange(TokenExchange),
-    /// Nowhere: the gateway answers with the keys of this issuer.
+    /// No upstream: the gateway responds with the keys of this issuer.
     #[serde(rename = "key_set")]
     KeySet(Name),
 }
 
 impl Destination {
-    /// The upstreams and their weights; none if the gateway answers itself.
+    /// The upstreams and their weights. Empty if the gateway responds itself.
     pub fn parts(&self) -> Vec<(&Name, u32)> {
         match self {
             Self::Upstream(name) => vec![(name, 1)],
@@ -37,7 +37,7 @@ impl Destination {
         }
     }
 
-    /// The issuer that the gateway needs for its answer, and the field that names it.
+    /// The issuer that the gateway needs for its response, and the field that names it.
     #[must_use]
     pub const fn issuer(&self) -> Option<(&Name, &'static str)> {
         match self {
@@ -58,27 +58,27 @@ impl Destination {
 }
 
 impl Route {
-    /// The upstreams that it names, each with the field.
+    /// The upstreams that the route names, each with the field that names it.
     pub fn upstreams(&self) -> impl Iterator<Item = (&Name, String)> {
         let parts = self.destination.parts().into_iter().map(|(name, _)| (name, self.destination.field(name)));
         parts.chain(self.mirror.iter().map(|mirror| (&mirror.upstream, "mirror.upstream".to_owned())))
     }
 }
 
-/// Where copies of requests go, whose answers are thrown away.
+/// An upstream that gets copies of requests. Its responses are discarded.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct MirrorTo {
-    /// The upstream that gets them.
+    /// The upstream's name.
     pub upstream: Name,
-    /// Of a hundred requests, so many are copied.
+    /// The percentage of requests that are copied. Defaults to 100.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub percent: Option<u32>,
 }
 
-/// What of a request the upstream sees in another form.
+/// How a request is rewritten for the upstream.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Rewrite {
-    /// The path that it sees.
+    /// The path that the upstream sees.
     pub path: PathTemplate,
 }
 
@@ -87,10 +87,10 @@ pub struct Rewrite {
 pub struct PathTemplate(String);
 
 impl PathTemplate {
-    /// Reads a template.
+    /// Parses a template.
     ///
     /// # Errors
-    /// What is wrong with it.
+    /// Why the text is invalid.
     pub fn new(text: &str) -> Result<Self, String> {
         let Some(inner) = text.strip_prefix('/') else { return Err("a path begins with '/'".to_owned()) };
         if text.contains("//") {
@@ -113,7 +113,7 @@ impl PathTemplate {
         }
     }
 
-    /// Its parameters.
+    /// The names of the template's parameters.
     pub fn parameters(&self) -> impl Iterator<Item = &str> {
         self.0.split('/').filter_map(parameter)
     }
@@ -127,7 +127,7 @@ impl PathTemplate {
                 Some(name) => value(name)?,
                 None => segment,
             };
-            // The rest of a path can be nothing: `//` would be another path.
+            // A catch-all can be empty. Skip it then, because `//` would be a different path.
             if !filled.is_empty() || segments.peek().is_none() {
                 path.push('/');
                 path.push_str(filled);
@@ -153,18 +153,18 @@ impl Serialize for PathTemplate {
     }
 }
 
-/// What of the headers is changed.
+/// A route's changes to request and response headers.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct HeaderRules {
-    /// On the way to the upstream.
+    /// Changes to requests on their way to the upstream.
     #[serde(skip_serializing_if = "HeaderChanges::is_empty")]
     pub request: HeaderChanges,
-    /// Of its answers.
+    /// Changes to responses.
     #[serde(skip_serializing_if = "HeaderChanges::is_empty")]
     pub response: HeaderChanges,
 }
 
-/// Headers that are set, or removed where there is no value.
+/// Headers to set, or to remove where the value is `None`.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct HeaderChanges(pub Vec<(HeaderName, Option<HeaderValue>)>);
 
@@ -182,7 +182,7 @@ impl HeaderChanges {
         self.0.is_empty()
     }
 
-    /// Makes the changes.
+    /// Applies the changes.
     pub fn apply(&self, headers: &mut http::HeaderMap) {
         for (name, value) in &self.0 {
             match value {
@@ -211,12 +211,12 @@ impl Serialize for HeaderChanges {
     }
 }
 
-/// What decides to which part of a split a request belongs.
+/// The request attribute that selects an upstream of a split.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SplitBy(pub Per);
 
 impl SplitBy {
-    /// As limits name it.
+    /// The attribute in the form that limits use.
     #[must_use]
     pub fn per(&self) -> &[Per] {
         slice::from_ref(&self.0)
@@ -229,28 +229,28 @@ impl Serialize for SplitBy {
     }
 }
 
-/// When all requests of a split go back to one of its parts.
+/// The conditions under which all requests of a split fall back to one of its upstreams.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct SplitReturn {
-    /// The part.
+    /// The upstream to fall back to.
     pub to: Name,
-    /// If more requests to another part fail.
+    /// Fall back if more than this share of the requests to another upstream fail.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub errors: Option<RequestShare>,
-    /// If more than one in twenty of its answers takes longer to begin.
+    /// Fall back if more than one in twenty responses of another upstream take longer than this to begin.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub latency: Option<Span>,
 }
 
-/// A part of all requests, in thousandths.
+/// A share of requests, in thousandths.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct RequestShare(pub u32);
 
 impl RequestShare {
-    /// Reads `5%` or `0.5%`.
+    /// Parses `5%` or `0.5%`.
     ///
     /// # Errors
-    /// What is wrong with the text.
+    /// Why the text is invalid.
     pub fn read(text: &str) -> Result<Self, String> {
         let wrong = || format!("{text:?} is no part of all requests: write 5% or 0.5%");
         let number = text.strip_suffix('%').ok_or_else(wrong)?;

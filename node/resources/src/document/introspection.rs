@@ -1,19 +1,19 @@
-//! How the tokens of an issuer are read that only the issuer can read (RFC 7662).
+//! Introspection settings, for opaque tokens that only their issuer can read (RFC 7662).
 
 use super::SecretReference;
 use serde::Serialize;
 use units::Span;
 
-/// Where an issuer is asked about a token, and as whom.
+/// An issuer's introspection endpoint and the credentials for it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Introspection {
-    /// Its introspection endpoint.
+    /// The URL of the introspection endpoint.
     pub url: String,
-    /// What the issuer calls the gateway.
+    /// The gateway's client id at the issuer.
     pub client_id: String,
-    /// With what the gateway identifies itself to the issuer.
+    /// The secret with which the gateway authenticates to the issuer.
     pub client_secret: SecretReference,
-    /// How long an answer holds; never longer than the token itself.
+    /// How long a result is cached. It never outlives the token itself.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cache: Option<Span>,
 }

@@ -1,4 +1,4 @@
-//! What of an upstream's answers does not reach every client.
+//! Masks, which hide values in upstream responses from some clients.
 
 use super::SecretReference;
 use machine::Name;
@@ -7,21 +7,21 @@ use serde::{Serialize, Serializer, ser::SerializeMap};
 use serde_saphyr::FlowSeq;
 use std::fmt::Display;
 
-/// Values that are masked, and for whom they are not.
+/// Values to mask, and the callers that are exempt.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Mask {
-    /// What is masked, and by what.
+    /// The values to mask and their replacement.
     pub rule: MaskRule,
     /// Callers in one of these roles see the values.
     pub unless_roles: Vec<Name>,
-    /// Callers to whom the policies permit this action see them too: `SEE-CARDS`.
+    /// Callers also see the values if policies permit them this action, such as `SEE-CARDS`.
     pub unless_permitted: Option<String>,
-    /// The key of its hashes.
+    /// The key for hashing values.
     pub key: Option<SecretReference>,
 }
 
 impl Mask {
-    /// What stands for a value unless a mask says something else.
+    /// The default replacement for a masked value.
     pub const DEFAULT: &str = "***";
 }
 

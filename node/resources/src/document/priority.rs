@@ -2,21 +2,21 @@
 
 use serde::Serialize;
 
-/// Which requests go first when an upstream cannot take all of them. The higher is the greater.
+/// Which requests go first when an upstream is overloaded. Higher priorities compare as greater.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum Priority {
-    /// What can wait, or be asked for again: reports, synchronisation.
+    /// Requests that can wait or be retried: reports, synchronisation.
     Low,
-    /// What nothing is said of.
+    /// The default.
     #[default]
     Normal,
-    /// What must go on: payments, logins.
+    /// Requests that must keep working: payments, logins.
     High,
 }
 
 impl Priority {
-    /// All of them, as they are written.
+    /// All priorities, with their names in resource files.
     pub const NAMED: [(&str, Self); 3] = [("low", Self::Low), ("normal", Self::Normal), ("high", Self::High)];
 
     pub(super) fn is_default(&self) -> bool {

@@ -1,4 +1,4 @@
-//! Which callers are refused for a while, because too many of their requests were refused.
+//! Rules that temporarily suspend callers after too many rejected requests.
 
 use crate::rule;
 use ipnet::IpNet;
@@ -14,61 +14,61 @@ use units::Span;
 /// `{ after: 20/min, of: [unauthenticated], per: ip, for: 10min }`
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct SuspensionDocument {
-    /// How many refusals are let pass, and in how many microseconds as many more.
+    /// The number of rejections that are tolerated, and the period in microseconds over which that number refills.
     pub after: (u64, u64),
-    /// Which refusals count; at least one kind.
+    /// The kinds of rejection that count; at least one.
     pub of: Vec<RejectionKind>,
-    /// Who is suspended.
+    /// What identifies the caller that is suspended.
     pub per: SuspendedBy,
-    /// For how long.
+    /// How long a suspension lasts.
     pub lasts: Span,
-    /// Who and what is left out.
+    /// The exempt routes, consumers and networks.
     pub except: SuspensionExceptions,
 }
 
-/// Refusals that a suspension can count.
+/// A kind of rejection that a suspension rule can count.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum RejectionKind {
-    /// A credential that is not accepted (401). A request without a credential does not count.
+    /// An invalid credential (401). A request without a credential does not count.
     Unauthenticated,
-    /// What the caller may not do (403).
+    /// A request that the caller is not permitted (403).
     Forbidden,
-    /// What the firewall refused.
+    /// A request that the firewall rejected.
     Firewall,
 }
 
-/// Who is suspended.
+/// What identifies the caller that is suspended.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum SuspendedBy {
-    /// The client's address; of IPv6 its /64.
+    /// The client's address, or its /64 for IPv6.
     Ip,
-    /// The API key; of a token its subject; of a credential that is not accepted, that credential.
+    /// The API key, or a token's subject. For a rejected credential, that credential itself.
     Key,
     /// The consumer, or the subject of a token that names no consumer.
     Consumer,
 }
 
-/// What is done when a caller does what it usually does not: calls from a new network, or sends ten times the traffic.
+/// How unusual caller behaviour is handled, such as calls from a new network or ten times the usual traffic.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum UnusualCallers {
-    /// It is told in the log and the metrics of the node.
+    /// Report it in the node's log and metrics.
     Report,
 }
 
-/// What a suspension leaves out.
+/// The exemptions from a suspension rule.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct SuspensionExceptions {
-    /// Their refusals do not count, and suspended callers may use them.
+    /// Rejections on these routes do not count, and suspended callers may still use them.
     pub routes: Vec<Name>,
-    /// Their refusals do not count.
+    /// Rejections of these consumers do not count.
     pub consumers: Vec<Name>,
-    /// Refusals from there do not count, and no address in them is suspended.
+    /// Rejections from these networks do not count, and their addresses are never suspended.
     pub networks: Vec<IpNet>,
 }
 
 impl SuspensionDocument {
-    /// The token bucket that counts.
+    /// The token bucket that counts rejections.
     #[must_use]
     pub const fn rule(&self) -> Rule {
         let (tokens, period_us) = self.after;
@@ -77,7 +77,7 @@ impl SuspensionDocument {
 }
 
 impl RejectionKind {
-    /// All kinds, by the names in resource files.
+    /// All kinds, with their names in resource files.
     pub const ALL: [(&str, Self); 3] =
         [("unauthenticated", Self::Unauthenticated), ("forbidden", Self::Forbidden), ("firewall", Self::Firewall)];
 }
@@ -90,7 +90,7 @@ impl fmt::Display for RejectionKind {
 }
 
 impl SuspendedBy {
-    /// All of them, by the names in resource files.
+    /// All variants, with their names in resource files.
     pub const ALL: [(&str, Self); 3] = [("ip", Self::Ip), ("key", Self::Key), ("consumer", Self::Consumer)];
 }
 

@@ -1,4 +1,4 @@
-//! The document of an upstream: its servers, how they share the requests, and how it is known which of them are well.
+//! The document of an upstream: its servers, load balancing and health checks.
 
 use super::{Credentials, Per, SecretReference, as_texts};
 use crate::pattern::HostPattern;
@@ -9,101 +9,101 @@ use serde_saphyr::FlowSeq;
 use std::{fmt, net::IpAddr};
 use units::Span;
 
-/// Where requests go.
+/// A group of servers that requests are forwarded to.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct Upstream {
-    /// Its servers; at least one.
+    /// The servers; at least one.
     #[serde(serialize_with = "in_one_line")]
     pub targets: Vec<UpstreamTarget>,
-    /// How requests are spread over them.
+    /// The load balancing strategy.
     #[serde(skip_serializing_if = "Balance::is_default")]
     pub balance: Balance,
-    /// Which version of HTTP they speak.
+    /// The HTTP version that the servers speak.
     #[serde(skip_serializing_if = "UpstreamProtocol::is_default")]
     pub protocol: UpstreamProtocol,
-    /// How it is told whose connections it gets, if it wants to know.
+    /// The PROXY protocol version that tells servers the client's address, if they expect it.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub proxy_protocol: Option<ProxyProtocol>,
-    /// How often a request that got no answer is sent again, where that is safe.
+    /// How often a request that got no response is retried, where that is safe.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub retries: Option<u32>,
-    /// How each node finds out which servers are well. Without it, by what becomes of requests alone.
+    /// The active health check that each node runs. With `None`, health is inferred only from the outcome of requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub health: Option<HealthCheck>,
-    /// PEM certificates that the targets' certificates must chain to; without it, the system's.
+    /// PEM CA certificates for verifying the targets. Defaults to the system's.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<String>,
-    /// The name that the targets' certificates must carry; without it, the host of the target.
+    /// The name that the targets' certificates must carry. Defaults to the target's host.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub server_name: Option<String>,
-    /// Which `Host` it sees.
+    /// Which `Host` the upstream sees.
     #[serde(skip_serializing_if = "HostHeader::is_default")]
     pub host: HostHeader,
-    /// Whether it gets the token with which a caller was identified. It could use the token itself.
+    /// Whether the token that identified the caller is forwarded. The upstream could then use that token itself.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub forward_token: bool,
-    /// The issuer whose token tells it who calls. The cluster signs it.
+    /// The issuer of the cluster-signed token that identifies the caller to the upstream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub identity_token: Option<Name>,
-    /// With what the gateway itself identifies to it.
+    /// The credentials that the gateway presents to the upstream.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub credentials: Option<Credentials>,
-    /// The certificate that the gateway shows to it, with its key.
+    /// The client certificate that the gateway presents to the upstream, with its key.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub client_certificate: Option<SecretReference>,
-    /// Whether the names of headers are written as `Content-Type` and not as `content-type`.
+    /// Whether header names are sent as `Content-Type` rather than `content-type`.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub title_case_headers: bool,
-    /// What of a request it does not get.
+    /// Request headers that are not forwarded.
     #[serde(skip_serializing_if = "Vec::is_empty", serialize_with = "as_texts")]
     pub remove_headers: Vec<HeaderName>,
     /// How long connecting may take, TLS included.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connect_timeout: Option<Span>,
-    /// How long it may take to begin a response.
+    /// How long the upstream may take to begin a response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub response_timeout: Option<Span>,
-    /// How long an unused connection is kept.
+    /// How long the upstream may be silent between two chunks of a response.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub idle_timeout: Option<Span>,
-    /// Open connections of one worker to one target.
+    /// Maximum open connections from one worker to one target.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connections_max: Option<u32>,
-    /// After which a connection takes no further request.
+    /// The age after which a connection takes no new requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub connection_age_max: Option<Span>,
-    /// Requests of one node that may wait for its answers at a time.
+    /// Maximum requests per node that may wait for a response at once.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub requests_max: Option<RequestsMax>,
 }
 
-/// One server of an upstream, or several that a name stands for, and its part of the requests.
+/// One server of an upstream, or a DNS name that resolves to several, with its weight.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct UpstreamTarget {
-    /// The server, or the name.
+    /// The server or the DNS name.
     pub target: Target,
-    /// How servers are found by the name; none if it is one server.
+    /// How the name is resolved to servers, or `None` for a single server.
     pub lookup: Option<TargetLookup>,
-    /// It gets so many times as many requests as one with weight 1.
+    /// The target's share of requests, relative to a target with weight 1.
     pub weight: u32,
 }
 
-/// How the servers are found that a name stands for.
+/// How a DNS name is resolved to servers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum TargetLookup {
-    /// Each of its addresses is one.
+    /// Each address is a server.
     Addresses,
-    /// Each of its SRV records is one, with port and weight.
+    /// Each SRV record is a server, with its own port and weight.
     Services,
 }
 
-/// How many requests of one node may wait for the answers of an upstream at a time. Others are refused soon.
+/// How many requests per node may wait for an upstream's responses at once. Further requests are rejected quickly.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum RequestsMax {
-    /// As many as it can answer without taking longer.
+    /// As many as the upstream can handle without its latency rising.
     Adaptive,
-    /// So many.
+    /// A fixed number.
     #[serde(untagged)]
     Fixed(u32),
 }
@@ -111,12 +111,12 @@ pub enum RequestsMax {
 /// How requests are spread over the servers of an upstream.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub enum Balance {
-    /// To the server that is least busy, by the requests that it has and how fast it answers.
+    /// To the least busy server, measured by its in-flight requests and its latency.
     #[default]
     LeastBusy,
     /// In turn.
     RoundRobin,
-    /// Requests that have this in common go to the same server for as long as it is well.
+    /// Requests with the same value of this attribute go to the same server while it is healthy.
     Hash(Per),
 }
 
@@ -124,16 +124,16 @@ pub enum Balance {
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum UpstreamProtocol {
-    /// HTTP/1.1: a connection for each request at a time.
+    /// HTTP/1.1: one request at a time per connection.
     #[default]
     Http1,
-    /// HTTP/2: many requests share a connection. Without TLS it is spoken without asking.
+    /// HTTP/2: many requests share a connection. Without TLS it is used with prior knowledge.
     Http2,
-    /// What the server prefers, where TLS lets it say so; else HTTP/1.1.
+    /// The protocol that the server selects in the TLS handshake, otherwise HTTP/1.1.
     Auto,
 }
 
-/// A version of the PROXY protocol, by which a connection begins with whose it is.
+/// A version of the PROXY protocol, which sends the client's address at the start of a connection.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ProxyProtocol {
@@ -143,21 +143,21 @@ pub enum ProxyProtocol {
     V2,
 }
 
-/// How a node finds out whether a server is well.
+/// The settings of an active health check.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct HealthCheck {
-    /// What is asked.
+    /// The probe to send.
     pub probe: HealthProbe,
-    /// Between two checks.
+    /// The time between two checks.
     pub interval: Option<Span>,
     /// How long a check may take.
     pub timeout: Option<Span>,
 }
 
-/// What a health check asks a server.
+/// The probe that a health check sends to a server.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum HealthProbe {
-    /// Whether it takes a connection.
+    /// Opens a TCP connection.
     Tcp,
     /// A `GET` of this path.
     Get(String),
@@ -165,12 +165,12 @@ pub enum HealthProbe {
     Grpc,
 }
 
-/// Where a server is.
+/// The address of a server.
 #[derive(Clone, Debug, PartialEq, Eq, Hash, PartialOrd, Ord)]
 pub struct Target {
-    /// Whether it speaks TLS.
+    /// Whether the server uses TLS.
     pub tls: bool,
-    /// A name or address; an IPv6 address stands in brackets.
+    /// A host name or address. An IPv6 address is in brackets.
     pub host: String,
     /// The TCP port.
     pub port: u16,
@@ -204,7 +204,7 @@ impl Serialize for UpstreamTarget {
 }
 
 impl UpstreamTarget {
-    /// Schemes of names, and what each stands for: how servers are found, and whether they speak TLS.
+    /// The URL schemes for DNS names, each with its lookup type and whether the servers use TLS.
     const LOOKUPS: [(&str, TargetLookup, bool); 4] = [
         ("dns", TargetLookup::Addresses, false),
         ("dns+https", TargetLookup::Addresses, true),
@@ -212,10 +212,11 @@ impl UpstreamTarget {
         ("srv+https", TargetLookup::Services, true),
     ];
 
-    /// Reads `http://host:port`, or a name that stands for several servers: `dns://name:port`, `srv://_http._tcp.name`.
+    /// Parses `http://host:port`, or a name that resolves to several servers: `dns://name:port`,
+    /// `srv://_http._tcp.name`.
     ///
     /// # Errors
-    /// What is wrong with the text.
+    /// Why the text is invalid.
     pub fn read(text: &str) -> Result<Self, String> {
         let lookup = text.split_once("://").and_then(|(scheme, name)| {
             let known = Self::LOOKUPS.into_iter().find(|(known, ..)| scheme.eq_ignore_ascii_case(known));
@@ -296,7 +297,7 @@ impl Serialize for Balance {
 }
 
 impl Target {
-    /// As `Host` and `:authority` say it: without the scheme's own port.
+    /// The value for `Host` and `:authority`. The scheme's default port is omitted.
     pub fn authority(&self) -> String {
         if self.port == if self.tls { 443 } else { 80 } {
             self.host.clone()
@@ -305,19 +306,19 @@ impl Target {
         }
     }
 
-    /// The server that an address leads to, whatever its path.
+    /// The server of a URL, ignoring its path.
     ///
     /// # Errors
-    /// Why the address leads to none.
+    /// Why the URL names no valid server.
     pub fn of(address: &http::Uri) -> Result<Self, String> {
         let authority = address.authority().map_or("", http::uri::Authority::as_str);
         Self::read(&format!("{}://{authority}", address.scheme_str().unwrap_or_default()))
     }
 
-    /// Reads `http://host:port` or `https://host:port`.
+    /// Parses `http://host:port` or `https://host:port`.
     ///
     /// # Errors
-    /// What is wrong with the text.
+    /// Why the text is invalid.
     pub fn read(text: &str) -> Result<Self, String> {
         let wrong = || format!("{text:?} is not a target: write http://host:port or https://host:port");
         let uri: http::Uri = text.parse().map_err(|_| wrong())?;

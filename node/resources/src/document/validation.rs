@@ -1,21 +1,21 @@
-//! What the requests of a route must look like.
+//! The validation settings of a route.
 
 use machine::{Name, resource::Kind};
 use serde::Serialize;
 
-/// By what requests are checked, and what becomes of those that are wrong.
+/// The document that requests are validated against, and what happens to invalid ones.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize)]
 pub struct RequestValidation {
-    /// What describes them.
+    /// The schema or API that describes requests.
     #[serde(flatten)]
     pub description: RequestDescription,
-    /// What stands before the paths of an API, if that is not what its document says: `/v1`, or nothing.
+    /// The prefix of the API's paths, such as `/v1` or empty, if it overrides the one in the API's document.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub base_path: Option<String>,
-    /// What a wrong request leads to.
+    /// What happens to an invalid request.
     #[serde(skip_serializing_if = "ValidationMode::is_default")]
     pub mode: ValidationMode,
-    /// What a wrong answer of the upstream leads to. Without it answers are not checked.
+    /// What happens to an invalid upstream response. With `None`, responses are not validated.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub responses: Option<ValidationMode>,
 }
@@ -30,19 +30,19 @@ pub enum RequestDescription {
     Api(Name),
 }
 
-/// What becomes of a request or answer that is wrong.
+/// What happens to an invalid request or response.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "lowercase")]
 pub enum ValidationMode {
-    /// It is refused.
+    /// The message is rejected.
     #[default]
     Block,
-    /// It passes, and is counted and logged.
+    /// The message passes, and is counted and logged.
     Report,
 }
 
 impl RequestDescription {
-    /// The document.
+    /// The kind and name of the document.
     #[must_use]
     pub const fn document(&self) -> (Kind, &Name) {
         match self {
@@ -51,7 +51,7 @@ impl RequestDescription {
         }
     }
 
-    /// The field of a route that names it.
+    /// The route field that names the document.
     #[must_use]
     pub const fn field(&self) -> &'static str {
         match self {

@@ -1,4 +1,4 @@
-//! The grammar of answers that a route gives itself.
+//! The grammar of responses that the gateway generates itself.
 
 use super::{DocumentReader, Fields, Path};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 use http::StatusCode;
 use units::Span;
 
-/// Fields about what goes to an upstream, and what comes back.
+/// Route fields that only apply if there is an upstream.
 const OF_UPSTREAMS: [&str; 10] = [
     "mirror",
     "rewrite",
@@ -84,7 +84,7 @@ impl DocumentReader<'_> {
         Some(TokenExchange { issuer: issuer?, lifetime })
     }
 
-    /// Refuses what would have no effect, because the route has no upstream.
+    /// Rejects fields that would have no effect because the route has no upstream.
     pub(super) fn without_upstream(&mut self, fields: &Fields<'_>, path: &Path<'_>) {
         const MESSAGE: &str = "has no effect: this route has no upstream";
         for key in OF_UPSTREAMS {

@@ -4,9 +4,9 @@ use super::{DocumentReader, Path, header::header_name};
 use crate::{document::RouteCache, tree::YamlNode};
 use units::Span;
 
-/// A year: what is meant to stay is given that long (RFC 2616, section 14.21).
+/// One year, the lifetime for content that never expires (RFC 2616, section 14.21).
 const KEPT_MAX: Span = Span::from_ms(365 * 24 * 60 * 60 * 1000);
-/// Fields that `vary` may name: each is looked at with every request.
+/// Maximum headers in `vary`. Each is looked up on every request.
 const FIELDS_MAX: usize = 16;
 
 impl DocumentReader<'_> {

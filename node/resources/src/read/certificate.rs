@@ -8,9 +8,9 @@ use crate::{
 use rustls::server::ParsedCertificate;
 use rustls_pki_types::{CertificateDer, DnsName, pem::PemObject};
 
-/// Names of one certificate: what Let's Encrypt takes.
+/// Maximum names in one certificate: the limit of Let's Encrypt.
 const DOMAINS_MAX: usize = 100;
-/// Bytes of them together: with its chain the certificate must fit a secret.
+/// Maximum total bytes of the names. The certificate and its chain must fit in a secret.
 const DOMAIN_BYTES_MAX: usize = 3 * 1024;
 
 impl DocumentReader<'_> {

@@ -63,7 +63,7 @@ impl DocumentReader<'_> {
     fn names_of_headers(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<HeaderName>> {
         let list = self.list(node, path, |reader, node, path| {
             reader.parsed(node, path, |text| match text.parse::<HeaderName>() {
-                // Browsers take it to the letter in requests with credentials, and never for `Authorization`.
+                // Browsers treat `*` literally in requests with credentials, and it never covers `Authorization`.
                 Ok(_) if text == "*" => Err("name the headers".to_owned()),
                 Ok(name) => Ok(name),
                 Err(_) => Err(format!("{text:?} is not the name of a header")),

@@ -1,4 +1,4 @@
-//! The grammar of what requests cost.
+//! The grammar of request costs.
 
 use super::{DocumentReader, Path};
 use crate::{
@@ -9,13 +9,13 @@ use costs::{Amount, Decimal, PriceTable, Term, ValuePath};
 use machine::Name;
 use std::str::FromStr;
 
-/// What one request may cost: a mistake beyond it.
+/// Maximum fixed cost of a request. More is a mistake.
 const COST_MAX: i64 = 1_000_000;
-/// Terms of one amount.
+/// Maximum terms in an amount.
 const TERMS_MAX: usize = 8;
-/// Models with a price.
+/// Maximum models in a price table.
 const MODELS_MAX: usize = 256;
-/// Bytes of a model's name.
+/// Maximum bytes of a model's name.
 const MODEL_BYTES_MAX: usize = 128;
 
 impl DocumentReader<'_> {
@@ -124,7 +124,7 @@ impl DocumentReader<'_> {
         Some(PriceTable::new(table))
     }
 
-    /// Each cost that is told belongs to one limit of the route.
+    /// Checks that each metered cost refers to exactly one limit of the route.
     pub(super) fn check_cost(&mut self, route: &Route, node: &YamlNode, path: &Path<'_>) {
         let (cost, limits, path) = (&route.cost, &route.limits, Path::Key(path, "cost"));
         let answers_itself = route.destination.parts().is_empty();

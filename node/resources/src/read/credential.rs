@@ -1,4 +1,4 @@
-//! The grammar of credentials. No message repeats what stands there: it may be the secret itself.
+//! The grammar of credentials. Error messages never echo a value, because it may be the secret itself.
 
 use super::{DocumentReader, Path, header::header_name};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 use machine::Name;
 
-/// A path or the name of a variable that is longer is a mistake.
+/// Maximum bytes of a path or variable name. More is a mistake.
 const PLACE_BYTES_MAX: usize = 1024;
 
 impl DocumentReader<'_> {
@@ -37,7 +37,7 @@ impl DocumentReader<'_> {
         credentials.filter(|_| self.places.len() == before)
     }
 
-    /// Where a secret is.
+    /// Reads a reference to a secret.
     pub(super) fn secret(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<SecretReference> {
         self.parsed(node, path, |text| match text.split_once(':') {
             Some(("secret", name)) => Name::new(name).map(SecretReference::Sealed).map_err(|error| error.to_string()),
@@ -62,7 +62,8 @@ fn is_plain(text: &str) -> bool {
     text.len() <= PLACE_BYTES_MAX && !text.chars().any(char::is_control)
 }
 
-/// The variables of quorate itself hold settings and join tokens, which are no business of an upstream.
+/// Whether a variable may be used. `QUORATE_` variables hold settings and join tokens, which must not reach an
+/// upstream.
 fn is_variable(name: &str) -> bool {
     let is_name = !name.is_empty() && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'_');
     is_name && is_plain(name) && !name.starts_with("QUORATE_")

@@ -24,7 +24,7 @@ impl DocumentReader<'_> {
     }
 }
 
-/// A URL that can stand between `<` and `>` in a header.
+/// Validates a URL for use between `<` and `>` in a header.
 fn link(text: &str) -> Result<String, String> {
     let is_plain = text.bytes().all(|byte| byte.is_ascii_graphic() && !matches!(byte, b'<' | b'>' | b'"' | b'\\'));
     let is_page = url::Url::parse(text).is_ok_and(|url| matches!(url.scheme(), "http" | "https") && url.has_host());

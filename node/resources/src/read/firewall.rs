@@ -7,11 +7,11 @@ use crate::{
 };
 use firewall::PARANOIA_MAX;
 
-/// Exclusions of a route: each is compared with every rule that matches.
+/// Maximum exclusions per route. Each is compared with every rule that matches.
 const EXCLUSIONS_MAX: usize = 64;
-/// Rules, tags and targets of one.
+/// Maximum rules, tags or targets in one exclusion.
 const NAMES_MAX: usize = 64;
-/// What is longer is no name.
+/// Maximum bytes of a rule id, tag or target.
 const NAME_BYTES_MAX: usize = 256;
 
 impl DocumentReader<'_> {
@@ -48,7 +48,7 @@ impl DocumentReader<'_> {
         let mut names = |key: &'static str| {
             self.field(&fields, path, key, |reader, node, path| {
                 let names = reader.list(node, path, |reader, node, path| {
-                    // An id looks like a number.
+                    // YAML reads a rule id as a number.
                     if let (Value::Integer(id), "rules") = (&node.value, key) {
                         return Some(id.to_string());
                     }

@@ -1,4 +1,4 @@
-//! The grammar of what a route does with its requests on their way.
+//! The grammar of a route's forwarding settings.
 
 use super::{DocumentReader, Fields, Path, header::header_name, limit::part};
 use crate::{
@@ -13,17 +13,17 @@ use http::{HeaderName, HeaderValue};
 use machine::Name;
 use std::collections::BTreeMap;
 
-/// What says where the requests of a route go, of which it has one.
+/// The fields that set a route's destination. A route has exactly one.
 const DESTINATIONS: [&str; 6] = ["upstream", "split", "respond", "redirect", "exchange", "key_set"];
-/// As fine as a split can be.
+/// Maximum weight in a split, which sets its finest granularity.
 const SPLIT_WEIGHT_MAX: u32 = 10_000;
-/// Upstreams of one split.
+/// Maximum upstreams in a split.
 const SPLIT_MAX: usize = 16;
-/// Changes to the headers of one message: each costs every request.
+/// Maximum header changes per message. Each adds work to every request.
 const CHANGES_MAX: usize = 64;
 
 impl DocumentReader<'_> {
-    /// `upstream: orders`, `split: { orders: 95, orders-next: 5 }`, or an answer of the gateway itself.
+    /// `upstream: orders`, `split: { orders: 95, orders-next: 5 }`, or a response from the gateway itself.
     pub(super) fn destination(
         &mut self,
         fields: &Fields<'_>,
@@ -74,7 +74,7 @@ impl DocumentReader<'_> {
                 self.wrong(entry.key_position, &path, machine::name::InvalidName.to_string());
                 continue;
             };
-            // 0 keeps a part ready without requests.
+            // Weight 0 keeps an upstream ready without sending it requests.
             if let Some(weight) = self.number(&entry.value, &path, 0, SPLIT_WEIGHT_MAX) {
                 parts.insert(name, weight);
             }
@@ -165,7 +165,7 @@ impl DocumentReader<'_> {
         Some(Rewrite { path: template? })
     }
 
-    /// Refuses parameters that one of the route's paths does not have.
+    /// Rejects parameters that are missing from any of the route's paths.
     pub(super) fn check_parameters<'p>(
         &mut self,
         node: &YamlNode,
@@ -214,7 +214,7 @@ impl DocumentReader<'_> {
         Some(HeaderChanges(changes))
     }
 
-    /// Headers with their values, by name.
+    /// Reads headers with their values, sorted by name.
     pub(super) fn header_values(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<(HeaderName, HeaderValue)>> {
         let mut headers = Vec::new();
         for entry in self.entries(node, path)? {

@@ -1,6 +1,6 @@
-//! The grammar of resources: which fields there are and what each may hold. One for resource files and for stored
-//! documents, so that a document that a newer release wrote is refused by the field this release does not know.
-//! References between resources are not followed here.
+//! The grammar of resources: the fields and their allowed values. Resource files and stored documents share it, so a
+//! document from a newer release is rejected at the field that this release does not know. References between resources
+//! are not resolved here.
 
 use super::{DocumentReader, Fields, POLICY_TEXT, Path};
 use crate::{
@@ -24,15 +24,15 @@ use strict_http::path::ambiguity::Ambiguities;
 use units::Span;
 use validation::{ApiRules, BodySchema};
 
-/// Limits of one route: a request is admitted by all or none, in one entry of the log.
+/// Maximum limits per route. All or none of them admit a request, in one log entry.
 const ROUTE_LIMITS_MAX: usize = cap::PARTS_PER_WANT_MAX;
-/// What a route can identify callers by.
+/// The authentication methods, for error messages.
 const METHODS: &str = "there are api_key, token, token:ISSUER, client_certificate, basic and none";
-/// A request that waits longer for its share of a limit is better refused.
+/// The longest configurable wait for an allowance. Beyond it, rejecting the request is better.
 const ALLOWANCE_WAIT_MAX: Span = Span::from_ms(10_000);
 
 impl DocumentReader<'_> {
-    /// The whole file.
+    /// Reads a whole file.
     pub fn file(&mut self, root: &YamlNode) -> Vec<(ResourceKind, Name, Resource)> {
         let mut resources = Vec::new();
         let sections = std::iter::once(ResourceKind::Consumer).chain(Kind::ALL.map(ResourceKind::Document));
@@ -75,7 +75,7 @@ impl DocumentReader<'_> {
         }
     }
 
-    /// One resource: of a file, or a stored document.
+    /// Reads one resource, from a file or a stored document.
     pub fn resource(&mut self, resource_kind: ResourceKind, node: &YamlNode, path: &Path<'_>) -> Option<Resource> {
         match resource_kind {
             ResourceKind::Consumer => self.consumer(node, path).map(Resource::Consumer),
@@ -84,9 +84,9 @@ impl DocumentReader<'_> {
             ResourceKind::Document(Kind::Route) => self.route(node, path).map(|route| Resource::Route(Box::new(route))),
             ResourceKind::Document(Kind::Policy) => {
                 let text = self.text(node, path)?;
-                // A policy's mistakes have places inside its text.
+                // Errors in a policy are positioned relative to its text.
                 self.note(node.position, &Path::Key(path, POLICY_TEXT));
-                // `|` and `|-` are one policy.
+                // Trim the end, so that `|` and `|-` give the same policy.
                 Some(Resource::Policy(Arc::from(text.trim_end())))
             }
             ResourceKind::Document(Kind::Limit) => self.limit(node, path).map(Resource::Limit),
@@ -331,7 +331,7 @@ impl DocumentReader<'_> {
         let methods = self.required(&fields, node, path, "all", |reader, node, path| {
             reader.list(node, path, |reader, node, path| reader.parsed(node, path, authentication_method))
         })?;
-        // Keys and tokens may stand in the same header.
+        // Only one method may use headers, because keys and tokens can share the same header.
         let in_headers = methods.iter().filter(|method| **method != Method::ClientCertificate).count();
         if methods.len() != 2 || in_headers != 1 {
             let wanted = "all takes client_certificate and one other method: { all: [client_certificate, token] }";
@@ -445,7 +445,7 @@ fn authentication_method(text: &str) -> Result<Method, String> {
     }
 }
 
-/// A certificate of a consumer, in the form in which it is looked up.
+/// Normalizes a consumer's certificate name to the form used for lookups.
 fn certificate(text: &str) -> Result<String, String> {
     let wrong = || format!("{text:?} names no certificate: write uri:…, dns:…, email:…, cn:… or sha256:…");
     let (kind, name) = text.split_once(':').ok_or_else(wrong)?;

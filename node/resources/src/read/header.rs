@@ -7,8 +7,8 @@ use crate::{
 };
 use http::HeaderName;
 
-/// Headers that say how a message is framed or sent, or that the gateway writes itself: neither can a key stand there, nor
-/// would it help to remove them.
+/// Headers that control framing or transport, or that the gateway sets itself. They cannot carry a key, and removing
+/// them would not help.
 const OF_GATEWAY: [&str; 13] = [
     "cdn-loop",
     "connection",
@@ -26,10 +26,10 @@ const OF_GATEWAY: [&str; 13] = [
 ];
 
 impl DocumentReader<'_> {
-    /// Places of keys, in the order in which they are looked at.
+    /// Reads the headers that may carry keys, in search order.
     pub(super) fn key_headers(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<KeyHeader>> {
         let list = self.list(node, path, |reader, node, path| match &node.value {
-            // `- Authorization: Bearer` without quotes is a map to YAML.
+            // YAML reads an unquoted `- Authorization: Bearer` as a map.
             Value::Map(entries) if entries.len() == 1 => {
                 let entry = entries.first()?;
                 reader.parsed(&entry.value, path, |scheme| key_header(&entry.key, Some(scheme)))
@@ -46,7 +46,7 @@ impl DocumentReader<'_> {
         Some(list)
     }
 
-    /// Headers that an upstream does not get.
+    /// Reads the headers that are not forwarded to an upstream.
     pub(super) fn removed_headers(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<HeaderName>> {
         let list = self.list(node, path, |reader, node, path| reader.parsed(node, path, hyphenated))?;
         self.without_doubles(node, path, &list, |name| format!("the header {name:?}"));

@@ -4,9 +4,9 @@ use super::{DocumentReader, Path, issuer::http_url};
 use crate::{document::Introspection, tree::YamlNode};
 use units::Span;
 
-/// The longest that an answer holds: as long as most sessions last.
+/// The longest configurable cache time: about as long as most sessions last.
 const CACHE_MAX: Span = Span::from_ms(24 * 60 * 60 * 1000);
-/// Bytes of the gateway's name at an issuer.
+/// Maximum bytes of the gateway's client id at an issuer.
 const CLIENT_ID_BYTES_MAX: usize = 256;
 
 impl DocumentReader<'_> {

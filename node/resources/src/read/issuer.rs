@@ -9,7 +9,7 @@ use machine::cap::{CLOCK_SKEW_MAX_MS, KEY_SET_SOURCE_BYTES_MAX};
 use tokens::{Algorithm, ClaimPath, TokenProfile};
 use units::Span;
 
-/// The path below an issuer's address at which it describes itself (OpenID Connect Discovery 1.0, section 4).
+/// The path of the discovery document below an issuer's URL (OpenID Connect Discovery 1.0, section 4).
 const DISCOVERY: &str = "/.well-known/openid-configuration";
 
 impl DocumentReader<'_> {
@@ -110,7 +110,7 @@ impl DocumentReader<'_> {
     }
 }
 
-/// The `iss` of tokens. It is compared to the letter, so nothing of it is changed here.
+/// Validates an `iss` value. It is compared exactly, so it is not normalized.
 fn issuer_name(text: &str, is_discovered: bool) -> Result<String, String> {
     if text.is_empty() || text.len() > KEY_SET_SOURCE_BYTES_MAX {
         return Err("must be the `iss` of its tokens".to_owned());
@@ -142,7 +142,7 @@ fn algorithm(text: &str) -> Result<Algorithm, String> {
     })
 }
 
-/// The claim that a text leads to.
+/// Parses the path to a claim.
 pub(super) fn claim_path(text: &str) -> Result<ClaimPath, String> {
     if text.is_empty() || text.chars().any(char::is_control) {
         return Err("must name a claim: azp, or realm_access.roles for one inside another".to_owned());

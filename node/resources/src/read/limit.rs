@@ -12,9 +12,9 @@ use machine::{
     limit::{Rate, Rule},
 };
 
-/// A subject of more parts says more than anyone can read.
+/// Maximum parts in a subject. More would be unreadable.
 const PARTS_MAX: usize = 8;
-/// Beyond it, one limit could fill the cluster's buckets.
+/// Upper bound for `max_subjects`. With more, one limit could use up the cluster's buckets.
 const SUBJECTS_MAX: i64 = 1_000_000;
 const WHAT_PER: &str = "key, consumer, route, ip, header:NAME or claim:NAME";
 
@@ -92,7 +92,7 @@ impl DocumentReader<'_> {
         burst
     }
 
-    /// One thing, or a list of them.
+    /// Reads one attribute or a list of them.
     fn per(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<Per>> {
         let part = |reader: &mut Self, node: &YamlNode, path: &Path<'_>| reader.parsed(node, path, part);
         if !matches!(node.value, Value::List(_)) {
@@ -109,7 +109,8 @@ impl DocumentReader<'_> {
         Some(parts)
     }
 
-    /// Clients can make up as many addresses and header values as they like, and the cluster remembers each.
+    /// Checks `max_subjects`. Clients can invent any number of addresses and header values, and the cluster stores a
+    /// bucket for each.
     fn check_subjects(&mut self, limit: &LimitDocument, fields: &Fields<'_>, node: &YamlNode, path: &Path<'_>) {
         let unbounded = limit.per.iter().find(|part| part.is_unbounded());
         let path = Path::Key(path, "max_subjects");

@@ -5,11 +5,11 @@ use crate::{document::Mask, tree::YamlNode};
 use masking::{FieldPath, MaskRule, RULES_MAX, Replacement, ValueKind};
 use std::str::FromStr;
 
-/// Fields of one mask: each name of an answer is compared with all that it can be.
+/// Maximum fields per mask. Each name in a response is compared with every field that could match.
 const FIELDS_MAX: usize = 64;
-/// The name of an action that policies permit.
+/// Maximum bytes of the action name in `unless_permitted`.
 const ACTION_BYTES_MAX: usize = 64;
-/// A text that is longer would be content of its own.
+/// Maximum bytes of a replacement text. A longer one would be content in its own right.
 const TEXT_BYTES_MAX: usize = 256;
 
 impl DocumentReader<'_> {

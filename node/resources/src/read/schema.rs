@@ -1,5 +1,5 @@
-//! The grammar of schemas and APIs, and of what routes say about them. What a file describes is compiled, to find what is wrong
-//! with it; what is stored has been.
+//! The grammar of schemas, APIs and a route's `validate`. A description from a file is compiled to find errors. Stored
+//! descriptions have already passed this check.
 
 use super::{DocumentReader, Path};
 use crate::{
@@ -9,7 +9,7 @@ use crate::{
 };
 use validation::SchemaError;
 
-/// What is compiled, to see whether it can be.
+/// Compiles a description only to check that it is valid.
 type Compile = fn(&serde_json::Value) -> Result<(), SchemaError>;
 
 impl DocumentReader<'_> {
@@ -34,7 +34,7 @@ impl DocumentReader<'_> {
         }
     }
 
-    /// A document that compiles. `file` is where it stands, if that is not the resource file.
+    /// Returns the document if it compiles. `file` is its source, if that is not the resource file.
     fn compiled(
         &mut self,
         node: &YamlNode,
@@ -112,7 +112,8 @@ impl DocumentReader<'_> {
     }
 }
 
-/// What `{ file: order.json }` names. `file` is no keyword of JSON Schema, nor a field of OpenAPI.
+/// The file name in `{ file: order.json }`. This is unambiguous: `file` is neither a JSON Schema keyword nor an OpenAPI
+/// field.
 pub(super) fn file_of(node: &YamlNode) -> Option<&YamlNode> {
     match &node.value {
         Value::Map(entries) => match entries.as_slice() {

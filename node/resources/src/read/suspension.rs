@@ -11,7 +11,7 @@ use machine::cap::SUSPENSION_MS_MAX;
 use std::net::IpAddr;
 use units::Span;
 
-/// More refusals than that are no sign of anything.
+/// Maximum rejection threshold. A higher one would be meaningless.
 const REFUSALS_MAX: u64 = 1_000_000;
 
 impl DocumentReader<'_> {

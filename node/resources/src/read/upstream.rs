@@ -11,15 +11,15 @@ use crate::{
 use http::header;
 use units::Span;
 
-/// More would keep a client waiting for what does not work.
+/// More retries would only keep a client waiting for a failing upstream.
 const RETRIES_MAX: u32 = 5;
-/// As many steps as a split into percents needs.
+/// Enough to express shares in percent.
 const WEIGHT_MAX: u32 = 100;
-/// More would be no limit: the connections are bounded as well.
+/// A higher value would limit nothing, because connections are bounded too.
 const REQUESTS_MAX: u32 = 65_536;
-/// A path that is longer is a mistake.
+/// Maximum bytes of a health check's path. More is a mistake.
 const PATH_BYTES_MAX: usize = 1024;
-/// More often, checks would be a load of their own.
+/// More frequent checks would be a significant load themselves.
 const INTERVAL_MIN: Span = Span::from_ms(100);
 const INTERVAL_MAX: Span = Span::from_ms(3_600_000);
 

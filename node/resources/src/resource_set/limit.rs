@@ -12,8 +12,8 @@ use machine::{
 };
 use std::collections::BTreeSet;
 
-/// A bucket that holds less than this of its rate's time is empty between two grants, so that less than the rate gets
-/// through: the nodes report every 10 ms, and an answer takes its time.
+/// The time's worth of its rate that a burst should cover. A smaller bucket runs empty between two grants and admits
+/// less than the rate, because nodes report every 10 ms and the reply takes time too.
 const BURST_COVERS_US: u128 = 20_000;
 
 impl ResourceSet {

@@ -1,6 +1,6 @@
-//! New texts of policies against the schema that the resources make: which attributes callers and routes have. Stored
-//! policies are not refused by it. One that a file repeats unchanged gets warnings, so that a schema that became stricter does not
-//! stop an unrelated change.
+//! Checks new policy texts against the schema derived from the resources: the attributes of callers and routes. Stored
+//! policies are never rejected by this check. A policy that a file repeats unchanged gets only warnings, so that a
+//! stricter schema does not block an unrelated change.
 
 use super::{Callers, Finding, Findings, ResourceSet, finding};
 use machine::{Name, resource::Kind};
@@ -10,11 +10,11 @@ use std::collections::BTreeSet;
 /// What a change does to the text of a policy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum PolicyTextChange {
-    /// It is not in the file.
+    /// The policy is not in the file.
     Absent,
-    /// The file repeats what is stored.
+    /// The file repeats the stored text.
     Unchanged,
-    /// It is new.
+    /// The text is new or changed.
     Written,
 }
 

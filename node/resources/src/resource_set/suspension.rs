@@ -1,4 +1,4 @@
-//! Suspensions, and what they name.
+//! Checks the names and references of suspension rules.
 
 use super::{Finding, Findings, ResourceSet, finding};
 use crate::{
@@ -8,7 +8,7 @@ use crate::{
 use machine::{Name, resource::Kind};
 
 impl ResourceSet {
-    /// All suspensions that can be read.
+    /// All readable suspension rules.
     pub(super) fn suspensions(&self) -> impl Iterator<Item = (&Name, &SuspensionDocument)> {
         self.of_kind(Kind::Suspension).filter_map(|(name, resource)| match resource {
             Ok(Resource::Suspension(suspension)) => Some((name, suspension)),

@@ -1,16 +1,16 @@
-//! A subject as operators write it, part by part.
+//! Parses a subject as operators write it, part by part.
 
 use super::{SubjectPart, encode_parts};
 use crate::document::{LimitDocument, Per};
 use machine::{Name, Registry, key::KeyId, resource::Kind};
 use std::net::IpAddr;
 
-/// A subject that was read.
+/// A parsed subject.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Named {
-    /// What the bucket is named by.
+    /// The encoded subject, which names the bucket.
     pub bytes: Vec<u8>,
-    /// The parts in canonical form, with commas between them; a header's value is its hash.
+    /// The parts in canonical form, separated by commas. A header's value appears as its hash.
     pub text: String,
 }
 
@@ -22,26 +22,26 @@ pub enum WrongSubject {
     Count {
         /// What the limit counts by.
         per: String,
-        /// Parts that a subject has.
+        /// The expected number of parts.
         wanted: usize,
-        /// Parts that were given.
+        /// The given number of parts.
         given: usize,
     },
-    /// A part is not what the limit counts by.
+    /// A part is not a valid value for its attribute.
     #[error("{0}")]
     Part(String),
-    /// A part names something that is not there.
+    /// A part names something that does not exist.
     #[error("there is no {what} {name:?}")]
     NotFound {
         /// `key`, `consumer` or `route`.
         what: &'static str,
-        /// As it was given.
+        /// The name as it was given.
         name: String,
     },
 }
 
-/// Reads a subject of a limit. Messages repeat the text only if it cannot be a secret: an operator may have written a
-/// whole key instead of its id.
+/// Parses a subject of a limit. Messages echo the text only if it cannot be a secret, because an operator may have
+/// entered a whole key instead of its id.
 pub fn read(limit: &LimitDocument, written: &[String], registry: &Registry) -> Result<Named, WrongSubject> {
     if written.len() != limit.per.len() {
         let (wanted, given) = (limit.per.len(), written.len());
@@ -56,7 +56,7 @@ pub fn read(limit: &LimitDocument, written: &[String], registry: &Registry) -> R
     Ok(Named { bytes, text: texts.join(",") })
 }
 
-/// A part that has been read.
+/// A parsed part.
 enum ParsedPart<'a> {
     Absent,
     Key(KeyId),
@@ -89,7 +89,7 @@ fn known<'a>(per: &Per, text: &'a str, registry: &Registry) -> Result<ParsedPart
         }
     };
     match per {
-        // Of a token. No key or consumer is called so.
+        // A token's subject. Key ids and consumer names contain no slash.
         Per::Key | Per::Consumer if text.contains('/') => {
             let issuer = text.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
             let is_there = issuer.is_some_and(|issuer| registry.document(Kind::Issuer, &issuer).is_some());
@@ -106,10 +106,11 @@ fn known<'a>(per: &Per, text: &'a str, registry: &Registry) -> Result<ParsedPart
         Per::Route => named("route", &|name| registry.document(Kind::Route, name).is_some()),
         Per::Ip => {
             let wrong = || WrongSubject::Part("an IP address is 192.0.2.1 or 2001:db8::1".to_owned());
-            // Any address of a network names its bucket, and so does the network as it is shown.
+            // Accept any address in the network, and also the network as it is displayed.
             text.strip_suffix("/64").unwrap_or(text).parse().map(ParsedPart::Ip).map_err(|_| wrong())
         }
-        // Empty text means requests without the header. An empty value is another subject, which clients do not send.
+        // Empty text means requests without the header. An empty header value is a different subject, which clients do
+        // not send.
         Per::Header(_) | Per::Claim(_) if text.is_empty() => Ok(ParsedPart::Absent),
         Per::Header(_) | Per::Claim(_) => Ok(ParsedPart::Header(text)),
     }

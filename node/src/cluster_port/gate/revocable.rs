@@ -1,5 +1,5 @@
-//! The body of a streamed answer to an operator. It ends as soon as the operator may not ask for it any more: revoked, expired, or of a
-//! lesser role. This is looked at before each piece, and whenever a new View arrives.
+//! The body of a streamed response to an operator. It ends as soon as the operator loses access through revocation,
+//! expiry or a lower role. Access is checked before each frame, and whenever a new `View` arrives.
 
 use http::HeaderMap;
 use http_body::{Frame, SizeHint};
@@ -10,10 +10,10 @@ use std::{
 use tokio_stream::{Stream, wrappers::WatchStream};
 use tonic::{Status, body::Body};
 
-/// Says whether the caller may still have the answer.
+/// Checks that the caller still has access to the response.
 pub(super) type AccessCheck = Box<dyn Fn() -> Result<(), Status> + Send>;
 
-/// An answer that ends early when its caller loses access.
+/// A response body that ends early when its caller loses access.
 pub(super) struct Revocable<T> {
     inner: Body,
     check: AccessCheck,
@@ -36,7 +36,7 @@ impl<T: Clone + Send + Sync + 'static> http_body::Body for Revocable<T> {
         if this.ended {
             return Poll::Ready(None);
         }
-        // To be woken by the next one, however silent the answer is.
+        // Register for the next view, so that access is rechecked even while the stream is idle.
         while let Poll::Ready(Some(_)) = Pin::new(&mut this.views).poll_next(cx) {}
         if let Err(status) = (this.check)() {
             this.ended = true;

@@ -1,11 +1,12 @@
-//! Answers of HTTP/1, read once: one pass over the bytes of a head judges them, finds its parts and says how the body is
-//! framed. Clients and caches behind us need not take LF alone for the end of a line, so neither does this: what an
-//! upstream lets slip into a value must not become a field of its own. Where old servers are odd and every reader agrees on
-//! what they mean, they are understood: white space before a colon or behind the size of a chunk, no reason, one length
-//! that is said twice.
+//! A single-pass parser for HTTP/1 responses. One pass over a head validates it, locates its parts and determines the
+//! body framing. A bare LF is not accepted as a line ending, since downstream clients and caches need not accept it
+//! either: text that an upstream lets slip into a value must not become a separate header. Quirks of old servers are
+//! tolerated where all parsers agree on their meaning: whitespace before a colon or after a chunk size, a missing
+//! reason phrase, and a repeated identical length.
 //!
-//! The caller keeps what has come. [`AnswerReader`] takes a head out of it when that is whole, and [`AnswerBodyReader`]
-//! what there is of a body; neither copies anything. The fields of a head stay [`FieldLines`] until someone wants a map.
+//! The caller buffers the received bytes. [`AnswerReader`] takes a head from the buffer once it is complete, and
+//! [`AnswerBodyReader`] takes the available part of a body. Neither copies anything. Headers stay [`FieldLines`] until
+//! a map is needed.
 
 mod body;
 mod fault;

@@ -1,4 +1,4 @@
-//! The body of a request, taken out of its frame.
+//! Removes the framing from a request body.
 
 use super::{
     Fault,
@@ -7,15 +7,15 @@ use super::{
 use bytes::{Buf, Bytes, BytesMut};
 use http::HeaderMap;
 
-/// What is still to come of a body.
+/// Reads the remaining part of a request body.
 #[derive(Debug)]
 pub struct BodyReader(RequestBodyState);
 
 #[derive(Debug)]
 enum RequestBodyState {
-    /// So many bytes.
+    /// This many bytes remain.
     Length(u64),
-    /// Boxed: readers are moved, and few bodies come in chunks.
+    /// Boxed because readers are moved, and few bodies are chunked.
     Chunked(Box<Chunks>),
     Over,
 }
@@ -23,11 +23,11 @@ enum RequestBodyState {
 /// A part of a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BodyPiece {
-    /// Never empty.
+    /// Body data, never empty.
     Data(Bytes),
-    /// They come last.
+    /// The trailers, which come last.
     Trailers(HeaderMap),
-    /// There is nothing more.
+    /// The body has ended.
     End,
 }
 
@@ -44,7 +44,7 @@ impl BodyReader {
         Self(RequestBodyState::Chunked(Box::new(Chunks::new(Strictness::Strict))))
     }
 
-    /// Whether all of it has been read.
+    /// Whether the whole body has been read.
     pub const fn is_over(&self) -> bool {
         matches!(self.0, RequestBodyState::Over)
     }
@@ -58,10 +58,10 @@ impl BodyReader {
         }
     }
 
-    /// Takes the next part out of what has come. None if more has to come first.
+    /// Takes the next part from the buffer. `None` if more input is needed.
     ///
     /// # Errors
-    /// The frame is broken there: the body has no end.
+    /// If the chunked framing is malformed. The body cannot be completed.
     pub fn read(&mut self, come: &mut BytesMut) -> Result<Option<BodyPiece>, Fault> {
         match &mut self.0 {
             RequestBodyState::Over => Ok(Some(BodyPiece::End)),
@@ -95,7 +95,7 @@ impl BodyReader {
     }
 }
 
-/// The first bytes of a buffer. What is taken as a whole needs no count of who shares it.
+/// Takes the first bytes of a buffer. Taking the whole buffer avoids a reference count.
 pub(super) fn take(come: &mut BytesMut, bytes: usize) -> Bytes {
     if bytes == come.len() { std::mem::take(come).freeze() } else { come.split_to(bytes).freeze() }
 }

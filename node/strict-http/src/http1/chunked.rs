@@ -1,4 +1,4 @@
-//! What frames a body in chunks: sizes, extensions, trailers. A byte at a time; the data is not looked at.
+//! Parses chunked framing (sizes, extensions, trailers) one byte at a time. Chunk data is not inspected.
 
 use super::{
     Fault,
@@ -6,25 +6,26 @@ use super::{
 };
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-/// How much is borne of a frame.
+/// How much irregular framing is tolerated.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Strictness {
-    /// Of requests: nothing that two readers could see differently.
+    /// For requests: nothing that two parsers could read differently.
     Strict,
-    /// Of answers: old servers put white space behind a size, and any text into an extension. Every reader agrees on what
-    /// that means.
+    /// For responses: old servers put whitespace after a size, and arbitrary text into an extension. All parsers agree
+    /// on what that means.
     Lenient,
 }
 
-/// The most that a frame may have.
+/// Limits on chunked framing.
 struct FrameLimits {
     /// Digits of a size, leading zeros included.
     size_digits: u8,
-    /// Bytes behind the sizes of a whole body, which are not passed on. Of requests half of what hyper takes.
+    /// Total bytes after the chunk sizes of one body, which are not passed on. For requests, half of what hyper
+    /// accepts.
     ignored_bytes: usize,
-    /// Bytes of trailer fields.
+    /// Total bytes of trailers.
     trailer_bytes: usize,
-    /// Trailer fields.
+    /// Number of trailers.
     trailers: usize,
 }
 
@@ -34,7 +35,7 @@ impl Strictness {
             Self::Strict => {
                 FrameLimits { size_digits: 15, ignored_bytes: 8 * 1024, trailer_bytes: 8 * 1024, trailers: 32 }
             }
-            // As many digits as a number of 64 bits can have.
+            // The most hex digits that a 64-bit number can have.
             Self::Lenient => {
                 FrameLimits { size_digits: 16, ignored_bytes: 16 * 1024, trailer_bytes: 16 * 1024, trailers: 100 }
             }
@@ -42,13 +43,13 @@ impl Strictness {
     }
 }
 
-/// A body in chunks, as far as it has come.
+/// The parser state of a chunked body.
 #[derive(Debug)]
 pub(super) struct Chunks {
     strictness: Strictness,
     state: ChunkState,
     ignored_bytes: usize,
-    /// The lines of the trailers, as far as they have come.
+    /// The trailer lines received so far.
     trailer_lines: Vec<u8>,
     trailers: usize,
 }
@@ -59,7 +60,7 @@ enum ChunkState {
         digits: u8,
         size: u64,
     },
-    /// White space behind a size.
+    /// Whitespace after a size.
     Padding {
         size: u64,
     },
@@ -74,7 +75,7 @@ enum ChunkState {
     },
     DataCr,
     DataLf,
-    /// The beginning of a trailer line, or of the end.
+    /// The start of a trailer line, or of the final empty line.
     Trailer,
     TrailerName {
         bytes: usize,
@@ -84,16 +85,16 @@ enum ChunkState {
     EndLf,
 }
 
-/// What stands behind a part of the frame.
+/// What follows a run of framing bytes.
 #[derive(Debug)]
 pub(super) enum Next {
-    /// Nothing yet.
+    /// More input is needed.
     More,
-    /// [`Chunks::data_left`] says how much.
+    /// Chunk data: [`Chunks::data_left`] says how much.
     Data,
-    /// The next message: the body has ended, with these trailers. Boxed: nearly none has any.
+    /// The body has ended, with these trailers. Boxed because almost no body has any.
     End(Option<Box<HeaderMap>>),
-    /// A byte that is wrong.
+    /// An invalid byte.
     Malformed(Fault),
 }
 
@@ -108,13 +109,13 @@ impl Chunks {
         if let ChunkState::Data { left } = self.state { left } else { 0 }
     }
 
-    /// So many of them were taken.
+    /// Records that `bytes` of chunk data were consumed.
     pub(super) const fn take(&mut self, bytes: u64) {
         let left = self.data_left().saturating_sub(bytes);
         self.state = if left > 0 { ChunkState::Data { left } } else { ChunkState::DataCr };
     }
 
-    /// Reads the frame up to the next data. How long that part of it is, and what is behind it.
+    /// Parses framing up to the next data. Returns the number of framing bytes, and what follows them.
     pub(super) fn pass(&mut self, bytes: &[u8]) -> (usize, Next) {
         for (at, byte) in bytes.iter().enumerate() {
             if let ChunkState::Data { .. } = self.state {
@@ -139,7 +140,7 @@ impl Chunks {
         }
     }
 
-    /// The state after a byte, or none after the last one.
+    /// The state after a byte, or `None` after the body's last byte.
     fn step(&mut self, byte: u8) -> Result<Option<ChunkState>, Fault> {
         let is_lenient = self.strictness == Strictness::Lenient;
         let next = match (self.state, byte) {
@@ -178,7 +179,7 @@ impl Chunks {
 
             (ChunkState::DataCr, b'\r') => ChunkState::DataLf,
             (ChunkState::DataLf, b'\n') => ChunkState::Size { digits: 0, size: 0 },
-            // Data is never looked at.
+            // Data bytes never reach this function.
             (ChunkState::Data { .. } | ChunkState::DataCr | ChunkState::DataLf, _) => return Err(Fault::ChunkEnd),
 
             (ChunkState::Trailer, b'\r') => ChunkState::EndLf,
@@ -220,7 +221,7 @@ impl Chunks {
     }
 }
 
-/// The fields of lines that were looked at.
+/// Parses trailer lines that have already been validated.
 fn read_trailers(lines: &[u8]) -> Option<HeaderMap> {
     let mut trailers = HeaderMap::new();
     for line in lines.split(|byte| *byte == b'\n').filter(|line| !line.is_empty()) {

@@ -1,46 +1,46 @@
-//! What can be wrong with a message on the wire, in the words that operators and clients get. Whether something is wrong
-//! is decided in the files beside it.
+//! The ways in which a message can be malformed, with the texts that operators and clients see. The sibling files
+//! detect them.
 
 /// Why a message is not passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub enum Fault {
     /// CR without LF, or LF without CR.
     LineEnd,
-    /// NUL and its like.
+    /// NUL or another control character.
     ControlByte,
     /// A line that begins with white space.
     FoldedLine,
-    /// Not three words.
+    /// The request line does not have three words.
     RequestLine,
-    /// Not an upper-case word.
+    /// The method is not an upper-case word.
     Method,
-    /// A character that a request target does not have, or a form that is none.
+    /// The request target has an invalid character or form.
     Target,
     /// Neither HTTP/1.1 nor HTTP/1.0.
     Version,
-    /// Not a name with a colon right behind it.
+    /// A header line does not start with a name directly followed by a colon.
     FieldName,
-    /// White space around a value, which HTTP/2 has no use for (RFC 9113, 8.2.1).
+    /// Whitespace around a value, which HTTP/2 does not allow (RFC 9113, 8.2.1).
     FieldValue,
-    /// Not one number, once.
+    /// `Content-Length` is repeated or not a single number.
     ContentLength,
-    /// Not `chunked`, once, in HTTP/1.1.
+    /// `Transfer-Encoding` is anything but a single `chunked` in HTTP/1.1.
     TransferEncoding,
-    /// Both of them.
+    /// Both `Content-Length` and `Transfer-Encoding` are present.
     TwoLengths,
-    /// Too many fields.
+    /// Too many headers.
     TooManyFields,
-    /// Too many bytes of them.
+    /// The head has too many bytes.
     HeadTooLong,
-    /// A target longer than any parser takes.
+    /// The request target is longer than any parser accepts.
     TargetTooLong,
-    /// Not a hexadecimal number, or one too large.
+    /// A chunk size is not a hexadecimal number, or is too large.
     ChunkSize,
-    /// A chunk extension with something in it that has no place there, or too much of them.
+    /// A chunk extension has an invalid character, or the extensions are too long.
     ChunkExtension,
-    /// A chunk that does not end where it says.
+    /// A chunk does not end at its declared size.
     ChunkEnd,
-    /// A trailer field that is none, or too much of them.
+    /// A trailer is malformed, or the trailers are too many or too long.
     Trailer,
 }
 
@@ -68,7 +68,7 @@ impl Fault {
         Self::Trailer,
     ];
 
-    /// In one word, for the access log and the metrics.
+    /// A one-word reason for the access log and the metrics.
     pub const fn reason(self) -> &'static str {
         match self {
             Self::LineEnd => "line-end",
@@ -93,7 +93,7 @@ impl Fault {
         }
     }
 
-    /// For the client.
+    /// The explanation for the client.
     pub const fn detail(self) -> &'static str {
         match self {
             Self::LineEnd => "a line ends with something else than CR LF",

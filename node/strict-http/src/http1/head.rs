@@ -1,26 +1,26 @@
-//! The head of a request: its lines, and what they say about the end of the message. One look at each byte, eight at a
-//! time for most of them. Where the parts stand is noted on the way; `request` makes a request of them.
+//! Parses a request head, including what it says about body framing. Each byte is scanned once, mostly eight at a time.
+//! The positions of the parts are recorded, and `request` builds a request from them.
 
 use super::{Bounds, Fault, body::BodyReader};
 use std::ops::Range;
 
 /// The longest method: the longest registered one has 17 characters.
 const METHOD_BYTES_MAX: usize = 32;
-/// The longest name of a field.
+/// The longest header name.
 pub(super) const NAME_BYTES_MAX: usize = 256;
-/// What the type of a target can hold.
+/// The longest target that `http::Uri` can hold.
 const TARGET_BYTES_MAX: usize = u16::MAX as usize - 1;
-/// Digits of a length: below 2^60, so that no sum overflows.
+/// Maximum digits of a length. This keeps it below 2^60, so that no sum overflows.
 const LENGTH_DIGITS_MAX: usize = 18;
-/// Fields for which there is room at first: more than most requests have.
+/// Initial header capacity: more than most requests have.
 const FIELDS_USUAL: usize = 16;
 
-/// A head as far as it has been looked at. Places count from its first byte.
+/// The parser state of a head. Offsets count from its first byte.
 #[derive(Debug)]
 pub(super) struct Head {
-    /// What is before it has been looked at.
+    /// The offset up to which the input has been scanned.
     at: usize,
-    /// Where the line begins that is being looked at.
+    /// The offset of the current line.
     line: usize,
     pub(super) request_line: RequestLine,
     pub(super) fields: Vec<FieldLine>,
@@ -28,7 +28,7 @@ pub(super) struct Head {
     is_chunked: bool,
 }
 
-/// Where the parts of a good request line stand. The target is empty before there is one.
+/// The positions of the parts of a valid request line. `target` is empty until one has been parsed.
 #[derive(Debug)]
 pub(super) struct RequestLine {
     pub(super) method: Range<usize>,
@@ -36,7 +36,7 @@ pub(super) struct RequestLine {
     pub(super) is_http_1_0: bool,
 }
 
-/// Where a field stands.
+/// The position of a header line.
 #[derive(Debug)]
 pub(super) struct FieldLine {
     begin: usize,
@@ -45,9 +45,9 @@ pub(super) struct FieldLine {
 }
 
 pub(super) enum HeadProgress {
-    /// More is needed.
+    /// More input is needed.
     Partial,
-    /// It is so long, and this follows.
+    /// The head is complete: its length, and the reader for its body.
     Whole {
         bytes: usize,
         body: BodyReader,
@@ -60,7 +60,7 @@ impl FieldLine {
         self.begin..self.colon
     }
 
-    /// With the blanks around it.
+    /// The position of the value, including surrounding whitespace.
     pub(super) const fn value(&self) -> Range<usize> {
         self.colon + 1..self.end
     }
@@ -72,8 +72,8 @@ impl Head {
         Self { at: 0, line: 0, request_line, fields: Vec::new(), length: None, is_chunked: false }
     }
 
-    /// Goes on with a head of which so much has come. Whatever the pieces in which it comes, the outcome is the same: a
-    /// line is judged when it is whole, and what lies beyond the bound is not looked at.
+    /// Continues parsing; `head` is all input received so far. The outcome does not depend on how the input is split: a
+    /// line is validated once it is complete, and bytes beyond the size limit are ignored.
     pub(super) fn advance(&mut self, head: &[u8], bounds: &Bounds) -> HeadProgress {
         let seen = head.get(..bounds.head_bytes_max).unwrap_or(head);
         let is_full = seen.len() >= bounds.head_bytes_max;
@@ -103,7 +103,7 @@ impl Head {
                 }
                 self.field(line, bounds)
             } else if line.is_empty() && self.line == 0 {
-                // One empty line before a request is to be borne (RFC 9112, 2.2).
+                // One empty line before a request is tolerated (RFC 9112, 2.2).
                 Ok(())
             } else {
                 self.request(line)
@@ -182,7 +182,7 @@ impl Head {
     }
 }
 
-/// The name and the value of a field line.
+/// Splits a header line into name and value.
 fn split_field(line: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
     let end = token_bytes(line);
     let (name, rest) = line.split_at(end);
@@ -193,14 +193,15 @@ fn split_field(line: &[u8]) -> Result<(&[u8], &[u8]), Fault> {
     }
 }
 
-/// Upper-case letters, digits, `-` and `_`: a method is case-sensitive, but not every upstream knows.
+/// Whether a method has only upper-case letters, digits, `-` and `_`. Methods are case-sensitive, but not every
+/// upstream treats them so.
 pub fn is_method(method: &[u8]) -> bool {
     method.len() <= METHOD_BYTES_MAX
         && method.first().is_some_and(u8::is_ascii_uppercase)
         && method.iter().all(|byte| matches!(byte, b'A'..=b'Z' | b'0'..=b'9' | b'-' | b'_'))
 }
 
-/// Whether it is a target, and all of it is one: [`http::Uri`] drops what follows `#`.
+/// Whether all of `target` is a valid request target. [`http::Uri`] alone would drop what follows `#`.
 fn is_target(method: &[u8], target: &[u8]) -> bool {
     let is_sound = if target.first() == Some(&b'/') {
         let end = target.iter().position(|byte| CLASSES.get(usize::from(*byte)).is_none_or(|class| class & PATH == 0));
@@ -213,7 +214,7 @@ fn is_target(method: &[u8], target: &[u8]) -> bool {
             }
         }
     } else {
-        // The rare forms.
+        // The rare forms: absolute, authority and asterisk.
         !target.contains(&b'#')
             && match http::Uri::try_from(target) {
                 Ok(uri) => match uri.scheme_str() {
@@ -230,7 +231,7 @@ fn is_target(method: &[u8], target: &[u8]) -> bool {
     is_sound && (target.is_ascii() || std::str::from_utf8(target).is_ok())
 }
 
-/// One number and nothing else.
+/// Parses a value that is a single number.
 fn number(value: &[u8]) -> Option<u64> {
     let digits = trim(value);
     if !(1..=LENGTH_DIGITS_MAX).contains(&digits.len()) {
@@ -239,7 +240,7 @@ fn number(value: &[u8]) -> Option<u64> {
     digits.iter().try_fold(0_u64, |number, byte| byte.is_ascii_digit().then(|| number * 10 + u64::from(byte - b'0')))
 }
 
-/// Without the blanks that may surround a value.
+/// Removes the spaces and tabs around a value.
 pub(super) fn trim(mut value: &[u8]) -> &[u8] {
     while let [b' ' | b'\t', rest @ ..] = value {
         value = rest;
@@ -250,14 +251,15 @@ pub(super) fn trim(mut value: &[u8]) -> &[u8] {
     value
 }
 
-/// The place of the first control byte from there on: below space but for the tab, and DEL.
+/// The index of the first control byte at or after `from`. Control bytes are those below space except tab, and DEL.
 #[inline]
 pub fn control_byte(bytes: &[u8], mut from: usize) -> Option<usize> {
     const ONES: u64 = 0x0101_0101_0101_0101;
     const HIGH: u64 = ONES * 0x80;
     loop {
         let mut rest = bytes.get(from..)?;
-        // The lowest byte that is marked is one, and those above it do not matter: a borrow only comes from below.
+        // The lowest marked byte is always a true match, since a borrow only comes from below. Marks above it do not
+        // matter.
         while let Some((chunk, behind)) = rest.split_first_chunk::<8>() {
             let word = u64::from_le_bytes(*chunk);
             let del = word ^ (ONES * 0x7f);
@@ -283,7 +285,7 @@ const fn is_control(byte: u8) -> bool {
     (byte < b' ' && byte != b'\t') || byte == 0x7f
 }
 
-/// Whether a byte may stand in the name of a field (RFC 9110, 5.6.2).
+/// Whether a byte is allowed in a header name (RFC 9110, 5.6.2).
 #[inline]
 pub fn is_token(byte: u8) -> bool {
     CLASSES.get(usize::from(byte)).is_some_and(|class| class & TOKEN != 0)
@@ -295,17 +297,17 @@ pub(super) fn token_bytes(line: &[u8]) -> usize {
     line.iter().position(|byte| !is_token(*byte)).unwrap_or(line.len())
 }
 
-/// Whether the name of a field is `known`, in any case. The name must hold no control character, and `known` only lower-case
-/// letters, digits and hyphens: then case is one bit of each byte, and all bytes are compared at once.
+/// Whether a header name equals `known`, ignoring case. The name must contain no control character, and `known` only
+/// lower-case letters, digits and hyphens. Then case is one bit of each byte, and all bytes are compared at once.
 #[inline]
 pub fn is_named<const N: usize>(name: &[u8], known: &[u8; N]) -> bool {
     name.len() == N && name.iter().zip(known).fold(0, |differ, (byte, known)| differ | ((byte | 0x20) ^ known)) == 0
 }
 
 const TOKEN: u8 = 1;
-/// In the path of a target.
+/// Allowed in the path of a target.
 const PATH: u8 = 2;
-/// In its query, the question mark before it included.
+/// Allowed in the query of a target, including the leading question mark.
 const QUERY: u8 = 4;
 
 static CLASSES: [u8; 256] = classes();
@@ -323,7 +325,7 @@ const fn classes() -> [u8; 256] {
         {
             class |= TOKEN;
         }
-        // What the type of a target takes; the rules of paths are stricter, and answer in their own words.
+        // The bytes that `http::Uri` accepts. The path rules are stricter, and report their own errors.
         if matches!(byte, 0x21..=0x7e | 0x80..) && !matches!(byte, b'#' | b'<' | b'>' | b'`' | b'?') {
             class |= PATH;
         }

@@ -1,5 +1,5 @@
-//! Another parser, asked what it finds in the same bytes: for tests and fuzzing alone. Whatever [`RequestReader`] takes for
-//! requests, hyper must take for the same ones: method, target, version, every field, the body and its trailers.
+//! Compares our request parser with hyper's. For tests and fuzzing only. hyper must parse every request that
+//! [`RequestReader`] accepts in the same way: method, target, version, every header, the body and its trailers.
 
 use super::{BodyPiece, BodyReader, Bounds, Fault, RequestReader};
 use bytes::{Bytes, BytesMut};
@@ -24,14 +24,14 @@ pub struct Understood {
     pub target: Uri,
     /// The version that the client speaks.
     pub version: Version,
-    /// All fields, in order.
+    /// All headers, in order.
     pub headers: HeaderMap,
-    /// With its trailers. None if it did not come to its end.
+    /// The body and its trailers. `None` if the body is incomplete.
     pub body: Option<(Vec<u8>, HeaderMap)>,
 }
 
 impl Understood {
-    /// Without its body.
+    /// Takes the head of a request, and returns its body separately.
     fn new<B>(request: Request<B>) -> (Self, B) {
         let (parts, body) = request.into_parts();
         let http::request::Parts { method, uri: target, version, headers, .. } = parts;
@@ -39,19 +39,19 @@ impl Understood {
     }
 }
 
-/// What became of some bytes.
+/// The result of parsing some bytes.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ReadBytes {
-    /// The requests that were found in them.
+    /// The requests that were found.
     pub requests: Vec<Understood>,
-    /// How many bytes these took.
+    /// The number of bytes consumed.
     pub taken: usize,
-    /// What is wrong behind them.
+    /// The fault that stopped the parser, if any.
     pub fault: Option<Fault>,
 }
 
-/// Reads some bytes as the gateway does, up to the last request of the connection. They come in pieces of these lengths,
-/// and then the rest.
+/// Parses `bytes` as the gateway does, up to the connection's last request. They arrive in `pieces` of these lengths,
+/// followed by the rest.
 pub fn read(bytes: &[u8], bounds: Bounds, pieces: &[usize]) -> ReadBytes {
     let mut reading =
         ReaderUnderTest { reader: RequestReader::new(bounds), body: None, keeps_alive: true, requests: Vec::new() };
@@ -71,7 +71,7 @@ pub fn read(bytes: &[u8], bounds: Bounds, pieces: &[usize]) -> ReadBytes {
 
 struct ReaderUnderTest {
     reader: RequestReader,
-    /// That of the last request, and what has come of it.
+    /// The body reader of the last request, and the data read so far.
     body: Option<(BodyReader, Vec<u8>)>,
     keeps_alive: bool,
     requests: Vec<Understood>,
@@ -126,7 +126,7 @@ pub async fn understood(bytes: Vec<u8>, bounds: Bounds) -> Vec<Understood> {
                 last.body = Some((body.to_bytes().to_vec(), trailers));
             }
             let mut response = Response::new(Empty::<Bytes>::new());
-            // Another answer to `CONNECT` would end the connection.
+            // A successful response to `CONNECT` would end the connection.
             *response.status_mut() = StatusCode::METHOD_NOT_ALLOWED;
             Ok::<_, Infallible>(response)
         }
@@ -141,7 +141,7 @@ pub async fn understood(bytes: Vec<u8>, bounds: Bounds) -> Vec<Understood> {
     std::mem::take(&mut found.lock())
 }
 
-/// Gives some bytes to read, and takes what is written.
+/// A transport that replays `bytes` and discards writes.
 struct ReplayedRequest {
     bytes: Vec<u8>,
     at: usize,
@@ -175,7 +175,7 @@ impl tokio::io::AsyncWrite for ReplayedRequest {
     }
 }
 
-/// Everything that must hold of any bytes, in any pieces.
+/// Asserts the properties that must hold for any input, however it is split.
 pub async fn check(bytes: &[u8], bounds: Bounds, pieces: &[usize]) {
     let whole = read(bytes, bounds, &[]);
     assert_eq!(whole, read(bytes, bounds, pieces), "what is read does not depend on how the bytes come");

@@ -1,4 +1,4 @@
-//! Requests, as the head of each comes out of the buffer that it was read into.
+//! Builds requests from the heads in a connection's read buffer.
 
 use super::{
     Bounds, Fault,
@@ -8,7 +8,7 @@ use super::{
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Request, Uri, Version, header};
 
-/// Fields for which there is room beside those that came: what a gateway usually adds.
+/// Extra capacity in the header map, for the headers that the gateway usually adds.
 const FIELDS_SPARE: usize = 2;
 
 /// Reads the heads of a connection's requests, one after the other.
@@ -18,41 +18,41 @@ pub struct RequestReader {
     head: Head,
 }
 
-/// A request whose head is whole.
+/// A request whose head is complete.
 #[derive(Debug)]
 pub struct ReadRequest {
-    /// Method, target, version and fields. Values are slices of what came.
+    /// Method, target, version and headers. Values are slices of the input.
     pub head: Request<()>,
-    /// What follows it.
+    /// The reader for the body that follows.
     pub body: BodyReader,
     /// Whether another request may follow on the connection.
     pub keeps_alive: bool,
-    /// Whether the client holds the body back until it is asked for it.
+    /// Whether the client waits for `100 Continue` before it sends the body.
     pub expects_continue: bool,
-    /// Whether the answer may have trailers.
+    /// Whether the response may have trailers.
     pub takes_trailers: bool,
 }
 
-/// A head that must not be read. Nothing behind it is a request.
+/// A rejected request head. Nothing after it is parsed as a request.
 #[derive(Debug)]
 pub struct MalformedRequest {
     /// What is wrong.
     pub fault: Fault,
-    /// Its first line without fields, or `- * HTTP/1.1` if that was wrong too.
+    /// The request line without headers, or `- * HTTP/1.1` if that line was malformed too.
     pub head: Request<()>,
 }
 
 impl RequestReader {
-    /// Reads a connection from its first byte.
+    /// Creates a reader for the start of a connection.
     pub const fn new(bounds: Bounds) -> Self {
         Self { bounds, head: Head::new() }
     }
 
-    /// Takes the next head out of what has come. None if it is not whole: then the same bytes are shown again with more
-    /// behind them, and each is looked at once.
+    /// Takes the next head from the buffer. Returns `None` if it is incomplete: then call again with more bytes
+    /// appended. Each byte is scanned only once.
     ///
     /// # Errors
-    /// It can be read in more than one way, or is over its bounds.
+    /// If the head is malformed, ambiguous or over its limits.
     pub fn read(&mut self, come: &mut BytesMut) -> Result<Option<ReadRequest>, Box<MalformedRequest>> {
         let fault = match self.head.advance(come, &self.bounds) {
             HeadProgress::Partial => return Ok(None),
@@ -60,7 +60,8 @@ impl RequestReader {
                 let head = std::mem::replace(&mut self.head, Head::new());
                 match read_request(&head.request_line, &head.fields, &take(come, bytes), body) {
                     Some(request) => return Ok(Some(request)),
-                    // What the judge lets pass can be read: `every_request_that_passes_is_read`.
+                    // Should not happen, since a head that passes validation can be converted:
+                    // `every_request_that_passes_is_read`.
                     None => Fault::Target,
                 }
             }
@@ -76,7 +77,7 @@ impl RequestReader {
     }
 }
 
-/// Method, target and version. None if there is no good first line.
+/// Builds a request from method, target and version. `None` if there is no valid request line.
 fn read_line(line: &RequestLine, head: &Bytes) -> Option<Request<()>> {
     let mut request = Request::new(());
     *request.method_mut() = Method::from_bytes(head.get(line.method.clone())?).ok()?;
@@ -117,7 +118,7 @@ fn read_request(line: &RequestLine, fields: &[FieldLine], head: &Bytes, body: Bo
     Some(request)
 }
 
-/// Whether a value is a list with this word in it, in any case. What is not ASCII is no list of words.
+/// Whether a comma-separated value contains this word, ignoring case. A non-ASCII value never matches.
 fn lists(value: &[u8], word: &[u8]) -> bool {
     value.is_ascii() && value.split(|byte| *byte == b',').any(|one| trim(one).eq_ignore_ascii_case(word))
 }

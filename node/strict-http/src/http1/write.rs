@@ -1,18 +1,18 @@
-//! Writes what requests and answers of HTTP/1 have in common: field lines, and the frame of a body in chunks. Who decides
-//! what is written is the caller.
+//! Serializes the parts that HTTP/1 requests and responses share: header lines and chunked framing. The caller decides
+//! what to write.
 
 use http::{HeaderMap, HeaderName, HeaderValue};
 
-/// The end of a body in chunks that has no trailers.
+/// The end of a chunked body without trailers.
 pub const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
-/// Writes a field line.
+/// Writes a header line.
 #[inline]
 pub fn write_field(out: &mut Vec<u8>, name: &HeaderName, value: &HeaderValue) {
     write_line(out, name.as_str().as_bytes(), value.as_bytes());
 }
 
-/// Writes a field line of bytes. The caller must know that they hold no control character.
+/// Writes a header line from raw bytes. The caller must ensure that they contain no control character.
 #[inline]
 pub fn write_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     out.extend_from_slice(name);
@@ -21,7 +21,7 @@ pub fn write_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes what stands before the data of a chunk. Behind the data stands CR LF.
+/// Writes the size line of a chunk. The caller must write CR LF after the data.
 pub fn write_chunk_size(out: &mut Vec<u8>, bytes: usize) {
     let digits = (usize::BITS - bytes.leading_zeros()).div_ceil(4).max(1);
     for place in (0..digits).rev() {
@@ -31,7 +31,7 @@ pub fn write_chunk_size(out: &mut Vec<u8>, bytes: usize) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// Writes the end of a body in chunks, with trailers.
+/// Writes the end of a chunked body, with trailers.
 pub fn write_trailers(out: &mut Vec<u8>, trailers: &HeaderMap) {
     out.extend_from_slice(b"0\r\n");
     for (name, value) in trailers {

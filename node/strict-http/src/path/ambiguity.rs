@@ -1,16 +1,16 @@
-//! What upstreams read in different ways, and so stands in a path only where the route permits it
-//! (`paths_may_hold`): an encoded slash, a semicolon, an empty segment.
+//! Path features that upstreams read in different ways: an encoded slash, a semicolon, an empty segment. They are
+//! allowed only where the route permits them (`paths_may_hold`).
 //!
-//! The gateway takes each for what it is in RFC 3986: `%2F` is part of its segment, `;` a character, and `//` has a segment
-//! without characters. An upstream may decode, cut and merge. So [`readings`] gives all that a path may be taken for, and
-//! each of them is judged: see `gateway/route/readings.rs`.
+//! The gateway reads each as RFC 3986 does: `%2F` is part of its segment, `;` is an ordinary character, and `//`
+//! contains an empty segment. An upstream may instead decode the slash, cut off the parameters or merge the slashes. So
+//! [`readings`] lists every way a path may be read, and each is checked: see `access/src/readings.rs`.
 
 use super::PathError;
 use serde::{Serialize, Serializer};
 use serde_saphyr::FlowSeq;
 use std::ops::BitOr;
 
-/// A set of what upstreams read in different ways.
+/// A set of path features that upstreams read in different ways.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub struct Ambiguities(u8);
 
@@ -21,7 +21,7 @@ impl Ambiguities {
     pub const SEMICOLON: Self = Self(2);
     /// `//`.
     pub const EMPTY_SEGMENT: Self = Self(4);
-    /// Each with its name in resource files.
+    /// Each feature with its name in resource files.
     pub const NAMED: [(&str, Self); 3] = [
         ("encoded-slash", Self::ENCODED_SLASH),
         ("semicolon", Self::SEMICOLON),
@@ -33,7 +33,7 @@ impl Ambiguities {
         self.0 == 0
     }
 
-    /// Refuses what is not among `permitted`.
+    /// Rejects any feature that is not in `permitted`.
     pub fn check(self, permitted: Self) -> Result<(), PathError> {
         let left = Self(self.0 & !permitted.0);
         match left {
@@ -56,7 +56,7 @@ impl BitOr for Ambiguities {
     }
 }
 
-/// By their names.
+/// Serializes as a list of names.
 impl Serialize for Ambiguities {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let names: Vec<&str> = Self::NAMED.iter().filter(|(_, one)| self.has(*one)).map(|(name, _)| *name).collect();
@@ -64,9 +64,9 @@ impl Serialize for Ambiguities {
     }
 }
 
-/// Everything else that a canonical path may be taken for: with encoded slashes decoded, with what follows a semicolon cut
-/// from each segment, with slashes merged, and all of this together in any order. About a dozen at most: nothing of it can
-/// be done twice with another result, but for merging.
+/// The other ways an upstream may read a canonical path: with encoded slashes decoded, with the part after a semicolon
+/// cut from each segment, with slashes merged, and any combination of these in any order. There are about a dozen at
+/// most, since only merging can give a new result when repeated.
 pub fn readings(path: &str) -> Vec<String> {
     let mut readings = vec![path.to_owned()];
     let mut next = 0;
@@ -117,7 +117,7 @@ mod tests {
         assert_eq!(of("/a%2Fb"), ["/a/b"]);
         assert_eq!(of("/a;x=1/b"), ["/a/b"]);
         assert_eq!(of("//a//b/"), ["/a/b/"]);
-        // Cut before it is decoded, and after.
+        // Parameters may be cut before or after slashes are decoded.
         assert_eq!(of("/a;x%2Fb/c"), ["/a/b/c", "/a/c", "/a;x/b/c"]);
         assert_eq!(of("/a/;/b"), ["/a//b", "/a/b"]);
     }
@@ -127,7 +127,7 @@ mod tests {
         fn there_are_few_readings(path in "/(a|;|/|%2F|\\.){0,24}") {
             let readings = readings(&path);
             prop_assert!(readings.len() <= 16, "{}: {readings:?}", readings.len());
-            // Whatever an upstream does first, what it ends with is among them.
+            // Whatever an upstream does first, its result is among the readings.
             prop_assert!(!path.contains("%2F") || readings.contains(&decode_slashes(&path)));
             prop_assert!(readings.iter().all(|reading| reading.starts_with('/')));
         }

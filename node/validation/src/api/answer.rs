@@ -1,5 +1,5 @@
-//! What an API says of its answers, by operation, status and media type. It is compiled apart from what requests must look like,
-//! because few routes check their answers.
+//! An API's response rules, by operation, status and media type. They are compiled separately from the request rules,
+//! because few routes validate responses.
 
 use super::{
     COMPILE_STACK_BYTES,
@@ -11,11 +11,11 @@ use super::{
 use crate::SchemaError;
 use serde_json::Value;
 
-/// What the answers of an API must look like.
+/// The compiled response rules of an API.
 #[derive(Debug)]
 pub struct ApiAnswers(Vec<Vec<(StatusRange, MediaSchemas)>>);
 
-/// An answer that a document does not know.
+/// A response that the document does not describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct UnknownAnswer;
 
@@ -23,16 +23,16 @@ pub struct UnknownAnswer;
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 enum StatusRange {
     One(u16),
-    /// All whose first digit this is.
+    /// All statuses with this first digit.
     Hundred(u16),
     All,
 }
 
 impl ApiAnswers {
-    /// Compiles what an OpenAPI document says of answers.
+    /// Compiles the responses of an OpenAPI document.
     ///
     /// # Errors
-    /// The first place that is wrong, or that says something which cannot be checked.
+    /// The first part of the document that is invalid or cannot be checked.
     pub fn compile(document: &Value) -> Result<Self, SchemaError> {
         stacker::grow(COMPILE_STACK_BYTES, || Self::read(&DocumentNode::root(document)))
     }

@@ -1,4 +1,4 @@
-//! What an operation says of the bodies of its requests and answers, by their media types.
+//! An operation's rules for request and response bodies, by media type.
 
 use super::{place::DocumentNode, schema::SchemaCompiler};
 use crate::{BodySchema, SchemaError, is_json};
@@ -11,7 +11,7 @@ pub(super) struct OperationBody {
     content: MediaSchemas,
 }
 
-/// What bodies must look like, by their media types; the most specific first.
+/// Body schemas by media range, most specific first.
 #[derive(Debug)]
 pub(super) struct MediaSchemas(Vec<(MediaRange, Option<Arc<BodySchema>>)>);
 
@@ -19,16 +19,16 @@ pub(super) struct MediaSchemas(Vec<(MediaRange, Option<Arc<BodySchema>>)>);
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct MediaRange(String);
 
-/// What becomes of a body.
+/// How a body is to be validated.
 #[derive(Clone, Debug)]
 pub enum BodyRule<'r> {
-    /// There must be none.
+    /// No body is allowed.
     None,
-    /// It must be of another media type: one of these.
+    /// The media type is not allowed. Holds the allowed ones.
     Other(Vec<&'r str>),
-    /// It is JSON, and checked.
+    /// The body is JSON and must match this schema.
     Json(&'r Arc<BodySchema>),
-    /// It is no JSON, or the document does not say what it must look like.
+    /// The body is not JSON, or the document has no schema for it.
     Unchecked,
 }
 
@@ -39,7 +39,7 @@ impl OperationBody {
 
     pub(super) fn rule(&self, media: &str) -> BodyRule<'_> {
         match self.content.rule(media) {
-            // Here it says of every body that it is of another type.
+            // A request body without `content` accepts no media type.
             BodyRule::None => BodyRule::Other(Vec::new()),
             rule => rule,
         }
@@ -47,7 +47,7 @@ impl OperationBody {
 }
 
 impl MediaSchemas {
-    /// Reads the member `content` of what stands here.
+    /// Reads the `content` member of `of`.
     pub(super) fn read<'d>(of: &DocumentNode<'d>, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
         let mut content = Vec::new();
         for (media, place) in of.member("content")?.into_iter().flat_map(DocumentNode::members) {

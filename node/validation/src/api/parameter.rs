@@ -1,5 +1,5 @@
-//! Parameters in path, query and header fields. They come as text: each is read as what its schema wants, and then checked as
-//! JSON like a body.
+//! Path, query and header parameters. They arrive as text. Each is converted to the type that its schema expects and
+//! then validated as JSON, like a body.
 
 use super::{path::ApiPathTemplate, place::DocumentNode, schema::SchemaCompiler};
 use crate::{BodySchema, InvalidBody, SchemaError, VIOLATIONS_MAX, Violation, violation::ParameterPlace};
@@ -7,20 +7,21 @@ use percent_encoding::percent_decode_str;
 use serde_json::Value;
 use std::{borrow::Cow, collections::HashMap, sync::Arc};
 
-/// Parameters of one operation.
+/// Maximum parameters per operation.
 const PARAMETERS_MAX: usize = 256;
-/// Schemas within schemas that are looked through for the type of a parameter: they can refer to one another in a circle.
+/// Maximum schema depth searched for a parameter's type, because references can form a cycle.
 const LEVELS_MAX: usize = 8;
-/// Those of them below a property: lists, and combinations of a few types. Objects in objects cannot be written in a query.
+/// Maximum of those levels below a property: enough for lists and unions of a few types. A query cannot express nested
+/// objects.
 const PROPERTY_LEVELS_MAX: usize = 3;
-/// Header fields that the document must not describe as parameters: other parts of it do.
+/// Headers that are ignored as parameters, because other parts of the document describe them.
 const OTHERWISE_DESCRIBED: [&str; 3] = ["accept", "authorization", "content-type"];
 
 /// The parameters of an operation.
 #[derive(Debug, Default)]
 pub(super) struct Parameters {
     list: Vec<Parameter>,
-    /// Which parameter a name in the query belongs to, and which property of it.
+    /// Maps a query name to the index of its parameter and, for objects, of its property.
     query: HashMap<String, (usize, Option<usize>)>,
 }
 
@@ -29,41 +30,41 @@ struct Parameter {
     name: String,
     place: ParameterPlace,
     is_required: bool,
-    /// An empty value means that there is none.
+    /// An empty value is treated as no value (`allowEmptyValue`).
     may_be_empty: bool,
     form: ParameterStyle,
     schema: Arc<BodySchema>,
 }
 
-/// How a parameter is written.
+/// How a parameter is serialized.
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum ParameterStyle {
-    /// One text.
+    /// A single value.
     Scalar(ParameterTypes),
-    /// Several: each a parameter of its own, or with something between them.
+    /// A list: either repeated parameters, or one value with this separator.
     List(ParameterTypes, Option<char>),
-    /// Properties, each a parameter of its own: `page=1`, or `filter[page]=1` if it is deep.
+    /// An object with one query parameter per property: `page=1`, or `filter[page]=1` for `deepObject`.
     Object(Vec<(String, Self)>, bool),
     /// JSON.
     Json,
 }
 
-/// What a text may stand for beside itself.
+/// The types other than string that a value may represent.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 struct ParameterTypes {
     number: bool,
     boolean: bool,
 }
 
-/// Where the parameters of a request are read.
+/// The parts of a request that hold parameters.
 pub(super) struct ParameterSource<'s, 'v, F> {
     pub(super) captures: &'s [(&'v str, &'v str)],
     pub(super) query: &'v str,
-    /// The values of a header field.
+    /// Returns a header's values.
     pub(super) fields: F,
 }
 
-/// A value as it was sent, and the property that it belongs to.
+/// A value as sent, with the index of the property that it belongs to.
 type SentValue<'v> = (Option<usize>, Raw<'v>);
 
 #[derive(Clone, Copy)]
@@ -76,12 +77,12 @@ struct Raw<'v> {
 enum Coding {
     Plain,
     Percent,
-    /// As in a form: `+` is a space.
+    /// Form encoding: `+` is a space.
     Form,
 }
 
 impl Parameters {
-    /// Reads the parameters of an operation: those of its path, and its own, which replace them.
+    /// Reads an operation's parameters. Operation-level parameters override path-level ones.
     pub(super) fn read<'d>(
         levels: &[&DocumentNode<'d>],
         template: &ApiPathTemplate,
@@ -113,7 +114,7 @@ impl Parameters {
         Ok(read)
     }
 
-    /// Checks what a request says.
+    /// Checks a request's parameters.
     pub(super) fn check<'v, V: Iterator<Item = &'v [u8]>>(
         &self,
         source: &ParameterSource<'_, 'v, impl Fn(&str) -> V>,
@@ -122,7 +123,7 @@ impl Parameters {
             return Ok(());
         }
         let mut sent: Vec<Vec<SentValue<'v>>> = vec![Vec::new(); self.list.len()];
-        // Once through the query, however many parameters there are: both can be many.
+        // Scan the query only once, because both the query and the parameter list can be long.
         for pair in source.query.split('&').filter(|_| !self.query.is_empty()) {
             let (name, text) = pair.split_once('=').unwrap_or((pair, ""));
             let Some(name) = Raw { text: name, coding: Coding::Form }.decoded() else { continue };
@@ -141,7 +142,7 @@ impl Parameters {
                     sent.extend(found.map(|(_, text)| (None, Raw { text, coding: Coding::Percent })));
                 }
                 ParameterPlace::Header => {
-                    // What is not UTF-8 cannot be read as anything, so it stands for a value that is none.
+                    // A value that is not UTF-8 cannot be parsed, so substitute the replacement character.
                     let text = |value: &'v [u8]| str::from_utf8(value).unwrap_or("\u{fffd}");
                     let raw = |value| (None, Raw { text: text(value), coding: Coding::Plain });
                     sent.extend((source.fields)(&parameter.name).map(raw));
@@ -160,7 +161,7 @@ impl Parameters {
 }
 
 impl Parameter {
-    /// None for what is not checked.
+    /// Reads a parameter. `None` for parameters that are not checked.
     fn read<'d>(
         place: &DocumentNode<'d>,
         template: &ApiPathTemplate,
@@ -198,7 +199,7 @@ impl Parameter {
             (None, None) => (None, ParameterStyle::Json),
         };
         let Some(schema) = schema else { return Err(place.wrong("schema: is missing")) };
-        // The properties of an object that names none cannot be told from other parameters.
+        // If an object declares no properties, they cannot be distinguished from other parameters.
         let is_found = !matches!(&form, ParameterStyle::Object(properties, _) if properties.is_empty());
         Ok(Some(Self {
             name,
@@ -224,12 +225,12 @@ impl Parameter {
             Ok(()) => return Ok(()),
             Err(invalid) => invalid,
         };
-        // A text can look like a number: `"7"` where only texts are valid.
+        // Retry as strings: a value may look like a number where only strings are valid, such as `"7"`.
         let plain = json(false)?;
         if plain != typed && self.schema.check(plain.as_bytes()).is_ok() {
             return Ok(());
         }
-        // `ids=` is a list of one empty text, and the only way to write a list of none.
+        // `ids=` parses as a list of one empty string, but it is also the only way to write an empty list.
         if let ([(_, raw)], ParameterStyle::List(_, Some(_))) = (sent, &self.form)
             && raw.text.is_empty()
             && self.schema.check(b"[]").is_ok()
@@ -247,7 +248,7 @@ impl Parameter {
 }
 
 impl ParameterStyle {
-    /// How values of a schema are written, by its type or that of its parts.
+    /// Derives the serialization from a schema's type or from its subschemas.
     fn of<'d>(schema: &DocumentNode<'d>, level: usize, schemas: &mut SchemaCompiler<'d>) -> Result<Self, SchemaError> {
         schemas.count(schema)?;
         if level == LEVELS_MAX {
@@ -295,7 +296,7 @@ impl ParameterStyle {
         })
     }
 
-    /// The same in a style; none if it cannot be told apart there.
+    /// Applies an OpenAPI `style` and `explode`. `None` if values cannot be parsed unambiguously in that style.
     fn written(&self, place: ParameterPlace, style: &str, explodes: bool) -> Option<Self> {
         let separator = match (place, style) {
             (ParameterPlace::Query, "form") => ',',
@@ -325,7 +326,8 @@ impl ParameterStyle {
         }
     }
 
-    /// What was sent, as JSON. If it is `typed`, what looks like a number or a truth value is one, where the schema has such.
+    /// Converts the sent values to JSON. With `typed`, values that look like numbers or booleans become such, if the
+    /// schema allows those types.
     fn json(&self, sent: &[SentValue<'_>], typed: bool, is_list_of_fields: bool) -> Result<String, Violation> {
         let one = || match sent {
             [(_, raw)] => Ok(*raw),
@@ -384,7 +386,7 @@ impl ParameterTypes {
         Self { number: self.number || other.number, boolean: self.boolean || other.boolean }
     }
 
-    /// None at all unless they are wanted.
+    /// Clears all types unless `typed` is set.
     const fn filter(self, typed: bool) -> Self {
         Self { number: self.number && typed, boolean: self.boolean && typed }
     }
@@ -404,7 +406,7 @@ impl ParameterTypes {
 }
 
 impl<'v> Raw<'v> {
-    /// None if the escapes do not spell UTF-8.
+    /// Decodes the value. `None` if the result is not UTF-8.
     fn decoded(self) -> Option<Cow<'v, str>> {
         let text = match self.coding {
             Coding::Plain => return Some(Cow::Borrowed(self.text)),

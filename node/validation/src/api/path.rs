@@ -2,7 +2,7 @@
 
 use std::collections::HashMap;
 
-/// Templates that differ within segments alone: each can be tried for a request.
+/// Maximum templates that differ only within segments, because each may be tried for a request.
 const ALIKE_MAX: usize = 256;
 
 /// `/orders/{id}`
@@ -19,19 +19,19 @@ enum PathPiece {
     Name(String),
 }
 
-/// Finds what belongs to a path: a tree with a level for each segment.
+/// Maps paths to values, using a tree with one level per segment.
 #[derive(Debug)]
 pub(super) struct PathTable<T> {
-    /// The first is the root.
+    /// The first node is the root.
     nodes: Vec<PathNode<T>>,
 }
 
 #[derive(Debug)]
 struct PathNode<T> {
     literals: HashMap<String, usize>,
-    /// Below any segment that has something in it.
+    /// The child for any non-empty segment.
     any: Option<usize>,
-    /// Templates that end here. They differ within segments alone; the most specific comes first.
+    /// The templates that end here, most specific first. They differ only within segments.
     templates: Vec<(ApiPathTemplate, T)>,
 }
 
@@ -50,7 +50,7 @@ impl<T> Default for PathTable<T> {
 impl ApiPathTemplate {
     pub(super) fn new(text: &str) -> Result<Self, String> {
         let Some(inner) = text.strip_prefix('/') else { return Err("a path begins with '/'".to_owned()) };
-        // What requests hold otherwise comes as an escape in upper case.
+        // Normalized request paths contain all other bytes as upper-case percent escapes.
         let is_plain = |byte: u8| byte.is_ascii_alphanumeric() || b"-._~!$&'()*+,;=:@%{}/".contains(&byte);
         if !text.bytes().all(is_plain) {
             return Err(
@@ -69,13 +69,13 @@ impl ApiPathTemplate {
         })
     }
 
-    /// Bytes that are said literally: of two templates, the one with more is more specific.
+    /// Number of literal bytes. The template with more is the more specific one.
     fn literal_bytes(&self) -> usize {
         let bytes = |piece: &PathPiece| if let PathPiece::Literal(text) = piece { text.len() } else { 0 };
         self.segments.iter().flatten().map(bytes).sum()
     }
 
-    /// What its parameters stand for in a path of its shape.
+    /// Extracts the parameter values from a path with this template's shape.
     fn captures<'r>(&'r self, path: &'r str) -> Option<Vec<(&'r str, &'r str)>> {
         let mut found = Vec::new();
         for (pieces, segment) in self.segments.iter().zip(path.split('/').skip(1)) {
@@ -89,7 +89,7 @@ impl ApiPathTemplate {
     }
 }
 
-/// `{id}:cancel` as its pieces.
+/// Splits a segment such as `{id}:cancel` into its pieces.
 fn pieces(segment: &str) -> Result<Vec<PathPiece>, String> {
     let wrong = || format!("{segment:?}: a parameter is {{name}}, and something stands between two of them");
     let mut pieces = Vec::new();
@@ -110,7 +110,7 @@ fn pieces(segment: &str) -> Result<Vec<PathPiece>, String> {
     Ok(pieces)
 }
 
-/// Each parameter takes what comes before the next literal, and the last one the rest.
+/// Matches one segment. Each parameter captures up to the next literal, and the last captures the rest.
 fn capture<'r>(pieces: &'r [PathPiece], segment: &'r str, found: &mut Vec<(&'r str, &'r str)>) -> Option<()> {
     let mut rest = segment;
     for (index, piece) in pieces.iter().enumerate() {
@@ -157,7 +157,7 @@ impl<T> PathTable<T> {
         Ok(())
     }
 
-    /// The node for a segment below another one. One with a parameter in it is found by any segment.
+    /// Finds or creates the child of node `at` for a segment. A segment with a parameter uses the `any` child.
     fn below(&mut self, at: usize, segment: &[PathPiece]) -> usize {
         let new = self.nodes.len();
         let Some(node) = self.nodes.get_mut(at) else { return at };
@@ -172,8 +172,8 @@ impl<T> PathTable<T> {
         next
     }
 
-    /// What belongs to a path, and what its parameters stand for. Segments that are said literally go before parameters, from the
-    /// left; where that leads to no template, the next best is tried. No node is looked at twice.
+    /// Finds a path's value and its parameter values. Literal segments take precedence over parameters, from left to
+    /// right, with backtracking if no template matches. No node is visited twice.
     pub(super) fn find<'r>(&'r self, path: &'r str) -> Option<(&'r T, Vec<(&'r str, &'r str)>)> {
         let mut open = vec![(0, path.strip_prefix('/'))];
         while let Some((at, rest)) = open.pop() {
@@ -187,7 +187,7 @@ impl<T> PathTable<T> {
             };
             let (segment, behind) =
                 rest.split_once('/').map_or((rest, None), |(segment, behind)| (segment, Some(behind)));
-            // The one that is pushed last is looked at first.
+            // Push the literal child last, so that it is tried first.
             open.extend(node.any.filter(|_| !segment.is_empty()).map(|next| (next, behind)));
             open.extend(node.literals.get(segment).map(|next| (*next, behind)));
         }

@@ -1,17 +1,17 @@
-//! A place of an OpenAPI document: a value, and the pointer that leads there. References are followed on the way.
+//! A node of an OpenAPI document: a value and its JSON pointer. Navigation follows references.
 
 use crate::SchemaError;
 use serde_json::{Map, Value};
 
-/// References that lead from one to the next.
+/// Maximum length of a chain of references.
 pub(super) const HOPS_MAX: usize = 32;
 
-/// A value of a document, and where it stands.
+/// A value in a document, with its location.
 #[derive(Clone, Debug)]
 pub(super) struct DocumentNode<'d> {
     document: &'d Value,
     pub(super) value: &'d Value,
-    /// As a JSON pointer.
+    /// The location, as a JSON pointer.
     pub(super) pointer: String,
 }
 
@@ -28,29 +28,29 @@ impl<'d> DocumentNode<'d> {
         self.value.as_object()
     }
 
-    /// What stands right below, as it is written.
+    /// Creates the node for a direct child, without resolving references.
     pub(super) fn below(&self, name: &str, value: &'d Value) -> Self {
         let name = name.replace('~', "~0").replace('/', "~1");
         Self { document: self.document, value, pointer: format!("{}/{name}", self.pointer) }
     }
 
-    /// A member as it is written; none if there is none.
+    /// A member, without resolving references. `None` if it is absent.
     pub(super) fn written(&self, name: &str) -> Option<Self> {
         self.object()?.get(name).map(|value| self.below(name, value))
     }
 
-    /// A member, behind all references.
+    /// A member, with references resolved.
     pub(super) fn member(&self, name: &str) -> Result<Option<Self>, SchemaError> {
         self.written(name).map(Self::resolved).transpose()
     }
 
-    /// All members as they are written.
+    /// All members, without resolving references.
     pub(super) fn members(self) -> impl Iterator<Item = (&'d String, Self)> {
         let members = self.object().into_iter().flatten();
         members.map(move |(name, value)| (name, self.below(name, value)))
     }
 
-    /// The elements of a list, behind all references; none if there is no such list.
+    /// The elements of a list member, with references resolved. Empty if there is no such list.
     pub(super) fn items(&self, name: &str) -> Result<Vec<Self>, SchemaError> {
         let Some(list) = self.written(name) else { return Ok(Vec::new()) };
         let items = list.value.as_array().into_iter().flatten().enumerate();
@@ -65,7 +65,7 @@ impl<'d> DocumentNode<'d> {
         self.object()?.get(name)?.as_bool()
     }
 
-    /// What a reference leads to, and so on; the place itself if it is none.
+    /// Follows a chain of references. Returns this node if it is not a reference.
     pub(super) fn resolved(self) -> Result<Self, SchemaError> {
         let mut place = self;
         for _ in 0..HOPS_MAX {
@@ -77,7 +77,7 @@ impl<'d> DocumentNode<'d> {
         Err(place.wrong("this reference leads in a circle"))
     }
 
-    /// What a reference that stands here leads to.
+    /// Resolves one reference found at this node.
     pub(super) fn target(&self, reference: &str) -> Result<Self, SchemaError> {
         let wrong = |message| SchemaError { pointer: format!("{}/$ref", self.pointer), message };
         let Some(pointer) = reference.strip_prefix('#').filter(|rest| rest.is_empty() || rest.starts_with('/')) else {
@@ -85,7 +85,7 @@ impl<'d> DocumentNode<'d> {
                 "{reference:?} is no place of the document (\"#/components/…\"), and nothing is fetched: bundle it into one file"
             )));
         };
-        // A URI fragment: what a pointer may not hold is escaped.
+        // The pointer is a URI fragment, so it is percent-encoded.
         let pointer = percent_encoding::percent_decode_str(pointer).decode_utf8_lossy().into_owned();
         match self.document.pointer(&pointer) {
             Some(value) => Ok(Self { document: self.document, value, pointer }),

@@ -1,15 +1,16 @@
-//! The schemas of an OpenAPI document as JSON Schema 2020-12, each with all that it refers to. What 3.0 says in words of its own
-//! (`nullable`, `exclusiveMinimum: true`) is translated.
+//! Converts the schemas of an OpenAPI document to JSON Schema 2020-12, each bundled with everything that it references.
+//! Keywords specific to OpenAPI 3.0 (`nullable`, `exclusiveMinimum: true`) are translated.
 
 use super::place::{DocumentNode, HOPS_MAX};
 use crate::{APPLICATORS_MAX, BodySchema, SchemaError};
 use serde_json::{Map, Value, json};
 use std::{collections::HashMap, sync::Arc};
 
-/// Values of all schemas together, each counted with everything that it refers to: they take some hundred bytes each, on every node.
+/// Maximum values across all schemas, each counted with everything that it references. A value takes a few hundred
+/// bytes on every node.
 const VALUES_MAX: usize = 200_000;
 
-/// Keywords that say nothing about what is valid.
+/// Annotation keywords, which do not affect validation.
 const NOTES: [&str; 14] = [
     "$comment",
     "$schema",
@@ -26,11 +27,11 @@ const NOTES: [&str; 14] = [
     "writeOnly",
     "xml",
 ];
-/// Keywords that would give places of the document other names.
+/// Unsupported keywords that define or use other identifiers for parts of the document.
 const NAMING: [&str; 7] =
     ["$anchor", "$dynamicAnchor", "$dynamicRef", "$id", "$recursiveAnchor", "$recursiveRef", "$vocabulary"];
 
-/// Who sends what a schema describes: some properties are for one side alone.
+/// The sender of the message that a schema describes. Some properties are sent by one side only.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum MessageSide {
     Client,
@@ -38,7 +39,7 @@ pub(super) enum MessageSide {
 }
 
 impl MessageSide {
-    /// What marks properties that it does not send.
+    /// The keyword that marks properties which this side does not send.
     const fn unsent(self) -> &'static str {
         match self {
             Self::Client => "readOnly",
@@ -52,11 +53,11 @@ impl MessageSide {
 pub(super) struct SchemaCompiler<'d> {
     is_3_0: bool,
     sender: MessageSide,
-    /// By the pointer of the schema.
+    /// Compiled schemas, by JSON pointer.
     compiled: HashMap<String, Arc<BodySchema>>,
     /// How many more values may be compiled.
     left: usize,
-    /// What the schema at hand refers to, itself first.
+    /// The current schema, followed by the schemas that it references.
     definitions: Vec<DocumentNode<'d>>,
 }
 
@@ -65,9 +66,9 @@ impl<'d> SchemaCompiler<'d> {
         Self { is_3_0, sender, compiled: HashMap::new(), left: VALUES_MAX, definitions: Vec::new() }
     }
 
-    /// Compiles the schema that stands here.
+    /// Compiles the schema at this node.
     pub(super) fn compile(&mut self, schema: &DocumentNode<'d>) -> Result<Arc<BodySchema>, SchemaError> {
-        // Many bodies are one reference and nothing else, often the same one.
+        // Many bodies are just a reference, often to the same schema. Follow it so that the cache is used.
         let mut schema = schema.clone();
         for _ in 0..HOPS_MAX {
             let is_alone = self.is_3_0 || schema.object().is_some_and(|fields| fields.len() == 1);
@@ -91,7 +92,7 @@ impl<'d> SchemaCompiler<'d> {
         Ok(compiled)
     }
 
-    /// A mistake in the bundle, by its place in the document.
+    /// Maps an error's location in the bundle back to the document.
     fn original(&self, error: SchemaError) -> SchemaError {
         let place = error.pointer.strip_prefix("/$defs/").and_then(|rest| {
             let (number, below) =
@@ -103,11 +104,11 @@ impl<'d> SchemaCompiler<'d> {
         SchemaError { pointer: place.unwrap_or_else(whole), message: error.message }
     }
 
-    /// The definition to which a reference leads.
+    /// Adds a reference's target to the bundle and returns the rewritten reference.
     fn definition(&mut self, place: &DocumentNode<'d>, reference: &str) -> Result<Value, SchemaError> {
         let target = place.target(reference)?;
         let known = self.definitions.iter().position(|known| known.pointer == target.pointer);
-        // Each has a reference that leads to it, and a schema with more of those does not compile.
+        // Each definition needs a reference, and a schema with more references than this would not compile.
         if known.is_none() && self.definitions.len() > APPLICATORS_MAX {
             return Err(
                 place.wrong(format!("refers, with what that refers to, to more than {APPLICATORS_MAX} schemas"))
@@ -133,7 +134,7 @@ impl<'d> SchemaCompiler<'d> {
         if let Some(reference) = schema.text("$ref") {
             translated.insert("$ref".to_owned(), self.definition(schema, reference)?);
             if self.is_3_0 {
-                // There nothing beside a reference counts.
+                // OpenAPI 3.0 ignores the siblings of a reference.
                 return Ok(translated.into());
             }
         }
@@ -175,7 +176,7 @@ impl<'d> SchemaCompiler<'d> {
         Ok(translated.into())
     }
 
-    /// Counts a value that is looked at.
+    /// Counts one value against the size limit.
     pub(super) fn count(&mut self, place: &DocumentNode<'_>) -> Result<(), SchemaError> {
         self.left = self.left.checked_sub(1).ok_or_else(|| {
             place.wrong(format!(
@@ -198,7 +199,8 @@ impl<'d> SchemaCompiler<'d> {
     }
 }
 
-/// What `required` asks of one side: properties that are read-only are required in answers alone, write-only ones in requests.
+/// Filters `required` for one side: read-only properties are required only in responses, write-only properties only in
+/// requests.
 fn sent_by(sender: MessageSide, schema: &DocumentNode<'_>, required: &Value) -> Result<Value, SchemaError> {
     let Some(names) = required.as_array() else { return Ok(required.clone()) };
     let properties = schema.written("properties");
@@ -217,7 +219,7 @@ fn sent_by(sender: MessageSide, schema: &DocumentNode<'_>, required: &Value) -> 
     Ok(kept.into())
 }
 
-/// Translates the words that OpenAPI 3.0 has of its own.
+/// Translates the keywords specific to OpenAPI 3.0.
 fn from_3_0(mut schema: Map<String, Value>) -> Map<String, Value> {
     for (exclusive, bound) in [("exclusiveMinimum", "minimum"), ("exclusiveMaximum", "maximum")] {
         if let Some(Value::Bool(is_exclusive)) = schema.get(exclusive) {
@@ -229,8 +231,8 @@ fn from_3_0(mut schema: Map<String, Value>) -> Map<String, Value> {
     if schema.remove("nullable") != Some(Value::Bool(true)) {
         return schema;
     }
-    // By the letter, `nullable` gives way to everything else that a schema says. Who writes it beside `allOf` or an `enum`
-    // means null all the same, and so do most programs.
+    // Strictly, a schema's other constraints override `nullable`. But authors who write it next to `allOf` or `enum`
+    // intend to allow null, and most tools read it that way.
     let is_combined = ["allOf", "anyOf", "oneOf", "not"].iter().any(|name| schema.contains_key(*name));
     match schema.get_mut("type") {
         Some(kind @ Value::String(_)) if !is_combined => {

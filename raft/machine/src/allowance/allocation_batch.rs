@@ -1,28 +1,28 @@
 //! Divides the available tokens among the requests of one log entry.
 //!
-//! Waiting requests first. Where there is enough for all of them, all are served. What cannot serve all is divided among
-//! the nodes that wait for it, the one that was served least first, so that exactly the permitted number is admitted and
-//! no token sits idle on the wrong node. What is left after that is given ahead of demand, by demand, up to half of it.
+//! Waiting requests come first. A bucket with enough tokens serves all of them. A scarce bucket is divided among the
+//! nodes waiting for it, least-served node first, so that exactly the permitted number is admitted and no token sits
+//! idle on the wrong node. Up to half of the remainder is then granted in advance, in proportion to expected demand.
 
 use super::allocator::{Allocator, Demand, DemandPart};
 use crate::{bucket::Terms, time::At};
 
-/// One division of tokens.
+/// The division of tokens for one log entry.
 pub(super) struct AllocationBatch<'r, 'a> {
     allocator: &'r mut Allocator<'a>,
-    /// What is left of each bucket.
+    /// Tokens left in each bucket.
     left: Vec<u64>,
-    /// Where among a node's demands a division begins: not always with the same.
+    /// Rotates which of a node's demands is served first.
     turn: u64,
 }
 
-/// A node's demands on a bucket that cannot serve all.
+/// One node's demands on a scarce bucket.
 struct DemandQueue {
     demands: Vec<usize>,
 }
 
 impl<'r, 'a> AllocationBatch<'r, 'a> {
-    /// Begins with what the buckets hold. `turn` is any number that moves on.
+    /// Starts with each bucket's grantable tokens. `turn` is any number that advances over time.
     pub(super) fn new(allocator: &'r mut Allocator<'a>, at: At, terms: Terms, turn: u64) -> Self {
         let left = allocator.entries.iter().map(|entry| entry.grantable(at, terms)).collect();
         for allotment in &mut allocator.allotments {
@@ -33,7 +33,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
         Self { allocator, left, turn }
     }
 
-    /// Fills in the allocator's allotments: what each request gets, and where too little was left.
+    /// Fills in the allocator's allotments: the tokens each request gets, and which buckets fell short.
     pub(super) fn divide(mut self) {
         self.serve_waiting();
         self.note_short();
@@ -60,7 +60,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
         }
     }
 
-    /// Divides one bucket among the demands that it holds up, given as bucket, node and demand.
+    /// Divides one scarce bucket among the demands it blocks. `group` holds (bucket index, node, demand index).
     fn divide_one(&mut self, group: &[(usize, u64, usize)]) {
         let mut queues: Vec<DemandQueue> =
             group.chunk_by(|(_, one, _), (_, other, _)| one == other).map(|of_node| self.queue(of_node)).collect();
@@ -74,20 +74,20 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
             };
             let Some(demand) = self.allocator.demands.get(number) else { return };
             let (feasible, unmet) = (self.feasible(demand), demand.unmet);
-            // Large portions first and single requests at the end: fair, in a number of steps that grows with the
-            // logarithm of what is given, and with the number of nodes and demands.
+            // Large portions first and single requests last. This is fair, and the number of steps grows only with the
+            // logarithm of the amount granted and with the number of nodes and demands.
             let portion = if open == 1 { feasible } else { (feasible / (4 * open)).max(1) };
             let requests = portion.min(unmet).min(feasible);
             self.give(number, requests);
             if requests == unmet || feasible <= requests {
-                // Served, or not to be served any more: what is left only shrinks.
+                // The demand is met, or can get no more: the remaining tokens only shrink.
                 queue.demands.pop();
             }
         }
     }
 
-    /// A node's demands, last first. It begins with another one each time: or under a limit that all share, those whose
-    /// names come late would never get anything.
+    /// A node's demands, in reverse order. The starting demand rotates; otherwise, under a limit they all share,
+    /// demands whose names sort late would starve.
     fn queue(&self, of_node: &[(usize, u64, usize)]) -> DemandQueue {
         let mut demands: Vec<usize> = of_node.iter().map(|(.., number)| *number).collect();
         let turn = self.turn % demands.len().max(1) as u64;
@@ -96,7 +96,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
         DemandQueue { demands }
     }
 
-    /// The queue whose node was served least of a bucket; the first of equals.
+    /// The index of the queue whose node was served least from a bucket. The first wins a tie.
     fn least_served(&self, entry: usize, queues: &[DemandQueue]) -> Option<usize> {
         let served = |queue: &DemandQueue| {
             let demand = self.allocator.demands.get(*queue.demands.last()?)?;
@@ -106,7 +106,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
         queues.iter().enumerate().min_by_key(|(_, queue)| served(queue).unwrap_or(0)).map(|(number, _)| number)
     }
 
-    /// Notes which requests found too little, and of which bucket.
+    /// Records, for each unmet demand, which buckets fell short.
     fn note_short(&mut self) {
         for demand in self.allocator.demands.iter().filter(|demand| demand.unmet > 0) {
             for part in self.allocator.parts.get(demand.parts.clone()).unwrap_or_default() {
@@ -119,8 +119,8 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
         }
     }
 
-    /// Gives what is expected, out of half of what is left, so that a node whose requests come a moment later finds
-    /// something. Divided by demand.
+    /// Grants tokens for expected requests, in proportion to demand. Uses at most half of what is left, so that a node
+    /// whose requests arrive a moment later still finds tokens.
     fn serve_ahead(&mut self) {
         let expects = |demand: &Demand| if demand.unmet == 0 { demand.ahead } else { 0 };
         let asked = self.sums(expects);
@@ -135,7 +135,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
                 let portion = self.parts(demand).iter().filter(|part| part.cost > 0).map(|part| {
                     let spare = u128::from(at(&self.left, part.entry) / 2);
                     let asked = u128::from(at(&asked, part.entry)).max(1);
-                    // The share of the spare tokens that its part of the demand is, in requests.
+                    // This demand's proportional part of the spare tokens, in requests.
                     u64::try_from((spare * wanted / asked).min(wanted)).unwrap_or(0)
                 });
                 (number, portion.min().unwrap_or(0))
@@ -146,7 +146,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
         }
     }
 
-    /// Tokens that all demands together ask of each bucket.
+    /// The total tokens that all demands ask of each bucket.
     fn sums(&self, requests: impl Fn(&Demand) -> u64) -> Vec<u64> {
         let mut sums = vec![0_u64; self.left.len()];
         for demand in &self.allocator.demands {
@@ -163,7 +163,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
         self.allocator.parts.get(demand.parts.clone()).unwrap_or_default()
     }
 
-    /// How many requests of a demand what is left could serve.
+    /// How many of a demand's requests the remaining tokens could serve.
     fn feasible(&self, demand: &Demand) -> u64 {
         let parts = self.parts(demand).iter().filter(|part| part.cost > 0);
         parts.map(|part| at(&self.left, part.entry) / part.cost).min().unwrap_or(0)
@@ -185,7 +185,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
     }
 }
 
-/// The number at an index of the allocator; 0 if there is none.
+/// The number at an index, or 0 if the index is out of range.
 fn at(numbers: &[u64], place: usize) -> u64 {
     numbers.get(place).copied().unwrap_or(0)
 }

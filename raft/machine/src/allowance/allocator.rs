@@ -1,7 +1,7 @@
 //! The buckets that one log entry touches: each is looked up once, changed in memory, and stored once.
 //!
-//! Requests name buckets. Here names become indexes into the lists of [`Allocator`], so that no later step compares
-//! names: with 10,000 buckets and three nodes in one log entry, comparing names took most of the time.
+//! Requests refer to buckets by name. This module resolves names to indexes into the lists of [`Allocator`], so that no
+//! later step compares names: with 10,000 buckets and three nodes in one log entry, that took most of the time.
 
 use super::{Acquire, BucketId, Recall, Tenancies, tenancy::Tenant};
 use crate::{
@@ -19,15 +19,15 @@ use std::{ops::Range, sync::Arc};
 
 /// The working set of one log entry. Its parts refer to each other by index.
 pub(super) struct Allocator<'a> {
-    /// The requests that are served.
+    /// The requests being served.
     pub(super) acquires: &'a [Acquire],
-    /// Each bucket once, in order.
+    /// Each bucket once, sorted by id.
     pub(super) entries: Vec<BucketEntry<'a>>,
-    /// What each request gets of each bucket that it wants, in order of buckets.
+    /// One allotment per request and wanted bucket, sorted by bucket.
     pub(super) allotments: Vec<Allotment>,
-    /// In the order in which they were made.
+    /// The demands, in request order.
     pub(super) demands: Vec<Demand>,
-    /// Of all demands.
+    /// The parts of all demands.
     pub(super) parts: Vec<DemandPart>,
     reports: Vec<SpendReport>,
 }
@@ -35,37 +35,37 @@ pub(super) struct Allocator<'a> {
 /// A bucket, stored or absent.
 pub(super) struct BucketEntry<'a> {
     pub(super) id: &'a BucketId,
-    /// Its limit, if there is one, under the name that all buckets of it share.
+    /// The bucket's limit, if it exists, with the `Name` allocation that all its buckets share.
     limit: Option<(Name, Limit)>,
     pub(super) bucket: Option<Arc<Bucket>>,
     was_there: bool,
     is_wanted: bool,
-    /// More has changed than the time.
+    /// Whether the bucket must be stored: more has changed than the passage of time.
     is_changed: bool,
-    /// It is absent, and there are too many buckets already.
+    /// The bucket is absent and cannot be created, because the cap on buckets is reached.
     is_crowded_out: bool,
 }
 
-/// The tokens that one request gets of one bucket.
+/// The tokens that one request gets from one bucket.
 pub(super) struct Allotment {
     pub(super) entry: usize,
     pub(super) acquire: usize,
     pub(super) granted: u64,
-    /// What the node was granted lately.
+    /// Tokens recently granted to the node from this bucket.
     pub(super) served: u64,
-    /// The least cost of a request that found too little here.
+    /// The lowest cost among waiting requests that found too few tokens here; `None` if none did.
     pub(super) short: Option<u64>,
-    /// The node says that it holds no share of the bucket: it may get one.
+    /// The node reported that it holds no share of this bucket, so it may be granted one.
     pub(super) is_light: bool,
 }
 
-/// A combination of limits under which a node has requests.
+/// A node's demand for one combination of limits.
 pub(super) struct Demand {
     pub(super) acquire: usize,
     pub(super) node: NodeId,
-    /// Waiting requests that have nothing yet.
+    /// Waiting client requests not yet served.
     pub(super) unmet: u64,
-    /// Requests that are expected.
+    /// Expected client requests.
     pub(super) ahead: u64,
     /// Its range in [`Allocator::parts`].
     pub(super) parts: Range<usize>,
@@ -76,7 +76,7 @@ pub(super) struct Demand {
 pub(super) struct DemandPart {
     pub(super) allotment: usize,
     pub(super) entry: usize,
-    /// Tokens for one request; 0 for a bucket that the demand names again.
+    /// Tokens per request; 0 if an earlier part of the demand names the same bucket.
     pub(super) cost: u64,
 }
 
@@ -86,7 +86,7 @@ struct SpendReport {
     spent: Spent,
 }
 
-/// A place in a request that names a bucket.
+/// One reference to a bucket in a request.
 struct Mention<'a> {
     id: &'a BucketId,
     acquire: usize,
@@ -99,7 +99,7 @@ enum MentionSource {
 }
 
 impl<'a> Allocator<'a> {
-    /// Reads requests, as far as they keep to their bounds, and looks up the buckets that they name. At most `most`
+    /// Reads the requests, ignoring anything beyond their caps, and looks up the buckets they name. At most `most`
     /// buckets may be stored.
     pub(super) fn load(
         buckets: &OrdMap<BucketId, Arc<Bucket>>,
@@ -116,7 +116,7 @@ impl<'a> Allocator<'a> {
             reports: Vec::new(),
         };
         let mut mentions = allocator.read();
-        // Nodes list buckets in order, so this merges a few long runs; what is equal stays in its order.
+        // Nodes send buckets sorted, so this only merges a few long runs. The sort is stable.
         mentions.sort_by(|one, other| one.id.cmp(other.id));
         for mention in &mentions {
             allocator.resolve(mention);
@@ -151,7 +151,7 @@ impl<'a> Allocator<'a> {
         mentions
     }
 
-    /// Resolves the next mention; they come in the order of bucket names.
+    /// Resolves the next mention to a bucket index. Mentions must come sorted by bucket id.
     fn resolve(&mut self, mention: &Mention<'a>) {
         if self.entries.last().is_none_or(|last| last.id != mention.id) {
             self.entries.push(BucketEntry {
@@ -193,7 +193,8 @@ impl<'a> Allocator<'a> {
         }
     }
 
-    /// A demand that names a bucket twice costs the sum there: taken one by one, each would find all that is left.
+    /// Sums the costs of a bucket that one demand names twice. Checked separately, each part would see all remaining
+    /// tokens.
     fn merge_parts(&mut self) {
         for demand in &self.demands {
             let mut rest = self.parts.get_mut(demand.parts.clone()).unwrap_or_default();
@@ -210,7 +211,7 @@ impl<'a> Allocator<'a> {
         let mut room = most.saturating_sub(buckets.len());
         let mut limit: Option<(Name, Limit)> = None;
         for entry in &mut self.entries {
-            // Buckets of one limit follow each other.
+            // The buckets of one limit are adjacent.
             if limit.as_ref().is_none_or(|(name, _)| *name != entry.id.limit) {
                 limit = limits.get_key_value(&entry.id.limit).map(|(name, limit)| (name.clone(), *limit));
             }
@@ -224,8 +225,8 @@ impl<'a> Allocator<'a> {
         }
     }
 
-    /// Steps 1 and 2. A bucket that is absent stays so until something is granted; one whose limit is gone is left to
-    /// the sweep.
+    /// Steps 1 and 2: refill, then expire. An absent bucket stays absent until something is granted from it. A bucket
+    /// whose limit was deleted is left to the sweep.
     pub(super) fn refill_and_expire(&mut self, at: At, tenancies: &Tenancies) {
         for entry in &mut self.entries {
             let (Some((_, limit)), Some(bucket)) = (&entry.limit, &mut entry.bucket) else { continue };
@@ -240,7 +241,7 @@ impl<'a> Allocator<'a> {
         }
     }
 
-    /// Step 3. `tenants` says of each request what it may do with its node's shares.
+    /// Step 3: records the spend reports. `tenants` says what each request may do with its node's shares.
     pub(super) fn book(&mut self, tenants: &[Tenant], at: At, terms: Terms) {
         for report in &self.reports {
             let Some(asked) = self.acquires.get(report.acquire) else { continue };
@@ -269,13 +270,13 @@ impl<'a> Allocator<'a> {
         }
     }
 
-    /// Pauses the shares of buckets in which waiting requests found too little, and recalls those that nodes hold.
+    /// Pauses new shares of buckets that could not serve all waiting requests, and recalls their existing shares.
     pub(super) fn recall(&mut self, at: At) -> Vec<Recall> {
         let mut recalls = Vec::new();
         let mut last = None;
         for allotment in &self.allotments {
             let Some(entry) = self.entries.get_mut(allotment.entry) else { continue };
-            // What no full bucket could serve is no sign of contention.
+            // A cost above the burst could never be served, so it does not indicate contention.
             let is_short = allotment.short.is_some_and(|cost| entry.burst().is_some_and(|burst| cost <= burst));
             let (true, Some(bucket)) = (is_short && last != Some(allotment.entry), &mut entry.bucket) else { continue };
             last = Some(allotment.entry);
@@ -287,7 +288,7 @@ impl<'a> Allocator<'a> {
         recalls
     }
 
-    /// Stores the buckets that have changed. `shares` counts those of all buckets.
+    /// Stores the changed buckets, and updates `shares`, the count of shares in all buckets.
     pub(super) fn store(self, buckets: &mut OrdMap<BucketId, Arc<Bucket>>, shares: &mut usize) {
         for entry in self.entries.into_iter().filter(|entry| entry.is_changed) {
             let Some(bucket) = entry.bucket else { continue };
@@ -300,7 +301,7 @@ impl<'a> Allocator<'a> {
             } else if let Some(there) = buckets.get_mut(entry.id) {
                 *there = bucket;
             } else {
-                // The name is shared, for there may be millions.
+                // Share the name's allocation, because a limit may have millions of buckets.
                 let limit = entry.limit.map_or_else(|| entry.id.limit.clone(), |(name, _)| name);
                 buckets.insert(BucketId { limit, subject: Arc::clone(&entry.id.subject) }, bucket);
             }
@@ -309,7 +310,7 @@ impl<'a> Allocator<'a> {
 }
 
 impl BucketEntry<'_> {
-    /// The most that its limit lets it hold.
+    /// The bucket's capacity; `None` if its limit does not exist.
     fn burst(&self) -> Option<u64> {
         self.limit.as_ref().map(|(_, limit)| limit.rule.burst())
     }
@@ -323,8 +324,8 @@ impl BucketEntry<'_> {
         }
     }
 
-    /// When to ask again for so many tokens. Of a limit that does not exist there are none: a node that has not heard yet
-    /// that it was deleted must neither wait for tokens nor ask in every cycle.
+    /// Microseconds until the node should ask again for `tokens`. A limit that does not exist is denied too: a node
+    /// that has not yet seen the deletion must neither wait for tokens nor ask in every cycle.
     pub(super) fn due_us(&self, tokens: u64, at: At) -> u64 {
         match (&self.limit, &self.bucket) {
             (Some(_), Some(bucket)) => bucket.due_us(tokens, at),
@@ -333,7 +334,7 @@ impl BucketEntry<'_> {
         }
     }
 
-    /// The bucket, to grant of it.
+    /// The bucket to grant from, created if absent and marked as changed. `None` if its limit does not exist.
     pub(super) fn open(&mut self, at: At) -> Option<&mut Bucket> {
         let (_, limit) = self.limit.as_ref()?;
         self.is_changed = true;

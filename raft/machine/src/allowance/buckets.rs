@@ -1,4 +1,4 @@
-//! The buckets of all limits, and the one order in which an entry's requests are served.
+//! The buckets of all limits, and the fixed order of steps that serves a log entry's requests.
 
 use super::{
     Acquire, AcquireReply, BucketId, DeniedBucket, Grant, Recall, Refill, ShareGrant, Tenancies,
@@ -21,41 +21,41 @@ use std::sync::Arc;
 /// The buckets of all limits.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Buckets {
-    /// By limit and subject. Absent means full.
+    /// The buckets by limit and subject. An absent bucket is full.
     pub buckets: OrdMap<BucketId, Arc<Bucket>>,
     /// The last request of each node's process.
     pub sessions: OrdMap<NodeId, AcquireSession>,
     /// Which process of each node may hold shares.
     pub tenancies: Tenancies,
-    /// The number that the next allowance or share gets.
+    /// The id of the next allowance or share.
     pub next_allowance: AllowanceId,
-    /// Shares of all buckets together, those included whose tenancy has ended.
+    /// The number of shares in all buckets, including those whose tenancy has ended.
     pub shares: usize,
 }
 
-/// What is remembered of a node's requests.
+/// A node's latest request, for detecting duplicates.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AcquireSession {
-    /// The process that asked last.
+    /// The process that sent it.
     pub incarnation: Incarnation,
-    /// Its last request that wanted something.
+    /// The number of that process's latest request with wants.
     pub request: u64,
 }
 
-/// What came of the requests of one log entry.
+/// The result of serving the requests of one log entry.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Served {
-    /// To each request, in their order.
+    /// One reply per request, in request order.
     pub answers: Vec<AcquireReply>,
-    /// Shares that are wanted back.
+    /// Shares to recall.
     pub recalls: Vec<Recall>,
 }
 
 impl Buckets {
-    /// Serves the requests of many nodes at one instant, in exactly this order: refill, expire, book, grant, each step
-    /// for every bucket that is touched before the next begins. See [`Bucket::refill`] for why the order matters.
+    /// Serves the requests of many nodes at one instant, in exactly this order: refill, expire, book, grant. Each step
+    /// finishes for all touched buckets before the next begins. See [`Bucket::refill`] for why the order matters.
     ///
-    /// A bucket may be divided into standing shares among so many `members`; with 0 there are only allowances.
+    /// `members` is the number of nodes among which a bucket is divided into standing shares; 0 disables shares.
     pub fn serve(
         &mut self,
         limits: &OrdMap<Name, Limit>,
@@ -82,7 +82,7 @@ impl Buckets {
         Served { answers, recalls }
     }
 
-    /// The same without shares.
+    /// Like `serve`, without shares.
     pub fn acquire(
         &mut self,
         limits: &OrdMap<Name, Limit>,
@@ -93,7 +93,7 @@ impl Buckets {
         self.serve(limits, at, terms, 0, acquires).answers
     }
 
-    /// Turns what was allotted into allowances and shares. Allowances first: a share takes of what is left over, too.
+    /// Turns allotments into allowances and shares. Allowances come first, because a share also takes leftover tokens.
     fn write_down_all(
         &mut self,
         allocator: &mut Allocator<'_>,
@@ -108,7 +108,7 @@ impl Buckets {
             self.write_down(allocator, allotment, at, terms);
         }
         let mut room = SHARES_MAX.saturating_sub(self.shares);
-        // Of each bucket they follow one another.
+        // The allotments of one bucket are adjacent.
         let light: Vec<&Allotment> = granted().filter(|allotment| allotment.is_light).collect();
         for of_bucket in light.chunk_by(|one, other| one.entry == other.entry) {
             let mut promised: u64 = of_bucket.iter().map(|allotment| allotment.granted).fold(0, u64::saturating_add);
@@ -128,7 +128,8 @@ impl Buckets {
         allocator.allotments = allotments;
     }
 
-    /// Whether a request is new; then it is remembered. One that wants nothing can be granted nothing twice.
+    /// Whether a request is new, in which case it is recorded. A request without wants returns `false`: it is granted
+    /// nothing, so it needs no duplicate check.
     fn is_fresh(&mut self, acquire: &Acquire) -> bool {
         if acquire.wants.is_empty() {
             return false;
@@ -169,7 +170,7 @@ impl Buckets {
         self.next_allowance = self.next_allowance.saturating_add(1);
     }
 
-    /// A bucket as it stands at this instant, for people; `None` if its limit does not exist.
+    /// A copy of a bucket brought up to `at`, for display; `None` if its limit does not exist.
     #[must_use]
     pub fn look(&self, limits: &OrdMap<Name, Limit>, at: At, id: &BucketId) -> Option<Bucket> {
         let limit = limits.get(&id.limit)?;
@@ -177,10 +178,10 @@ impl Buckets {
         Some(self.buckets.get(id).map_or_else(|| Bucket::full(limit, at), now))
     }
 
-    /// Looks at up to `most` buckets after `after` and drops those that are full again: called with every entry, so that
-    /// what is used no more goes away without any entry being slow. Returns where to go on.
+    /// Checks up to `most` buckets after `after` and removes those that are full again. Called for every entry, so that
+    /// unused buckets disappear without making any entry slow. Returns where to resume, or `None` at the end.
     ///
-    /// A bucket that stays is not written again only because time has passed.
+    /// A remaining bucket is not rewritten merely because time has passed.
     pub fn sweep(
         &mut self,
         limits: &OrdMap<Name, Limit>,
@@ -199,8 +200,8 @@ impl Buckets {
                     let is_over = now.is_absent();
                     (now, is_over)
                 }
-                // The limit is gone, and so is what it counted, once no node holds anything of it: a limit that is made
-                // again before that must know.
+                // The limit was deleted. Keep the bucket until no node holds its tokens, because a limit recreated
+                // before then must count them.
                 None => {
                     let mut now = Bucket::clone(bucket);
                     now.expire(at, &self.tenancies);
@@ -213,26 +214,26 @@ impl Buckets {
             if is_over {
                 self.buckets.remove(id);
             } else if ended > 0 || now.allowances() != bucket.allowances() {
-                // Room that an expired allowance leaves is credited only from when it is known.
+                // Store the expiry: the capacity it frees refills only from the time the expiry is applied.
                 self.buckets.insert(id.clone(), Arc::new(now));
             }
         }
         (looked.len() == most).then(|| looked.into_iter().last().map(|(id, _)| id)).flatten()
     }
 
-    /// Forgets a node that can hold no lease any more: its shares are over, and its allowances end by themselves.
+    /// Forgets a node that can no longer hold a lease. This ends its shares; its allowances expire on their own.
     pub fn forget(&mut self, node: NodeId) {
         self.sessions.remove(&node);
         self.tenancies.remove(&node);
     }
 
-    /// Forgets what was left of every limit, and who held it.
+    /// Forgets all buckets, sessions and tenancies. Only the next allowance id is kept.
     pub(crate) fn forget_all(&mut self) {
         *self = Self { next_allowance: self.next_allowance, ..Self::default() };
     }
 }
 
-/// Steps 1 and 2, on a copy.
+/// Steps 1 and 2 (refill, expire) on a copy of the bucket.
 fn brought_up(bucket: &Bucket, limit: &Limit, at: At, tenancies: &Tenancies) -> Bucket {
     let mut bucket = bucket.clone();
     bucket.refill(limit, at);
@@ -240,7 +241,7 @@ fn brought_up(bucket: &Bucket, limit: &Limit, at: At, tenancies: &Tenancies) -> 
     bucket
 }
 
-/// What each request is told. What stands and what is due is known only once all have been served.
+/// Builds the reply to each request. Remaining tokens and retry times are known only after all requests are served.
 fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) -> Vec<AcquireReply> {
     let mut answers = vec![AcquireReply::default(); asked];
     for allotment in &allocator.allotments {
@@ -255,7 +256,7 @@ fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) 
                 |bucket: &Bucket| bucket.shares().iter().filter(is_its).find(|it| it.node == acquire.node).copied();
             answer.shares.extend(bucket.and_then(|bucket| Some(share_grant(bucket, entry.id, &its(bucket)?, at))));
         }
-        // While shares are on their way back, requests wait for them.
+        // While recalled shares may still come back, requests keep waiting instead of being denied.
         if let Some(cost) = allotment.short
             && !bucket.is_some_and(|bucket| bucket.is_recalling(at.tick))
         {
@@ -265,14 +266,14 @@ fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) 
     answers
 }
 
-/// What a node is told of a share of its own, now or when the request that it answers comes again.
+/// Describes a share to its node, for the request that obtained it or a duplicate of that request.
 fn share_grant(bucket: &Bucket, id: &BucketId, share: &Share, at: At) -> ShareGrant {
     let refill = match bucket.rule() {
         Rule::Rate(rate) if share.one_of > 0 => {
             let period_us = rate.period_us.saturating_mul(share.one_of.into());
             Refill::Rate { tokens: rate.tokens, period_us }
         }
-        // A limit that has become another kind since: its node closes the share when it hears of that.
+        // The limit has since changed from a quota to a rate. The node closes the share when it sees that.
         Rule::Rate(_) => Refill::Never { ttl_us: 0 },
         Rule::Quota(_) => Refill::Never { ttl_us: bucket.share_ttl_us(at) },
     };
@@ -288,9 +289,9 @@ fn share_grant(bucket: &Bucket, id: &BucketId, share: &Share, at: At) -> ShareGr
     }
 }
 
-/// What a bucket has granted to a request and still stands by. Of a request that comes again this is the first answer,
-/// which may have been lost with its leader: the holder counts the lifetime from when it first sent the request, and
-/// takes an answer once, so saying it again is harmless.
+/// The unexpired allowances that a bucket granted to a request. For a duplicate request this repeats the first reply,
+/// which may have been lost with its leader. Repeating is safe: the holder accepts a reply only once, and counts the
+/// lifetime from when it first sent the request.
 fn standing<'a>(bucket: &'a Bucket, id: &'a BucketId, acquire: &'a Acquire) -> impl Iterator<Item = Grant> + 'a {
     let is_its = |allowance: &Allowance| {
         let process = (allowance.node, allowance.incarnation) == (acquire.node, acquire.incarnation);

@@ -1,5 +1,5 @@
-//! Which process of a node may hold the node's shares. One small entry ends all shares of a process that is gone: none of
-//! them is touched before its bucket is used again.
+//! Tenancies: which process of a node may hold the node's shares. One small entry ends all shares of a dead process.
+//! Each share is removed later, when its bucket is next used or swept.
 
 use super::{Acquire, Buckets};
 use crate::{
@@ -9,14 +9,14 @@ use crate::{
 use imbl::OrdMap;
 use serde::{Deserialize, Serialize};
 
-/// The right of one process of a node to hold shares. Absent means that it is free, and was never taken.
+/// The right of one process of a node to hold shares. An absent tenancy is free and was never taken.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Tenancy {
-    /// Grows by one with each end.
+    /// Incremented each time the tenancy ends.
     pub number: u32,
-    /// The process that has it; the first to ask for a share gets it.
+    /// The process that holds the tenancy; `None` if it is free. The first process to ask for a share takes it.
     pub process: Option<Incarnation>,
-    /// The last request in which that process said that it holds no share of something.
+    /// The latest request in which that process reported holding no share of some bucket.
     pub request: u64,
 }
 
@@ -24,7 +24,7 @@ pub struct Tenancy {
 pub type Tenancies = OrdMap<NodeId, Tenancy>;
 
 impl Share {
-    /// Whether its tenancy has ended: then the holder has surely stopped, and what was in it counts as spent.
+    /// Whether the share's tenancy has ended. If so, its holder has certainly stopped, and its tokens count as spent.
     #[must_use]
     pub fn is_over(&self, tenancies: &Tenancies) -> bool {
         tenancies.get(&self.node).is_none_or(|tenancy| tenancy.number != self.tenancy)
@@ -32,14 +32,14 @@ impl Share {
 }
 
 impl Spent {
-    /// In the place of an allowance: see [`Spent::NO_SHARE`].
+    /// A placeholder for the allowance id: see [`Spent::NO_SHARE`].
     const ANY_SHARE: AllowanceId = u64::MAX;
 
-    /// A node says that it holds no share of a bucket. One that is still recorded for it was never received, and is
-    /// closed; of what the same request wants of the bucket it may get a share.
+    /// Reports that the node holds no share of a bucket. A share still recorded for the node never reached it and is
+    /// removed. The same request's want for that bucket may be answered with a new share.
     pub const NO_SHARE: Self = Self { allowance: Self::ANY_SHARE, spent: 0, close: true };
 
-    /// Closes a share that can hold `burst` tokens and has `level` left.
+    /// The report that closes a share with capacity `burst` and `level` tokens left.
     #[must_use]
     pub const fn share(share: AllowanceId, burst: u64, level: u64) -> Self {
         Self { allowance: share, spent: burst.saturating_sub(level), close: true }
@@ -47,11 +47,12 @@ impl Spent {
 }
 
 impl Buckets {
-    /// Whether a request comes from the process that holds its node's tenancy, and whether that may say with it which
-    /// shares it does not hold: only with a number above the last, for an older request knows nothing of shares that were
-    /// granted since. A free tenancy goes to the first process that says so with a want; who is no member has none.
+    /// Determines whether a request comes from the process that holds its node's tenancy, and whether it may disown
+    /// shares. Disowning needs a request number above the last one, because an older request knows nothing of shares
+    /// granted since. A free tenancy goes to the first process that reports no share along with a want. Non-members get
+    /// no tenancy.
     ///
-    /// [`Buckets::sessions`] cannot tell: a late message of a dead process resets it.
+    /// [`Buckets::sessions`] cannot be used for this, because a late message from a dead process resets it.
     pub(super) fn tenant(&mut self, acquire: &Acquire) -> Tenant {
         let says_so = !acquire.wants.is_empty() && acquire.reports.iter().any(|(_, spent)| *spent == Spent::NO_SHARE);
         let known = self.tenancies.get(&acquire.node).copied().unwrap_or_default();
@@ -64,7 +65,8 @@ impl Buckets {
         Tenant { number: known.number, holds: holds || may_disown, may_disown }
     }
 
-    /// Ends a tenancy whose process has surely lost its lease, unless it has ended already: all shares of the node are over.
+    /// Ends a tenancy, and with it all shares of the node. Its process must certainly have lost its lease. Does nothing
+    /// if that tenancy has already ended.
     pub fn end_tenancy(&mut self, node: NodeId, number: u32) {
         if let Some(tenancy) = self.tenancies.get_mut(&node).filter(|tenancy| tenancy.number == number) {
             *tenancy = Tenancy { number: number.saturating_add(1), process: None, request: 0 };
@@ -72,12 +74,12 @@ impl Buckets {
     }
 }
 
-/// What the process that sent a request may do with its node's shares.
+/// What a request's sender may do with its node's shares.
 #[derive(Clone, Copy, Debug, Default)]
 pub(super) struct Tenant {
     pub(super) number: u32,
-    /// It may close them.
+    /// The sender holds the tenancy and may close shares.
     pub(super) holds: bool,
-    /// It may say which it does not hold, and get new ones.
+    /// The sender may report which shares it does not hold, and get new ones.
     pub(super) may_disown: bool,
 }

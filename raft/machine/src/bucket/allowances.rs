@@ -1,14 +1,14 @@
-//! The allowances of one bucket: a sorted list, because there are few of them, and of buckets there are millions.
+//! The allowances of one bucket. A sorted list saves memory: each bucket has few, and there are millions of buckets.
 
 use super::{Allowance, AllowanceId};
 use serde::{Deserialize, Serialize};
 
-/// Allowances by number, in order.
+/// Allowances, sorted by id.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct AllowanceList(Vec<(AllowanceId, Allowance)>);
 
 impl AllowanceList {
-    /// How many there are.
+    /// The number of allowances.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.0.len()
@@ -20,24 +20,24 @@ impl AllowanceList {
         self.0.is_empty()
     }
 
-    /// The allowance with this number.
+    /// The allowance with this id.
     #[must_use]
     pub fn get(&self, id: AllowanceId) -> Option<&Allowance> {
         self.0.get(self.place(id).ok()?).map(|(_, allowance)| allowance)
     }
 
-    /// Whether there is one with this number.
+    /// Whether an allowance has this id.
     #[must_use]
     pub fn contains_key(&self, id: &AllowanceId) -> bool {
         self.place(*id).is_ok()
     }
 
-    /// All with their numbers, in order.
+    /// All allowances with their ids, in order.
     pub fn iter(&self) -> impl Iterator<Item = (AllowanceId, &Allowance)> {
         self.0.iter().map(|(id, allowance)| (*id, allowance))
     }
 
-    /// All of them.
+    /// All allowances.
     pub fn values(&self) -> impl Iterator<Item = &Allowance> {
         self.0.iter().map(|(_, allowance)| allowance)
     }
@@ -52,7 +52,7 @@ impl AllowanceList {
     }
 
     pub(super) fn insert(&mut self, id: AllowanceId, allowance: Allowance) {
-        // Most buckets have one at a time: room for more would cost more than all else.
+        // Most buckets have one allowance at a time. Spare capacity would take more memory than the rest of the bucket.
         self.0.reserve_exact(1);
         match self.place(id) {
             Ok(place) => {
@@ -74,7 +74,7 @@ impl AllowanceList {
         self.0.retain(|(_, allowance)| keeps(allowance));
     }
 
-    /// Forgets the oldest expired ones beyond so many.
+    /// Drops the oldest expired allowances until at most `most` expired ones remain.
     pub(super) fn forget_expired(&mut self, most: usize) {
         let expired = self.values().filter(|allowance| allowance.expired).count();
         let mut too_many = expired.saturating_sub(most);
@@ -85,7 +85,7 @@ impl AllowanceList {
         });
     }
 
-    /// Whether the numbers are in order, each once, and all below `next`.
+    /// Whether the ids are sorted, unique, and all below `next`.
     pub(super) fn are_in_order(&self, next: AllowanceId) -> bool {
         self.0.is_sorted_by(|(one, _), (other, _)| one < other) && self.0.last().is_none_or(|(last, _)| *last < next)
     }

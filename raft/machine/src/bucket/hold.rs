@@ -1,25 +1,25 @@
-//! Tokens that calls in flight have reserved. What such a call costs is known when it has ended, which may be long after the
-//! end of the allowance that the tokens are of. Until then its node says again and again how many of them it keeps.
+//! Tokens reserved by calls in flight. Such a call's cost is known only when it ends, which may be long after its
+//! allowance would expire. Until then its node repeatedly reports how many of the tokens it keeps.
 //!
-//! INVARIANT: kept tokens are outstanding, so their room in the bucket is not refilled. That is why what the call did not use can
-//! be returned when it ends, however late. If the node says nothing for as long as an allowance lasts, they count as spent.
+//! INVARIANT: kept tokens are outstanding, so their capacity in the bucket is not refilled. Unused tokens can therefore
+//! be returned when the call ends, however late. If the node is silent for one allowance lifetime, they count as spent.
 
 use super::{AllowanceId, Bucket, Incarnation, Spent, Terms};
 use crate::{member::NodeId, time::At};
 
-/// Set in the number of an allowance where a report says how many tokens of it are kept. Numbers count up from 0, one with each
-/// grant, so none has come so far.
+/// A flag bit in a report's allowance id, which marks the report as a hold. Ids count up from 0, one per grant, so no
+/// real id reaches this bit.
 const HOLD: AllowanceId = 1 << 63;
 
 impl Spent {
-    /// The holder spends no more of an allowance, and keeps so many of its tokens: those that are spent, and those that calls
-    /// in flight have reserved. The rest goes back. Understood from [`crate::HOLDS_LEVEL`] on.
+    /// Reports that the holder has stopped spending an allowance but keeps `kept` tokens: those spent, plus those
+    /// reserved by calls in flight. The rest is returned. Supported from [`crate::HOLDS_LEVEL`] on.
     #[must_use]
     pub const fn hold(allowance: AllowanceId, kept: u64) -> Self {
         Self { allowance: allowance | HOLD, spent: kept, close: false }
     }
 
-    /// Of which allowance tokens are kept, if the report says that.
+    /// The allowance's id if this report is a hold, otherwise `None`.
     #[must_use]
     pub const fn held(&self) -> Option<AllowanceId> {
         if self.close || self.allowance & HOLD == 0 { None } else { Some(self.allowance & !HOLD) }
@@ -27,8 +27,9 @@ impl Spent {
 }
 
 impl Bucket {
-    /// Step 3, for calls in flight: an allowance keeps so many tokens, for as long as a new one would last. The rest goes back.
-    /// Saying it twice, or in another order, changes nothing: an allowance only shrinks. Returns whether there was one.
+    /// Step 3, for calls in flight. Shrinks an allowance to the kept tokens, returns the rest to the bucket, and
+    /// extends it by the lifetime of a new allowance. Duplicated or reordered holds are harmless, because an allowance
+    /// only shrinks. The result is whether the allowance was found.
     pub fn hold(&mut self, node: NodeId, incarnation: Incarnation, report: Spent, at: At, terms: Terms) -> bool {
         let expires = terms.end(at, self.ttl_us(at, terms));
         let allowance = report.held().and_then(|id| self.allowances.get_mut(id));

@@ -1,5 +1,5 @@
-//! What is left of a bucket by its rule: the level of a token bucket, or what a quota's window has given away. Whether
-//! nodes have spent what they were given is not known here.
+//! A bucket's token count under its rule: the level of a token bucket, or the amount granted in a quota's window. The
+//! meter does not know whether nodes have spent what they were granted.
 
 use super::shares::WHOLE_RATE;
 use crate::{
@@ -9,32 +9,33 @@ use crate::{
 };
 use serde::{Deserialize, Serialize};
 
-/// What is left.
+/// A bucket's token count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(super) enum Meter {
-    /// Of a token bucket.
+    /// A token bucket.
     Rate {
         /// Its rule.
         rule: Rate,
-        /// What can be granted, in parts: a token is [`Rate::period_us`] of them, so that a refill is exact.
+        /// The grantable tokens, in units of `1 / period_us` of a token (see [`Rate::period_us`]), so that refills are
+        /// exact.
         level: u128,
-        /// Up to when time was credited.
+        /// The time up to which the bucket has been refilled.
         updated: Tick,
     },
-    /// Of a quota.
+    /// A quota.
     Quota {
         /// Its rule.
         rule: Quota,
-        /// What was granted in this window and not given back. Counted up, not down, so that a change of the amount has
-        /// nothing to convert: what is too much stays too much.
+        /// Tokens granted in this window and not returned. It counts up, not down, so that changing the amount needs no
+        /// conversion and any excess stays an excess.
         used: u64,
-        /// Where the window ends.
+        /// The end of the current window.
         window_end: Wall,
     },
 }
 
 impl Meter {
-    /// A full one.
+    /// A full meter.
     pub(super) fn full(rule: Rule, at: At) -> Self {
         match rule {
             Rule::Rate(rule) => Self::Rate { rule, level: parts(rule.burst, &rule), updated: at.tick },
@@ -42,7 +43,7 @@ impl Meter {
         }
     }
 
-    /// One that has nothing left.
+    /// An exhausted meter.
     pub(super) fn spent(rule: Rule, at: At) -> Self {
         match rule {
             Rule::Rate(rule) => Self::Rate { rule, level: 0, updated: at.tick },
@@ -64,7 +65,7 @@ impl Meter {
         }
     }
 
-    /// Whole tokens.
+    /// Whole tokens available.
     pub(super) fn available(&self) -> u64 {
         match self {
             Self::Rate { rule, level, .. } => u64::try_from(level / part(rule)).unwrap_or(u64::MAX),
@@ -79,7 +80,8 @@ impl Meter {
         }
     }
 
-    /// Whether it can be so, with what nodes hold, and with that and what expired allowances may still give back.
+    /// Whether the meter is consistent with `outstanding`, the tokens that nodes hold, and `returnable`, which adds the
+    /// tokens that expired allowances may still return.
     pub(super) fn check(&self, outstanding: u128, returnable: u128, at: At) -> bool {
         let fits = match self {
             Self::Rate { rule, level, updated } => {
@@ -94,8 +96,8 @@ impl Meter {
         fits && self.rule().check().is_ok()
     }
 
-    /// Credits the time up to an instant, at this part of the rate (of [`WHOLE_RATE`]), as far as there is room beside what
-    /// nodes hold.
+    /// Refills up to the time `until`, at the fraction `rate` of [`WHOLE_RATE`]. The level is capped at the burst minus
+    /// the `held` tokens.
     pub(super) fn credit(&mut self, until: Tick, held: u64, rate: u64) {
         let Self::Rate { rule, level, updated } = self else { return };
         let elapsed_us = until.0.saturating_sub(updated.0);
@@ -105,21 +107,21 @@ impl Meter {
         *level = level.saturating_add(refill).min(room(rule, held));
     }
 
-    /// Gives up what there is no room for beside what nodes hold.
+    /// Caps the level at the burst minus the `held` tokens.
     pub(super) fn make_room(&mut self, held: u64) {
         if let Self::Rate { rule, level, .. } = self {
             *level = room(rule, held).min(*level);
         }
     }
 
-    /// Goes over to another rule, which came into force at `changed`. Nothing is granted by it that the larger of both
-    /// would not have: from rate to rate the tokens that are there are kept as far as there is room, and else what the
-    /// old one had given away counts as given away by the new one. Returns whether the window is another one.
+    /// Switches to a rule that took effect at `changed`. This never grants more than the larger of the two rules would.
+    /// From rate to rate, the available tokens are kept as far as they fit. Otherwise tokens granted under the old rule
+    /// count as granted under the new one. Returns whether the kind of window changed.
     pub(super) fn take_over(&mut self, rule: Rule, changed: Tick, at: At, outstanding: u64) -> bool {
         let gone = self.gone().max(outstanding);
         let (next, is_other_window) = match (&*self, rule) {
             (Self::Rate { rule: old, level, updated }, Rule::Rate(rule)) => {
-                // A fraction of a token is a fraction of a token at any period.
+                // Rescale to the new period, keeping any fraction of a token.
                 let level = level.saturating_mul(part(&rule)) / part(old);
                 let level = level.min(room(&rule, outstanding));
                 (Self::Rate { rule, level, updated: changed.max(*updated) }, false)
@@ -134,7 +136,7 @@ impl Meter {
         is_other_window
     }
 
-    /// Tokens that are not there, a part of one included.
+    /// Tokens missing from a full bucket, rounded up.
     fn gone(&self) -> u64 {
         match self {
             Self::Rate { rule, .. } => rule.burst.saturating_sub(self.available()),
@@ -149,8 +151,8 @@ impl Meter {
         }
     }
 
-    /// Takes back what was not spent; `outstanding` is what is still out. A rate that was lowered meanwhile has no room
-    /// for all of it.
+    /// Takes back unspent tokens. `outstanding` is what nodes still hold. If a rate's limit was lowered since the
+    /// grant, not all of them may fit.
     pub(super) fn give_back(&mut self, tokens: u64, outstanding: u64) {
         match self {
             Self::Rate { rule, level, .. } => {
@@ -160,7 +162,7 @@ impl Meter {
         }
     }
 
-    /// Begins the window that holds this instant. What nodes may still spend counts in it.
+    /// Starts the window that contains `at`. The `held` tokens, which nodes may still spend, count as used in it.
     pub(super) fn begin_window(&mut self, at: At, held: u64) {
         if let Self::Quota { rule, used, window_end } = self {
             *used = held;
@@ -168,8 +170,8 @@ impl Meter {
         }
     }
 
-    /// How long until so many tokens are there by the passing of time alone, in microseconds; `None` if it brings none
-    /// within this window.
+    /// Microseconds until refill alone makes `tokens` available; `None` for a quota, which does not refill within its
+    /// window.
     pub(super) fn missing_us(&self, tokens: u64) -> Option<u64> {
         let Self::Rate { rule, level, .. } = self else { return None };
         let missing = parts(tokens, rule).saturating_sub(*level);
@@ -177,9 +179,9 @@ impl Meter {
     }
 }
 
-/// Parts of a token.
+/// The number of level units in one token.
 const fn part(rule: &Rate) -> u128 {
-    // A period of nothing is refused where rules come in, and dividing by it must not end a process all the same.
+    // Validation rejects a period of 0, but a division by zero must still never crash the process.
     if rule.period_us == 0 { 1 } else { rule.period_us as u128 }
 }
 
@@ -187,7 +189,7 @@ fn parts(tokens: u64, rule: &Rate) -> u128 {
     u128::from(tokens).saturating_mul(part(rule))
 }
 
-/// What a rate has room for beside what is outstanding, in parts.
+/// A rate's capacity minus the outstanding tokens, in level units.
 fn room(rule: &Rate, outstanding: u64) -> u128 {
     parts(rule.burst.saturating_sub(outstanding), rule)
 }

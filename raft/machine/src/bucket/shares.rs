@@ -1,47 +1,47 @@
-//! Standing shares: a small token bucket of a node's own, part of a limit's burst and rate. A share lasts until its node
-//! closes it or the cluster ends the node's tenancy, so that a light caller costs no log entry.
+//! Standing shares: small token buckets local to a node, each with part of a limit's burst and rate. A share lasts
+//! until its node closes it or the cluster ends the node's tenancy, so a light caller's requests need no log entries.
 //!
-//! INVARIANT: what is in the bucket, in shares and in allowances is together never more than the burst, and together it
-//! never grows faster than the rate. So a bucket keeps room free for everything that its shares can hold, and refills
-//! without their part of the rate.
+//! INVARIANT: the tokens in the bucket, its shares and its allowances together never exceed the burst, and never grow
+//! faster than the rate. A bucket therefore sets aside the full capacity of its shares, and refills without their part
+//! of the rate.
 
 use super::AllowanceId;
 use crate::{cap::SHARES_PAUSE_US, member::NodeId, time::Tick};
 use serde::{Deserialize, Serialize};
 
-/// The part of a bucket that one node spends and refills by itself.
+/// The part of a bucket that one node spends and refills locally.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Share {
-    /// Its number, from the same sequence as those of allowances.
+    /// The share's id, from the same sequence as allowance ids.
     pub id: AllowanceId,
-    /// Who holds it.
+    /// The node that holds it.
     pub node: NodeId,
-    /// The request that it answers, of the process that holds the node's tenancy.
+    /// The number of the request that obtained it, sent by the process that holds the node's tenancy.
     pub request: u64,
-    /// The definition of the limit by which it was granted.
+    /// The limit's generation at the grant.
     pub generation: u64,
-    /// Of a quota: when the holder has surely stopped spending. Of a rate, the end of time.
+    /// For a quota: when the holder has certainly stopped spending. For a rate: `Tick(u64::MAX)`.
     pub ends: Tick,
-    /// The node's tenancy in which it was granted; it ends with that.
+    /// The number of the node's tenancy at the grant. The share ends with that tenancy.
     pub tenancy: u32,
-    /// The most that it can hold.
+    /// The share's capacity in tokens.
     pub burst: u32,
-    /// What it held when it was granted.
+    /// Tokens in the share at the grant.
     pub level: u32,
-    /// It refills at the limit's rate divided by this. 0 for a share of a quota, which does not refill.
+    /// The share refills at the limit's rate divided by this. 0 for a quota's share, which does not refill.
     pub one_of: u32,
 }
 
 /// The shares of one bucket, at most one for each node.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Shares {
-    /// Until then no share is granted: not all waiting requests could be served.
+    /// No share is granted until this time, because not all waiting requests could be served.
     paused_until: Tick,
-    /// Exactly as long as it has to be: there may be millions.
+    /// Kept without spare capacity, because there may be millions of these lists.
     list: Vec<Share>,
 }
 
-/// All of a limit's rate, in the unit in which parts of it are counted.
+/// The fixed-point value of a limit's whole rate. Fractions of the rate are counted against it.
 pub(super) const WHOLE_RATE: u64 = 1 << 24;
 
 impl FromIterator<Share> for Shares {
@@ -51,7 +51,7 @@ impl FromIterator<Share> for Shares {
 }
 
 impl Shares {
-    /// How many there are.
+    /// The number of shares.
     #[must_use]
     pub const fn len(&self) -> usize {
         self.list.len()
@@ -63,29 +63,29 @@ impl Shares {
         self.list.is_empty()
     }
 
-    /// All of them, in the order in which they were granted.
+    /// All shares, in grant order.
     pub fn iter(&self) -> std::slice::Iter<'_, Share> {
         self.list.iter()
     }
 
-    /// Whether there is nothing to write down.
+    /// Whether there is nothing to serialize.
     #[must_use]
     pub fn is_default(&self) -> bool {
         *self == Self::default()
     }
 
-    /// Until when no share is granted.
+    /// The time until which no share is granted.
     #[must_use]
     pub const fn paused_until(&self) -> Tick {
         self.paused_until
     }
 
-    /// Tokens that they can hold together.
+    /// The total capacity of the shares, in tokens.
     pub(super) fn burst(&self) -> u64 {
         self.list.iter().map(|share| u64::from(share.burst)).sum()
     }
 
-    /// The part of the rate that is left to the bucket, of [`WHOLE_RATE`]. Rounded down.
+    /// The fraction of the rate left to the bucket, out of [`WHOLE_RATE`]. Rounded down.
     pub(super) fn rate_left(&self) -> u64 {
         let part = |share: &Share| match share.one_of {
             0 => 0,
@@ -94,16 +94,16 @@ impl Shares {
         WHOLE_RATE.saturating_sub(self.list.iter().map(part).sum())
     }
 
-    /// Whether another share with this part of the rate fits beside them. They may have been granted when there were more or
-    /// fewer members, so equal parts do not always add up to the whole.
+    /// Whether another share with `1 / one_of` of the rate fits. Existing shares may have been granted when there were
+    /// more or fewer members, so the fractions do not always add up to the whole.
     pub(super) fn has_rate_for(&self, one_of: u32) -> bool {
-        // Each part is rounded up by less than one.
+        // Allow for rounding: each fraction is rounded up by less than one unit.
         let rounded = self.list.len() as u64 + 1;
         one_of == 0 || self.rate_left().saturating_add(rounded) >= WHOLE_RATE.div_ceil(one_of.into())
     }
 
-    /// Pauses the granting of shares. While there are shares, a pause is not prolonged: its beginning says how long they
-    /// have been recalled.
+    /// Pauses new shares. A running pause is not extended while shares exist, because its start records when they were
+    /// recalled.
     pub(super) fn pause(&mut self, now: Tick) {
         if self.list.is_empty() || self.paused_until <= now {
             self.paused_until = Tick(now.0.saturating_add(SHARES_PAUSE_US));
@@ -128,7 +128,7 @@ impl Shares {
         self.list.shrink_to_fit();
     }
 
-    /// Takes a share out, if it is there and this node's.
+    /// Removes a share, if it exists and belongs to this node.
     pub(super) fn remove(&mut self, node: NodeId, id: AllowanceId) -> Option<Share> {
         let place = self.list.iter().position(|share| share.id == id && share.node == node)?;
         let share = self.list.remove(place);
@@ -136,7 +136,7 @@ impl Shares {
         Some(share)
     }
 
-    /// Whether they can be what a history has made. `next` is the number that the next one gets.
+    /// Whether the shares are in a reachable state. `next` is the next share id.
     pub(super) fn check(&self, next: AllowanceId) -> bool {
         let each = |share: &Share| share.id < next && share.level <= share.burst && share.burst > 0;
         let is_once =

@@ -1,5 +1,5 @@
-//! What happens to keys: they are made or imported, rotated, revoked, and go with their consumer. That one ends by its
-//! date changes nothing here: readers compare it with the time.
+//! The key lifecycle: keys are created or imported, rotated, revoked, and deleted with their consumer. Expiry changes
+//! no state: readers compare the expiry with the current time.
 
 use super::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, KeyOwner, KeyState, Secret, SecretHash};
 use crate::{
@@ -14,7 +14,7 @@ use crate::{
 };
 use std::{collections::BTreeSet, sync::Arc};
 
-/// A key to be.
+/// The fields of a key to create.
 pub(crate) struct NewKey<'a> {
     pub(crate) id: KeyId,
     pub(crate) consumer: &'a Name,
@@ -25,13 +25,13 @@ pub(crate) struct NewKey<'a> {
     pub(crate) origin: KeyOrigin,
 }
 
-/// Makes a key.
+/// Creates a key.
 pub(crate) fn create(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<Effect, ProposalRejection> {
     add(registry, now, new)?;
     Ok(Effect::changed(new.id, None))
 }
 
-/// Takes in keys from elsewhere, all or none.
+/// Imports keys atomically.
 pub(crate) fn import(registry: &mut Registry, now: Wall, keys: &[ImportedKey]) -> Result<Effect, ProposalRejection> {
     ProposalRejection::if_beyond(Field::ImportedKeys, keys.len(), KEYS_PER_IMPORT_MAX)?;
     for ImportedKey { id, consumer, label, scopes, hash, not_after } in keys {
@@ -80,8 +80,8 @@ fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), Propo
     Ok(())
 }
 
-/// Keys of one consumer mostly have the same scopes, so they share them: a million copies would be the better half of
-/// what keys cost. Only the first key is asked, which is enough for the common case and always as fast.
+/// A consumer's keys usually have the same scopes, so they share one copy. Separate copies would be more than half of
+/// the keys' memory. Only the consumer's first key is compared, which covers the common case at a fixed cost.
 fn shared_owner(registry: &Registry, consumer: &Name, scopes: &BTreeSet<Name>) -> Arc<KeyOwner> {
     match registry.keys_of(consumer).next().map(Key::owner) {
         Some(shared) if shared.scopes.as_deref().map_or_else(|| scopes.is_empty(), |these| these == scopes) => {
@@ -94,8 +94,8 @@ fn shared_owner(registry: &Registry, consumer: &Name, scopes: &BTreeSet<Name>) -
     }
 }
 
-/// Gives a key a new secret. The one before stays valid for `overlap_ms`, but never longer than it would have been;
-/// the one before that ends now.
+/// Gives a key a new secret. The previous secret stays valid for `overlap_ms`, but never beyond its own expiry. Any
+/// older secret becomes invalid now.
 pub(crate) fn rotate(
     registry: &mut Registry,
     now: Wall,
@@ -132,8 +132,8 @@ pub(crate) fn rotate(
     Ok(Effect::changed(id, Some(key.revision)))
 }
 
-/// Refuses a key for good. It is kept, and an imported one keeps its hash, so that it cannot come back. The user name of a
-/// password is free again.
+/// Permanently revokes a key. The key is kept, and an imported key keeps its hash, so that it cannot be added again. A
+/// password's user name becomes free.
 pub(crate) fn revoke(
     registry: &mut Registry,
     now: Wall,
@@ -152,8 +152,8 @@ pub(crate) fn revoke(
     Ok(Effect::changed(id, Some(key.revision)))
 }
 
-/// Deletes every key of a consumer. It may have a million: they go at once, for one by one they would hold up everything
-/// that is to be applied after them, leases included.
+/// Deletes all keys of a consumer in bulk. There may be a million, and deleting them one by one would delay everything
+/// applied afterwards, including leases.
 pub(crate) fn delete_all(registry: &mut Registry, consumer: &Name) {
     let ids = registry.ids_filed_under(consumer);
     let (mut by_consumer, mut by_hash, mut by_user) = (Vec::with_capacity(ids.len()), Vec::new(), Vec::new());
@@ -181,7 +181,7 @@ fn find(registry: &Registry, id: KeyId, precondition: Precondition) -> Result<Ke
     Ok(key.clone())
 }
 
-/// No two imported keys may have one hash.
+/// Rejects a hash that another imported key already has.
 fn check_hash(registry: &Registry, hash: SecretHash) -> Result<(), ProposalRejection> {
     match registry.key_of_hash(&hash) {
         Some(other) => Err(ProposalRejection::already_exists(ObjectKind::Key, &other.id)),
@@ -189,7 +189,7 @@ fn check_hash(registry: &Registry, hash: SecretHash) -> Result<(), ProposalRejec
     }
 }
 
-/// No two keys that are not revoked may have one user name, and the cluster must know passwords.
+/// Rejects a user name that an unrevoked key already has, and any password below the required feature level.
 fn check_user(registry: &Registry, user: &str) -> Result<(), ProposalRejection> {
     if registry.feature_level < PASSWORDS_LEVEL {
         return Err(ProposalRejection::NeedsFeatureLevel { needed: PASSWORDS_LEVEL });

@@ -1,12 +1,13 @@
-//! A key as a node holds it: what all keys have in 88 bytes, what many have in common behind one pointer, and what few
-//! have behind another. It is written as [`KeyFields`], which say what each field is.
+//! The compact in-memory form of a key: 88 bytes, with one pointer to data shared among keys and another to rarely used
+//! fields. It is serialized as [`KeyFields`], which documents each field.
 
 use super::{KeyFields, KeyId, KeyOrigin, KeyState, Secret, SecretHash};
 use crate::{name::Name, time::Wall, tree::Keyed};
 use serde::{Deserialize, Serialize};
 use std::{collections::BTreeSet, sync::Arc};
 
-/// An API key, as stored. At most two secrets are valid at a time: the newest and, while a rotation overlaps, the one before.
+/// An API key, as stored. At most two secrets are valid at a time: the newest and, during a rotation's overlap, the
+/// previous one.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "KeyFields", into = "KeyFields")]
 pub struct Key {
@@ -15,7 +16,7 @@ pub struct Key {
     /// See [`KeyFields::origin`].
     pub origin: KeyOrigin,
     hash: SecretHash,
-    /// [`NEVER`] if the current secret has no end.
+    /// [`NEVER`] if the current secret does not expire.
     not_after: Wall,
     created_at: Wall,
     /// See [`KeyFields::revision`].
@@ -24,18 +25,18 @@ pub struct Key {
     rare: Option<Box<KeyExtras>>,
 }
 
-/// The end of a secret that has none. As an end of its own it cannot be told from that, and need not: it never comes, and
-/// [`KeyExtras::ends_at_last`] keeps it apart where it is written.
+/// The stored expiry of a secret that never expires. An explicit expiry with this value behaves the same, since it is
+/// never reached. [`KeyExtras::ends_at_last`] distinguishes the two for serialization.
 const NEVER: Wall = Wall(u64::MAX);
 
-/// What keys of one consumer mostly have in common.
+/// The fields that a consumer's keys usually share.
 #[derive(Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) struct KeyOwner {
     pub(crate) consumer: Name,
     pub(crate) scopes: Option<Arc<BTreeSet<Name>>>,
 }
 
-/// What few keys have.
+/// The fields that few keys use.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 struct KeyExtras {
     label: Option<Arc<str>>,
@@ -45,55 +46,55 @@ struct KeyExtras {
 }
 
 impl Key {
-    /// Whose it is.
+    /// The consumer that owns the key.
     #[must_use]
     pub fn consumer(&self) -> &Name {
         &self.owner.consumer
     }
 
-    /// For people.
+    /// The label for display.
     #[must_use]
     pub fn label(&self) -> Option<&str> {
         self.rare.as_ref()?.label.as_deref()
     }
 
-    /// The user name by which it is found, if it has a password and is not revoked.
+    /// The user name for lookups, if the key is a password and is not revoked.
     #[must_use]
     pub fn user(&self) -> Option<&str> {
         if self.origin == KeyOrigin::Password && self.revoked_at().is_none() { self.label() } else { None }
     }
 
-    /// What policies know as `context.scopes`.
+    /// The scopes, which policies see as `context.scopes`.
     #[must_use]
     pub fn scopes(&self) -> Option<&Arc<BTreeSet<Name>>> {
         self.owner.scopes.as_ref()
     }
 
-    /// The secret in force.
+    /// The current secret.
     #[must_use]
     pub fn current(&self) -> Secret {
         let has_end = self.not_after != NEVER || self.rare.as_ref().is_some_and(|rare| rare.ends_at_last);
         Secret { hash: self.hash, not_after: has_end.then_some(self.not_after) }
     }
 
-    /// The secret before the last rotation, while it overlaps.
+    /// The secret from before the last rotation, valid during the overlap.
     #[must_use]
     pub fn previous(&self) -> Option<&Secret> {
         self.rare.as_ref()?.previous.as_deref()
     }
 
-    /// The secret in force, and the one before if a rotation keeps it. Either may have ended.
+    /// The current secret, and the previous one if a rotation kept it. Either may have expired.
     pub fn secrets(&self) -> impl Iterator<Item = Secret> {
         std::iter::once(self.current()).chain(self.previous().copied())
     }
 
-    /// When it was made.
+    /// When the key was created.
     #[must_use]
     pub const fn created_at(&self) -> Wall {
         self.created_at
     }
 
-    /// When it was revoked. A revoked key is kept, so that it cannot come back, until its consumer is deleted.
+    /// When the key was revoked. A revoked key is kept until its consumer is deleted, so that it cannot be added again.
     #[must_use]
     pub fn revoked_at(&self) -> Option<Wall> {
         self.rare.as_ref()?.revoked_at
@@ -113,8 +114,8 @@ impl Key {
         }
     }
 
-    /// Whether a secret of it that ends then is to be replaced now. Of keys that were made to last no longer than the notice,
-    /// their maker knows.
+    /// Whether a secret that expires at `end` is within its notice period and should be replaced. Keys created with a
+    /// lifetime no longer than the notice are excluded, because their creator already knows.
     #[must_use]
     pub const fn is_ending(&self, end: Wall, notice_ms: u64, now: Wall) -> bool {
         end.0 > now.0 && end.0 - now.0 <= notice_ms && end.0.saturating_sub(self.created_at.0) > notice_ms
@@ -124,12 +125,12 @@ impl Key {
         &self.owner
     }
 
-    /// Lets it share what it has in common with others.
+    /// Replaces the owner with an equal one that is shared with other keys.
     pub(crate) fn share(&mut self, owner: &Arc<KeyOwner>) {
         self.owner = Arc::clone(owner);
     }
 
-    /// A key of this owner; the fields' own consumer and scopes are not looked at.
+    /// Builds a key with this owner. The consumer and scopes in `fields` are ignored.
     pub(crate) fn of(owner: Arc<KeyOwner>, fields: KeyFields) -> Self {
         let KeyFields { id, label, origin, current, previous, created_at, revoked_at, revision, .. } = fields;
         let rare = KeyExtras { label, previous, revoked_at, ends_at_last: current.not_after == Some(NEVER) };
@@ -145,7 +146,7 @@ impl Key {
         }
     }
 
-    /// All of it.
+    /// The key as plain fields.
     pub(crate) fn fields(&self) -> KeyFields {
         let rare = self.rare.as_deref().cloned().unwrap_or_default();
         KeyFields {

@@ -1,28 +1,29 @@
-//! Makes a tree of many records at once. Records that come by their keys, as they do from a file, are laid down leaf by
-//! leaf; the first that does not makes it go on one by one.
+//! Builds a tree from many records. Records in key order, as they come from a file, fill one leaf after another. After
+//! the first out-of-order record, the builder falls back to single inserts.
 
 use super::{BRANCH_MAX, Child, Keyed, LEAF_MAX, Tree, TreeNode};
 use std::sync::Arc;
 
-/// How full it makes leaves and branches: the first changes after a start must not split every leaf they touch.
+/// The initial fill of leaves and branches. The slack keeps the first changes after a start from splitting every leaf
+/// they touch.
 const LEAF_FILL: usize = LEAF_MAX / 4 * 3;
 const BRANCH_FILL: usize = BRANCH_MAX / 4 * 3;
 
-/// A tree in the making.
+/// A tree under construction.
 pub(crate) struct TreeBuilder<T: Keyed> {
-    /// Once a record came out of order.
+    /// Set once a record has come out of order.
     tree: Option<Tree<T>>,
     leaves: Vec<Child<T>>,
-    /// The records of the leaf in the making, which are greater than all in the leaves.
+    /// The records of the current leaf, which sort after all records in `leaves`.
     leaf: Vec<T>,
     len: usize,
 }
 
 impl<T: Keyed> TreeBuilder<T> {
-    /// Adds a record. Returns the one that had its key.
+    /// Adds a record. Returns the record it replaced, if any.
     pub(crate) fn push(&mut self, record: T) -> Option<T> {
         if self.tree.is_none() {
-            // A full leaf stays until the next record, so that the last one is always here.
+            // A full leaf is finished only at the next record, so the last record is always in `leaf`.
             if self.leaf.last().is_none_or(|last| last.key() < record.key()) {
                 if self.leaf.len() >= LEAF_FILL {
                     self.finish_leaf();
@@ -36,7 +37,7 @@ impl<T: Keyed> TreeBuilder<T> {
         self.tree.as_mut().and_then(|tree| tree.insert(record))
     }
 
-    /// The tree of all that were added.
+    /// The tree of all added records.
     pub(crate) fn finish(mut self) -> Tree<T> {
         match self.tree.take() {
             Some(tree) => tree,
@@ -51,7 +52,7 @@ impl<T: Keyed> TreeBuilder<T> {
         }
     }
 
-    /// Puts branches above the leaves until one is left.
+    /// Builds levels of branches above the leaves until one root remains.
     fn laid_down(&mut self) -> Tree<T> {
         self.finish_leaf();
         let mut level = std::mem::take(&mut self.leaves);

@@ -1,4 +1,4 @@
-//! How two trees differ. What they share is skipped, so the cost follows the number of changes.
+//! The differences between two trees. Shared subtrees are skipped, so the cost follows the number of changes.
 
 use super::{Child, Keyed, Tree, TreeNode};
 use std::cmp::Ordering;
@@ -6,13 +6,13 @@ use std::cmp::Ordering;
 /// One difference.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(crate) enum Difference<'a, T> {
-    /// The record is new, or another one than before.
+    /// The record was added or changed.
     Put(&'a T),
-    /// The record is gone.
+    /// The record was removed.
     Gone(&'a T),
 }
 
-/// What leads from one tree to another, by the keys.
+/// Calls `each` for every difference from `then` to `now`, in key order.
 pub(crate) fn differences<'a, T: Keyed + PartialEq>(
     then: &'a Tree<T>,
     now: &'a Tree<T>,
@@ -35,12 +35,12 @@ pub(crate) fn differences<'a, T: Keyed + PartialEq>(
                 }
                 one.key().cmp(&other.key()).then_with(|| match (&one, &other) {
                     (NextItem::Record(_), NextItem::Record(_)) => Ordering::Equal,
-                    // The higher part is opened, or both if they are equally high.
+                    // Open the taller subtree, or both if they are equally tall.
                     _ => other.height().cmp(&one.height()),
                 })
             }
         };
-        // What comes first is a record that only one side has, or a part of a tree that must be looked into.
+        // The first item is a record that only one side has, or a subtree that must be opened.
         match (order, then.head(), now.head()) {
             (Ordering::Less, Some(NextItem::Record(gone)), _) => {
                 each(Difference::Gone(gone));
@@ -67,21 +67,21 @@ pub(crate) fn differences<'a, T: Keyed + PartialEq>(
     }
 }
 
-/// A place in a tree: before a record, or before a part that has not been looked into.
+/// A position in a tree: before a record, or before an unopened subtree.
 pub(super) struct Cursor<'a, T: Keyed> {
-    /// What is to come in each branch, outermost first, and how high its children are.
+    /// The remaining children of each open branch, outermost first, with their height.
     branches: Vec<(&'a [Child<T>], usize)>,
     leaf: &'a [T],
 }
 
-/// What comes next.
+/// The item at a cursor.
 pub(super) enum NextItem<'a, T: Keyed> {
     Record(&'a T),
     Part { child: &'a Child<T>, height: usize },
 }
 
 impl<T: Keyed> NextItem<'_, T> {
-    /// Not more than the key of any record that is to come.
+    /// A lower bound on the keys of all remaining records.
     fn key(&self) -> T::Key {
         match self {
             Self::Record(record) => record.key(),
@@ -96,7 +96,7 @@ impl<T: Keyed> NextItem<'_, T> {
         }
     }
 
-    /// Whether both are the same part of both trees.
+    /// Whether both items are one subtree, shared by both trees.
     pub(super) fn is(&self, other: &Self) -> bool {
         match (self, other) {
             (Self::Part { child: one, .. }, Self::Part { child: other, .. }) => one.node.is(&other.node),
@@ -140,7 +140,7 @@ impl<'a, T: Keyed> Cursor<'a, T> {
         None
     }
 
-    /// Goes past what comes next.
+    /// Skips the next item.
     pub(super) fn skip(&mut self) {
         if let Some((_, rest)) = self.leaf.split_first() {
             self.leaf = rest;
@@ -149,7 +149,7 @@ impl<'a, T: Keyed> Cursor<'a, T> {
         }
     }
 
-    /// Looks into the part that comes next. A record stays where it is.
+    /// Descends into the next item if it is a subtree. Does nothing for a record.
     pub(super) fn open(&mut self) {
         if let Some(NextItem::Part { child, height }) = self.head() {
             self.skip();

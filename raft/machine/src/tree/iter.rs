@@ -1,11 +1,11 @@
-//! Walks over the records of a tree, by their keys.
+//! Iteration over a tree's records, in key order.
 
 use super::{Child, Keyed, TreeNode, place_of};
 use std::slice;
 
-/// The records of a tree, by their keys.
+/// An iterator over a tree's records, in key order.
 pub struct Iter<'a, T: Keyed> {
-    /// What is to come in each branch on the way to the leaf, outermost first.
+    /// The remaining children of each branch on the path to the leaf, outermost first.
     branches: Vec<slice::Iter<'a, Child<T>>>,
     leaf: slice::Iter<'a, T>,
 }
@@ -36,7 +36,7 @@ impl<'a, T: Keyed> Iter<'a, T> {
         iter
     }
 
-    /// Goes to the first leaf of this part.
+    /// Descends to the first leaf of this subtree.
     fn enter(&mut self, mut node: &'a TreeNode<T>) {
         loop {
             match node {

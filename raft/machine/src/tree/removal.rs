@@ -1,13 +1,12 @@
-//! Takes many records out of a tree at once. What is left of a leaf or branch is written once, however many go, and what
-//! none of them is in stays shared: a million records take some hundredths of a second, where one by one they take more
-//! than one.
+//! Bulk removal from a tree. Each affected leaf or branch is rewritten once, and unaffected subtrees stay shared.
+//! Removing a million records takes a few hundredths of a second, against more than a second one by one.
 
 use super::{Child, Keyed, Tree, TreeNode};
 use std::sync::Arc;
 
 impl<T: Keyed> Tree<T> {
-    /// Removes the records with these keys, as far as there are any and they are meant: each is asked about once, in
-    /// order. The keys are in order, too; one that is not is passed over.
+    /// Removes each record whose key is in `keys` and for which `is_meant` returns `true`. `is_meant` is called once
+    /// per matching record, in order. `keys` must be sorted; an out-of-order key is skipped.
     pub(crate) fn remove_all(&mut self, keys: &[T::Key], mut is_meant: impl FnMut(&T) -> bool) {
         let Some((root, removed)) = self.root.without(keys, &mut is_meant) else { return };
         self.len = self.len.saturating_sub(removed);
@@ -17,7 +16,7 @@ impl<T: Keyed> Tree<T> {
 }
 
 impl<T: Keyed> TreeNode<T> {
-    /// What is left, and how many records are gone; `None` if none is.
+    /// The remaining node and the number of records removed; `None` if none was removed.
     fn without(&self, keys: &[T::Key], is_meant: &mut dyn FnMut(&T) -> bool) -> Option<(Self, usize)> {
         match self {
             Self::Leaf(records) => leaf_without(records, keys, is_meant),

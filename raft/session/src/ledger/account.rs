@@ -1,4 +1,4 @@
-//! What the refresher knows of one slot: how fast it is spent, what must be said of it, and when to look again.
+//! The refresher's state for one slot: its spending rate, its pending reports, and when to check it next.
 
 use super::{
     RefreshSettings,
@@ -14,20 +14,19 @@ use std::{
     sync::{Arc, atomic::Ordering},
 };
 
-/// The shortest time over which demand is measured, and the longest for which a slot that holds something is not looked
-/// at.
+/// The shortest interval over which demand is measured, and the longest between checks of a slot that holds allowances.
 const LOOK_US: u64 = 50_000;
-/// How often to check whether a worker still refers to a slot that is not used.
+/// How often to check whether a worker still refers to an unused slot.
 const HELD_LOOK_US: u64 = 5_000_000;
 
-/// How long a node remembers what is owed to a bucket that is not used.
+/// How long a node remembers the tokens owed to an unused bucket.
 const OWED_US: u64 = 3_600_000_000;
 
-/// So many times in its idle time a standing share is looked at, together with all others: what is idle is closed by the
-/// hundred, not one by one.
+/// How many times a standing share is checked per idle timeout. All shares are checked at the same instants, so that
+/// idle ones are closed in batches.
 const IDLE_LOOKS: u64 = 8;
 
-/// The least that a request costs in each bucket. Of several it is not said which was refused: none that costs less than all of them.
+/// The lowest request cost in each bucket. A denial does not say which cost was denied, but it was at least this one.
 pub(super) fn least_costs(wants: &[Want]) -> BTreeMap<&BucketId, u64> {
     let mut costs = BTreeMap::new();
     for part in wants.iter().flat_map(|want| &want.parts) {
@@ -37,57 +36,58 @@ pub(super) fn least_costs(wants: &[Want]) -> BTreeMap<&BucketId, u64> {
     costs
 }
 
-/// What the refresher knows of a slot.
+/// The refresher's state for one slot.
 #[derive(Debug)]
 pub(super) struct Account {
     pub(super) slot: Arc<Slot>,
-    /// Its place in the queue of what is to be looked at.
+    /// When the account is next due for a check. Also its key in the ledger's schedule.
     pub(super) due_us: u64,
-    /// When it was last asked for, or reported.
+    /// When the bucket was last requested or reported.
     pub(super) asked_us: Option<u64>,
-    /// What is closed and not said yet would count as spent soon.
+    /// Pending closes are urgent: unless they are reported soon, their tokens count as spent.
     hurries: bool,
-    /// Tokens that the request under way asks for, and what came of them.
+    /// Tokens asked for in the request in flight; `received` is how many were granted.
     pub(super) asked: u64,
     pub(super) received: u64,
-    /// What requests up to this one were told does not count: the limit has changed since.
+    /// Denials in replies up to this request number are ignored, because the limit has changed since.
     pub(super) outdated_request: u64,
     /// The largest cost of a request that has waited.
     pub(super) one_request: u64,
-    /// Closed allowances with what was spent of them, until a request that carried them is answered.
+    /// Closed allowances with their spent tokens, kept until a request that reported them is answered.
     pub(super) closes: Vec<(AllowanceId, u64)>,
-    /// Allowances that are closed here, and of which calls in flight have reserved tokens.
+    /// Locally closed allowances from which calls in flight still have tokens reserved.
     in_flight: Vec<InFlight>,
-    /// The cluster knows [`Spent::hold`]. Until then what is reserved counts as spent when an allowance is closed.
+    /// Whether the cluster supports [`Spent::hold`]. If not, reserved tokens count as spent when an allowance is
+    /// closed.
     pub(super) may_hold: bool,
-    /// Spent of allowances that are gone from the slot.
+    /// Tokens spent from allowances that are no longer in the slot.
     spent_before: u64,
-    /// Of the last look: when, and how much had been spent in all.
+    /// The time of the last demand measurement, and the total spent by then.
     looked_us: u64,
     looked_spent: u64,
-    /// Tokens a second, smoothed.
+    /// Smoothed demand, in tokens per second.
     demand: u64,
-    /// When spending was last seen, or tokens arrived.
+    /// When spending was last seen, or tokens last arrived.
     used_us: u64,
-    /// When spending was last seen, and how much it was in all.
+    /// When spending was last seen, and the total spent by then.
     spent_us: u64,
     used_spent: u64,
-    /// The cluster had less than was asked for: others want it, too.
+    /// The cluster granted less than was requested, so the bucket is contended.
     is_tight: bool,
-    /// What lasted through an election after the last answer.
+    /// Tokens held after the last reply that would outlast an election.
     topped_up: u64,
-    /// Of the standing share: how much had been used when that was last seen to change, and when.
+    /// The standing share's `used` counter when it was last seen to change, and the time of that.
     share_used: u64,
     share_used_us: u64,
 }
 
-/// A closed allowance of which calls in flight have reserved tokens.
+/// A closed allowance from which calls in flight still have tokens reserved.
 #[derive(Debug)]
 struct InFlight {
     holding: Arc<Holding>,
-    /// Tokens that were not there when it was closed.
+    /// Tokens that were spent or reserved when the allowance was closed.
     gone: u64,
-    /// The cluster is known to keep them.
+    /// Whether the cluster has acknowledged the hold.
     is_known: bool,
 }
 
@@ -126,7 +126,7 @@ impl Account {
         }
     }
 
-    /// Measures demand, drops what has expired, closes what is idle.
+    /// Measures demand, and closes expired and idle allowances.
     pub(super) fn look(&mut self, now_us: u64, pace: RefreshSettings) {
         self.look_at_share(now_us, pace);
         if self.slot.owed() > 0 {
@@ -139,12 +139,13 @@ impl Account {
         if spent > self.used_spent {
             (self.used_us, self.spent_us, self.used_spent) = (now_us, now_us, spent);
         }
-        // Few requests say little of a rate, but what begins should soon be known.
+        // A few requests give a poor estimate of the rate, but new demand should be detected quickly.
         let telling = self.one_request.max(1).saturating_mul(if self.demand == 0 { 2 } else { 8 });
         if elapsed_us >= pace.idle_us || (elapsed_us >= LOOK_US && new >= telling) {
             let rate = u128::from(new) * 1_000_000 / u128::from(elapsed_us.max(1));
             let rate = u64::try_from(rate).unwrap_or(u64::MAX);
-            // A lone request is no demand: of a million keys with a request each, none would be back.
+            // A single request is not demand: with a million keys and one request each, no prefetched token would be
+            // used.
             let is_lone = self.demand == 0 && new <= self.one_request;
             let rate = if is_lone { 0 } else { rate };
             self.demand = if rate > self.demand { rate } else { self.demand / 2 + rate / 2 };
@@ -152,11 +153,11 @@ impl Account {
             self.looked_spent = spent;
         }
         if holdings.iter().any(|holding| holding.deadline_us <= now_us) {
-            // A quota takes back what was not spent, if its window still lasts; a token bucket has written it off.
+            // A quota takes back unspent tokens if its window is still open. A token bucket has counted them as spent.
             self.close(|holding| holding.deadline_us <= now_us);
         }
         self.return_in_time(now_us, pace);
-        // By spending alone: what arrives for a demand that is over would keep it alive.
+        // Only spending counts here. If arriving tokens counted, they would keep a finished demand alive.
         if now_us.saturating_sub(self.spent_us) >= pace.idle_us {
             self.demand = 0;
         }
@@ -165,7 +166,7 @@ impl Account {
         }
     }
 
-    /// Closes the standing share if it was not used for long, or is about to end with its window.
+    /// Closes the standing share if it is idle, or about to expire with its window.
     fn look_at_share(&mut self, now_us: u64, pace: RefreshSettings) {
         let share = self.slot.share.load_full();
         let Some(share) = share else { return };
@@ -178,19 +179,19 @@ impl Account {
         }
     }
 
-    /// The number of the standing share that the node holds.
+    /// The id of the standing share that the node holds.
     pub(super) fn share_id(&self) -> Option<AllowanceId> {
         self.slot.share.load().as_ref().map(|share| share.id)
     }
 
-    /// Takes over a standing share that has just arrived.
+    /// Installs a standing share that has just arrived.
     pub(super) fn hold_share(&mut self, share: LocalShare, now_us: u64) {
         self.received = self.received.saturating_add(share.level(now_us));
         (self.share_used, self.share_used_us, self.used_us) = (share.used(), now_us, now_us);
         self.slot.share.store(Some(Arc::new(share)));
     }
 
-    /// Closes the standing share, if there is one: it can be spent no more, and what is left goes back.
+    /// Closes the standing share, if any. It becomes unspendable, and its remaining tokens are queued for return.
     pub(super) fn close_share(&mut self, now_us: u64) {
         if let Some(share) = self.slot.share.swap(None) {
             let left = share.close(now_us);
@@ -198,18 +199,18 @@ impl Account {
         }
     }
 
-    /// Drops a standing share that the cluster has written off.
+    /// Drops a standing share that the cluster has already counted as spent.
     pub(super) fn drop_share(&mut self, now_us: u64) {
         if let Some(share) = self.slot.share.swap(None) {
             share.close(now_us);
         }
     }
 
-    /// Closes the standing share of which a request that waits can never get what it costs: one that is too small, or one of
-    /// a quota that has too little left. The node can then ask for another.
+    /// Closes the standing share if it can never cover a waiting request's cost: its capacity is too small, or it is a
+    /// quota's share with too few tokens left. The node can then request another.
     pub(super) fn close_share_if_too_small(&mut self, cost: u64, now_us: u64) {
         let share = self.slot.share.load_full();
-        // What calls in flight return would be lost with it; meanwhile there are allowances.
+        // Keep a share with reservations, or tokens that calls return would be lost. Allowances serve meanwhile.
         let is_used_up = |share: &LocalShare| share.level(now_us) < cost && !share.is_reserved();
         let is_too_small =
             |share: &LocalShare| cost > share.burst || (share.deadline_us < u64::MAX && is_used_up(share));
@@ -218,15 +219,16 @@ impl Account {
         }
     }
 
-    /// The cluster wants the standing share back, for requests that wait elsewhere.
+    /// Closes the standing share urgently, because the cluster has recalled it for waiting requests.
     pub(super) fn recall(&mut self, now_us: u64) {
         self.close_share(now_us);
         self.hurries = true;
     }
 
-    /// Closes what is about to end by itself: of a rate, what is left then counts as spent. With a renewal, whatever would
-    /// end before the next one could carry it, as long as what is kept lasts until the answer; and in any case shortly
-    /// before the end. Nothing is closed while the leader does not answer, because slots are not looked at then.
+    /// Closes allowances that are about to expire, since a rate counts the remainder of an expired allowance as spent.
+    /// When a renewal is due, this closes all that would expire before the next renewal could return them, provided the
+    /// rest lasts until the reply. Otherwise it closes them shortly before expiry. Nothing is closed while the leader
+    /// does not reply, because slots are not checked then.
     fn return_in_time(&mut self, now_us: u64, pace: RefreshSettings) {
         let last_us = now_us.saturating_add(pace.return_us);
         let before_next_us = last_us.saturating_add(pace.renew_us);
@@ -239,7 +241,7 @@ impl Account {
         let ends_us = if self.is_late(now_us, pace) && lasts { before_next_us } else { last_us };
         let ends = |holding: &Holding| holding.deadline_us <= ends_us && holding.deadline_us > now_us;
         let is_reserved = self.may_hold && holdings.iter().any(|holding| ends(holding) && holding.is_reserved());
-        // What the demand takes by then anyhow need not go back and forth.
+        // Do not return tokens that the demand will use up before they expire.
         let taken = self.demanded(pace.return_us);
         if !is_reserved && ends_us == last_us && left(&|deadline_us| deadline_us <= last_us) <= taken {
             return;
@@ -250,7 +252,7 @@ impl Account {
         }
     }
 
-    /// Closes holdings and drops them from the slot; what was spent of them stays counted.
+    /// Closes the selected holdings and removes them from the slot. Their spent tokens stay counted.
     pub(super) fn close(&mut self, which: impl Fn(&Holding) -> bool) {
         let holdings = self.slot.holdings.load_full();
         let (dropped, kept): (Vec<_>, Vec<_>) = holdings.iter().cloned().partition(|holding| which(holding));
@@ -270,22 +272,23 @@ impl Account {
         }
     }
 
-    /// Tokens that calls in flight have reserved.
+    /// Tokens reserved by calls in flight.
     pub(super) fn reserved(&self) -> u64 {
         let kept: u64 = self.in_flight.iter().map(|it| it.holding.reserved()).sum();
         self.slot.reserved().saturating_add(kept)
     }
 
-    /// Closes for good what calls in flight have left: those that have ended since, or all of them.
+    /// Queues the final close of allowances kept for calls in flight: those whose calls have all ended, or `all` of
+    /// them.
     pub(super) fn end_in_flight(&mut self, all: bool) {
         for ended in self.in_flight.extract_if(.., |it| all || !it.holding.is_reserved()) {
             self.closes.push((ended.holding.allowance, ended.kept()));
         }
     }
 
-    /// Closes what is held in pieces of which none is enough for a request that waits. Together with what no node holds
-    /// it may be: kept, the last tokens of a quota would lie on both sides, too few on either. It goes back with the very
-    /// request that asks again, and is there when that is looked at.
+    /// Closes the allowances if none of them alone covers a waiting request's cost. Merged with the bucket's own tokens
+    /// they may be enough. Otherwise a quota's last tokens could be split between node and bucket, too few on either
+    /// side. The close goes in the same request as the new want, and is applied first.
     pub(super) fn close_if_too_small(&mut self, cost: u64, now_us: u64) {
         let holdings = self.slot.holdings.load_full();
         let lasting = || holdings.iter().filter(|holding| holding.deadline_us > now_us).map(|holding| holding.left());
@@ -294,46 +297,46 @@ impl Account {
             return;
         }
         self.close(|_| true);
-        // What was not there when the cluster was asked last may be there now.
+        // Clear the cached denial: with the returned tokens the bucket may now have enough.
         self.slot.refused_until_us.store(0, Ordering::Release);
     }
 
-    /// Tokens to ask for beyond what waits: enough until the next renewal and through an election, once what is left
-    /// would not last through an election.
+    /// Tokens to request in advance, beyond the waiting requests. Once the held tokens would not last through an
+    /// election, this tops them up to last until the next renewal plus an election.
     pub(super) fn ahead(&self, now_us: u64, pace: RefreshSettings) -> u64 {
         let wanted = self.demanded(pace.renew_us.saturating_add(pace.election_us)).max(1);
         if self.demand == 0 || self.slot.used_up_until_us(wanted) > now_us {
             return 0;
         }
-        // Without this, a node that got nothing would ask in every cycle. It waits until something may have changed.
+        // Back off after getting nothing, or the node would ask in every cycle.
         let got_nothing = self.is_tight && self.topped_up == 0;
         if got_nothing && self.asked_us.is_some_and(|asked_us| now_us < asked_us.saturating_add(LOOK_US)) {
             return 0;
         }
         let lasting = self.slot.remaining(now_us.saturating_add(pace.election_us));
-        // A request that reports all the same tops up as well, or another would follow soon.
+        // If a request is sent for a report anyway, top up too, or another request would follow soon.
         let is_enough = if self.hurries || self.is_late(now_us, pace) { wanted / 4 * 3 } else { self.enough(pace) };
         if lasting > is_enough { 0 } else { wanted.saturating_sub(lasting) }
     }
 
-    /// Whether it was not asked for, or reported, for as long as that may take.
+    /// Whether a renewal is due: the bucket was not requested or reported for `renew_us`.
     fn is_late(&self, now_us: u64, pace: RefreshSettings) -> bool {
         self.asked_us.is_none_or(|asked_us| now_us.saturating_sub(asked_us) >= pace.renew_us)
     }
 
-    /// With more than this nothing is asked ahead. Where the cluster has too little, half of what there was.
+    /// The level above which nothing is requested in advance. For a contended bucket, at most half of the last top-up.
     fn enough(&self, pace: RefreshSettings) -> u64 {
         let through_election = self.demanded(pace.election_us);
         if self.is_tight { through_election.min(self.topped_up / 2) } else { through_election }
     }
 
-    /// Tokens that the demand takes in this time.
+    /// Tokens that the current demand uses in `span_us`.
     fn demanded(&self, span_us: u64) -> u64 {
         let tokens = u128::from(self.demand) * u128::from(span_us) / 1_000_000;
         u64::try_from(tokens).unwrap_or(u64::MAX)
     }
 
-    /// Whether the slot's spending must be reported now: to get more, or because what it keeps to itself would hold up
+    /// Whether the slot's spending must be reported now: to get more tokens, or because unreported spending would delay
     /// the refill of a small bucket.
     pub(super) fn is_due(&self, now_us: u64, pace: RefreshSettings) -> bool {
         let unreported = self.unreported();
@@ -343,13 +346,13 @@ impl Account {
             || (unreported > 0 && (unreported >= self.much() || late))
     }
 
-    /// Whether what is closed must be said at once: others wait for it, or there will be no other occasion. Else it goes
-    /// with the next renewal.
+    /// Whether closes must be reported at once, because other nodes are waiting or no renewal will follow. Otherwise
+    /// they go with the next renewal.
     fn must_close(&self) -> bool {
         self.has_news() && (self.is_tight || self.hurries || self.slot.holdings.load().is_empty())
     }
 
-    /// Whether something is closed, or a call has ended since, and the cluster does not know it.
+    /// Whether there is a close, a hold or a finished call that the cluster does not know of yet.
     fn has_news(&self) -> bool {
         let is_news = |it: &InFlight| !it.is_known || !it.holding.is_reserved();
         !self.closes.is_empty() || self.in_flight.iter().any(is_news)
@@ -359,15 +362,15 @@ impl Account {
         self.slot.holdings.load().iter().map(|holding| holding.unreported()).fold(0, u64::saturating_add)
     }
 
-    /// So much is reported at once: others may wait for its refill.
+    /// The unreported spending that triggers an immediate report, because other nodes may be waiting for its refill.
     fn much(&self) -> u64 {
         let burst = self.slot.burst.load(Ordering::Relaxed);
         if self.is_tight { burst / 16 } else { burst / 4 }.max(1)
     }
 
-    /// What is to be said of it, closes first. They are cumulative, and said again until they are answered.
+    /// The slot's pending reports, closes first. They are cumulative, and repeated until answered.
     pub(super) fn reports(&mut self, now_us: u64) -> Vec<Spent> {
-        // What is used up need not wait for its end.
+        // Close used-up allowances now instead of waiting for their expiry.
         self.close(|holding| holding.spent() >= holding.granted);
         self.end_in_flight(false);
         let in_flight = self.in_flight.iter().flat_map(|it| {
@@ -409,7 +412,7 @@ impl Account {
         self.used_us = now_us;
     }
 
-    /// The request that asked for it is answered, with all that it has got.
+    /// Records the reply to a request for this bucket. Call it after all the reply's grants are installed.
     pub(super) fn was_answered(&mut self, now_us: u64, pace: RefreshSettings) {
         if self.asked > 0 {
             self.is_tight = self.received < self.asked;
@@ -418,7 +421,7 @@ impl Account {
         self.asked = 0;
     }
 
-    /// Whether nothing is held or to be reported, and the slot was not used lately.
+    /// Whether the account can be removed: it holds nothing, has nothing to report, and was not used recently.
     pub(super) fn is_over(&self, now_us: u64, pace: RefreshSettings) -> bool {
         let kept_us = if self.slot.owed() > 0 { OWED_US } else { pace.idle_us.saturating_mul(2) };
         let used = now_us.saturating_sub(self.used_us) < kept_us;
@@ -428,13 +431,13 @@ impl Account {
         !used && !held && !holds && self.closes.is_empty() && self.in_flight.is_empty()
     }
 
-    /// When to look at it again.
+    /// When to check the account next.
     pub(super) fn next_look_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {
         if self.must_close() {
             return now_us.saturating_add(1);
         }
         let next_us = self.next_look_at_tokens_us(now_us, pace);
-        // Calls in flight may have ended, and what they have left must be kept.
+        // Check again soon: calls in flight may have ended, and the holds of the others must be renewed.
         if self.in_flight.is_empty() { next_us } else { next_us.min(now_us.saturating_add(pace.return_us.max(1))) }
     }
 
@@ -454,7 +457,7 @@ impl Account {
         }
         let mut next_us = now_us.saturating_add(LOOK_US).min(self.used_us.saturating_add(pace.idle_us));
         if self.demand > 0 {
-            // At twice the speed: when it must ask, or must say what it has spent.
+            // Assuming twice the measured demand, find when the slot must request more or report its spending.
             let lasting = self.slot.remaining(now_us.saturating_add(pace.election_us));
             let until_dry = lasting.saturating_sub(self.enough(pace));
             let until_much = self.much().saturating_sub(self.unreported());

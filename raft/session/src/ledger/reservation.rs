@@ -1,11 +1,12 @@
-//! Tokens of calls whose cost is known only when they have ended.
+//! Token reservations for calls whose cost is known only when they end.
 //!
-//! A call reserves the most that it may cost. When it ends, it settles: what it did not use returns to the very allowance or
-//! share that it came from. That is safe because reserved tokens keep their room there, and are reported as spent only when the
-//! call has settled: no time can have replaced them. An allowance ends while calls are in flight; the refresher then keeps
-//! their tokens for them ([`machine::bucket::Spent::hold`]) and returns the rest to the cluster when they have settled.
+//! A call reserves its maximum cost and settles when it ends. Unused tokens return to the same allowance or share they
+//! came from. This is safe because reserved tokens still occupy their capacity there, and are reported as spent only
+//! after settling, so no refill can have replaced them. If an allowance ends while calls are in flight, the refresher
+//! keeps their tokens ([`machine::bucket::Spent::hold`]) and returns the unused ones to the cluster once the calls have
+//! settled.
 //!
-//! What a call costs beyond its reservation is owed: taken from what the node holds, or from what it gets next.
+//! Any cost beyond the reservation is owed. It is paid from the tokens that the node holds, or from the next it gets.
 
 use super::{
     Ledger, TokenResult,
@@ -16,10 +17,10 @@ use machine::{allowance::BucketId, bucket::AllowanceId};
 use smallvec::SmallVec;
 use std::{mem, sync::Arc};
 
-/// Tokens that one call has reserved of one limit.
+/// Tokens that one call has reserved from one limit.
 ///
-/// If it is dropped and not settled, all of them count as spent. Of a share, their room is then lost for as long as the share
-/// lasts, because it is not known up to when it has refilled.
+/// If it is dropped without settling, all its tokens count as spent. A share then also loses that capacity for the rest
+/// of its life, because no time is available to tell how far it has refilled.
 #[derive(Debug)]
 pub struct Reservation {
     slot: Arc<Slot>,
@@ -35,13 +36,13 @@ pub(super) enum ReservationSource {
     Share(Arc<LocalShare>),
 }
 
-/// What a call has reserved, one of each limit, in the order in which they were asked for.
+/// A call's reservations, one per limit, in the order requested.
 pub type Reservations = SmallVec<[Reservation; 2]>;
 
-/// Reserves tokens of each limit of a call: of all of them, or of none. Read [`super::admit`] on `now_us`.
+/// Reserves tokens from all limits of a call, or from none. See [`super::admit`] for the rules on `now_us`.
 ///
 /// # Errors
-/// Why not: [`TokenResult::Refused`] or [`TokenResult::Dry`].
+/// [`TokenResult::Refused`] if a limit is known to be exhausted, otherwise [`TokenResult::Dry`].
 pub fn reserve(parts: &[(Arc<Slot>, u64)], now_us: u64) -> Result<Reservations, TokenResult> {
     let mut reservations = Reservations::new();
     for (slot, tokens) in parts {
@@ -59,21 +60,21 @@ pub fn reserve(parts: &[(Arc<Slot>, u64)], now_us: u64) -> Result<Reservations, 
 }
 
 impl Ledger {
-    /// The cluster keeps tokens for calls in flight beyond the end of an allowance, from now on.
+    /// Enables holds: from now on the cluster can keep tokens for calls in flight past an allowance's expiry.
     pub fn keep_calls(&mut self) {
         if !std::mem::replace(&mut self.may_hold, true) {
             self.accounts.values_mut().for_each(|account| account.may_hold = true);
         }
     }
 
-    /// Tokens of a bucket that calls in flight have reserved, and those that are owed to it.
+    /// A bucket's tokens reserved by calls in flight, and the tokens owed to it.
     #[must_use]
     pub fn calls(&self, id: &BucketId) -> (u64, u64) {
         let account = self.numbers.get(id).and_then(|number| self.accounts.get(number));
         account.map_or((0, 0), |account| (account.reserved(), account.slot.owed()))
     }
 
-    /// Tokens of a bucket that requests have spent here and that the cluster still counts as held.
+    /// A bucket's tokens that were spent here and that the cluster still counts as held.
     #[must_use]
     pub fn unreported(&self, id: &BucketId) -> u64 {
         let account = self.numbers.get(id).and_then(|number| self.accounts.get(number));
@@ -82,7 +83,7 @@ impl Ledger {
 }
 
 impl Reservation {
-    /// Reserves tokens of one limit, as [`reserve`] does of several. None if the node does not hold as many.
+    /// Like [`reserve`], for one limit. `None` if the node does not hold enough tokens.
     #[must_use]
     #[inline]
     pub fn of(slot: &Arc<Slot>, tokens: u64, now_us: u64) -> Option<Self> {
@@ -90,7 +91,7 @@ impl Reservation {
         Some(Self { slot: Arc::clone(slot), origin, tokens })
     }
 
-    /// The call has ended, and has cost so much. Returns how much of that was not reserved, and is owed now.
+    /// Settles the call at its final `cost`. Returns the excess over the reservation, which is now owed.
     #[inline]
     pub fn settle(mut self, cost: u64, now_us: u64) -> u64 {
         let tokens = mem::take(&mut self.tokens);
@@ -106,13 +107,13 @@ impl Reservation {
         owed
     }
 
-    /// Tokens that are reserved.
+    /// The number of tokens reserved.
     #[must_use]
     pub const fn tokens(&self) -> u64 {
         self.tokens
     }
 
-    /// The allowance that they are of, if it is one: for checkers.
+    /// The source allowance, if the tokens came from one. For checkers.
     #[must_use]
     pub fn allowance(&self) -> Option<AllowanceId> {
         match &self.origin {
@@ -121,7 +122,7 @@ impl Reservation {
         }
     }
 
-    /// The standing share that they are of, and its tenancy: for checkers.
+    /// The source share and its tenancy, if the tokens came from one. For checkers.
     #[must_use]
     pub fn share(&self) -> Option<(AllowanceId, u32)> {
         match &self.origin {
@@ -130,7 +131,7 @@ impl Reservation {
         }
     }
 
-    /// The bucket that they are of.
+    /// The slot of the tokens' bucket.
     #[must_use]
     pub const fn slot(&self) -> &Arc<Slot> {
         &self.slot

@@ -1,7 +1,7 @@
-//! A standing share as its node spends it: a token bucket in one atomic number.
+//! The node's side of a standing share: a token bucket in one atomic integer.
 //!
-//! Everything is counted in units of time, of which a token is worth as many as it takes to come back: so refilling is the
-//! clock itself, and nothing is rounded while the share lives.
+//! Everything is counted in units of time, and a token is worth the time it takes to refill. The clock itself is then
+//! the refill, and nothing is rounded during the share's life.
 
 use machine::{
     allowance::{Refill, ShareGrant},
@@ -9,13 +9,13 @@ use machine::{
 };
 use std::sync::atomic::{AtomicU64, Ordering};
 
-/// Units of refill in a microsecond.
+/// Units of refill per microsecond.
 const UNITS_PER_US: u64 = 1_000;
 
-/// A share refills at so many hundredths of its part of the rate: its node's clock may run fast.
+/// A share refills at this percentage of its part of the rate, because the node's clock may run fast.
 const REFILL_PERCENT: u128 = 100 - crate::DRIFT_PERCENT as u128;
 
-/// No share has used so much.
+/// The value of `used` that marks a closed share. Real usage never reaches it.
 const CLOSED: u64 = u64::MAX;
 
 /// A node's standing share of a bucket.
@@ -24,25 +24,25 @@ pub(super) struct LocalShare {
     pub(super) id: AllowanceId,
     pub(super) tenancy: u32,
     pub(super) generation: u64,
-    /// The most that it can hold, in tokens.
+    /// The share's capacity in tokens.
     pub(super) burst: u64,
-    /// Units in a token.
+    /// Units per token.
     token: u64,
     refills: bool,
-    /// Local time: when it arrived. The cluster has refilled the bucket until then, so the share does not before.
+    /// The local time of arrival. Refill starts here, because the cluster refilled the bucket until then.
     pub(super) received_us: u64,
-    /// Local time: never spent at or after it.
+    /// The local time from which the share may no longer be spent.
     pub(super) deadline_us: u64,
-    /// Units that were taken, on the scale on which time refills them: what is left is `refilled + burst - used`.
+    /// Units taken, on the same scale as the refill: the remainder is `refilled + burst - used`.
     used: AtomicU64,
-    /// Of these, units that were missing when it arrived.
+    /// The initial value of `used`: the units missing from a full share on arrival.
     missing: u64,
-    /// Of these, units that calls in flight have reserved. They keep their room: what is left never exceeds `burst - reserved`,
-    /// or a token that comes back would be one too many.
+    /// The units in `used` that calls in flight have reserved. They still occupy capacity: the remainder never exceeds
+    /// `burst - reserved`, or a returned token would be one too many.
     reserved: AtomicU64,
 }
 
-/// Tokens in a worker's hands.
+/// One withdrawal by a worker, with the values needed to undo it.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct ShareWithdrawal {
     before: u64,
@@ -51,18 +51,18 @@ pub(super) struct ShareWithdrawal {
 }
 
 impl LocalShare {
-    /// A share that has arrived just now, as an answer to a request that was sent at `sent_us`.
+    /// A share that has just arrived in reply to a request sent at `sent_us`.
     pub(super) fn new(grant: &ShareGrant, sent_us: u64, now_us: u64) -> Self {
         let (token, refills, deadline_us) = match grant.refill {
             Refill::Rate { tokens, period_us } => {
                 let units = u128::from(period_us) * u128::from(UNITS_PER_US) * 100;
-                // Rounded up: rather a little slower than a little faster.
+                // Round up, so that the share refills slightly too slowly rather than too fast.
                 let token = units.div_ceil(u128::from(tokens.max(1)) * REFILL_PERCENT);
                 (u64::try_from(token).unwrap_or(u64::MAX), true, u64::MAX)
             }
             Refill::Never { ttl_us } => (1, false, sent_us.saturating_add(ttl_us)),
         };
-        // A rate so low that its units do not fit: then it holds less.
+        // At a very low rate the units would overflow, so the capacity is reduced.
         let burst = grant.burst.min(u64::MAX / 4 / token.max(1));
         let missing = burst.saturating_sub(grant.level).saturating_mul(token);
         Self {
@@ -80,12 +80,12 @@ impl LocalShare {
         }
     }
 
-    /// Units that time has brought since it arrived.
+    /// Units refilled since the share arrived.
     const fn refilled(&self, now_us: u64) -> u64 {
         if self.refills { now_us.saturating_sub(self.received_us).saturating_mul(UNITS_PER_US) } else { 0 }
     }
 
-    /// Takes tokens at this instant, or nothing.
+    /// Takes `cost` tokens at `now_us`; `None` if there are too few.
     pub(super) fn take(&self, cost: u64, now_us: u64) -> Option<ShareWithdrawal> {
         let refilled = self.refilled(now_us);
         let (cost, most) = (cost.checked_mul(self.token)?, refilled.saturating_add(self.burst * self.token));
@@ -99,8 +99,8 @@ impl LocalShare {
         }
     }
 
-    /// The least that counts as used. Read after `used`: a reservation is noted before it is taken, and forgotten after what is
-    /// left of it was returned.
+    /// The lower bound on `used`. Read it after `used`: a reservation is recorded before its tokens are taken, and
+    /// cleared after its remainder is returned.
     fn floor(&self, refilled: u64) -> u64 {
         refilled.saturating_add(self.reserved.load(Ordering::Acquire))
     }
@@ -108,7 +108,7 @@ impl LocalShare {
     /// Takes tokens for a call whose cost is not known yet: [`LocalShare::settle`] must follow.
     pub(super) fn reserve(&self, tokens: u64, now_us: u64) -> bool {
         let Some(units) = tokens.checked_mul(self.token).filter(|_| tokens <= self.burst) else { return false };
-        // As the room was until now: the floor must not rise for a time in which nothing was reserved.
+        // Exclude this reservation from the floor, which must not rise for the time before it existed.
         let refilled = self.refilled(now_us);
         let most = refilled.saturating_add(self.burst * self.token);
         let mut before = self.used.load(Ordering::Acquire);
@@ -127,8 +127,8 @@ impl LocalShare {
         }
     }
 
-    /// Ends a reservation of so many tokens, of which `spent` were used: the others are there again. Of a share that is closed
-    /// nothing returns: it was reported with all that was reserved.
+    /// Ends a reservation of `tokens`, of which `spent` were used. The rest becomes available again. Nothing returns to
+    /// a closed share, because its close reported all reserved tokens as spent.
     pub(super) fn settle(&self, tokens: u64, spent: u64, now_us: u64) {
         let (reserved, refilled) = (tokens.saturating_mul(self.token), self.refilled(now_us));
         let returned = tokens.saturating_sub(spent).saturating_mul(self.token);
@@ -137,23 +137,23 @@ impl LocalShare {
         self.reserved.fetch_sub(reserved, Ordering::AcqRel);
     }
 
-    /// Takes as many tokens as there are, up to so many.
+    /// Takes up to `tokens` of the available tokens, and returns how many it took.
     pub(super) fn take_up_to(&self, tokens: u64, now_us: u64) -> u64 {
         let there = self.level(now_us).min(tokens);
         if there > 0 && self.take(there, now_us).is_some() { there } else { 0 }
     }
 
-    /// Whether a call in flight has reserved tokens of it.
+    /// Whether a call in flight has reserved tokens from the share.
     pub(super) fn is_reserved(&self) -> bool {
         self.reserved.load(Ordering::Acquire) > 0
     }
 
-    /// Tokens that calls in flight have reserved of it.
+    /// Tokens reserved by calls in flight.
     pub(super) fn reserved(&self) -> u64 {
         self.reserved.load(Ordering::Relaxed) / self.token.max(1)
     }
 
-    /// Tokens that requests have taken of a quota's share and that do not come back. Of a rate's none: time replaces them.
+    /// Tokens permanently spent from a quota's share. 0 for a rate's share, which refills.
     pub(super) fn spent(&self) -> u64 {
         match self.used() {
             used if !self.refills && used != CLOSED => {
@@ -163,16 +163,16 @@ impl LocalShare {
         }
     }
 
-    /// Puts tokens into it that it never had: see [`super::Slot::give`].
+    /// Adds tokens that the share never had: see [`super::Slot::give`].
     pub(super) fn give(&self, tokens: u64) {
         let less = |used: u64| (used != CLOSED).then(|| used.saturating_sub(tokens.saturating_mul(self.token)));
         let _: Result<_, _> = self.used.fetch_update(Ordering::AcqRel, Ordering::Acquire, less);
     }
 
-    /// Undoes a step, if nothing has happened since. Otherwise the tokens are lost: subtracting them would also return what
-    /// time has replaced meanwhile.
+    /// Undoes a withdrawal if `used` has not changed since. Otherwise the tokens are lost, because subtracting them
+    /// could return tokens that the refill has already replaced.
     pub(super) fn put_back(&self, step: ShareWithdrawal) {
-        // Failing is one of the two outcomes.
+        // A failed exchange is expected, and means that the tokens are lost.
         let _: Result<_, _> = self.used.compare_exchange(step.after, step.before, Ordering::AcqRel, Ordering::Relaxed);
     }
 
@@ -194,14 +194,14 @@ impl LocalShare {
         (self.burst * self.token).saturating_sub(missing) / self.token.max(1)
     }
 
-    /// Changes with every token that is taken.
+    /// The raw `used` counter, which changes with every token taken.
     pub(super) fn used(&self) -> u64 {
         self.used.load(Ordering::Acquire)
     }
 
-    /// Ends spending for good, and then says what is left.
+    /// Permanently stops spending, and only then returns the remaining tokens.
     ///
-    /// INVARIANT: what is reported can be spent no more (watched by `workers_and_a_share_at_once`).
+    /// INVARIANT: tokens reported as remaining can no longer be spent (checked by `workers_and_a_share_at_once`).
     pub(super) fn close(&self, now_us: u64) -> u64 {
         let used = self.used.swap(CLOSED, Ordering::AcqRel);
         if used == CLOSED { 0 } else { self.level_of(used, now_us) }

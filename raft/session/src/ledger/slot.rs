@@ -1,5 +1,5 @@
-//! One bucket of a node as workers see it: spent with loads and atomic decrements alone. What is asked for and reported
-//! is the refresher's side, in [`super::Ledger`].
+//! The workers' view of one bucket on a node. Spending takes only loads and atomic operations. Requesting and reporting
+//! are the refresher's job, in [`super::Ledger`].
 
 use super::{
     reservation::ReservationSource,
@@ -17,101 +17,102 @@ use std::sync::{
 /// One bucket, as workers see it.
 #[derive(Debug)]
 pub struct Slot {
-    /// Of its account in the ledger that made it.
+    /// The number of the slot's account in the ledger that created it.
     pub(super) number: u64,
     id: BucketId,
-    /// The most that the bucket can hold: how often spending is reported follows from it.
+    /// The bucket's capacity, which determines how often spending is reported.
     pub(super) burst: AtomicU64,
-    /// What ends first comes first. Changed by the refresher alone.
+    /// The allowances, earliest expiry first. Only the refresher changes the list.
     pub(super) holdings: ArcSwap<Vec<Arc<Holding>>>,
-    /// The node's standing share. Changed by the refresher alone.
+    /// The node's standing share. Only the refresher replaces it.
     pub(super) share: ArcSwapOption<LocalShare>,
-    /// A share is spent only while this is valid: the cluster ends shares some time after the last lease.
+    /// A share is spent only while this lease is valid, because the cluster ends shares after the last lease expires.
     lease: Arc<Lease>,
-    /// Until then the answer is no, from memory, to requests that cost as much as the one that the cluster refused.
+    /// A cached denial: until this time, requests that cost at least `refused_cost` are rejected locally.
     pub(super) refused_until_us: AtomicU64,
-    /// What that one cost. Others may cost less, and fit.
+    /// The cost that the cluster denied. Cheaper requests may still fit.
     refused_cost: AtomicU64,
-    /// Tokens of the bucket that no node held when the cluster last answered.
+    /// The bucket's tokens that no node held, as of the cluster's last reply.
     pub(super) left: AtomicU64,
-    /// Tokens that calls have cost beyond what they had reserved, and that nothing has paid yet.
+    /// Unpaid tokens that calls cost beyond their reservations.
     owed: AtomicU64,
 }
 
-/// An allowance, as its holder spends it.
+/// The node's side of an allowance.
 #[derive(Debug)]
 pub(super) struct Holding {
     pub(super) allowance: AllowanceId,
     pub(super) granted: u64,
-    /// Below zero once it is closed.
+    /// Tokens left. Negative once the holding is closed.
     remaining: AtomicI64,
-    /// Tokens of admitted requests.
+    /// Tokens spent by admitted requests.
     spent: AtomicU64,
-    /// Tokens that calls in flight have reserved: neither remaining nor spent.
+    /// Tokens reserved by calls in flight: neither remaining nor spent.
     reserved: AtomicU64,
-    /// What the cluster is known to know of that. The refresher's alone.
+    /// The part of `spent` that the cluster has acknowledged. Only the refresher changes it.
     pub(super) reported: AtomicU64,
-    /// Local time: when it arrived.
+    /// The local time of arrival.
     received_us: u64,
-    /// Local time: never spent at or after it.
+    /// The local time from which the allowance may no longer be spent.
     pub(super) deadline_us: u64,
 }
 
-/// An allowance that a node holds, for people and checkers.
+/// An allowance that a node holds, for display and for checkers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldAllowance {
-    /// Its number.
+    /// The allowance's id.
     pub allowance: AllowanceId,
     /// Tokens that can still be spent.
     pub remaining: u64,
-    /// Tokens of admitted requests.
+    /// Tokens spent by admitted requests.
     pub spent: u64,
-    /// Local time at which it ends.
+    /// The local time at which it expires.
     pub deadline_us: u64,
 }
 
-/// What became of a request.
+/// The result of charging a request against its limits.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum TokenResult {
     /// Tokens of every limit were spent.
     Admitted {
-        /// The instant that counts: when the clock was read.
+        /// The time of admission: when the clock was read.
         at_us: u64,
     },
-    /// At least one limit is used up: try again in so many microseconds. Nothing was spent.
+    /// At least one limit is exhausted. Nothing was spent.
     Refused {
-        /// From now.
+        /// Microseconds from now until a retry may succeed.
         retry_us: u64,
     },
-    /// The node holds nothing here: wait for an allowance. Nothing was spent.
+    /// The node holds too few tokens, so the request must wait for an allowance. Nothing was spent.
     Dry,
 }
 
-/// Far below anything that takers can add or subtract.
+/// The value of `remaining` that marks a closed holding. No worker's addition or subtraction can make it positive.
 const CLOSED: i64 = i64::MIN / 4;
 
-/// Limits of one request that need no allocation: as many as a request can have.
+/// The number of limits per request that need no allocation: the most that a request can have.
 const PARTS_INLINE: usize = machine::cap::PARTS_PER_WANT_MAX;
 
-/// Tokens in a worker's hands: spent or put back before it goes on.
+/// Tokens that a worker has taken. It must spend them or put them back before it continues.
 #[derive(Debug)]
 pub struct TakenTokens(TokenSource);
 
-/// Where tokens were taken. A guard keeps that alive without counting references, which workers would fight over.
+/// Where tokens were taken from. A guard keeps the source alive without reference counts, on which workers would
+/// contend.
 #[derive(Debug)]
 enum TokenSource {
     Allowance { holdings: Guard<Arc<Vec<Arc<Holding>>>>, place: usize, cost: u64 },
     Share { share: Guard<Option<Arc<LocalShare>>>, step: ShareWithdrawal },
 }
 
-/// A standing share that a node holds, for people and checkers.
+/// A standing share that a node holds, for display and for checkers.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct HeldShare {
-    /// Its number.
+    /// The share's id.
     pub share: AllowanceId,
-    /// Of which of the node's tenancies.
+    /// The number of the tenancy in which it was granted.
     pub tenancy: u32,
-    /// The most that it can hold.
+    /// The share's capacity in tokens.
     pub burst: u64,
     /// Tokens that can be spent now.
     pub level: u64,
@@ -119,20 +120,20 @@ pub struct HeldShare {
     pub used: u64,
 }
 
-/// Spends one request's cost of each of its limits: of all of them, or of none. No lock; no allocation for up to eight
+/// Spends one request's cost from all of its limits, or from none. Takes no lock, and does not allocate for up to eight
 /// limits.
 ///
-/// `now_us` is read from CLOCK_BOOTTIME after the request has started, never from a cache: after a pause, a worker can
-/// run before the thread that refreshes a cache, and would spend what has expired.
+/// Read `now_us` from CLOCK_BOOTTIME after the request has started, never from a cache. After a pause, a worker can run
+/// before the thread that refreshes the cache, and would spend expired tokens.
 ///
-/// Only what had arrived by `now_us` is spent. A worker can be stopped after it has read the clock; an allowance that
-/// arrives meanwhile may be past its end already, which the old reading does not show. The answer is then
+/// Only tokens that had arrived by `now_us` are spent. A worker can be paused after reading the clock, and an allowance
+/// that arrives meanwhile may already have expired, which the old reading does not show. The result is then
 /// [`TokenResult::Dry`], and the caller reads the clock again.
 pub fn admit(parts: &[(Arc<Slot>, u64)], now_us: u64) -> TokenResult {
     admit_arrived(parts, now_us, now_us)
 }
 
-/// The same with another bound on when tokens arrived: for simulations that show why it is needed.
+/// Like `admit` with a different bound on the arrival time, for simulations that show why the bound is needed.
 pub fn admit_arrived(parts: &[(Arc<Slot>, u64)], now_us: u64, arrived_us: u64) -> TokenResult {
     let mut taken: SmallVec<[TakenTokens; PARTS_INLINE]> = SmallVec::new();
     for (slot, cost) in parts {
@@ -149,8 +150,8 @@ pub fn admit_arrived(parts: &[(Arc<Slot>, u64)], now_us: u64, arrived_us: u64) -
     TokenResult::Admitted { at_us: now_us }
 }
 
-/// One limit that is known to be used up refuses the request, whichever of them was found dry first: waiting for the
-/// others would not help.
+/// Rejects the request if any of its limits is known to be exhausted, whichever limit was found dry first. Waiting for
+/// the others would not help.
 #[cold]
 pub(super) fn verdict_without_tokens(parts: &[(Arc<Slot>, u64)], now_us: u64) -> TokenResult {
     let retry_us = parts.iter().filter_map(|(slot, cost)| slot.refused_us(*cost, now_us)).max();
@@ -173,14 +174,14 @@ impl Slot {
         }
     }
 
-    /// Which bucket.
+    /// The bucket's id.
     #[must_use]
     pub const fn id(&self) -> &BucketId {
         &self.id
     }
 
-    /// Tokens that are left as far as this node can tell, for the `RateLimit` header: what it holds, and what no node held
-    /// when the cluster last answered. Others may have taken of that since, and time may have added to it.
+    /// An estimate of the remaining tokens, for the `RateLimit` header: this node's tokens, plus those that no node
+    /// held at the cluster's last reply. Other nodes may have taken some since, and the refill may have added some.
     #[must_use]
     pub fn outlook(&self, now_us: u64) -> u64 {
         let held = self.remaining(now_us).saturating_add(self.share_level(now_us));
@@ -188,13 +189,13 @@ impl Slot {
         known.min(self.burst.load(Ordering::Relaxed))
     }
 
-    /// Tokens of allowances that could be spent here at this instant.
+    /// Tokens that can be spent from allowances at `now_us`.
     #[must_use]
     pub fn remaining(&self, now_us: u64) -> u64 {
         self.holdings.load().iter().filter(|holding| now_us < holding.deadline_us).map(|holding| holding.left()).sum()
     }
 
-    /// Tokens of the standing share, if there is one.
+    /// Tokens in the standing share; 0 if there is none.
     pub(super) fn share_level(&self, now_us: u64) -> u64 {
         self.share.load().as_ref().map_or(0, |share| share.level(now_us))
     }
@@ -208,7 +209,7 @@ impl Slot {
         Some(HeldShare { share: id, tenancy, burst, level, used })
     }
 
-    /// What the node holds of the bucket in allowances, the first to end first.
+    /// The node's allowances for this bucket, earliest expiry first.
     #[must_use]
     pub fn held(&self) -> Vec<HeldAllowance> {
         let held = |holding: &Arc<Holding>| HeldAllowance {
@@ -220,25 +221,26 @@ impl Slot {
         self.holdings.load().iter().map(held).collect()
     }
 
-    /// How long a request of this cost is refused from memory; `None` if it is not.
+    /// Microseconds for which a request of this cost is still rejected locally; `None` if it is not.
     pub(super) fn refused_us(&self, cost: u64, now_us: u64) -> Option<u64> {
         let is_dry = || self.remaining(now_us) < cost && self.share_level(now_us) < cost;
         let refused_us = self.used_up_until_us(cost).saturating_sub(now_us);
         (refused_us > 0 && is_dry()).then_some(refused_us)
     }
 
-    /// Until when the cluster is known to have no such number of tokens; 0 if it may have them.
+    /// The time until which the cluster is known to lack the tokens for this cost; 0 if it may have them.
     pub(super) fn used_up_until_us(&self, cost: u64) -> u64 {
         let until_us = self.refused_until_us.load(Ordering::Acquire);
         if self.needed(cost) < self.refused_cost.load(Ordering::Relaxed) { 0 } else { until_us }
     }
 
-    /// What must be there for a request of this cost: with what is owed, which is paid first. But no bucket has more than its burst.
+    /// Tokens needed for a request of this cost, including owed tokens, which are paid first. Owed tokens never raise
+    /// it above the burst.
     pub(super) fn needed(&self, cost: u64) -> u64 {
         cost.saturating_add(self.owed()).min(self.burst.load(Ordering::Relaxed).max(cost))
     }
 
-    /// The cluster has refused so many tokens.
+    /// Caches the cluster's denial of `cost` tokens.
     pub(super) fn refuse(&self, cost: u64, until_us: u64) {
         self.refused_cost.store(cost, Ordering::Relaxed);
         self.refused_until_us.store(until_us, Ordering::Release);
@@ -250,7 +252,7 @@ impl Slot {
         self.take(cost, now_us, now_us)
     }
 
-    /// Takes tokens for a call whose cost is not known yet. What is owed is paid first.
+    /// Takes tokens for a call whose cost is not known yet. Owed tokens are paid first.
     pub(super) fn reserve(&self, tokens: u64, now_us: u64, arrived_us: u64) -> Option<ReservationSource> {
         if self.owed.load(Ordering::Relaxed) > 0 {
             self.pay(now_us, arrived_us);
@@ -260,7 +262,7 @@ impl Slot {
         if let Some(holding) = holdings.iter().find(|holding| lasts(holding) && holding.reserve(tokens)) {
             return Some(ReservationSource::Allowance(Arc::clone(holding)));
         }
-        // The order is that of `take`.
+        // Check the lease before the share, as in `take`.
         if !self.lease.is_valid(now_us) {
             return None;
         }
@@ -269,37 +271,37 @@ impl Slot {
         it.reserve(tokens, now_us).then(|| ReservationSource::Share(Arc::clone(it)))
     }
 
-    /// Tokens that calls have cost beyond what they had reserved, and that nothing has paid yet.
+    /// Unpaid tokens that calls cost beyond their reservations.
     #[must_use]
     pub fn owed(&self) -> u64 {
         self.owed.load(Ordering::Relaxed)
     }
 
-    /// Tokens that calls in flight have reserved here, as far as they are of what can still be spent.
+    /// Tokens that calls in flight have reserved from the allowances and the share still in this slot.
     #[must_use]
     pub fn reserved(&self) -> u64 {
         let of_allowances: u64 = self.holdings.load().iter().map(|holding| holding.reserved()).sum();
         of_allowances.saturating_add(self.share.load().as_ref().map_or(0, |share| share.reserved()))
     }
 
-    /// Tokens that requests have spent here and that the cluster still counts as held.
+    /// Tokens spent here that the cluster still counts as held.
     pub(super) fn unreported(&self) -> u64 {
         let of_allowances: u64 = self.holdings.load().iter().map(|holding| holding.unreported()).sum();
         of_allowances.saturating_add(self.share.load().as_ref().map_or(0, |share| share.spent()))
     }
 
-    /// A call has cost more than it had reserved.
+    /// Records a call's cost beyond its reservation, and pays as much of it as possible.
     pub(super) fn owe(&self, tokens: u64, now_us: u64) {
         self.owed.fetch_add(tokens, Ordering::AcqRel);
         self.pay(now_us, now_us);
     }
 
-    /// Nothing is owed any more: its limit is gone.
+    /// Clears the owed tokens, because the limit was deleted.
     pub(super) fn forgive(&self) {
         self.owed.store(0, Ordering::Release);
     }
 
-    /// Takes what is owed out of what the node holds, as far as it goes.
+    /// Pays owed tokens from those that the node holds, as far as they last.
     pub(super) fn pay(&self, now_us: u64, arrived_us: u64) {
         let mut owed = self.owed.swap(0, Ordering::AcqRel);
         for holding in self.holdings.load().iter() {
@@ -317,7 +319,7 @@ impl Slot {
         }
     }
 
-    /// Takes what is owed out of an allowance that has just arrived, before anyone spends of it.
+    /// Pays owed tokens from an allowance that has just arrived, before any request can spend it.
     pub(super) fn pay_from(&self, holding: &Holding) {
         let owed = self.owed.swap(0, Ordering::AcqRel);
         let rest = if owed > 0 { owed.saturating_sub(holding.pay(owed)) } else { 0 };
@@ -326,7 +328,7 @@ impl Slot {
         }
     }
 
-    /// Adds tokens to whatever the node holds now, as if a call that has ended long ago could return them there: for simulations
+    /// Adds tokens to whatever the node holds now, as if an old call could return its tokens there. For simulations
     /// that show why that is wrong.
     pub fn give(&self, tokens: u64, now_us: u64) {
         let holdings = self.holdings.load();
@@ -343,8 +345,8 @@ impl Slot {
         if let Some(place) = holdings.iter().position(|holding| lasts(holding) && holding.take(cost)) {
             return Some(TakenTokens(TokenSource::Allowance { holdings, place, cost }));
         }
-        // First the lease, by the clock that was read before it, and then the share. A lease that is renewed after shares
-        // have ended comes into force only when they are gone from here.
+        // Check the lease first, using the earlier clock reading, and only then load the share. A lease renewed after
+        // shares have ended takes effect only once they are removed from the slot.
         if !self.lease.is_valid(now_us) {
             return None;
         }
@@ -356,7 +358,7 @@ impl Slot {
 }
 
 impl TakenTokens {
-    /// The tokens are an admitted request's.
+    /// Records the tokens as spent by an admitted request.
     pub fn spend(&self) {
         if let TokenSource::Allowance { holdings, place, cost } = &self.0
             && let Some(holding) = holdings.get(*place)
@@ -365,7 +367,7 @@ impl TakenTokens {
         }
     }
 
-    /// The same as [`TakenTokens::put_back`], of a share by subtracting: for simulations that show why that is wrong.
+    /// Like [`TakenTokens::put_back`], but subtracts from a share. For simulations that show why that is wrong.
     pub fn subtract(&self) {
         match &self.0 {
             TokenSource::Allowance { .. } => self.put_back(),
@@ -377,7 +379,7 @@ impl TakenTokens {
         }
     }
 
-    /// Another limit has refused the request.
+    /// Puts the tokens back, because another limit had none for the request.
     pub fn put_back(&self) {
         match &self.0 {
             TokenSource::Allowance { holdings, place, cost } => {
@@ -408,7 +410,7 @@ impl Holding {
         }
     }
 
-    /// Tokens of admitted requests.
+    /// Tokens spent by admitted requests.
     pub(super) fn spent(&self) -> u64 {
         self.spent.load(Ordering::Acquire)
     }
@@ -418,7 +420,7 @@ impl Holding {
         u64::try_from(self.remaining.load(Ordering::Relaxed)).unwrap_or(0)
     }
 
-    /// Of those, what the cluster has not been told.
+    /// Spent tokens that the cluster has not yet acknowledged.
     pub(super) fn unreported(&self) -> u64 {
         self.spent().saturating_sub(self.reported.load(Ordering::Relaxed))
     }
@@ -438,7 +440,7 @@ impl Holding {
 
     /// Takes tokens for a call whose cost is not known yet: [`Holding::settle`] must follow.
     fn reserve(&self, tokens: u64) -> bool {
-        // Noted first: who closes the holding in between sees the reservation, or else this finds it closed.
+        // Record the reservation first. A concurrent close then sees it, or else `take` finds the holding closed.
         self.reserved.fetch_add(tokens, Ordering::AcqRel);
         let is_taken = self.take(tokens);
         if !is_taken {
@@ -447,8 +449,8 @@ impl Holding {
         is_taken
     }
 
-    /// Ends a reservation of so many tokens, of which `spent` were used. The others can be spent again; if the holding is closed,
-    /// [`Holding::returned`] counts them.
+    /// Ends a reservation of `tokens`, of which `spent` were used. The rest can be spent again or, if the holding is
+    /// closed, is counted by [`Holding::returned`].
     #[inline]
     pub(super) fn settle(&self, tokens: u64, spent: u64) {
         self.spent.fetch_add(spent, Ordering::AcqRel);
@@ -457,7 +459,7 @@ impl Holding {
         self.reserved.fetch_sub(tokens, Ordering::AcqRel);
     }
 
-    /// Takes as many tokens as there are, up to so many, as if a request had spent them.
+    /// Spends up to `tokens` of the available tokens, as a request would, and returns how many.
     fn pay(&self, tokens: u64) -> u64 {
         let there = self.left().min(tokens);
         if there == 0 || !self.take(there) {
@@ -467,25 +469,26 @@ impl Holding {
         there
     }
 
-    /// Tokens that calls in flight have reserved of it.
+    /// Tokens reserved by calls in flight.
     pub(super) fn reserved(&self) -> u64 {
         self.reserved.load(Ordering::Acquire)
     }
 
-    /// Whether a call in flight has reserved tokens of it.
+    /// Whether a call in flight has reserved tokens from the holding.
     pub(super) fn is_reserved(&self) -> bool {
         self.reserved() > 0
     }
 
-    /// Of a closed holding: tokens that came back after it was closed.
+    /// Tokens returned to a closed holding after its close.
     pub(super) fn returned(&self) -> u64 {
         u64::try_from(self.remaining.load(Ordering::Acquire).saturating_sub(CLOSED)).unwrap_or(0)
     }
 
-    /// Ends spending for good and says how much was spent at the most: tokens that a worker has in its hands count as
-    /// spent, whether it puts them back or not.
+    /// Permanently stops spending, and returns an upper bound on the tokens spent. Tokens that a worker has taken count
+    /// as spent, even if it later puts them back.
     ///
-    /// INVARIANT: never less than what is admitted of it, before or after (watched by `workers_and_refresher_at_once`).
+    /// INVARIANT: the result is never less than the tokens admitted from this holding, before or after the close
+    /// (checked by `workers_and_refresher_at_once`).
     pub(super) fn close(&self) -> u64 {
         let left = self.remaining.swap(CLOSED, Ordering::AcqRel);
         self.granted.saturating_sub(u64::try_from(left).unwrap_or(0))

@@ -1,26 +1,26 @@
-//! Request fields that the upstream must not receive from a client: fields of one connection, and fields with which a
-//! client could claim another identity, or another request than the one that was judged. Gateways, CDNs and frameworks
-//! each have their own names for these claims. An upstream that trusts such a field would trust every client that sends
-//! it. A field that carries its own proof (a signed token) is no claim.
+//! Request headers that the upstream must not receive from a client: hop-by-hop headers, and headers with which a
+//! client could claim another identity, or another request than the one that was authorized. Gateways, CDNs and
+//! frameworks each have their own names for these claims. An upstream that trusts such a header would trust every
+//! client that sends it. A header that carries its own proof (a signed token) is not a claim.
 
 use http::HeaderName;
 
-/// Who may send a field.
+/// The senders from which a header is accepted.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum AllowedSender {
-    /// Neither clients nor proxies: it is for this connection alone, or would make the upstream see another request
-    /// than the one that was judged.
+    /// Neither clients nor proxies: the header is hop-by-hop, or would make the upstream see another request than the
+    /// one that was authorized.
     Neither,
-    /// This gateway, or a trusted proxy before it.
+    /// This gateway, or a trusted proxy in front of it.
     Proxies,
     /// Clients and proxies.
     Both,
 }
 use AllowedSender::{Both, Neither, Proxies};
 
-/// In alphabetical order. A name that ends with `*` stands for all names that begin with it. A field whose name is
-/// written with underscores is dropped from every sender: many upstreams read `_` as `-`, and a proxy that sets the
-/// field does not remove this second spelling.
+/// In alphabetical order. A trailing `*` matches all names with that prefix. A header whose name is spelled with
+/// underscores is dropped from every sender: many upstreams read `_` as `-`, and a proxy that sets the header does not
+/// remove this second spelling.
 ///
 /// Sources: what nginx, Envoy, Kong, APISIX, Traefik, oauth2-proxy, Authelia, IIS and ASP.NET Core, Next.js, Rack and
 /// the CDNs document; what `request-ip`, `ipware`, gin and the usual `getClientIp` of Java look for; RFC 7239 and 9440.
@@ -53,7 +53,8 @@ static CLAIMS: &[(&str, AllowedSender)] = &[
     ("http2-settings", Neither),
     ("incap-client-ip", Proxies),
     ("keep-alive", Neither),
-    // Under CGI, `Proxy` becomes `HTTP_PROXY`: a proxy of the attacker's for whatever the upstream asks for.
+    // Under CGI, `Proxy` becomes `HTTP_PROXY`, which would send the upstream's own requests through the attacker's
+    // proxy.
     ("proxy", Neither),
     ("proxy-*", Neither),
     ("remote-addr", Proxies),
@@ -136,7 +137,7 @@ static CLAIMS: &[(&str, AllowedSender)] = &[
     ("x-webauth-*", Proxies),
 ];
 
-/// Whether a field of a request is dropped, by whether a trusted proxy sent it.
+/// Whether a request header must be dropped. `is_trusted` says whether a trusted proxy sent it.
 pub(super) fn is_disbelieved(name: &HeaderName, is_trusted: bool) -> bool {
     match sender(name.as_str().as_bytes()) {
         None => false,
@@ -146,7 +147,7 @@ pub(super) fn is_disbelieved(name: &HeaderName, is_trusted: bool) -> bool {
     }
 }
 
-/// Whether only this gateway, or a trusted proxy before it, may say this.
+/// Whether only this gateway, or a trusted proxy in front of it, may set this header.
 pub(super) fn is_of_proxies(name: &HeaderName) -> bool {
     sender(name.as_str().as_bytes()) == Some(Proxies)
 }
@@ -167,7 +168,7 @@ fn is_meant(name: &[u8], claim: &[u8]) -> bool {
     }
 }
 
-/// The claims that begin alike, so that one look at this table is all that most names cost.
+/// The claims with the same initial letter. For most names, one lookup in this table is the only cost.
 #[derive(Clone, Copy)]
 struct ClaimGroup {
     /// A bit for each length that a name of the group can have.
@@ -178,7 +179,7 @@ struct ClaimGroup {
 
 static GROUPS: [ClaimGroup; 64] = groups();
 
-/// By the first letter; of names in `x-`, by the one after that.
+/// The group of a name: by its first letter, or by the first letter after `x-`.
 const fn group_of(name: &[u8]) -> usize {
     match name {
         [b'x', b'-' | b'_', letter, ..] => 32 + (*letter & 31) as usize,
@@ -191,7 +192,7 @@ const fn length_bit(length: usize) -> u32 {
     if length < 63 { length as u32 } else { 63 }
 }
 
-/// Whether a name is the same as one with hyphens. Underscores count as hyphens: some upstreams read them so.
+/// Whether `name` equals the hyphenated `plain`. Underscores count as hyphens, since some upstreams read them that way.
 pub(super) fn same(name: &[u8], plain: &[u8]) -> bool {
     name.len() == plain.len()
         && name.iter().zip(plain).all(|(one, other)| one == other || (*one == b'_' && *other == b'-'))

@@ -1,16 +1,16 @@
-//! Where a request came from, and the id that it keeps: what a trusted proxy says is believed.
+//! Takes the client address and the request id from the headers of trusted proxies.
 
 use super::{FORWARDED_FOR, REQUEST_ID};
 use http::{HeaderMap, HeaderValue};
 use smallvec::SmallVec;
 use std::net::IpAddr;
 
-/// Bytes of a request id that is kept.
+/// Maximum length of a request id that is kept.
 const REQUEST_ID_BYTES_MAX: usize = 128;
-/// Addresses of `X-Forwarded-For` that are looked at.
+/// Maximum addresses of `X-Forwarded-For` that are checked.
 const HOPS_MAX: usize = 32;
 
-/// Where a request came from: the last address that no trusted proxy has.
+/// The client's address: the last address in the chain that is not a trusted proxy.
 pub(crate) fn client_address(headers: &HeaderMap, peer: IpAddr, is_trusted: impl Fn(IpAddr) -> bool) -> IpAddr {
     let mut client = peer;
     if !is_trusted(peer) {
@@ -20,7 +20,7 @@ pub(crate) fn client_address(headers: &HeaderMap, peer: IpAddr, is_trusted: impl
     for value in headers.get_all(FORWARDED_FOR) {
         for hop in value.to_str().unwrap_or_default().split(',') {
             let Some(address) = address(hop.trim()) else {
-                // What stands before something unreadable cannot be told apart from an invention.
+                // Entries before an unparsable one could be forged.
                 hops.clear();
                 continue;
             };
@@ -36,7 +36,7 @@ pub(crate) fn client_address(headers: &HeaderMap, peer: IpAddr, is_trusted: impl
     client
 }
 
-/// `192.0.2.1`, `2001:db8::1`, `[2001:db8::1]:443`, `192.0.2.1:443`.
+/// Parses `192.0.2.1`, `2001:db8::1`, `[2001:db8::1]:443` or `192.0.2.1:443`.
 fn address(text: &str) -> Option<IpAddr> {
     let address =
         text.parse::<IpAddr>().ok().or_else(|| text.parse::<std::net::SocketAddr>().ok().map(|both| both.ip()));
@@ -45,7 +45,7 @@ fn address(text: &str) -> Option<IpAddr> {
         .map(|address: IpAddr| address.to_canonical())
 }
 
-/// The id that a trusted proxy gave the request, if it can be kept.
+/// The id that a trusted proxy gave the request, if it is valid.
 pub(crate) fn kept_request_id(headers: &HeaderMap) -> Option<HeaderValue> {
     let value = headers.get(REQUEST_ID)?;
     let is_fine = (1..=REQUEST_ID_BYTES_MAX).contains(&value.len())

@@ -1,23 +1,23 @@
-//! Fields that the gateway adds to a message. Where the message leaves over HTTP/1 and nothing reads them any more, they are
-//! written as lines at once, which needs neither a hash nor an allocation.
+//! Headers that the gateway adds to a message. If the message leaves over HTTP/1 and no later stage reads them, they
+//! are serialized directly as lines, which needs neither hashing nor allocation.
 
 use super::unique;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use strict_http::http1::write::{write_field, write_line};
 
-/// Where the gateway's own fields go. Its methods are inlined, so that names are copied as constants.
+/// The destination of the gateway's own headers. The methods are inlined, so that names are copied as constants.
 pub(crate) enum OwnFields<'h> {
-    /// Among the other fields.
+    /// The message's header map.
     Map(&'h mut HeaderMap),
-    /// Beside them.
+    /// Serialized lines, sent in addition to the map.
     ///
-    /// INVARIANT: the message has no other field of a name that is set here: `what_is_forwarded_is_what_was_judged`,
+    /// INVARIANT: the message has no other header with a name that is set here: `what_is_forwarded_is_what_was_judged`,
     /// `an_upstream_does_not_speak_for_the_gateway`.
     Lines(&'h mut Vec<u8>),
 }
 
 impl OwnFields<'_> {
-    /// Sets a field, in place of others of its name.
+    /// Sets a header, replacing others of the same name.
     #[inline(always)]
     pub(crate) fn set(&mut self, name: HeaderName, value: &HeaderValue) {
         match self {
@@ -26,7 +26,7 @@ impl OwnFields<'_> {
         }
     }
 
-    /// Adds a field behind others of its name.
+    /// Appends a header after others of the same name.
     #[inline(always)]
     pub(crate) fn add(&mut self, name: HeaderName, value: &HeaderValue) {
         match self {
@@ -35,7 +35,7 @@ impl OwnFields<'_> {
         }
     }
 
-    /// Sets a field to a text that the gateway has made for this message. The text must hold no control character.
+    /// Sets a header to text that the gateway generated for this message. The text must contain no control characters.
     #[inline(always)]
     pub(crate) fn set_text(&mut self, name: HeaderName, text: &[u8]) {
         debug_assert!(HeaderValue::from_bytes(text).is_ok());

@@ -1,4 +1,4 @@
-//! Towards the client: what of an answer goes on, and what the gateway adds to every response.
+//! Response headers: which of the upstream's are passed to the client, and which the gateway adds to every response.
 
 use super::{KEY_EXPIRES, NODE, Names, OwnFields, REQUEST_ID, is_of_connection, named_by_connection, remove, trailers};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
@@ -6,13 +6,13 @@ use jiff::Timestamp;
 use machine::Wall;
 use strict_http::http1::{answer::FieldLines, is_named};
 
-/// Whether [`pass_fields`] can do for an answer all that [`clean_answer`] would.
+/// Whether the fast path [`pass_fields`] is equivalent to [`clean_answer`] for this response.
 pub(crate) fn may_pass(status: StatusCode, fields: &FieldLines) -> bool {
     has_body(status) && !fields.iter().any(|(name, value)| says_more(name, value))
 }
 
-/// Writes the fields of an answer that the client gets, without those that the gateway replaces, and without the length,
-/// which is written with the body. Returns whether `Date` is among them.
+/// Writes the response headers that the client gets. Omits those that the gateway replaces, and `Content-Length`, which
+/// is written with the body. Returns whether `Date` is among them.
 pub(crate) fn pass_fields(fields: &FieldLines, is_replaced: impl Fn(&[u8]) -> bool, lines: &mut Vec<u8>) -> bool {
     let mut has_date = false;
     fields.write(lines, |name| {
@@ -23,28 +23,28 @@ pub(crate) fn pass_fields(fields: &FieldLines, is_replaced: impl Fn(&[u8]) -> bo
     has_date
 }
 
-/// Whether the length that an answer says is that of a body.
+/// Whether the response's `Content-Length` describes a body that follows.
 fn has_body(status: StatusCode) -> bool {
     !status.is_informational() && status != StatusCode::NOT_MODIFIED
 }
 
-/// Whether a field has a say in what becomes of others: [`clean_answer`] reads those.
+/// Whether a header affects how other headers are handled. Such headers need [`clean_answer`].
 fn says_more(name: &[u8], value: &[u8]) -> bool {
     let is_usual = |option: &[u8]| option.eq_ignore_ascii_case(b"keep-alive") || option.eq_ignore_ascii_case(b"close");
     is_named(name, b"trailer") || (is_named(name, b"connection") && !is_usual(value))
 }
 
-/// Whether a field is never passed on: it is for one connection, or the gateway alone may say it.
+/// Whether a header is never passed on: it is hop-by-hop, or reserved for the gateway.
 fn is_ours_or_of_connection(name: &[u8]) -> bool {
     const OURS: &[u8; 10] = b"x-quorate-";
     is_of_connection(name) || name.get(..OURS.len()).is_some_and(|begin| is_named(begin, OURS))
 }
 
-/// Makes the head of an upstream's answer what the client may see, or says why it cannot be passed on.
+/// Cleans an upstream's response head for the client, or returns why it cannot be passed on.
 ///
-/// One length is left of several: the client reads the body by what it is told, and not as the gateway did.
+/// Repeated lengths are reduced to one: the client frames the body by the headers it gets, not the way the gateway did.
 pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), &'static str> {
-    // Each side speaks its own version (RFC 9112, 2.3): hyper takes this one for the client's.
+    // Each hop uses its own HTTP version (RFC 9112, 2.3), and hyper would use this one towards the client.
     *response.version_mut() = Version::HTTP_11;
     let has_length = response.status() != StatusCode::NO_CONTENT;
     let headers = response.headers_mut();
@@ -62,7 +62,7 @@ pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), &'static
             header::TRANSFER_ENCODING => {
                 codings += 1;
                 if codings > 1 || !value.as_bytes().trim_ascii().eq_ignore_ascii_case(b"chunked") {
-                    // No other was asked for, and the client would get it undecoded and unannounced.
+                    // No other coding was requested, and the client would get it undecoded and unannounced.
                     return Err("answer-transfer-encoding");
                 }
             }
@@ -88,7 +88,7 @@ pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), &'static
     Ok(())
 }
 
-/// The one length that is said several times.
+/// The value of a repeated `Content-Length`, if all values are the same number.
 fn repeated_length(headers: &HeaderMap) -> Option<HeaderValue> {
     let values = headers.get_all(header::CONTENT_LENGTH).iter();
     let mut lengths = values.flat_map(|value| value.as_bytes().split(|byte| *byte == b',')).map(<[u8]>::trim_ascii);
@@ -97,7 +97,7 @@ fn repeated_length(headers: &HeaderMap) -> Option<HeaderValue> {
     (is_number && lengths.all(|length| length == first)).then(|| HeaderValue::from_bytes(first).ok())?
 }
 
-/// Adds what every response of the gateway carries.
+/// Adds the headers that every response of the gateway carries.
 pub(crate) fn add_ours(ours: &mut OwnFields<'_>, request_id: &[u8], node: Option<&HeaderValue>) {
     ours.set_text(REQUEST_ID, request_id);
     if let Some(node) = node {
@@ -105,7 +105,7 @@ pub(crate) fn add_ours(ours: &mut OwnFields<'_>, request_id: &[u8], node: Option
     }
 }
 
-/// Tells the caller until when its key is good, as HTTP writes dates.
+/// Tells the caller when its key expires, as an HTTP date.
 pub(crate) fn warn_of_end(headers: &mut HeaderMap, end: Wall) {
     let time = i64::try_from(end.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let text = time.map(|time| time.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
@@ -145,7 +145,7 @@ mod tests {
         );
     }
 
-    /// Whatever an upstream says: a client gets the same fields, whether they were read or not.
+    /// For any response, the client gets the same headers whether or not they were parsed into a map.
     #[test]
     fn fields_that_pass_are_those_that_are_left_of_all() {
         let all = [

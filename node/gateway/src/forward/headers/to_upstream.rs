@@ -1,4 +1,4 @@
-//! Towards the upstream: what of a request goes on, and what is added that the upstream may rely on.
+//! Request headers: which of the client's are passed to the upstream, and which are added for the upstream to rely on.
 
 use super::{
     API_KEY, CONSUMER, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, Names, OwnFields, REQUEST_ID, SUBJECT, Trace,
@@ -10,41 +10,42 @@ use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use resources::{key_header, key_header::KeyHeader};
 use std::borrow::Cow;
 
-/// What the subject of a token may hold and a header may not, or not without doubt.
+/// Characters that a token's subject may contain but that are invalid or ambiguous in a header.
 const NOT_IN_SUBJECT: &AsciiSet = &CONTROLS.add(b' ').add(b'%').add(b'"').add(b',');
 
-/// What is said to the upstream of a request.
+/// The facts about a request that the upstream is told.
 pub(crate) struct ForwardedRequest<'a> {
-    /// Whether the other side of the connection may say where a request came from.
+    /// Whether the peer is trusted to report where a request came from.
     pub(crate) is_trusted: bool,
     pub(crate) peer: &'a HeaderValue,
     pub(crate) scheme: &'static str,
-    /// In which the request came.
+    /// The HTTP version of the client's request.
     pub(crate) version: Version,
-    /// As the client named the host, port included.
+    /// The host as the client named it, including the port.
     pub(crate) host: &'a HeaderValue,
     pub(crate) credential: CredentialPlace<'a>,
-    /// Where else credentials of the route may stand.
+    /// Other headers that may carry credentials on this route.
     pub(crate) key_headers: &'a [KeyHeader],
     pub(crate) caller: Option<&'a Caller>,
     pub(crate) request_id: &'a [u8],
     pub(crate) trace: &'a Trace,
 }
 
-/// What one look at the fields of a request found: nearly always nothing, and then nothing is searched for again.
+/// The result of one pass over the request headers. It nearly always finds nothing, and then no further lookups are
+/// needed.
 #[derive(Default)]
 struct FieldScan {
-    /// What does not go on.
+    /// Headers to remove.
     unwanted: Names,
     has_api_key: bool,
     has_authorization: bool,
     has_connection: bool,
     has_expect: bool,
-    /// What the gateway says itself, but a trusted proxy or the client has said too.
+    /// Whether a trusted proxy or the client sent a header that the gateway also sets.
     has_ours: bool,
-    /// What a trusted proxy may say, of whom the request comes from.
+    /// Whether a trusted proxy sent an `X-Forwarded-*` header.
     has_forwarded: bool,
-    /// Whether the host stands there as it was judged.
+    /// Whether `Host` equals the host that was authorized.
     has_host: bool,
     has_tracestate: bool,
     has_trailer: bool,
@@ -84,8 +85,8 @@ impl FieldScan {
     }
 }
 
-/// Makes the header of a request what the upstream may see. What the gateway says itself is written into `lines`, if there are
-/// any, as HTTP/1 has it: it costs less there, and nothing can look at it or change it any more.
+/// Prepares the request headers for the upstream. If `lines` is given, the gateway's own headers are serialized into it
+/// in HTTP/1 form. That is cheaper, but later stages cannot read or change them.
 pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>, facts: ForwardedRequest<'_>) {
     let scan = FieldScan::at(headers, facts.host, facts.is_trusted);
     remove(headers, &scan.unwanted);
@@ -94,7 +95,7 @@ pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>,
         join_cookies(headers);
     }
     if scan.has_expect {
-        // It was for this gateway, which has decided to take the body.
+        // `Expect` was meant for this gateway, which has decided to accept the body.
         headers.remove(header::EXPECT);
     }
     if scan.takes_trailers {
@@ -108,7 +109,7 @@ pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>,
     if scan.has_tracestate && !facts.trace.continues {
         headers.remove(TRACESTATE);
     }
-    // `Connection` may have named it.
+    // `Connection` may have listed `Host`.
     if !scan.has_host || scan.has_connection {
         headers.insert(header::HOST, facts.host.clone());
     }
@@ -136,8 +137,8 @@ pub(crate) fn for_upstream(headers: &mut HeaderMap, lines: Option<&mut Vec<u8>>,
     }
 }
 
-/// Says how long the body is, or that it comes in chunks. An empty one where the method expects a body has a length of 0:
-/// user agents send it (RFC 9110, 8.6), but HTTP/2 can do without, and some servers answer 411 if there is none.
+/// Sets the body framing: a length or chunked. An empty body gets a length of 0 if the method expects a body. User
+/// agents send that (RFC 9110, 8.6), but HTTP/2 can omit it, and some servers respond with 411 if it is missing.
 pub(crate) fn frame_body(headers: &mut HeaderMap, method: &Method, is_empty: bool) {
     let says_length = |headers: &HeaderMap| headers.contains_key(header::CONTENT_LENGTH);
     if is_empty {
@@ -145,12 +146,13 @@ pub(crate) fn frame_body(headers: &mut HeaderMap, method: &Method, is_empty: boo
             headers.insert(header::CONTENT_LENGTH, HeaderValue::from_static("0"));
         }
     } else if !says_length(headers) {
-        // Said here, because hyper would leave out the body of a GET.
+        // Set explicitly, because hyper would omit the body of a GET.
         headers.insert(header::TRANSFER_ENCODING, HeaderValue::from_static("chunked"));
     }
 }
 
-/// Counts this hop where the client bounds them (RFC 9110, 7.6.2). False if this is the last one, which has to answer.
+/// Decrements `Max-Forwards` of an OPTIONS request (RFC 9110, 7.6.2). Returns false if this is the last hop, which must
+/// respond itself.
 pub(crate) fn count_hop(headers: &mut HeaderMap, method: &Method) -> bool {
     if *method != Method::OPTIONS {
         return true;
@@ -164,7 +166,7 @@ pub(crate) fn count_hop(headers: &mut HeaderMap, method: &Method) -> bool {
     true
 }
 
-/// How the request came here (RFC 9110, 7.6.3), under a name that tells nothing of the network.
+/// The `Via` value (RFC 9110, 7.6.3), with a pseudonym that reveals nothing about the network.
 fn via(version: Version) -> HeaderValue {
     match version {
         Version::HTTP_2 => const { HeaderValue::from_static("2.0 quorate") },
@@ -173,14 +175,15 @@ fn via(version: Version) -> HeaderValue {
     }
 }
 
-/// Whether the client takes trailers: it must have said so before an upstream may send any.
+/// Whether the client accepts trailers. It must say so before an upstream may send any.
 fn takes_trailers(headers: &HeaderMap) -> bool {
     headers.get_all(header::TE).iter().any(|value| {
         value.as_bytes().split(|byte| *byte == b',').any(|coding| coding.trim_ascii().eq_ignore_ascii_case(b"trailers"))
     })
 }
 
-/// Browsers send each cookie as a field of its own over HTTP/2. HTTP/1.1 has one field for all (RFC 9113, 8.2.3).
+/// Joins the cookie headers. Browsers send each cookie separately over HTTP/2, but HTTP/1.1 has one header for all (RFC
+/// 9113, 8.2.3).
 fn join_cookies(headers: &mut HeaderMap) {
     let cookies: Vec<&[u8]> = headers.get_all(header::COOKIE).iter().map(HeaderValue::as_bytes).collect();
     if cookies.len() > 1
@@ -190,8 +193,8 @@ fn join_cookies(headers: &mut HeaderMap) {
     }
 }
 
-/// Removes the credential that was accepted, and whatever else is one of our keys or that credential again, in the headers
-/// where keys may stand: who runs the upstream could use it.
+/// Removes the accepted credential. Also removes any copy of it, and any Quorate key, from the other headers that may
+/// carry keys. The upstream's operator could otherwise use them.
 fn remove_credentials(headers: &mut HeaderMap, facts: &ForwardedRequest<'_>, scan: &FieldScan) {
     let (accepted, has_api_key, has_authorization) = match facts.credential {
         CredentialPlace::ApiKey => (headers.remove(API_KEY), false, scan.has_authorization),
@@ -229,15 +232,16 @@ fn remove_keys(headers: &mut HeaderMap, name: &HeaderName, accepted: Option<&Hea
     }
 }
 
-/// Whether one of our keys stands anywhere in a value.
+/// Whether a value contains a Quorate key.
 fn holds_key(value: &[u8]) -> bool {
     let is_delimiter = |byte: &u8| !byte.is_ascii_alphanumeric() && !matches!(byte, b'-' | b'_' | b'.' | b'~');
-    // Searched for first: tokens of other issuers are long, and hold these letters by chance.
+    // Cheap substring search first: tokens of other issuers are long. A match can be accidental, so words are checked
+    // next.
     std::str::from_utf8(value).map_or(true, |text| text.contains(credential::PREFIX))
         && value.split(is_delimiter).any(|word| word.starts_with(credential::PREFIX.as_bytes()))
 }
 
-/// What a trusted proxy said, and the proxy itself.
+/// The `X-Forwarded-For` list from a trusted proxy, with the proxy's own address appended.
 fn appended(headers: &HeaderMap, peer: &HeaderValue) -> HeaderValue {
     let mut list: Vec<u8> = Vec::new();
     for value in headers.get_all(FORWARDED_FOR) {
@@ -267,7 +271,8 @@ mod tests {
         sent_by(&Caller::Consumer(Arc::new(acme)), fields, is_trusted, credential)
     }
 
-    /// The same whether the gateway speaks beside the client's fields or among them.
+    /// The headers sent to the upstream. Asserts that they are the same whether the gateway's own go into lines or into
+    /// the map.
     fn sent_by(caller: &Caller, fields: &[(&str, &str)], is_trusted: bool, credential: CredentialPlace) -> Vec<String> {
         let [among, beside] = [false, true].map(|is_beside| written(caller, fields, is_trusted, credential, is_beside));
         assert_eq!(among, beside);

@@ -1,4 +1,4 @@
-//! W3C Trace Context, version 00: the trace of a request goes on under a new span, or begins here.
+//! W3C Trace Context, version 00: continues a request's trace under a new span, or starts a trace.
 
 use super::unique;
 use access::{FieldsSeen, TRACEPARENT};
@@ -9,34 +9,35 @@ pub(super) const TRACESTATE: HeaderName = HeaderName::from_static("tracestate");
 /// 32 hexadecimal digits.
 type TraceId = [u8; 32];
 
-/// A trace that goes on, or a new one (W3C Trace Context, version 00).
+/// A continued or new trace (W3C Trace Context, version 00).
 pub(crate) struct Trace {
     /// The value of `traceparent` for the upstream.
     pub(crate) parent: [u8; 55],
-    /// Whether it is the client's.
+    /// Whether this continues the client's trace.
     pub(crate) continues: bool,
 }
 
-/// The place of a recorded request in its trace.
+/// The position of a sampled request in its trace.
 pub(crate) struct SpanPlace {
     pub(crate) span: u64,
-    /// The span of the client, in hexadecimal digits, if the trace is the client's.
+    /// The client's span id in hexadecimal digits, if the trace is the client's.
     pub(crate) parent: Option<[u8; 16]>,
 }
 
-/// What a client says of its trace.
+/// The client's parsed `traceparent`.
 struct GivenTrace {
     id: TraceId,
     span: [u8; 16],
     flags: [u8; 2],
 }
 
-/// The flag of a trace that is recorded, and that of one whose id is random (Trace Context, level 2).
+/// The flags for a sampled trace and for a random trace id (Trace Context, level 2).
 const SAMPLED: u8 = 1;
 const RANDOM: u8 = 2;
 
-/// Continues the trace of a request, or begins one. `records` decides whether it is recorded here, by what the client says of that;
-/// none if this gateway records nothing, and then the client's trace goes on as it came.
+/// Continues the trace of a request, or starts one. `records` gets the client's sampled flag and decides whether to
+/// record the request here. It returns `None` if this gateway records no traces, and then the client's trace is passed
+/// on unchanged.
 pub(crate) fn trace(
     headers: &HeaderMap,
     seen: FieldsSeen,
@@ -54,7 +55,7 @@ pub(crate) fn trace(
     let own = random() | 1;
     let (span, flags) = match (recorded, parent) {
         (None, Some(given)) => (given, flags),
-        // Who changes the flag takes the place of the parent.
+        // A participant that changes the sampled flag must become the parent span.
         (Some(recorded), _) => (hex_digits(own), with_sampled(flags, recorded)),
         (None, None) => (hex_digits(own), flags),
     };
@@ -67,7 +68,7 @@ pub(crate) fn trace(
 }
 
 impl Trace {
-    /// Its id, in 32 hexadecimal digits.
+    /// The trace id, in 32 hexadecimal digits.
     pub(crate) fn id(&self) -> &[u8] {
         self.parent.get(3..35).unwrap_or_default()
     }
@@ -80,12 +81,12 @@ impl Trace {
     }
 }
 
-/// The flags that this version knows, as they are sent on.
+/// The flags to send on: only those that this version defines.
 fn with_sampled(flags: [u8; 2], sampled: bool) -> [u8; 2] {
     [b'0', b'0' + (digit(flags) & RANDOM | if sampled { SAMPLED } else { 0 })]
 }
 
-/// The last digit of the flags, which has all that are known.
+/// The last digit of the flags, which holds all known flags.
 const fn digit([_, last]: [u8; 2]) -> u8 {
     match last {
         b'0'..=b'9' => last - b'0',
@@ -107,7 +108,7 @@ fn read_traceparent(text: &[u8]) -> Option<GivenTrace> {
     let (flags, rest) = rest.strip_prefix(b"-")?.split_first_chunk::<2>()?;
     let is_hex = |bytes: &[u8]| bytes.iter().all(|byte| matches!(byte, b'0'..=b'9' | b'a'..=b'f'));
     let is_zero = |bytes: &[u8]| bytes.iter().all(|byte| *byte == b'0');
-    // Later versions may say more after what this one knows; `ff` is no version.
+    // Later versions may append fields. `ff` is not a valid version.
     let is_whole = if version == b"00-" { rest.is_empty() } else { rest.is_empty() || rest.starts_with(b"-") };
     let is_fine = version.ends_with(b"-")
         && is_hex(version.get(..2)?)
@@ -136,16 +137,16 @@ pub(crate) fn hex_id(numbers: [u64; 2]) -> [u8; 32] {
     id
 }
 
-/// All sixteen digits at once: each request has five such numbers.
+/// Computes all sixteen hex digits at once, since each request formats five such numbers.
 const fn hex_digits(number: u64) -> [u8; 16] {
     const ONES: u128 = u128::from_ne_bytes([1; 16]);
-    // One half of each part moves up, until each byte has four bits.
+    // Repeatedly shift the upper half of each part left, until each byte holds four bits.
     let mut digits = number as u128;
     digits = (digits | digits << 32) & 0x0000_0000_ffff_ffff_0000_0000_ffff_ffff;
     digits = (digits | digits << 16) & 0x0000_ffff_0000_ffff_0000_ffff_0000_ffff;
     digits = (digits | digits << 8) & 0x00ff_00ff_00ff_00ff_00ff_00ff_00ff_00ff;
     digits = (digits | digits << 4) & (0xf * ONES);
-    // 6 more than 9 has the fifth bit.
+    // Adding 6 sets the fifth bit of exactly the digits above 9.
     let letters = (digits + 6 * ONES) >> 4 & ONES;
     (digits + b'0' as u128 * ONES + letters * (b'a' - b'9' - 1) as u128).to_be_bytes()
 }

@@ -1,11 +1,11 @@
-//! Trailer fields: what comes behind a body. They go on in both directions, but for those that would have been judged, or
-//! would have changed how the message is read, had they come before it (RFC 9110, 6.5.1).
+//! Trailers are forwarded in both directions, except those that as headers would have been checked or would have
+//! changed how the message is read (RFC 9110, 6.5.1).
 
 use super::{API_KEY, REQUEST_ID, claims, is_of_connection, trace::TRACESTATE};
 use access::TRACEPARENT;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
-/// Removes what must not come behind a body.
+/// Removes forbidden trailers.
 pub(crate) fn clean_trailers(trailers: &mut HeaderMap) {
     let wrong: Vec<HeaderName> = trailers.keys().filter(|name| !may_trail(name)).cloned().collect();
     for name in wrong {
@@ -13,7 +13,7 @@ pub(crate) fn clean_trailers(trailers: &mut HeaderMap) {
     }
 }
 
-/// The same for the `Trailer` field that announces them.
+/// Removes forbidden names from the `Trailer` header that announces them.
 pub(super) fn clean_announcement(headers: &mut HeaderMap) {
     let names: Vec<HeaderName> = headers
         .get_all(header::TRAILER)

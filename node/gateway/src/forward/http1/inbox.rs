@@ -1,5 +1,6 @@
-//! What an upstream has sent and no one has read. Most answers are short: they are read into a place on the stack, and only
-//! what has come takes memory, however long its client keeps it. Long bodies are read into memory of their own.
+//! Bytes received from an upstream and not yet parsed. Most responses are short: they are read into a stack buffer and
+//! copied out, so only their actual size stays allocated, however long the client takes. Long bodies are read into a
+//! heap buffer.
 
 use bytes::{Bytes, BytesMut};
 use std::{
@@ -10,15 +11,15 @@ use std::{
 };
 use tokio::io::{AsyncRead, AsyncReadExt, ReadBuf};
 
-/// What is read at a time. What fills it has more behind it.
+/// The normal read size. A read that fills it suggests that more follows.
 const SHORT_BYTES: usize = 16 * 1024;
-/// What is read at a time of a long body.
+/// The read size for long bodies.
 const LONG_BYTES: usize = 64 * 1024;
 
 #[derive(Default)]
 pub(super) struct Inbox {
     pub(super) come: Bytes,
-    /// While a long body comes.
+    /// The heap buffer, while a long body is arriving.
     long: Option<BytesMut>,
 }
 
@@ -53,7 +54,7 @@ impl Inbox {
         if self.come.is_empty() {
             self.come = more;
         } else {
-            // Part of a head: bodies are read as they come.
+            // The leftover is part of a head, since bodies are consumed as they arrive.
             let mut joined = BytesMut::from(std::mem::take(&mut self.come));
             joined.extend_from_slice(&more);
             self.come = joined.freeze();

@@ -1,6 +1,6 @@
-//! A request that is overtaken by its answer: an upstream may begin to answer, and even end, before it has been sent the whole
-//! body. The rest is sent by a task of its own, so that it goes on while the client takes nothing of the answer. Such a
-//! connection carries no other request.
+//! Handles early responses: an upstream may begin or even finish its response before it has received the whole request
+//! body. A separate task sends the rest, so that the upload continues even while the client reads nothing of the
+//! response. Such a connection is not reused.
 
 use super::{
     request_writer::{RequestWriter, SendError},
@@ -19,21 +19,21 @@ use tokio::{
     task::AbortHandle,
 };
 
-/// The reader's end of such a connection.
+/// The reading end of such a connection.
 pub(crate) struct OvertakenStream {
     connection: Arc<Mutex<OvertakenConnection>>,
-    /// Ends what sends the request. None once that may outlive the answer.
+    /// Aborts the task that sends the request. `None` once that task may outlive the response.
     sending: Option<AbortHandle>,
 }
 
-/// What reads the answer and what sends the request have in common.
+/// State shared by the response reader and the task that sends the request.
 struct OvertakenConnection {
     stream: UpstreamStream,
-    /// The body of the request has broken off: then the answer has no end either.
+    /// The request body broke off, so the response is aborted too.
     is_broken: bool,
-    /// Who waits for more of the answer.
+    /// The task waiting for more of the response.
     reader: Option<Waker>,
-    /// Its place among the connections to the target, when nothing else holds it any more.
+    /// The connection permit, held here once the response is complete.
     permit: Option<Permit>,
 }
 
@@ -67,7 +67,7 @@ impl OvertakenStream {
         polled
     }
 
-    /// The answer has been read to its end. The request goes on, and counts as long as it does.
+    /// Called when the response is complete. The request continues, and holds the permit until it ends.
     pub(super) fn leave(&mut self, permit: Permit) {
         self.sending = None;
         self.connection.lock().permit = Some(permit);

@@ -1,5 +1,5 @@
-//! A request on its way to the socket. Its head and a short body go out in one piece; a long body goes out as it comes, and is
-//! not copied.
+//! Writes a request to the socket. The head and a short body go out in one write. A long body is written as it arrives,
+//! without copying.
 
 use crate::forward::UpstreamHead;
 use bytes::{Buf, Bytes};
@@ -13,65 +13,65 @@ use std::{
 use strict_http::http1::write::{LAST_CHUNK, write_chunk_size, write_field};
 use tokio::io::AsyncWrite;
 
-/// Up to so much of a body is copied behind what stands before it: for that, one `send` costs less than a `writev`.
+/// Body data is copied into the write buffer up to this total size, where one `send` is cheaper than a `writev`.
 const COPIED_BYTES_MAX: usize = 4096;
-/// What a connection keeps in memory for the heads of its requests.
+/// Buffer capacity that a connection keeps for request heads.
 const KEPT_BYTES_MAX: usize = 2048;
-/// What the fields of most requests take, each.
+/// The typical size of one request header.
 const FIELD_BYTES: usize = 40;
 
 /// Writes the requests of one connection.
 pub(super) struct RequestWriter<B> {
-    /// The head, and later what stands before a piece of the body.
+    /// The head, and later the bytes that precede a piece of the body.
     lead: Vec<u8>,
-    /// What of it has been written.
+    /// Bytes of `lead` already written.
     written: usize,
     /// A piece of the body that is too long to be copied.
     piece: Bytes,
-    /// What stands behind it.
+    /// The bytes that follow `piece`.
     tail: &'static [u8],
-    /// Whether the stream may keep back what it was given.
+    /// Whether the stream may hold unflushed data.
     is_held: bool,
     stage: WriteStage,
-    /// While it is sent.
+    /// The body, while it is being sent.
     body: Option<B>,
     frame: UploadFraming,
     /// Trailers that the head has announced; no others are sent (RFC 9112, 7.1.2).
     announced: Vec<HeaderName>,
-    /// Whether the request says that it is the last one.
+    /// Whether the request has `Connection: close`.
     closes: bool,
     title_case: bool,
 }
 
-/// How far a request has come.
+/// The progress of a request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum WriteStage {
     Sending,
     Sent,
-    /// The upstream takes no more of it.
+    /// The upstream accepts no more of the request.
     Refused,
 }
 
-/// What of the body is still to come.
+/// The framing of the rest of the body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum UploadFraming {
-    /// So many bytes.
+    /// This many bytes remain.
     Length(u64),
     Chunked,
     Over,
 }
 
-/// Why a request was not sent as a whole.
+/// Why a request was not sent completely.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum SendError {
-    /// Its body has broken off.
+    /// The request body broke off.
     Body,
-    /// The upstream takes no more of it.
+    /// The upstream accepts no more of the request.
     Upstream,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
-    /// `title_case` says how the names of fields are written.
+    /// `title_case` says whether header names are written in Title-Case.
     pub(super) const fn new(title_case: bool) -> Self {
         Self {
             lead: Vec::new(),
@@ -106,7 +106,7 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         self.stage = WriteStage::Sending;
     }
 
-    /// Writes the fields. Those that frame the body are written as the body is, whatever was said of it.
+    /// Writes the headers. Framing headers are written to match the actual body, whatever the map says.
     fn write_fields(&mut self, headers: &HeaderMap) {
         let mut length = None;
         self.closes = false;
@@ -157,19 +157,19 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         self.stage == WriteStage::Sent
     }
 
-    /// Whether the request lets another one follow.
+    /// Whether the connection may be reused after this request.
     pub(super) fn keeps_alive(&self) -> bool {
         self.is_over() && !self.closes
     }
 
-    /// Sends as much as has come and the upstream takes. Ready when that is all.
+    /// Sends as much as is available and the upstream accepts. Ready when the whole request is sent.
     pub(super) fn poll_send<S: AsyncWrite + Unpin>(
         &mut self,
         stream: &mut S,
         cx: &mut Context<'_>,
     ) -> Poll<Result<(), SendError>> {
         while self.stage == WriteStage::Sending {
-            // What has come by now goes out together.
+            // Gather everything that has arrived into one write.
             while self.frame != UploadFraming::Over && self.piece.is_empty() && self.lead.len() < COPIED_BYTES_MAX {
                 match self.poll_body(cx) {
                     Poll::Ready(Ok(())) => {}
@@ -182,7 +182,7 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
                 self.stage = WriteStage::Refused;
             } else if self.frame == UploadFraming::Over {
                 self.stage = WriteStage::Sent;
-                // It holds more than bytes: its client, and what a revocation waits for.
+                // Drop the body now: it also holds the client's connection and the guard that a revocation waits for.
                 self.body = None;
             }
         }
@@ -256,12 +256,12 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         Ok(())
     }
 
-    /// Whether the stream was given all that is here.
+    /// Whether all buffered bytes have been handed to the stream.
     fn is_written(&self) -> bool {
         self.written >= self.lead.len() && self.piece.is_empty() && self.tail.is_empty()
     }
 
-    /// Writes all that is here.
+    /// Writes and flushes all buffered bytes.
     fn poll_write<S: AsyncWrite + Unpin>(&mut self, stream: &mut S, cx: &mut Context<'_>) -> Poll<io::Result<()>> {
         while !self.is_written() {
             let lead = self.lead.get(self.written..).unwrap_or_default();
@@ -285,7 +285,7 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         Poll::Ready(Ok(()))
     }
 
-    /// So many bytes have been written.
+    /// Consumes `written` bytes from the buffers.
     fn advance(&mut self, written: usize) {
         let of_lead = written.min(self.lead.len().saturating_sub(self.written));
         self.written += of_lead;
@@ -295,12 +295,12 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
     }
 }
 
-/// Whether one of the options in the value of `Connection` is this.
+/// Whether a `Connection` value lists this option.
 fn says(value: &HeaderValue, option: &[u8]) -> bool {
     value.as_bytes().split(|byte| *byte == b',').any(|one| one.trim_ascii().eq_ignore_ascii_case(option))
 }
 
-/// Digits and nothing else.
+/// Parses a value that consists only of digits.
 fn number(value: &HeaderValue) -> Option<u64> {
     let text = value.to_str().ok()?;
     text.bytes().all(|byte| byte.is_ascii_digit()).then(|| text.parse().ok())?

@@ -1,4 +1,4 @@
-//! What a connection to an upstream runs over.
+//! The transport of an HTTP/1 connection to an upstream.
 
 use super::overtaken::OvertakenStream;
 use crate::coalesced_writer::CoalescedWriter;
@@ -16,19 +16,19 @@ use tokio_rustls::client::TlsStream;
 pub(crate) enum UpstreamStream {
     Plain(CoalescedWriter<TcpStream>),
     Tls(Box<TlsStream<CoalescedWriter<TcpStream>>>),
-    /// Another task still sends the request over it.
+    /// Another task is still sending the request over this connection.
     Overtaken(OvertakenStream),
 }
 
 impl UpstreamStream {
-    /// Whether nothing has come, not even the end. Unless something has, that is no system call.
+    /// Whether nothing has arrived, not even EOF. Makes no system call unless something has.
     pub(super) fn is_quiet(&mut self) -> bool {
         let mut byte = [0];
         match self {
             Self::Plain(stream) => {
                 matches!(stream.0.try_read(&mut byte), Err(error) if error.kind() == io::ErrorKind::WouldBlock)
             }
-            // By way of TLS, which has messages of its own: a ticket for the next session is no answer.
+            // Read through TLS, which has its own messages: a session ticket is not a response.
             Self::Tls(stream) => {
                 let mut cx = Context::from_waker(Waker::noop());
                 Pin::new(&mut **stream).poll_read(&mut cx, &mut ReadBuf::new(&mut byte)).is_pending()
@@ -39,7 +39,7 @@ impl UpstreamStream {
 }
 
 impl Drop for UpstreamStream {
-    /// Says that TLS ends, as far as that goes without waiting: otherwise the upstream could take it for an attack.
+    /// Sends TLS `close_notify` if that is possible without waiting. Otherwise the upstream could suspect an attack.
     fn drop(&mut self) {
         if let Self::Tls(stream) = self {
             let _ = Pin::new(&mut **stream).poll_shutdown(&mut Context::from_waker(Waker::noop()));

@@ -1,4 +1,4 @@
-//! A connection to an upstream that has agreed to another protocol: bytes, and nothing of HTTP.
+//! An upstream connection after a protocol upgrade: raw bytes, no HTTP.
 
 use super::UpstreamStream;
 use crate::forward::pool::Permit;
@@ -12,9 +12,9 @@ use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 pub(crate) struct UpgradedConnection {
     stream: UpstreamStream,
-    /// What came with the head of the answer.
+    /// Bytes that arrived together with the response head.
     come: Bytes,
-    /// It goes on counting among the connections to its target.
+    /// The connection still counts towards its target's connections.
     _permit: Permit,
 }
 

@@ -1,5 +1,5 @@
-//! A connection of the pool while it carries a request, and what is the same of both versions of HTTP: a request is begun, its
-//! answer read, and the connection given back.
+//! A checked-out connection, with one interface for both HTTP versions: begin a request, read its response, return the
+//! connection.
 
 use super::{Idle, UpstreamPool};
 use crate::{
@@ -21,57 +21,58 @@ use std::{
 };
 use strict_http::http1::answer::FieldLines;
 
-/// A connection that is in use. It is closed when it is dropped; [`PooledConnection::give_back`] keeps it.
+/// A connection in use. Dropping it closes it; [`PooledConnection::give_back`] returns it to the pool.
 pub(crate) struct PooledConnection {
     permit: Permit,
     version: ConnectionVersion,
     is_reused: bool,
-    /// From then on it takes no further request.
+    /// The time after which the connection takes no new requests.
     ends_us: u64,
-    /// The client connection that has logged it in. No other one may use it.
+    /// The client connection that this one is pinned to. No other may use it.
     owner: Option<Arc<Connection>>,
 }
 
-/// Boxed, because connections are moved and one is larger than the other.
+/// The variants are boxed, because connections are moved and one variant is larger than the other.
 enum ConnectionVersion {
     Http1(Box<Http1Connection>),
-    /// One request's part in a connection.
+    /// One stream of a shared connection.
     Http2(Box<StreamSender>),
 }
 
-/// The right to have one more connection to a target. It lives as long as the connection; of a shared one, as the request.
+/// A permit for one connection to a target. It lives as long as the connection or, on a shared connection, as long as
+/// the request.
 pub(crate) struct Permit {
     pool: Arc<UpstreamPool>,
     target: usize,
-    /// Among the target's holders. None if an idle connection has it.
+    /// Index into the target's `holders`. `None` once the slot has passed to an idle connection.
     place: Option<usize>,
 }
 
-/// Why a request has no answer.
+/// Why a request got no response.
 pub(crate) enum SendFailure {
-    /// Nothing of it was sent: here is its body again.
+    /// Nothing was sent. Returns the request body.
     NotSent(UploadBody),
-    /// Some of it may have been sent.
+    /// Part of the request may have been sent.
     Broken,
-    /// The answer cannot be read: why, in one word.
+    /// The response cannot be parsed. Carries a one-word reason.
     Malformed(&'static str),
     TimedOut,
 }
 
 impl PooledConnection {
-    /// One request's part in a connection of HTTP/2.
+    /// Wraps one stream of a shared HTTP/2 connection.
     pub(in crate::forward) fn sharing(permit: Permit, shared: SharedSender, is_reused: bool) -> Self {
         let version = ConnectionVersion::Http2(Box::new(StreamSender::new(shared)));
         Self { permit, version, is_reused, ends_us: 0, owner: None }
     }
 
-    /// A new connection, which takes no further request after `ends_us`.
+    /// Wraps a new connection, which takes no new requests after `ends_us`.
     pub(in crate::forward) fn new(permit: Permit, connection: Http1Connection, ends_us: u64) -> Self {
         let version = ConnectionVersion::Http1(Box::new(connection));
         Self { permit, version, is_reused: false, ends_us, owner: None }
     }
 
-    /// One that was idle.
+    /// Wraps a connection that was idle.
     pub(super) const fn reusing(permit: Permit, connection: Box<Http1Connection>, ends_us: u64) -> Self {
         Self { permit, version: ConnectionVersion::Http1(connection), is_reused: true, ends_us, owner: None }
     }
@@ -89,8 +90,8 @@ impl PooledConnection {
         self.is_reused
     }
 
-    /// The connection is about to be logged in, or has been: from now on only this client connection may use it. A
-    /// trusted proxy sends requests of several clients over one connection, so for a proxy it closes after the answer.
+    /// Pins the connection, which is or is about to be authenticated, to this client connection. A trusted proxy sends
+    /// requests of several clients over one connection, so for a proxy it is closed after the response instead.
     pub(in crate::forward) fn pin_to(&mut self, client: &Arc<Connection>) {
         if client.is_trusted {
             self.close_after_answer();
@@ -99,7 +100,7 @@ impl PooledConnection {
         }
     }
 
-    /// Lets no other request use it.
+    /// Prevents the connection from being reused.
     pub(in crate::forward) const fn close_after_answer(&mut self) {
         self.ends_us = 0;
     }
@@ -112,17 +113,17 @@ impl PooledConnection {
         }
     }
 
-    /// Whether a request that got no answer may have come too late: the upstream was about to close the connection.
+    /// Whether a request without a response may have raced with the upstream closing the connection.
     pub(in crate::forward) fn may_have_been_closed(&self) -> bool {
         self.is_reused
             && match &self.version {
                 ConnectionVersion::Http1(_) => true,
-                // The others that share it go on if only this request has failed.
+                // If only this request failed, the shared connection is still open.
                 ConnectionVersion::Http2(stream) => stream.is_closed(),
             }
     }
 
-    /// The target is silent: the next request is not to wait on the same connection.
+    /// Retires a shared connection after a timeout, so that the next request does not wait on it too.
     pub(in crate::forward) fn give_up(&self) {
         if let ConnectionVersion::Http2(stream) = &self.version
             && let Some(target) = self.permit.pool.state.lock().targets.get_mut(self.permit.target)
@@ -131,12 +132,12 @@ impl PooledConnection {
         }
     }
 
-    /// Whether other requests share it. Then a task of its own writes what they send.
+    /// Whether other requests share the connection. If so, a separate task does the writing.
     pub(in crate::forward) const fn is_shared(&self) -> bool {
         matches!(self.version, ConnectionVersion::Http2(_))
     }
 
-    /// Begins a request, in the way of the connection's version. [`Self::poll_answer`] sends it.
+    /// Begins a request in the connection's HTTP version. [`Self::poll_answer`] sends it.
     pub(in crate::forward) fn begin(
         &mut self,
         head: &UpstreamHead<'_>,
@@ -149,7 +150,7 @@ impl PooledConnection {
         }
     }
 
-    /// Sends the request, and reads the head of its answer. Over HTTP/1 its fields are lines, over HTTP/2 a map.
+    /// Sends the request, and reads the response head. Its headers are lines over HTTP/1, and a map over HTTP/2.
     pub(in crate::forward) fn poll_answer(
         &mut self,
         cx: &mut Context<'_>,
@@ -162,7 +163,7 @@ impl PooledConnection {
         }
     }
 
-    /// The body of the answer, if all of it came with the head.
+    /// Takes the response body, if all of it arrived with the head.
     pub(in crate::forward) fn take_whole(&mut self) -> Option<Bytes> {
         match &mut self.version {
             ConnectionVersion::Http1(connection) => connection.take_whole(),
@@ -170,7 +171,7 @@ impl PooledConnection {
         }
     }
 
-    /// The answer has begun. What is left of the request goes on beside it.
+    /// Called once the response has begun. Any unsent part of the request continues concurrently.
     pub(in crate::forward) fn release_request(self) -> Self {
         match self.version {
             ConnectionVersion::Http1(connection) => {
@@ -180,7 +181,7 @@ impl PooledConnection {
         }
     }
 
-    /// The next part of the answer's body.
+    /// Polls the next frame of the response body.
     pub(in crate::forward) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
@@ -191,7 +192,7 @@ impl PooledConnection {
         }
     }
 
-    /// Whether the answer has been read to its end.
+    /// Whether the response has been read to its end.
     pub(in crate::forward) fn is_over(&self) -> bool {
         match &self.version {
             ConnectionVersion::Http1(connection) => connection.is_over(),
@@ -206,7 +207,7 @@ impl PooledConnection {
         }
     }
 
-    /// Keeps the connection for the next request, if the last one and its answer are through.
+    /// Keeps the connection for reuse, if the request and the response are complete.
     pub(in crate::forward) fn give_back(self, now_us: u64) {
         let Self { permit, version, ends_us, owner, .. } = self;
         let ConnectionVersion::Http1(connection) = version else { return };
@@ -219,7 +220,7 @@ impl PooledConnection {
         }
     }
 
-    /// The connection behind an answer that has changed its protocol. None over HTTP/2, which has no such answers.
+    /// Takes the connection after a response that switched protocols. `None` over HTTP/2, which has no such responses.
     pub(in crate::forward) fn into_upgraded(self) -> Option<UpgradedConnection> {
         match self.version {
             ConnectionVersion::Http1(connection) => Some(connection.into_upgraded(self.permit)),
@@ -241,7 +242,7 @@ impl Permit {
         &self.pool
     }
 
-    /// Leaves the place to an idle connection.
+    /// Passes the slot to an idle connection.
     fn keep(mut self, idle: impl FnOnce(usize) -> Idle) {
         let Some(place) = self.place.take() else { return };
         if let Some(target) = self.pool.state.lock().targets.get_mut(self.target) {

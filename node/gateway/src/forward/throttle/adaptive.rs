@@ -1,65 +1,73 @@
-//! How many requests an upstream is given at a time, found by how it answers: a pure function of what was measured.
+//! Finds an upstream's concurrency limit from its response times, as a pure function of the measurements.
 //!
-//! A server that does 16 things at a time answers the 17th request later, not sooner, and the 1000th when its client has gone. So
-//! the limit shrinks in proportion while answers take longer than they do when nothing waits, and grows while they do not and
-//! requests wait here. That is the gradient of Netflix's concurrency-limits and of Envoy's adaptive concurrency.
+//! A server that handles 16 requests at a time serves the 17th later, not sooner, and the 1000th after its client has
+//! gone. So the limit shrinks proportionally while latency is above the unloaded baseline. It grows while latency is at
+//! the baseline and requests are queued here. This is the gradient of Netflix's concurrency-limits and of Envoy's
+//! adaptive concurrency.
 //!
-//! How long answers take when nothing waits can only be seen when nothing waits. So now and then the limit is halved, again and
-//! again while as many requests are answered as before: some of them were only waiting. An upstream has several nodes before it, and
-//! the queue that one of them takes away the others would fill, so all do it at the same time by the cluster's clock.
+//! The baseline can only be measured while nothing queues at the upstream. So the limit is periodically halved, and
+//! halved again as long as throughput holds up, which shows that some requests were only queueing. An upstream has
+//! several nodes in front of it, and the others would refill the queue that one of them drains. So all nodes measure at
+//! the same time, by the cluster clock.
 
-/// Never fewer, or it would not be found out that the upstream is back.
+/// The minimum limit. With less, the upstream's recovery would go unnoticed.
 const LIMIT_MIN: u64 = 3;
-/// Where it begins. An upstream that is not overloaded is to notice nothing, and one that is has to get rid of so many first.
+/// The initial limit. A healthy upstream should not notice it, but an overloaded one has to work off this many requests
+/// first.
 const LIMIT_FIRST: u64 = 100;
-/// Once it is known how long answers take: no more than a server that does one thing at a time does in this time, but never less
-/// than what one page asks for at once.
+/// After the first latency sample, the limit drops to what a serial server would handle in this time, but not below
+/// what one page requests at once.
 const FIRST_QUEUE_US: u64 = 4_000_000;
 const LIMIT_FIRST_MIN: u64 = 20;
-/// More would be no limit: connections and the node's memory are bounded elsewhere.
+/// A higher limit would have no effect: connections and the node's memory are bounded elsewhere.
 const LIMIT_MAX: u64 = 10_000;
-/// What is measured together lasts at least so long.
+/// The minimum duration of a sample window.
 const WINDOW_US: u64 = 100_000;
-/// It has twice as many answers as the limit, within these bounds: fewer say little, and slow upstreams must not take minutes.
+/// A window needs twice as many responses as the limit, within these bounds. Fewer say little, and slow upstreams must
+/// not take minutes.
 const ANSWERS_MIN: u64 = 12;
 const ANSWERS_MAX: u64 = 50;
-/// What counts for long is measured more exactly, if that does not take longer than so many windows.
+/// The baseline is used for a long time, so its windows take this many times more samples, or this many times the
+/// minimum duration if that comes first.
 const EXACT: u64 = 4;
-/// Answers that take so much longer than with nothing to do are not late: a busy machine is not more exact.
+/// Latency up to this much above the baseline is noise: a busy machine is no more precise than that.
 const NOISE_US: u64 = 2_000;
-/// The limit falls to this part at most from one window to the next, in thousandths.
+/// The smallest factor applied to the limit from one window to the next, in thousandths.
 const GRADIENT_MIN: u64 = 500;
-/// If half as many requests at a time bring this part of the answers, in thousandths, the others were only waiting.
+/// If half the concurrency keeps this share of the throughput (in thousandths), the other requests were only queueing.
 const AS_MANY: u64 = 750;
-/// Between two measurements. The first ones come soon: the node may have started in the middle of an overload.
+/// Bounds of the interval between baseline measurements. The first ones come soon, since the node may have started
+/// during an overload.
 const INTERVAL_MIN_MS: u64 = 1_000;
 const INTERVAL_MAX_MS: u64 = 32_000;
-/// While it is measured, an upstream has too little to do. Between two measurements lies at least so many times as long.
+/// A measurement leaves the upstream underused, so the interval between two is at least this many times as long as its
+/// last window.
 const REST: u64 = 50;
 
 /// The limit of one upstream on one node.
 #[derive(Debug)]
 pub(super) struct AdaptiveLimit {
-    /// In thousandths, or small limits could not grow.
+    /// In thousandths, so that small limits can grow.
     limit: u64,
-    /// How long answers take when nothing waits, on average; 0 if that is not known.
+    /// The average latency when nothing queues; 0 if unknown.
     base_us: u64,
     window: SampleWindow,
-    /// The best that was seen, while the limit is lowered to measure.
+    /// The best values seen so far, while the limit is lowered to measure the baseline.
     measuring: Option<Measurement>,
-    /// Between two measurements: the least, doubled some times, so that nodes meet.
+    /// The interval between measurements. Always the minimum times a power of two, so that the nodes' measurements
+    /// coincide.
     interval_ms: u64,
-    /// The present one, counted by the cluster's clock.
+    /// The number of the current interval, by the cluster clock.
     interval: u64,
 }
 
-/// What is measured under one limit.
+/// The samples collected under one limit.
 #[derive(Clone, Copy, Debug, Default)]
 struct SampleWindow {
     began_us: u64,
-    /// All answers.
+    /// All responses in the window.
     answered: u64,
-    /// Those to requests that were sent in this window, and how long they took together.
+    /// The number and total latency of responses to requests sent within this window.
     count: u64,
     sum_us: u64,
     /// Whether requests had to wait for others.
@@ -68,7 +76,7 @@ struct SampleWindow {
 
 #[derive(Clone, Copy, Debug)]
 struct Measurement {
-    /// Answers in a second.
+    /// Responses per second.
     rate: u64,
     latency_us: u64,
 }
@@ -87,26 +95,26 @@ impl Default for AdaptiveLimit {
 }
 
 impl AdaptiveLimit {
-    /// Requests that may wait for their answers at a time.
+    /// The maximum number of requests that may be waiting for a response at once.
     pub(super) const fn limit(&self) -> u64 {
         self.limit / 1_000
     }
 
-    /// How long answers take when nothing waits, on average; 0 if that is not known.
+    /// The average latency when nothing queues; 0 if unknown.
     pub(super) const fn base_us(&self) -> u64 {
         self.base_us
     }
 
-    /// Notes that a request had to wait, or was refused.
+    /// Records that a request had to wait, or was rejected.
     pub(super) const fn note_full(&mut self) {
         self.window.was_full = true;
     }
 
-    /// Notes an answer. True if it is time for [`Self::adapt`].
+    /// Records a response. Returns true if it is time for [`Self::adapt`].
     pub(super) fn note_answer(&mut self, sent_us: u64, now_us: u64) -> bool {
         let window = &mut self.window;
         window.answered += 1;
-        // What was sent before says something of another limit.
+        // Requests sent before this window reflect a different limit.
         if sent_us >= window.began_us {
             window.count += 1;
             window.sum_us = window.sum_us.saturating_add(now_us.saturating_sub(sent_us));
@@ -116,7 +124,7 @@ impl AdaptiveLimit {
         is_exact && took_us >= WINDOW_US && window.count >= (2 * self.limit()).clamp(ANSWERS_MIN, ANSWERS_MAX)
     }
 
-    /// Changes the limit by what the window has shown. `wall_ms` is the time of the cluster.
+    /// Adjusts the limit from the window's samples. `wall_ms` is the cluster time.
     pub(super) fn adapt(&mut self, now_us: u64, wall_ms: u64) {
         let window = std::mem::replace(&mut self.window, SampleWindow { began_us: now_us, ..SampleWindow::default() });
         let took_us = now_us.saturating_sub(window.began_us).max(1);
@@ -144,11 +152,11 @@ impl AdaptiveLimit {
         }
         let gradient = (self.tolerated_us() * 1_000 / seen.latency_us).clamp(GRADIENT_MIN, 1_000);
         let fits = self.limit * gradient / 1_000;
-        // As long as answers are not late, it may be far too low.
+        // While latency is at the baseline, the limit may be far too low, so grow it fast.
         self.set(fits, if gradient == 1_000 { fits / 2 } else { 0 });
     }
 
-    /// The limit was lowered, and this is what it has changed.
+    /// Evaluates a window with a lowered limit: halves the limit again, or finishes the measurement.
     fn measure(&mut self, before: Measurement, seen: Measurement, took_us: u64, wall_ms: u64) {
         let rate = before.rate.max(seen.rate);
         let latency_us = before.latency_us.min(seen.latency_us);
@@ -156,10 +164,10 @@ impl AdaptiveLimit {
             self.measuring = Some(Measurement { rate, latency_us });
             return self.halve();
         }
-        // Other nodes may have kept the upstream busy all the while, so it is believed step by step.
+        // Other nodes may have kept the upstream busy throughout, so move the baseline gradually.
         let is_doubtful = latency_us.abs_diff(self.base_us) > self.base_us / 4;
         self.base_us = self.base_us.midpoint(latency_us.min(self.base_us * 3));
-        // So many come while one is answered (Little's law).
+        // Concurrency is throughput times latency (Little's law).
         self.set(rate.saturating_mul(self.tolerated_us()) / 1_000, 0);
         self.interval_ms = if is_doubtful { INTERVAL_MIN_MS } else { (self.interval_ms * 2).min(INTERVAL_MAX_MS) };
         while self.interval_ms < took_us / 1_000 * REST {
@@ -168,12 +176,13 @@ impl AdaptiveLimit {
         self.interval = wall_ms / self.interval_ms;
     }
 
-    /// How long answers take on average where nothing waits for long.
+    /// The highest average latency that does not count as queueing.
     const fn tolerated_us(&self) -> u64 {
         self.base_us + NOISE_US
     }
 
-    /// So many requests fit, in thousandths. A few more keep the upstream busy, and nodes at a balance.
+    /// Sets the limit to `fits` plus headroom of at least `more`, in thousandths. The headroom keeps the upstream busy
+    /// and the nodes balanced.
     fn set(&mut self, fits: u64, more: u64) {
         let headroom = (fits * 1_000).isqrt() * 2;
         self.limit = (fits + headroom.max(more)).clamp(LIMIT_MIN * 1_000, LIMIT_MAX * 1_000);

@@ -1,4 +1,4 @@
-//! Several nodes before one backend that does so many things at a time, in simulated time and by a seed.
+//! A seeded simulation of several nodes in front of one backend with fixed concurrency.
 
 use super::{
     adaptive::AdaptiveLimit,
@@ -10,15 +10,15 @@ use std::{
     collections::{BinaryHeap, HashMap, VecDeque},
 };
 
-/// A client gives up after so long. The backend does not notice, and answers all the same.
+/// The client timeout. The backend does not notice it, and responds anyway.
 const PATIENCE_US: u64 = 1_000_000;
 
-/// What it can do.
+/// The capacity of the backend.
 #[derive(Clone, Copy)]
 struct Backend {
-    /// Things at a time.
+    /// Requests handled concurrently.
     servers: u64,
-    /// How long one takes, on average.
+    /// The average time per request.
     service_us: u64,
 }
 
@@ -28,7 +28,7 @@ impl Backend {
     }
 }
 
-/// Who asks how often.
+/// One caller's request rate.
 #[derive(Clone, Copy)]
 struct SimulatedLoad {
     caller: u64,
@@ -70,7 +70,7 @@ struct Simulation {
     sent: Vec<SimulatedRequest>,
     events: BinaryHeap<Reverse<(u64, usize, SimulatedEvent)>>,
     number: usize,
-    /// Answers that came in time, by callers.
+    /// Responses that arrived in time, by caller.
     good: HashMap<u64, u64>,
 }
 
@@ -94,7 +94,7 @@ impl Simulation {
         simulation
     }
 
-    /// Runs for so many seconds. How many answers came in time, by callers.
+    /// Runs for `seconds`. Returns how many responses arrived in time, by caller.
     fn run(&mut self, seconds: u64) -> HashMap<u64, u64> {
         let end_us = self.now_us + seconds * 1_000_000;
         self.good.clear();
@@ -116,7 +116,7 @@ impl Simulation {
         self.good.clone()
     }
 
-    /// The same, in hundredths of what the backend can do.
+    /// Like `run`, but returns the total as a percentage of the backend's capacity.
     fn goodput(&mut self, seconds: u64) -> u64 {
         self.run(seconds).values().sum::<u64>() * 100 / (self.backend.best() * seconds)
     }
@@ -133,7 +133,7 @@ impl Simulation {
         self.random.wrapping_mul(0x2545_f491_4f6c_dd1d) >> 11
     }
 
-    /// A time that varies as those between independent events do.
+    /// An exponentially distributed duration, like the time between independent events.
     fn around(&mut self, mean_us: u64) -> u64 {
         let part = (self.next_random() + 1) as f64 / (1_u64 << 53) as f64;
         (-part.ln() * mean_us as f64) as u64
@@ -208,7 +208,7 @@ fn load(caller: u64, priority: Priority, per_second: u64) -> SimulatedLoad {
     SimulatedLoad { caller, priority, per_second }
 }
 
-/// What the issue of a queue is: without a limit nothing is answered in time.
+/// Also shows the harm of an unbounded queue: without a limit, no response arrives in time.
 #[test]
 fn a_backend_that_saturates_does_its_best() {
     let (one, many) = (Backend { servers: 1, service_us: 2_000 }, Backend { servers: 40, service_us: 50_000 });

@@ -1,18 +1,20 @@
-//! Who is next, and who makes way, when an upstream has as many requests as it may: a pure function of who is there.
+//! The queue for an upstream at its concurrency limit. Decides which request is next and which is displaced, as a pure
+//! function of the requests present.
 //!
-//! A few requests wait, for a moment: without them a place that becomes free would stay so, and the most important request
-//! could not be told from the first. Higher priorities go first. Within one, the caller with the fewest requests at the
-//! upstream is next, and the one with the most makes way, so that no caller gets more than its part by asking more often.
+//! A few requests wait briefly. Without a queue, a freed slot would stay unused, and it would go to the first request
+//! instead of the most important one. Higher priorities go first. Within a priority, the caller with the fewest
+//! requests at the upstream is next and the one with the most is displaced, so that no caller gets more than its share
+//! by asking more often.
 
 use resources::document::Priority;
 use std::{cmp::Reverse, collections::HashMap};
 
-/// The least that may wait, whatever the limit is.
+/// The minimum queue capacity, whatever the limit.
 const ROOM_MIN: usize = 8;
-/// The most: each is looked at for every request that comes.
+/// The maximum queue capacity. The queue is scanned for every arriving request.
 const ROOM_MAX: usize = 64;
 
-/// The requests that an upstream has, and those that wait for it.
+/// An upstream's requests in flight and in the queue.
 #[derive(Debug, Default)]
 pub(super) struct WaitingRoom {
     in_flight: usize,
@@ -21,7 +23,7 @@ pub(super) struct WaitingRoom {
     next_ticket: u64,
 }
 
-/// What one caller has.
+/// One caller's request counts.
 #[derive(Clone, Copy, Debug, Default)]
 struct CallerLoad {
     in_flight: usize,
@@ -35,14 +37,14 @@ struct QueuedRequest {
     caller: u64,
 }
 
-/// What becomes of a request that comes.
+/// The outcome for an arriving request.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum EnqueueResult {
-    /// It goes on.
+    /// The request proceeds at once.
     Now,
-    /// It waits; another one makes way, if there was no room.
+    /// The request is queued. If the queue was full, it displaces the ticket `instead_of`.
     Waits { ticket: u64, instead_of: Option<u64> },
-    /// There are enough that are as important.
+    /// The queue is full of requests that are at least as important.
     Refused,
 }
 
@@ -51,17 +53,17 @@ impl WaitingRoom {
         self.in_flight
     }
 
-    /// Whether a request that comes now cannot go on at once: who waits goes first, also where a place is free.
+    /// Whether a new request cannot proceed at once. Queued requests go first, even if a slot is free.
     pub(super) const fn is_full(&self, limit: usize) -> bool {
         self.in_flight >= limit || !self.waiting.is_empty()
     }
 
-    /// Whether a request that comes now is refused.
+    /// Whether a new request would be rejected.
     pub(super) fn is_closed(&self, limit: usize, priority: Priority, caller: u64) -> bool {
         self.is_full(limit) && self.waiting.len() >= room(limit) && self.makes_way(priority, caller).is_none()
     }
 
-    /// A request comes.
+    /// Admits, queues or rejects a new request.
     pub(super) fn enter(&mut self, limit: usize, priority: Priority, caller: u64) -> EnqueueResult {
         if !self.is_full(limit) {
             self.begin(caller);
@@ -85,7 +87,7 @@ impl WaitingRoom {
         EnqueueResult::Waits { ticket, instead_of }
     }
 
-    /// A request waits no more, if it did.
+    /// Removes a request from the queue, if it is there.
     pub(super) fn give_up(&mut self, ticket: u64) {
         if let Some(place) = self.waiting.iter().position(|one| one.ticket == ticket) {
             let caller = self.waiting.remove(place).caller;
@@ -93,13 +95,13 @@ impl WaitingRoom {
         }
     }
 
-    /// A request has its answer.
+    /// Frees the slot of a request that has its response.
     pub(super) fn leave(&mut self, caller: u64) {
         self.in_flight = self.in_flight.saturating_sub(1);
         self.change(caller, |held| held.in_flight = held.in_flight.saturating_sub(1));
     }
 
-    /// The request that goes on now, if one waits and there is a place.
+    /// Dequeues the next request, if one is waiting and a slot is free.
     pub(super) fn next(&mut self, limit: usize) -> Option<u64> {
         if self.in_flight >= limit {
             return None;
@@ -111,7 +113,7 @@ impl WaitingRoom {
         Some(ticket)
     }
 
-    /// Which of those that wait is less important than a request that comes, or has a caller that has more.
+    /// The queued request that a new one would displace: one with a lower priority, or whose caller has more requests.
     fn makes_way(&self, priority: Priority, caller: u64) -> Option<u64> {
         let count = |caller: u64| {
             let held = self.held(caller);
@@ -143,7 +145,7 @@ impl WaitingRoom {
     }
 }
 
-/// How many may wait: half as many as are there, so that waiting takes half as long as an answer.
+/// The queue capacity: half the limit, so that waiting takes half as long as a response.
 fn room(limit: usize) -> usize {
     (limit / 2).clamp(ROOM_MIN, ROOM_MAX)
 }

@@ -1,4 +1,4 @@
-//! An answer on its way to the client: its head as HTTP/1 has it, and its body in a frame that the client understands.
+//! Writes a response to an HTTP/1 client: the head, and the body in a framing that the client understands.
 
 use super::{client::ClientGone, send_buffer::SendBuffer};
 use bytes::Bytes;
@@ -12,7 +12,7 @@ use std::{
 use strict_http::http1::write::{LAST_CHUNK, write_chunk_size, write_field, write_trailers};
 use tokio::io::AsyncWrite;
 
-/// What a request asks of its answer.
+/// The properties of a request that constrain its response.
 pub(super) struct AnswerRules {
     /// `HEAD`: there is no body, whatever the head says.
     pub(super) is_head: bool,
@@ -30,39 +30,40 @@ impl AnswerRules {
 }
 
 pub(super) struct ResponseWriter<B> {
-    /// None when all of it has been taken.
+    /// `None` once the whole body has been consumed.
     body: Option<B>,
     frame: BodyFrame,
-    /// The fields that may come behind the body.
+    /// The names of the trailers that may be sent.
     trailers: Vec<HeaderName>,
-    /// Whether the body broke off, or is not what the head has said.
+    /// Whether the body broke off, or does not match the declared length.
     is_broken: bool,
-    /// Whether the connection ends behind it.
+    /// Whether the connection closes after this response.
     pub(super) is_last: bool,
 }
 
 /// How the client finds the end of a body.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum BodyFrame {
-    /// So many bytes are still to come.
+    /// This many bytes remain.
     Length(u64),
     Chunked,
     /// By the end of the connection.
     UntilClose,
 }
 
-/// Why nothing more is taken of a body at present.
+/// Why no more of the body is consumed for now.
 enum Pause {
-    /// It has ended.
+    /// The body has ended.
     Over,
     Broken,
-    /// There is no room, or nothing to take.
+    /// The send buffer is full.
     Full,
     Waiting,
 }
 
 impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
-    /// Writes the head. `write_rest` adds the fields that are not in the response's map; it is told whether `Date` was there.
+    /// Writes the head. `write_rest` adds the headers that are not in the response's map; it is told whether the map
+    /// had `Date`.
     pub(super) fn begin(
         response: Response<B>,
         rules: &AnswerRules,
@@ -81,10 +82,10 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         let (mut length, mut has_date) = (None, false);
         for (name, value) in &parts.headers {
             match *name {
-                // The frame of the body is written below.
+                // The body framing is written below.
                 header::TRANSFER_ENCODING => continue,
                 header::CONTENT_LENGTH => {
-                    // An answer to HEAD tells the length that GET would have.
+                    // A response to HEAD states the length that GET would have.
                     if length.is_some() || (is_empty && !rules.is_head) {
                         continue;
                     }
@@ -117,7 +118,7 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         };
         let says_close = answer.is_last;
         answer.is_last |= !rules.keeps_alive || (has_body && answer.frame == BodyFrame::UntilClose);
-        // Each version says what is not its habit.
+        // Send `Connection` only if the behaviour differs from the version's default.
         match (rules.is_http_1_0, answer.is_last) {
             (false, true) if !says_close => out.extend_from_slice(b"connection: close\r\n"),
             (true, false) => out.extend_from_slice(b"connection: keep-alive\r\n"),
@@ -128,7 +129,7 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         answer
     }
 
-    /// Puts what has come of the body behind the head, and sends nothing yet.
+    /// Buffers the available part of the body after the head, without sending anything yet.
     pub(super) fn prepare(&mut self, out: &mut SendBuffer) -> impl Future<Output = ()> {
         std::future::poll_fn(move |cx| {
             self.take(out, cx);
@@ -136,10 +137,10 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         })
     }
 
-    /// Writes as much as there is, until the answer has been written.
+    /// Writes whatever is available. Ready when the whole response has been written.
     ///
     /// # Errors
-    /// The client takes no more, or the answer broke off.
+    /// If writing to the client fails, or the response broke off.
     pub(super) fn poll_send<W: AsyncWrite + Unpin>(
         &mut self,
         out: &mut SendBuffer,
@@ -161,7 +162,7 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         }
     }
 
-    /// Takes what there is of the body, while there is room for it.
+    /// Moves available body frames into the send buffer until it is full.
     fn take(&mut self, out: &mut SendBuffer, cx: &mut Context<'_>) -> Pause {
         while let Some(body) = &mut self.body {
             if !out.has_room() {
@@ -182,7 +183,7 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         if self.is_broken { Pause::Broken } else { Pause::Over }
     }
 
-    /// Writes a part of the body. False if it is not what the head has said.
+    /// Buffers one body frame. Returns false if the body does not match the declared length.
     fn write(&mut self, part: Option<Frame<Bytes>>, is_last: bool, out: &mut SendBuffer) -> bool {
         let (data, trailers) = match part.map(Frame::into_data) {
             Some(Ok(data)) => (data, None),
@@ -214,12 +215,12 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
         }
     }
 
-    /// Those that the head has announced.
+    /// Keeps only the trailers that the head announced.
     fn announced(&self, trailers: HeaderMap) -> HeaderMap {
         let mut announced = HeaderMap::new();
         let mut last = None;
         for (name, value) in trailers {
-            // The name stands before the first of its values alone.
+            // The iterator yields a name only with the first of its values.
             last = name.or(last);
             if let Some(name) = last.as_ref().filter(|name| self.trailers.contains(name)) {
                 announced.append(name.clone(), value);
@@ -247,7 +248,7 @@ fn write_length(out: &mut Vec<u8>, length: u64) {
     out.extend_from_slice(b"\r\n");
 }
 
-/// The names in a list of them.
+/// Parses a comma-separated list of names.
 fn names(value: &HeaderValue) -> impl Iterator<Item = HeaderName> {
     value.as_bytes().split(|byte| *byte == b',').filter_map(|name| HeaderName::from_bytes(name.trim_ascii()).ok())
 }
@@ -266,12 +267,12 @@ mod tests {
     };
     use strict_http::http1::{Bounds, RequestReader};
 
-    /// An answer of which hyper can write as many as are asked for.
+    /// A template for a response, so that hyper can write it repeatedly.
     #[derive(Clone, Debug)]
     struct Sample {
         status: u16,
         fields: Vec<(&'static str, &'static str)>,
-        /// In pieces, of which hyper does not know the length, or as a whole.
+        /// The body: streamed in pieces with a length unknown to hyper, or sent as a whole.
         pieces: Vec<&'static str>,
         is_stream: bool,
         says_length: bool,
@@ -301,7 +302,7 @@ mod tests {
         }
     }
 
-    /// What we write, and whether the connection ends behind it.
+    /// Our writer's output, and whether the connection closes after it.
     async fn ours(request: &str, sample: &Sample) -> (Vec<u8>, bool) {
         let bounds = Bounds { head_bytes_max: 4096, fields_max: 100 };
         let request = RequestReader::new(bounds).read(&mut request.as_bytes().into()).unwrap().unwrap();
@@ -312,7 +313,7 @@ mod tests {
         (wire, answer.is_last)
     }
 
-    /// What hyper writes to two such requests, and how many it answers.
+    /// hyper's output for two such requests, and how many of them it responds to.
     fn hypers<'a>(request: &'a str, sample: &'a Sample) -> BoxFuture<'a, (Vec<u8>, usize)> {
         Box::pin(async move {
             let answered = AtomicUsize::new(0);
@@ -330,7 +331,7 @@ mod tests {
         })
     }
 
-    /// Lines of the head in order, and the body as it is.
+    /// The lines of the head in order, and the unchanged body.
     fn parts(answer: &[u8]) -> (Vec<String>, String) {
         let text = String::from_utf8_lossy(answer).into_owned();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();
@@ -353,7 +354,7 @@ mod tests {
         let (fields, pieces) = (prop::collection::vec(field, 0..4), prop::collection::vec(piece, 0..4));
         (status, fields, pieces, any::<[bool; 3]>()).prop_map(
             |(status, mut fields, pieces, [is_stream, length, trailers])| {
-                // Hyper joins these where they come twice, which they never do behind `clean_answer`.
+                // hyper joins these headers if they are repeated, which never happens after `clean_answer`.
                 for once in ["trailer", "connection"] {
                     let mut seen = 0;
                     fields.retain(|(name, _)| *name != once || std::mem::replace(&mut seen, 1) == 0);
@@ -373,7 +374,7 @@ mod tests {
             field in prop::sample::select(vec!["", "connection: close\r\n", "connection: keep-alive\r\n", "te: trailers\r\n"]),
         ) {
             if version == "1.0" {
-                // There hyper says both `close` and `keep-alive`, also where the end of the connection ends the body.
+                // In this case hyper sends both `close` and `keep-alive`, even if closing the connection ends the body.
                 sample.fields.retain(|(name, _)| *name != "connection");
                 sample.is_stream &= field != "connection: keep-alive\r\n";
             }

@@ -1,5 +1,5 @@
-//! A body on its way from the client's connection to whatever reads it, which may be another task: one piece at a time, and
-//! only when it is asked for. So a slow reader holds the client back.
+//! Passes a request body from the client's connection to its reader, which may be another task. Frames are passed one
+//! at a time and only on demand, so a slow reader applies backpressure to the client.
 
 use crate::listen::client_body::BrokenBody;
 use bytes::Bytes;
@@ -10,10 +10,10 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// The end at the connection. The body is broken if this is dropped before [`BodySender::finish`].
+/// The connection's end of the channel. The body is broken if this is dropped before [`BodySender::finish`].
 pub(super) struct BodySender(Arc<Mutex<Channel>>);
 
-/// The end at the reader.
+/// The reader's end of the channel.
 pub(crate) struct BodyReceiver {
     channel: Arc<Mutex<Channel>>,
     bytes_left: Option<u64>,
@@ -22,7 +22,7 @@ pub(crate) struct BodyReceiver {
 #[derive(Default)]
 struct Channel {
     piece: Option<Frame<Bytes>>,
-    /// What follows the piece, once there is nothing more to come.
+    /// How the body ended, once it has. Reported after `piece`.
     end: Option<Result<(), BrokenBody>>,
     /// Whether the reader waits.
     is_wanted: bool,
@@ -31,14 +31,14 @@ struct Channel {
     connection: Option<Waker>,
 }
 
-/// A body of so many bytes, if that is known.
+/// Creates a channel for a body of `bytes_left` bytes, or `None` if the length is unknown.
 pub(super) fn channel(bytes_left: Option<u64>) -> (BodySender, BodyReceiver) {
     let channel = Arc::<Mutex<Channel>>::default();
     (BodySender(Arc::clone(&channel)), BodyReceiver { channel, bytes_left })
 }
 
 impl BodySender {
-    /// Ready when the reader waits for more: false if it has gone.
+    /// Resolves to true when the reader wants more, or to false if it has gone.
     pub(super) fn poll_wanted(&self, cx: &Context<'_>) -> Poll<bool> {
         let mut channel = self.0.lock();
         if channel.has_reader_gone {
@@ -58,7 +58,7 @@ impl BodySender {
         channel.wake_reader(Some(cx));
     }
 
-    /// Nothing more will come.
+    /// Marks the body as complete.
     pub(super) fn finish(self, cx: &Context<'_>) {
         let mut channel = self.0.lock();
         channel.end = Some(Ok(()));
@@ -97,7 +97,7 @@ impl BodyReceiver {
         }
         channel.is_wanted = true;
         remember(&mut channel.reader, cx);
-        // In its own task the connection looks after the reader has.
+        // No wake is needed within the same task: the connection is polled after the reader.
         if let Some(connection) = channel.connection.take_if(|connection| !connection.will_wake(cx.waker())) {
             connection.wake();
         }
@@ -116,7 +116,7 @@ impl Drop for BodyReceiver {
 }
 
 impl Channel {
-    /// In the connection's own task, which `cx` is of, the reader is asked after this without being woken.
+    /// Wakes the reader, unless it runs in the connection's own task (that of `cx`), where it is polled next anyway.
     fn wake_reader(&mut self, cx: Option<&Context<'_>>) {
         self.is_wanted = false;
         if let Some(reader) = self.reader.take_if(|reader| cx.is_none_or(|cx| !reader.will_wake(cx.waker()))) {

@@ -1,4 +1,4 @@
-//! The client's side of a connection: its requests, and what it does while one of them is answered.
+//! The read side of an HTTP/1 connection: reads requests, and watches the client while one is handled.
 
 use super::{
     body_channel::{self, BodySender},
@@ -18,14 +18,14 @@ use tokio::{
     time::timeout,
 };
 
-/// Bytes that a client whose request was refused may go on sending before it is cut off (RFC 9112, section 9.6): a socket
-/// that is closed with unread bytes is reset, and the reset can destroy the answer before the client has read it. Enough
-/// for what is on the way when the answer arrives, also for clients that send a whole file of ordinary size before they
-/// read anything.
+/// Bytes that a client may keep sending after its request was rejected, before it is cut off (RFC 9112, section 9.6).
+/// Closing a socket with unread bytes resets it, and the reset can destroy the response before the client has read it.
+/// This covers the data in transit when the response arrives, and clients that send a whole file of ordinary size
+/// before they read anything.
 const DISCARDED_BYTES_MAX: usize = 4 * 1024 * 1024;
-/// How long a client may go on sending after the answer.
+/// How long a client may keep sending after the response.
 const LINGER: Duration = Duration::from_secs(2);
-/// How much of a body is read at a time: more each time that a read fills its room.
+/// Bounds of the read size for bodies. The size doubles whenever a read fills the buffer.
 const ROOM_BYTES_MIN: usize = 8 * 1024;
 const ROOM_BYTES_MAX: usize = 128 * 1024;
 const CONTINUE: &[u8] = b"HTTP/1.1 100 Continue\r\n\r\n";
@@ -34,25 +34,25 @@ pub(super) struct Http1Client<S> {
     pub(super) wire: Wire<S>,
     pub(super) connection: Arc<Connection>,
     requests: RequestReader,
-    /// What is to be written.
+    /// Bytes waiting to be written.
     pub(super) out: SendBuffer,
-    /// Whether it may still be sending what is no request any more.
+    /// Whether the client may still be sending data that will not be read as a request.
     pub(super) is_unread: bool,
 }
 
-/// What a client still has to send of the request that is being answered.
+/// The part of the current request that the client still has to send.
 pub(super) enum RemainingUpload {
-    /// Nothing. What comes now is the next request, or its end.
+    /// Nothing. Next comes another request, or the end of the connection.
     Nothing,
     Body(RestOfBody),
-    /// What is never read: the connection ends after the answer.
+    /// Data that will never be read. The connection closes after the response.
     Unread,
 }
 
 pub(super) struct RestOfBody {
     reader: BodyReader,
     to: BodySender,
-    /// The client waits until it is asked for the body.
+    /// The client waits for `100 Continue` before it sends the body.
     expects_continue: bool,
     room: usize,
 }
@@ -68,7 +68,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
         Self { wire, connection, requests, out: SendBuffer::default(), is_unread: false }
     }
 
-    /// Waits for the next request. None if there is none: the connection has ended, or ends now.
+    /// Waits for the next request. `None` if the connection has closed or must close now.
     pub(super) async fn next_request(&mut self) -> Option<Result<ReadRequest, Box<MalformedRequest>>> {
         std::future::poll_fn(|cx| {
             loop {
@@ -84,7 +84,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
                     Poll::Pending if !self.wire.come.is_empty() => return Poll::Pending,
                     Poll::Pending if self.connection.is_leaving() => return Poll::Ready(None),
                     Poll::Pending => {
-                        // Most connections rest most of the time, and hold no memory for what they may do next.
+                        // Most connections are idle most of the time, so free the buffers.
                         (self.wire.come, self.out) = Default::default();
                         return Poll::Pending;
                     }
@@ -94,7 +94,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
         .await
     }
 
-    /// The body of a request whose head has been read, and what is still to come of it.
+    /// Returns the body of a request whose head has been read, and the part still to be received.
     pub(super) fn body(&mut self, mut reader: BodyReader, expects_continue: bool) -> (ClientBody, RemainingUpload) {
         let Some(length) = reader.bytes_left() else { return self.rest_of_body(reader, expects_continue) };
         if length == 0 {
@@ -115,10 +115,10 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
         (ClientBody::Http1(body), RemainingUpload::Body(rest))
     }
 
-    /// Does something for the client, and looks after it meanwhile: hands on its body, and notices when it has gone.
+    /// Runs `poll` to completion. Meanwhile passes the request body on, and detects a client disconnect.
     ///
     /// # Errors
-    /// It has gone before that was done.
+    /// If the client disconnects first.
     pub(super) fn meanwhile<T>(
         &mut self,
         rest: &mut RemainingUpload,
@@ -129,13 +129,13 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
                 if let Poll::Ready(done) = poll(self, cx) {
                     return Poll::Ready(Ok(done));
                 }
-                // What was handed on may be what is waited for.
+                // `poll` may be waiting for the data just passed on, so loop.
                 ready!(self.poll_rest(rest, cx))?;
             }
         })
     }
 
-    /// Hands on a body that outlives the answer to its request, to the end.
+    /// Passes on the rest of a request body that outlives its response.
     pub(super) fn finish_body(&mut self, rest: &mut RemainingUpload) -> impl Future<Output = Result<(), ClientGone>> {
         std::future::poll_fn(move |cx| {
             while let RemainingUpload::Body(_) = rest {
@@ -145,11 +145,11 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
         })
     }
 
-    /// Hands on the next part of the rest when it is wanted, and waits where none is.
+    /// Passes on the next part of the body when the reader wants it. Pending if there is nothing to pass on.
     fn poll_rest(&mut self, rest: &mut RemainingUpload, cx: &mut Context<'_>) -> Poll<Result<(), ClientGone>> {
         match rest {
             RemainingUpload::Unread => Poll::Pending,
-            // The next request has its turn later, and nothing behind its beginning is read.
+            // A pipelined request is handled later. Nothing more is read until then.
             RemainingUpload::Nothing if !self.wire.come.is_empty() => Poll::Pending,
             RemainingUpload::Nothing => match ready!(self.wire.poll_more(cx)) {
                 Ok(true) => Poll::Pending,
@@ -172,7 +172,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
         }
     }
 
-    /// Hands on what comes next of a body. What follows if that was the end of it.
+    /// Passes on the next part of the body. Returns the new state if the body has ended or failed.
     fn poll_body(&mut self, body: &mut RestOfBody, cx: &mut Context<'_>) -> Poll<Option<RemainingUpload>> {
         if body.expects_continue {
             if self.out.is_empty() {
@@ -209,7 +209,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
         }
     }
 
-    /// Passes over the rest of a body that is not wanted, if it has come. Else the next request would be too far behind it.
+    /// Discards the rest of an unwanted body if it has already arrived. Otherwise the next request is too far off, and
+    /// the connection will close.
     fn skip(&mut self, body: &mut RestOfBody, cx: &mut Context<'_>) -> RemainingUpload {
         let mut has_read = false;
         loop {
@@ -222,7 +223,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
         }
     }
 
-    /// Closes the connection. A client that still sends is listened to for a while, so that it can take the answer.
+    /// Closes the connection. If the client may still be sending, drains its data for up to 2 s so that it can read the
+    /// response.
     pub(super) async fn say_goodbye(&mut self) {
         let _ = timeout(GOODBYE_TIMEOUT, self.wire.shutdown()).await;
         if self.is_unread {
@@ -232,7 +234,7 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
 }
 
 impl RemainingUpload {
-    /// An answer goes out: nothing may be written before it any more.
+    /// Called when the response begins. `100 Continue` must not be sent after that.
     pub(super) const fn answer_begins(&mut self) {
         if let Self::Body(body) = self {
             body.expects_continue = false;

@@ -1,22 +1,22 @@
-//! The `Date` field. Its text is made once a second for each worker.
+//! The `Date` header. Each worker formats it once a second.
 
 use crate::GatewayClock;
 use jiff::Timestamp;
 use parking_lot::Mutex;
 
-/// The field line of the present second.
+/// The header line for the current second.
 #[derive(Default)]
 pub(crate) struct DateField(Mutex<DatedLine>);
 
 #[derive(Default)]
 struct DatedLine {
     line: Vec<u8>,
-    /// When its second ends, on the boot clock.
+    /// When that second ends, on the boot clock.
     until_us: u64,
 }
 
 impl DateField {
-    /// Writes the field line. `now_us` is a recent reading of the boot clock.
+    /// Writes the header line. `now_us` is a recent reading of the boot clock.
     pub(crate) fn write(&self, clock: &dyn GatewayClock, now_us: u64, out: &mut Vec<u8>) {
         let mut dated = self.0.lock();
         if now_us >= dated.until_us {

@@ -1,4 +1,4 @@
-//! One request and its answer, from the head that was read to the last byte that is written.
+//! One request and its response, from the parsed head to the last byte written.
 
 use super::{
     answer::{AnswerRules, ResponseWriter},
@@ -21,10 +21,10 @@ pub(super) enum ExchangeOutcome {
     Upgraded(Box<Tunnel>),
 }
 
-/// Answers a request.
+/// Handles a request and writes its response.
 ///
 /// # Errors
-/// The client has gone, or the answer broke off: what is left of the connection is of no use.
+/// If the client has gone or the response broke off. The connection is then unusable.
 pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     client: &mut Http1Client<S>,
     request: Result<ReadRequest, Box<MalformedRequest>>,
@@ -48,7 +48,7 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     };
     drop(parts);
     answer.prepare(&mut client.out).await;
-    // The request may have ended by now. The connection must not look idle before its answer is sent.
+    // The request may have ended by now. The connection must not look idle before its response is sent.
     connection.write_waits(true);
     batch::join().await;
     client.meanwhile(&mut rest, |client, cx| answer.poll_send(&mut client.out, &mut client.wire, cx)).await??;
@@ -62,8 +62,8 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     Ok(if answer.is_last || client.is_unread { ExchangeOutcome::Last } else { ExchangeOutcome::Answered })
 }
 
-/// The request as the gateway takes it, what its answer must be like, and what is still to come of it. One that must not be
-/// read is taken too: it is refused, logged and counted like any other.
+/// Splits a request into its head, its body, the rules for its response, and the part still to be received. A malformed
+/// request is handled too, so that it is rejected, logged and counted like any other.
 #[inline]
 fn begin<S: AsyncRead + AsyncWrite + Unpin>(
     client: &mut Http1Client<S>,

@@ -1,5 +1,5 @@
-//! What is to be written next, in one call wherever that is possible: what is short is copied together, what is long is not
-//! copied.
+//! Buffers output so that it goes out in one system call where possible. Short pieces are copied together; long ones
+//! are not copied.
 
 use crate::memory::PooledBuffer;
 use bytes::{Buf, Bytes};
@@ -10,17 +10,17 @@ use std::{
 };
 use tokio::io::AsyncWrite;
 
-/// Up to so much of a body is copied: for less than a page, what the kernel does for several pieces costs more.
+/// Body pieces up to this size are copied. Below a page, a vectored write costs more than the copy.
 const COPIED_BYTES_MAX: usize = 4096;
 
 /// Bytes in the order in which they are written.
 #[derive(Default)]
 pub(super) struct SendBuffer {
     copied: PooledBuffer,
-    /// So many of these have been written.
+    /// Bytes of `copied` already written.
     written: usize,
     shared: Bytes,
-    /// What ends the frame of `shared`.
+    /// The framing bytes that follow `shared`.
     tail: &'static [u8],
 }
 
@@ -29,17 +29,17 @@ impl SendBuffer {
         self.written == self.copied.len() && self.shared.is_empty() && self.tail.is_empty()
     }
 
-    /// Whether more may be added before something is written.
+    /// Whether more may be added before flushing.
     pub(super) fn has_room(&self) -> bool {
         self.shared.is_empty() && self.tail.is_empty() && self.copied.len() < COPIED_BYTES_MAX
     }
 
-    /// Where short things are written to, while there is room.
+    /// The buffer for short pieces. Append only while there is capacity.
     pub(super) fn copied(&mut self) -> &mut Vec<u8> {
         self.copied.allocated()
     }
 
-    /// Adds a part of a body, and what follows it, while there is room.
+    /// Adds a piece of a body and the framing after it. Call only while there is capacity.
     pub(super) fn push(&mut self, data: Bytes, tail: &'static [u8]) {
         if data.len() <= COPIED_BYTES_MAX {
             self.copied.extend_from_slice(&data);
@@ -49,7 +49,7 @@ impl SendBuffer {
         }
     }
 
-    /// Writes all of it.
+    /// Writes all buffered bytes.
     pub(super) fn poll_flush<W: AsyncWrite + Unpin>(
         &mut self,
         wire: &mut W,

@@ -1,5 +1,5 @@
-//! A certificate of the gateway: a chain and a private key that belong together. Where they come from is said by `files`,
-//! which of them a client is shown by `shown`.
+//! A certificate of the gateway: a chain and its private key. `certificates` handles where they come from, and `shown`
+//! selects the one to present.
 
 use super::unusable;
 use crate::listen::CertificateError;
@@ -20,10 +20,11 @@ pub struct ServerCertificate {
 }
 
 impl ServerCertificate {
-    /// Of a chain whose first certificate is the server's own, and the private key of that.
+    /// Creates a certificate from a chain that starts with the server's own certificate, and that certificate's private
+    /// key.
     ///
     /// # Errors
-    /// One of them cannot be used, or they do not belong together.
+    /// If the chain or the key is unusable, or they do not match.
     pub fn new(chain: Vec<CertificateDer<'static>>, key: PrivateKeyDer<'static>) -> Result<Self, CertificateError> {
         let leaf = chain.first().ok_or(CertificateError::None)?;
         let (_, parsed) = X509Certificate::from_der(leaf).map_err(|error| unusable(&error))?;

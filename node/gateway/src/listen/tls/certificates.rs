@@ -1,5 +1,5 @@
-//! Where the certificates of the HTTPS listener come from: the node's own files, and the cluster, which keeps those that were uploaded
-//! or ordered. Which of them a client is shown is decided in `shown.rs`.
+//! The sources of the HTTPS listener's certificates: the node's own files, and the cluster, which stores uploaded and
+//! ordered certificates. `shown.rs` selects the one to present to a client.
 
 use super::{Certificates, ServerCertificate, WorkerTls, shown::CertificatesByName};
 use crate::{SecretSource, listen::CertificateError};
@@ -15,26 +15,27 @@ use resources::{
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, pem::PemObject};
 use std::{collections::BTreeMap, sync::Arc};
 
-/// The certificates of the listener in force, and what they were made from.
+/// The listener's current certificates, and their sources.
 pub(crate) struct ListenerCertificates {
-    /// What connections begin with.
+    /// The configuration for new connections.
     pub(crate) tls: Arc<ArcSwap<WorkerTls>>,
     sources: Mutex<Sources>,
 }
 
 struct Sources {
     files: Certificates,
-    /// By the names of their documents.
+    /// The cluster's certificates, by document name.
     kept: BTreeMap<Name, LastGoodCertificate>,
 }
 
-/// The last working version of a certificate that the cluster keeps.
+/// The last working version of a certificate stored in the cluster.
 #[derive(Default)]
 struct LastGoodCertificate {
-    /// A digest of what was read last.
+    /// A digest of the version last read.
     read: Vec<u8>,
     certificate: Option<Arc<ServerCertificate>>,
-    /// Why what was read last is not shown, as it was logged: once, not at each look.
+    /// The logged reason why the version last read is not presented, kept so that it is logged once and not at each
+    /// check.
     problem: Option<String>,
 }
 
@@ -45,7 +46,7 @@ impl ListenerCertificates {
         Ok(Self { tls: Arc::new(ArcSwap::from_pointee(tls)), sources: Mutex::new(sources) })
     }
 
-    /// Takes other files. Those before stay if they cannot be used.
+    /// Switches to new certificate files. Keeps the previous ones if the new ones are unusable.
     pub(crate) fn reload(&self, files: Certificates, now: Wall) -> Result<(), CertificateError> {
         let mut sources = self.sources.lock();
         if files.shown.is_empty() && !sources.files.shown.is_empty() {
@@ -59,12 +60,12 @@ impl ListenerCertificates {
         taken
     }
 
-    /// Whether there is something to look for, or to let go.
+    /// Whether there are cluster certificates to load or to drop.
     pub(crate) fn follows_cluster(&self, documents: &[(Name, CertificateDocument)]) -> bool {
         !documents.is_empty() || !self.sources.lock().kept.is_empty()
     }
 
-    /// Looks for what the cluster keeps. What cannot be used takes nothing away: its last working version is shown.
+    /// Loads the cluster's certificates. If one is unusable, its last working version is still presented.
     pub(crate) fn find(
         &self,
         documents: &[(Name, CertificateDocument)],
@@ -96,7 +97,8 @@ impl ListenerCertificates {
 }
 
 impl Sources {
-    /// The cluster's come before the node's own, unless they have ended. Names that none carries get the first of the node's own.
+    /// Orders the certificates: the cluster's come before the node's own, unless they have expired. The default for
+    /// unmatched names is the first of the node's own.
     fn chosen(&self, now: Wall) -> CertificatesByName {
         let kept = self.kept.values().filter_map(|kept| kept.certificate.clone());
         let (mut entries, ended): (Vec<_>, Vec<_>) = kept.partition(|certificate| certificate.is_valid_at(now.0));
@@ -122,7 +124,7 @@ impl LastGoodCertificate {
                 Some(secret) if registry.secrets.contains_key(&secret) => {
                     source.value(registry, &SecretReference::Sealed(secret))
                 }
-                // The leader has not got it yet.
+                // The leader has not obtained the certificate yet.
                 _ => return,
             },
         };
@@ -140,7 +142,7 @@ impl LastGoodCertificate {
             Ok(Some((certificate, is_new))) => {
                 let is_valid = certificate.is_valid_at(now.0);
                 let has_valid = || self.certificate.as_ref().is_some_and(|there| there.is_valid_at(now.0));
-                // Better one that has ended than none, and better a valid one than that.
+                // Prefer a valid certificate, but an expired one is better than none.
                 if is_valid || (is_new && !has_valid()) {
                     self.certificate = Some(Arc::new(certificate));
                 }
@@ -168,7 +170,7 @@ fn digest_of(document: &CertificateDocument, secret: &[u8]) -> Vec<u8> {
     digest.finish().as_ref().to_vec()
 }
 
-/// Never says a part of the secret.
+/// Parses a certificate and its key. Errors never contain any part of the secret.
 fn read(document: &CertificateDocument, secret: &[u8]) -> Result<ServerCertificate, String> {
     let (chain, key) = match document {
         CertificateDocument::Uploaded { chain, .. } => {

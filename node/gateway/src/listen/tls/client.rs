@@ -1,24 +1,24 @@
-//! Certificates that clients show: who may sign them. Who a client is by its own, the crate `access` says.
+//! The CAs that may sign client certificates. The `access` crate maps a certificate to a caller.
 
 use crate::listen::CertificateError;
 use rustls_pki_types::{CertificateDer, CertificateRevocationListDer};
 
-/// Who signs the certificates of clients, and whether they need one.
+/// The CAs for client certificates, and whether clients must present one.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct ClientAuthorities {
-    /// The roots.
+    /// The root certificates.
     pub authorities: Vec<CertificateDer<'static>>,
-    /// Revocation lists. If there is any, a certificate that none of them is about is refused.
+    /// Revocation lists. If there are any, a certificate that none of them covers is rejected.
     pub revoked: Vec<CertificateRevocationListDer<'static>>,
-    /// Whether a client without a certificate is refused.
+    /// Whether a client without a certificate is rejected.
     pub required: bool,
 }
 
 impl ClientAuthorities {
-    /// Whether clients can be judged by these.
+    /// Checks that a client verifier can be built from these settings.
     ///
     /// # Errors
-    /// What is wrong with an authority or a revocation list.
+    /// If a CA certificate or a revocation list is invalid.
     pub fn check(&self) -> Result<(), CertificateError> {
         super::ClientVerifier::of(self).map(drop)
     }

@@ -1,9 +1,10 @@
-//! Why a TLS handshake failed, in a word: for `quorate_tls_handshakes_failed_total`. The client is told no more than TLS has alerts for.
+//! One-word reasons for failed TLS handshakes, for `quorate_tls_handshakes_failed_total`. The client only gets the TLS
+//! alert.
 
 use rustls::{CertificateError, Error};
 use std::io;
 
-/// What rustls says of a handshake, in a word of this program.
+/// Maps a rustls handshake error to a reason.
 pub(in crate::listen) fn reason(error: &io::Error) -> &'static str {
     match error.get_ref().and_then(|error| error.downcast_ref::<Error>()) {
         Some(Error::InvalidCertificate(error)) => of_certificate(error),
@@ -16,7 +17,7 @@ pub(in crate::listen) fn reason(error: &io::Error) -> &'static str {
     }
 }
 
-/// What is wrong with the certificate of a client.
+/// Maps an error in the client's certificate to a reason.
 const fn of_certificate(error: &CertificateError) -> &'static str {
     match error {
         CertificateError::Expired | CertificateError::ExpiredContext { .. } => "expired-certificate",
@@ -29,7 +30,7 @@ const fn of_certificate(error: &CertificateError) -> &'static str {
         | CertificateError::UnsupportedSignatureAlgorithmForPublicKeyContext { .. } => "algorithm-not-allowed",
         CertificateError::InvalidPurpose | CertificateError::InvalidPurposeContext { .. } => "wrong-purpose",
         CertificateError::BadEncoding => "malformed-certificate",
-        // Rules of X.509 for which rustls has no word. Its text in the log tells them apart.
+        // X.509 rules for which rustls has no variant. The error text in the log tells them apart.
         _ => "invalid-certificate",
     }
 }

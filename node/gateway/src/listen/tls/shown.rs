@@ -1,4 +1,4 @@
-//! The certificates of the gateway, by the names they carry, and which of them a connection was shown.
+//! Selects the gateway's certificate by server name, and records which one a connection was presented.
 
 use super::{Expiry, ServerCertificate};
 use access::ClientCertificate;
@@ -8,24 +8,24 @@ use rustls::{
 };
 use std::{collections::HashMap, fmt, sync::Arc};
 
-/// Which certificate a connection was shown.
+/// The certificate presented on a connection.
 pub(crate) struct PresentedCertificate {
     certificates: Arc<CertificatesByName>,
     index: usize,
-    /// As the client asked for it.
+    /// The server name (SNI) that the client sent.
     name: Option<Box<str>>,
-    /// Who the client is, by a certificate of its own.
+    /// The client's identity, from its own certificate.
     pub(crate) client: Option<Arc<ClientCertificate>>,
 }
 
-/// The certificates, by the names they carry.
+/// The certificates, indexed by their names.
 pub(super) struct CertificatesByName {
     entries: Vec<Arc<ServerCertificate>>,
-    /// Which of them has this name; of several the first.
+    /// The index of the first certificate with each name.
     by_name: HashMap<String, usize>,
-    /// The same for wildcards, by what follows the first dot.
+    /// The same for wildcards, keyed by the part after the first dot.
     by_domain: HashMap<String, usize>,
-    /// For names that none carries, and clients that ask for none.
+    /// The index of the default certificate, for unmatched names and clients without SNI.
     otherwise: usize,
 }
 
@@ -40,8 +40,8 @@ impl PresentedCertificate {
         }
     }
 
-    /// Whether a request for this host belongs on another connection: the certificate that was shown does not cover it,
-    /// and another one does.
+    /// Whether a request for this host belongs on another connection: the presented certificate does not cover the
+    /// host, and another one does.
     pub(crate) fn is_misdirected(&self, host: &str) -> bool {
         if self.name.as_deref() == Some(host) {
             return false;
@@ -52,7 +52,7 @@ impl PresentedCertificate {
 }
 
 impl CertificatesByName {
-    /// What stands first is preferred.
+    /// Earlier entries take precedence.
     pub(super) fn new(entries: Vec<Arc<ServerCertificate>>, otherwise: usize) -> Self {
         let (mut by_name, mut by_domain) = (HashMap::new(), HashMap::new());
         for (index, entry) in entries.iter().enumerate() {
@@ -86,7 +86,7 @@ impl CertificatesByName {
         name.and_then(|name| self.find(name)).unwrap_or(self.otherwise)
     }
 
-    /// The one whose names fit, a whole name before a wildcard.
+    /// The index of the matching certificate. An exact name takes precedence over a wildcard.
     fn find(&self, name: &str) -> Option<usize> {
         let by_domain = || self.by_domain.get(name.split_once('.')?.1);
         self.by_name.get(name).or_else(by_domain).copied()

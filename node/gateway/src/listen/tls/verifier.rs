@@ -1,5 +1,5 @@
-//! Judges the certificates that clients show. `webpki` finds the way to an authority and checks it. What it leaves out is here: what a key
-//! may be used for, authorities in between that were revoked, and common names that an authority must not sign.
+//! Verifies client certificates. `webpki` builds and checks the path to a CA. This file adds what it leaves out: key
+//! usage, revoked intermediate CAs, and common names that a CA must not sign.
 
 use super::{ClientAuthorities, unusable};
 use crate::listen::CertificateError;
@@ -16,12 +16,12 @@ use rustls_pki_types::{CertificateDer, UnixTime};
 use std::sync::Arc;
 use x509_parser::prelude::{FromDer, KeyUsage, X509Certificate};
 
-/// Judges clients by [`ClientAuthorities`].
+/// Verifies clients against [`ClientAuthorities`].
 #[derive(Debug)]
 pub(super) struct ClientVerifier {
-    /// Where there are revocation lists, one must be about the client's own certificate.
+    /// Verifies the chain. If there are revocation lists, one must cover the client's own certificate.
     own: Arc<dyn ClientCertVerifier>,
-    /// Refuses certificates of authorities that a list names. Not every authority needs a list for that.
+    /// Rejects intermediate CAs that a revocation list names. A CA that no list covers is accepted.
     above: Option<Arc<dyn ClientCertVerifier>>,
 }
 
@@ -92,8 +92,8 @@ impl ClientCertVerifier for ClientVerifier {
     }
 }
 
-/// A key for encryption proves nothing of a client, and one that may not sign certificates makes no authority (RFC 5280, section
-/// 4.2.1.3). Where a certificate does not say what its key is for, it may be used for all.
+/// Checks key usage (RFC 5280, section 4.2.1.3). An encryption-only key cannot authenticate a client, and a key that
+/// may not sign certificates cannot be a CA. A certificate without the extension may be used for anything.
 fn check_usage(own: &CertificateDer<'_>, above: &[CertificateDer<'_>]) -> Result<(), Error> {
     let check = |certificate: &X509Certificate<'_>, is_permitted: fn(&KeyUsage) -> bool| {
         let usage = certificate.key_usage().map_err(|_| Refusal::BadEncoding)?;
@@ -103,7 +103,7 @@ fn check_usage(own: &CertificateDer<'_>, above: &[CertificateDer<'_>]) -> Result
     check(&parse(own)?, KeyUsage::digital_signature)?;
     for authority in above {
         let authority = parse(authority)?;
-        // Some clients send more than the way to the authority, their own certificate again above all.
+        // Some clients send more than the path to the CA, most often their own certificate again.
         if authority.is_ca() {
             check(&authority, KeyUsage::key_cert_sign)?;
         }
@@ -115,18 +115,18 @@ fn parse<'c>(certificate: &'c CertificateDer<'_>) -> Result<X509Certificate<'c>,
     X509Certificate::from_der(certificate).map(|(_, parsed)| parsed).map_err(|_| Refusal::BadEncoding)
 }
 
-/// Authorities that may sign for some names alone.
+/// The CAs that have name constraints.
 pub(super) struct ConstrainedAuthorities(Vec<Box<[u8]>>);
 
 impl ConstrainedAuthorities {
-    /// Those among the trusted ones.
+    /// Collects the constrained CAs among the trusted ones.
     pub(super) fn new(authorities: &[CertificateDer<'_>]) -> Self {
         let constrained = authorities.iter().filter_map(|authority| parse(authority).ok()).filter(is_constrained);
         Self(constrained.map(|authority| authority.subject().as_raw().into()).collect())
     }
 
-    /// Whether one may be above a certificate that was shown with these. Constraints bind alternative names and not the common name
-    /// (RFC 5280, section 4.2.1.10): such an authority could sign any.
+    /// Whether a constrained CA may be above the first certificate of this chain. Constraints apply to alternative
+    /// names but not to the common name (RFC 5280, section 4.2.1.10), so such a CA could sign any common name.
     pub(super) fn stand_above(&self, chain: &[CertificateDer<'_>]) -> bool {
         let mut shown = chain.iter().filter_map(|certificate| parse(certificate).ok()).enumerate();
         shown.any(|(place, certificate)| {

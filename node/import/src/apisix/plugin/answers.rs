@@ -1,4 +1,4 @@
-//! Plugins that answer in place of the upstream.
+//! Plugins that respond instead of the upstream.
 
 use crate::{
     answer::{self, AnswerDraft},

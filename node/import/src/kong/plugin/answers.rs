@@ -1,4 +1,4 @@
-//! Plugins that answer in place of the service.
+//! Plugins that respond instead of the service.
 
 use crate::{
     answer::{self, AnswerDraft},
@@ -8,7 +8,7 @@ use crate::{
 };
 use serde_json::json;
 
-/// What Kong says if it is told nothing else.
+/// Kong's default message.
 const MESSAGE: &str = "Service unavailable";
 const JSON: &str = "application/json";
 
@@ -18,7 +18,7 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
     if plugin.name == "redirect" {
         let mut url = text("location").unwrap_or_default();
         if config.get("keep_incoming_path").truth() == Some(true) {
-            // The path of the location does not count.
+            // The location's own path is ignored.
             let (origin, _) = answer::split_origin(&url);
             url = format!("{origin}$request_uri");
         }

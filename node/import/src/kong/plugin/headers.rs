@@ -1,4 +1,4 @@
-//! Transformers: of what they can change, headers have a counterpart.
+//! Transformer plugins. Only their header changes have an equivalent.
 
 use crate::{
     draft::{Draft, HeaderEdits, RouteDraft},
@@ -8,7 +8,7 @@ use crate::{
     remark::RemarkKind,
 };
 
-/// What stands before a header that is set in Kong: `add` only where there is none, `replace` only where there is one.
+/// Kong's operations that set a header. `add` applies only if the header is absent, `replace` only if it is present.
 const SETTING: [&str; 3] = ["replace", "add", "append"];
 
 pub fn apply_to_request(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {

@@ -7,7 +7,7 @@ use crate::{
     remark::RemarkKind,
 };
 
-/// Plugins that are read here.
+/// The plugins that this module handles.
 const KNOWN: [&str; 18] = [
     "key-auth",
     "key-auth-enc",
@@ -29,12 +29,12 @@ const KNOWN: [&str; 18] = [
     "ip-restriction",
 ];
 
-/// Whether a plugin is read here.
+/// Whether this module handles a plugin.
 pub fn is_known(name: &str) -> bool {
     KNOWN.contains(&name)
 }
 
-/// Says whom the route lets in.
+/// Sets the route's access rules from its plugins.
 pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDraft) {
     let mut identifying = 0;
     let mut wants_all = false;
@@ -107,7 +107,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     }
 }
 
-/// Groups are roles.
+/// Translates the `acl` plugin. Groups become roles.
 fn access_list(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let mut roles = |names: &[&str]| -> Vec<String> {
         let groups = plugin.config.either(names).texts();

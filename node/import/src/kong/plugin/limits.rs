@@ -1,4 +1,4 @@
-//! Rate limits. Kong counts in windows of the clock, as quotas here do; what it calls `second` is a rate.
+//! Rate limits. Kong counts in fixed calendar windows, like Quorate's quotas. Its `second` window becomes a rate.
 
 use crate::{
     draft::{Draft, RouteDraft},
@@ -8,7 +8,7 @@ use crate::{
     remark::RemarkKind,
 };
 
-/// Windows that a limit has a field for, and their seconds.
+/// The plugin's window fields and their lengths in seconds.
 const WINDOWS: [(&str, u64); 5] =
     [("second", 1), ("minute", 60), ("hour", 3_600), ("day", 86_400), ("month", 2_592_000)];
 
@@ -36,7 +36,7 @@ pub fn apply_advanced(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut Rou
     }
 }
 
-/// Adds a limit to the route; all routes under one plugin share it, as they do in Kong.
+/// Adds a limit to the route. As in Kong, all routes covered by one plugin share the limit.
 fn put(
     draft: &mut Draft,
     plugin: &PluginUse<'_>,
@@ -46,7 +46,7 @@ fn put(
     counts_by: Lookup<'_>,
 ) {
     let Some(rule) = allowed.rule() else { return };
-    // Where no caller is identified, Kong counts by address.
+    // On routes without authentication, Kong counts by address.
     let is_open = route.guard.methods.is_empty();
     let per = match counts_by.text().as_deref() {
         Some("service" | "path") => "route".to_owned(),
@@ -56,7 +56,7 @@ fn put(
         Some("credential") => "key".to_owned(),
         _ => "consumer".to_owned(),
     };
-    // Each Kong counts by itself unless it is told where to count together.
+    // Each Kong node counts separately unless a shared store is configured.
     let is_local = plugin.config.either(&["policy", "strategy"]).text().is_none_or(|policy| policy == "local");
     let name = limit::put(draft, &format!("{}-{window}", plugin.owner), rule, &per, is_local);
     if !route.limits.contains(&name) {

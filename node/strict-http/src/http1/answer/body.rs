@@ -1,41 +1,41 @@
-//! The body of an answer, taken out of its frame.
+//! Removes the framing from a response body.
 
 use super::AnswerFault;
 use crate::http1::chunked::{Chunks, Next, Strictness};
 use bytes::{Buf, Bytes};
 use http::HeaderMap;
 
-/// What is still to come of a body.
+/// Reads the remaining part of a response body.
 #[derive(Debug)]
 pub struct AnswerBodyReader(AnswerBodyState);
 
 #[derive(Debug)]
 enum AnswerBodyState {
-    /// Nothing.
+    /// The body has ended.
     Over,
-    /// So many bytes.
+    /// This many bytes remain.
     Length(u64),
-    /// All that comes until the connection ends.
+    /// The body lasts until the connection closes.
     UntilClose,
-    /// Boxed: readers are moved.
+    /// Boxed because readers are moved.
     Chunked(Box<Chunks>),
-    /// They came with the end.
+    /// The body has ended, with trailers that are still to be returned.
     Trailers(Box<HeaderMap>),
-    /// What came before was good.
+    /// The framing is malformed. The data before that point was valid.
     Broken,
 }
 
 /// A part of a body.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum AnswerPiece {
-    /// Never empty.
+    /// Body data, never empty.
     Data(Bytes),
-    /// They come last.
+    /// The trailers, which come last.
     Trailers(HeaderMap),
 }
 
 impl Default for AnswerBodyReader {
-    /// Of an answer without a body.
+    /// A reader for a response without a body.
     fn default() -> Self {
         Self(AnswerBodyState::Over)
     }
@@ -58,12 +58,12 @@ impl AnswerBodyReader {
         Self(AnswerBodyState::Chunked(Box::new(Chunks::new(Strictness::Lenient))))
     }
 
-    /// Whether all of it has been read.
+    /// Whether the whole body has been read.
     pub const fn is_over(&self) -> bool {
         matches!(self.0, AnswerBodyState::Over)
     }
 
-    /// Whether only the end of the connection ends it.
+    /// Whether the body ends only when the connection closes.
     pub const fn lasts_until_close(&self) -> bool {
         matches!(self.0, AnswerBodyState::UntilClose)
     }
@@ -77,11 +77,11 @@ impl AnswerBodyReader {
         }
     }
 
-    /// Takes the next part out of what has come. None if there is no more, or more has to come first. What frames the part
-    /// is looked at with it, so that the last one is known to be the last.
+    /// Takes the next part from the buffer. `None` if the body has ended or more input is needed. The framing after the
+    /// part is parsed too, so that the last part is known to be the last.
     ///
     /// # Errors
-    /// The frame is broken there: the body has no end.
+    /// If the chunked framing is malformed. The body cannot be completed.
     pub fn read(&mut self, come: &mut Bytes) -> Result<Option<AnswerPiece>, AnswerFault> {
         self.pass_frame(come);
         let most = match &mut self.0 {
@@ -113,7 +113,7 @@ impl AnswerBodyReader {
         Ok(Some(AnswerPiece::Data(data)))
     }
 
-    /// The connection has ended. Whether the body may end there.
+    /// Called when the connection has closed. Returns whether the body is complete.
     pub fn close(&mut self) -> bool {
         if self.lasts_until_close() {
             self.0 = AnswerBodyState::Over;
@@ -121,7 +121,7 @@ impl AnswerBodyReader {
         self.is_over()
     }
 
-    /// Reads what stands between two pieces of data.
+    /// Parses the framing between two pieces of data.
     fn pass_frame(&mut self, come: &mut Bytes) {
         let AnswerBodyState::Chunked(chunks) = &mut self.0 else { return };
         let (framing, next) = chunks.pass(come);

@@ -1,37 +1,36 @@
-//! What can be wrong with an answer, in the words that operators get. Whether something is wrong is decided in the files
-//! beside it.
+//! The ways in which a response can be malformed, with the texts that operators see. The sibling files detect them.
 
-/// Why an answer is not passed on.
+/// Why a response is not passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum AnswerFault {
     /// CR without LF, or LF without CR.
     #[error("a line of the answer ends with something else than CR LF")]
     LineEnd,
-    /// NUL and its like.
+    /// NUL or another control character.
     #[error("the answer has a control character")]
     ControlByte,
-    /// Not a version that is understood, a code and perhaps a reason.
+    /// The first line is not a supported version, a status code and an optional reason.
     #[error("the answer does not begin with a status line of HTTP/1")]
     StatusLine,
-    /// Not a name and a colon.
+    /// A header line does not start with a name and a colon.
     #[error("a line of the answer is no header field")]
     Field,
-    /// Neither absent nor one number.
+    /// `Content-Length` is present but not a single number.
     #[error("the answer has a Content-Length that is not one number")]
     ContentLength,
-    /// Not `chunked`, once, in HTTP/1.1.
+    /// `Transfer-Encoding` is anything but a single `chunked` in HTTP/1.1.
     #[error("the answer has a Transfer-Encoding that was not asked for")]
     TransferEncoding,
-    /// Too many fields, too many bytes of them, or too many interim answers.
+    /// Too many headers, header bytes or interim responses.
     #[error("the answer has too many header fields, or interim answers before it")]
     TooMuch,
-    /// A size that is no number, a chunk that does not end where it says, or too much of what frames them.
+    /// A chunk has an invalid size, does not end at its declared size, or has too many framing bytes.
     #[error("a chunk of the answer is malformed")]
     Chunk,
 }
 
 impl AnswerFault {
-    /// In one word, for the access log.
+    /// A one-word reason for the access log.
     pub const fn reason(self) -> &'static str {
         match self {
             Self::LineEnd => "answer-line-end",

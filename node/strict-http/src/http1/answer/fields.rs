@@ -1,18 +1,18 @@
-//! The fields of an answer: judged, and kept as the lines in which the upstream wrote them. Most go to the client like that,
-//! and only for those who look at them one by one they are read into a map.
+//! The headers of a response, validated and kept as the lines that the upstream wrote. Most go to the client in that
+//! form. They are parsed into a map only when a stage needs to inspect them individually.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue};
 use std::ops::Range;
 
-/// Fields in their order, as slices of a head.
+/// Headers in their original order, as slices of a head.
 #[derive(Clone, Debug, Default)]
 pub struct FieldLines {
     head: Bytes,
     lines: Vec<AnswerFieldLine>,
 }
 
-/// Where the parts of a line stand, without blanks around them.
+/// The positions of a line's name and value, without surrounding whitespace.
 #[derive(Clone, Debug)]
 pub(super) struct AnswerFieldLine {
     pub(super) name: Range<usize>,
@@ -20,7 +20,7 @@ pub(super) struct AnswerFieldLine {
 }
 
 impl AnswerFieldLine {
-    /// Name and value, in the head that it is of.
+    /// The name and value, as slices of the line's `head`.
     #[inline]
     pub(super) fn parts<'h>(&self, head: &'h [u8]) -> (&'h [u8], &'h [u8]) {
         let part = |range: &Range<usize>| head.get(range.clone()).unwrap_or_default();
@@ -29,7 +29,7 @@ impl AnswerFieldLine {
 }
 
 impl FieldLines {
-    /// Of an answer that has none, or whose fields were read.
+    /// No lines: the response has no headers, or they are already in a map.
     pub const fn none() -> Self {
         Self::new(Bytes::new(), Vec::new())
     }
@@ -38,13 +38,13 @@ impl FieldLines {
         Self { head, lines }
     }
 
-    /// Name and value of each, as they came.
+    /// The name and value of each header, as received.
     #[inline]
     pub fn iter(&self) -> impl ExactSizeIterator<Item = (&[u8], &[u8])> + Clone {
         self.lines.iter().map(|line| line.parts(&self.head))
     }
 
-    /// The values of the fields with this name.
+    /// The values of the headers with this name.
     #[inline]
     pub fn values<'f>(&'f self, name: &'f HeaderName) -> impl Iterator<Item = &'f [u8]> {
         let name = name.as_str().as_bytes();
@@ -59,20 +59,20 @@ impl FieldLines {
         })
     }
 
-    /// Reads them into a map.
+    /// Appends the headers to a map.
     pub fn read(&self, headers: &mut HeaderMap) {
         headers.reserve(self.lines.len());
         for line in &self.lines {
             let name = HeaderName::from_bytes(line.parts(&self.head).0);
             let value = HeaderValue::from_maybe_shared(self.head.slice(line.value.clone()));
-            // Both were judged when the line was: `oracle::read` asserts it.
+            // Both were validated with the line: `oracle::read` asserts it.
             if let (Ok(name), Ok(value)) = (name, value) {
                 headers.append(name, value);
             }
         }
     }
 
-    /// Writes those that `passes` selects by name. Names are written in lower case.
+    /// Writes the headers that `passes` selects by name. Names are written in lower case.
     #[inline]
     pub fn write(&self, out: &mut Vec<u8>, mut passes: impl FnMut(&[u8]) -> bool) {
         for (name, value) in self.iter().filter(|(name, _)| passes(name)) {

@@ -1,5 +1,5 @@
-//! The head of an answer: its lines, and what they say about the end of the message and of the connection. Each line is judged
-//! when it is whole; where its parts stand is noted on the way.
+//! Parses a response head, including what it says about body framing and connection reuse. Each line is validated once
+//! it is complete, and the positions of its parts are recorded.
 
 use super::{
     AnswerBodyReader, AnswerFault,
@@ -12,32 +12,33 @@ use crate::http1::{
 use bytes::{Buf, Bytes};
 use http::{StatusCode, Version};
 
-/// More than any application is known to send, and a bound on what an upstream can make us hold.
+/// Maximum headers per response. This is more than any known application sends, and bounds the memory that an upstream
+/// can tie up.
 const FIELDS_MAX: usize = 1000;
-/// Fields for which there is room at first: more than most answers have.
+/// Initial header capacity: more than most responses have.
 const FIELDS_USUAL: usize = 12;
-/// Bytes of a head, for the same reason.
+/// Maximum size of a head, which bounds memory too.
 const HEAD_BYTES_MAX: usize = 128 * 1024;
-/// Interim answers (1xx) before the answer itself. An upstream that goes on sending them keeps the worker busy.
+/// Maximum interim (1xx) responses before the final one. An endless series would keep the worker busy.
 const INTERIMS_MAX: u32 = 32;
-/// `HTTP/1.1 200`, and the blank behind it.
+/// The length of `HTTP/1.1 200`, which is the offset of the space after it.
 const STATUS_BYTES: usize = 12;
 
-/// Reads the heads of a connection's answers, in whatever pieces they come. Each byte is looked at once.
+/// Parses the response heads of a connection, in whatever pieces they arrive. Each byte is scanned once.
 #[derive(Debug, Default)]
 pub struct AnswerReader {
-    /// What is before it has been looked at.
+    /// The offset up to which the input has been scanned.
     at: usize,
-    /// Where the line begins that is being looked at.
+    /// The offset of the current line.
     line: usize,
     status: Option<StatusLine>,
     fields: Vec<AnswerFieldLine>,
     framing: Framing,
-    /// Interim answers before this one.
+    /// The number of interim responses before this one.
     interims: u32,
 }
 
-/// What the first line says, and where it ends.
+/// The parsed status line, and the offset of its end.
 #[derive(Clone, Copy, Debug)]
 struct StatusLine {
     version: Version,
@@ -45,32 +46,32 @@ struct StatusLine {
     end: usize,
 }
 
-/// A whole head.
+/// A complete response head.
 #[derive(Debug)]
 pub struct AnswerHead {
     /// HTTP/1.1 or HTTP/1.0.
     pub version: Version,
-    /// The code. Never that of an interim answer, but for 101.
+    /// The status code. Never 1xx, except for 101.
     pub status: StatusCode,
-    /// What stands behind the code, if that is not what always does.
+    /// The reason phrase, if it is not the standard one.
     pub reason: Option<Bytes>,
-    /// In their order.
+    /// The headers, in their original order.
     pub fields: FieldLines,
-    /// What follows.
+    /// The reader for the body that follows.
     pub body: AnswerBodyReader,
-    /// Whether the connection takes another request behind this answer.
+    /// Whether the connection can be reused after this response.
     pub keeps_alive: bool,
 }
 
 impl AnswerReader {
-    /// Takes the next answer out of what has come. `is_bare` if it has no body whatever it says: it answers a `HEAD`. None if
-    /// more has to come first.
+    /// Takes the next response head from the buffer, or returns `None` if more input is needed. `is_bare` means that
+    /// the request was a `HEAD`, so the response has no body regardless of its headers.
     ///
     /// # Errors
-    /// It cannot be read, or only in more than one way. Nothing behind it can.
+    /// If the head is malformed or ambiguous. Nothing after it can be read.
     pub fn read(&mut self, come: &mut Bytes, is_bare: bool) -> Result<Option<AnswerHead>, AnswerFault> {
         loop {
-            // An empty line before an answer belongs to the one before.
+            // An empty line before a response is left over from the previous one.
             while self.status.is_none() && come.starts_with(b"\r\n") {
                 come.advance(2);
                 self.at = 0;
@@ -109,24 +110,24 @@ impl AnswerReader {
         }
     }
 
-    /// The end of a line has not come.
+    /// Handles an incomplete line.
     fn wait(&mut self, come: &Bytes) -> Result<Option<AnswerHead>, AnswerFault> {
         if come.len() >= HEAD_BYTES_MAX {
             return Err(AnswerFault::TooMuch);
         }
-        // What is no answer may have no end either.
+        // Fail early: data that is not a response may never contain a line ending.
         let may_begin = come.iter().zip(b"HTTP/1.").all(|(byte, expected)| byte == expected);
         if self.status.is_none() && !may_begin && **come != *b"\r" {
             return Err(AnswerFault::StatusLine);
         }
-        // A CR that came last may be half of an end.
+        // A trailing CR may be the first half of a CR LF.
         self.at = come.len() - usize::from(come.ends_with(b"\r"));
         Ok(None)
     }
 }
 
 impl StatusLine {
-    /// After 101 there is no other head: the connection speaks another protocol.
+    /// 101 is final: after it, the connection speaks another protocol.
     fn is_interim(self) -> bool {
         self.status.is_informational() && self.status != StatusCode::SWITCHING_PROTOCOLS
     }
@@ -140,7 +141,7 @@ impl StatusLine {
     ) -> Result<AnswerHead, AnswerFault> {
         let Self { version, status, end } = self;
         let body = match status {
-            // What follows is no HTTP.
+            // The bytes that follow are not HTTP.
             StatusCode::SWITCHING_PROTOCOLS => AnswerBodyReader::until_close(),
             StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED => AnswerBodyReader::none(),
             _ if is_bare => AnswerBodyReader::none(),
@@ -149,7 +150,7 @@ impl StatusLine {
         let says_so = version == Version::HTTP_11 || framing.says_keep_alive;
         let keeps_alive = says_so && !framing.says_close && !body.lasts_until_close();
         let reason = head.get(STATUS_BYTES + 1..end).unwrap_or_default();
-        // What is not ASCII says nothing that is known.
+        // A non-ASCII reason phrase has no known meaning, so drop it.
         let reason = if reason.is_ascii() { reason } else { Default::default() };
         let is_usual = status.canonical_reason().is_some_and(|usual| usual.as_bytes() == reason);
         let reason = (!is_usual).then(|| head.slice_ref(reason));
@@ -157,15 +158,15 @@ impl StatusLine {
     }
 }
 
-/// What the fields say about where the answer ends.
+/// What the headers say about body framing and connection reuse.
 #[derive(Debug, Default)]
 struct Framing {
     says_close: bool,
-    /// Only HTTP/1.0 has to say so.
+    /// Only HTTP/1.0 needs an explicit `keep-alive`.
     says_keep_alive: bool,
     is_chunked: bool,
     length: Option<u64>,
-    /// Whether several lengths differ, or one is none.
+    /// Whether several lengths differ, or one is not a number.
     is_length_wrong: bool,
 }
 
@@ -179,7 +180,7 @@ impl Framing {
                 }
             }
             17 if is_named(name, b"transfer-encoding") => {
-                // No other was asked for, and the client would get it undecoded and unannounced.
+                // No other coding was requested, and the client would get it undecoded and unannounced.
                 if self.is_chunked || !value.eq_ignore_ascii_case(b"chunked") {
                     return Err(AnswerFault::TransferEncoding);
                 }
@@ -200,7 +201,7 @@ impl Framing {
     fn body(&self, version: Version) -> Result<AnswerBodyReader, AnswerFault> {
         match self.length {
             _ if self.is_chunked && version == Version::HTTP_10 => Err(AnswerFault::TransferEncoding),
-            // It counts, and not a length beside it (RFC 9112, 6.3).
+            // Chunked framing overrides a length (RFC 9112, 6.3).
             _ if self.is_chunked => Ok(AnswerBodyReader::chunked()),
             _ if self.is_length_wrong => Err(AnswerFault::ContentLength),
             Some(length) => Ok(AnswerBodyReader::length(length)),
@@ -209,7 +210,7 @@ impl Framing {
     }
 }
 
-/// Where the line ends that is being looked at. None if its end has not come.
+/// The offset of the current line's end. `None` if it has not arrived yet.
 fn line_end(bytes: &[u8], from: usize) -> Result<Option<usize>, AnswerFault> {
     let Some(end) = control_byte(bytes, from) else { return Ok(None) };
     match (bytes.get(end), bytes.get(end + 1)) {
@@ -234,11 +235,11 @@ fn read_status(line: &[u8]) -> Result<StatusLine, AnswerFault> {
     read().ok_or(AnswerFault::StatusLine)
 }
 
-/// The field in a line that begins there, and whose bytes were looked at.
+/// Parses a header line that starts at offset `begin` and has been checked for control bytes.
 fn read_field(line: &[u8], begin: usize) -> Result<AnswerFieldLine, AnswerFault> {
     let name_end = token_bytes(line);
     let (name, rest) = line.split_at(name_end);
-    // White space before the colon is removed before the answer goes on (RFC 9112, 5.1).
+    // Whitespace before the colon is removed before the response is passed on (RFC 9112, 5.1).
     let value = rest.trim_ascii_start().strip_prefix(b":").ok_or(AnswerFault::Field)?.trim_ascii_start();
     if name.is_empty() || name_end > NAME_BYTES_MAX {
         return Err(AnswerFault::Field);
@@ -248,7 +249,7 @@ fn read_field(line: &[u8], begin: usize) -> Result<AnswerFieldLine, AnswerFault>
     Ok(AnswerFieldLine { name: begin..begin + name_end, value: value_begin..value_end })
 }
 
-/// Digits and nothing else.
+/// Parses a value that consists only of digits.
 fn number(digits: &[u8]) -> Option<u64> {
     let add = |number: u64, byte: &u8| number.checked_mul(10)?.checked_add(char::from(*byte).to_digit(10)?.into());
     digits.iter().try_fold(0, add).filter(|_| !digits.is_empty())

@@ -1,4 +1,4 @@
-//! Another reader of answers, hyper's client, asked what it understood: for tests and fuzzing alone.
+//! Compares our response parser with hyper's client. For tests and fuzzing only.
 
 use super::{AnswerBodyReader, AnswerHead, AnswerPiece, AnswerReader};
 use bytes::{Bytes, BytesMut};
@@ -11,23 +11,23 @@ use std::{
     task::{Context, Poll, Waker},
 };
 
-/// What a reader takes for the answer to one request.
+/// The response to one request, as a parser understood it.
 #[derive(Debug, PartialEq, Eq)]
 pub struct UnderstoodAnswer {
     /// HTTP/1.1 or HTTP/1.0.
     pub version: Version,
-    /// Never that of an interim answer, but for 101.
+    /// The status code. Never 1xx, except for 101.
     pub status: StatusCode,
-    /// If it is not the usual one.
+    /// The reason phrase, if it is not the standard one.
     pub reason: Option<Vec<u8>>,
-    /// In their order.
+    /// The headers, in their original order.
     pub headers: HeaderMap,
-    /// The body and its trailers; none if it did not come to its end.
+    /// The body and its trailers. `None` if the body is incomplete.
     pub body: Option<(Vec<u8>, Option<HeaderMap>)>,
 }
 
-/// What our reader understands of bytes that come in pieces of these lengths, and then the rest, and then the end of the
-/// connection. None if there is no answer that it takes.
+/// Parses `bytes` with our parser. They arrive in `pieces` of these lengths, followed by the rest and then EOF. `None`
+/// if the parser accepts no response.
 pub fn read(bytes: &[u8], is_bare: bool, pieces: &[usize]) -> Option<UnderstoodAnswer> {
     let mut lengths = pieces.iter().copied().filter(|length| *length > 0);
     let mut rest = bytes;
@@ -77,7 +77,7 @@ fn read_body(
     Some((data, trailers))
 }
 
-/// What hyper's client understands of the same.
+/// Parses the same bytes with hyper's client.
 pub async fn understood(bytes: &[u8], is_bare: bool) -> Option<UnderstoodAnswer> {
     let io =
         hyper_util::rt::TokioIo::new(ReplayedAnswer { bytes: bytes.to_vec().into(), is_asked: false, reader: None });
@@ -96,12 +96,12 @@ pub async fn understood(bytes: &[u8], is_bare: bool) -> Option<UnderstoodAnswer>
         let (version, status, headers) = (parts.version, parts.status, parts.headers);
         Some(UnderstoodAnswer { version, status, reason, headers, body })
     };
-    // Without upgrades the connection ends with its answer.
+    // Without upgrades, the connection ends with its response.
     let (answer, _) = tokio::join!(asking, connection);
     answer
 }
 
-/// Gives some bytes to read once it was written to, and then ends.
+/// A transport that replays `bytes` after the first write, and then reports EOF.
 struct ReplayedAnswer {
     bytes: Bytes,
     is_asked: bool,
@@ -140,7 +140,7 @@ impl tokio::io::AsyncWrite for ReplayedAnswer {
     }
 }
 
-/// Everything that must hold of any bytes, in any pieces.
+/// Asserts the properties that must hold for any input, however it is split.
 pub async fn check(bytes: &[u8], is_bare: bool, pieces: &[usize]) {
     let whole = read(bytes, is_bare, &[]);
     assert_eq!(whole, read(bytes, is_bare, pieces), "what is read does not depend on how the bytes come");
@@ -152,7 +152,7 @@ pub async fn check(bytes: &[u8], is_bare: bool, pieces: &[usize]) {
         (answer.version, answer.status, &answer.reason, &answer.headers),
         (other.version, other.status, &other.reason, &other.headers)
     );
-    // What we do not take for whole, others may: we are stricter.
+    // Our parser is stricter, so hyper may accept a body that we reject.
     if answer.body.is_some() && answer.status != StatusCode::SWITCHING_PROTOCOLS {
         assert_eq!(answer.body, other.body);
     }
