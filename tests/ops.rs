@@ -52,6 +52,32 @@ fn metrics_are_bounded_and_named() {
     }
 }
 
+#[test]
+fn the_leader_revokes_a_canary_key_that_operators_never_see() {
+    let cluster = Cluster::start(3);
+    let visible = || {
+        let ctl = cluster.ctl();
+        (cluster.status()["revision"].clone(), ctl.json(["keys", "list"]), ctl.json(["audit"]))
+    };
+    let before = visible();
+    assert!(!before.2.to_string().contains("canary"), "{}", before.2);
+
+    // A new leader begins with a round, and this one has all three nodes to ask.
+    let next = cluster.leader() % 3 + 1;
+    cluster.ctl().json(["cluster", "transfer-leader", &cluster.id(&cluster.node(next).name).to_string()]);
+    let gauge = |name: &str| {
+        let text = cluster.node(next).ops().send(get("/metrics")).ok().text();
+        text.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<f64>().ok())
+    };
+    eventually("a round succeeds", || match gauge("quorate_canary_last_success_timestamp_seconds") {
+        Some(seconds) if seconds > 0.0 => Ok(()),
+        other => Err(format!("{other:?}")),
+    });
+    assert!(gauge("quorate_canary_seconds") > Some(0.0));
+    assert_eq!(gauge("quorate_states_differing"), Some(0.0));
+    assert_eq!(visible(), before);
+}
+
 /// Waits until systemd is told this.
 fn hears(systemd: &UnixDatagram, what: &str) {
     systemd.set_read_timeout(Some(Duration::from_secs(30))).unwrap();

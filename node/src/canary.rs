@@ -1,16 +1,18 @@
-//! Proof that the cluster lives. Once a minute the leader writes a log entry that changes nothing, and takes the time until no node decides by
-//! the state before it: a revoked key goes the same way. Then it asks every node by which state its gateway decides, and for the digest of the
-//! state behind that entry, which must be the same everywhere.
+//! Proof of life. Once a minute the leader issues a canary key, checks that every node accepts it, revokes it, and
+//! measures the time until the revocation is enforced everywhere. Then every node must reject the key, and must have the
+//! same digest of the state after the revocation's log entry.
 //!
-//! The canary is an entry and not a key: keys that come and go every minute would push everything else out of the audit log.
+//! Below [`CANARY_LEVEL`] there is no canary key. A log entry that changes nothing takes the place of the revocation.
 
+use access::credential::Credential;
+use bytes::Bytes;
 use futures::future::join_all;
 use gateway::GatewayHandle;
-use machine::{Actor, Command, RequestId, Wall, member::Member};
+use machine::{Actor, CANARY_LEVEL, Command, Outcome, RequestId, Wall, member::Member};
 use metrics::gauge;
 use pki::enrol::Registrar;
-use proto::peer::{LookRequest, targets_client::TargetsClient};
-use raft::{CommittedWrite, Digest, Fence, FenceState, RaftRole};
+use proto::peer::{LookReply, LookRequest, targets_client::TargetsClient};
+use raft::{CommittedWrite, Fence, FenceState, RaftRole};
 use std::{
     collections::BTreeMap,
     sync::{Arc, OnceLock},
@@ -18,31 +20,31 @@ use std::{
 };
 use tokio::time::{Instant, sleep, timeout};
 
-/// How often a node looks whether it leads and an entry is due.
+/// How often a node checks whether it leads and a round is due.
 const TICK: Duration = Duration::from_secs(1);
-/// Between two entries.
+/// The time between two rounds.
 const INTERVAL: Duration = Duration::from_secs(60);
-/// Digests take at most one part in so many of a processor's time: a large state is read less often.
+/// Digests take at most one part in this many of a CPU's time, so rounds are rarer if the state is large.
 const DIGEST_PART: u32 = 100;
-/// How long nodes may take to enforce the entry: longer than a lease lasts with the timing `wan`.
+/// How long nodes may take to enforce a write: longer than a lease lasts with the timing `wan`.
 const FENCE: Duration = Duration::from_secs(15);
-/// How long a node may take to read its whole state.
-const PATIENCE: Duration = Duration::from_secs(30);
+/// How long a node may take for its report, for which it reads its whole state.
+const REPORT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Writes the entries of a node that leads, and answers for this one.
+/// Runs the rounds while this node leads, and reports on this node to the leader.
 #[derive(Clone)]
 pub struct Canary {
     registrar: Registrar,
     gateway: Arc<OnceLock<GatewayHandle>>,
 }
 
-/// What a node makes of an entry.
-#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
-pub(crate) struct CanaryObservation {
-    /// The entry by whose state its gateway decides; 0 if it does not run.
-    pub(crate) decides_by: u64,
-    /// Of the state behind the entry that was asked for, if the node still knows.
-    pub(crate) digest: Option<Digest>,
+/// One node's report after a write of the canary.
+#[derive(Debug)]
+struct CanaryReport {
+    node: Arc<str>,
+    /// Whether the node's gateway runs, and its session has told the leader that it enforces the write.
+    claims_to_enforce: bool,
+    reply: LookReply,
 }
 
 impl Canary {
@@ -50,28 +52,7 @@ impl Canary {
         Self { registrar, gateway }
     }
 
-    /// What this node makes of an entry.
-    pub(crate) async fn own(&self, index: u64) -> CanaryObservation {
-        let decides_by = self.gateway.get().map_or(0, GatewayHandle::decides_by);
-        let raft = self.registrar.raft().clone();
-        let digest = tokio::task::spawn_blocking(move || raft.proof(index)).await;
-        CanaryObservation { decides_by, digest: digest.ok().and_then(Result::ok).flatten() }
-    }
-
-    /// The same of another node; nothing if it does not answer.
-    async fn of(&self, member: &Member, index: u64) -> Option<CanaryObservation> {
-        if member.id == self.registrar.node {
-            return Some(self.own(index).await);
-        }
-        let asking = async {
-            let channel = self.registrar.dial(member).await?;
-            TargetsClient::new(channel).look(LookRequest { canary: index, ..LookRequest::default() }).await
-        };
-        let reply = timeout(PATIENCE, asking).await.ok()?.ok()?.into_inner();
-        Some(CanaryObservation { decides_by: reply.decides_by, digest: Digest::try_from(&*reply.state_digest).ok() })
-    }
-
-    /// Writes an entry a minute while this node leads. Ends when it is aborted.
+    /// Runs a round a minute while this node leads. Never returns.
     pub async fn keep(self) {
         gauge!("quorate_canary_last_success_timestamp_seconds").set(0.0);
         let mut due = Instant::now();
@@ -82,75 +63,116 @@ impl Canary {
                 gauge!("quorate_canary_seconds").set(0.0);
                 gauge!("quorate_states_differing").set(0.0);
                 due = Instant::now();
-                continue;
+            } else if Instant::now() >= due {
+                let began = Instant::now();
+                let digest_time = self.round().await.unwrap_or_else(|error| {
+                    tracing::debug!(%error, "the canary was not written");
+                    Duration::ZERO
+                });
+                due = began + INTERVAL.max(digest_time.saturating_mul(DIGEST_PART));
             }
-            if Instant::now() < due {
-                continue;
-            }
-            let began = Instant::now();
-            let written = self.write().await;
-            let reading = Instant::now();
-            match written {
-                Ok(written) => self.compare(&written).await,
-                Err(error) => tracing::debug!(%error, "the entry that proves that the cluster lives was not written"),
-            }
-            due = began + INTERVAL.max(reading.elapsed().saturating_mul(DIGEST_PART));
         }
     }
 
-    async fn write(&self) -> Result<CommittedWrite, String> {
-        let random = pki::random().map_err(|error| error.to_string())?;
-        let request = RequestId { issued: Wall(self.registrar.now_ms()), random: u128::from_be_bytes(random) };
+    /// Issues and revokes a key, and sets the metrics. Returns how long the nodes took to report their digests.
+    async fn round(&self) -> anyhow::Result<Duration> {
+        let key = Credential::generate()?;
+        let text = key.text();
+        let mut differing = Vec::new();
+        let revocation = if self.registrar.raft().view().registry.feature_level >= CANARY_LEVEL {
+            let issued = self.write(Command::IssueCanary { id: key.id(), hash: key.hash() }).await?;
+            differing = not_enforcing(&self.reports(&issued, &text).await, issued.index, true);
+            Command::RevokeCanary { id: key.id() }
+        } else {
+            Command::Nothing
+        };
+
+        // If another leader has replaced the key meanwhile, this fails, and the round blames no node.
         let began = Instant::now();
-        let proposed = self.registrar.raft().propose(
-            request,
-            Actor::Node(self.registrar.node),
-            Command::Nothing,
-            Fence::Within(FENCE),
-        );
-        let written = proposed.await.map_err(|error| error.to_string())?;
+        let revoked = self.write(revocation).await?;
         gauge!("quorate_canary_seconds").set(began.elapsed().as_secs_f64());
-        if written.fence.iter().all(|(_, state)| *state != FenceState::Pending) {
-            gauge!("quorate_canary_last_success_timestamp_seconds").set(seconds(self.registrar.now_ms()));
-        }
-        Ok(written)
-    }
 
-    /// Looks whether all nodes make the same of an entry.
-    async fn compare(&self, written: &CommittedWrite) {
-        let index = written.index;
-        let view = self.registrar.raft().view();
-        let asked = view.registry.members.values().map(async |member| (member, self.of(member, index).await));
-        let seen: Vec<(&Arc<Member>, CanaryObservation)> =
-            join_all(asked).await.into_iter().filter_map(|(member, seen)| Some((member, seen?))).collect();
-        let digests: Vec<(&str, Digest)> =
-            seen.iter().filter_map(|(member, seen)| Some((member.name.as_str(), seen.digest?))).collect();
-        let mut wrong = differing(&digests);
-        // What the session says of a node must hold for its gateway.
-        let enforces = |id| written.fence.contains(&(id, FenceState::Applied));
-        let late = seen.iter().filter(|(member, seen)| enforces(member.id) && (1..index).contains(&seen.decides_by));
-        wrong.extend(late.map(|(member, _)| member.name.as_str()));
-        wrong.sort_unstable();
-        wrong.dedup();
-        gauge!("quorate_states_differing").set(u32::try_from(wrong.len()).unwrap_or(u32::MAX));
-        if !wrong.is_empty() {
+        let began = Instant::now();
+        let reports = self.reports(&revoked, &text).await;
+        differing.extend(not_enforcing(&reports, revoked.index, false));
+        differing.extend(with_another_digest(&reports));
+        differing.sort_unstable();
+        differing.dedup();
+        gauge!("quorate_states_differing").set(u32::try_from(differing.len()).unwrap_or(u32::MAX));
+        if !differing.is_empty() {
             tracing::error!(
-                index,
-                nodes = wrong.join(", "),
+                index = revoked.index,
+                nodes = differing.join(", "),
                 "nodes do not hold the state that the others hold: see docs/alerts.md#quoratestatesdiffer"
             );
         }
+        if revoked.fence.iter().all(|(_, state)| *state != FenceState::Pending) {
+            gauge!("quorate_canary_last_success_timestamp_seconds").set(seconds(self.registrar.now_ms()));
+        }
+        Ok(began.elapsed())
+    }
+
+    /// Proposes a command and waits for its fence.
+    async fn write(&self, command: Command) -> anyhow::Result<CommittedWrite> {
+        let request = RequestId { issued: Wall(self.registrar.now_ms()), random: u128::from_be_bytes(pki::random()?) };
+        let actor = Actor::Node(self.registrar.node);
+        let written = self.registrar.raft().propose(request, actor, command, Fence::Within(FENCE)).await?;
+        match written.outcome {
+            Outcome::Refused(rejection) => Err(rejection.into()),
+            _ => Ok(written),
+        }
+    }
+
+    /// The reports of all nodes that answer in time.
+    async fn reports(&self, written: &CommittedWrite, key: &str) -> Vec<CanaryReport> {
+        let view = self.registrar.raft().view();
+        let reports = view.registry.members.values().map(async |member| {
+            let reply = self.ask(member, written.index, key).await?;
+            let claims_to_enforce = reply.decides_by != 0 && written.fence.contains(&(member.id, FenceState::Applied));
+            Some(CanaryReport { node: member.name.as_str().into(), claims_to_enforce, reply })
+        });
+        join_all(reports).await.into_iter().flatten().collect()
+    }
+
+    async fn ask(&self, member: &Member, index: u64, key: &str) -> Option<LookReply> {
+        if member.id == self.registrar.node {
+            return Some(self.own_report(index, key).await);
+        }
+        let asking = async {
+            let request = LookRequest { canary: index, canary_key: key.to_owned(), ..LookRequest::default() };
+            TargetsClient::new(self.registrar.dial(member).await?).look(request).await
+        };
+        Some(timeout(REPORT_TIMEOUT, asking).await.ok()?.ok()?.into_inner())
+    }
+
+    /// This node's report on the log entry `index` and the canary key `key`.
+    pub(crate) async fn own_report(&self, index: u64, key: &str) -> LookReply {
+        let gateway = self.gateway.get();
+        let decides_by = gateway.map_or(0, GatewayHandle::decides_by);
+        let accepts_canary = gateway.is_some_and(|gateway| gateway.accepts_canary(key));
+        let raft = self.registrar.raft().clone();
+        let digest = tokio::task::spawn_blocking(move || raft.proof(index)).await.ok().and_then(Result::ok).flatten();
+        let state_digest = digest.map(|digest| Bytes::copy_from_slice(&digest)).unwrap_or_default();
+        LookReply { decides_by, accepts_canary, state_digest, ..LookReply::default() }
     }
 }
 
-/// The nodes whose digest is not that of the most.
-fn differing<'a>(digests: &[(&'a str, Digest)]) -> Vec<&'a str> {
-    let mut counts: BTreeMap<Digest, usize> = BTreeMap::new();
-    for (_, digest) in digests {
-        *counts.entry(*digest).or_default() += 1;
+/// The nodes that claim to enforce the log entry `index`, although their gateway has an older view or gets the key wrong.
+fn not_enforcing(reports: &[CanaryReport], index: u64, is_key_valid: bool) -> Vec<Arc<str>> {
+    let is_wrong = |reply: &LookReply| reply.decides_by < index || reply.accepts_canary != is_key_valid;
+    let wrong = reports.iter().filter(|report| report.claims_to_enforce && is_wrong(&report.reply));
+    wrong.map(|report| Arc::clone(&report.node)).collect()
+}
+
+/// The nodes whose digest is not the most common one. A node that has no digest of the entry does not count.
+fn with_another_digest(reports: &[CanaryReport]) -> Vec<Arc<str>> {
+    let known = reports.iter().filter(|report| !report.reply.state_digest.is_empty());
+    let mut counts: BTreeMap<&Bytes, usize> = BTreeMap::new();
+    for report in known.clone() {
+        *counts.entry(&report.reply.state_digest).or_default() += 1;
     }
-    let common = counts.iter().max_by_key(|(_, count)| **count).map(|(digest, _)| *digest);
-    digests.iter().filter(|(_, digest)| Some(*digest) != common).map(|(name, _)| *name).collect()
+    let common = counts.into_iter().max_by_key(|(_, count)| *count).map(|(digest, _)| digest);
+    known.filter(|report| Some(&report.reply.state_digest) != common).map(|report| Arc::clone(&report.node)).collect()
 }
 
 #[expect(clippy::cast_precision_loss, reason = "metrics are doubles; seconds stay far below 2^53")]
@@ -162,14 +184,30 @@ fn seconds(ms: u64) -> f64 {
 mod tests {
     use super::*;
 
+    fn report(node: &str, decides_by: u64, accepts_canary: bool, digest: &'static str) -> CanaryReport {
+        let reply = LookReply { decides_by, accepts_canary, state_digest: digest.into(), ..LookReply::default() };
+        CanaryReport { node: node.into(), claims_to_enforce: true, reply }
+    }
+
     #[test]
-    fn the_minority_differs() {
-        let of = |numbers: [u8; 3]| ["n1", "n2", "n3"].into_iter().zip(numbers.map(|number| [number; 32])).collect();
-        let digests: Vec<(&str, Digest)> = of([1, 1, 1]);
-        assert!(differing(&digests).is_empty() && differing(&[]).is_empty());
-        let digests: Vec<(&str, Digest)> = of([2, 1, 2]);
-        assert_eq!(differing(&digests), ["n2"]);
-        let digests: Vec<(&str, Digest)> = of([3, 2, 1]);
-        assert_eq!(differing(&digests).len(), 2);
+    fn the_minority_of_digests_differs() {
+        let differing = |[a, b, c]: [&'static str; 3]| {
+            with_another_digest(&[report("n1", 7, false, a), report("n2", 7, false, b), report("n3", 7, false, c)])
+        };
+        assert!(differing(["x", "x", "x"]).is_empty() && differing(["", "", "x"]).is_empty());
+        assert_eq!(differing(["y", "x", "y"]).join(" "), "n2");
+        assert_eq!(differing(["x", "y", "z"]).len(), 2);
+    }
+
+    #[test]
+    fn a_node_is_held_to_what_it_claims_to_enforce() {
+        let reports = [
+            report("rejects", 7, false, ""),
+            report("accepts", 8, true, ""),
+            report("behind", 6, false, ""),
+            CanaryReport { claims_to_enforce: false, ..report("without-lease", 6, true, "") },
+        ];
+        assert_eq!(not_enforcing(&reports, 7, false).join(" "), "accepts behind");
+        assert_eq!(not_enforcing(&reports, 7, true).join(" "), "rejects behind");
     }
 }

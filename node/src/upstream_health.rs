@@ -182,11 +182,9 @@ impl Firewall for UpstreamHealth {
 #[tonic::async_trait]
 impl Targets for UpstreamHealth {
     async fn look(&self, request: Request<LookRequest>) -> Result<Response<LookReply>, Status> {
-        let LookRequest { limit, subject, metrics, canary } = request.into_inner();
+        let LookRequest { limit, subject, metrics, canary, canary_key } = request.into_inner();
         if canary != 0 {
-            let seen = self.canary().own(canary).await;
-            let state_digest = seen.digest.map(|digest| Bytes::copy_from_slice(&digest)).unwrap_or_default();
-            return Ok(Response::new(LookReply { decides_by: seen.decides_by, state_digest, ..LookReply::default() }));
+            return Ok(Response::new(self.canary().own_report(canary, &canary_key).await));
         }
         if !metrics.is_empty() {
             return Ok(Response::new(LookReply { values: traffic::own(&metrics), ..LookReply::default() }));

@@ -38,7 +38,8 @@ impl Marks {
 
     /// Sets the state behind this entry aside, if the entry was written for that.
     pub(crate) fn note_proof(&self, index: u64, entry: &Entry, state: &State) {
-        if entry.proposals.iter().any(|proposal| proposal.command == Command::Nothing) {
+        let is_proof = |command: &Command| matches!(command, Command::Nothing | Command::RevokeCanary { .. });
+        if entry.proposals.iter().any(|proposal| is_proof(&proposal.command)) {
             *lock(&self.proof) = Some((index, Mark::State(Box::new(state.clone()))));
         }
     }

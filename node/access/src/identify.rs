@@ -7,6 +7,7 @@ mod client_certificate;
 mod introspected;
 mod token;
 
+pub use api_key::accepts_canary;
 pub use client_certificate::ClientCertificate;
 pub use token::{ASSERTION_SCHEME, KnownToken, TokenCache};
 

@@ -26,7 +26,7 @@ pub use decide::{Access, AccessRequest, Denied, Rules, Stage, decide};
 pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
     API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialPlace, CredentialRef, Identity, KnownToken,
-    Presented, ProvenCredential, TokenCache,
+    Presented, ProvenCredential, TokenCache, accepts_canary,
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};

@@ -353,6 +353,13 @@ impl GatewayHandle {
         self.0.shared.published.load().view.index
     }
 
+    /// Whether the view that the workers decide by accepts `text` as the cluster's canary key.
+    #[must_use]
+    pub fn accepts_canary(&self, text: &str) -> bool {
+        let shared = &self.0.shared;
+        access::accepts_canary(&shared.published.load().view, text, shared.clock.time().wall)
+    }
+
     /// Where the listeners are, with the ports that the system chose.
     #[must_use]
     pub fn addresses(&self) -> ListenerAddresses {

@@ -6,6 +6,7 @@ use crate::{
     allowance::{Acquire, BucketId, Served},
     authority,
     bucket::{Spent, Terms},
+    canary,
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, PUSHED_OUT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
     command::{Command, Proposal},
@@ -80,13 +81,8 @@ fn admit(state: &mut State, proposal: &Proposal) -> Result<(), ProposalRejection
 /// Carries out a command on a copy of the registry, which takes the place of the old one only if all went well: all or
 /// nothing, whatever the command does. The copy shares everything that is not touched.
 fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, ProposalRejection> {
-    if let Command::StageChanges { stage, part, changes } = &proposal.command {
-        state.stage(*stage, *part, changes)?;
-        return Ok(Outcome::Done { revision: state.registry.revision });
-    }
-    if let Command::EndTenancy { node, number } = &proposal.command {
-        state.buckets.end_tenancy(*node, *number);
-        return Ok(Outcome::Done { revision: state.registry.revision });
+    if let Some(done) = change_unaudited(state, &proposal.command) {
+        return done.map(|()| Outcome::Done { revision: state.registry.revision });
     }
     let mut registry = state.registry.clone();
     registry.revision = registry.revision.saturating_add(1);
@@ -119,6 +115,20 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             })
         }
     }
+}
+
+/// Carries out a command that raises no revision and leaves no audit entry. Returns `None` for any other command.
+fn change_unaudited(state: &mut State, command: &Command) -> Option<Result<(), ProposalRejection>> {
+    Some(match command {
+        Command::StageChanges { stage, part, changes } => state.stage(*stage, *part, changes),
+        Command::EndTenancy { node, number } => {
+            state.buckets.end_tenancy(*node, *number);
+            Ok(())
+        }
+        Command::IssueCanary { id, hash } => canary::issue(&mut state.registry, state.at.wall, *id, *hash),
+        Command::RevokeCanary { id } => canary::revoke(&mut state.registry, state.at.wall, *id),
+        _ => return None,
+    })
 }
 
 /// One line a command. `registry.revision` is already the one that the change makes.
@@ -171,10 +181,13 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::AddAuthority { sha256, certificate_pem } => authority::add(registry, now, *sha256, certificate_pem),
         Command::SetAuthorityPhase { sha256, phase } => authority::set_phase(registry, sha256, *phase),
         Command::RemoveAuthority { sha256 } => authority::remove(registry, sha256),
-        // All but the first touch what is no part of the registry: see [`carry_out`].
-        Command::Nothing | Command::StageChanges { .. } | Command::ApplyStaged { .. } | Command::EndTenancy { .. } => {
-            Ok(Effect::Unchanged)
-        }
+        // All but the first have been handled by `carry_out`.
+        Command::Nothing
+        | Command::StageChanges { .. }
+        | Command::ApplyStaged { .. }
+        | Command::EndTenancy { .. }
+        | Command::IssueCanary { .. }
+        | Command::RevokeCanary { .. } => Ok(Effect::Unchanged),
         Command::Restore(restore) => cluster::restore(registry, now, restore),
         Command::PutKeySet { issuer, source, keys } => key_set::put(registry, now, issuer, source, keys),
         Command::SetSecret { name, key, sealed, precondition } => {

@@ -367,6 +367,18 @@ pub enum Command {
         /// Its public key.
         token: [u8; 32],
     },
+    /// Replaces the [canary key](crate::Registry::canary). Only from [`crate::CANARY_LEVEL`] on.
+    IssueCanary {
+        /// The random id of the new key.
+        id: KeyId,
+        /// SHA-256 of its secret.
+        hash: SecretHash,
+    },
+    /// Revokes the [canary key](crate::Registry::canary).
+    RevokeCanary {
+        /// The id with which the key was issued.
+        id: KeyId,
+    },
 }
 
 /// What makes a cluster.
@@ -454,6 +466,8 @@ impl Command {
             | Self::EndTenancy { .. }
             | Self::PutNote { .. }
             | Self::ReturnSplit { .. }
+            | Self::IssueCanary { .. }
+            | Self::RevokeCanary { .. }
             | Self::Nothing => Role::Admin,
             // Operators with this role are there from `LOGINS_LEVEL` on; before, only admins reach it.
             Self::RevokeOperator { .. }
@@ -479,6 +493,8 @@ impl Command {
                 | Self::PutNote { .. }
                 | Self::LogInOperator { .. }
                 | Self::ReturnSplit { .. }
+                | Self::IssueCanary { .. }
+                | Self::RevokeCanary { .. }
                 | Self::Nothing
         )
     }
@@ -493,6 +509,8 @@ impl Command {
                 | Self::PutNote { .. }
                 | Self::LogInOperator { .. }
                 | Self::ReturnSplit { .. }
+                | Self::IssueCanary { .. }
+                | Self::RevokeCanary { .. }
         )
     }
 
@@ -543,6 +561,8 @@ impl Command {
             Self::PutNote { .. } => "note.put",
             Self::LogInOperator { .. } => "operator.log_in",
             Self::ReturnSplit { .. } => "split.return",
+            Self::IssueCanary { .. } => "canary.issue",
+            Self::RevokeCanary { .. } => "canary.revoke",
         }
     }
 }

@@ -13,6 +13,7 @@ mod apply;
 pub mod audit;
 pub mod authority;
 pub mod bucket;
+mod canary;
 pub mod cap;
 mod cluster;
 pub mod command;
@@ -58,7 +59,7 @@ pub use view::View;
 
 /// The newest behaviour of [`State::apply`] that this release knows. A cluster uses it once every member supports it
 /// and an operator has raised the cluster's level.
-pub const FEATURE_LEVEL_MAX: u32 = 9;
+pub const FEATURE_LEVEL_MAX: u32 = 10;
 
 /// From this feature level on there are standing shares of limits.
 pub const SHARES_LEVEL: u32 = 2;
@@ -113,3 +114,6 @@ pub const HISTORY_LEVEL: u32 = 9;
 
 /// From this feature level on there are join tokens for many nodes, which leave the cluster when they stop.
 pub const POOLS_LEVEL: u32 = 9;
+
+/// From this feature level on the cluster has a canary key: [`Registry::canary`].
+pub const CANARY_LEVEL: u32 = 10;

@@ -142,6 +142,7 @@ pub(crate) fn permit(
             let may_vote = member.standing == MemberStanding::Eligible;
             match command {
                 Command::CreateOperator { .. } | Command::PutNote { .. } | Command::LogInOperator { .. } => may_vote,
+                Command::IssueCanary { .. } | Command::RevokeCanary { .. } => may_vote,
                 // The keys with which the cluster signs tokens.
                 Command::SetSecret { .. } => may_vote && registry.feature_level >= SIGNING_LEVEL,
                 command => command.is_for_nodes(),

@@ -86,6 +86,8 @@ pub enum RecordKey {
     SplitReturn(Name),
     /// What the change of resources has replaced that made this revision.
     Replaced(u64),
+    /// The canary key, as a [`Record::Key`].
+    Canary,
 }
 
 /// A record. Derived indexes are not stored: they follow from the records.
@@ -224,6 +226,7 @@ impl State {
             .chain(registry.notes.iter().map(note))
             .chain(registry.split_returns.iter().map(split_return))
             .chain(self.history.changes.iter().map(replaced))
+            .chain(registry.canary.iter().map(|key| (RecordKey::Canary, Record::Key(key.clone()))))
     }
 
     /// What has changed since `earlier`, in the order of keys: a record that is new or different, or `None` for one that
@@ -268,6 +271,9 @@ impl State {
         add_differences(&mut changes, &then.notes, &now.notes, note);
         add_differences(&mut changes, &then.split_returns, &now.split_returns, split_return);
         add_differences(&mut changes, &earlier.history.changes, &self.history.changes, replaced);
+        if then.canary != now.canary {
+            changes.push((RecordKey::Canary, now.canary.clone().map(Record::Key)));
+        }
         changes
     }
 
@@ -359,6 +365,7 @@ impl State {
                 (RecordKey::Replaced(revision), Record::Replaced(change)) => {
                     state.history.add(revision, Arc::unwrap_or_clone(change))
                 }
+                (RecordKey::Canary, Record::Key(key)) => state.registry.canary.replace(key).is_none(),
                 _ => return Err(InvalidRecords { what: "a record is not what its key says" }),
             };
             if !is_new {

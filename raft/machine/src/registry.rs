@@ -89,6 +89,8 @@ pub struct Registry {
     pub suspensions_by_end: OrdSet<(Wall, Suspended)>,
     /// What the cluster's own tasks remember, by task.
     pub notes: OrdMap<Name, Arc<StoredNote>>,
+    /// The key that the leader issues and revokes to prove that revocations work. It changes without a new revision.
+    pub canary: Option<Key>,
 }
 
 /// An index entry of a key. It holds a digest of what the key is found by. Digests can collide, so the caller that

@@ -69,7 +69,12 @@ proptest! {
                 let made = state.registry.revision - before.registry.revision;
                 prop_assert_eq!(state.next_audit - before.next_audit, made);
                 prop_assert!(made <= 1);
-                if made == 0 {
+                let is_of_canary =
+                    matches!(proposal.command, Command::IssueCanary { .. } | Command::RevokeCanary { .. });
+                if is_of_canary && !matches!(outcome, Outcome::Refused(_)) {
+                    let canary = state.registry.canary.clone();
+                    prop_assert_eq!(&state.registry, &machine::Registry { canary, ..before.registry });
+                } else if made == 0 {
                     prop_assert_eq!(&state.registry, &before.registry);
                 } else {
                     prop_assert!(!matches!(outcome, Outcome::Refused(_)));

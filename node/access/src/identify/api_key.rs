@@ -7,7 +7,7 @@ use crate::credential::{self, Credential, Malformed};
 use http::{HeaderMap, HeaderName, header};
 use machine::{
     View, Wall,
-    key::{Key, KeyOrigin, SecretHash},
+    key::{Key, KeyOrigin, Secret, SecretHash},
 };
 use resources::key_header::KeyHeader;
 use std::{borrow::Cow, sync::Arc};
@@ -70,6 +70,25 @@ pub(super) fn check(
     shown: Option<&SecretHash>,
     now: impl FnOnce() -> Wall,
 ) -> Result<Identity, &'static str> {
+    let secret = valid_secret(key, shown, now)?;
+    match view.registry.consumers.get(key.consumer()) {
+        Some(consumer) if consumer.enabled => {
+            let credential = CredentialRef::Key { key: key.clone(), shown: secret };
+            Ok(Identity { caller: Caller::Consumer(Arc::clone(consumer)), credential })
+        }
+        _ => Err(reason::DISABLED),
+    }
+}
+
+/// Whether `text` is the cluster's canary key and passes the checks that the key of a consumer must pass.
+#[must_use]
+pub fn accepts_canary(view: &View, text: &str, now: Wall) -> bool {
+    let (Some(key), Ok(credential)) = (&view.registry.canary, Credential::parse(text)) else { return false };
+    key.id == credential.id() && valid_secret(key, Some(&credential.hash()), || now).is_ok()
+}
+
+/// The secret of `key` that was presented, unless the key is revoked or the secret has expired.
+fn valid_secret(key: &Key, shown: Option<&SecretHash>, now: impl FnOnce() -> Wall) -> Result<Secret, &'static str> {
     let mut fitting = key.secrets().filter(|secret| shown.is_none_or(|shown| credential::same(shown, &secret.hash)));
     let Some(secret) = fitting.next() else { return Err(reason::WRONG_SECRET) };
     if key.revoked_at().is_some() {
@@ -78,13 +97,7 @@ pub(super) fn check(
     if secret.not_after.is_some() && secret.has_ended(now()) {
         return Err(reason::EXPIRED);
     }
-    match view.registry.consumers.get(key.consumer()) {
-        Some(consumer) if consumer.enabled => {
-            let credential = CredentialRef::Key { key: key.clone(), shown: secret };
-            Ok(Identity { caller: Caller::Consumer(Arc::clone(consumer)), credential })
-        }
-        _ => Err(reason::DISABLED),
-    }
+    Ok(secret)
 }
 
 /// The credential of a request and the header in which it stands: the first of the places where there is one.
@@ -122,7 +135,7 @@ mod tests {
     use machine::{
         Name,
         consumer::Consumer,
-        key::{KeyFields, KeyId, Secret},
+        key::{KeyFields, KeyId},
     };
     use std::collections::{BTreeMap, BTreeSet};
 
@@ -202,6 +215,20 @@ mod tests {
         assert_eq!(told(&view(vec![revoked], true), &credential.text(), 1), reason::REVOKED);
         let fine = key(credential.id(), credential.hash(), None);
         assert_eq!(told(&view(vec![fine], false), &credential.text(), 1), reason::DISABLED);
+    }
+
+    #[test]
+    fn the_canary_key_is_checked_like_any_key_and_identifies_no_caller() {
+        let credential = Credential::generate().unwrap();
+        let (text, fields) = (credential.text(), key(credential.id(), credential.hash(), None));
+        let mut view = view(Vec::new(), true);
+        assert!(!accepts_canary(&view, &text, Wall(1)));
+        view.registry.canary = Some(fields.clone().into());
+        assert!(accepts_canary(&view, &text, Wall(1)));
+        assert!(!accepts_canary(&view, &Credential::generate_for(credential.id()).unwrap().text(), Wall(1)));
+        assert_eq!(told(&view, &text, 1), reason::UNKNOWN);
+        view.registry.canary = Some(KeyFields { revoked_at: Some(Wall(1)), ..fields }.into());
+        assert!(!accepts_canary(&view, &text, Wall(1)));
     }
 
     #[test]

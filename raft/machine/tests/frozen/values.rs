@@ -315,6 +315,8 @@ pub(crate) fn commands() -> Vec<Command> {
         },
         Command::CreatePoolToken { spec: pool_token(), nodes_max: 302 },
         Command::RevokeJoinToken { token: [0x75; 32] },
+        Command::IssueCanary { id: KeyId([0x76; 10]), hash: SecretHash([0x77; 32]) },
+        Command::RevokeCanary { id: KeyId([0x76; 10]) },
     ]
 }
 
@@ -495,6 +497,7 @@ pub(crate) fn record_keys() -> Vec<RecordKey> {
         RecordKey::Note(name("key-notices")),
         RecordKey::SplitReturn(name("orders")),
         RecordKey::Replaced(302),
+        RecordKey::Canary,
     ]
 }
 

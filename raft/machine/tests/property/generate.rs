@@ -256,6 +256,8 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
             Command::ReturnSplit { route, revision, evidence }
         }),
         1 => Just(Command::Nothing),
+        2 => (key_ids(), hashes()).prop_map(|(id, hash)| Command::IssueCanary { id, hash: SecretHash(hash) }),
+        2 => key_ids().prop_map(|id| Command::RevokeCanary { id }),
         2 => (0..4_u64, 0..4_u32).prop_map(|(node, number)| Command::EndTenancy { node, number }),
         4 => (prop_oneof![names(), Just(name("root"))], hashes(), hashes(), walls()).prop_map(
             |(name, used, certificate_sha256, not_after)| Command::RenewOperator { name, used, certificate_sha256, not_after }),

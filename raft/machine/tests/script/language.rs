@@ -377,6 +377,8 @@ impl World {
                 }
             }
             "suspension.lift" => Command::LiftSuspension { id: parse(line.word(0)?)? },
+            "canary.issue" => Command::IssueCanary { id: key_id(line.word(0)?)?, hash: SecretHash(bytes("first")?) },
+            "canary.revoke" => Command::RevokeCanary { id: key_id(line.word(0)?)? },
             "nothing" => Command::Nothing,
             "tenancy.end" => Command::EndTenancy { node: parse(line.word(0)?)?, number: parse(line.word(1)?)? },
             _ => return Err("no such command".to_owned()),

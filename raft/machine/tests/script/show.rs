@@ -120,6 +120,9 @@ pub(crate) fn show(state: &State, part: &str, out: &mut String) -> Result<(), St
         "purges" => registry.purges.iter().for_each(|(route, purges)| {
             line(out, format_args!("{route} before {}, {:?}", purges.all, purges.paths));
         }),
+        "canary" => registry.canary.iter().for_each(|key| {
+            line(out, format_args!("{} {:?}", key.id, key.state(state.at.wall)));
+        }),
         "notes" => registry.notes.iter().for_each(|(name, note)| {
             line(out, format_args!("{name} {}, revision {}", String::from_utf8_lossy(&note.bytes), note.revision));
         }),
