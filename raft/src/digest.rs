@@ -39,7 +39,8 @@ impl Marks {
 
     /// Retains the state after this entry, if the entry contains a no-op command.
     pub(crate) fn note_proof(&self, index: u64, entry: &Entry, state: &State) {
-        if entry.proposals.iter().any(|proposal| proposal.command == Command::Nothing) {
+        let is_proof = |command: &Command| matches!(command, Command::Nothing | Command::RevokeCanary { .. });
+        if entry.proposals.iter().any(|proposal| is_proof(&proposal.command)) {
             *lock(&self.proof) = Some((index, Mark::State(Box::new(state.clone()))));
         }
     }

@@ -369,6 +369,18 @@ pub enum Command {
         /// The token's public key.
         token: [u8; 32],
     },
+    /// Replaces the [canary key](crate::Registry::canary). Only from [`crate::CANARY_LEVEL`] on.
+    IssueCanary {
+        /// The random id of the new key.
+        id: KeyId,
+        /// SHA-256 of its secret.
+        hash: SecretHash,
+    },
+    /// Revokes the [canary key](crate::Registry::canary).
+    RevokeCanary {
+        /// The id with which the key was issued.
+        id: KeyId,
+    },
 }
 
 /// The initial state of a cluster.
@@ -456,6 +468,8 @@ impl Command {
             | Self::EndTenancy { .. }
             | Self::PutNote { .. }
             | Self::ReturnSplit { .. }
+            | Self::IssueCanary { .. }
+            | Self::RevokeCanary { .. }
             | Self::Nothing => Role::Admin,
             // This role exists from `LOGINS_LEVEL` on. Before that, only admins qualify.
             Self::RevokeOperator { .. }
@@ -481,6 +495,8 @@ impl Command {
                 | Self::PutNote { .. }
                 | Self::LogInOperator { .. }
                 | Self::ReturnSplit { .. }
+                | Self::IssueCanary { .. }
+                | Self::RevokeCanary { .. }
                 | Self::Nothing
         )
     }
@@ -495,6 +511,8 @@ impl Command {
                 | Self::PutNote { .. }
                 | Self::LogInOperator { .. }
                 | Self::ReturnSplit { .. }
+                | Self::IssueCanary { .. }
+                | Self::RevokeCanary { .. }
         )
     }
 
@@ -545,6 +563,8 @@ impl Command {
             Self::PutNote { .. } => "note.put",
             Self::LogInOperator { .. } => "operator.log_in",
             Self::ReturnSplit { .. } => "split.return",
+            Self::IssueCanary { .. } => "canary.issue",
+            Self::RevokeCanary { .. } => "canary.revoke",
         }
     }
 }

@@ -89,6 +89,8 @@ pub struct Registry {
     pub suspensions_by_end: OrdSet<(Wall, Suspended)>,
     /// The stored state of the cluster's internal tasks, by task.
     pub notes: OrdMap<Name, Arc<StoredNote>>,
+    /// The key that the leader issues and revokes to prove that revocations work. It changes without a new revision.
+    pub canary: Option<Key>,
 }
 
 /// An index entry for a key. It holds a digest of the indexed value. Digests can collide, so a caller must verify the
