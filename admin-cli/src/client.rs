@@ -187,7 +187,7 @@ impl AdminClient {
     /// Drops the connection and moves to the next endpoint, for example after a stream broke.
     pub fn elsewhere(&self) {
         self.current.borrow_mut().channel = None;
-        self.pass_on();
+        self.next_endpoint();
     }
 
     /// Converts a status received in the middle of a stream into a failure.
@@ -229,7 +229,7 @@ impl AdminClient {
                     Err(Unusable { failure, passes }) => {
                         worth_waiting |= passes;
                         reasons.push(failure);
-                        self.pass_on();
+                        self.next_endpoint();
                         tried += 1;
                         continue;
                     }
@@ -266,11 +266,11 @@ impl AdminClient {
                         self.learn(ask);
                     }
                 }
-                self.pass_on();
+                self.next_endpoint();
                 tried += 1;
             }
             let was_first = std::mem::replace(&mut connect_timeout, CONNECT_TIMEOUT) == CONNECT_TIMEOUT_FIRST;
-            if is_hopeless(&reasons) || !(worth_waiting || was_first) || self.remaining() <= pause {
+            if is_majority_unreachable(&reasons) || !(worth_waiting || was_first) || self.remaining() <= pause {
                 return Err(self.gave_up(check.filter(|_| doubt), reasons));
             }
             tokio::time::sleep(pause).await;
@@ -360,7 +360,7 @@ impl AdminClient {
         }
     }
 
-    fn pass_on(&self) {
+    fn next_endpoint(&self) {
         let count = self.endpoints_len();
         if count > 1 {
             let mut current = self.current.borrow_mut();
@@ -444,7 +444,7 @@ impl AdminClient {
 }
 
 /// Whether retrying is pointless: no reachable node can reach a majority.
-fn is_hopeless(reasons: &[Failure]) -> bool {
+fn is_majority_unreachable(reasons: &[Failure]) -> bool {
     reasons.iter().any(|failure| failure.kind == NO_MAJORITY)
         && reasons.iter().all(|failure| [NO_MAJORITY, "learner", "unreachable"].contains(&failure.kind.as_str()))
 }

@@ -56,7 +56,7 @@ use std::ffi::OsString;
 use std::process::ExitCode;
 
 fn main() -> ExitCode {
-    if terraform::is_asked_for() {
+    if terraform::is_started_by_terraform() {
         return terraform::run();
     }
     let line = match CommandLine::try_parse() {

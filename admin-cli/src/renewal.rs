@@ -14,7 +14,7 @@ use x509_parser::parse_x509_certificate;
 const TIMEOUT: Duration = Duration::from_secs(15);
 /// Expected rejections, which cause no warning: the operator's access has a fixed end, certificates are signed
 /// externally, or nodes run an older release.
-const NOT_HERE: [&str; 4] = ["fixed_end", "signed_outside", "feature_level", "unsupported"];
+const EXPECTED_RENEWAL_REJECTIONS: [&str; 4] = ["fixed_end", "signed_outside", "feature_level", "unsupported"];
 
 /// Renews the certificate if it is due. On failure it prints a warning, and the next command retries.
 pub async fn renew_if_due(session: &Session) {
@@ -29,7 +29,7 @@ pub async fn renew_if_due(session: &Session) {
         Err(Failure::new(Exit::Unreachable, "timed_out", message, ""))
     });
     if let Err(failure) = renewed
-        && !NOT_HERE.contains(&failure.kind.as_str())
+        && !EXPECTED_RENEWAL_REJECTIONS.contains(&failure.kind.as_str())
     {
         session.printer.notice(&format!(
             "warning: this operator's certificate ends {} and was not renewed: {}",

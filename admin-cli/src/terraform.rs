@@ -48,24 +48,24 @@ const PROVIDER: &[Attribute] = &[
         name: "context",
         kind: "\"string\"",
         description: "A context file, or the name of one, as of `quoratectl --context`. Without it, $QUORATE_CONTEXT.",
-        said_by: AttributeSource::ConfigurationMaybe,
+        value_source: AttributeSource::OptionalInConfiguration,
         is_sensitive: false,
     },
     Attribute {
         name: "endpoints",
         kind: "[\"list\",\"string\"]",
         description: "Asks these nodes (HOST:PORT) instead of the context's.",
-        said_by: AttributeSource::ConfigurationMaybe,
+        value_source: AttributeSource::OptionalInConfiguration,
         is_sensitive: false,
     },
 ];
 
 /// Whether Terraform started this program as a provider. Terraform's other child processes get the same environment, so
 /// the program name is checked too.
-pub fn is_asked_for() -> bool {
+pub fn is_started_by_terraform() -> bool {
     let name = std::env::args_os().next();
     let name = name.as_deref().and_then(|name| Path::new(name).file_name()?.to_str());
-    terraform::is_asked_for() && name.is_some_and(|name| name.starts_with(PROGRAM))
+    terraform::is_started_by_terraform() && name.is_some_and(|name| name.starts_with(PROGRAM))
 }
 
 /// Serves Terraform until it is done.
@@ -273,7 +273,7 @@ impl Provider {
 
 /// Plans an immutable resource: any change replaces it.
 fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]) -> ProviderResponse {
-    let told = |attribute: &&Attribute| attribute.said_by != AttributeSource::Provider;
+    let told = |attribute: &&Attribute| attribute.value_source != AttributeSource::Provider;
     let differs = |attribute: &&Attribute| {
         let before = get(prior, attribute.name);
         *before != *get(&proposed, attribute.name) && !(private == IMPORTED && before.is_nil())
@@ -283,7 +283,7 @@ fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]
         _ => attributes.iter().filter(told).filter(differs).map(|attribute| attribute.name).collect(),
     };
     let is_new = prior.is_nil() || !replace.is_empty();
-    let made = attributes.iter().filter(|attribute| is_new && attribute.said_by == AttributeSource::Provider);
+    let made = attributes.iter().filter(|attribute| is_new && attribute.value_source == AttributeSource::Provider);
     let state = made.fold(proposed.clone(), |state, attribute| with(state, attribute.name, unknown()));
     ProviderResponse { replace, ..ProviderResponse::state(state).keep(private) }
 }

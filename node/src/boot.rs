@@ -24,7 +24,7 @@ use crate::{
     logins::OperatorLogins,
     ops, secrets,
     split_returns::SplitReturns,
-    stored_answers::AnswerInvalidation,
+    stored_answers::CacheInvalidation,
     telemetry::Telemetry,
     upstream_health::UpstreamHealth,
     web_console,
@@ -225,7 +225,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
             let reloading =
                 signals::reload_on_hangup(files, identity, trust, gateway.clone(), console_tls, SystemClock);
             tasks.add(tokio::spawn(reloading));
-            tasks.add(tokio::spawn(expiry::warn_in_time(gateway.clone(), SystemClock)));
+            tasks.add(tokio::spawn(expiry::warn_before_expiry(gateway.clone(), SystemClock)));
             tasks.add(tokio::spawn(load::measure(settings.gateway.workers, SystemClock)));
             (Some(gateway), signals.ending(&raft).await)
         }
@@ -363,7 +363,7 @@ struct Consensus {
     registrar: Registrar,
     issuers: IssuerKeys,
     targets: UpstreamHealth,
-    answers: AnswerInvalidation,
+    answers: CacheInvalidation,
     port: ClusterPort,
     console: Option<Console>,
 }
@@ -399,10 +399,10 @@ async fn begin_consensus(
     let gate = Gate::new(raft.clone(), identity, keys);
     let address = settings.cluster.bind;
     let link_local = settings.gateway.link_local_upstreams;
-    let allows = admin::NodeAllows { link_local_upstreams: link_local, firewall: prepared.firewall.is_some() };
+    let allows = admin::NodeCapabilities { link_local_upstreams: link_local, firewall: prepared.firewall.is_some() };
     let issuers = IssuerKeys::new(registrar.clone(), link_local);
     let targets = UpstreamHealth::new(registrar.clone());
-    let answers = AnswerInvalidation::default();
+    let answers = CacheInvalidation::default();
     let logins = OperatorLogins::new(registrar.clone(), settings.operator_login.clone(), link_local);
     let services = routes(&raft, &registrar, &issuers, &targets, logins, allows)
         .add_service(StoredAnswersServer::new(answers.clone()));
@@ -454,7 +454,7 @@ pub(crate) fn routes(
     issuers: &IssuerKeys,
     targets: &UpstreamHealth,
     logins: OperatorLogins,
-    allows: admin::NodeAllows,
+    allows: admin::NodeCapabilities,
 ) -> Routes {
     let services = raft.services();
     let routes = Routes::new(services.raft)
@@ -486,7 +486,7 @@ async fn begin_serving(
     // Fetch sealing keys now, so that a new node can unseal all secrets from its first request. Later fetches run in
     // the background.
     let view = raft.view();
-    let _ = tokio::time::timeout(KEYS_PATIENCE, registrar.fetch_sealing_keys(&view)).await;
+    let _ = tokio::time::timeout(SEALING_KEYS_TIMEOUT, registrar.fetch_sealing_keys(&view)).await;
     let clock = Arc::new(NodeClock::new(SystemClock, raft.clone()));
     let certificates = certificates.as_ref().and_then(CertificateStore::certificates);
     let sealing = registrar.sealing().clone();
@@ -538,7 +538,7 @@ async fn end(
         gateway.drain(timeout).await;
     }
     let membership = departure::stop(raft, &ended).await;
-    port.stop(PORT_PATIENCE).await;
+    port.stop(PORT_TIMEOUT).await;
     tracing::info!("the node has stopped");
     Ok(membership)
 }
@@ -546,7 +546,7 @@ async fn end(
 /// The drain timeout when the node must stop at once.
 const HURRY: Duration = Duration::from_secs(1);
 /// How long the cluster port gets at shutdown to finish sending responses to operators.
-const PORT_PATIENCE: Duration = Duration::from_millis(300);
+const PORT_TIMEOUT: Duration = Duration::from_millis(300);
 
 /// Loads the data directory's keys and certificates, and checks that they belong to this node.
 fn load_trust(directory: &Directory, identity: &NodeIdentity, clock: SystemClock) -> Result<Trust, BootError> {
@@ -588,7 +588,7 @@ fn revive(store: &Store, identity: &NodeIdentity, trust: &Trust, clock: SystemCl
     for trusted in store.trusted()? {
         if let Some(authority) = store.authority(&trusted.sha256)? {
             let key_pem = store.node_key_pem()?;
-            let request_pem = authority::request_again(&key_pem)?;
+            let request_pem = authority::csr_for_key(&key_pem)?;
             let signed = authority.sign_node(&request_pem, identity.cluster, identity.node, clock.utc_ms())?;
             trust.show(&key_pem, &signed.pem)?;
             tracing::info!("the node's certificate had expired; it has signed a new one");
@@ -643,7 +643,7 @@ async fn begin_cluster(
 }
 
 /// How long startup waits for the sealing keys.
-const KEYS_PATIENCE: Duration = Duration::from_secs(5);
+const SEALING_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay between retries of startup steps that need the cluster.
 const RETRY: Duration = Duration::from_millis(100);

@@ -48,7 +48,7 @@ const ORDER_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 const ANSWERS_FENCE: Duration = Duration::from_secs(10);
 /// How long the leader waits for the sealing key of a certificate that it cannot unseal, before it orders a new
 /// certificate.
-const CLOSED_PATIENCE: Duration = Duration::from_secs(60);
+const SEALING_KEY_WAIT: Duration = Duration::from_secs(60);
 /// Minimum and maximum interval between asking a CA for its renewal window, overriding the CA's own interval.
 const SUGGESTION_INTERVAL: (Duration, Duration) = (Duration::from_secs(60), Duration::from_secs(6 * 60 * 60));
 /// Maximum failed orders remembered. With their errors, they must fit in one note.
@@ -123,7 +123,7 @@ impl CertificateOrders {
                 continue;
             }
             let Some(due) = self.next_due(&view).await else {
-                self.forget_answers(&view.registry).await;
+                self.clear_challenge_responses(&view.registry).await;
                 continue;
             };
             // A newly elected leader may not have applied its predecessor's writes yet.
@@ -180,13 +180,13 @@ impl CertificateOrders {
             }
             // At most one query per round: an unresponsive CA must not delay orders that are due.
             if !has_asked && self.issued(name).is_some_and(|issued| issued.ask_at <= Instant::now()) {
-                self.ask_suggestion(view, name, &order).await;
+                self.fetch_renewal_window(view, name, &order).await;
                 has_asked = true;
             }
             let replaces = match (kept, self.known.get(name).map(|known| &known.issued)) {
                 (Some(_), Some(Ok(issued))) if issued.names != order.domains.iter().cloned().collect() => None,
                 (Some(_), Some(Ok(issued))) if issued.renew_at() <= now_ms => Some(issued.leaf.clone()),
-                (Some(_), Some(Err(since))) if since.elapsed() >= CLOSED_PATIENCE => None,
+                (Some(_), Some(Err(since))) if since.elapsed() >= SEALING_KEY_WAIT => None,
                 (Some(_), known) => {
                     next_ms = next_ms.min(known.and_then(|issued| issued.as_ref().ok()).map_or(0, Issued::renew_at));
                     continue;
@@ -223,7 +223,7 @@ impl CertificateOrders {
     }
 
     /// Asks the CA for its suggested renewal window (ARI).
-    async fn ask_suggestion(&mut self, view: &Arc<View>, name: &Name, order: &CertificateOrder) {
+    async fn fetch_renewal_window(&mut self, view: &Arc<View>, name: &Name, order: &CertificateOrder) {
         let Some(leaf) = self.issued(name).map(|issued| issued.leaf.clone()) else { return };
         let suggestion = async {
             let credentials = self.open(view, &account_secret(order)?).await?;
@@ -254,7 +254,9 @@ impl CertificateOrders {
                 placed => placed?,
             };
             if !placed.answers.is_empty() {
-                self.write_answers(&placed.answers, Fence::Within(ANSWERS_FENCE)).await.map_err(OrderError::new)?;
+                self.write_challenge_responses(&placed.answers, Fence::Within(ANSWERS_FENCE))
+                    .await
+                    .map_err(OrderError::new)?;
             }
             let issued = placed.finish().await?;
             self.store(&due.name, &issued).await.map_err(OrderError::new)
@@ -335,14 +337,14 @@ impl CertificateOrders {
         }
     }
 
-    async fn write_answers(&self, answers: &[ChallengeAnswer], fence: Fence) -> Result<(), String> {
+    async fn write_challenge_responses(&self, answers: &[ChallengeAnswer], fence: Fence) -> Result<(), String> {
         self.note(CHALLENGES_NOTE, answers, fence).await
     }
 
     /// Deletes the challenge responses of a finished order.
-    async fn forget_answers(&self, registry: &Registry) {
+    async fn clear_challenge_responses(&self, registry: &Registry) {
         if !acme::challenge_answers(registry).is_empty()
-            && let Err(error) = self.write_answers(&[], Fence::None).await
+            && let Err(error) = self.write_challenge_responses(&[], Fence::None).await
         {
             tracing::debug!(%error, "answers for an authority are kept for longer than needed");
         }

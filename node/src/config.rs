@@ -254,7 +254,7 @@ pub fn load(file: Option<&Path>, over: WrittenSettings) -> Result<NodeConfig, Co
         None => WrittenSettings::default(),
     };
     let mut written = over.or(under);
-    written.telemetry = written.telemetry.or(WrittenTelemetry::of_standard(|name| std::env::var(name).ok())?);
+    written.telemetry = written.telemetry.or(WrittenTelemetry::from_otel_env(|name| std::env::var(name).ok())?);
     settle(written)
 }
 

@@ -143,7 +143,7 @@ async fn serve(
         None => None,
     };
     let echo_next = match layout.echo_next {
-        Some(address) => Some(echo::serve_mortal(address, "echo-next").await.map_err(in_use(address))?),
+        Some(address) => Some(echo::serve_killable(address, "echo-next").await.map_err(in_use(address))?),
         None => None,
     };
     home.write_settings(&layout)?;

@@ -101,7 +101,7 @@ impl Prepared {
                 })
             ),
             Output::Text => {
-                self.report_text(settings, &cluster, &config_flag(config)) + &set_again(&self.secrets_to_set)
+                self.report_text(settings, &cluster, &config_flag(config)) + &secrets_to_set_hint(&self.secrets_to_set)
             }
         }
     }
@@ -147,7 +147,7 @@ impl Prepared {
 }
 
 /// Instructions for secrets that cannot be unsealed.
-pub(crate) fn set_again(secrets: &[Name]) -> String {
+pub(crate) fn secrets_to_set_hint(secrets: &[Name]) -> String {
     if secrets.is_empty() {
         return String::new();
     }
@@ -263,7 +263,7 @@ fn establish(
             cluster,
             operator: beginning.operator,
             endpoint: &settings.cluster.advertise,
-            voter_key: &authority::public_half(beginning.node_key)?,
+            voter_key: &authority::public_key_of_private(beginning.node_key)?,
             ca_pem: beginning.authorities_pem,
             certificate_pem: &beginning.operator_certificate.pem,
             key_pem: beginning.operator_key,
@@ -276,7 +276,7 @@ fn establish(
         authority_sha256: beginning.authority_sha256,
         authority_pem: beginning.authorities_pem.to_owned(),
         member: settings.member_spec(),
-        public_key: authority::public_half(beginning.node_key)?,
+        public_key: authority::public_key_of_private(beginning.node_key)?,
         operator: beginning.operator.clone(),
         operator_certificate_sha256: beginning.operator_certificate.sha256,
         operator_not_after: Wall(beginning.operator_certificate.not_after_ms),

@@ -86,7 +86,7 @@ pub async fn create(
             cluster: identity.cluster,
             operator: &name,
             endpoint: &settings.cluster.advertise,
-            voter_key: &authority::public_half(&trust.store().node_key_pem()?)?,
+            voter_key: &authority::public_key_of_private(&trust.store().node_key_pem()?)?,
             ca_pem: &ca_pem,
             certificate_pem: &signed.pem,
             key_pem: &key,

@@ -5,7 +5,7 @@ use crate::{
     command_line::Output,
     config::NodeConfig,
     directory::{Directory, DirectoryError},
-    init::set_again,
+    init::secrets_to_set_hint,
     join::config_flag,
 };
 use clock::SystemClock;
@@ -118,7 +118,7 @@ impl Recovery {
     pub fn report(&self, settings: &NodeConfig, config: Option<&Path>, output: Output) -> String {
         match output {
             Output::Json => format!("{}\n", self.json()),
-            Output::Text => self.text(settings, &config_flag(config)) + &set_again(&self.secrets_to_set),
+            Output::Text => self.text(settings, &config_flag(config)) + &secrets_to_set_hint(&self.secrets_to_set),
         }
     }
 

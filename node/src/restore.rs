@@ -72,7 +72,7 @@ pub fn restore(
         wanted.iter().filter_map(|id| keys.iter().find_map(|of_survivor| of_survivor.get(id))).collect();
     let is_closed = |key: &SealingKeyId| found.iter().all(|found| found.id() != *key);
     // The cluster recreates or reorders its own secrets if no node can unseal them.
-    let secrets = restored.state.registry.secrets.iter().filter(|(name, _)| !resources::is_clusters_own(name));
+    let secrets = restored.state.registry.secrets.iter().filter(|(name, _)| !resources::is_internal_secret(name));
     let secrets_to_set = secrets.filter(|(_, secret)| is_closed(&secret.key)).map(|(name, _)| name.clone()).collect();
 
     let number = restored.state.registry.next_member;

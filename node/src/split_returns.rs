@@ -71,13 +71,13 @@ impl SplitReturns {
             seen.values_mut().for_each(SplitWindow::advance);
             for split in splits.iter().filter(|split| !registry.split_returns.contains_key(&split.route)) {
                 if let Some(evidence) = judge(split, &seen) {
-                    self.send_back(split, evidence).await;
+                    self.roll_back_split(split, evidence).await;
                 }
             }
         }
     }
 
-    async fn send_back(&self, split: &SplitStatus, evidence: SplitEvidence) {
+    async fn roll_back_split(&self, split: &SplitStatus, evidence: SplitEvidence) {
         let SplitStatus { route, revision, .. } = split;
         let Ok(random) = pki::random() else { return };
         let request = RequestId { issued: Wall(self.registrar.now_ms()), random: u128::from_be_bytes(random) };
@@ -109,7 +109,7 @@ fn judge(split: &SplitStatus, seen: &HashMap<SplitPart, SplitWindow>) -> Option<
     };
     let (new, before) = (of(upstream), of(&rule.to));
     let errors = rule.errors.map(|share| share.0);
-    judge::must_go_back(new, before, errors, rule.latency.is_some()).then(|| SplitEvidence {
+    judge::should_roll_back(new, before, errors, rule.latency.is_some()).then(|| SplitEvidence {
         upstream: upstream.clone(),
         requests: new.requests,
         failed: new.failed,

@@ -23,9 +23,9 @@ const URLS_MAX: usize = 1_000;
 
 /// Sends and receives cache invalidations. Clones share state.
 #[derive(Clone, Default)]
-pub struct AnswerInvalidation(Arc<OnceLock<GatewayHandle>>);
+pub struct CacheInvalidation(Arc<OnceLock<GatewayHandle>>);
 
-impl AnswerInvalidation {
+impl CacheInvalidation {
     /// Sends invalidations to the other nodes for as long as the gateway runs.
     pub async fn tell(self, gateway: GatewayHandle, registrar: Registrar) {
         // The gateway only starts once.
@@ -55,7 +55,7 @@ impl AnswerInvalidation {
 }
 
 #[tonic::async_trait]
-impl StoredAnswers for AnswerInvalidation {
+impl StoredAnswers for CacheInvalidation {
     async fn outdate(&self, request: Request<OutdateRequest>) -> Result<Response<OutdateReply>, Status> {
         let urls = request.into_inner().urls;
         if urls.len() > URLS_MAX {

@@ -21,7 +21,7 @@ use crate::{
 };
 use clock::SystemClock;
 use collector::{Collector, Export};
-use examples::TraceExamples;
+use examples::TraceExemplars;
 use opentelemetry_proto::tonic::{
     common::v1::{AnyValue, InstrumentationScope, KeyValue, any_value::Value},
     resource::v1::Resource,
@@ -77,7 +77,7 @@ impl Telemetry {
         };
         let sender = TelemetrySender { resource, collector: Arc::new(Collector::new(settings)?), stop: stop.clone() };
         let mut telemetry = Self { tasks: JoinSet::new(), stop, traces: None };
-        let examples = Arc::new(TraceExamples::default());
+        let examples = Arc::new(TraceExemplars::default());
         for signal in &settings.signals {
             let sender = sender.clone();
             match signal {
@@ -147,7 +147,7 @@ impl TelemetrySender {
     }
 
     /// Exports metrics periodically, and once more on stop.
-    async fn send_metrics(self, condition: Arc<Condition>, examples: Arc<TraceExamples>) {
+    async fn send_metrics(self, condition: Arc<Condition>, examples: Arc<TraceExemplars>) {
         let began_ms = SystemClock.utc_ms();
         let mut stopping = false;
         while !stopping {

@@ -40,7 +40,7 @@ impl Method {
 
     /// Whether the method is server-streaming.
     #[must_use]
-    pub fn is_answered_by_stream(self) -> bool {
+    pub fn is_server_streaming(self) -> bool {
         PATHS.iter().any(|(method, _, streams)| *method == self && *streams)
     }
 }

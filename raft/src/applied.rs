@@ -1,7 +1,7 @@
 //! The state after one log entry, with its log position, as apply publishes it. It is immutable and shares its maps
 //! with the state that apply continues with, so it costs only a few pointers.
 
-use crate::codec::form::{LogIdForm, PlaceForm, StoredMembershipForm};
+use crate::codec::form::{LogIdForm, LogPositionForm, StoredMembershipForm};
 use machine::{State, View};
 use std::sync::Arc;
 
@@ -33,8 +33,8 @@ impl AppliedState {
     }
 
     /// The state's position, for a checkpoint marker or a snapshot header.
-    pub(crate) fn place(&self) -> PlaceForm {
-        PlaceForm {
+    pub(crate) fn place(&self) -> LogPositionForm {
+        LogPositionForm {
             last: self.last,
             membership: self.membership.clone(),
             cluster: self.state.registry.cluster,

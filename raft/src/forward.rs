@@ -6,7 +6,7 @@ use crate::{
     adapt::engine::RaftStatus,
     codec,
     handle::{CommittedWrite, Fence, ProposeError, ReadError, TransferError, Usage},
-    lead::{Committed, LeaderError, LeadershipKept},
+    lead::{Committed, LeaderError, TransferFailure},
     node::Node,
     status::{FenceState, Observation},
 };
@@ -31,10 +31,10 @@ const PAUSE: Duration = Duration::from_millis(25);
 const GRACE: Duration = Duration::from_millis(500);
 
 /// Maximum buckets scanned when looking for nearly exhausted ones. The scan takes about 50 ms.
-const BUCKETS_LOOKED_AT: usize = 100_000;
+const BUCKET_SCAN_MAX: usize = 100_000;
 
 /// How long a stopping node tries to leave the cluster. Long enough to cover an election.
-const DEPART_PATIENCE: Duration = Duration::from_secs(5);
+const DEPART_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// A request to the leader.
 #[derive(Clone)]
@@ -56,7 +56,7 @@ enum LeaderReply {
     Proposed(Result<Committed, LeaderError>),
     Index(u64),
     Observation(Observation),
-    Transferred(Result<NodeId, LeadershipKept>),
+    Transferred(Result<NodeId, TransferFailure>),
     Departed(bool),
 }
 
@@ -205,7 +205,7 @@ impl Node {
     /// See [`crate::Handle::nearly_used`].
     pub(crate) fn nearly_used(&self, most: usize) -> Vec<(BucketId, Usage)> {
         let applied = self.applied();
-        let known = applied.state.buckets.buckets.keys().take(BUCKETS_LOOKED_AT);
+        let known = applied.state.buckets.buckets.keys().take(BUCKET_SCAN_MAX);
         let mut found: Vec<_> = known.map(|id| (id.clone(), self.usage_here(&applied.state, id))).collect();
         let left = |usage: &Usage| {
             let held: u64 = usage.outstanding.iter().fold(0, |sum, (_, amount)| sum.saturating_add(*amount));
@@ -252,8 +252,8 @@ impl Node {
         let deadline = Instant::now() + self.timing.propose;
         match self.ask_until(deadline, LeaderRequest::Transfer(to)).await {
             Some(LeaderReply::Transferred(Ok(leader))) => Ok(leader),
-            Some(LeaderReply::Transferred(Err(LeadershipKept::Refused(why)))) => Err(TransferError::Refused(why)),
-            Some(LeaderReply::Transferred(Err(LeadershipKept::TimedOut))) => Err(TransferError::TimedOut),
+            Some(LeaderReply::Transferred(Err(TransferFailure::Refused(why)))) => Err(TransferError::Refused(why)),
+            Some(LeaderReply::Transferred(Err(TransferFailure::TimedOut))) => Err(TransferError::TimedOut),
             _ if self.is_stopping() => Err(TransferError::Stopped),
             _ => Err(TransferError::NoLeader),
         }
@@ -261,7 +261,7 @@ impl Node {
 
     /// Asks the cluster to remove this node, which is stopping. Returns whether it was removed.
     pub(crate) async fn depart(&self) -> bool {
-        let deadline = Instant::now() + DEPART_PATIENCE;
+        let deadline = Instant::now() + DEPART_TIMEOUT;
         while Instant::now() < deadline {
             if let ForwardAttempt::Done(LeaderReply::Departed(removed)) =
                 self.ask(deadline, LeaderRequest::Depart).await
@@ -358,7 +358,7 @@ impl Node {
             LeaderRequest::ReadIndex => self.lead_read_index().await.map(LeaderReply::Index),
             LeaderRequest::Observe => self.lead_observe().map(LeaderReply::Observation),
             LeaderRequest::Transfer(to) => match self.lead_transfer(to).await {
-                Err(LeadershipKept::NotLeader) => None,
+                Err(TransferFailure::NotLeader) => None,
                 transferred => Some(LeaderReply::Transferred(transferred)),
             },
             LeaderRequest::Depart => self.lead_depart(self.id).await.ok().map(LeaderReply::Departed),
@@ -409,9 +409,9 @@ impl Node {
                     return Ok(None);
                 }
                 Ok(Some(LeaderReply::Transferred(match reply.refused {
-                    _ if reply.timed_out => Err(LeadershipKept::TimedOut),
+                    _ if reply.timed_out => Err(TransferFailure::TimedOut),
                     why if why.is_empty() => Ok(reply.leader),
-                    why => Err(LeadershipKept::Refused(why)),
+                    why => Err(TransferFailure::Refused(why)),
                 })))
             }
             LeaderRequest::Depart => {

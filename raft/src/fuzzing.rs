@@ -5,7 +5,7 @@ use crate::{
     codec::{
         self,
         form::{
-            AppendEntriesRequest, AppendForm, AppendedForm, EntryForm, PayloadForm, PlaceForm, SnapshotHeadForm,
+            AppendEntriesRequest, AppendForm, AppendedForm, EntryForm, LogPositionForm, PayloadForm, SnapshotHeadForm,
             StreamAppendResult, TransferForm, TransferLeaderRequest, TransferLeaderResponse, TransferredForm, VoteForm,
             VoteReplyForm, VoteRequest, VoteRequestForm, VoteResponse,
         },
@@ -141,7 +141,7 @@ pub fn reports(reports: Vec<Report>) {
 /// The state in a snapshot file, if a node would accept the file.
 #[must_use]
 pub fn snapshot(reader: Reader) -> Option<State> {
-    let place: PlaceForm = codec::decode(reader.head()).ok()?;
+    let place: LogPositionForm = codec::decode(reader.head()).ok()?;
     let _: SnapshotMeta = place.try_into().ok()?;
     state_store::state_of(reader).ok()
 }

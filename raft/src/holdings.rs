@@ -7,7 +7,7 @@ use machine::{Name, limit::Rule, member::NodeId};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Maximum buckets scanned per call. The scan takes about 50 ms.
-const BUCKETS_LOOKED_AT: usize = 100_000;
+const BUCKET_SCAN_MAX: usize = 100_000;
 
 /// The tokens that a set of nodes holds of one limit.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -47,7 +47,7 @@ impl Node {
         // A standing share expires with the lease of its node.
         let lease_ms = with_drift(self.timing.lease_us()) / 1000;
         let mut found: BTreeMap<Name, HeldTokens> = BTreeMap::new();
-        for id in state.buckets.buckets.keys().take(BUCKETS_LOOKED_AT) {
+        for id in state.buckets.buckets.keys().take(BUCKET_SCAN_MAX) {
             let Some(bucket) = state.buckets.look(&state.registry.limits, at, id) else { continue };
             let allowances = bucket.allowances().values().filter(|held| !held.expired && nodes.contains(&held.node));
             let allowances = allowances.map(|held| (held.left(), held.expires.0.saturating_sub(at.tick.0) / 1000));
@@ -76,7 +76,7 @@ impl Node {
             of_limit.of_one_bucket = of_limit.of_one_bucket.max(tokens);
             of_limit.missing_ms = of_limit.missing_ms.max(missing_ms);
         }
-        let is_partial = state.buckets.buckets.len() > BUCKETS_LOOKED_AT;
+        let is_partial = state.buckets.buckets.len() > BUCKET_SCAN_MAX;
         Holdings { limits: found.into_values().collect(), is_partial }
     }
 }

@@ -2,7 +2,7 @@
 //! writes nothing.
 
 use crate::{
-    codec::{self, form::PlaceForm},
+    codec::{self, form::LogPositionForm},
     state_store::{StateStoreError, state_of},
 };
 use machine::{At, audit::AuditEntry, member::NodeId, resource::Kind};
@@ -91,7 +91,7 @@ pub fn inspect(file: &Path) -> Result<Inspected, InspectError> {
     let content = |error: StateStoreError| InspectError::of(file, error);
     let reader = Reader::open(file)?;
     let bytes = reader.file_bytes()?;
-    let place: PlaceForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;
+    let place: LogPositionForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;
     let state = state_of(reader).map_err(content)?;
     let registry = &state.registry;
     let documents = |kind: Kind| registry.documents_of(kind).count();

@@ -21,7 +21,7 @@ use std::{
 };
 
 /// A voter may receive leadership if it lags by at most this many log entries.
-pub(crate) const NEARLY_THERE: u64 = 256;
+pub(crate) const CAUGHT_UP_LAG_MAX: u64 = 256;
 
 /// A node whose UTC is off by more than this does not lead while another node can. Otherwise the cluster's wall clock
 /// would depend entirely on the other nodes' reports.
@@ -39,7 +39,7 @@ pub(crate) struct Committed {
 
 /// Why leadership was not transferred.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub(crate) enum LeadershipKept {
+pub(crate) enum TransferFailure {
     /// This node is not the leader.
     NotLeader,
     /// The transfer was declined, for this reason.
@@ -227,24 +227,24 @@ impl Node {
     }
 
     /// Transfers leadership and waits until another node is the leader.
-    pub(crate) async fn lead_transfer(&self, to: Option<NodeId>) -> Result<NodeId, LeadershipKept> {
-        let leader_state = self.leader_state().ok_or(LeadershipKept::NotLeader)?;
+    pub(crate) async fn lead_transfer(&self, to: Option<NodeId>) -> Result<NodeId, TransferFailure> {
+        let leader_state = self.leader_state().ok_or(TransferFailure::NotLeader)?;
         let to = match to {
-            Some(to) => self.fit(&leader_state, to).map(|()| to).map_err(LeadershipKept::Refused)?,
+            Some(to) => self.fit(&leader_state, to).map(|()| to).map_err(TransferFailure::Refused)?,
             None => self
                 .heir(&leader_state)
-                .ok_or_else(|| LeadershipKept::Refused("no other voter is reachable and up to date".to_owned()))?,
+                .ok_or_else(|| TransferFailure::Refused("no other voter is reachable and up to date".to_owned()))?,
         };
         if to == self.id {
             return Ok(to);
         }
         tracing::info!(to, "handing over leadership");
-        self.engine.transfer(to).await.map_err(|_| LeadershipKept::NotLeader)?;
+        self.engine.transfer(to).await.map_err(|_| TransferFailure::NotLeader)?;
         let mut standing = self.watch_raft_status();
         let led_by_another = standing.wait_for(|now| now.leader.is_some_and(|leader| leader != self.id));
         match tokio::time::timeout(self.timing.election_max * 4, led_by_another).await {
             Ok(Ok(now)) => Ok(now.leader.unwrap_or(to)),
-            _ => Err(LeadershipKept::TimedOut),
+            _ => Err(TransferFailure::TimedOut),
         }
     }
 
@@ -261,7 +261,7 @@ impl Node {
             return Err(format!("node {to} is not reachable"));
         }
         let behind = standing.last_index.saturating_sub(standing.matched.get(&to).copied().unwrap_or(0));
-        if behind > NEARLY_THERE {
+        if behind > CAUGHT_UP_LAG_MAX {
             return Err(format!("node {to} is {behind} log entries behind"));
         }
         Ok(())
@@ -291,7 +291,7 @@ impl Node {
     }
 
     /// Transfers leadership if this leader's UTC is wrong and another voter's is right.
-    pub(crate) async fn lead_with_right_date(&self) {
+    pub(crate) async fn step_down_if_clock_off(&self) {
         let Some(leader_state) = self.leader_state().filter(|leader_state| self.is_off(leader_state, self.id)) else {
             return;
         };

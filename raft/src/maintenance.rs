@@ -43,7 +43,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
         }
         gauge(&node);
         if clock_at.elapsed() >= CLOCK_LOOK {
-            node.lead_with_right_date().await;
+            node.step_down_if_clock_off().await;
             clock_at = Instant::now();
         }
     }

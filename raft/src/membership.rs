@@ -5,7 +5,7 @@
 //! No step gives up the quorum: a majority of the resulting voters must be reachable. A removal that would break this
 //! rule waits, with a logged warning, until more nodes are up or the operator decides otherwise.
 
-use crate::{adapt::engine::ChangeError, lead::NEARLY_THERE, node::Node, session::leader_state::LeaderState};
+use crate::{adapt::engine::ChangeError, lead::CAUGHT_UP_LAG_MAX, node::Node, session::leader_state::LeaderState};
 use machine::{
     Actor, Command, Outcome, Registry,
     member::{MemberSpec, MemberStanding, NodeId},
@@ -203,7 +203,7 @@ fn voters(cluster: &ClusterView) -> Option<Step> {
     let ready = |id: &NodeId| {
         eligible(id)
             && cluster.reachable.contains(id)
-            && cluster.behind.get(id).is_some_and(|lack| *lack <= NEARLY_THERE)
+            && cluster.behind.get(id).is_some_and(|lack| *lack <= CAUGHT_UP_LAG_MAX)
     };
     // Without an endorsement, lagging followers would reject the node as leader, and a majority may need one of them.
     let is_fresh = |id: &NodeId| !cluster.voters.contains(id) && ready(id) && cluster.endorsed.contains(id);
@@ -388,9 +388,9 @@ mod tests {
         let mut cluster = ClusterView { voters: [1, 2].into(), known: [1, 2].into(), ..three() };
         assert_eq!(plan(&cluster), Some(Step::Follow(3)));
         cluster.known.insert(3);
-        cluster.behind.insert(3, NEARLY_THERE + 1);
+        cluster.behind.insert(3, CAUGHT_UP_LAG_MAX + 1);
         assert_eq!(plan(&cluster), None);
-        cluster.behind.insert(3, NEARLY_THERE);
+        cluster.behind.insert(3, CAUGHT_UP_LAG_MAX);
         cluster.reachable.remove(&3);
         assert_eq!(plan(&cluster), None);
         cluster.reachable.insert(3);

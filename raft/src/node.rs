@@ -60,7 +60,7 @@ use tokio::{sync::watch, task::JoinSet, time::Instant};
 const STOP_PATIENCE: Duration = Duration::from_secs(5);
 
 /// How long a stopping node waits for its session to open or close. This only spares the leader a timeout.
-const SESSION_PATIENCE: Duration = Duration::from_millis(500);
+const SESSION_WAIT_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// A running member.
 pub(crate) struct Node {
@@ -421,7 +421,7 @@ impl Node {
         heard.committed = Some(committed);
     }
 
-    pub(crate) fn session_is(&self, session: SessionStatus) {
+    pub(crate) fn set_session_status(&self, session: SessionStatus) {
         let mut heard = lock(&self.heard);
         match (heard.session, session) {
             // A removed node must stay `Removed`: soon no member will be left to tell it again.
@@ -581,7 +581,7 @@ impl Node {
 
     /// Waits briefly for the session status to satisfy `wanted`.
     async fn wait_for_session(&self, wanted: impl Fn(SessionStatus) -> bool) {
-        let until = Instant::now() + SESSION_PATIENCE;
+        let until = Instant::now() + SESSION_WAIT_TIMEOUT;
         while !wanted(lock(&self.heard).session) && Instant::now() < until {
             tokio::time::sleep(Duration::from_millis(5)).await;
         }

@@ -8,7 +8,7 @@ use crate::{
     applied::AppliedState,
     codec::{
         self,
-        form::{EntryForm, LogIdForm, MembershipForm, PayloadForm, PlaceForm, StoredMembershipForm, VoteForm},
+        form::{EntryForm, LogIdForm, LogPositionForm, MembershipForm, PayloadForm, StoredMembershipForm, VoteForm},
     },
     environment::Environment,
     inspect::InspectError,
@@ -83,7 +83,7 @@ impl Recovered {
     pub fn from_snapshot(file: &Path) -> Result<Self, InspectError> {
         let content = |error: StateStoreError| InspectError::of(file, error);
         let reader = Reader::open(file)?;
-        let place: PlaceForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;
+        let place: LogPositionForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;
         let state = state_of(reader).map_err(content)?;
         Ok(Self::new(state, place.last, &place.membership.membership))
     }

@@ -13,7 +13,7 @@ use crate::{
     applied::AppliedState,
     codec::{
         self,
-        form::{LogIdForm, PlaceForm},
+        form::{LogIdForm, LogPositionForm},
     },
     environment::{Blocking, Environment},
     start::Folders,
@@ -80,7 +80,7 @@ impl From<StateStoreError> for std::io::Error {
 #[derive(Clone, Debug)]
 pub(crate) struct CurrentSnapshot {
     pub(crate) stored: Stored,
-    pub(crate) place: PlaceForm,
+    pub(crate) place: LogPositionForm,
 }
 
 /// A snapshot to install: a local file, or received bytes that are not verified yet.
@@ -291,16 +291,16 @@ impl StateStore {
         }
     }
 
-    fn read(&self, stored: &Stored) -> Result<(AppliedState, PlaceForm), StateStoreError> {
+    fn read(&self, stored: &Stored) -> Result<(AppliedState, LogPositionForm), StateStoreError> {
         let reader = self.snapshots.read(stored)?;
-        let place: PlaceForm = codec::decode(reader.head())?;
+        let place: LogPositionForm = codec::decode(reader.head())?;
         Ok((AppliedState::new(state_of(reader)?, place.last, place.membership.clone()), place))
     }
 }
 
 /// The state in a snapshot file, read to the end.
 pub(crate) fn state_of(mut reader: Reader) -> Result<State, StateStoreError> {
-    decode_aside(|batch| {
+    decode_in_background(|batch| {
         for record in reader.by_ref().take(BATCH_RECORDS) {
             batch.push(record?);
         }
@@ -312,7 +312,7 @@ pub(crate) fn state_of(mut reader: Reader) -> Result<State, StateStoreError> {
 fn newest(snapshots: &Snapshots) -> Result<Option<CurrentSnapshot>, StateStoreError> {
     for stored in snapshots.list()?.into_iter().rev() {
         let head = snapshots.read(&stored).map_err(StateStoreError::from);
-        match head.and_then(|reader| Ok(codec::decode::<PlaceForm>(reader.head())?)) {
+        match head.and_then(|reader| Ok(codec::decode::<LogPositionForm>(reader.head())?)) {
             Ok(place) => return Ok(Some(CurrentSnapshot { stored, place })),
             Err(error) => tracing::warn!(%error, file = %stored.path.display(), "a snapshot file is passed over"),
         }
@@ -322,8 +322,8 @@ fn newest(snapshots: &Snapshots) -> Result<Option<CurrentSnapshot>, StateStoreEr
 
 fn load(store: &mut Checkpoint) -> Result<Option<AppliedState>, StateStoreError> {
     let loaded = store.load(|loading| {
-        let place: PlaceForm = codec::decode(&loading.marker)?;
-        let state = decode_aside(|batch| {
+        let place: LogPositionForm = codec::decode(&loading.marker)?;
+        let state = decode_in_background(|batch| {
             batch.extend(loading.records.by_ref().take(BATCH_RECORDS));
             Ok(())
         })?;
@@ -334,7 +334,7 @@ fn load(store: &mut Checkpoint) -> Result<Option<AppliedState>, StateStoreError>
 
 /// Builds a state from records, decoding them on a separate thread while the next ones are read. This nearly halves the
 /// startup time of a node with a million keys. `read` adds one batch of records; an empty batch marks the end.
-fn decode_aside(
+fn decode_in_background(
     mut read: impl FnMut(&mut Vec<KeyValue>) -> Result<(), StateStoreError>,
 ) -> Result<State, StateStoreError> {
     let (hand_over, batches) = sync_channel::<Vec<KeyValue>>(BATCHES_WAITING);

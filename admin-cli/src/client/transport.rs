@@ -25,7 +25,7 @@ const SERVER_NAME: &str = "node.quorate.internal";
 const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// How long to wait for the server's first bytes before sending anyway. HTTP/2 lets a server send first, and nodes do
 /// so immediately.
-const FIRST_WORD: Duration = Duration::from_secs(1);
+const SERVER_PREFACE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Replaces the cryptic error that rustls reports when the peer does not speak TLS.
 const NO_TLS: &str = "no TLS is spoken there: it must be the port of a node's cluster listener, by default 7400";
 /// Large because gRPC errors travel in headers and may list many positions in a file.
@@ -136,7 +136,7 @@ fn key_of(stream: &TlsStream<TcpStream>) -> io::Result<String> {
 /// certificate. If the client sent its request at once and the node refused the certificate, the connection would close
 /// during the request, and the client could not tell a refused certificate from a lost write.
 async fn welcomed(mut stream: TlsStream<TcpStream>) -> io::Result<TlsStream<TcpStream>> {
-    match tokio::time::timeout(FIRST_WORD, stream.fill_buf()).await {
+    match tokio::time::timeout(SERVER_PREFACE_TIMEOUT, stream.fill_buf()).await {
         Ok(Ok([])) => Err(io::Error::new(io::ErrorKind::UnexpectedEof, "the node closed the connection")),
         Ok(Ok(_)) | Err(_) => Ok(stream),
         Ok(Err(error)) => Err(error),

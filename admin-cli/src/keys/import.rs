@@ -128,7 +128,7 @@ fn parse(text: &str, file: &str) -> Result<Vec<Row>, Failure> {
     } else {
         parse_csv(text, &mut places)
     };
-    find_doubles(&found, &mut places);
+    find_duplicate_keys(&found, &mut places);
     if places.is_empty() {
         return Ok(found);
     }
@@ -141,7 +141,7 @@ fn parse(text: &str, file: &str) -> Result<Vec<Row>, Failure> {
 }
 
 /// Reports rows that repeat an earlier key: two programs would share a key that could only be revoked for both.
-fn find_doubles(rows: &[Row], places: &mut Vec<Place>) {
+fn find_duplicate_keys(rows: &[Row], places: &mut Vec<Place>) {
     let mut seen: HashMap<&str, u32> = HashMap::with_capacity(rows.len());
     for row in rows {
         if let Some(first) = seen.insert(&row.key.sha256, row.line) {

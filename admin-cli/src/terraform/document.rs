@@ -51,14 +51,14 @@ const SPEC: Attribute = Attribute {
     name: "spec",
     kind: "\"dynamic\"",
     description: "As a resource file has it: docs/resources.md.",
-    said_by: AttributeSource::Configuration,
+    value_source: AttributeSource::Configuration,
     is_sensitive: false,
 };
 const NAME: Attribute = Attribute {
     name: "name",
     kind: "\"string\"",
     description: "By which others refer to it.",
-    said_by: AttributeSource::Configuration,
+    value_source: AttributeSource::Configuration,
     is_sensitive: false,
 };
 
@@ -125,13 +125,13 @@ fn spec(state: &Value) -> Result<Json, Failure> {
 
 /// Replaces references to secrets that are not set yet with a placeholder. The cluster would otherwise reject the
 /// resource.
-fn stand_in(spec: &mut Json, secrets: &BTreeSet<String>) {
+fn substitute_pending_secrets(spec: &mut Json, secrets: &BTreeSet<String>) {
     match spec {
         Json::String(text) if text.strip_prefix("secret:").is_some_and(|name| secrets.contains(name)) => {
             *text = "env:SET_BY_TERRAFORM".to_owned();
         }
-        Json::Array(values) => values.iter_mut().for_each(|value| stand_in(value, secrets)),
-        Json::Object(entries) => entries.values_mut().for_each(|value| stand_in(value, secrets)),
+        Json::Array(values) => values.iter_mut().for_each(|value| substitute_pending_secrets(value, secrets)),
+        Json::Object(entries) => entries.values_mut().for_each(|value| substitute_pending_secrets(value, secrets)),
         _ => {}
     }
 }
@@ -199,7 +199,7 @@ impl Provider {
         let name = kind.name(&proposed);
         let mut things = self.planned.borrow().clone();
         let mut spec = spec(&proposed)?;
-        stand_in(&mut spec, &self.planned_secrets.borrow());
+        substitute_pending_secrets(&mut spec, &self.planned_secrets.borrow());
         things.insert((kind.section, name.clone()), spec);
         let request = ApplyRequest { files: vec![file(things.iter())], dry_run: true, ..ApplyRequest::default() };
         let reply = ask(self.session()?, &request).await?;

@@ -16,21 +16,21 @@ pub const DESCRIPTION: &str = "An API key of a consumer. Whatever changes of it,
 const fn attribute(
     name: &'static str,
     kind: &'static str,
-    said_by: AttributeSource,
+    value_source: AttributeSource,
     description: &'static str,
 ) -> Attribute {
-    Attribute { name, kind, description, said_by, is_sensitive: false }
+    Attribute { name, kind, description, value_source, is_sensitive: false }
 }
 
 /// The attributes in the provider's schema.
 pub const ATTRIBUTES: &[Attribute] = &[
     attribute("consumer", "\"string\"", AttributeSource::Configuration, "Who calls with it."),
-    attribute("name", "\"string\"", AttributeSource::ConfigurationMaybe, "What people call it."),
-    attribute("scopes", "[\"list\",\"string\"]", AttributeSource::ConfigurationMaybe, "What policies read of it."),
+    attribute("name", "\"string\"", AttributeSource::OptionalInConfiguration, "What people call it."),
+    attribute("scopes", "[\"list\",\"string\"]", AttributeSource::OptionalInConfiguration, "What policies read of it."),
     attribute(
         "lasts",
         "\"string\"",
-        AttributeSource::ConfigurationMaybe,
+        AttributeSource::OptionalInConfiguration,
         "How long it is valid: `90d`. Without it, until it is revoked.",
     ),
     attribute("id", "\"string\"", AttributeSource::Provider, "By which the cluster names it."),

@@ -14,8 +14,8 @@ use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 pub const DESCRIPTION: &str =
     "An operator. The cluster keeps the names of operators that are gone, so another one needs another name.";
 
-const fn text_attribute(name: &'static str, said_by: AttributeSource, description: &'static str) -> Attribute {
-    Attribute { name, kind: "\"string\"", description, said_by, is_sensitive: false }
+const fn text_attribute(name: &'static str, value_source: AttributeSource, description: &'static str) -> Attribute {
+    Attribute { name, kind: "\"string\"", description, value_source, is_sensitive: false }
 }
 
 /// The attributes in the provider's schema.
@@ -29,7 +29,7 @@ pub const ATTRIBUTES: &[Attribute] = &[
     ),
     text_attribute(
         "lasts",
-        AttributeSource::ConfigurationMaybe,
+        AttributeSource::OptionalInConfiguration,
         "How long the certificate is valid: `90d`, which is also what it is without this.",
     ),
     text_attribute("certificate_pem", AttributeSource::Provider, "The certificate."),

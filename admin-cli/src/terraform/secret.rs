@@ -17,14 +17,14 @@ pub const ATTRIBUTES: &[Attribute] = &[
         name: "name",
         kind: "\"string\"",
         description: "By which resources refer to it.",
-        said_by: AttributeSource::Configuration,
+        value_source: AttributeSource::Configuration,
         is_sensitive: false,
     },
     Attribute {
         name: "value",
         kind: "\"string\"",
         description: "What it is. It stands in Terraform's state.",
-        said_by: AttributeSource::Configuration,
+        value_source: AttributeSource::Configuration,
         is_sensitive: true,
     },
 ];

@@ -20,14 +20,14 @@ pub const ATTRIBUTES: &[Attribute] = &[
         name: "files",
         kind: "[\"list\",\"string\"]",
         description: "The texts of resource files, in YAML or JSON: `[file(\"gateway.yaml\")]` or `[yamlencode({ … })]`.",
-        said_by: AttributeSource::Configuration,
+        value_source: AttributeSource::Configuration,
         is_sensitive: false,
     },
     Attribute {
         name: "resources",
         kind: "[\"map\",\"string\"]",
         description: "What the cluster holds of them: by kind and name, in canonical JSON.",
-        said_by: AttributeSource::Provider,
+        value_source: AttributeSource::Provider,
         is_sensitive: false,
     },
 ];

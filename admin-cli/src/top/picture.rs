@@ -110,7 +110,7 @@ impl Picture {
             routes,
             refusals,
             limits: limits.collect(),
-            targets: sick_targets(health),
+            targets: unhealthy_targets(health),
         }
     }
 }
@@ -214,7 +214,7 @@ fn writes_wait_for(status: &StatusReply) -> Vec<String> {
     waits.collect()
 }
 
-fn sick_targets(health: &UpstreamHealthReply) -> Vec<TargetPicture> {
+fn unhealthy_targets(health: &UpstreamHealthReply) -> Vec<TargetPicture> {
     let mut sick: BTreeMap<(&str, &str), TargetPicture> = BTreeMap::new();
     for node in &health.nodes {
         for target in node.targets.iter().filter(|target| !target.reason.is_empty()) {
@@ -313,7 +313,7 @@ mod tests {
         };
         let of = |node, target| NodeTargets { node, targets: vec![target], ..NodeTargets::default() };
         let nodes = vec![of(1, target("connect-refused", 5)), of(2, target("", 0)), of(3, target("check-failed", 9))];
-        let sick = sick_targets(&UpstreamHealthReply { nodes });
+        let sick = unhealthy_targets(&UpstreamHealthReply { nodes });
         assert_eq!((sick.len(), &*sick[0].reason, &sick[0].nodes[..]), (1, "check-failed", &[1, 3][..]));
     }
 }

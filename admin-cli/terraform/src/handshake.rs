@@ -65,7 +65,7 @@ pub enum ServeError {
 
 /// Whether Terraform has started this program as a provider.
 #[must_use]
-pub fn is_asked_for() -> bool {
+pub fn is_started_by_terraform() -> bool {
     std::env::var(COOKIE.0).is_ok_and(|value| value == COOKIE.1)
 }
 

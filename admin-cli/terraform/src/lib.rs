@@ -6,7 +6,7 @@ mod handshake;
 mod service;
 pub mod value;
 
-pub use handshake::{ServeError, is_asked_for, serve};
+pub use handshake::{ServeError, is_started_by_terraform, serve};
 pub use rmpv::Value;
 
 use std::collections::BTreeMap;
@@ -27,7 +27,7 @@ pub enum AttributeSource {
     /// Required in the configuration.
     Configuration,
     /// Optional in the configuration.
-    ConfigurationMaybe,
+    OptionalInConfiguration,
     /// Optional in the configuration, otherwise computed by the provider.
     Both,
     /// Computed by the provider.
@@ -44,7 +44,7 @@ pub struct Attribute {
     /// The description shown to users.
     pub description: &'static str,
     /// Where the value comes from.
-    pub said_by: AttributeSource,
+    pub value_source: AttributeSource,
     /// Whether Terraform must not print it.
     pub is_sensitive: bool,
 }

@@ -51,9 +51,9 @@ fn schema(description: &str, attributes: &[Attribute]) -> Schema {
         name: attribute.name.to_owned(),
         r#type: attribute.kind.as_bytes().to_vec(),
         description: attribute.description.to_owned(),
-        required: attribute.said_by == AttributeSource::Configuration,
-        optional: matches!(attribute.said_by, AttributeSource::ConfigurationMaybe | AttributeSource::Both),
-        computed: matches!(attribute.said_by, AttributeSource::Provider | AttributeSource::Both),
+        required: attribute.value_source == AttributeSource::Configuration,
+        optional: matches!(attribute.value_source, AttributeSource::OptionalInConfiguration | AttributeSource::Both),
+        computed: matches!(attribute.value_source, AttributeSource::Provider | AttributeSource::Both),
         sensitive: attribute.is_sensitive,
     });
     let block = Block { version: 0, attributes: attributes.collect(), description: description.to_owned() };

@@ -191,7 +191,7 @@ impl Node {
         let consensus = Consensus::start(id, voters, learners, Disk::default(), clock.local(0), id * 77_777);
         let limits = initial.limits.clone();
         let mut ledger = Ledger::new(id, id * 1_000, PACE).with_lease(of_shares);
-        ledger.keep_calls();
+        ledger.enable_holds();
         Self {
             id,
             clock,

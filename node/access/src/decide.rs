@@ -2,7 +2,7 @@
 
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
-    identify::{self, ClientCertificate, CredentialPlace, Identity, Presented, TokenCache, reason},
+    identify::{self, ClientCertificate, CredentialLocation, Identity, Presented, TokenCache, reason},
     pending::{PendingCredential, ResolvedCredentials},
     problem::{ProblemType, Rejection},
     readings,
@@ -82,7 +82,7 @@ pub struct Access<'s> {
     /// The caller, or `None` on an open route.
     pub identity: Option<Identity>,
     /// Where in the request the credential was found.
-    pub credential: CredentialPlace<'s>,
+    pub credential: CredentialLocation<'s>,
     /// The policy decision, if policies were evaluated.
     pub policy: Option<Box<PolicyDecision>>,
 }

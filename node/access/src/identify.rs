@@ -141,7 +141,7 @@ pub enum Presented<'a> {
 
 /// Where a credential was found, so that it can be removed before forwarding.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub enum CredentialPlace<'p> {
+pub enum CredentialLocation<'p> {
     /// There was no credential, or it did not come from a header.
     Nowhere,
     /// `X-Api-Key`.
@@ -161,10 +161,10 @@ pub(crate) fn identify<'r>(
     route: &'r CompiledRoute,
     request: &AccessRequest<'_>,
     now: impl Fn() -> Wall,
-) -> Result<(Option<Identity>, CredentialPlace<'r>), Unidentified> {
+) -> Result<(Option<Identity>, CredentialLocation<'r>), Unidentified> {
     // On an open route, a credential that is presented anyway is removed before the request is forwarded.
     if route.authenticate.is_open() {
-        return Ok((None, CredentialPlace::Nowhere));
+        return Ok((None, CredentialLocation::Nowhere));
     }
     let mut refused = Unidentified::from(reason::NONE);
     for method in route.authenticate.methods() {
@@ -183,20 +183,20 @@ fn identify_by<'r>(
     route: &'r CompiledRoute,
     request: &AccessRequest<'_>,
     now: &dyn Fn() -> Wall,
-) -> Result<(Identity, CredentialPlace<'r>), Unidentified> {
+) -> Result<(Identity, CredentialLocation<'r>), Unidentified> {
     match method {
         Method::ApiKey => api_key::identify(rules.view, request.presented, &route.key_headers, now),
         Method::Token(issuer) => token::identify(rules, issuer.as_ref(), request, now),
         Method::Basic => basic::identify(rules, request.presented, now),
         Method::ClientCertificate => {
             let identity = client_certificate::identify(rules, request.certificate, now)?;
-            Ok((identity, CredentialPlace::Nowhere))
+            Ok((identity, CredentialLocation::Nowhere))
         }
         Method::All(methods) => {
-            let (mut first, mut place, mut credentials) = (None, CredentialPlace::Nowhere, Vec::new());
+            let (mut first, mut place, mut credentials) = (None, CredentialLocation::Nowhere, Vec::new());
             for method in methods {
                 let (identity, stood) = identify_by(method, rules, route, request, now)?;
-                if stood != CredentialPlace::Nowhere {
+                if stood != CredentialLocation::Nowhere {
                     place = stood;
                 }
                 first.get_or_insert(identity.caller);

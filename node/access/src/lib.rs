@@ -27,10 +27,10 @@ pub use caller_token::CallerTokens;
 pub use decide::{Access, AccessRequest, Denied, Rules, Stage, decide};
 pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
-    API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialPlace, CredentialRef, Identity, KnownToken,
+    API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KnownToken,
     Presented, ProvenCredential, TokenCache, accepts_canary,
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};
-pub use traded::{ExchangeOptions, traded_claims};
+pub use traded::{ExchangeOptions, exchange_claims};
 pub use who_could::{MethodsAllowed, RouteAccess, RouteCaller, who_could};

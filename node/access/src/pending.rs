@@ -148,7 +148,7 @@ impl ResolvedCredentials {
     }
 
     /// Caches the hash of a password.
-    pub fn note_password(&self, check: &PasswordCheck, hash: SecretHash) {
+    pub fn record_password_hash(&self, check: &PasswordCheck, hash: SecretHash) {
         let is_right = check.key.as_ref().is_some_and(|key| key.secrets().any(|secret| same(&secret.hash, &hash)));
         let mut passwords = self.passwords.lock();
         let known = if is_right { &mut passwords.right } else { &mut passwords.wrong };
@@ -169,7 +169,7 @@ impl ResolvedCredentials {
     }
 
     /// The cached introspection result for a token, if it is still valid.
-    pub(crate) fn said_of(
+    pub(crate) fn cached_introspection(
         &self,
         digest: &[u8; 32],
         introspection: &Arc<CompiledIntrospection>,
@@ -183,7 +183,7 @@ impl ResolvedCredentials {
     }
 
     /// Caches an issuer's introspection response.
-    pub fn note_token(&self, question: &TokenQuestion, answer: &[u8], now: Wall) {
+    pub fn record_introspection(&self, question: &TokenQuestion, answer: &[u8], now: Wall) {
         let TokenQuestion { introspection, digest, .. } = question;
         let said = tokens::introspected(answer, &introspection.issuer, now)
             .map(|token| Arc::new(KnownToken::new(token, *digest)));

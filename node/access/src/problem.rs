@@ -230,7 +230,7 @@ impl Rejection {
 
     /// Marks the rejection as permanent: the same request will never be admitted.
     #[must_use]
-    pub const fn for_good(mut self) -> Self {
+    pub const fn without_retry(mut self) -> Self {
         self.retry_after = 0;
         self
     }
@@ -257,7 +257,7 @@ impl Rejection {
 
     /// Whether a credential was presented and rejected, for any reason.
     #[must_use]
-    pub fn is_of_a_credential(&self) -> bool {
+    pub fn is_credential_rejected(&self) -> bool {
         let is_unauthenticated = self.problem == ProblemType::Unauthenticated;
         is_unauthenticated && ![reason::NONE, reason::SEVERAL].contains(&self.reason)
     }
@@ -265,7 +265,7 @@ impl Rejection {
     /// Whether the credential may have been guessed or forged. Expired or revoked credentials were once valid, and
     /// those of another issuer are valid elsewhere, so neither counts.
     #[must_use]
-    pub fn is_a_guess(&self) -> bool {
+    pub fn may_be_guessed(&self) -> bool {
         self.problem == ProblemType::Unauthenticated && reason::GUESSES.contains(&self.reason)
     }
 

@@ -32,7 +32,7 @@ pub struct ExchangeOptions {
 
 /// A credential that was exchanged for a token.
 #[derive(Clone, Debug)]
-pub(crate) enum TradedSource {
+pub(crate) enum ExchangeSource {
     /// An API key and, if it can have several secrets, the fingerprint of the one that was presented.
     Key(KeyId, Option<String>),
     /// A token of this issuer.
@@ -43,7 +43,7 @@ pub(crate) enum TradedSource {
 ///
 /// # Errors
 /// The client requests more than its credential grants, or the credential cannot be exchanged.
-pub fn traded_claims(
+pub fn exchange_claims(
     identity: &Identity,
     issuer: &IssuerSettings,
     wish: &ExchangeOptions,
@@ -121,7 +121,7 @@ fn fingerprint(secret: &SecretHash) -> String {
     HEXLOWER.encode(Sha256::digest(secret.0).get(..8).unwrap_or_default())
 }
 
-impl TradedSource {
+impl ExchangeSource {
     /// Parses the credentials behind a token. Empty if the token did not come from an exchange.
     ///
     /// # Errors

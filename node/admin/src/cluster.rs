@@ -55,7 +55,7 @@ impl Cluster for Admin {
                 .values()
                 .map(|member| match &observation {
                     Some(observation) => observed_status(member, observation),
-                    None => lonely_status(member, &local, !silent.contains(&member.id)),
+                    None => leaderless_status(member, &local, !silent.contains(&member.id)),
                 })
                 .collect(),
             admins_end_ms: admins_end(registry).map_or(0, |end| end.0),
@@ -230,7 +230,7 @@ fn observed_status(member: &Arc<Member>, observation: &Observation) -> NodeStatu
 }
 
 /// A member's status as seen by a node that cannot reach a leader.
-fn lonely_status(member: &Arc<Member>, local: &raft::LocalStatus, reachable: bool) -> NodeStatus {
+fn leaderless_status(member: &Arc<Member>, local: &raft::LocalStatus, reachable: bool) -> NodeStatus {
     let is_self = member.id == local.node;
     let voter = if is_self { local.voter } else { member.standing == MemberStanding::Eligible };
     NodeStatus {

@@ -233,7 +233,7 @@ async fn respond(method: &'static MethodDescription, response: Response<Body>) -
     if let Some(status) = failure(&parts.headers) {
         return HttpProblem::from(status).response();
     }
-    if method.method.is_answered_by_stream() {
+    if method.method.is_server_streaming() {
         let kind = if openapi::is_octets(method.response) { OCTETS } else { LINES };
         return answer(StatusCode::OK, kind, messages(method.response, body));
     }

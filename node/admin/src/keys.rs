@@ -168,7 +168,7 @@ impl Keys for Admin {
         let view = self.read().await?;
         let (mut keys, mut ids, mut places, mut revoked) = (Vec::new(), Vec::new(), Vec::new(), 0);
         for (place, key) in request.keys.into_iter().enumerate() {
-            match imported(&write, place, key).and_then(|key| Ok((there_already(&view, &key)?, key))) {
+            match imported(&write, place, key).and_then(|key| Ok((existing_import(&view, &key)?, key))) {
                 Ok((Some(there), _)) => {
                     revoked += u32::from(there.revoked_at().is_some());
                     ids.push(there.id.to_string());
@@ -253,7 +253,7 @@ pub(super) fn imported(write: &Write, place: usize, key: ImportKey) -> Result<Im
 }
 
 /// The existing key, if this key was already imported.
-fn there_already<'v>(view: &'v View, key: &ImportedKey) -> Result<Option<&'v Key>, WrongField> {
+fn existing_import<'v>(view: &'v View, key: &ImportedKey) -> Result<Option<&'v Key>, WrongField> {
     let registry = &view.registry;
     if !registry.consumers.contains_key(&key.consumer) {
         return Err(("consumer", Problem::not_found(ObjectKind::Consumer, key.consumer.as_str())));

@@ -106,7 +106,7 @@ enum ReadFrom {
 struct Admin {
     reads: ReadFrom,
     registrar: Registrar,
-    settings: NodeAllows,
+    settings: NodeCapabilities,
     jobs: Jobs,
     uses: Arc<dyn KeyUseSource>,
 }
@@ -127,7 +127,7 @@ impl Admin {
 
 /// The features that this node's settings allow resources to use.
 #[derive(Clone, Copy, Debug, Default)]
-pub struct NodeAllows {
+pub struct NodeCapabilities {
     /// Whether upstreams may be link-local.
     pub link_local_upstreams: bool,
     /// Whether the node has firewall rules, which routes with a firewall need.
@@ -139,7 +139,7 @@ pub struct NodeAllows {
 pub fn add_services(
     routes: Routes,
     registrar: &Registrar,
-    settings: NodeAllows,
+    settings: NodeCapabilities,
     uses: Arc<dyn KeyUseSource>,
 ) -> Routes {
     add(routes, registrar, (settings, ReadFrom::Cluster), uses)
@@ -151,7 +151,7 @@ pub fn add_services(
 pub fn add_local_services(
     routes: Routes,
     registrar: &Registrar,
-    settings: NodeAllows,
+    settings: NodeCapabilities,
     uses: Arc<dyn KeyUseSource>,
 ) -> Routes {
     add(routes, registrar, (settings, ReadFrom::ThisNode), uses)
@@ -160,7 +160,7 @@ pub fn add_local_services(
 fn add(
     routes: Routes,
     registrar: &Registrar,
-    (settings, reads): (NodeAllows, ReadFrom),
+    (settings, reads): (NodeCapabilities, ReadFrom),
     uses: Arc<dyn KeyUseSource>,
 ) -> Routes {
     let admin = Admin { reads, settings, registrar: registrar.clone(), jobs: Jobs::default(), uses };

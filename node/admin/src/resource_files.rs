@@ -3,7 +3,7 @@
 //! resources first, the file is planned again.
 
 use super::{
-    Admin, CallingOperator, NodeAllows, caller,
+    Admin, CallingOperator, NodeCapabilities, caller,
     cluster::{crossed, now},
     name,
     write::{CompletedWrite, Write},
@@ -228,7 +228,7 @@ impl Admin {
     /// Rejects targets that no node would connect to, and routes that need firewall rules which this node does not
     /// have.
     fn check_targets(&self, file: &resources::ResourceFile) -> Result<(), Problem> {
-        let NodeAllows { link_local_upstreams, firewall } = self.settings;
+        let NodeCapabilities { link_local_upstreams, firewall } = self.settings;
         let mut refused = if link_local_upstreams { Vec::new() } else { resources::link_local::targets(file) };
         if !firewall {
             refused.extend(resources::firewall_rules::needing_routes(file));

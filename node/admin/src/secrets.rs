@@ -118,7 +118,7 @@ impl Admin {
 
 /// Returns the name, unless it is reserved for one of the cluster's own secrets.
 fn own(name: Name) -> Result<Name, Problem> {
-    if !resources::is_clusters_own(&name) {
+    if !resources::is_internal_secret(&name) {
         return Ok(name);
     }
     let problem = Problem::refused("reserved", format!("the cluster keeps keys of its own in the secret {name}"));

@@ -90,14 +90,14 @@ impl CachedResponse {
 
     /// The single requested range. Multiple ranges, or an unparsable one, get the whole body.
     fn wanted(&self, conditions: &HeaderMap) -> RequestedRange {
-        let Some(range) = conditions.get(header::RANGE).filter(|_| self.is_same_as_part(conditions)) else {
+        let Some(range) = conditions.get(header::RANGE).filter(|_| self.if_range_matches(conditions)) else {
             return RequestedRange::Whole;
         };
         read_range(range.as_bytes(), self.body.len())
     }
 
     /// Whether `If-Range` is absent or matches this response by strong comparison (RFC 9110, section 13.1.5).
-    fn is_same_as_part(&self, conditions: &HeaderMap) -> bool {
+    fn if_range_matches(&self, conditions: &HeaderMap) -> bool {
         let Some(wanted) = conditions.get(header::IF_RANGE) else { return true };
         let is_strong = !wanted.as_bytes().starts_with(b"W/");
         let name = if wanted.as_bytes().contains(&b'"') { header::ETAG } else { header::LAST_MODIFIED };

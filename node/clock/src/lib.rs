@@ -28,7 +28,7 @@ struct SkewStart {
 }
 
 /// Whether the clocks were ever skewed. Loading this flag is the only cost of the feature to a request.
-static EVER_WRONG: AtomicBool = AtomicBool::new(false);
+static EVER_SKEWED: AtomicBool = AtomicBool::new(false);
 static SINCE: RwLock<SkewStart> =
     RwLock::new(SkewStart { wrong: ClockOffsets { utc_offset_ms: 0, boot_rate_ppm: 0 }, true_us: 0, shown_us: 0 });
 
@@ -37,7 +37,7 @@ impl SystemClock {
     #[must_use]
     pub fn boot_us(self) -> u64 {
         let now_us = true_boot_us();
-        if EVER_WRONG.load(Ordering::Relaxed) { since().boot_us(now_us) } else { now_us }
+        if EVER_SKEWED.load(Ordering::Relaxed) { since().boot_us(now_us) } else { now_us }
     }
 
     /// Milliseconds since the Unix epoch, by this machine's wall clock. Used for certificates, logs and messages.
@@ -45,7 +45,7 @@ impl SystemClock {
     #[must_use]
     pub fn utc_ms(self) -> u64 {
         let now_ms = true_utc_ms();
-        if EVER_WRONG.load(Ordering::Relaxed) {
+        if EVER_SKEWED.load(Ordering::Relaxed) {
             now_ms.saturating_add_signed(since().wrong.utc_offset_ms)
         } else {
             now_ms
@@ -62,16 +62,16 @@ impl SystemClock {
     pub fn go_wrong(wrong: ClockOffsets) {
         let mut since = SINCE.write();
         let now_us = true_boot_us();
-        let shown_us = if EVER_WRONG.load(Ordering::Relaxed) { since.boot_us(now_us) } else { now_us };
+        let shown_us = if EVER_SKEWED.load(Ordering::Relaxed) { since.boot_us(now_us) } else { now_us };
         *since = SkewStart { wrong, true_us: now_us, shown_us };
-        EVER_WRONG.store(true, Ordering::Relaxed);
+        EVER_SKEWED.store(true, Ordering::Relaxed);
     }
 
     /// How far the clocks are ahead (wall clock in milliseconds, boot clock in microseconds), or `None` if
     /// [`Self::go_wrong`] was never called.
     #[must_use]
-    pub fn wrong_by(self) -> Option<(i64, i64)> {
-        EVER_WRONG.load(Ordering::Relaxed).then(|| {
+    pub fn current_skew(self) -> Option<(i64, i64)> {
+        EVER_SKEWED.load(Ordering::Relaxed).then(|| {
             let (since, now_us) = (since(), true_boot_us());
             (since.wrong.utc_offset_ms, since.boot_us(now_us).cast_signed().saturating_sub(now_us.cast_signed()))
         })

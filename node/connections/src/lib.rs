@@ -126,7 +126,7 @@ impl ConnectionState {
     }
 
     /// Registers the task to wake.
-    pub fn is_driven_by(&self, waker: &Waker) {
+    pub fn register_waker(&self, waker: &Waker) {
         let mut known = self.waker.lock();
         if known.as_ref().is_none_or(|known| !known.will_wake(waker)) {
             *known = Some(waker.clone());
@@ -145,7 +145,7 @@ impl ConnectionState {
     pub async fn ended(&self) {
         std::future::poll_fn(|cx| {
             // Register before checking, so that a later `end` finds the waker.
-            self.is_driven_by(cx.waker());
+            self.register_waker(cx.waker());
             if self.is_ended() { Poll::Ready(()) } else { Poll::Pending }
         })
         .await;

@@ -27,7 +27,7 @@ mod sessions;
 
 use history::History;
 use http::{Request, Response};
-use recent::RecentAnswers;
+use recent::RecentResponses;
 use sessions::Sessions;
 use std::{convert::Infallible, fmt, sync::Arc, time::Duration, time::Instant};
 use tokio::{net::TcpListener, task::JoinHandle};
@@ -118,7 +118,7 @@ struct ConsoleState {
     /// `https://node1.example.com:9500`
     address: String,
     sessions: Sessions,
-    recent: RecentAnswers,
+    recent: RecentResponses,
     history: History,
 }
 

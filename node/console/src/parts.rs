@@ -55,7 +55,7 @@ pub(crate) fn table(caption: &str, columns: &[&'static str], rows: &[Vec<Html>],
 }
 
 /// A table with a visible caption.
-pub(crate) fn told_table(caption: &str, columns: &[&'static str], rows: &[Vec<Html>], none: &Html) -> Html {
+pub(crate) fn table_with_caption(caption: &str, columns: &[&'static str], rows: &[Vec<Html>], none: &Html) -> Html {
     captioned("told", caption, columns, rows, none)
 }
 

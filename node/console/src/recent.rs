@@ -21,16 +21,16 @@ const RECENT: Duration = Duration::from_secs(3);
 /// How long a page waits for a refresh when it has an old response.
 const PATIENCE: Duration = Duration::from_millis(400);
 /// How long a page waits when it has no response yet.
-const PATIENCE_FIRST: Duration = Duration::from_millis(2_500);
+const FIRST_RESPONSE_WAIT: Duration = Duration::from_millis(2_500);
 
 /// Timeout for a query. It is long because a node without a majority asks the others one by one.
 const ASK_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The latest responses about other nodes.
 #[derive(Default)]
-pub(crate) struct RecentAnswers {
-    status: Arc<RecentAnswer<StatusReply>>,
-    targets: Arc<RecentAnswer<UpstreamHealthReply>>,
+pub(crate) struct RecentResponses {
+    status: Arc<RecentResponse<StatusReply>>,
+    targets: Arc<RecentResponse<UpstreamHealthReply>>,
 }
 
 /// A response and its age.
@@ -41,19 +41,19 @@ pub(crate) struct Dated<T> {
 }
 
 /// The cache for one kind of response.
-struct RecentAnswer<T> {
+struct RecentResponse<T> {
     last: watch::Sender<Option<(Instant, Arc<T>)>>,
     /// Whether a query is in flight.
     is_asked: AtomicBool,
 }
 
-impl<T> Default for RecentAnswer<T> {
+impl<T> Default for RecentResponse<T> {
     fn default() -> Self {
         Self { last: watch::Sender::new(None), is_asked: AtomicBool::default() }
     }
 }
 
-impl RecentAnswers {
+impl RecentResponses {
     /// The cluster's status.
     pub(crate) async fn status(&self, admin: &Api) -> Option<Dated<StatusReply>> {
         let mut client = admin.cluster(ReadAt::Here);
@@ -69,7 +69,7 @@ impl RecentAnswers {
     }
 }
 
-impl<T: Send + Sync + 'static> RecentAnswer<T> {
+impl<T: Send + Sync + 'static> RecentResponse<T> {
     /// Returns the latest response. If it is stale, starts a refresh unless one is in flight, and may wait briefly for
     /// it.
     async fn get(self: &Arc<Self>, ask: impl Future<Output = Option<T>> + Send + 'static) -> Option<Dated<T>> {
@@ -80,7 +80,7 @@ impl<T: Send + Sync + 'static> RecentAnswer<T> {
             let patience = match known {
                 Some(age) if age < RECENT => Duration::ZERO,
                 Some(_) => PATIENCE,
-                None => PATIENCE_FIRST,
+                None => FIRST_RESPONSE_WAIT,
             };
             let _ = timeout(patience, answers.changed()).await;
         }
@@ -108,7 +108,7 @@ mod tests {
 
     #[tokio::test]
     async fn an_old_answer_is_shown_while_the_new_one_does_not_come() {
-        let recent = Arc::new(RecentAnswer::<u64>::default());
+        let recent = Arc::new(RecentResponse::<u64>::default());
         assert_eq!(recent.get(async { Some(1) }).await.map(|dated| *dated.answer), Some(1));
         // As if it had come a while ago.
         recent.last.send_modify(|last| {

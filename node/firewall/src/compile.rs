@@ -347,7 +347,7 @@ impl<'f> Compiler<'f> {
         // Phase 1 rules also run for responses, but only configuration rules, which inspect nothing but `TX` variables.
         if self.side == Side::Responses
             && open.phase == Some(0)
-            && condition.is_some_and(|(variables, _)| !is_of_configuration(variables))
+            && condition.is_some_and(|(variables, _)| !reads_only_tx(variables))
         {
             open.phase = None;
         }
@@ -402,7 +402,7 @@ impl<'f> Compiler<'f> {
                     chain = self.program.chains.then(chain, next);
                 }
                 // Persistent collections are not stored. Rules that read them are unsupported.
-                "setvar" if is_of_collection(value) => {}
+                "setvar" if is_persistent_variable(value) => {}
                 "expirevar" | "deprecatevar" => {}
                 "setvar" => done.push(self.set_variable(value)?),
                 "ctl" => done.extend(control(value)?),
@@ -485,13 +485,13 @@ fn name_shown(name: &str) -> String {
 }
 
 /// Whether a variable belongs to one of ModSecurity's persistent collections, such as per address, session or user.
-fn is_of_collection(variable: &str) -> bool {
+fn is_persistent_variable(variable: &str) -> bool {
     let collection = variable.trim_start_matches('!').split('.').next().unwrap_or_default().to_ascii_lowercase();
     ["ip", "global", "session", "user", "resource"].contains(&collection.as_str())
 }
 
 /// Whether all the variables are `TX` variables, which rules set.
-fn is_of_configuration(variables: &str) -> bool {
+fn reads_only_tx(variables: &str) -> bool {
     seclang::variables(variables).into_iter().all(|variable| {
         let name = variable.trim_start_matches(['!', '&']);
         name.get(..2).is_some_and(|start| start.eq_ignore_ascii_case("tx"))

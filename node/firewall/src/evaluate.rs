@@ -20,7 +20,7 @@ use std::{borrow::Cow, net::IpAddr, ops::Range};
 /// Maximum rule hits reported per request.
 const HITS_MAX: usize = 32;
 /// Maximum variables with names computed from the request, such as a counter per argument.
-const MADE_VARIABLES_MAX: usize = 2_000;
+const DYNAMIC_VARIABLES_MAX: usize = 2_000;
 /// Fixed cost of a rule, in bytes, on top of the text that it reads.
 const RULE_COST: u64 = 4;
 /// Fixed cost of each value that a rule inspects.
@@ -350,14 +350,14 @@ impl<'a, 'b> Evaluation<'a, 'b> {
         let items = self.items.get(start..).unwrap_or_default();
         let values = items.iter().map(|item| item.value);
         let classes = values.clone().fold(0, |classes, value| classes | self.texts.classes(value));
-        SourceValues { items: (start, self.items.len()), candidates: self.texts.common_candidates(values), classes }
+        SourceValues { items: (start, self.items.len()), candidates: self.texts.union_of_candidates(values), classes }
     }
 
     /// Appends the values that a target selects to `items`.
     fn look_up(&mut self, target: &'a RuleTarget, excluded: &'a [RuleTarget]) {
         let start = self.items.len();
         match target.collection {
-            Collection::Tx => self.made_items(target),
+            Collection::Tx => self.push_tx_items(target),
             Collection::MatchedVar => self.items.extend(self.matched.last()),
             Collection::MatchedVars => self.items.extend(&self.matched),
             Collection::MatchedVarName => {
@@ -414,7 +414,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
     }
 
     /// Appends the `TX` variables that a target selects by name or pattern.
-    fn made_items(&mut self, target: &RuleTarget) {
+    fn push_tx_items(&mut self, target: &RuleTarget) {
         let program = self.program;
         for slot in &target.slots {
             let Some(value) = self.slots.get(*slot).copied().flatten() else { continue };
@@ -565,7 +565,7 @@ impl<'a, 'b> Evaluation<'a, 'b> {
             (None, None) => self.made.retain(|(name, _)| *name != made_name),
             (None, Some(value)) => match self.made.iter().position(|(name, _)| *name == made_name) {
                 Some(known) => self.made.get_mut(known).into_iter().for_each(|(_, known)| *known = value),
-                None if self.made.len() < MADE_VARIABLES_MAX => self.made.push((made_name, value)),
+                None if self.made.len() < DYNAMIC_VARIABLES_MAX => self.made.push((made_name, value)),
                 None => {}
             },
         }

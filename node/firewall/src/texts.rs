@@ -233,7 +233,7 @@ impl<'a> Texts<'a> {
     }
 
     /// The patterns that may match any of these texts.
-    pub(crate) fn common_candidates(&mut self, texts: impl Iterator<Item = TextId> + Clone) -> Candidates {
+    pub(crate) fn union_of_candidates(&mut self, texts: impl Iterator<Item = TextId> + Clone) -> Candidates {
         let (mut last, mut count) = (Candidates::default(), 0);
         for text in texts.clone() {
             last = self.candidates(text);

@@ -97,7 +97,7 @@ pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, ans
         || routed.state.split_meter.is_some()
         || routed.cache_target.is_some()
         || route.validation.is_some()
-        || judged::are_judged(route);
+        || judged::checks_responses(route);
     // HTTP/2 has no header lines, and a response to `HEAD` declares the length of a body that is not sent.
     let has_lines = context.stream.is_none() && answer.response.version() != Version::HTTP_2;
     has_lines
@@ -214,7 +214,7 @@ pub(crate) fn finish(mut context: Box<RequestContext>, response: &mut Response<R
         deprecated.write(response.headers_mut());
     }
     if let Some(end) = context.key_end {
-        headers::warn_of_end(response.headers_mut(), end);
+        headers::add_key_expiry_header(response.headers_mut(), end);
     }
     if let Some(agreed) = context.agreed.take() {
         if let Some(upgrade) = context.upgrade.take() {

@@ -94,7 +94,7 @@ pub(crate) enum CacheUse {
 }
 
 /// A request, as the upstream would get it.
-pub(crate) struct CacheQuestion<'r> {
+pub(crate) struct CacheLookup<'r> {
     pub(crate) route: &'r CompiledRoute,
     pub(crate) pool: &'r Arc<UpstreamPool>,
     pub(crate) target: &'r CacheTarget,
@@ -138,7 +138,7 @@ pub(crate) enum CacheOutcome {
 
 /// The cache's state for a request that goes to the upstream.
 pub(crate) struct CacheFetch {
-    question: StoredQuestion,
+    question: CacheFillContext,
     /// The client's own conditions, which the upstream does not get.
     conditions: Option<HeaderMap>,
     /// The cached response being revalidated.
@@ -149,7 +149,7 @@ pub(crate) struct CacheFetch {
 }
 
 /// The request data needed to store its response.
-struct StoredQuestion {
+struct CacheFillContext {
     rules: Arc<CacheRules>,
     route: Name,
     /// The key for callers with the same identity.
@@ -246,12 +246,12 @@ const fn as_f64(number: usize) -> f64 {
 /// cached.
 pub(crate) async fn find(
     context: &mut RequestContext,
-    question: CacheQuestion<'_>,
+    question: CacheLookup<'_>,
     guard: Option<&RevocationGuard>,
 ) -> Result<CacheDecision, Rejection> {
     let worker = Arc::clone(&context.connection.worker);
     let cache = &worker.shared.cache;
-    let CacheQuestion { route, pool, target, caller, method, uri, headers } = question;
+    let CacheLookup { route, pool, target, caller, method, uri, headers } = question;
     let Some(rules) = &route.cache else {
         return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no cache"));
     };
@@ -264,7 +264,7 @@ pub(crate) async fn find(
     let is_part = headers.contains_key(header::RANGE);
     let mut conditions = remove_conditions(headers);
     let revision = view.registry.revision;
-    let ask = |request: &HeaderMap| StoredQuestion {
+    let ask = |request: &HeaderMap| CacheFillContext {
         rules: Arc::clone(rules),
         route: route.name.clone(),
         own,
@@ -342,7 +342,7 @@ pub(crate) async fn find(
                 match unless_cancelled(guard, pin!(flights::ended(progress))).await? {
                     FlightResult::Failed(problem, reason) => {
                         let replaced =
-                            stale.and_then(|stale| in_place_of_error(context, &stale, own_conditions, now_ms));
+                            stale.and_then(|stale| serve_stale_on_error(context, &stale, own_conditions, now_ms));
                         return replaced
                             .map(Box::new)
                             .map(CacheDecision::Answer)
@@ -372,7 +372,7 @@ pub(crate) async fn find(
 }
 
 /// Serves a stale response in place of an upstream failure, if that is allowed.
-fn in_place_of_error(
+fn serve_stale_on_error(
     context: &mut RequestContext,
     stale: &CachedResponse,
     conditions: Option<&HeaderMap>,
@@ -413,7 +413,7 @@ impl CacheFetch {
             fetching.tell(FetchProgress::Failed(rejection.problem, rejection.reason));
         }
         let now_ms = context.connection.worker.shared.clock.time().wall.0;
-        in_place_of_error(context, self.stale.as_deref()?, self.conditions.as_ref(), now_ms)
+        serve_stale_on_error(context, self.stale.as_deref()?, self.conditions.as_ref(), now_ms)
     }
 
     /// Stores the upstream's response, or renews the cached one from it. The response head must already be cleaned for
@@ -423,7 +423,7 @@ impl CacheFetch {
         let now_ms = worker.shared.clock.time().wall.0;
         if answer.response.status().is_server_error()
             && let Some(stale) = &self.stale
-            && let Some(replaced) = in_place_of_error(context, stale, self.conditions.as_ref(), now_ms)
+            && let Some(replaced) = serve_stale_on_error(context, stale, self.conditions.as_ref(), now_ms)
         {
             if let Some(fetching) = &self.fetching {
                 fetching.tell(FetchProgress::Failed(ProblemType::UpstreamUnavailable { sent: true }, "server-error"));
@@ -552,7 +552,7 @@ async fn store(
     shared: Arc<Shared>,
     source: filling::FillSource,
     key: CacheKey,
-    question: StoredQuestion,
+    question: CacheFillContext,
     response: CachedResponse,
     fetching: Option<FetchGuard>,
 ) {
@@ -573,7 +573,7 @@ async fn store(
     }
 }
 
-impl StoredQuestion {
+impl CacheFillContext {
     /// The key under which to store a response.
     fn place(&self, response: &CachedResponse) -> CacheKey {
         if response.is_public(self.credentials.iter().cloned()) { self.shared } else { self.own }

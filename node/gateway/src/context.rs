@@ -132,7 +132,7 @@ impl RequestContext {
         let snapshot = worker.snapshot();
         connection.request_began();
         if parts.version == Version::HTTP_10 {
-            connection.speaks_http_1_0();
+            connection.mark_http_1_0();
         }
         shared.in_flight.fetch_add(1, Ordering::Relaxed);
         let kept = if connection.is_trusted { headers::kept_request_id(&parts.headers) } else { None };

@@ -15,7 +15,7 @@ use resources::{
 use std::sync::Arc;
 
 /// The upstream's CORS headers, which the gateway replaces.
-const OF_UPSTREAM: [HeaderName; 6] = [
+const UPSTREAM_CORS_HEADERS: [HeaderName; 6] = [
     header::ACCESS_CONTROL_ALLOW_CREDENTIALS,
     header::ACCESS_CONTROL_ALLOW_HEADERS,
     header::ACCESS_CONTROL_ALLOW_METHODS,
@@ -66,7 +66,7 @@ pub(crate) fn preflight(
 
 /// Removes the upstream's CORS headers.
 pub(crate) fn clean_answer(headers: &mut HeaderMap) {
-    for name in &OF_UPSTREAM {
+    for name in &UPSTREAM_CORS_HEADERS {
         headers.remove(name);
     }
 }

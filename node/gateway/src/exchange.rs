@@ -12,9 +12,8 @@ use crate::{
     worker::Shared,
 };
 use access::{
-    API_KEY, ASSERTION_SCHEME, ExchangeOptions, Identity,
+    API_KEY, ASSERTION_SCHEME, ExchangeOptions, Identity, exchange_claims,
     problem::{ProblemType, Rejection},
-    traded_claims,
 };
 use bytes::Bytes;
 use http::{HeaderValue, Response, header, request::Parts};
@@ -38,7 +37,7 @@ const FORM_BYTES_MAX: usize = 64 * 1024;
 /// The token lifetime if the route sets none.
 const LIFETIME: Duration = Duration::from_secs(10 * 60);
 /// How long clients may cache the keys. Shorter than the time between publishing a new key and signing with it.
-const KEYS_KEPT: HeaderValue = HeaderValue::from_static("public, max-age=600");
+const KEYS_CACHE_CONTROL: HeaderValue = HeaderValue::from_static("public, max-age=600");
 
 const GRANT: &str = "urn:ietf:params:oauth:grant-type:token-exchange";
 const ACCESS_TOKEN: &str = "urn:ietf:params:oauth:token-type:access_token";
@@ -117,7 +116,7 @@ pub(crate) fn answer(
             let mut response = Response::new(ResponseBody::text(Bytes::from(issuer.keys.to_json())));
             let headers = response.headers_mut();
             headers.insert(header::CONTENT_TYPE, HeaderValue::from_static("application/jwk-set+json"));
-            headers.insert(header::CACHE_CONTROL, KEYS_KEPT);
+            headers.insert(header::CACHE_CONTROL, KEYS_CACHE_CONTROL);
             response
         })),
         _ => None,
@@ -140,7 +139,7 @@ fn give(
     let id = str::from_utf8(&id).unwrap_or_default();
     let now = worker.shared.clock.time().wall;
     let lifetime = exchange.lifetime.map_or(LIFETIME, units::Span::duration);
-    let claims = traded_claims(identity, &issuer.settings, wish, lifetime, id, now)?;
+    let claims = exchange_claims(identity, &issuer.settings, wish, lifetime, id, now)?;
     let token = keys.sign("at+jwt", &claims, now.0);
     let token = token.map_err(|_| Rejection::new(ProblemType::IdentityUnavailable, "token-not-signed"))?;
     let expires_in = claims.get("exp").and_then(serde_json::Value::as_u64).unwrap_or(0).saturating_sub(now.0 / 1000);

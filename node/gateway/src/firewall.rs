@@ -65,7 +65,7 @@ struct SentRequest {
 }
 
 /// Exports the node's rule set as a metric. Nodes with the same rules have the same digest.
-pub(crate) fn tell_rules(rules: &FirewallRules, before: Option<&FirewallRules>) {
+pub(crate) fn export_rules_metric(rules: &FirewallRules, before: Option<&FirewallRules>) {
     if let Some(before) = before {
         gauge!("quorate_firewall_rules", "digest" => before.digest().to_owned()).set(0.0);
     }
@@ -188,7 +188,7 @@ pub(crate) async fn search_answer(
     }
     let shared = Arc::clone(&context.connection.worker.shared);
     let held = HeldBytes::new(&shared.held_bodies, context.counted_client());
-    let (body, _) = answer.read_begin(ANSWER_BYTES_MAX, held).await?;
+    let (body, _) = answer.read_body_prefix(ANSWER_BYTES_MAX, held).await?;
     let (status, headers) = (answer.response.status().as_u16(), answer.response.headers().clone());
     let length = body.len();
     let look = move |firewall: &RouteFirewall, is_over: &dyn Fn() -> bool| {

@@ -42,7 +42,7 @@ pub(crate) use upstream_body::UpstreamBody;
 
 use super::{Worker, batch, context::RequestContext, overload, traces::TracedStage};
 use access::problem::{ProblemType, Rejection};
-use begun::BegunBody;
+use begun::BufferedBodyPrefix;
 use connect::{ConnectError, ConnectOptions};
 use deadline::Watch;
 use http::{HeaderMap, Method, Response, Uri, header, request::Parts};
@@ -93,7 +93,7 @@ pub(crate) struct UpstreamResponse {
     /// The header lines of an HTTP/1 response, until [`Self::read_fields`] moves them into `response`.
     pub(crate) fields: FieldLines,
     /// The part of the body already read, if a check inspects the body.
-    begun: Option<Box<BegunBody>>,
+    begun: Option<Box<BufferedBodyPrefix>>,
 }
 
 /// Extra capacity in a response's header map, for the headers that the gateway adds.

@@ -20,7 +20,7 @@ const CALLERS_MAX: usize = 10_000;
 /// Maximum networks tracked per caller. For a caller with more, a new network is not unusual.
 const NETWORKS_MAX: usize = 8;
 /// Traffic is unusual at this multiple of the busiest minute of the last day.
-const TIMES_MORE: u64 = 10;
+const TRAFFIC_SPIKE_FACTOR: u64 = 10;
 /// Traffic below this many requests a minute is never unusual.
 const REQUESTS_MIN: u64 = 600;
 
@@ -130,7 +130,7 @@ impl Habit {
         self.requests = self.requests.saturating_add(seen.requests);
         let [today, before] = self.peaks;
         let usual = today.max(before);
-        let is_many = self.requests >= REQUESTS_MIN && self.requests >= usual.saturating_mul(TIMES_MORE);
+        let is_many = self.requests >= REQUESTS_MIN && self.requests >= usual.saturating_mul(TRAFFIC_SPIKE_FACTOR);
         if is_known && is_many && !self.is_told {
             self.is_told = true;
             unusual.push(Anomaly::Traffic(self.requests, usual));

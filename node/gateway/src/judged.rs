@@ -12,7 +12,7 @@ use resources::compile::CompiledRoute;
 use std::pin::pin;
 
 /// Whether a route translates or checks responses before sending them.
-pub(crate) fn are_judged(route: &CompiledRoute) -> bool {
+pub(crate) fn checks_responses(route: &CompiledRoute) -> bool {
     let answers = route.validation.as_ref().and_then(|validation| validation.answers.as_ref());
     answers.is_some_and(|answers| !answers.reports)
         || route.firewall().is_some_and(|firewall| firewall.responses)

@@ -179,7 +179,7 @@ async fn pass(
     }
     let answered = match answered {
         // Boxed so that the future stays small on routes that do not check responses.
-        Ok(answer) if judged::are_judged(routed.route) => Box::pin(judged::judge(context, &routed, answer)).await,
+        Ok(answer) if judged::checks_responses(routed.route) => Box::pin(judged::judge(context, &routed, answer)).await,
         answered => answered,
     };
     answer::of_upstream(context, &mut routed, parts, answered, fetch, wants_websocket)

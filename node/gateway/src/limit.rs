@@ -36,7 +36,7 @@ use access::{
 use allowances::TokenResult;
 use kept::now;
 use machine::Name;
-use metered::CallAttempt;
+use metered::ReserveAttempt;
 use resources::{subject, subject::SubjectInputs};
 use slots::SlotCharge;
 use smallvec::SmallVec;
@@ -92,9 +92,11 @@ pub(crate) async fn limit(
     context.stage = Stage::Limit;
     if context.call.is_some() {
         return match metered::reserve(context, worker, limits, traits) {
-            CallAttempt::Decided(decided) => decided,
+            ReserveAttempt::Decided(decided) => decided,
             // Boxed so that the future stays small for requests that do not wait.
-            CallAttempt::Waits(parts) => Box::pin(metered::wait(context, worker, limits, traits, parts, guard)).await,
+            ReserveAttempt::Waits(parts) => {
+                Box::pin(metered::wait(context, worker, limits, traits, parts, guard)).await
+            }
         };
     }
     let limited = &mut context.limited;
@@ -179,7 +181,7 @@ impl Attempt<'_> {
             let Some(limit) = limits.enforced.get(*place) else { continue };
             subject::encode(&limit.node.compiled.per, self.traits, &mut subject);
             if limits.shared.len() == 1
-                && let Some(verdict) = limit.slots.with(&subject, |part| self.admit_alone(*place, part, statuses))
+                && let Some(verdict) = limit.slots.with(&subject, |part| self.admit_single(*place, part, statuses))
             {
                 return verdict;
             }
@@ -203,7 +205,7 @@ impl Attempt<'_> {
 
     /// The fast path for nearly all requests: a single cluster limit whose slot is cached. It does not clone the slot's
     /// `Arc`, because workers would contend on the reference count.
-    fn admit_alone(&self, place: usize, part: &mut SlotCharge, statuses: &mut RateLimitStatuses) -> ChargeResult {
+    fn admit_single(&self, place: usize, part: &mut SlotCharge, statuses: &mut RateLimitStatuses) -> ChargeResult {
         part.1 = self.limits.cost;
         let now_us = self.worker.shared.clock.boot_us();
         match allowances::admit(slice::from_ref(part), now_us) {
@@ -250,12 +252,12 @@ impl Attempt<'_> {
     fn reserve(&mut self, subject: &mut Vec<u8>, statuses: &mut RateLimitStatuses) -> Result<(), ChargeResult> {
         let limits = self.limits;
         // With a single limit nothing else can reject the request, so the tokens are spent immediately.
-        let for_good = limits.enforced.len() == 1;
+        let without_retry = limits.enforced.len() == 1;
         for place in &limits.locals {
             let Some((limit, locals)) = limits.local(*place) else { continue };
             subject::encode(&limit.compiled.per, self.traits, subject);
             let (rule, now) = (limit.compiled.rule, now(self.worker, Some(limit.compiled.rule)));
-            let taken = locals.reserve(rule, subject, limits.cost, now, for_good);
+            let taken = locals.reserve(rule, subject, limits.cost, now, without_retry);
             let (left, seconds) = match &taken {
                 Ok(reserved) => (reserved.left.tokens, reserved.left.more_us),
                 Err(used_up) => (used_up.left.tokens, used_up.retry_us),
@@ -268,7 +270,7 @@ impl Attempt<'_> {
                     if reserved.is_overflow {
                         limit.meter.overflowed.increment(1);
                     }
-                    if !for_good {
+                    if !without_retry {
                         self.held.push((*place, reserved.is_overflow));
                     }
                 }

@@ -43,7 +43,7 @@ use tokio_rustls::{LazyConfigAcceptor, TlsAcceptor, server::TlsStream};
 /// Connections that wait to be accepted.
 const BACKLOG: i32 = 4096;
 /// How long a closing listener waits for TCP handshakes in progress: a round trip or two.
-const QUEUE_PATIENCE: Duration = Duration::from_millis(300);
+const ACCEPT_QUEUE_DRAIN_TIMEOUT: Duration = Duration::from_millis(300);
 /// A BPF filter for a listening socket that drops SYN segments and nothing else. It sees segments from the TCP header
 /// on, where byte 13 holds the flags.
 const NO_NEW_CONNECTIONS: [SockFilter; 4] = [
@@ -171,7 +171,7 @@ async fn close(admission: &Arc<ConnectionAdmission>, listener: TcpListener) {
     if let Err(error) = socket2::SockRef::from(&listener).attach_filter(&NO_NEW_CONNECTIONS) {
         tracing::warn!(%error, "a listener closes while clients may be connecting");
     }
-    let _ = timeout(QUEUE_PATIENCE, admission.admit_all(&listener)).await;
+    let _ = timeout(ACCEPT_QUEUE_DRAIN_TIMEOUT, admission.admit_all(&listener)).await;
     let Ok(listener) = listener.into_std() else { return };
     while let Ok((stream, peer)) = listener.accept() {
         let stream = stream.set_nonblocking(true).and_then(|()| TcpStream::from_std(stream));

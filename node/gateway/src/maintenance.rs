@@ -23,7 +23,7 @@ const CHECKS_PER_USE: u64 = 30;
 /// Maximum entries that are dropped on the worker thread. Dropping more there would delay requests.
 const DROPPED_MAX: usize = 4_096;
 /// How long a cancelled request has to end by itself. If its client reads nothing, the request is never polled.
-const LET_GO_TIMEOUT: Duration = Duration::from_millis(100);
+const CANCEL_TIMEOUT: Duration = Duration::from_millis(100);
 /// How long to wait for the connection of a cancelled request to close, which only takes one poll.
 const END_TIMEOUT: Duration = Duration::from_secs(2);
 
@@ -91,7 +91,7 @@ async fn end(worker: &Worker, cancelled: usize) {
         return;
     }
     counter!("quorate_requests_cut_total").increment(cancelled as u64);
-    if timeout(LET_GO_TIMEOUT, worker.in_flight.gone()).await.is_ok() {
+    if timeout(CANCEL_TIMEOUT, worker.in_flight.gone()).await.is_ok() {
         return;
     }
     let connections: Vec<Arc<Connection>> = {

@@ -11,7 +11,7 @@ use crate::{
     routed::RoutedRequest,
     tunnel,
 };
-use access::{CDN_LOOP, CredentialPlace, Identity, Stage, problem::Rejection};
+use access::{CDN_LOOP, CredentialLocation, Identity, Stage, problem::Rejection};
 use http::request::Parts;
 
 /// Initial capacity for the header lines that the gateway adds, with some to spare.
@@ -53,13 +53,13 @@ pub(crate) fn write_head(
         scheme: context.connection.scheme(),
         version: parts.version,
         host: &routed.authority,
-        credential: if keeps_token { CredentialPlace::Nowhere } else { routed.credential },
+        credential: if keeps_token { CredentialLocation::Nowhere } else { routed.credential },
         key_headers: &route.key_headers,
         caller: routed.caller(),
         request_id: &context.request_id,
         trace: &context.trace_parent,
     };
-    let mut lines = goes_as_lines(context, routed, pool).then(|| Vec::with_capacity(LINES_BYTES));
+    let mut lines = can_write_raw_lines(context, routed, pool).then(|| Vec::with_capacity(LINES_BYTES));
     headers::for_upstream(&mut parts.headers, lines.as_mut(), facts);
     let mirror = routed.state.mirror.as_ref().filter(|_| !wants_websocket);
     let mirrored =
@@ -90,7 +90,7 @@ pub(crate) fn write_head(
 
 /// Whether the gateway's headers can be written as raw lines: nothing reads or changes them later, and the upstream
 /// uses HTTP/1.
-fn goes_as_lines(context: &RequestContext, routed: &RoutedRequest<'_>, pool: &UpstreamPool) -> bool {
+fn can_write_raw_lines(context: &RequestContext, routed: &RoutedRequest<'_>, pool: &UpstreamPool) -> bool {
     let upstream = pool.upstream();
     let is_changed = !routed.route.headers().request.is_empty()
         || !upstream.remove_headers.is_empty()

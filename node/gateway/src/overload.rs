@@ -108,13 +108,13 @@ pub(crate) async fn probe(worker: Arc<Worker>) {
             tracing::warn!(worker = worker.index, lag_ms = lag.as_millis(), shedding = is_late, "overload");
         }
         if worker.index == 0 && count.is_multiple_of(PROBES_PER_MEMORY) {
-            look_at_memory(shared, &shared.settings.caps);
+            check_memory(shared, &shared.settings.caps);
         }
         count = count.wrapping_add(1);
     }
 }
 
-fn look_at_memory(shared: &Shared, caps: &ClientCaps) {
+fn check_memory(shared: &Shared, caps: &ClientCaps) {
     let Some(used) = memory::used() else { return };
     let is_short = used > caps.memory_bytes_max;
     gauge!("quorate_memory_bytes").set(whole(used));

@@ -180,7 +180,7 @@ impl ResolverPermit {
                     hash
                 });
                 let hash = hashing.await.ok().flatten().ok_or_else(|| overloaded("password-hash"))?;
-                self.shared.resolver.known.note_password(check, hash);
+                self.shared.resolver.known.record_password_hash(check, hash);
                 count("password", "done");
                 Ok(())
             }
@@ -209,7 +209,7 @@ impl ResolverPermit {
                     tracing::info!(%issuer, "an issuer answers again when it is asked about tokens");
                 }
                 count("token", "done");
-                shared.resolver.known.note_token(question, &answer, shared.clock.time().wall);
+                shared.resolver.known.record_introspection(question, &answer, shared.clock.time().wall);
                 Ok(())
             }
             Err(error) => {
@@ -233,7 +233,7 @@ impl ResolverPermit {
             r#"{"active":false}"#.to_owned()
         });
         count("assertion", "done");
-        self.shared.resolver.known.note_token(question, answer.as_bytes(), now);
+        self.shared.resolver.known.record_introspection(question, answer.as_bytes(), now);
         Ok(())
     }
 

@@ -17,7 +17,7 @@ use std::num::NonZeroU16;
 const PLAIN_TEXT: HeaderValue = HeaderValue::from_static("text/plain; charset=utf-8");
 
 /// Whether the client sent its request without TLS, to this gateway or to a trusted proxy.
-pub(crate) fn came_plain(connection: &Connection, headers: &HeaderMap) -> bool {
+pub(crate) fn is_plaintext(connection: &Connection, headers: &HeaderMap) -> bool {
     let says_plain =
         || headers.get(FORWARDED_PROTO).is_some_and(|scheme| scheme.as_bytes().eq_ignore_ascii_case(b"http"));
     if connection.is_trusted { says_plain() } else { connection.tls.is_none() }

@@ -1,7 +1,7 @@
 //! The second stage: routing, authentication and authorization. Its result is a routed request.
 
 use crate::{
-    caching::{CacheQuestion, CacheTarget},
+    caching::{CacheLookup, CacheTarget},
     context::RequestContext,
     exchange,
     filter::ActiveMasks,
@@ -15,7 +15,7 @@ use crate::{
     worker::{RouteState, Snapshot, Worker},
 };
 use access::{
-    Access, AccessRequest, Caller, CredentialPlace, Identity, PendingCredential, Presented, Rules, Stage,
+    Access, AccessRequest, Caller, CredentialLocation, Identity, PendingCredential, Presented, Rules, Stage,
     problem::{ProblemType, Rejection},
     target::{self, RequestTarget},
 };
@@ -37,7 +37,7 @@ pub(crate) struct RoutedRequest<'s> {
     /// `None` on a route without authentication.
     pub(crate) identity: Option<Identity>,
     /// Where in the request the credential was found.
-    pub(crate) credential: CredentialPlace<'s>,
+    pub(crate) credential: CredentialLocation<'s>,
     /// Cancels the request when its credential becomes invalid, if the route enables that.
     pub(crate) guard: Option<RevocationGuard>,
     /// The host as the client sent it, including the port.
@@ -243,10 +243,10 @@ impl RoutedRequest<'_> {
         &'r self,
         pool: &'r Arc<UpstreamPool>,
         parts: &'r mut Parts,
-    ) -> Option<CacheQuestion<'r>> {
+    ) -> Option<CacheLookup<'r>> {
         let target = self.cache_target.as_ref().filter(|_| self.reads_cache(&parts.method))?;
         let (method, headers) = (&parts.method, &mut parts.headers);
-        Some(CacheQuestion { route: self.route, pool, target, caller: self.caller(), method, uri: &self.uri, headers })
+        Some(CacheLookup { route: self.route, pool, target, caller: self.caller(), method, uri: &self.uri, headers })
     }
 }
 

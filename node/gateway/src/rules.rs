@@ -1,7 +1,7 @@
 //! Invariants of every request head that the gateway accepts, whatever its headers. Only for tests and fuzzing.
 
 use super::{ClientCaps, forward::headers};
-use access::{Caller, CredentialPlace, FieldsSeen, target};
+use access::{Caller, CredentialLocation, FieldsSeen, target};
 use http::{HeaderMap, HeaderName, HeaderValue, Request, Uri, Version};
 
 /// Builds a head from arbitrary bytes: version, method, target and headers, one per line. `None` if they are not valid
@@ -57,7 +57,7 @@ pub fn forwarded(bytes: &[u8]) {
             scheme: "https",
             version: parts.version,
             host: &HeaderValue::from_static("api.test"),
-            credential: CredentialPlace::ApiKey,
+            credential: CredentialLocation::ApiKey,
             key_headers: &[],
             caller: Some(&Caller::Subject("corp/alice".into())),
             request_id: b"the-request-id",

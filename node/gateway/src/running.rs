@@ -50,7 +50,7 @@ use tokio::sync::{Notify, Semaphore, mpsc, oneshot};
 use tokio_util::sync::CancellationToken;
 
 /// Capacity of a worker's queue of revocation checks. Views are published one at a time, so at most one is queued.
-const LOOKS_MAX: usize = 4;
+const REVOCATION_CHECKS_MAX: usize = 4;
 
 /// How long after the listeners close an idle connection may still send a request, if the close could not be announced
 /// to its client. Longer than a TLS handshake takes across the world.
@@ -132,12 +132,12 @@ pub fn start(
         }
     }
     if let Some(rules) = &settings.firewall {
-        crate::firewall::tell_rules(rules, None);
+        crate::firewall::export_rules_metric(rules, None);
     }
     let (log, buffers) = LogWriter::start(&settings.access_log, count)?;
     let compiled = Arc::new(Compiled::new(&first.registry, &Compiled::default()));
     note(&compiled);
-    splits::tell_returns(&first.registry);
+    splits::export_returns_metric(&first.registry);
     let limits = Arc::new(NodeLimits::of(&compiled.limits, &NodeLimits::default()));
     let discovery = Discovery::default();
     let targets = Arc::new(NodeTargets::of(&compiled.upstreams, &NodeTargets::default(), &discovery));
@@ -167,7 +167,7 @@ pub fn start(
         key_uses: KeyUses::new(clock.boot_us()),
         habits: Mutex::default(),
         in_flight: AtomicUsize::new(0),
-        answers_told_us: AtomicU64::new(0),
+        invalid_response_logged_us: AtomicU64::new(0),
         target_checks: Notify::new(),
         discovery,
         draining: Draining::default(),
@@ -195,7 +195,7 @@ pub fn start(
         turn: tokio::sync::Mutex::default(),
     };
     for (index, (buffer, listeners)) in buffers.into_iter().zip(listeners).enumerate() {
-        let (checks, asked) = mpsc::channel(LOOKS_MAX);
+        let (checks, asked) = mpsc::channel(REVOCATION_CHECKS_MAX);
         let worker = Arc::new(Worker::new(index, Arc::clone(&shared), buffer, checks));
         let thread = run(Arc::clone(&worker), listeners, asked).map_err(GatewayStartError::Worker)?;
         running.workers.push(worker);
@@ -271,7 +271,7 @@ impl GatewayHandle {
                 running.shared.challenges.store(Arc::new(AcmeChallenges::of(registry)));
             }
             if !registry.split_returns.ptr_eq(&of_before.split_returns) {
-                splits::tell_returns(registry);
+                splits::export_returns_metric(registry);
             }
             // A request loads this after it has begun, so every request that begins after the store is decided by the
             // new view. Only earlier requests whose credential is no longer valid have to be waited for.
@@ -313,7 +313,7 @@ impl GatewayHandle {
             };
             shared.firewall_problem.lock().clear();
             let before = shared.published.load_full();
-            crate::firewall::tell_rules(&rules, before.firewall.as_deref());
+            crate::firewall::export_rules_metric(&rules, before.firewall.as_deref());
             shared.published.store(Arc::new(Published {
                 view: Arc::clone(&before.view),
                 compiled: Arc::clone(&before.compiled),

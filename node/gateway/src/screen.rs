@@ -51,7 +51,7 @@ pub(crate) fn screen<'r>(
         loops::check(&parts.headers, context.snapshot.plan.compiled.cdn_name.as_ref())?;
     }
     if let Some(port) = shared.settings.https_redirect
-        && respond::came_plain(connection, &parts.headers)
+        && respond::is_plaintext(connection, &parts.headers)
     {
         return Ok(Screened::Answered(Box::new(respond::to_https(&target, parts.uri.query(), port)?)));
     }

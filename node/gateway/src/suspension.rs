@@ -139,7 +139,7 @@ pub(crate) fn count(context: &RequestContext, headers: &HeaderMap, kind: Rejecti
     let compiled = &context.snapshot.plan.compiled;
     let route = context.route.and_then(|route| compiled.routes.get(route)).map(|route| &route.name);
     let is_unknown = kind == RejectionKind::Unauthenticated;
-    if is_unknown && !rejection.is_of_a_credential() {
+    if is_unknown && !rejection.is_credential_rejected() {
         return;
     }
     let credential = compiled.suspensions.credential(headers);
@@ -156,7 +156,7 @@ pub(crate) fn count(context: &RequestContext, headers: &HeaderMap, kind: Rejecti
                 let client = context.client.to_canonical();
                 let is_left_out = is_trusted(&context.connection.worker, context.client)
                     || except.networks.iter().any(|network| network.contains(&client))
-                    || (is_unknown && !rejection.is_a_guess());
+                    || (is_unknown && !rejection.may_be_guessed());
                 (!is_left_out).then(|| suspended_address(client))
             }
             SuspendedBy::Key => context

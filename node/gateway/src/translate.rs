@@ -66,7 +66,7 @@ pub(crate) async fn answer(
     let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.counted_client());
     // Read one extra byte to detect a body over the limit.
     let bytes_max = usize::try_from(bytes_max(route)).unwrap_or(usize::MAX).saturating_add(1);
-    let (text, is_whole) = answer.read_begin(bytes_max, held).await?;
+    let (text, is_whole) = answer.read_body_prefix(bytes_max, held).await?;
     if !is_whole {
         return Err("answer-too-long-to-translate");
     }

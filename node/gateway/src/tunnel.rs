@@ -27,7 +27,7 @@ use tokio::{
 /// The read size.
 const PIECE_BYTES: usize = 8 * 1024;
 /// Timeout for sending the end of a stream.
-const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+const GRACEFUL_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Status codes of Close frames (RFC 6455, section 7.4.1): the node is going away, and the caller is no longer allowed.
 const GOING_AWAY: u16 = 1001;
 const POLICY_VIOLATION: u16 = 1008;
@@ -104,7 +104,7 @@ impl Tunnel {
     ) -> Poll<()> {
         if self.context.poll_cancelled(cx).is_ready() {
             self.context.reason = in_flight::CANCELLED;
-            self.say_goodbye(client, POLICY_VIOLATION, cx);
+            self.close_gracefully(client, POLICY_VIOLATION, cx);
             return Poll::Ready(());
         }
         let worker = &self.context.connection.worker;
@@ -112,7 +112,7 @@ impl Tunnel {
         let came = poll_pass(&mut self.to_upstream, Pin::new(&mut client), Pin::new(&mut self.upstream), limits, cx);
         if self.to_upstream.is_refused {
             self.context.reason = "messages-limited";
-            self.say_goodbye(client, POLICY_VIOLATION, cx);
+            self.close_gracefully(client, POLICY_VIOLATION, cx);
             return Poll::Ready(());
         }
         let went = poll_pass(&mut self.to_client, Pin::new(&mut self.upstream), Pin::new(&mut client), None, cx);
@@ -122,7 +122,7 @@ impl Tunnel {
             return Poll::Ready(());
         }
         if self.context.connection.worker.shared.draining.is_closing() && self.to_client.is_between_frames() {
-            self.say_goodbye(client, GOING_AWAY, cx);
+            self.close_gracefully(client, GOING_AWAY, cx);
             self.context.finished = true;
             return Poll::Ready(());
         }
@@ -130,7 +130,7 @@ impl Tunnel {
         while self.timer.as_mut().poll(cx).is_ready() {
             if moved == self.moved {
                 self.context.reason = "idle";
-                self.say_goodbye(client, GOING_AWAY, cx);
+                self.close_gracefully(client, GOING_AWAY, cx);
                 return Poll::Ready(());
             }
             self.moved = moved;
@@ -140,7 +140,7 @@ impl Tunnel {
     }
 
     /// Sends a Close frame to both sides, if that is possible without waiting.
-    fn say_goodbye<S: AsyncWrite + Unpin>(&mut self, client: &mut S, code: u16, cx: &mut Context<'_>) {
+    fn close_gracefully<S: AsyncWrite + Unpin>(&mut self, client: &mut S, code: u16, cx: &mut Context<'_>) {
         let [high, low] = code.to_be_bytes();
         if self.to_client.is_between_frames() {
             let _ = Pin::new(&mut *client).poll_write(cx, &[0x88, 2, high, low]);

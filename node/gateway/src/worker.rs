@@ -79,7 +79,7 @@ pub(crate) struct Shared {
     /// Why the last reload of the firewall rules failed, or empty if it succeeded.
     pub(crate) firewall_problem: Mutex<String>,
     /// When an invalid upstream response was last logged, by the boot clock. 0 means never.
-    pub(crate) answers_told_us: AtomicU64,
+    pub(crate) invalid_response_logged_us: AtomicU64,
     /// Notified when the health of a target needs checking.
     pub(crate) target_checks: Notify,
     /// The servers that upstream names resolve to.

@@ -8,7 +8,8 @@ use resources::document::RedirectTarget;
 use serde_json::{Map, Value, json};
 
 /// Why a redirect to the same host and path is left out.
-pub const TO_ITSELF: &str = "redirects from http to https are a setting of the node: gateway.https_redirect";
+pub const HTTPS_REDIRECT_REMARK: &str =
+    "redirects from http to https are a setting of the node: gateway.https_redirect";
 /// Variables that hold the request's path, with or without its query.
 const OWN_PATH: [&str; 6] =
     ["$uri", "$document_uri", "$request_uri", "$uri$is_args$args", "$uri?$args", "$uri$is_args$query_string"];
@@ -19,7 +20,7 @@ const OWN_HOST: [&str; 2] = ["$http_host", "$host"];
 
 /// The response that a route sends instead of calling an upstream.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub enum AnswerDraft {
+pub enum ResponseDraft {
     Fixed {
         status: u16,
         /// `None` means `text/plain`.
@@ -36,7 +37,7 @@ pub enum AnswerDraft {
     },
 }
 
-impl AnswerDraft {
+impl ResponseDraft {
     /// Creates a fixed response. `None` if the status is outside 200 to 599.
     pub fn fixed(status: u64, content_type: Option<String>, body: String) -> Option<Self> {
         let status = u16::try_from(status).ok().filter(|status| (200..600).contains(status))?;
@@ -107,25 +108,25 @@ pub fn redirect_to(
 ) -> Result<Option<&'static str>, String> {
     let status = u16::try_from(status).ok().filter(|status| matches!(status, 301 | 302 | 303 | 307 | 308));
     let status = status.ok_or("the status of a redirect is 301, 302, 303, 307 or 308")?;
-    let answer = AnswerDraft::Redirect { origin, query, status };
+    let answer = ResponseDraft::Redirect { origin, query, status };
     for rule in &paths {
         let (_, field) = answer.field(&rule.target());
         RedirectTarget::new(field.get("to").and_then(Value::as_str).unwrap_or_default())?;
     }
-    let AnswerDraft::Redirect { origin, .. } = &answer else { return Ok(None) };
+    let ResponseDraft::Redirect { origin, .. } = &answer else { return Ok(None) };
     let host = origin.split("://").nth(1).and_then(|authority| authority.split(':').next()).unwrap_or("{host}");
     let is_own = |own: &String| host == "{host}" || path::is_within(host, own);
     let mut hosts = route.hosts.clone();
     if paths.iter().any(|rule| rule.rewrite.is_none()) {
         hosts.retain(|own| !is_own(own));
         if hosts.is_empty() {
-            return Err(TO_ITSELF.to_owned());
+            return Err(HTTPS_REDIRECT_REMARK.to_owned());
         }
     }
     if hosts.is_empty() && origin.contains("{host}") {
         return Err("a redirect to the host that the client names needs a route with hosts".to_owned());
     }
-    let note = (hosts.len() < route.hosts.len()).then_some(TO_ITSELF);
+    let note = (hosts.len() < route.hosts.len()).then_some(HTTPS_REDIRECT_REMARK);
     (route.hosts, route.paths, route.answer) = (hosts, paths, Some(answer));
     Ok(note)
 }

@@ -232,7 +232,7 @@ impl Draft {
     }
 
     /// Raises an upstream's idle timeout to at least `least`.
-    pub fn keep_idle(&mut self, upstream: &str, least: Span) {
+    pub fn raise_idle_timeout(&mut self, upstream: &str, least: Span) {
         let mut entries = self.entries.get_mut(&Section::Upstreams).into_iter().flatten();
         let Some(DraftBody::Fields(fields)) = entries.find(|entry| entry.name == upstream).map(|entry| &mut entry.body)
         else {

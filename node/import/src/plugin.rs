@@ -23,7 +23,7 @@ impl<'a> PluginUse<'a> {
     }
 
     /// Adds a remark about the plugin, but only to the first route that it applies to.
-    pub fn say_once(&self, draft: &mut Draft, route: &mut RouteDraft, kind: RemarkKind, text: &str) {
+    pub fn remark_once(&self, draft: &mut Draft, route: &mut RouteDraft, kind: RemarkKind, text: &str) {
         let message = format!("plugin {}: {text}", self.name);
         if draft.is_news(&format!("{} {message}", self.line)) {
             route.remarks.push(draft.remark(kind, self.line, message));
@@ -32,7 +32,13 @@ impl<'a> PluginUse<'a> {
 
     /// Makes the route accept an issuer's tokens. Closes the route if an HTTPS issuer or the audiences are missing.
     /// `issuer` is the issuer's URL or its discovery URL.
-    pub fn take_tokens(&self, draft: &mut Draft, route: &mut RouteDraft, issuer: Option<String>, audiences: &[String]) {
+    pub fn accept_issuer_tokens(
+        &self,
+        draft: &mut Draft,
+        route: &mut RouteDraft,
+        issuer: Option<String>,
+        audiences: &[String],
+    ) {
         let issuer = issuer.map(|issuer| issuer.trim_end_matches("/.well-known/openid-configuration").to_owned());
         let known = issuer.filter(|issuer| issuer.starts_with("https://") && !audiences.is_empty());
         let Some(issuer) = known else {
@@ -43,7 +49,7 @@ impl<'a> PluginUse<'a> {
         let name = draft.shared(Section::Issuers, &host, fields, Vec::new());
         route.guard.methods.push(format!("token:{name}"));
         let text = "tokens are taken, logins by browsers are not: let the application log users in";
-        self.say_once(draft, route, RemarkKind::Changed, text);
+        self.remark_once(draft, route, RemarkKind::Changed, text);
     }
 
     /// Closes the route because the plugin has no equivalent.

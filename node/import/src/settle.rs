@@ -58,7 +58,7 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
             let found = rendered.places.get(at).filter(|(lines, ..)| lines.contains(&line));
             let Some((_, section, index)) = found else { continue };
             if seen.insert((*section, *index)) {
-                take_out(&mut draft, *section, *index, place, round < FIELD_ROUNDS);
+                remove_rejected(&mut draft, *section, *index, place, round < FIELD_ROUNDS);
                 is_smaller = true;
             }
         }
@@ -75,7 +75,7 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
 }
 
 /// Removes the rejected field if it is optional, otherwise the whole resource.
-fn take_out(draft: &mut Draft, section: Section, index: usize, place: &Diagnostic, one_field: bool) {
+fn remove_rejected(draft: &mut Draft, section: Section, index: usize, place: &Diagnostic, one_field: bool) {
     let message = |what: &str| format!("{what}: left out, because {}", place.message);
     let file = draft.file.clone();
     let Some(entry) = draft.entries.get_mut(&section).and_then(|entries| entries.get_mut(index)) else { return };

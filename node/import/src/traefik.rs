@@ -92,7 +92,7 @@ fn read_router(draft: &mut Draft, http: Lookup<'_>, name: &str, router: Lookup<'
     };
     let middlewares = router.get("middlewares").texts();
     if !router.get("tls").is_set() && middlewares.iter().any(|name| middleware::redirects(http, name)) {
-        return leave_out(draft, answer::TO_ITSELF);
+        return leave_out(draft, answer::HTTPS_REDIRECT_REMARK);
     }
     let alternatives = match rule::read(&text) {
         Ok(alternatives) => alternatives,

@@ -236,7 +236,7 @@ pub fn requested_key(request_pem: &str) -> Result<Vec<u8>, PkiError> {
 ///
 /// # Errors
 /// [`PkiError::Certificate`] if the key cannot be read.
-pub fn public_half(key_pem: &str) -> Result<Vec<u8>, PkiError> {
+pub fn public_key_of_private(key_pem: &str) -> Result<Vec<u8>, PkiError> {
     Ok(read_key(key_pem)?.subject_public_key_info())
 }
 
@@ -260,7 +260,7 @@ pub fn request() -> Result<(Zeroizing<String>, String), PkiError> {
 ///
 /// # Errors
 /// [`PkiError::Certificate`] if the key cannot be read.
-pub fn request_again(key_pem: &str) -> Result<String, PkiError> {
+pub fn csr_for_key(key_pem: &str) -> Result<String, PkiError> {
     request_for(&read_key(key_pem)?)
 }
 

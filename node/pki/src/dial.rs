@@ -73,10 +73,10 @@ pub enum PinnedError {
 /// # Errors
 /// The node does not respond, or belongs to another cluster.
 pub async fn dial_pinned(address: String, token: &JoinToken, timeout: Duration) -> Result<Channel, PinnedError> {
-    let (config, met_stranger) =
+    let (config, saw_other_cluster) =
         pinned::client_config(token.clone()).map_err(|error| PinnedError::Failed(error.to_string()))?;
     dial_with(address, config, timeout).await.map_err(|error| {
-        if met_stranger.load(Ordering::Relaxed) { PinnedError::OtherCluster } else { PinnedError::Failed(error) }
+        if saw_other_cluster.load(Ordering::Relaxed) { PinnedError::OtherCluster } else { PinnedError::Failed(error) }
     })
 }
 

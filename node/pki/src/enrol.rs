@@ -43,7 +43,7 @@ use zeroize::Zeroizing;
 const PATIENCE: Duration = Duration::from_secs(5);
 /// How long a prepared CA may be reused. A rotation registers the CA right after preparing it, so one that is not
 /// registered by then never will be.
-const PREPARED_KEPT_MS: u64 = 60_000;
+const PREPARED_CA_REUSE_MS: u64 = 60_000;
 /// Maximum size of a message, enough for a few certificates.
 pub(crate) const MESSAGE_BYTES_MAX: usize = 256 * 1024;
 
@@ -244,7 +244,7 @@ impl Registrar {
             if view.registry.authorities.contains_key(&prepared.sha256()) {
                 continue;
             }
-            if prepared.is_certified_by(active) && now_ms.saturating_sub(prepared.made_at_ms()) < PREPARED_KEPT_MS {
+            if prepared.is_certified_by(active) && now_ms.saturating_sub(prepared.made_at_ms()) < PREPARED_CA_REUSE_MS {
                 return Ok(Arc::new(prepared));
             }
             held.remove(&prepared.sha256());

@@ -27,22 +27,22 @@ use std::sync::{
 /// # Errors
 /// [`PkiError::Crypto`].
 pub fn client_config(token: JoinToken) -> Result<(ClientConfig, Arc<AtomicBool>), PkiError> {
-    let met_stranger = Arc::new(AtomicBool::new(false));
-    let pinned = Pinned { token, met_stranger: Arc::clone(&met_stranger) };
+    let saw_other_cluster = Arc::new(AtomicBool::new(false));
+    let pinned = Pinned { token, saw_other_cluster: Arc::clone(&saw_other_cluster) };
     let mut config = ClientConfig::builder_with_details(provider(), clock())
         .with_protocol_versions(&[&TLS13])?
         .dangerous()
         .with_custom_certificate_verifier(Arc::new(pinned))
         .with_no_client_auth();
     config.alpn_protocols = vec![b"h2".to_vec()];
-    Ok((config, met_stranger))
+    Ok((config, saw_other_cluster))
 }
 
 /// Trusts only the CA that a join token names.
 #[derive(Debug)]
 struct Pinned {
     token: JoinToken,
-    met_stranger: Arc<AtomicBool>,
+    saw_other_cluster: Arc<AtomicBool>,
 }
 
 impl ServerCertVerifier for Pinned {
@@ -58,7 +58,7 @@ impl ServerCertVerifier for Pinned {
             .iter()
             .find(|certificate| self.token.names_authority(&sha256(certificate)))
             .ok_or_else(|| {
-                self.met_stranger.store(true, Ordering::Relaxed);
+                self.saw_other_cluster.store(true, Ordering::Relaxed);
                 rustls::Error::InvalidCertificate(CertificateError::UnknownIssuer)
             })?;
         let mut roots = RootCertStore::empty();

@@ -106,7 +106,7 @@ async fn look(registrar: &Registrar, view: &View, known: &mut BTreeSet<[u8; 32]>
     let shown = registrar.trust().shown()?;
     if member.standing != MemberStanding::Leaving && is_due(&shown, active_sha256(view), registrar.now_ms()) {
         let key_pem = registrar.trust().store().node_key_pem()?;
-        let certificate_pem = registrar.renew(&authority::request_again(&key_pem)?).await?;
+        let certificate_pem = registrar.renew(&authority::csr_for_key(&key_pem)?).await?;
         registrar.trust().show(&key_pem, &certificate_pem)?;
         tracing::info!("the node's certificate has been renewed");
     }

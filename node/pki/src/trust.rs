@@ -129,7 +129,7 @@ impl Trust {
         let trust = Self {
             shared: Arc::new(TrustState { store, tls: ArcSwap::from_pointee(tls), made_from, view, certificate }),
         };
-        trust.tell_certificate();
+        trust.publish_certificate();
         Ok(trust)
     }
 
@@ -200,7 +200,7 @@ impl Trust {
         made_from.revisions = revisions;
         self.shared.tls.store(Arc::new(tls));
         drop(made_from);
-        self.tell_certificate();
+        self.publish_certificate();
         Ok(())
     }
 
@@ -241,11 +241,11 @@ impl Trust {
         made_from.node = node;
         self.shared.tls.store(Arc::new(tls));
         drop(made_from);
-        self.tell_certificate();
+        self.publish_certificate();
         Ok(())
     }
 
-    fn tell_certificate(&self) {
+    fn publish_certificate(&self) {
         if let Ok(shown) = self.shown() {
             let certificate = raft::ShownCertificate {
                 authority_sha256: shown.authority_sha256.to_vec(),

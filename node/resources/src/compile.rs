@@ -24,11 +24,11 @@ mod upstream;
 
 pub use client_identity::ClientIdentity;
 pub use cors::CorsPolicy;
-pub use deprecated::DeprecationFields;
+pub use deprecated::DeprecationHeaders;
 pub use introspection::{ClaimSource, CompiledIntrospection, IntrospectionServer};
 pub use limit::CompiledLimit;
 pub use schema::{
-    AnswerValidation, CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledSchema, RequestRules, RouteValidation,
+    CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledSchema, RequestRules, ResponseValidation, RouteValidation,
 };
 pub use suspension::{CompiledSuspension, Suspensions, suspended_address};
 pub use upstream::{CompiledHealthCheck, CompiledName, CompiledProbe, CompiledTarget, CompiledUpstream};
@@ -128,7 +128,7 @@ pub struct CompiledRoute {
     pub cuts_on_revoke: bool,
     /// The route's limits. All of them must admit a request.
     pub limits: Vec<Arc<CompiledLimit>>,
-    /// The tokens that a request costs in each limit, unless [`CompiledRoute::told_costs`] overrides this.
+    /// The tokens that a request costs in each limit, unless [`CompiledRoute::metered_costs`] overrides this.
     pub cost: u64,
     /// The path ambiguities that the route permits.
     pub paths_may_hold: Ambiguities,
@@ -150,7 +150,7 @@ pub struct CompiledRoute {
     /// The CORS policy, or `None` if the route has none.
     pub cors: Option<Arc<CorsPolicy>>,
     /// The headers added to responses if the route is deprecated.
-    pub deprecated: Option<Arc<DeprecationFields>>,
+    pub deprecated: Option<Arc<DeprecationHeaders>>,
     /// The validation settings, or `None` if requests are not validated.
     pub validation: Option<Arc<RouteValidation>>,
     /// The source document and its revision.
@@ -184,7 +184,7 @@ impl CompiledRoute {
     }
 
     /// The route's cost settings, including metered costs.
-    pub fn told_costs(&self) -> &Cost {
+    pub fn metered_costs(&self) -> &Cost {
         &self.source.1.cost
     }
 
@@ -256,7 +256,7 @@ impl Compiled {
         let known: HashMap<&Name, &Arc<CompiledRoute>> =
             before.routes.iter().filter(|route| route.upstream.is_ok()).map(|route| (&route.name, route)).collect();
         let separates_environments = registry.feature_level >= ENVIRONMENTS_LEVEL;
-        let is_judged_as_before = defaults == before.defaults
+        let policies_unchanged = defaults == before.defaults
             && separates_environments == before.separates_environments
             && policies.as_ref().is_some_and(|policies| {
                 let revision = |(name, (revision, _)): (&Name, &(u64, _))| (name.clone(), *revision);
@@ -277,7 +277,7 @@ impl Compiled {
                 Err(reason) => {
                     unreadable.push(format!("route {name}: {reason}"));
                     // Insert it first, so that no other route takes over its requests.
-                    if let Some(route) = place_of_unreadable(document) {
+                    if let Some(route) = match_of_unreadable(document) {
                         let source = (document.revision, Arc::new(route));
                         documents.insert(closed, (name.clone(), source, Some(reason.into())));
                         closed += 1;
@@ -313,7 +313,7 @@ impl Compiled {
                 };
                 let taken_over = known
                     .get(name)
-                    .filter(|there| is_judged_as_before && refused.is_none() && there.source.0 == source.0);
+                    .filter(|there| policies_unchanged && refused.is_none() && there.source.0 == source.0);
                 let mirror = destination::mirror(route, &by_name);
                 if let Some(there) = taken_over {
                     let there = CompiledRoute::clone(there);
@@ -432,7 +432,7 @@ fn first(parts: &[(Arc<CompiledUpstream>, u32)]) -> RouteUpstream {
 
 /// Recovers the match conditions of a route whose options this release does not know: its hosts, paths and methods, or
 /// failing that its hosts and paths for any method.
-fn place_of_unreadable(document: &Document) -> Option<Route> {
+fn match_of_unreadable(document: &Document) -> Option<Route> {
     let json = serde_json::from_slice(&document.bytes).ok()?;
     let Value::Map(entries) = tree::from_json(json).value else { return None };
     [["hosts", "paths", "methods"].as_slice(), ["hosts", "paths"].as_slice()].into_iter().find_map(|kept| {
@@ -507,7 +507,7 @@ fn compile_route<'p>(
         mask_policies,
         cache: route.cache.as_ref().map(|cache| Arc::new(cache::rules(cache))),
         cors: route.cors.as_ref().map(|cors| Arc::new(CorsPolicy::new(cors))),
-        deprecated: route.deprecated.as_ref().map(|deprecated| Arc::new(DeprecationFields::new(deprecated))),
+        deprecated: route.deprecated.as_ref().map(|deprecated| Arc::new(DeprecationHeaders::new(deprecated))),
         cost: route.cost.fixed(),
         paths_may_hold: route.paths_may_hold,
         allowance_wait: defaults.allowance_wait.map_or(limit::ALLOWANCE_WAIT, units::Span::duration),

@@ -18,12 +18,12 @@ mod suspension;
 mod upstream;
 mod validation;
 
-pub use answer::{FixedAnswer, Redirect, RedirectTarget, TokenExchange};
+pub use answer::{FixedResponse, Redirect, RedirectTarget, TokenExchange};
 pub use body_form::BodyForm;
 pub use cache::RouteCache;
 pub use certificate::{AcmeChallenge, CertificateDocument, CertificateOrder};
 pub use cors::{Cors, OriginPattern};
-pub(crate) use cost::is_of_request;
+pub(crate) use cost::is_request_quantity;
 pub use cost::{Cost, MeteredCost, OnOverrun};
 pub use credential::{Credentials, SecretReference};
 pub use deprecated::{Deprecated, Moment};

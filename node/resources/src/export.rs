@@ -122,7 +122,7 @@ mod tests {
     use crate::{
         document::{
             AcmeChallenge, Authenticate, Balance, BodyForm, CertificateOrder, Cors, Cost, Credentials, Deprecated,
-            Destination, FirewallExclusion, FixedAnswer, HeaderChanges, HeaderRules, HealthCheck, HealthProbe,
+            Destination, FirewallExclusion, FixedResponse, HeaderChanges, HeaderRules, HealthCheck, HealthProbe,
             HostHeader, LimitMode, Mask, MeteredCost, Method, MirrorTo, Moment, OWN_KEYS, OnOverrun, OnRevoke,
             OriginPattern, PathTemplate, Per, PolicyMode, Priority, ProxyProtocol, Redirect, RedirectTarget,
             RejectionKind, RequestDescription, RequestFirewall, RequestShare, RequestValidation, RequestsMax, Rewrite,
@@ -441,7 +441,11 @@ mod tests {
             Destination::Redirect(Redirect { to, status: http::StatusCode::FOUND })
         } else {
             let headers = vec![("x-a".parse().unwrap(), "b: c".parse().unwrap())];
-            Destination::Respond(FixedAnswer { status: http::StatusCode::GONE, headers, body: "no\n: yes".to_owned() })
+            Destination::Respond(FixedResponse {
+                status: http::StatusCode::GONE,
+                headers,
+                body: "no\n: yes".to_owned(),
+            })
         };
         let headers = HeaderRules::default();
         Route {

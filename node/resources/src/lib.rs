@@ -38,7 +38,7 @@ pub const SIGNING_SECRET: &str = "cluster.signing-keys";
 /// cannot set such a secret. Resources cannot refer to it, because the author of a resource decides where its secrets
 /// are sent.
 #[must_use]
-pub fn is_clusters_own(secret: &Name) -> bool {
+pub fn is_internal_secret(secret: &Name) -> bool {
     let name = secret.as_str();
     name == SIGNING_SECRET || [CERTIFICATE_SECRETS, acme::ACCOUNT_SECRETS].iter().any(|own| name.starts_with(own))
 }

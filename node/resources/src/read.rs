@@ -203,7 +203,7 @@ impl<'a> DocumentReader<'a> {
     }
 
     /// Reports duplicates in a list. `describe` names an item in the message.
-    fn without_doubles<T: PartialEq>(
+    fn reject_duplicates<T: PartialEq>(
         &mut self,
         node: &YamlNode,
         path: &Path<'_>,

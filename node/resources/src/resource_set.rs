@@ -13,7 +13,7 @@ use super::{
         CertificateDocument, Credentials, Method, OWN_KEYS, PolicyMode, RequestValidation, Resource, Route,
         SecretReference, SuspensionDocument, ValidationMode,
     },
-    is_clusters_own,
+    is_internal_secret,
     read::{DocumentReader, Path},
     table::RouteTable,
     tree,
@@ -27,7 +27,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
 };
-use validation::ApiAnswers;
+use validation::ApiResponseRules;
 
 /// Checking stops after this many unparsable policies. Each costs milliseconds, and more would not be reported.
 const WRONG_POLICIES_MAX: usize = 100;
@@ -334,7 +334,7 @@ impl ResourceSet {
         if let Some(RequestValidation { description, responses: Some(mode), .. }) = &route.validate {
             let (kind, document) = description.document();
             if let Some(Ok(Resource::Api(api))) = self.documents.get(&(kind, document.clone()))
-                && let Err(error) = ApiAnswers::compile(api)
+                && let Err(error) = ApiResponseRules::compile(api)
             {
                 let place = error.pointer.replace('/', ".").replace("~1", "/");
                 findings.error(Kind::Route, name, VALIDATED, format!("{kind} {document}{place}: {error}"));
@@ -351,7 +351,7 @@ impl ResourceSet {
     /// Rejects references to secrets that are not set. Looks in the registry, because a file cannot contain secrets.
     pub fn check_secrets(&self, registry: &Registry, findings: &mut Findings) {
         for (kind, name, field, secret) in self.sealed_secrets() {
-            if is_clusters_own(secret) {
+            if is_internal_secret(secret) {
                 let message = format!("the secret {secret:?} is the cluster's own: set another one");
                 findings.error(kind, name, &field, message);
             } else if !registry.secrets.contains_key(secret) {

@@ -14,7 +14,7 @@ const INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 const LOOK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Warns once a day, and immediately when the certificates change. Runs until aborted.
-pub(super) async fn warn_in_time(gateway: gateway::GatewayHandle, clock: SystemClock) {
+pub(super) async fn warn_before_expiry(gateway: gateway::GatewayHandle, clock: SystemClock) {
     let mut said: Option<(Vec<Expiry>, tokio::time::Instant)> = None;
     let mut looks = tokio::time::interval(LOOK_INTERVAL);
     loop {

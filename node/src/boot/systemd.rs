@@ -8,7 +8,7 @@ use tokio::time::Instant;
 
 /// A node that has waited this long for a majority counts as started. Otherwise, when a cluster is started one machine
 /// at a time, `systemctl start` would hang on the first machines and finally kill their nodes.
-const MAJORITY_PATIENCE: Duration = Duration::from_secs(15);
+const MAJORITY_TIMEOUT: Duration = Duration::from_secs(15);
 /// How often the node's condition is polled.
 const INTERVAL: Duration = Duration::from_millis(250);
 
@@ -37,7 +37,7 @@ fn counts_as_started(condition: Result<(), NotReady>, waits_since: &mut Option<I
     match condition {
         Ok(()) => true,
         Err(NotReady::CatchingUp | NotReady::Isolated) => {
-            now.duration_since(*waits_since.get_or_insert(now)) >= MAJORITY_PATIENCE
+            now.duration_since(*waits_since.get_or_insert(now)) >= MAJORITY_TIMEOUT
         }
         Err(NotReady::Starting | NotReady::Removed | NotReady::Failed | NotReady::Draining) => false,
     }
@@ -74,13 +74,13 @@ mod tests {
     #[test]
     fn a_node_without_a_majority_counts_as_started_after_a_while() {
         let (begin, mut since) = (Instant::now(), None);
-        let long = MAJORITY_PATIENCE * 10;
+        let long = MAJORITY_TIMEOUT * 10;
         assert!(counts_as_started(Ok(()), &mut None, begin));
         assert!(!counts_as_started(Err(NotReady::Starting), &mut since, begin));
         // Loading its data does not count as waiting.
         assert!(!counts_as_started(Err(NotReady::CatchingUp), &mut since, begin + long));
-        assert!(!counts_as_started(Err(NotReady::Isolated), &mut since, begin + long + MAJORITY_PATIENCE / 2));
-        assert!(counts_as_started(Err(NotReady::CatchingUp), &mut since, begin + long + MAJORITY_PATIENCE));
+        assert!(!counts_as_started(Err(NotReady::Isolated), &mut since, begin + long + MAJORITY_TIMEOUT / 2));
+        assert!(counts_as_started(Err(NotReady::CatchingUp), &mut since, begin + long + MAJORITY_TIMEOUT));
         assert!(!counts_as_started(Err(NotReady::Failed), &mut since, begin + long * 2));
     }
 }

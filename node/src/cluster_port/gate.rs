@@ -159,7 +159,7 @@ impl Gate {
                 request.extensions_mut().insert(caller.clone());
                 let raft = self.raft.clone();
                 let check = move || Ok(caller.check(&raft.view().registry, raft.time().wall, role)?);
-                Ok(method.is_some_and(Method::is_answered_by_stream).then(|| Box::new(check) as AccessCheck))
+                Ok(method.is_some_and(Method::is_server_streaming).then(|| Box::new(check) as AccessCheck))
             }
         }
     }
@@ -185,7 +185,7 @@ fn decide(
         .sponsors
         .iter()
         .any(|authority| !view.registry.is_initialized() || view.registry.authorities.contains_key(authority))
-        || is_sponsored_by_now(certificate, &view.registry);
+        || chains_to_current_ca(certificate, &view.registry);
     match &certificate.speaker {
         Some(CertificateSubject::Node { cluster, id }) if *cluster == this.cluster && is_trusted => {
             check_node(access, *id, this.keys.check(&view.registry, *id, &certificate.public_key), &view.registry)?;
@@ -276,7 +276,7 @@ fn ask_voters(view: &View, node: NodeId) -> Problem {
 /// Whether a certificate chains to the registry's CAs now, even if it did not at the handshake. This happens when a
 /// joining node replays the log across a CA rotation: it was admitted under the newest CA, temporarily knows only an
 /// older one, and trusts the newest through the bridge certificate that leads to it.
-fn is_sponsored_by_now(certificate: &PeerCertificate, registry: &Registry) -> bool {
+fn chains_to_current_ca(certificate: &PeerCertificate, registry: &Registry) -> bool {
     let Some((leaf, others)) = certificate.chain.split_first() else { return false };
     let pem: String = registry.authorities.values().map(|authority| authority.certificate_pem.as_str()).collect();
     authorities_from_pem(&pem).is_ok_and(|authorities| {

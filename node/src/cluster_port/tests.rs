@@ -5,7 +5,7 @@ use super::{
     access::{MethodAccess, access},
 };
 use crate::{
-    boot, issuers::IssuerKeys, logins::OperatorLogins, stored_answers::AnswerInvalidation,
+    boot, issuers::IssuerKeys, logins::OperatorLogins, stored_answers::CacheInvalidation,
     upstream_health::UpstreamHealth, web_console,
 };
 use bytes::{Buf, BufMut};
@@ -193,7 +193,7 @@ impl Port {
         let services = boot::routes(&raft, &registrar, &issuers, &targets, logins, Default::default());
         let services = services
             .add_service(web_console::SignIn::server(None, name("n1")))
-            .add_service(StoredAnswersServer::new(AnswerInvalidation::default()));
+            .add_service(StoredAnswersServer::new(CacheInvalidation::default()));
         let port = ClusterPort::serve(listener, trust, gate, services).unwrap();
 
         let admin = operator(&authority, "admin");

@@ -32,7 +32,7 @@ impl WrittenTelemetry {
     ///
     /// # Errors
     /// A value that this program cannot use.
-    pub(super) fn of_standard(variable: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
+    pub(super) fn from_otel_env(variable: impl Fn(&str) -> Option<String>) -> Result<Self, ConfigError> {
         let said = |name: &str| variable(name).filter(|value| !value.is_empty());
         let Some(endpoint) = said("OTEL_EXPORTER_OTLP_ENDPOINT") else { return Ok(Self::default()) };
         let protocol = said("OTEL_EXPORTER_OTLP_PROTOCOL").map(|protocol| protocol.parse::<OtlpProtocol>()).transpose();
@@ -104,11 +104,11 @@ mod tests {
             ("OTEL_SERVICE_NAME", "edge"),
         ];
         let said = |name: &str| all.iter().find(|(of, _)| *of == name).map(|(_, value)| (*value).to_owned());
-        let settings = settle_telemetry(WrittenTelemetry::of_standard(said).unwrap()).unwrap().unwrap();
+        let settings = settle_telemetry(WrittenTelemetry::from_otel_env(said).unwrap()).unwrap().unwrap();
         assert_eq!((settings.protocol, &*settings.service_name), (OtlpProtocol::HttpProtobuf, "edge"));
-        assert!(settle_telemetry(WrittenTelemetry::of_standard(|_| None).unwrap()).unwrap().is_none());
+        assert!(settle_telemetry(WrittenTelemetry::from_otel_env(|_| None).unwrap()).unwrap().is_none());
         let json = |name: &str| Some(if name.ends_with("PROTOCOL") { "http/json" } else { "http://a.test" }.to_owned());
-        assert!(WrittenTelemetry::of_standard(json).unwrap_err().to_string().contains("OTEL_EXPORTER_OTLP_PROTOCOL"));
+        assert!(WrittenTelemetry::from_otel_env(json).unwrap_err().to_string().contains("OTEL_EXPORTER_OTLP_PROTOCOL"));
     }
 
     #[test]

@@ -43,7 +43,7 @@ pub(super) async fn serve(address: SocketAddr, name: &'static str) -> io::Result
 }
 
 /// Like `serve`, but `POST /die` closes the listener and all connections for `DEAD_FOR`.
-pub(super) async fn serve_mortal(address: SocketAddr, name: &'static str) -> io::Result<Echo> {
+pub(super) async fn serve_killable(address: SocketAddr, name: &'static str) -> io::Result<Echo> {
     let listener = TcpListener::bind(address).await?;
     Ok(Echo(tokio::spawn(async move {
         let death = Arc::new(Notify::new());

@@ -73,7 +73,7 @@ const LAYOUT: &str = "dev.json";
 const API_KEY: &str = "api-key";
 const TOKEN: &str = "join-token";
 /// How long the processes of a killed dev may take to release their ports.
-const PORT_PATIENCE: Duration = Duration::from_secs(10);
+const PORT_TIMEOUT: Duration = Duration::from_secs(10);
 const PORT_PAUSE: Duration = Duration::from_millis(100);
 
 impl DevDirectory {
@@ -327,7 +327,7 @@ impl Layout {
     /// Waits until the layout's ports are free. The nodes know each other by these ports, so they must be reused. The
     /// processes of a killed dev may take a moment to exit.
     pub(super) async fn with_free_ports(self, home: &DevDirectory) -> Result<Self, DevError> {
-        let deadline = tokio::time::Instant::now() + PORT_PATIENCE;
+        let deadline = tokio::time::Instant::now() + PORT_TIMEOUT;
         loop {
             let mut wanted: Vec<(SocketAddr, String)> = self
                 .nodes

@@ -192,7 +192,7 @@ impl Condition {
                 object.insert(key.to_owned(), value);
             }
         };
-        if let Some((utc_ms, boot_us)) = SystemClock.wrong_by() {
+        if let Some((utc_ms, boot_us)) = SystemClock.current_skew() {
             add("unsafe_test_faults", json!({ "utc_ahead_ms": utc_ms, "boot_ahead_us": boot_us }));
         }
         if let Some((node, cluster)) = self.node.get() {

@@ -62,7 +62,12 @@ impl SplitWindow {
 
 /// Whether the new part is significantly worse than allowed. False if the previous part also exceeds the threshold:
 /// then the fault is behind both, and a rollback would not help. `errors` is the share that may fail, in thousandths.
-pub(super) fn must_go_back(new: OutcomeCounts, before: OutcomeCounts, errors: Option<u32>, has_latency: bool) -> bool {
+pub(super) fn should_roll_back(
+    new: OutcomeCounts,
+    before: OutcomeCounts,
+    errors: Option<u32>,
+    has_latency: bool,
+) -> bool {
     let is_over = |count: fn(&OutcomeCounts) -> u64, allowed: u32| {
         exceeds(count(&new), new.requests, allowed) && !exceeds(count(&before), before.requests, allowed)
     };
@@ -87,7 +92,7 @@ mod tests {
     #[test]
     fn a_part_that_fails_goes_back_and_chance_does_not_decide() {
         let good = counts(10_000, 20, 20);
-        let back = |new: OutcomeCounts, before: OutcomeCounts| must_go_back(new, before, Some(50), true);
+        let back = |new: OutcomeCounts, before: OutcomeCounts| should_roll_back(new, before, Some(50), true);
         assert!(back(counts(1_000, 100, 0), good), "10 % of many");
         assert!(back(counts(20, 20, 0), good), "all of a few");
         assert!(back(counts(200, 0, 40), good), "late answers");
@@ -95,7 +100,7 @@ mod tests {
         assert!(!back(counts(1_000, 55, 0), good), "5.5 % may be chance");
         assert!(!back(counts(1_000, 300, 0), counts(10_000, 3_000, 0)), "the fault lies behind both");
         assert!(!back(OutcomeCounts::default(), good) && !back(good, good));
-        assert!(!must_go_back(counts(100, 100, 100), good, None, false));
+        assert!(!should_roll_back(counts(100, 100, 100), good, None, false));
     }
 
     #[test]

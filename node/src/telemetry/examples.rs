@@ -12,9 +12,9 @@ const ROUTES_MAX: usize = 100_000;
 
 /// The last traced request of each route, by route name.
 #[derive(Default)]
-pub(super) struct TraceExamples(Mutex<HashMap<String, Exemplar>>);
+pub(super) struct TraceExemplars(Mutex<HashMap<String, Exemplar>>);
 
-impl TraceExamples {
+impl TraceExemplars {
     /// Records exemplars from traces before they are exported.
     pub(super) fn note(&self, traces: &[RequestTrace]) {
         let mut examples = self.0.lock();

@@ -1,6 +1,6 @@
 //! Converts the text of `/metrics` to OTLP, with the same names, labels and values.
 
-use super::{attribute, collector::Export, examples::TraceExamples, nanoseconds, scope, text};
+use super::{attribute, collector::Export, examples::TraceExemplars, nanoseconds, scope, text};
 use crate::ops::samples::{MetricLine, MetricSample, read};
 use opentelemetry_proto::tonic::{
     collector::metrics::v1::ExportMetricsServiceRequest,
@@ -21,7 +21,7 @@ pub(super) fn export(
     rendered: &str,
     resource: &Resource,
     [began_ms, now_ms]: [u64; 2],
-    examples: &TraceExamples,
+    examples: &TraceExemplars,
 ) -> (Export, usize) {
     let (mut metrics, mut help, mut count) = (Vec::<Metric>::new(), "", 0);
     let period = [nanoseconds(began_ms), nanoseconds(now_ms)];

@@ -5,7 +5,7 @@ use opentelemetry_proto::tonic::metrics::v1::{Metric, metric::Data};
 
 fn exported(text: &str) -> (Vec<Metric>, usize) {
     let (Export::Metrics(request), count) =
-        metrics::export(text, &Resource::default(), [1, 2], &TraceExamples::default())
+        metrics::export(text, &Resource::default(), [1, 2], &TraceExemplars::default())
     else {
         panic!()
     };

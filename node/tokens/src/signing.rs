@@ -21,7 +21,7 @@ const TERM_MS: u64 = 30 * 24 * 60 * 60 * 1000;
 /// How long a key is published before it signs. Most external verifiers have fetched it by then.
 const LEAD_MS: u64 = 60 * 60 * 1000;
 /// How long a key stays published after its successor starts signing: longer than the token lifetime plus clock skew.
-const REST_MS: u64 = 2 * 60 * 60 * 1000;
+const RETIRED_KEY_OVERLAP_MS: u64 = 2 * 60 * 60 * 1000;
 /// More keys than ever exist at once.
 const KEYS_MAX: usize = 8;
 
@@ -99,7 +99,7 @@ impl SigningKeys {
         };
         let mut kept: Vec<StoredKey> = Vec::new();
         for (key, next) in before.iter().zip(before.iter().skip(1).map(Some).chain([None])) {
-            if next.is_none_or(|next| next.stored.from_ms.saturating_add(REST_MS) > now_ms) {
+            if next.is_none_or(|next| next.stored.from_ms.saturating_add(RETIRED_KEY_OVERLAP_MS) > now_ms) {
                 kept.push(key.stored.clone());
             }
         }

@@ -3,7 +3,7 @@
 //! ([`ApiRules::find`]). Errors name locations and rules, never the request's values.
 //!
 //! Anything that the document does not describe is rejected, except undeclared parameters, which are not part of the
-//! contract. Callbacks, security schemes and cookies are not checked. Responses have their own rules ([`ApiAnswers`]).
+//! contract. Callbacks, security schemes and cookies are not checked. Responses have their own rules ([`ApiResponseRules`]).
 
 mod answer;
 mod body;
@@ -12,7 +12,7 @@ mod path;
 mod place;
 mod schema;
 
-pub use answer::{ApiAnswers, UnknownAnswer};
+pub use answer::{ApiResponseRules, UndescribedResponse};
 pub use body::BodyRule;
 
 use crate::{SchemaError, Violation};
@@ -163,7 +163,12 @@ impl DescribedRequest<'_> {
     ///
     /// # Errors
     /// If the document does not describe this status.
-    pub fn answer<'a>(&self, answers: &'a ApiAnswers, status: u16, media: &str) -> Result<BodyRule<'a>, UnknownAnswer> {
+    pub fn answer<'a>(
+        &self,
+        answers: &'a ApiResponseRules,
+        status: u16,
+        media: &str,
+    ) -> Result<BodyRule<'a>, UndescribedResponse> {
         answers.rule(self.operation.index, status, media)
     }
 

@@ -10,7 +10,7 @@ mod api;
 mod scan;
 mod violation;
 
-pub use api::{ApiAnswers, ApiRules, BodyRule, DescribedRequest, NotDescribed, UnknownAnswer};
+pub use api::{ApiResponseRules, ApiRules, BodyRule, DescribedRequest, NotDescribed, UndescribedResponse};
 pub use scan::{DEPTH_MAX, VALUES_MAX};
 pub use violation::{ParameterName, ParameterPlace, Violation};
 

@@ -131,7 +131,7 @@ impl<'b> Visitor<'b> for ScanLevel<'_, 'b> {
             self.scanner.names.push(name);
             members.next_value_seed(self.inner()?)?;
         }
-        if has_double(self.scanner.names.get_mut(first..).unwrap_or_default()) {
+        if has_duplicate_name(self.scanner.names.get_mut(first..).unwrap_or_default()) {
             return Err(self.scanner.refuse(Flaw::Duplicate));
         }
         self.scanner.names.truncate(first);
@@ -139,7 +139,7 @@ impl<'b> Visitor<'b> for ScanLevel<'_, 'b> {
     }
 }
 
-fn has_double(names: &mut [Cow<'_, str>]) -> bool {
+fn has_duplicate_name(names: &mut [Cow<'_, str>]) -> bool {
     if names.len() <= PAIRWISE_NAMES {
         let mut rest = &*names;
         while let Some((name, others)) = rest.split_first() {

@@ -49,9 +49,9 @@ impl Default for AllowanceCaps {
     }
 }
 
-/// Requests for the same buckets may take at most `1 / WAITING_SHARE` of the waiting capacity, so that one client
+/// Requests for the same buckets may take at most `1 / WAIT_QUEUE_DIVISOR` of the waiting capacity, so that one client
 /// sending thousands at once cannot crowd out all others.
-const WAITING_SHARE: usize = 4;
+const WAIT_QUEUE_DIVISOR: usize = 4;
 
 /// The key of a wait queue: whether its requests reserve (rather than spend), and each slot's address with the cost per
 /// request. The addresses are stable because the queue keeps its slots alive.
@@ -232,7 +232,7 @@ impl Allowances {
                 taken => return Err(taken),
             }
         }
-        let share = self.caps.waiting.div_ceil(WAITING_SHARE);
+        let share = self.caps.waiting.div_ceil(WAIT_QUEUE_DIVISOR);
         let has_its_share = inner.queues.get(&combination).is_some_and(|queue| queue.waiters.len() >= share);
         if inner.closed || inner.waiting >= self.caps.waiting || has_its_share {
             return Err(Err(TokenResult::Dry));
@@ -319,7 +319,7 @@ impl Allowances {
     pub fn enforce(&self, node: NodeId, limits: &OrdMap<Name, Limit>, state: &State) {
         self.limits_changed(limits, &state.registry.limits);
         if state.registry.feature_level >= HOLDS_LEVEL {
-            lock(&self.inner).ledger.keep_calls();
+            lock(&self.inner).ledger.enable_holds();
         }
         if state.registry.feature_level >= SHARES_LEVEL {
             let number = state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);

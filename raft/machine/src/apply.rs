@@ -7,7 +7,7 @@ use crate::{
     authority,
     bucket::{Spent, Terms},
     canary,
-    cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, PUSHED_OUT_MAX, SWEEP_PER_ENTRY_MAX},
+    cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
     command::{Command, Proposal},
     consumer,
@@ -254,7 +254,7 @@ impl State {
     fn sweep_buckets(&mut self, buckets_before: usize) {
         let count = self.buckets.buckets.len();
         let least = if count > BUCKETS_MAX / 2 { CROWDED_SWEEP_PER_ENTRY_MAX } else { SWEEP_PER_ENTRY_MAX };
-        let most = least.saturating_add(count.saturating_sub(buckets_before).saturating_mul(PUSHED_OUT_MAX));
+        let most = least.saturating_add(count.saturating_sub(buckets_before).saturating_mul(EVICTED_PER_INSERT_MAX));
         let after = self.swept.take();
         self.swept = self.buckets.sweep(&self.registry.limits, self.at, after.as_ref(), most);
     }

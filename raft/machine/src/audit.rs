@@ -7,7 +7,7 @@
 
 use crate::{
     AUDIT_CHAIN_LEVEL,
-    cap::{AUDIT_CHAINED_AT_ONCE_MAX, AUDIT_SUBJECT_BYTES_MAX, PUSHED_OUT_MAX},
+    cap::{AUDIT_CHAINED_AT_ONCE_MAX, AUDIT_SUBJECT_BYTES_MAX, EVICTED_PER_INSERT_MAX},
     command::{Actor, Proposal},
     state::State,
     text::Hex,
@@ -78,7 +78,7 @@ impl State {
         };
         self.audit.insert(self.next_audit, Arc::new(entry));
         self.next_audit = self.next_audit.saturating_add(1);
-        self.trim_audit(PUSHED_OUT_MAX);
+        self.trim_audit(EVICTED_PER_INSERT_MAX);
     }
 
     /// The next entry's [`AuditEntry::previous`].

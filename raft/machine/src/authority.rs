@@ -56,7 +56,7 @@ pub(crate) fn insert(
     certificate_pem: &str,
     phase: Phase,
 ) -> Result<(), ProposalRejection> {
-    ProposalRejection::if_beyond(Field::CertificateBytes, certificate_pem.len(), CERTIFICATE_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::CertificateBytes, certificate_pem.len(), CERTIFICATE_BYTES_MAX)?;
     if registry.authorities.contains_key(&sha256) {
         return Err(ProposalRejection::already_exists(ObjectKind::Authority, &Hex(&sha256)));
     }

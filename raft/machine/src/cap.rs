@@ -147,6 +147,6 @@ pub const QUOTA_SHARE_PART: u64 = 10;
 /// Buckets that one entry sweeps when more than half of [`BUCKETS_MAX`] are stored.
 pub const CROWDED_SWEEP_PER_ENTRY_MAX: usize = 1_024;
 /// Old audit entries or requests that each new one may evict: two, so that a backlog shrinks.
-pub const PUSHED_OUT_MAX: usize = 2;
+pub const EVICTED_PER_INSERT_MAX: usize = 2;
 /// Expired items of each kind (request ids, join tokens) that one entry sweeps, so that no entry is slow.
 pub const SWEEP_PER_ENTRY_MAX: usize = 64;

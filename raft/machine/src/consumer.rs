@@ -55,11 +55,11 @@ impl Consumer {
 
 impl ConsumerSpec {
     fn check(&self) -> Result<(), ProposalRejection> {
-        ProposalRejection::if_beyond(Field::Labels, self.roles.len(), LABELS_MAX)?;
-        ProposalRejection::if_beyond(Field::Labels, self.attributes.len(), LABELS_MAX)?;
-        ProposalRejection::if_beyond(Field::Labels, self.certificates.len(), LABELS_MAX)?;
+        ProposalRejection::check_at_most(Field::Labels, self.roles.len(), LABELS_MAX)?;
+        ProposalRejection::check_at_most(Field::Labels, self.attributes.len(), LABELS_MAX)?;
+        ProposalRejection::check_at_most(Field::Labels, self.certificates.len(), LABELS_MAX)?;
         let longest = self.attributes.values().chain(&self.certificates).map(String::len).max().unwrap_or(0);
-        ProposalRejection::if_beyond(Field::LabelBytes, longest, LABEL_BYTES_MAX)
+        ProposalRejection::check_at_most(Field::LabelBytes, longest, LABEL_BYTES_MAX)
     }
 
     /// The total length of its strings, in bytes.

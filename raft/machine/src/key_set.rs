@@ -38,8 +38,8 @@ pub(crate) fn put(
     source: &Arc<str>,
     keys: &Arc<[u8]>,
 ) -> Result<Effect, ProposalRejection> {
-    ProposalRejection::if_beyond(Field::KeySetSourceBytes, source.len(), KEY_SET_SOURCE_BYTES_MAX)?;
-    ProposalRejection::if_beyond(Field::KeySetBytes, keys.len(), KEY_SET_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::KeySetSourceBytes, source.len(), KEY_SET_SOURCE_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::KeySetBytes, keys.len(), KEY_SET_BYTES_MAX)?;
     if registry.document(Kind::Issuer, issuer).is_none() {
         return Err(ProposalRejection::not_found(ObjectKind::Document(Kind::Issuer), issuer));
     }

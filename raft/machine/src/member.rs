@@ -90,7 +90,7 @@ impl MemberSpec {
         let zone = self.zone.as_deref().unwrap_or_default();
         let listeners = [&self.gateway_address, &self.gateway_tls_address, &self.ops_address];
         for text in listeners.map(String::as_str).into_iter().chain([self.address.as_str(), zone, &self.version]) {
-            ProposalRejection::if_beyond(Field::MemberText, text.len(), MEMBER_TEXT_BYTES_MAX)?;
+            ProposalRejection::check_at_most(Field::MemberText, text.len(), MEMBER_TEXT_BYTES_MAX)?;
         }
         let (level, supported) = (registry.feature_level, self.feature_level_max);
         if supported < level {
@@ -169,7 +169,7 @@ pub(crate) fn add(
 ) -> Result<(), ProposalRejection> {
     let id = registry.next_member;
     ProposalRejection::if_full(ObjectKind::Member, registry.members.len(), MEMBERS_MAX)?;
-    ProposalRejection::if_beyond(Field::PublicKeyBytes, public_key.len(), PUBLIC_KEY_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::PublicKeyBytes, public_key.len(), PUBLIC_KEY_BYTES_MAX)?;
     spec.check(registry, id)?;
     let member = spec.clone().into_member(id, standing, public_key.to_vec(), now, registry.revision, pool);
     registry.next_member = id.saturating_add(1);

@@ -33,7 +33,7 @@ pub(crate) fn put(
     if registry.feature_level < NOTES_LEVEL {
         return Err(ProposalRejection::NeedsFeatureLevel { needed: NOTES_LEVEL });
     }
-    ProposalRejection::if_beyond(Field::NoteBytes, bytes.len(), NOTE_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::NoteBytes, bytes.len(), NOTE_BYTES_MAX)?;
     let before = registry.notes.get(name);
     precondition.check(ObjectKind::Note, before.map_or(0, |note| note.revision))?;
     let from = match before {

@@ -181,7 +181,7 @@ impl ProposalRejection {
     }
 
     /// Rejects a value above `max`.
-    pub(crate) fn if_beyond(what: Field, value: usize, max: usize) -> Result<(), Self> {
+    pub(crate) fn check_at_most(what: Field, value: usize, max: usize) -> Result<(), Self> {
         if value <= max { Ok(()) } else { Err(Self::OutOfBounds { what, max: max as u64 }) }
     }
 }

@@ -47,7 +47,7 @@ pub(crate) fn purge(
         return Err(ProposalRejection::not_found(ObjectKind::Document(Kind::Route), route));
     }
     let path = path.map(|path| path.trim_end_matches('/')).filter(|path| !path.is_empty());
-    ProposalRejection::if_beyond(Field::LabelBytes, path.map_or(0, str::len), LABEL_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::LabelBytes, path.map_or(0, str::len), LABEL_BYTES_MAX)?;
     let mut purges = registry.purges.get(route).map(|purges| RoutePurges::clone(purges)).unwrap_or_default();
     match path {
         Some(path) if purges.paths.len() < PURGED_PATHS_MAX || purges.paths.contains_key(path) => {

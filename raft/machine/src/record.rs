@@ -476,7 +476,7 @@ impl Keys {
         by_consumer.sort_unstable();
         by_hash.sort_unstable();
         by_user.sort_unstable();
-        for alike in by_hash.chunk_by(KeyIndexEntry::is_under_the_same).filter(|alike| alike.len() > 1) {
+        for alike in by_hash.chunk_by(KeyIndexEntry::has_same_digest).filter(|alike| alike.len() > 1) {
             let ids: BTreeSet<KeyId> = alike.iter().map(KeyIndexEntry::id).collect();
             let mut hashes = BTreeSet::new();
             let mut secrets = ids.iter().filter_map(|id| registry.keys.get(id)).flat_map(Key::secrets);
@@ -484,7 +484,7 @@ impl Keys {
                 return Err(InvalidRecords { what: "two imported keys have one hash" });
             }
         }
-        for alike in by_user.chunk_by(KeyIndexEntry::is_under_the_same).filter(|alike| alike.len() > 1) {
+        for alike in by_user.chunk_by(KeyIndexEntry::has_same_digest).filter(|alike| alike.len() > 1) {
             let mut users = BTreeSet::new();
             if !alike.iter().filter_map(|filed| registry.keys.get(&filed.id())?.user()).all(|user| users.insert(user)) {
                 return Err(InvalidRecords { what: "two keys have one user name" });

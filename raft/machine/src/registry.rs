@@ -132,7 +132,7 @@ impl KeyIndexEntry {
         self.id
     }
 
-    pub(crate) fn is_under_the_same(&self, other: &Self) -> bool {
+    pub(crate) fn has_same_digest(&self, other: &Self) -> bool {
         self.digest == other.digest
     }
 
@@ -194,7 +194,7 @@ impl Registry {
     }
 
     /// The sorted ids of a consumer's keys. Digest collisions may add a few keys of other consumers.
-    pub(crate) fn ids_filed_under(&self, consumer: &Name) -> Vec<KeyId> {
+    pub(crate) fn candidate_key_ids(&self, consumer: &Name) -> Vec<KeyId> {
         KeyIndexEntry::all_under(&self.keys_by_consumer, consumer).collect()
     }
 

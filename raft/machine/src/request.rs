@@ -1,7 +1,7 @@
 //! Request ids, which ensure that a request retried after an unknown outcome is applied only once.
 
 use crate::{
-    cap::{PUSHED_OUT_MAX, REQUEST_AGE_MAX_MS, REQUEST_AHEAD_MAX_MS, REQUESTS_MAX, REQUESTS_RESERVED},
+    cap::{EVICTED_PER_INSERT_MAX, REQUEST_AGE_MAX_MS, REQUEST_AHEAD_MAX_MS, REQUESTS_MAX, REQUESTS_RESERVED},
     command::{Actor, Command, Proposal},
     outcome::{ObjectKind, Outcome, ProposalRejection},
     state::State,
@@ -37,7 +37,7 @@ impl State {
         if issued.plus_ms(REQUEST_AGE_MAX_MS) < now || issued > now.plus_ms(REQUEST_AHEAD_MAX_MS) {
             return Err(ProposalRejection::RequestOutdated);
         }
-        self.forget_requests(PUSHED_OUT_MAX);
+        self.forget_requests(EVICTED_PER_INSERT_MAX);
         let cap = match proposal.actor {
             Actor::Node(_) => REQUESTS_MAX,
             Actor::Operator(_) | Actor::Bootstrap => REQUESTS_MAX - REQUESTS_RESERVED,

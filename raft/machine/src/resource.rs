@@ -185,8 +185,8 @@ pub(crate) fn apply(
     validated_against: u64,
     changes: &[Change],
 ) -> Result<Effect, ProposalRejection> {
-    ProposalRejection::if_beyond(Field::Changes, changes.len(), CHANGES_PER_APPLY_MAX)?;
-    ProposalRejection::if_beyond(Field::ApplyBytes, bytes_of(changes), APPLY_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::Changes, changes.len(), CHANGES_PER_APPLY_MAX)?;
+    ProposalRejection::check_at_most(Field::ApplyBytes, bytes_of(changes), APPLY_BYTES_MAX)?;
     apply_all(registry, now, validated_against, changes)
 }
 
@@ -268,7 +268,7 @@ impl Change {
             Self::DeleteDocument { kind, name } => delete(registry, *kind, name).map(|()| true),
             Self::PutConsumer { name, spec } => consumer::put(registry, name, spec),
             Self::DeleteConsumer { name } => consumer::delete(registry, name).map(|()| true),
-            Self::PutLimit { name, bytes, rule } => put_counter(registry, now, Kind::Limit, name, bytes, rule),
+            Self::PutLimit { name, bytes, rule } => put_limit_rule(registry, now, Kind::Limit, name, bytes, rule),
             Self::PutSuspension { name, bytes, rule, lasts_ms } => {
                 suspension::put_rule(registry, now, name, bytes, rule, *lasts_ms)
             }
@@ -318,7 +318,7 @@ impl fmt::Display for Change {
 }
 
 fn put(registry: &mut Registry, kind: Kind, name: &Name, bytes: &Arc<[u8]>) -> Result<bool, ProposalRejection> {
-    ProposalRejection::if_beyond(Field::DocumentBytes, bytes.len(), kind.bytes_max())?;
+    ProposalRejection::check_at_most(Field::DocumentBytes, bytes.len(), kind.bytes_max())?;
     if registry.feature_level < kind.feature_level() {
         return Err(ProposalRejection::NeedsFeatureLevel { needed: kind.feature_level() });
     }
@@ -357,7 +357,7 @@ fn delete(registry: &mut Registry, kind: Kind, name: &Name) -> Result<(), Propos
 }
 
 /// Creates or replaces a limit, or a suspension rule's limit. Returns `false` if nothing changed.
-pub(crate) fn put_counter(
+pub(crate) fn put_limit_rule(
     registry: &mut Registry,
     now: Tick,
     kind: Kind,

@@ -86,7 +86,7 @@ pub(crate) fn revoke(
     issued_before: Option<Wall>,
     ends: Option<Wall>,
 ) -> Result<Effect, ProposalRejection> {
-    ProposalRejection::if_beyond(Field::RevokedTextBytes, what.longest_text(), REVOKED_TEXT_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::RevokedTextBytes, what.longest_text(), REVOKED_TEXT_BYTES_MAX)?;
     let latest = now.plus_ms(TOKEN_LIFE_MAX_MS);
     let (issued_before, kept_until) = match what {
         Revoked::Issuer { .. } | Revoked::Subject { .. } => {

@@ -51,7 +51,7 @@ pub(crate) fn set(
     if registry.feature_level < SECRETS_LEVEL {
         return Err(ProposalRejection::NeedsFeatureLevel { needed: SECRETS_LEVEL });
     }
-    ProposalRejection::if_beyond(Field::SecretBytes, sealed.len(), SEALED_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::SecretBytes, sealed.len(), SEALED_BYTES_MAX)?;
     let before = registry.secrets.get(name).map(|secret| secret.revision);
     precondition.check(ObjectKind::Secret, before.unwrap_or(0))?;
     if before.is_none() {

@@ -32,14 +32,14 @@ pub struct StagedPart {
 impl State {
     /// Stores a part. Part 0 starts a new stage; every other part must directly follow the previous one.
     pub(crate) fn stage(&mut self, stage: u128, number: u32, changes: &[Change]) -> Result<(), ProposalRejection> {
-        ProposalRejection::if_beyond(Field::Changes, changes.len(), CHANGES_PER_APPLY_MAX)?;
-        ProposalRejection::if_beyond(Field::ApplyBytes, bytes_of(changes), APPLY_BYTES_MAX)?;
+        ProposalRejection::check_at_most(Field::Changes, changes.len(), CHANGES_PER_APPLY_MAX)?;
+        ProposalRejection::check_at_most(Field::ApplyBytes, bytes_of(changes), APPLY_BYTES_MAX)?;
         if number == 0 {
             self.staged = StagedParts::new();
         } else {
             check(&self.staged, stage, number)?;
         }
-        ProposalRejection::if_beyond(Field::ApplyBytes, self.staged.len() + 1, STAGED_PARTS_MAX)?;
+        ProposalRejection::check_at_most(Field::ApplyBytes, self.staged.len() + 1, STAGED_PARTS_MAX)?;
         self.staged.insert(number, Arc::new(StagedPart { stage, at: self.at.wall, changes: changes.to_vec() }));
         Ok(())
     }

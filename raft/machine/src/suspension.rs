@@ -174,7 +174,7 @@ pub(crate) fn put_rule(
     if !(1..=SUSPENSION_MS_MAX).contains(&lasts_ms) {
         return Err(ProposalRejection::OutOfBounds { what: Field::SuspensionMs, max: SUSPENSION_MS_MAX });
     }
-    let is_new = resource::put_counter(registry, now, Kind::Suspension, name, bytes, rule)?;
+    let is_new = resource::put_limit_rule(registry, now, Kind::Suspension, name, bytes, rule)?;
     let before = registry.suspension_rules.insert(name.clone(), SuspensionRule { lasts_ms });
     Ok(is_new || before != Some(SuspensionRule { lasts_ms }))
 }

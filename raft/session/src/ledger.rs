@@ -308,7 +308,7 @@ impl Ledger {
                 self.early_recalls.push((id, share));
                 continue;
             }
-            self.slot_to_close(&id, now_us);
+            self.ensure_slot(&id, now_us);
             let Some(&number) = self.numbers.get(&id) else { continue };
             if let Some(account) = self.accounts.get_mut(&number) {
                 if account.share_id() == Some(share) {
@@ -373,7 +373,7 @@ impl Ledger {
         }
         let mut draft = AcquireBuilder::default();
         self.ask_for_waiting(now_us, &mut draft);
-        self.look_at_due(now_us, &mut draft);
+        self.check_due_accounts(now_us, &mut draft);
         self.send(draft, now_us)
     }
 
@@ -462,7 +462,7 @@ impl Ledger {
         (!parts.is_empty()).then_some(Want { parts, waiting, ahead: 0 })
     }
 
-    fn look_at_due(&mut self, now_us: u64, draft: &mut AcquireBuilder) {
+    fn check_due_accounts(&mut self, now_us: u64, draft: &mut AcquireBuilder) {
         let due: Vec<u64> =
             self.due.range(..=(now_us, u64::MAX)).map(|(_, number)| *number).take(REPORTS_PER_ACQUIRE_MAX).collect();
         for number in due {
@@ -589,7 +589,7 @@ impl Ledger {
             }
         }
         for grant in &answer.shares {
-            self.slot_to_close(&grant.bucket, now_us);
+            self.ensure_slot(&grant.bucket, now_us);
             let Some(&number) = self.numbers.get(&grant.bucket) else { continue };
             self.take_share(number, grant, under_way.sent_us, now_us);
             granted.push(number);
@@ -645,7 +645,7 @@ impl Ledger {
         let shares = answer.shares.iter().map(|grant| (&grant.bucket, grant.share, unspent(grant)));
         for (bucket, id, spent) in allowances.chain(shares) {
             // The slot may have been removed. If so, create one until the close is reported.
-            self.slot_to_close(bucket, now_us);
+            self.ensure_slot(bucket, now_us);
             let Some(&number) = self.numbers.get(bucket) else { continue };
             if let Some(account) = self.accounts.get_mut(&number) {
                 account.closes.push((id, spent));
@@ -654,7 +654,7 @@ impl Ledger {
         }
     }
 
-    fn slot_to_close(&mut self, id: &BucketId, now_us: u64) {
+    fn ensure_slot(&mut self, id: &BucketId, now_us: u64) {
         if !self.numbers.contains_key(id) {
             self.slot(id, 0, now_us);
         }

@@ -38,7 +38,7 @@ use tonic::Status;
 
 /// Number of consecutive requests, with the same previous entry, that could carry entries but are empty before the
 /// stream counts as stuck. A single one is normal: occasionally a commit overtakes its entries in openraft's channels.
-const HOLLOW_REQUESTS: u32 = 3;
+const EMPTY_REQUESTS_MAX: u32 = 3;
 
 /// The lowest rate at which a peer is assumed to receive, even over a link between sites or when short of CPU. A peer
 /// does not count as silent while it may still be receiving. Otherwise an entry of several megabytes would be resent
@@ -76,7 +76,7 @@ impl EmptyAppendDetector {
         }
         self.repeats = if self.before == request.prev_log_id { self.repeats.saturating_add(1) } else { 1 };
         self.before = request.prev_log_id;
-        self.repeats >= HOLLOW_REQUESTS
+        self.repeats >= EMPTY_REQUESTS_MAX
     }
 }
 

@@ -44,7 +44,7 @@ const RECENT_ENTRIES_MAX: usize = 1024;
 const RECENT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// How often a stopping node checks whether other tasks still hold the log.
-const LET_GO_LOOK: Duration = Duration::from_millis(5);
+const RELEASE_POLL: Duration = Duration::from_millis(5);
 
 /// A log counts as idle after this long without a write.
 const IDLE: Duration = Duration::from_millis(100);
@@ -175,7 +175,7 @@ impl RaftLog {
     /// `false` if the log is still in use at the deadline.
     pub(crate) async fn let_go(self, patience: Instant) -> bool {
         while Arc::strong_count(&self.recent) > 1 && Instant::now() < patience {
-            tokio::time::sleep(LET_GO_LOOK).await;
+            tokio::time::sleep(RELEASE_POLL).await;
         }
         let alone = Arc::strong_count(&self.recent) == 1;
         // Dropping stops the storage's I/O thread, which first finishes its queue.

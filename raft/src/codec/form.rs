@@ -156,7 +156,7 @@ impl TryFrom<EntryForm> for LogEntry {
 
 /// The position of a state in the log. Stored as a checkpoint's marker and a snapshot's header.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
-pub(crate) struct PlaceForm {
+pub(crate) struct LogPositionForm {
     /// The last applied entry.
     pub(crate) last: Option<LogIdForm>,
     /// Raft's membership as of that entry.
@@ -169,10 +169,10 @@ pub(crate) struct PlaceForm {
     pub(crate) at: At,
 }
 
-impl TryFrom<PlaceForm> for SnapshotMeta {
+impl TryFrom<LogPositionForm> for SnapshotMeta {
     type Error = std::io::Error;
 
-    fn try_from(form: PlaceForm) -> Result<Self, Self::Error> {
+    fn try_from(form: LogPositionForm) -> Result<Self, Self::Error> {
         Ok(Self { last_log_id: form.last.map(Into::into), last_membership: form.membership.try_into()? })
     }
 }
@@ -359,7 +359,7 @@ impl From<TransferredForm> for TransferLeaderResponse<TypeConfig> {
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SnapshotHeadForm {
     pub(crate) vote: VoteForm,
-    pub(crate) place: PlaceForm,
+    pub(crate) place: LogPositionForm,
     /// The size of the file, so that a truncated stream is detected.
     pub(crate) bytes: u64,
 }

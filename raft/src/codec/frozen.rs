@@ -182,7 +182,7 @@ fn what_lies_on_disks_stays_readable() {
     check("committed-1", &Some(ID));
     check("vote-1", &VOTE);
     let at = At { tick: Tick(5), wall: Wall(6) };
-    let place = PlaceForm { last: Some(ID), membership: membership(), cluster: [7; 16], revision: 42, at };
+    let place = LogPositionForm { last: Some(ID), membership: membership(), cluster: [7; 16], revision: 42, at };
     check("place-1", &place);
 }
 
@@ -197,7 +197,7 @@ fn what_peers_say_stays_readable() {
     let behind = TransferredForm::Behind { expected: Some(ID), actual: None };
     let changed = TransferredForm::VoteChanged { expected: VOTE, actual: VOTE };
     check("transferred-1", &[TransferredForm::Accepted, changed, behind]);
-    let place = PlaceForm { last: Some(ID), membership: membership(), ..PlaceForm::default() };
+    let place = LogPositionForm { last: Some(ID), membership: membership(), ..LogPositionForm::default() };
     check("snapshot-head-1", &SnapshotHeadForm { vote: VOTE, place, bytes: 1 << 40 });
     check("spec-1", &spec());
     check("acquire-1", &acquire());

@@ -36,7 +36,7 @@ use tokio::{
 
 /// How long a leader that never received the time from another leader waits for a majority's UTC before it timestamps
 /// entries. After all nodes were down, the time in the log is as old as the last write.
-const UNLED_US_MAX: u64 = 1_000_000;
+const TIME_QUORUM_WAIT_US: u64 = 1_000_000;
 
 /// Maximum interval between a fence's checks. Timers do not count time during which the machine was suspended, but
 /// leases do.
@@ -169,7 +169,7 @@ impl LeaderState {
     pub(crate) fn knows_time(&self, voters: &BTreeSet<NodeId>) -> bool {
         self.time(voters);
         let inner = lock(&self.inner);
-        inner.led || inner.table.open_us(self.clock.boot_us()) > UNLED_US_MAX
+        inner.led || inner.table.open_us(self.clock.boot_us()) > TIME_QUORUM_WAIT_US
     }
 
     /// Calls `look` with the member table and the current boot clock time.

@@ -25,7 +25,7 @@ const REST: u32 = 4;
 
 /// How long a stopping node waits for the reply in flight, and then again for the reply to its last request. Allowances
 /// that it fails to return are unavailable to all nodes until they expire.
-const CLOSE_PATIENCE: Duration = Duration::from_millis(500);
+const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How often a stopping node checks for the reply.
 const CLOSE_LOOK: Duration = Duration::from_millis(5);
@@ -117,8 +117,8 @@ pub(crate) async fn give_back(node: &Node) {
     let (allowances, request_queue) = (node.allowances(), node.request_queue());
     request_queue.closing.cancel();
     // Wait for the request in flight first: its reply may grant allowances that must be returned too.
-    answered(&allowances, Instant::now() + CLOSE_PATIENCE).await;
-    let until = Instant::now() + CLOSE_PATIENCE;
+    answered(&allowances, Instant::now() + CLOSE_TIMEOUT).await;
+    let until = Instant::now() + CLOSE_TIMEOUT;
     while let Some(acquire) = allowances.close_all(node.clock.boot_us()) {
         request_queue.put(acquire);
         if !answered(&allowances, until).await {

@@ -35,7 +35,7 @@ const PAUSE: Duration = Duration::from_millis(50);
 
 /// Capacity of the outgoing queue: a report, an allowance request, replacements for abandoned requests, and the
 /// goodbye.
-const UPWARDS_MAX: usize = 8;
+const OUTGOING_QUEUE_MAX: usize = 8;
 
 /// Why a session ended.
 enum SessionEnd {
@@ -56,7 +56,7 @@ pub(crate) async fn report(node: Arc<Node>) {
     while !*stopping.borrow_and_update() {
         let leader = *leaders.borrow_and_update();
         if leader != led_by {
-            node.session_is(status::SessionStatus::Seeking);
+            node.set_session_status(status::SessionStatus::Seeking);
             led_by = leader;
         }
         let pause = match leader {
@@ -75,17 +75,17 @@ pub(crate) async fn report(node: Arc<Node>) {
                         tracing::debug!(leader, why, "no session with the leader");
                         said_why = why;
                     }
-                    node.session_is(status::SessionStatus::Seeking);
+                    node.set_session_status(status::SessionStatus::Seeking);
                     inject_bug!(StaysAlone, break);
                     PAUSE
                 }
                 SessionEnd::Removed => {
-                    node.session_is(status::SessionStatus::Removed);
+                    node.set_session_status(status::SessionStatus::Removed);
                     node.timing.report
                 }
             },
             None => {
-                node.session_is(status::SessionStatus::Seeking);
+                node.set_session_status(status::SessionStatus::Seeking);
                 node.timing.report
             }
         };
@@ -96,7 +96,7 @@ pub(crate) async fn report(node: Arc<Node>) {
             _ = stopping.changed() => {}
         }
     }
-    node.session_is(status::SessionStatus::Seeking);
+    node.set_session_status(status::SessionStatus::Seeking);
 }
 
 /// Reports locally while this node is the leader.
@@ -128,7 +128,7 @@ async fn here(node: &Arc<Node>) {
             }
             renewals = Some((held.leader_term, session, renewed));
             node.hear(held.time(&node.raft_status().voters), node.clock.boot_us(), held.began_at);
-            node.session_is(status::SessionStatus::Open);
+            node.set_session_status(status::SessionStatus::Open);
         }
         if *stopping.borrow_and_update() {
             return;
@@ -194,7 +194,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
         Ok(link) => link,
         Err(error) => return SessionEnd::Broken(error.to_string()),
     };
-    let (send, reports) = mpsc::channel(UPWARDS_MAX);
+    let (send, reports) = mpsc::channel(OUTGOING_QUEUE_MAX);
     let mut enforced = node.watch_enforced();
     let mut leaders = node.watch_leader();
     let mut stopping = node.watch_stopping();
@@ -260,7 +260,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                     }
                     let committed = *began_at.get_or_insert(committed);
                     node.hear(At { tick: Tick(tick_us), wall: Wall(wall_ms) }, sent_us, committed);
-                    node.session_is(status::SessionStatus::Open);
+                    node.set_session_status(status::SessionStatus::Open);
                     answered = true;
                 }
                 Ok(Some(_)) => {}

@@ -7,7 +7,7 @@ use crate::{
     codec,
     electorate::AuthenticatedNode,
     forward::needs_vote,
-    lead::{Committed, LeaderError, LeadershipKept},
+    lead::{Committed, LeaderError, TransferFailure},
     node::Node,
     session::{
         leader_state::{LeaderState, SessionId, recalled},
@@ -190,12 +190,12 @@ impl leader_server::Leader for LeaderService {
         let mut reply = TransferToReply::default();
         match node.lead_transfer(to).await {
             Ok(to) => reply.leader = to,
-            Err(LeadershipKept::NotLeader) => {
+            Err(TransferFailure::NotLeader) => {
                 let (leader, leader_address) = node.leader_hint();
                 reply = TransferToReply { not_leader: true, leader, leader_address, ..reply };
             }
-            Err(LeadershipKept::Refused(why)) => reply.refused = why,
-            Err(LeadershipKept::TimedOut) => reply.timed_out = true,
+            Err(TransferFailure::Refused(why)) => reply.refused = why,
+            Err(TransferFailure::TimedOut) => reply.timed_out = true,
         }
         Ok(Response::new(reply))
     }

@@ -18,7 +18,7 @@ use crate::fs::Fs;
 const BATCH_BYTES: usize = 8 << 20;
 
 /// How often a log that is short of space checks whether there is space again.
-const SHORT_LOOK: Duration = Duration::from_millis(500);
+const SHORTAGE_POLL: Duration = Duration::from_millis(500);
 
 /// The reserve is topped up in steps of this fraction of its size, not on every write.
 const RESERVE_STEPS: u64 = 4;
@@ -106,7 +106,7 @@ impl IoThread {
             buffer: Vec::new(),
             placed: Vec::new(),
         };
-        writer.hold_room();
+        writer.top_up_reserve();
         Ok((writer, shared))
     }
 
@@ -161,16 +161,16 @@ impl IoThread {
             let short = self.shortage.is_now() && inner.failure.is_none();
             if idle || short {
                 let patience = match (idle, short) {
-                    (true, true) => self.idle_mark.min(SHORT_LOOK),
+                    (true, true) => self.idle_mark.min(SHORTAGE_POLL),
                     (true, false) => self.idle_mark,
-                    _ => SHORT_LOOK,
+                    _ => SHORTAGE_POLL,
                 };
                 let (again, timeout) =
                     shared.work.wait_timeout(inner, patience).unwrap_or_else(PoisonError::into_inner);
                 inner = again;
                 if timeout.timed_out() && inner.queue.is_empty() && !inner.closing {
                     drop(inner);
-                    if short && let Err(error) = self.look_for_room() {
+                    if short && let Err(error) = self.retry_after_shortage() {
                         self.fail(&error);
                     }
                     if idle {
@@ -269,7 +269,7 @@ impl IoThread {
 
     /// Writes the buffer out. With `durable`, also syncs everything written so far.
     fn flush(&mut self, durable: bool) -> Result<(), Error> {
-        self.hold_room();
+        self.top_up_reserve();
         if !self.buffer.is_empty() {
             self.segment.write(&self.buffer, self.end)?;
             let written = self.buffer.len() as u64;
@@ -298,9 +298,9 @@ impl IoThread {
     }
 
     /// While the log is short of space, retries the preallocation or rotation that failed.
-    fn look_for_room(&mut self) -> Result<(), Error> {
+    fn retry_after_shortage(&mut self) -> Result<(), Error> {
         if !self.is_full(self.end) {
-            self.hold_room();
+            self.top_up_reserve();
             return Ok(());
         }
         self.flush(true)?;
@@ -309,7 +309,7 @@ impl IoThread {
 
     /// Preallocates space in the current segment for the buffer plus the reserve. Sets the shortage flag if the disk is
     /// full.
-    fn hold_room(&mut self) {
+    fn top_up_reserve(&mut self) {
         let needed = self.end + self.buffer.len() as u64 + self.reserve_bytes;
         if self.reserve_bytes == 0 || needed <= self.reserved {
             return;

@@ -3,7 +3,7 @@
 //! learn whether the key exists, is revoked, has expired or belongs to a disabled consumer. The access log records the
 //! reason.
 
-use super::{API_KEY, Caller, CredentialPlace, CredentialRef, Identity, Presented, Unidentified, reason};
+use super::{API_KEY, Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, reason};
 use crate::credential::{self, Credential, Malformed};
 use http::{HeaderMap, HeaderName, header};
 use machine::{
@@ -22,7 +22,7 @@ pub(super) fn identify<'p>(
     presented: Presented<'_>,
     places: &'p [KeyHeader],
     now: impl FnOnce() -> Wall,
-) -> Result<(Identity, CredentialPlace<'p>), Unidentified> {
+) -> Result<(Identity, CredentialLocation<'p>), Unidentified> {
     let found = match presented {
         Presented::Headers(headers) => {
             let (text, place) = in_headers(headers, places)?;
@@ -35,7 +35,7 @@ pub(super) fn identify<'p>(
         }
         Presented::Nothing => Err(reason::NONE),
     };
-    Ok((found?, CredentialPlace::Nowhere))
+    Ok((found?, CredentialLocation::Nowhere))
 }
 
 /// Looks up the identity for the text of a key.
@@ -105,7 +105,7 @@ fn valid_secret(key: &Key, shown: Option<&SecretHash>, now: impl FnOnce() -> Wal
 fn in_headers<'h, 'p>(
     headers: &'h HeaderMap,
     places: &'p [KeyHeader],
-) -> Result<(Cow<'h, str>, CredentialPlace<'p>), &'static str> {
+) -> Result<(Cow<'h, str>, CredentialLocation<'p>), &'static str> {
     for place in places {
         let mut values = headers.get_all(&place.name).iter();
         let Some(value) = values.next() else { continue };
@@ -122,11 +122,11 @@ fn in_headers<'h, 'p>(
     Err(reason::NONE)
 }
 
-fn place_of(name: &HeaderName) -> CredentialPlace<'_> {
+fn place_of(name: &HeaderName) -> CredentialLocation<'_> {
     match *name {
-        header::AUTHORIZATION => CredentialPlace::Authorization,
-        _ if *name == API_KEY => CredentialPlace::ApiKey,
-        _ => CredentialPlace::Elsewhere(name),
+        header::AUTHORIZATION => CredentialLocation::Authorization,
+        _ if *name == API_KEY => CredentialLocation::ApiKey,
+        _ => CredentialLocation::Elsewhere(name),
     }
 }
 

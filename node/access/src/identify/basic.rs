@@ -2,7 +2,7 @@
 //! a key of a consumer, looked up by user name. If a password's hash is not cached, the caller of [`crate::decide()`]
 //! must compute it.
 
-use super::{CredentialPlace, Identity, Presented, Unidentified, api_key, reason};
+use super::{CredentialLocation, Identity, Presented, Unidentified, api_key, reason};
 use crate::{
     decide::Rules,
     password,
@@ -22,13 +22,13 @@ pub(super) fn identify(
     rules: &Rules<'_>,
     presented: Presented<'_>,
     now: impl FnOnce() -> Wall,
-) -> Result<(Identity, CredentialPlace<'static>), Unidentified> {
+) -> Result<(Identity, CredentialLocation<'static>), Unidentified> {
     let registry = &rules.view.registry;
     let headers = match presented {
         Presented::Headers(headers) => headers,
         Presented::Id(id) => {
             let key = registry.keys.get(&id).filter(|key| key.origin == KeyOrigin::Password).ok_or(reason::UNKNOWN)?;
-            return Ok((api_key::check(rules.view, key, None, now)?, CredentialPlace::Nowhere));
+            return Ok((api_key::check(rules.view, key, None, now)?, CredentialLocation::Nowhere));
         }
         Presented::Text(_) | Presented::Nothing => return Err(reason::NONE.into()),
     };
@@ -45,7 +45,7 @@ pub(super) fn identify(
         return Err(Unidentified::pending(PendingCredential::Password(check)));
     };
     let key = key.ok_or(reason::UNKNOWN_USER)?;
-    Ok((api_key::check(rules.view, key, Some(&hash), now)?, CredentialPlace::Authorization))
+    Ok((api_key::check(rules.view, key, Some(&hash), now)?, CredentialLocation::Authorization))
 }
 
 /// The decoded `user:password`.

@@ -40,7 +40,7 @@ pub(super) fn identify<'r>(
         }
         let Some(resolved) = rules.resolved else { return Err(TokenError::Opaque.into()) };
         let digest = resolved.token_digest(&issuer.settings.name, token);
-        match resolved.said_of(&digest, introspection, now) {
+        match resolved.cached_introspection(&digest, introspection, now) {
             Some(Ok(known)) => return Ok(known),
             Some(Err(error)) => refused = error.into(),
             None => {

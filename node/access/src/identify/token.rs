@@ -2,11 +2,11 @@
 //! `Authorization: DPoP` with a proof that the client holds the key that the token is bound to (RFC 9449). A cached
 //! token costs one hash and a revocation check; its signature is not verified again.
 
-use super::{Caller, CredentialPlace, CredentialRef, Identity, Presented, Unidentified, introspected, reason};
+use super::{Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, introspected, reason};
 use crate::{
     decide::{AccessRequest, Rules},
     recent::RecentMap,
-    traded::TradedSource,
+    traded::ExchangeSource,
 };
 use http::{HeaderMap, header};
 use machine::{Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
@@ -38,7 +38,7 @@ pub struct KnownToken {
     /// Computed lazily, when the cluster first has a revocation to compare it with.
     revocable: OnceLock<Box<RevocableToken>>,
     /// The credentials that were exchanged for this token, if the cluster issued it.
-    sources: Vec<TradedSource>,
+    sources: Vec<ExchangeSource>,
 }
 
 /// The tokens that one worker has verified, by the SHA-256 of their text.
@@ -56,13 +56,13 @@ pub(super) fn identify(
     only: Option<&Name>,
     request: &AccessRequest<'_>,
     now: impl Fn() -> Wall,
-) -> Result<(Identity, CredentialPlace<'static>), Unidentified> {
+) -> Result<(Identity, CredentialLocation<'static>), Unidentified> {
     let (scheme, text, place) = match request.presented {
         Presented::Headers(headers) => {
             let (scheme, text) = authorization(headers, rules.is_exchange)?;
-            (scheme, text, CredentialPlace::Authorization)
+            (scheme, text, CredentialLocation::Authorization)
         }
-        Presented::Text(text) => (Scheme::Bearer, text, CredentialPlace::Nowhere),
+        Presented::Text(text) => (Scheme::Bearer, text, CredentialLocation::Nowhere),
         Presented::Id(_) | Presented::Nothing => return Err(reason::NONE.into()),
     };
     let issuers = rules.compiled.issuers.iter().filter(|issuer| only.is_none_or(|only| issuer.settings.name == *only));
@@ -210,7 +210,7 @@ impl KnownToken {
         let revocable = OnceLock::new();
         // Unreadable sources are replaced by a key that does not exist, so the token is rejected.
         let sources =
-            TradedSource::read(&token.claims).unwrap_or_else(|()| vec![TradedSource::Key(KeyId([0; 10]), None)]);
+            ExchangeSource::read(&token.claims).unwrap_or_else(|()| vec![ExchangeSource::Key(KeyId([0; 10]), None)]);
         Self { named: named(&token), token, sha256, subject, consumer, revocable, sources }
     }
 

@@ -100,7 +100,7 @@ pub(super) fn is_octets(message: &MessageDescription) -> bool {
 }
 
 fn content(method: &MethodDescription, schemas: &mut BTreeMap<String, Value>) -> Value {
-    if !method.method.is_answered_by_stream() {
+    if !method.method.is_server_streaming() {
         return json!({ "application/json": { "schema": reference(method.response, SchemaDirection::Response, schemas) } });
     }
     if is_octets(method.response) {

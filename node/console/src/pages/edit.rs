@@ -9,7 +9,7 @@ use super::{
 use crate::{
     api::{ApiFailure, ReadAt, read, write, write_options},
     html::{Html, html},
-    parts::{diff, hidden, link, notice, still, told_table},
+    parts::{diff, hidden, link, notice, still, table_with_caption},
 };
 use proto::admin::{AccessChange, ApplyReply, ApplyRequest, Place, ResourceFile};
 
@@ -144,7 +144,7 @@ fn changes(reply: &ApplyReply) -> Html {
         "{}{}{}",
         warnings,
         changes.collect::<Html>(),
-        told_table("Who gains and who loses access", &columns, &rows, &none)
+        table_with_caption("Who gains and who loses access", &columns, &rows, &none)
     )
 }
 

@@ -5,7 +5,7 @@ use super::{PageContent, Visit, resource};
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{badge, choice, code, facts, input, link, notice, section, still, told_table},
+    parts::{badge, choice, code, facts, input, link, notice, section, still, table_with_caption},
 };
 use proto::admin::{ExplainReply, ExplainRequest, LimitUse};
 
@@ -76,14 +76,14 @@ async fn answer(visit: &Visit, url: &str) -> Result<Html, ApiFailure> {
     };
     let reply = read(visit.admin.resources(ReadAt::Here).explain(request)).await?;
     let next = match (reply.allowed, reply.stage.as_str()) {
-        (false, "authorize") => what_policies_miss(visit, &reply).await,
+        (false, "authorize") => denied_caller_roles(visit, &reply).await,
         _ => Html::default(),
     };
     Ok(explained(&format!("{method} {url}"), &reply, &next))
 }
 
 /// Shows the caller's roles, which policies match on, when policies deny the request.
-async fn what_policies_miss(visit: &Visit, reply: &ExplainReply) -> Html {
+async fn denied_caller_roles(visit: &Visit, reply: &ExplainReply) -> Html {
     let caller = match resource::get(visit, ReadAt::Here, "consumer", &reply.consumer).await {
         Ok(info) => match resource::field(&info, "roles").as_str() {
             "" => format!("{} has no roles.", reply.consumer),
@@ -114,7 +114,7 @@ fn explained(request: &str, reply: &ExplainReply, next: &Html) -> Html {
         ("Upstream", named("/upstreams", &reply.upstream)),
     ]);
     let rows: Vec<Vec<Html>> = reply.limits.iter().map(limit).collect();
-    let limits = told_table(
+    let limits = table_with_caption(
         "Limits that count this request",
         &["Limit", "Rule", "Whom it counts", "Cost", "Mode"],
         &rows,

@@ -6,14 +6,14 @@ use crate::{
     api::{ApiFailure, ReadAt, read},
     graph::bar,
     html::{Html, html},
-    parts::{badge, code, facts, input, link, section, span, still, told_table},
+    parts::{badge, code, facts, input, link, section, span, still, table_with_caption},
 };
 use futures::future::join_all;
 use proto::admin::{LimitUsageReply, LimitUsageRequest};
 use serde_json::Value;
 
 /// Maximum limits shown for one caller.
-const OF_ONE_MAX: usize = 8;
+const LIMITS_PER_CALLER_MAX: usize = 8;
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let name = visit.fields.get("name");
@@ -71,7 +71,7 @@ async fn usage(visit: &Visit, name: &str, subject: &str) -> Result<LimitUsageRep
 /// Renders what one caller has left of each limit that counts by `by` alone. Empty if there is no such limit.
 pub(super) async fn left_for(visit: &Visit, by: &str, subject: &str) -> Html {
     let Ok(limits) = resource::all(visit, "limit").await else { return Html::default() };
-    let counting = limits.iter().filter(|limit| per(&limit.json) == [by]).take(OF_ONE_MAX);
+    let counting = limits.iter().filter(|limit| per(&limit.json) == [by]).take(LIMITS_PER_CALLER_MAX);
     let asked = counting.map(|limit| async move {
         let left = usage(visit, &limit.name, subject).await;
         let left = left.map_or_else(|trouble| trouble.to_html(), |reply| left_of(&reply));
@@ -117,7 +117,7 @@ async fn left(visit: &Visit, reply: &LimitUsageReply) -> Html {
         "{}{}{}",
         left_of(reply),
         facts(&[("Whom", code(&reply.subject)), ("Mode", mode), ("New window", window)]),
-        told_table("Who holds it", &["Node", "Holds", "Reserved by calls", "Owed"], &rows, &none)
+        table_with_caption("Who holds it", &["Node", "Holds", "Reserved by calls", "Owed"], &rows, &none)
     )
 }
 

@@ -5,7 +5,7 @@ use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
     outlook::{LAG_USUAL, WriteOutlook},
-    parts::{ago, badge, count, link, notice, section, span, still, told_table},
+    parts::{ago, badge, count, link, notice, section, span, still, table_with_caption},
     recent::Dated,
 };
 use proto::admin::{ListSuspensionsRequest, NodeStatus, StatusReply};
@@ -130,7 +130,7 @@ fn nodes(visit: &Visit, status: Option<&Dated<StatusReply>>, outlook: &WriteOutl
     } else {
         upgrade_waits_for(&answer.nodes)
     };
-    html!("{}{}", told_table(&caption, columns, &rows, &Html::default()), upgrade)
+    html!("{}{}", table_with_caption(&caption, columns, &rows, &Html::default()), upgrade)
 }
 
 /// Names the nodes that run an older release than the others. New features are unavailable until these are upgraded.

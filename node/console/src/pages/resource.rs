@@ -5,7 +5,7 @@ use super::Visit;
 use crate::{
     api::{ApiFailure, ReadAt, read},
     html::{Html, html},
-    parts::{badge, button, empty, input, link, section, still, told_table, url},
+    parts::{badge, button, empty, input, link, section, still, table_with_caption, url},
 };
 use proto::admin::{GetResourceRequest, ListResourcesRequest, ResourceInfo};
 use serde_json::{Value, json};
@@ -146,7 +146,7 @@ pub(super) async fn list(visit: &Visit, kind: &'static str) -> Result<Html, ApiF
     Ok(html!(
         "{}{}",
         search_form,
-        section("list", view.title, &html!("{}{}", told_table(&shown, &columns, &rows, &none), add))
+        section("list", view.title, &html!("{}{}", table_with_caption(&shown, &columns, &rows, &none), add))
     ))
 }
 

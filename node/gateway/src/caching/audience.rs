@@ -9,7 +9,7 @@ use resources::compile::{CompiledRoute, CompiledUpstream};
 use std::sync::Arc;
 
 /// Headers that tell the upstream the URL that the client used. A response can contain it, in a link or a redirect.
-static ASKED_AT: [HeaderName; 5] = [
+static CLIENT_URL_HEADERS: [HeaderName; 5] = [
     header::HOST,
     HeaderName::from_static("x-forwarded-host"),
     HeaderName::from_static("x-forwarded-port"),
@@ -19,7 +19,7 @@ static ASKED_AT: [HeaderName; 5] = [
 
 /// Substrings of header names that suggest a caller's identity. Upstreams that were never behind a cache do not list
 /// such headers in `Vary`.
-const OF_CALLERS: [&str; 13] = [
+const IDENTITY_NAME_PARTS: [&str; 13] = [
     "account",
     "auth",
     "cookie",
@@ -49,14 +49,14 @@ pub(super) fn keys(
     let mut parts: Vec<&[u8]> = vec![route.name.as_str().as_bytes(), upstream.name.as_str().as_bytes()];
     parts.extend(revisions.iter().map(<[u8; 8]>::as_slice));
     parts.push(if is_masked { b"masked" } else { b"" });
-    let counts = ASKED_AT.each_ref().map(|name| headers.get_all(name).iter().count().to_le_bytes());
-    for (name, count) in ASKED_AT.iter().zip(&counts) {
+    let counts = CLIENT_URL_HEADERS.each_ref().map(|name| headers.get_all(name).iter().count().to_le_bytes());
+    for (name, count) in CLIENT_URL_HEADERS.iter().zip(&counts) {
         parts.push(count);
         parts.extend(headers.get_all(name).iter().map(|value| value.as_bytes()));
     }
     parts.push(b"caller");
     let shared = keys.key(target, parts.iter().copied());
-    if route.shares_answers() {
+    if route.shares_responses() {
         return (shared, shared);
     }
     match caller {
@@ -80,6 +80,6 @@ pub(super) fn credentials(route: &CompiledRoute) -> Arc<[HeaderName]> {
 fn is_of_caller(name: &HeaderName, route: &CompiledRoute) -> bool {
     let text = name.as_str();
     let is_plain = *name == header::USER_AGENT || text.starts_with("sec-");
-    let is_named = OF_CALLERS.iter().any(|part| text.contains(part)) && !is_plain;
+    let is_named = IDENTITY_NAME_PARTS.iter().any(|part| text.contains(part)) && !is_plain;
     is_named || route.key_headers.iter().any(|header| header.name == *name)
 }

@@ -20,8 +20,8 @@ pub(super) struct TargetLoad {
     /// The average time to the response head; 0 if unknown.
     pub(super) latency_us: u64,
     pub(super) weight: u32,
-    /// See [`super::health::UpstreamTargets::spared_tenths`].
-    pub(super) spared_tenths: u64,
+    /// See [`super::health::UpstreamTargets::slow_start_tenths`].
+    pub(super) slow_start_tenths: u64,
 }
 
 impl TargetLoad {
@@ -34,7 +34,7 @@ impl TargetLoad {
             }
             Balance::RoundRobin | Balance::Hash(_) => COST,
         };
-        base.saturating_mul(10) / (10 - self.spared_tenths.min(9)) / u64::from(self.weight.max(1))
+        base.saturating_mul(10) / (10 - self.slow_start_tenths.min(9)) / u64::from(self.weight.max(1))
     }
 }
 
@@ -80,7 +80,7 @@ mod tests {
             let next = (0..targets.len()).min_by_key(|index| turns[*index]).unwrap();
             let (weight, latency_us) = targets[next];
             ends[next].retain(|end| *end > now);
-            let load = TargetLoad { busy: ends[next].len(), latency_us, weight, spared_tenths: 0 };
+            let load = TargetLoad { busy: ends[next].len(), latency_us, weight, slow_start_tenths: 0 };
             turns[next] += load.cost(balance);
             ends[next].push(now + usize::try_from(latency_us / 100).unwrap());
             counts[next] += 1;

@@ -14,7 +14,7 @@ use std::{
 
 /// The buffered start of a body.
 #[derive(Default)]
-pub(super) struct BegunBody {
+pub(super) struct BufferedBodyPrefix {
     frames: VecDeque<Frame<Bytes>>,
     bytes: usize,
     has_ended: bool,
@@ -24,7 +24,7 @@ pub(super) struct BegunBody {
 
 /// The buffered start of a body, followed by the rest.
 pub(crate) struct ContinuedBody {
-    begun: BegunBody,
+    begun: BufferedBodyPrefix,
     incoming: UpstreamBody,
 }
 
@@ -33,14 +33,15 @@ impl UpstreamResponse {
     ///
     /// # Errors
     /// A one-word reason if the body cannot be read.
-    pub(crate) async fn read_begin(
+    pub(crate) async fn read_body_prefix(
         &mut self,
         bytes_max: usize,
         held: HeldBytes,
     ) -> Result<(Bytes, bool), &'static str> {
         let Self { response, begun, .. } = self;
         // Two checks may read the body in turn; they share one buffer.
-        let begun = begun.get_or_insert_with(|| Box::new(BegunBody { held: Some(held), ..BegunBody::default() }));
+        let begun = begun
+            .get_or_insert_with(|| Box::new(BufferedBodyPrefix { held: Some(held), ..BufferedBodyPrefix::default() }));
         let incoming = response.body_mut();
         std::future::poll_fn(|cx| {
             while !begun.has_ended && begun.bytes < bytes_max {
@@ -89,11 +90,11 @@ impl UpstreamResponse {
         for name in [header::CONTENT_ENCODING, header::CONTENT_LENGTH, header::CONTENT_TYPE, header::TRAILER] {
             headers.remove(name);
         }
-        self.begun = Some(Box::new(BegunBody { has_ended: true, ..BegunBody::default() }));
+        self.begun = Some(Box::new(BufferedBodyPrefix { has_ended: true, ..BufferedBodyPrefix::default() }));
     }
 }
 
-impl BegunBody {
+impl BufferedBodyPrefix {
     pub(super) fn followed_by(self, incoming: UpstreamBody) -> ContinuedBody {
         ContinuedBody { begun: self, incoming }
     }

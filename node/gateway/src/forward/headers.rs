@@ -12,7 +12,7 @@ mod trailers;
 
 pub(crate) use origin::{client_address, kept_request_id};
 pub(crate) use own::OwnFields;
-pub(crate) use to_client::{add_ours, clean_answer, may_pass, pass_fields, warn_of_end};
+pub(crate) use to_client::{add_key_expiry_header, add_ours, clean_answer, may_pass, pass_fields};
 pub(crate) use to_upstream::{ForwardedRequest, count_hop, for_upstream, frame_body};
 pub(crate) use trace::{SpanPlace, Trace, hex_id, trace};
 pub(crate) use trailers::clean_trailers;
@@ -49,7 +49,7 @@ fn unique(value: HeaderValue) -> HeaderValue {
 type Names = SmallVec<[HeaderName; 8]>;
 
 /// Whether a header is hop-by-hop. The name may be in any case.
-fn is_of_connection(name: &[u8]) -> bool {
+fn is_hop_by_hop(name: &[u8]) -> bool {
     is_named(name, b"connection")
         || is_named(name, b"keep-alive")
         || is_named(name, b"proxy-connection")
@@ -66,7 +66,7 @@ fn named_by_connection(headers: &HeaderMap) -> Names {
     let mut names = Names::new();
     for value in headers.get_all(header::CONNECTION) {
         for option in value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
-            if !is_of_connection(option)
+            if !is_hop_by_hop(option)
                 && let Ok(name) = HeaderName::from_bytes(option)
                 && !is_kept(&name)
             {

@@ -247,7 +247,7 @@ impl UpstreamTargets {
     }
 
     /// Slow start: the tenths of its share that a target does not get yet. Nine right after recovery, falling to zero.
-    pub(super) fn spared_tenths(&self, target: usize, now_us: u64) -> u64 {
+    pub(super) fn slow_start_tenths(&self, target: usize, now_us: u64) -> u64 {
         let since = self.targets.get(target).map_or(0, |health| health.back_since_us.load(Relaxed));
         let left = since.saturating_add(SLOW_START_US).saturating_sub(now_us).min(SLOW_START_US);
         if since == 0 { 0 } else { left * 9 / SLOW_START_US }

@@ -273,7 +273,7 @@ impl UpstreamPool {
             busy: target.busy(),
             latency_us: target.latency_us,
             weight: self.upstream().targets.get(index).map_or(1, |target| target.weight),
-            spared_tenths: self.targets.spared_tenths(index, now_us),
+            slow_start_tenths: self.targets.slow_start_tenths(index, now_us),
         }
     }
 

@@ -30,7 +30,7 @@ use std::{
     time::Duration,
 };
 use tokio::{sync::oneshot, time::timeout};
-use waiting::{EnqueueResult, WaitingRoom};
+use waiting::{EnqueueResult, ThrottleQueue};
 
 /// Bounds of the queue timeout, which is the upstream's unloaded latency. With a fixed limit that latency is unknown,
 /// and the connect timeout is used instead.
@@ -55,7 +55,7 @@ struct ThrottleState {
     /// `None` if the limit is fixed.
     adaptive: Option<AdaptiveLimit>,
     fixed: usize,
-    room: WaitingRoom,
+    room: ThrottleQueue,
     /// The queued requests, by ticket.
     waiting: HashMap<u64, ThrottleWaiter>,
 }
@@ -79,7 +79,7 @@ pub struct UpstreamLoad {
 }
 
 /// A slot under an upstream's concurrency limit. Dropping it frees the slot.
-pub(crate) struct UpstreamPlace {
+pub(crate) struct ThrottlePermit {
     throttle: Arc<Throttle>,
     caller: u64,
     sent_us: u64,
@@ -104,7 +104,7 @@ impl Throttle {
             |(priority, _)| counter!("quorate_upstream_shed_total", "upstream" => name.clone(), "priority" => priority),
         );
         let limit = gauge!("quorate_upstream_requests_max", "upstream" => name);
-        let (room, waiting) = (WaitingRoom::default(), HashMap::new());
+        let (room, waiting) = (ThrottleQueue::default(), HashMap::new());
         let state = ThrottleState { adaptive, fixed, room, waiting };
         limit.set(u32::try_from(state.limit()).unwrap_or(u32::MAX));
         let (patience, refused) = (upstream.connect_timeout, AtomicU64::new(0));
@@ -139,7 +139,7 @@ impl Throttle {
         self: &Arc<Self>,
         (priority, caller): (Priority, u64),
         shared: &Shared,
-    ) -> Result<UpstreamPlace, Rejection> {
+    ) -> Result<ThrottlePermit, Rejection> {
         let (waiting, patience) = {
             let mut state = self.state.lock();
             let limit = state.limit();
@@ -170,11 +170,11 @@ impl Throttle {
             // The slot passes to the returned guard.
             turn.ticket = 0;
         }
-        Ok(UpstreamPlace { throttle: Arc::clone(self), caller, sent_us: shared.clock.boot_us() })
+        Ok(ThrottlePermit { throttle: Arc::clone(self), caller, sent_us: shared.clock.boot_us() })
     }
 
     /// Takes a slot for a background request, if one is free.
-    pub(super) fn enter_if_free(self: &Arc<Self>, shared: &Shared) -> Option<UpstreamPlace> {
+    pub(super) fn enter_if_free(self: &Arc<Self>, shared: &Shared) -> Option<ThrottlePermit> {
         let caller = 0;
         let mut state = self.state.lock();
         let limit = state.limit();
@@ -183,7 +183,7 @@ impl Throttle {
         }
         state.room.enter(limit, Priority::Low, caller);
         drop(state);
-        Some(UpstreamPlace { throttle: Arc::clone(self), caller, sent_us: shared.clock.boot_us() })
+        Some(ThrottlePermit { throttle: Arc::clone(self), caller, sent_us: shared.clock.boot_us() })
     }
 
     fn refuse(&self, priority: Priority) -> Rejection {
@@ -265,7 +265,7 @@ impl Drop for ThrottleTicket<'_> {
     }
 }
 
-impl UpstreamPlace {
+impl ThrottlePermit {
     /// Records that the response has begun or timed out. The latency shows how busy the upstream is.
     pub(super) fn answered(self, shared: &Shared) {
         let now_us = shared.clock.boot_us();
@@ -279,7 +279,7 @@ impl UpstreamPlace {
     }
 }
 
-impl Drop for UpstreamPlace {
+impl Drop for ThrottlePermit {
     fn drop(&mut self) {
         self.throttle.leave(self.caller);
     }

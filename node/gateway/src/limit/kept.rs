@@ -212,7 +212,7 @@ impl RouteLimits {
         let (locals, shared) = (0..enforced.len())
             .partition(|place| enforced.get(*place).is_some_and(|limit| limit.node.locals.is_some()));
         let fields = RateLimitFields::of(enforced.iter().map(|limit| &*limit.node.compiled));
-        let told = RouteCosts::of(route.told_costs(), enforced.iter().map(|limit| &limit.node.compiled.name));
+        let told = RouteCosts::of(route.metered_costs(), enforced.iter().map(|limit| &limit.node.compiled.name));
         let (cost, wait, of_messages) = (route.cost, route.allowance_wait, route.limits_messages());
         Self { enforced, locals, shared, shadow, fields, cost, told, wait, of_messages }
     }

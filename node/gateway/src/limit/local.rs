@@ -56,7 +56,7 @@ impl LocalBucket {
     /// # Errors
     /// The microseconds until enough tokens may be available. Nothing was reserved.
     pub(crate) fn reserve(&mut self, rule: Rule, cost: u64, now: Now) -> Result<(), u64> {
-        self.bring_up_to(rule, now);
+        self.apply_rule(rule, now);
         match &mut self.level {
             BucketLevel::Rate { rate, available, .. } => {
                 let price = parts(cost, *rate);
@@ -174,7 +174,7 @@ impl LocalBucket {
 
     /// Advances the bucket under its old rule, then switches to `rule` and carries the level over. This never grants
     /// more than the larger of the two rules would have.
-    fn bring_up_to(&mut self, rule: Rule, now: Now) {
+    fn apply_rule(&mut self, rule: Rule, now: Now) {
         self.advance(now);
         match (&mut self.level, rule) {
             (BucketLevel::Rate { rate, available, .. }, Rule::Rate(new)) => {

@@ -52,18 +52,18 @@ impl LocalBuckets {
         }
     }
 
-    /// Spends tokens if `for_good` is set, otherwise reserves them until [`Self::settle`].
+    /// Spends tokens if `without_retry` is set, otherwise reserves them until [`Self::settle`].
     pub(crate) fn reserve(
         &self,
         rule: Rule,
         subject: &[u8],
         cost: u64,
         now: Now,
-        for_good: bool,
+        without_retry: bool,
     ) -> Result<Reserved, UsedUp> {
         let take = |bucket: &mut LocalBucket, is_overflow| {
             let reserved = bucket.reserve(rule, cost, now);
-            if reserved.is_ok() && for_good {
+            if reserved.is_ok() && without_retry {
                 bucket.settle(cost, cost, now);
             }
             let left = bucket.left(now);

@@ -58,7 +58,7 @@ impl HeldCost {
 }
 
 /// The result of an attempt to reserve.
-pub(super) enum CallAttempt {
+pub(super) enum ReserveAttempt {
     Decided(Result<(), Rejection>),
     /// The node holds no allowance for at least one of these cluster limits.
     Waits(SlotCharges),
@@ -73,16 +73,16 @@ pub(super) fn reserve(
     worker: &Worker,
     limits: &RouteLimits,
     traits: &SubjectInputs<'_>,
-) -> CallAttempt {
-    if reserve_alone(context, worker, limits, traits).is_some() {
-        return CallAttempt::Decided(Ok(()));
+) -> ReserveAttempt {
+    if reserve_single(context, worker, limits, traits).is_some() {
+        return ReserveAttempt::Decided(Ok(()));
     }
     reserve_each(context, worker, limits, traits)
 }
 
 /// The fast path for nearly all calls: the route has a single cluster limit, whose slot is cached and has enough
 /// tokens. Returns `None`, with nothing reserved, if the general path is needed.
-fn reserve_alone(
+fn reserve_single(
     context: &mut RequestContext,
     worker: &Worker,
     limits: &RouteLimits,
@@ -116,13 +116,14 @@ fn reserve_each(
     worker: &Worker,
     limits: &RouteLimits,
     traits: &SubjectInputs<'_>,
-) -> CallAttempt {
-    let Some(call) = context.call.as_mut() else { return CallAttempt::Decided(Ok(())) };
+) -> ReserveAttempt {
+    let Some(call) = context.call.as_mut() else { return ReserveAttempt::Decided(Ok(())) };
     let limited = &mut context.limited;
     let mut attempt = attempt(worker, limits, traits);
     let cost_at = |call: &MeteredCall, place: usize| call.reserved(place).unwrap_or(limits.cost);
     limited.statuses.resize(limits.enforced.len(), RateLimitStatus::default());
-    let mut refused = |spent, limited: &mut LimitState| CallAttempt::Decided(Err(refuse(&mut attempt, spent, limited)));
+    let mut refused =
+        |spent, limited: &mut LimitState| ReserveAttempt::Decided(Err(refuse(&mut attempt, spent, limited)));
 
     for (place, limit) in limits.enforced.iter().enumerate() {
         let cost = cost_at(call, place);
@@ -169,10 +170,10 @@ fn reserve_each(
     let now_us = worker.shared.clock.boot_us();
     let reserved = if parts.is_empty() { Ok(Reservations::new()) } else { allowances::reserve(&parts, now_us) };
     if matches!(reserved, Err(TokenResult::Dry)) {
-        return CallAttempt::Waits(parts);
+        return ReserveAttempt::Waits(parts);
     }
     context.limited.admitted_us = if parts.is_empty() || reserved.is_err() { 0 } else { now_us };
-    CallAttempt::Decided(decide(context, worker, limits, traits, &parts, (reserved, now_us)))
+    ReserveAttempt::Decided(decide(context, worker, limits, traits, &parts, (reserved, now_us)))
 }
 
 /// Waits for the tokens of a call. `guard` cancels the wait if the credential becomes invalid.
@@ -234,7 +235,7 @@ fn give_back(held: &mut HeldCosts, worker: &Worker) {
 
 /// The rejection of a call that reserves more than a limit's full capacity.
 pub(super) fn unfit(limits: &RouteLimits, place: usize, cost: u64) -> Rejection {
-    let rejection = Rejection::new(ProblemType::RateLimited, "over-the-limit").for_good();
+    let rejection = Rejection::new(ProblemType::RateLimited, "over-the-limit").without_retry();
     let Some(limit) = limits.enforced.get(place).map(|limit| &limit.node.compiled) else { return rejection };
     let (name, most) = (&limit.name, limit.rule.burst());
     let what = if matches!(limit.rule, Rule::Rate(_)) { "at once" } else { "in a window" };

@@ -196,7 +196,7 @@ impl Connection {
     }
 
     /// Records that the client speaks HTTP/1.0, where closing the connection can mark the end of a response.
-    pub(crate) fn speaks_http_1_0(&self) {
+    pub(crate) fn mark_http_1_0(&self) {
         self.is_http_1_0.store(true, Relaxed);
     }
 
@@ -206,13 +206,13 @@ impl Connection {
     }
 
     /// Whether a normal close would make a truncated response look complete.
-    pub(super) fn ends_in_an_answer(&self) -> bool {
+    pub(super) fn close_would_hide_truncation(&self) -> bool {
         self.is_http_1_0.load(Relaxed) && self.is_cut_short.load(Relaxed)
     }
 
     /// Registers the task that drives the connection.
-    pub(super) fn is_driven_by(&self, waker: &Waker) {
-        self.state.is_driven_by(waker);
+    pub(super) fn register_waker(&self, waker: &Waker) {
+        self.state.register_waker(waker);
     }
 
     /// Whether the connection must close, even with requests in flight.

@@ -37,7 +37,7 @@ where
             let served = pin!(answer_all(&mut client));
             attend(connection, Protocol::Http1, served, |_| connection.leave()).await;
         }
-        if connection.ends_in_an_answer() {
+        if connection.close_would_hide_truncation() {
             client.wire.abort_on_close();
         }
     }
@@ -63,7 +63,7 @@ async fn answer_all<S: AsyncRead + AsyncWrite + Unpin + Send>(client: &mut Http1
         }
     }
     // Boxed so that the connection's future needs no space for closing until then.
-    Box::pin(client.say_goodbye()).await;
+    Box::pin(client.close_gracefully()).await;
 }
 
 #[cfg(test)]

@@ -23,7 +23,7 @@ use tokio::{
 };
 
 /// Timeout for gracefully closing an idle connection.
-pub(super) const GOODBYE_TIMEOUT: Duration = Duration::from_secs(1);
+pub(super) const GRACEFUL_CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// Serves a connection to its end. `prefix` has already been read. Boxed, so that the future that sets up a connection
 /// needs no space for serving it.
@@ -76,7 +76,7 @@ pub(super) async fn attend<F: Future>(
     std::future::poll_fn(|cx: &mut Context<'_>| {
         if !is_known {
             is_known = true;
-            connection.is_driven_by(cx.waker());
+            connection.register_waker(cx.waker());
         }
         loop {
             if connection.is_ended() {
@@ -84,7 +84,7 @@ pub(super) async fn attend<F: Future>(
                 match evicted_until {
                     // Send GOAWAY, because a request may be in transit: the client learns whether it was accepted.
                     None if may_say_goodbye => {
-                        let until = Instant::now() + GOODBYE_TIMEOUT;
+                        let until = Instant::now() + GRACEFUL_CLOSE_TIMEOUT;
                         evicted_until = Some(until);
                         timer.as_mut().reset(until);
                         if !is_shut_down {

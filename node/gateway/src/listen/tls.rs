@@ -103,7 +103,7 @@ impl WorkerTls {
         let chain = self.clients.as_ref().and_then(|_| session.peer_certificates()).unwrap_or_default();
         let Some(own) = chain.first() else { return Ok(None) };
         let mut identity = ClientCertificate::read(own).map_err(|error| unusable(&error))?;
-        if self.constrained.stand_above(chain) {
+        if self.constrained.may_be_in_chain(chain) {
             identity.forget_common_name();
         }
         if identity.not_after < now {

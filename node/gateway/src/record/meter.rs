@@ -160,7 +160,7 @@ pub(crate) struct StageMeters {
 }
 
 /// Creates at zero the counters that alerts and dashboards query, with their most common labels.
-fn count_from_zero() {
+fn register_zero_counters() {
     for (problem, reason) in [
         ("unauthenticated", "no-credential"),
         ("unauthenticated", "unknown-key"),
@@ -191,7 +191,7 @@ fn count_from_zero() {
 
 impl StageMeters {
     pub(crate) fn new(worker: usize) -> Self {
-        count_from_zero();
+        register_zero_counters();
         let stage = |stage: &'static str| histogram!("quorate_stage_duration_seconds", "stage" => stage, "worker" => worker.to_string());
         let bytes = |direction: &'static str| counter!("quorate_body_bytes_total", "direction" => direction);
         Self {

@@ -2,7 +2,7 @@
 //! converts that into the equivalent HTTP/1.1 request, which passes the usual stages, and checks the upstream's
 //! response against a key of its own.
 
-use super::{GOODBYE_TIMEOUT, NegotiatedUpgrade, Tunnel, write_upgrade};
+use super::{GRACEFUL_CLOSE_TIMEOUT, NegotiatedUpgrade, Tunnel, write_upgrade};
 use crate::{context::RequestContext, random::Random};
 use access::problem::{ProblemType, Rejection};
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
@@ -68,7 +68,7 @@ impl StreamUpgrade {
             })
             .await;
             drop(tunnel);
-            let _ = timeout(GOODBYE_TIMEOUT, client.shutdown()).await;
+            let _ = timeout(GRACEFUL_CLOSE_TIMEOUT, client.shutdown()).await;
         });
     }
 }

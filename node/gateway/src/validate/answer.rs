@@ -12,7 +12,7 @@ use std::sync::{Arc, atomic::Ordering};
 use validation::{BodyRule, BodySchema, InvalidBody};
 
 /// Minimum interval between log messages about invalid responses. The metrics count all of them.
-const TOLD_INTERVAL_US: u64 = 1_000_000;
+const LOG_INTERVAL_US: u64 = 1_000_000;
 
 /// What the API description requires of a response, given its head.
 enum ExpectedResponse {
@@ -25,7 +25,7 @@ enum ExpectedResponse {
 }
 
 /// Identifies a response in the log and the metrics.
-struct AnswerPlace {
+struct ResponseLabels {
     shared: Arc<Shared>,
     route: String,
     method: Method,
@@ -37,7 +37,7 @@ struct AnswerPlace {
 
 /// Validates a response as it streams through.
 pub(crate) struct AnswerCheck {
-    place: AnswerPlace,
+    place: ResponseLabels,
     schema: Arc<BodySchema>,
     body: Vec<u8>,
     held: HeldBytes,
@@ -96,7 +96,7 @@ pub(crate) async fn check_answer(
     let held = HeldBytes::new(&place.shared.held_bodies, context.counted_client());
     // Read one extra byte to detect a body over the limit.
     let bytes_max = usize::try_from(validation.bytes_max).unwrap_or(usize::MAX).saturating_add(1);
-    let (body, is_whole) = answer.read_begin(bytes_max, held).await?;
+    let (body, is_whole) = answer.read_body_prefix(bytes_max, held).await?;
     if !is_whole {
         place.tell("too-long-to-check", None);
         return Err("answer-too-long-to-check");
@@ -118,11 +118,11 @@ fn expected<B: Body>(
     route: &CompiledRoute,
     validation: &RouteValidation,
     answer: &Response<B>,
-) -> Option<(AnswerPlace, ExpectedResponse)> {
+) -> Option<(ResponseLabels, ExpectedResponse)> {
     let (Some(answers), RequestRules::Api(api)) = (&validation.answers, &validation.schema.rules) else { return None };
     let described = api.find(validation.base_path.as_deref(), context.method.as_str(), context.path()).ok()?;
     let status = answer.status();
-    let place = AnswerPlace {
+    let place = ResponseLabels {
         shared: Arc::clone(&context.connection.worker.shared),
         route: route.name.to_string(),
         method: context.method.clone(),
@@ -202,16 +202,17 @@ impl AnswerCheck {
     }
 }
 
-impl AnswerPlace {
+impl ResponseLabels {
     /// Counts an invalid response, and logs it unless another was logged within the last second.
     fn tell(&self, reason: &'static str, invalid: Option<&InvalidBody>) {
         let Self { shared, route, method, path, status, mode } = self;
         counter!("quorate_invalid_responses_total", "route" => route.clone(), "mode" => *mode, "reason" => reason)
             .increment(1);
         let now_us = shared.clock.boot_us();
-        let told_us = shared.answers_told_us.load(Ordering::Relaxed);
-        let is_due = told_us == 0 || now_us.saturating_sub(told_us) >= TOLD_INTERVAL_US;
-        let swapped = shared.answers_told_us.compare_exchange(told_us, now_us, Ordering::Relaxed, Ordering::Relaxed);
+        let told_us = shared.invalid_response_logged_us.load(Ordering::Relaxed);
+        let is_due = told_us == 0 || now_us.saturating_sub(told_us) >= LOG_INTERVAL_US;
+        let swapped =
+            shared.invalid_response_logged_us.compare_exchange(told_us, now_us, Ordering::Relaxed, Ordering::Relaxed);
         if !is_due || swapped.is_err() {
             return;
         }

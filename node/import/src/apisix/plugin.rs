@@ -58,12 +58,12 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, name: &str, config: Looku
             route.guard.methods.push("api_key".to_owned());
             route.guard.key_headers.push(config.get("header").text().unwrap_or_else(|| "apikey".to_owned()));
             let text = "keys in the query are not taken: clients send them in the header";
-            plugin.say_once(draft, route, RemarkKind::Changed, text);
+            plugin.remark_once(draft, route, RemarkKind::Changed, text);
         }
         "openid-connect" => {
             let issuer = config.get("discovery").text();
             let audiences = config.either(&["audience", "client_id"]).texts();
-            plugin.take_tokens(draft, route, issuer, &audiences);
+            plugin.accept_issuer_tokens(draft, route, issuer, &audiences);
         }
         "jwt-auth" => {
             route.guard.methods.push("token".to_owned());
@@ -90,7 +90,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, name: &str, config: Looku
 
 fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
-    let mut say = |kind, text: &str| plugin.say_once(draft, route, kind, text);
+    let mut say = |kind, text: &str| plugin.remark_once(draft, route, kind, text);
     match plugin.name.as_str() {
         "limit-count" | "limit-req" => limit(draft, plugin, route),
         "consumer-restriction" => restrict(draft, plugin, route),
@@ -108,7 +108,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
             }
             if config.get("body").is_there() || config.get("status_code").is_there() {
                 let text = "bodies and status codes of answers are not rewritten: masks hide what callers may not see";
-                plugin.say_once(draft, route, RemarkKind::Missing, text);
+                plugin.remark_once(draft, route, RemarkKind::Missing, text);
             }
         }
         "client-control" => {
@@ -165,7 +165,7 @@ fn cors(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         notes.push("allow_origins_by_regex: origins are written out, or as https://*.example.com".to_owned());
     }
     for note in notes {
-        plugin.say_once(draft, route, RemarkKind::Missing, &note);
+        plugin.remark_once(draft, route, RemarkKind::Missing, &note);
     }
 }
 
@@ -184,7 +184,7 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
             None => {
                 let text =
                     "limits count by key, consumer, address, header or for a route as a whole: this one is left out";
-                plugin.say_once(draft, route, RemarkKind::Missing, text);
+                plugin.remark_once(draft, route, RemarkKind::Missing, text);
                 return;
             }
         },
@@ -204,7 +204,7 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         (rule, true)
     };
     let Some(rule) = rule else {
-        plugin.say_once(draft, route, RemarkKind::Missing, "limits are whole numbers above 0: this one is left out");
+        plugin.remark_once(draft, route, RemarkKind::Missing, "limits are whole numbers above 0: this one is left out");
         return;
     };
     let wanted = config.get("group").text().unwrap_or_else(|| plugin.owner.clone());
@@ -240,7 +240,7 @@ fn rewrite(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
     if let Some(uri) = config.get("uri").text() {
         if uri.contains('$') {
-            plugin.say_once(
+            plugin.remark_once(
                 draft,
                 route,
                 RemarkKind::Missing,
@@ -257,7 +257,7 @@ fn rewrite(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
             let [expression, replacement] = pair else { continue };
             if !regex::rewrite(&mut route.paths, expression, replacement) {
                 let text = format!("regex_uri {expression}: parameters of a rewrite are whole segments");
-                plugin.say_once(draft, route, RemarkKind::Missing, &text);
+                plugin.remark_once(draft, route, RemarkKind::Missing, &text);
             }
         }
     }
@@ -290,7 +290,7 @@ fn set_headers(
                 edits.0.insert(name.to_owned(), Some(text));
             }
             Err(reason) => {
-                plugin.say_once(draft, route, RemarkKind::Missing, &format!("header {name}: {reason}"));
+                plugin.remark_once(draft, route, RemarkKind::Missing, &format!("header {name}: {reason}"));
             }
         }
     }

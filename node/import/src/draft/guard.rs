@@ -25,7 +25,7 @@ pub struct Guard {
 
 impl Guard {
     /// The reason why policies cannot express these rules, if any.
-    pub fn is_beyond_policies(&self) -> Option<&'static str> {
+    pub fn inexpressible_reason(&self) -> Option<&'static str> {
         let lists = [&self.allowed_networks, &self.denied_networks];
         if lists.iter().any(|list| !list.is_empty() && network::in_any(list).is_none()) {
             return Some("one of its addresses is no IP network");

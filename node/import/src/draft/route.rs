@@ -3,7 +3,7 @@
 
 use super::{Draft, DraftBody, DraftEntry, Guard, LostRoute, PathClaim, Section};
 use crate::{
-    answer::AnswerDraft,
+    answer::ResponseDraft,
     path::{self, PathRule},
     remark::{Remark, RemarkKind},
 };
@@ -31,7 +31,7 @@ pub struct RouteDraft {
     /// Weighted upstreams, used instead of `upstream`.
     pub split: BTreeMap<String, u64>,
     /// A response that is sent instead of calling an upstream.
-    pub answer: Option<AnswerDraft>,
+    pub answer: Option<ResponseDraft>,
     /// The field `cors`.
     pub cors: Option<Value>,
     /// The field `validate`.
@@ -70,7 +70,7 @@ impl HeaderEdits {
 impl Draft {
     /// Adds a route, or records why it is omitted.
     pub fn put_route(&mut self, mut route: RouteDraft) {
-        if let Some(reason) = route.guard.is_beyond_policies() {
+        if let Some(reason) = route.guard.inexpressible_reason() {
             route.guard.is_closed = true;
             self.say(&mut route, RemarkKind::Closed, reason);
         }
@@ -91,8 +91,8 @@ impl Draft {
         let mut parts: Vec<(Option<String>, Vec<String>)> = Vec::new();
         for rule in &route.paths {
             let rewrite = match &route.answer {
-                Some(AnswerDraft::Redirect { .. }) => Some(rule.target()),
-                Some(AnswerDraft::Fixed { .. }) => None,
+                Some(ResponseDraft::Redirect { .. }) => Some(rule.target()),
+                Some(ResponseDraft::Fixed { .. }) => None,
                 // A closed route forwards no requests, so its rewrites do not matter.
                 None => rule.rewrite.clone().filter(|_| !route.guard.is_closed),
             };

@@ -90,11 +90,11 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
                 max_age: config.get("max_age").number(),
             };
             for note in cors.apply(route) {
-                plugin.say_once(draft, route, RemarkKind::Missing, &note);
+                plugin.remark_once(draft, route, RemarkKind::Missing, &note);
             }
         }
         name => match HARMLESS.iter().find(|(harmless, ..)| *harmless == name) {
-            Some((_, kind, text)) => plugin.say_once(draft, route, *kind, text),
+            Some((_, kind, text)) => plugin.remark_once(draft, route, *kind, text),
             None => plugin.close(draft, route, "has no counterpart, and may have refused requests"),
         },
     }

@@ -2,7 +2,7 @@
 
 use super::{BlockScope, remark, syntax::Directive};
 use crate::{
-    answer::{self, AnswerDraft},
+    answer::{self, ResponseDraft},
     draft::{Draft, RouteDraft},
     path, regex,
     remark::RemarkKind,
@@ -39,7 +39,7 @@ pub fn apply(
     // `return`.
     let content_type = scope.nearest_one("default_type").map(|one| one.word(0).to_owned());
     let content_type = content_type.filter(|one| !["text/plain", "application/octet-stream"].contains(&one.as_str()));
-    let answer = AnswerDraft::fixed(status, content_type, text.to_owned());
+    let answer = ResponseDraft::fixed(status, content_type, text.to_owned());
     route.answer = Some(answer.ok_or("return: the status of an answer is from 200 to 599")?);
     Ok(())
 }

@@ -123,7 +123,7 @@ pub fn upstream(
     let name = draft.shared(Section::Upstreams, &address.server, Value::Object(fields), remarks);
     // nginx sets the read timeout per location, but an upstream here has one idle timeout, so keep the longest.
     if let Some(read) = time("proxy_read_timeout") {
-        draft.keep_idle(&name, read);
+        draft.raise_idle_timeout(&name, read);
     }
     name
 }

@@ -116,7 +116,13 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteD
             close(draft, route, line, format!("middleware {name}: {message}"));
         }
         "redirectScheme" => {
-            say(draft, route, RemarkKind::Missing, line, format!("middleware {name}: {}", answer::TO_ITSELF));
+            say(
+                draft,
+                route,
+                RemarkKind::Missing,
+                line,
+                format!("middleware {name}: {}", answer::HTTPS_REDIRECT_REMARK),
+            );
         }
         "redirectRegex" => {
             if let Err(reason) = redirect(draft, config, route) {

@@ -18,7 +18,7 @@ fn node(folder: &std::path::Path, id: NodeId, authority: &SigningAuthority) -> (
     let (key, request) = authority::request().unwrap();
     store.save_node(&key, &authority.sign_node(&request, CLUSTER, id, SystemClock.utc_ms()).unwrap().pem).unwrap();
     store.save_authorities(authority.certificates_pem()).unwrap();
-    (Trust::load(store).unwrap(), authority::public_half(&key).unwrap())
+    (Trust::load(store).unwrap(), authority::public_key_of_private(&key).unwrap())
 }
 
 #[tokio::test]

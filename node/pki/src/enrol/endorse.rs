@@ -27,7 +27,7 @@ pub fn start(registrar: Registrar) -> JoinHandle<()> {
         let mut retry = RETRY;
         loop {
             let view = Arc::clone(&views.borrow_and_update());
-            let pause = match registrar.be_endorsed(&view).await {
+            let pause = match registrar.request_endorsements(&view).await {
                 Ok(()) => {
                     retry = RETRY;
                     None
@@ -74,7 +74,7 @@ impl Registrar {
     }
 
     /// Asks the other eligible members to endorse this node, unless it has been endorsed since its record last changed.
-    async fn be_endorsed(&self, view: &View) -> Result<(), SignError> {
+    async fn request_endorsements(&self, view: &View) -> Result<(), SignError> {
         let Some(member) = view.registry.members.get(&self.node) else { return Ok(()) };
         let others = eligible(view, self.node);
         let is_endorsed = self.trust.certificate().borrow().endorsed_at >= member.revision;

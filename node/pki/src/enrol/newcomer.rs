@@ -198,7 +198,7 @@ fn request(
     let encoded = serde_json::to_vec(spec).map_err(|error| JoinError::Answer(error.to_string()))?;
     let statement = JoinStatement {
         authority: join.token.authority_bytes().to_vec().into(),
-        certificate_request_pem: authority::request_again(&begun.key_pem)?,
+        certificate_request_pem: authority::csr_for_key(&begun.key_pem)?,
         spec: encoded.into(),
         learner: join.learner,
         request_random: hex::decode(&begun.random).unwrap_or_default().into(),

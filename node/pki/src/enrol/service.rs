@@ -31,7 +31,7 @@ use tonic::{Code, Request, Response, Status};
 /// Maximum concurrent joins. Joins are manual, or come a handful at a time when a deployment starts.
 const JOINS_MAX: usize = 8;
 /// Timeout for a join that is forwarded to another member.
-const FORWARD_PATIENCE: Duration = Duration::from_secs(15);
+const FORWARD_TIMEOUT: Duration = Duration::from_secs(15);
 /// Metadata key that marks a join as forwarded, so that it is not forwarded again.
 const FORWARDED: &str = "quorate-forwarded";
 /// Maximum size of a join statement: a CSR plus the node's description of itself.
@@ -204,7 +204,7 @@ impl EnrolService {
             let mut request = Request::new(join.clone());
             request.metadata_mut().insert(FORWARDED, tonic::metadata::MetadataValue::from_static("1"));
             let mut client = EnrolClient::new(channel).max_decoding_message_size(MESSAGE_BYTES_MAX);
-            match tokio::time::timeout(FORWARD_PATIENCE, client.join(request)).await {
+            match tokio::time::timeout(FORWARD_TIMEOUT, client.join(request)).await {
                 Ok(Ok(reply)) => return Ok(reply.into_inner()),
                 Ok(Err(status)) if status.code() == Code::Unavailable => last = Problem::passed_on(&status),
                 Ok(Err(status)) => return Err(Problem::passed_on(&status)),

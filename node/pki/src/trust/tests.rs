@@ -223,14 +223,14 @@ async fn a_newcomer_believes_the_cluster_of_its_token_alone() {
     let node = trust(folder.path(), 1, &after, &[&before, &after]);
     for authority in [&before, &after] {
         let token = JoinToken::create(authority.sha256()).unwrap();
-        let (config, met_stranger) = pinned::client_config(token).unwrap();
+        let (config, saw_other_cluster) = pinned::client_config(token).unwrap();
         shake(Arc::new(config), &node, crate::ANY_NODE.to_owned()).await.unwrap();
-        assert!(!met_stranger.load(std::sync::atomic::Ordering::Relaxed));
+        assert!(!saw_other_cluster.load(std::sync::atomic::Ordering::Relaxed));
     }
     let token = JoinToken::create(other.sha256()).unwrap();
-    let (config, met_stranger) = pinned::client_config(token).unwrap();
+    let (config, saw_other_cluster) = pinned::client_config(token).unwrap();
     assert!(shake(Arc::new(config), &node, crate::ANY_NODE.to_owned()).await.is_err());
-    assert!(met_stranger.load(std::sync::atomic::Ordering::Relaxed));
+    assert!(saw_other_cluster.load(std::sync::atomic::Ordering::Relaxed));
 }
 
 #[test]

@@ -7,7 +7,7 @@ use units::Span;
 
 impl CompiledRoute {
     /// Whether the route declares that all callers get the same responses.
-    pub fn shares_answers(&self) -> bool {
+    pub fn shares_responses(&self) -> bool {
         self.source.1.cache.as_ref().is_some_and(|cache| cache.shared)
     }
 }

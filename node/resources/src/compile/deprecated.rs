@@ -9,9 +9,9 @@ const SUNSET: HeaderName = HeaderName::from_static("sunset");
 
 /// The headers added to the responses of a deprecated route.
 #[derive(Debug)]
-pub struct DeprecationFields(Vec<(HeaderName, HeaderValue)>);
+pub struct DeprecationHeaders(Vec<(HeaderName, HeaderValue)>);
 
-impl DeprecationFields {
+impl DeprecationHeaders {
     /// Builds the header values.
     #[must_use]
     pub fn new(deprecated: &Deprecated) -> Self {

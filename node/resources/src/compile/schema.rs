@@ -10,7 +10,7 @@ use std::{
     collections::HashMap,
     sync::{Arc, OnceLock},
 };
-use validation::{ApiAnswers, ApiRules, BodySchema};
+use validation::{ApiResponseRules, ApiRules, BodySchema};
 
 /// Default maximum size of a validated body. Larger bodies are mostly files, which no schema describes.
 pub const CHECKED_BYTES_DEFAULT: u64 = 1024 * 1024;
@@ -29,7 +29,7 @@ pub struct CompiledSchema {
     /// The rules for validating requests.
     pub rules: RequestRules,
     /// The rules for validating responses, compiled when a route first needs them.
-    answers: OnceLock<Result<Arc<ApiAnswers>, Arc<str>>>,
+    answers: OnceLock<Result<Arc<ApiResponseRules>, Arc<str>>>,
 }
 
 /// The rules for validating requests.
@@ -53,14 +53,14 @@ pub struct RouteValidation {
     /// Maximum bytes of a validated body.
     pub bytes_max: u64,
     /// The settings for validating responses, or `None` if they are not validated.
-    pub answers: Option<AnswerValidation>,
+    pub answers: Option<ResponseValidation>,
 }
 
 /// The response validation settings of a route.
 #[derive(Clone, Debug)]
-pub struct AnswerValidation {
+pub struct ResponseValidation {
     /// The API's description of its responses.
-    pub rules: Arc<ApiAnswers>,
+    pub rules: Arc<ApiResponseRules>,
     /// Whether invalid responses are reported and passed instead of rejected.
     pub reports: bool,
 }
@@ -109,11 +109,11 @@ pub(super) fn compile_all(
 impl CompiledSchema {
     /// The rules for validating responses, compiled on first use. `registry` must be the one that this schema was
     /// compiled from.
-    fn answers(&self, registry: &Registry) -> Result<Arc<ApiAnswers>, Arc<str>> {
+    fn answers(&self, registry: &Registry) -> Result<Arc<ApiResponseRules>, Arc<str>> {
         let compile = || {
             let document = registry.documents.get(&(self.kind, self.name.clone())).ok_or("it is gone")?;
             match resource_set::stored(self.kind, &self.name, document)? {
-                Resource::Api(api) => ApiAnswers::compile(&api).map(Arc::new).map_err(|error| error.to_string()),
+                Resource::Api(api) => ApiResponseRules::compile(&api).map(Arc::new).map_err(|error| error.to_string()),
                 _ => Err("it describes no answers".to_owned()),
             }
         };
@@ -138,7 +138,7 @@ pub(super) fn of_route(
     let (base_path, reports) = (base_path.clone(), *mode == ValidationMode::Report);
     let answers = match responses {
         Some(mode) => {
-            Some(AnswerValidation { rules: schema.answers(registry)?, reports: *mode == ValidationMode::Report })
+            Some(ResponseValidation { rules: schema.answers(registry)?, reports: *mode == ValidationMode::Report })
         }
         None => None,
     };

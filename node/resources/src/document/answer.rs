@@ -13,7 +13,7 @@ const HOST: &str = "{host}";
 
 /// A response that is the same for all requests of a route.
 #[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FixedAnswer {
+pub struct FixedResponse {
     /// Defaults to 200.
     pub status: StatusCode,
     /// Sorted by name.
@@ -22,7 +22,7 @@ pub struct FixedAnswer {
     pub body: String,
 }
 
-impl Serialize for FixedAnswer {
+impl Serialize for FixedResponse {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         let mut map = serializer.serialize_map(None)?;
         if self.status != StatusCode::OK {

@@ -169,6 +169,6 @@ impl Serialize for Prices<'_> {
 }
 
 /// Whether this quantity can be read from a request. Requests have no trailers and no events.
-pub(crate) const fn is_of_request(quantity: &Quantity) -> bool {
+pub(crate) const fn is_request_quantity(quantity: &Quantity) -> bool {
     !matches!(quantity, Quantity::Trailer(_) | Quantity::Events)
 }

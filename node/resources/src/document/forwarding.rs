@@ -1,6 +1,6 @@
 //! How a route forwards requests: which upstream they go to, and how they are modified.
 
-use super::{FixedAnswer, Per, Redirect, Route, TokenExchange};
+use super::{FixedResponse, Per, Redirect, Route, TokenExchange};
 use http::{HeaderName, HeaderValue};
 use machine::Name;
 use serde::{Serialize, Serializer, ser::SerializeMap};
@@ -17,7 +17,7 @@ pub enum Destination {
     /// To several upstreams, each with its weight.
     Split(BTreeMap<Name, u32>),
     /// No upstream: the gateway sends a fixed response.
-    Respond(FixedAnswer),
+    Respond(FixedResponse),
     /// No upstream: the gateway redirects the client.
     Redirect(Redirect),
     /// No upstream: the gateway exchanges the credential for a token.

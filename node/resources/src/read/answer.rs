@@ -2,7 +2,7 @@
 
 use super::{DocumentReader, Fields, Path};
 use crate::{
-    document::{FixedAnswer, Redirect, RedirectTarget, TokenExchange},
+    document::{FixedResponse, Redirect, RedirectTarget, TokenExchange},
     pattern::{HostPattern, PathPattern},
     tree::{Value, YamlNode},
 };
@@ -10,7 +10,7 @@ use http::StatusCode;
 use units::Span;
 
 /// Route fields that only apply if there is an upstream.
-const OF_UPSTREAMS: [&str; 10] = [
+const UPSTREAM_ONLY_FIELDS: [&str; 10] = [
     "mirror",
     "rewrite",
     "mask",
@@ -25,7 +25,7 @@ const OF_UPSTREAMS: [&str; 10] = [
 
 impl DocumentReader<'_> {
     /// `respond: { status: 200, headers: {...}, body: "..." }`
-    pub(super) fn fixed_answer(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<FixedAnswer> {
+    pub(super) fn fixed_answer(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<FixedResponse> {
         let fields = self.fields(node, path, &["status", "headers", "body"])?;
         let status = self.field(&fields, path, "status", |reader, node, path| {
             let number = reader.number(node, path, 200, 599)?;
@@ -42,7 +42,7 @@ impl DocumentReader<'_> {
             }
             Some(body.to_owned())
         });
-        Some(FixedAnswer { status, headers, body: body.unwrap_or_default() })
+        Some(FixedResponse { status, headers, body: body.unwrap_or_default() })
     }
 
     /// `redirect: { to: "https://{host}/new/{rest}", status: 308 }`
@@ -87,7 +87,7 @@ impl DocumentReader<'_> {
     /// Rejects fields that would have no effect because the route has no upstream.
     pub(super) fn without_upstream(&mut self, fields: &Fields<'_>, path: &Path<'_>) {
         const MESSAGE: &str = "has no effect: this route has no upstream";
-        for key in OF_UPSTREAMS {
+        for key in UPSTREAM_ONLY_FIELDS {
             if let Some(node) = fields.get(key) {
                 self.wrong(node.position, &Path::Key(path, key), MESSAGE);
             }

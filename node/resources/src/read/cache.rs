@@ -21,7 +21,7 @@ impl DocumentReader<'_> {
         let shared = self.field(&fields, path, "shared", Self::switch).unwrap_or_default();
         let vary = self.field(&fields, path, "vary", |reader, node, path| {
             let names = reader.list(node, path, |reader, node, path| reader.parsed(node, path, header_name))?;
-            reader.without_doubles(node, path, &names, |name| format!("the header {name:?}"));
+            reader.reject_duplicates(node, path, &names, |name| format!("the header {name:?}"));
             if names.len() > FIELDS_MAX {
                 reader.wrong(
                     node.position,

@@ -35,7 +35,7 @@ impl DocumentReader<'_> {
         let before = self.places.len();
         let domains = self.required(&fields, node, path, "domains", |reader, node, path| {
             let domains = reader.list(node, path, |reader, node, path| reader.parsed(node, path, domain))?;
-            reader.without_doubles(node, path, &domains, |domain| format!("the domain {domain:?}"));
+            reader.reject_duplicates(node, path, &domains, |domain| format!("the domain {domain:?}"));
             let bytes: usize = domains.iter().map(String::len).sum();
             if domains.is_empty() {
                 reader.wrong(node.position, path, "there is no domain");

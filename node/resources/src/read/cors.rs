@@ -17,7 +17,7 @@ impl DocumentReader<'_> {
         let origins = self.required(&fields, node, path, "origins", |reader, node, path| {
             let origins =
                 reader.list(node, path, |reader, node, path| reader.parsed(node, path, OriginPattern::new))?;
-            reader.without_doubles(node, path, &origins, |origin| format!("the origin {origin}"));
+            reader.reject_duplicates(node, path, &origins, |origin| format!("the origin {origin}"));
             if origins.is_empty() {
                 reader.wrong(
                     node.position,
@@ -69,7 +69,7 @@ impl DocumentReader<'_> {
                 Err(_) => Err(format!("{text:?} is not the name of a header")),
             })
         })?;
-        self.without_doubles(node, path, &list, |name| format!("the header {name:?}"));
+        self.reject_duplicates(node, path, &list, |name| format!("the header {name:?}"));
         Some(list)
     }
 }

@@ -2,7 +2,7 @@
 
 use super::{DocumentReader, Path};
 use crate::{
-    document::{Cost, MeteredCost, OnOverrun, Route, is_of_request},
+    document::{Cost, MeteredCost, OnOverrun, Route, is_request_quantity},
     tree::{Value, YamlNode},
 };
 use costs::{Amount, Decimal, PriceTable, Term, ValuePath};
@@ -22,9 +22,9 @@ impl DocumentReader<'_> {
     /// `3`, `{ reserve: 4000, settle: usage.total_tokens }`, or a list of such maps, each with its limit.
     pub(super) fn cost(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Cost> {
         match &node.value {
-            Value::Map(_) => self.told_cost(node, path).map(|told| Cost::Told(vec![told])),
+            Value::Map(_) => self.metered_cost(node, path).map(|told| Cost::Told(vec![told])),
             Value::List(_) => {
-                let told = self.list(node, path, Self::told_cost)?;
+                let told = self.list(node, path, Self::metered_cost)?;
                 if told.is_empty() {
                     self.wrong(node.position, path, "the list is empty: without `cost`, a request costs 1");
                 }
@@ -43,7 +43,7 @@ impl DocumentReader<'_> {
         cost
     }
 
-    fn told_cost(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<MeteredCost> {
+    fn metered_cost(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<MeteredCost> {
         let fields = self.fields(node, path, &["limit", "reserve", "settle", "prices", "model", "on_overrun"])?;
         let before = self.places.len();
         let told = MeteredCost {
@@ -66,7 +66,7 @@ impl DocumentReader<'_> {
         };
         belongs("model", "prices", told.prices.is_some());
         belongs("on_overrun", "settle", !told.settle.0.is_empty());
-        if let Some(node) = fields.get("reserve").filter(|_| !told.reserve.quantities().all(is_of_request)) {
+        if let Some(node) = fields.get("reserve").filter(|_| !told.reserve.quantities().all(is_request_quantity)) {
             let message = "a request has neither trailers nor events";
             self.wrong(node.position, &Path::Key(path, "reserve"), message);
         }

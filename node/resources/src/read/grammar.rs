@@ -150,7 +150,7 @@ impl DocumentReader<'_> {
                 let listed =
                     self.list(&entry.value, &path, |reader, node, path| reader.parsed(node, path, certificate));
                 let listed = listed.unwrap_or_default();
-                self.without_doubles(&entry.value, &path, &listed, |name| format!("{name:?}"));
+                self.reject_duplicates(&entry.value, &path, &listed, |name| format!("{name:?}"));
                 spec.certificates = listed.into_iter().collect();
             } else if let Some((name, value)) = self.attribute(entry, &path) {
                 spec.attributes.insert(name, value);
@@ -310,7 +310,7 @@ impl DocumentReader<'_> {
             Value::Text(text) if text == "none" => Some(None),
             _ => reader.parsed(node, path, authentication_method).map(Some),
         })?;
-        self.without_doubles(node, path, &methods, |method| match method {
+        self.reject_duplicates(node, path, &methods, |method| match method {
             Some(method) => method.to_string(),
             None => "none".to_owned(),
         });
@@ -377,7 +377,7 @@ impl DocumentReader<'_> {
 
     fn route_limits(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<Name>> {
         let limits = self.list(node, path, Self::name)?;
-        self.without_doubles(node, path, &limits, |name| format!("the limit {name:?}"));
+        self.reject_duplicates(node, path, &limits, |name| format!("the limit {name:?}"));
         if limits.len() > ROUTE_LIMITS_MAX {
             let count = limits.len();
             self.wrong(node.position, path, format!("{count} limits are too many: the most is {ROUTE_LIMITS_MAX}"));

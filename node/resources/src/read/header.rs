@@ -9,7 +9,7 @@ use http::HeaderName;
 
 /// Headers that control framing or transport, or that the gateway sets itself. They cannot carry a key, and removing
 /// them would not help.
-const OF_GATEWAY: [&str; 13] = [
+const RESERVED_HEADERS: [&str; 13] = [
     "cdn-loop",
     "connection",
     "content-length",
@@ -42,14 +42,14 @@ impl DocumentReader<'_> {
         if list.is_empty() {
             self.wrong(node.position, path, "the list is empty: for an open route write authenticate: [none]");
         }
-        self.without_doubles(node, path, &list, |header| format!("the place \"{header}\""));
+        self.reject_duplicates(node, path, &list, |header| format!("the place \"{header}\""));
         Some(list)
     }
 
     /// Reads the headers that are not forwarded to an upstream.
     pub(super) fn removed_headers(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Vec<HeaderName>> {
         let list = self.list(node, path, |reader, node, path| reader.parsed(node, path, hyphenated))?;
-        self.without_doubles(node, path, &list, |name| format!("the header {name:?}"));
+        self.reject_duplicates(node, path, &list, |name| format!("the header {name:?}"));
         Some(list)
     }
 }
@@ -72,7 +72,10 @@ fn hyphenated(text: &str) -> Result<HeaderName, String> {
 pub(super) fn header_name(text: &str) -> Result<HeaderName, String> {
     let name: HeaderName = text.parse().map_err(|_| format!("{text:?} is not the name of a header"))?;
     let plain = name.as_str().replace('_', "-");
-    if OF_GATEWAY.contains(&plain.as_str()) || plain.starts_with("x-quorate-") || plain.starts_with("x-forwarded-") {
+    if RESERVED_HEADERS.contains(&plain.as_str())
+        || plain.starts_with("x-quorate-")
+        || plain.starts_with("x-forwarded-")
+    {
         return Err(format!("{text:?} cannot be named here: the gateway sets, checks or removes it itself"));
     }
     Ok(name)

@@ -67,7 +67,7 @@ impl DocumentReader<'_> {
             if list.is_empty() {
                 reader.wrong(node.position, path, "the list is empty, so no token would be for this gateway");
             }
-            reader.without_doubles(node, path, &list, |audience| format!("{audience:?}"));
+            reader.reject_duplicates(node, path, &list, |audience| format!("{audience:?}"));
             Some(list)
         };
         let audiences = if is_introspected {
@@ -80,7 +80,7 @@ impl DocumentReader<'_> {
             if list.is_empty() {
                 reader.wrong(node.position, path, "the list is empty, so no signature would be accepted");
             }
-            reader.without_doubles(node, path, &list, ToString::to_string);
+            reader.reject_duplicates(node, path, &list, ToString::to_string);
             Some(list)
         });
         let profile = self.field(&fields, path, "profile", |reader, node, path| {

@@ -105,7 +105,7 @@ impl DocumentReader<'_> {
         if parts.len() > PARTS_MAX {
             self.wrong(node.position, path, format!("{} are too many: the most is {PARTS_MAX}", parts.len()));
         }
-        self.without_doubles(node, path, &parts, ToString::to_string);
+        self.reject_duplicates(node, path, &parts, ToString::to_string);
         Some(parts)
     }
 

@@ -31,7 +31,7 @@ impl DocumentReader<'_> {
         });
         let of = self.required(&fields, node, path, "of", |reader, node, path| {
             let of = reader.list(node, path, |reader, node, path| reader.one_of(node, path, &RejectionKind::ALL))?;
-            reader.without_doubles(node, path, &of, ToString::to_string);
+            reader.reject_duplicates(node, path, &of, ToString::to_string);
             if of.is_empty() {
                 reader.wrong(node.position, path, "counts nothing: name unauthenticated, forbidden or firewall");
             }

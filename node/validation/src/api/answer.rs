@@ -13,11 +13,11 @@ use serde_json::Value;
 
 /// The compiled response rules of an API.
 #[derive(Debug)]
-pub struct ApiAnswers(Vec<Vec<(StatusRange, MediaSchemas)>>);
+pub struct ApiResponseRules(Vec<Vec<(StatusRange, MediaSchemas)>>);
 
 /// A response that the document does not describe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-pub struct UnknownAnswer;
+pub struct UndescribedResponse;
 
 /// `200`, `2XX`, `default`; the most specific first.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
@@ -28,7 +28,7 @@ enum StatusRange {
     All,
 }
 
-impl ApiAnswers {
+impl ApiResponseRules {
     /// Compiles the responses of an OpenAPI document.
     ///
     /// # Errors
@@ -58,9 +58,9 @@ impl ApiAnswers {
         Ok(Self(operations))
     }
 
-    pub(super) fn rule(&self, operation: usize, status: u16, media: &str) -> Result<BodyRule<'_>, UnknownAnswer> {
+    pub(super) fn rule(&self, operation: usize, status: u16, media: &str) -> Result<BodyRule<'_>, UndescribedResponse> {
         let mut answers = self.0.get(operation).into_iter().flatten();
-        let (_, content) = answers.find(|(range, _)| range.takes(status)).ok_or(UnknownAnswer)?;
+        let (_, content) = answers.find(|(range, _)| range.takes(status)).ok_or(UndescribedResponse)?;
         Ok(content.rule(media))
     }
 }

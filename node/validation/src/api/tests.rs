@@ -313,12 +313,12 @@ fn answers_are_found_by_status_and_media_type() {
             "delete": {"responses": {"204": {"description": "gone"}}},
         },
     }, "components": {"responses": {"Problem": {"content": {"application/problem+json": object("title")}}}}});
-    let (api, answers) = (ApiRules::compile(&document).unwrap(), ApiAnswers::compile(&document).unwrap());
+    let (api, answers) = (ApiRules::compile(&document).unwrap(), ApiResponseRules::compile(&document).unwrap());
     let rule = |method: &str, status: u16, media: &str| {
         let request = api.find(None, method, "/orders/7").unwrap();
         assert_eq!(request.path(), "/orders/{id}");
         match request.answer(&answers, status, media) {
-            Err(UnknownAnswer) => "unknown".to_owned(),
+            Err(UndescribedResponse) => "unknown".to_owned(),
             Ok(BodyRule::None) => "none".to_owned(),
             Ok(BodyRule::Unchecked) => "unchecked".to_owned(),
             Ok(BodyRule::Other(media)) => media.join(" "),
@@ -336,5 +336,5 @@ fn answers_are_found_by_status_and_media_type() {
     assert_eq!([rule("GET", 204, ""), rule("GET", 404, "application/problem+json")], ["none", "title"]);
     assert_eq!([rule("GET", 404, json), rule("DELETE", 200, json)], ["application/problem+json", "unknown"]);
     let wrong = json!({"openapi": "3.0.0", "paths": {"/a": {"get": {"responses": {"20": {}}}}}});
-    assert_eq!(ApiAnswers::compile(&wrong).unwrap_err().pointer, "/paths/~1a/get/responses/20");
+    assert_eq!(ApiResponseRules::compile(&wrong).unwrap_err().pointer, "/paths/~1a/get/responses/20");
 }

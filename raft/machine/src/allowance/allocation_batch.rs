@@ -36,7 +36,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
     /// Fills in the allocator's allotments: the tokens each request gets, and which buckets fell short.
     pub(super) fn divide(mut self) {
         self.serve_waiting();
-        self.note_short();
+        self.record_shortfalls();
         self.serve_ahead();
     }
 
@@ -107,7 +107,7 @@ impl<'r, 'a> AllocationBatch<'r, 'a> {
     }
 
     /// Records, for each unmet demand, which buckets fell short.
-    fn note_short(&mut self) {
+    fn record_shortfalls(&mut self) {
         for demand in self.allocator.demands.iter().filter(|demand| demand.unmet > 0) {
             for part in self.allocator.parts.get(demand.parts.clone()).unwrap_or_default() {
                 if at(&self.left, part.entry) < part.cost

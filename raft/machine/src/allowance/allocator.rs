@@ -43,7 +43,7 @@ pub(super) struct BucketEntry<'a> {
     /// Whether the bucket must be stored: more has changed than the passage of time.
     is_changed: bool,
     /// The bucket is absent and cannot be created, because the cap on buckets is reached.
-    is_crowded_out: bool,
+    is_over_bucket_cap: bool,
 }
 
 /// The tokens that one request gets from one bucket.
@@ -161,7 +161,7 @@ impl<'a> Allocator<'a> {
                 was_there: false,
                 is_wanted: false,
                 is_changed: false,
-                is_crowded_out: false,
+                is_over_bucket_cap: false,
             });
         }
         let entry = self.entries.len().saturating_sub(1);
@@ -219,7 +219,7 @@ impl<'a> Allocator<'a> {
             entry.bucket = buckets.get(entry.id).map(Arc::clone);
             entry.was_there = entry.bucket.is_some();
             if entry.is_wanted && !entry.was_there && entry.limit.is_some() {
-                entry.is_crowded_out = room == 0;
+                entry.is_over_bucket_cap = room == 0;
                 room = room.saturating_sub(1);
             }
         }
@@ -319,7 +319,7 @@ impl BucketEntry<'_> {
     pub(super) fn grantable(&self, at: At, terms: Terms) -> u64 {
         match (&self.limit, &self.bucket) {
             (Some(_), Some(bucket)) => bucket.grantable(at, terms),
-            (Some((_, limit)), None) if !self.is_crowded_out => Bucket::full(limit, at).grantable(at, terms),
+            (Some((_, limit)), None) if !self.is_over_bucket_cap => Bucket::full(limit, at).grantable(at, terms),
             (Some(_) | None, None) | (None, Some(_)) => 0,
         }
     }
@@ -329,7 +329,7 @@ impl BucketEntry<'_> {
     pub(super) fn due_us(&self, tokens: u64, at: At) -> u64 {
         match (&self.limit, &self.bucket) {
             (Some(_), Some(bucket)) => bucket.due_us(tokens, at),
-            (Some((_, limit)), None) if !self.is_crowded_out => Bucket::full(limit, at).due_us(tokens, at),
+            (Some((_, limit)), None) if !self.is_over_bucket_cap => Bucket::full(limit, at).due_us(tokens, at),
             (Some(_) | None, None) | (None, Some(_)) => NO_ROOM_DUE_US,
         }
     }

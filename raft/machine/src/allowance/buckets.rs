@@ -76,7 +76,7 @@ impl Buckets {
         allocator.demands.retain(|demand| fresh.get(demand.acquire).copied().unwrap_or(false));
         AllocationBatch::new(&mut allocator, at, terms, self.next_allowance).divide();
         let recalls = if members == 0 { Vec::new() } else { allocator.recall(at) };
-        self.write_down_all(&mut allocator, &tenants, at, terms, members);
+        self.record_grants(&mut allocator, &tenants, at, terms, members);
         let answers = answers(&allocator, &tenants, acquires.len(), at);
         allocator.store(&mut self.buckets, &mut self.shares);
         Served { answers, recalls }
@@ -94,18 +94,11 @@ impl Buckets {
     }
 
     /// Turns allotments into allowances and shares. Allowances come first, because a share also takes leftover tokens.
-    fn write_down_all(
-        &mut self,
-        allocator: &mut Allocator<'_>,
-        tenants: &[Tenant],
-        at: At,
-        terms: Terms,
-        members: u32,
-    ) {
+    fn record_grants(&mut self, allocator: &mut Allocator<'_>, tenants: &[Tenant], at: At, terms: Terms, members: u32) {
         let allotments = std::mem::take(&mut allocator.allotments);
         let granted = || allotments.iter().filter(|allotment| allotment.granted > 0);
         for allotment in granted().filter(|allotment| !allotment.is_light) {
-            self.write_down(allocator, allotment, at, terms);
+            self.record_allowance(allocator, allotment, at, terms);
         }
         let mut room = SHARES_MAX.saturating_sub(self.shares);
         // The allotments of one bucket are adjacent.
@@ -121,7 +114,7 @@ impl Buckets {
                     self.next_allowance = self.next_allowance.saturating_add(1);
                     room = room.saturating_sub(1);
                 } else {
-                    self.write_down(allocator, allotment, at, terms);
+                    self.record_allowance(allocator, allotment, at, terms);
                 }
             }
         }
@@ -152,7 +145,7 @@ impl Buckets {
     }
 
     /// Turns granted tokens into an allowance.
-    fn write_down(&mut self, allocator: &mut Allocator<'_>, allotment: &Allotment, at: At, terms: Terms) {
+    fn record_allowance(&mut self, allocator: &mut Allocator<'_>, allotment: &Allotment, at: At, terms: Terms) {
         let Some(acquire) = allocator.acquires.get(allotment.acquire) else { return };
         let Some(bucket) = allocator.entries.get_mut(allotment.entry).and_then(|entry| entry.open(at)) else { return };
         let ttl_us = bucket.ttl_us(at, terms);
@@ -174,7 +167,7 @@ impl Buckets {
     #[must_use]
     pub fn look(&self, limits: &OrdMap<Name, Limit>, at: At, id: &BucketId) -> Option<Bucket> {
         let limit = limits.get(&id.limit)?;
-        let now = |bucket: &Arc<Bucket>| brought_up(bucket, limit, at, &self.tenancies);
+        let now = |bucket: &Arc<Bucket>| refilled_and_expired(bucket, limit, at, &self.tenancies);
         Some(self.buckets.get(id).map_or_else(|| Bucket::full(limit, at), now))
     }
 
@@ -196,7 +189,7 @@ impl Buckets {
         for (id, bucket) in &looked {
             let (now, is_over) = match limits.get(&id.limit) {
                 Some(limit) => {
-                    let now = brought_up(bucket, limit, at, &self.tenancies);
+                    let now = refilled_and_expired(bucket, limit, at, &self.tenancies);
                     let is_over = now.is_absent();
                     (now, is_over)
                 }
@@ -234,7 +227,7 @@ impl Buckets {
 }
 
 /// Steps 1 and 2 (refill, expire) on a copy of the bucket.
-fn brought_up(bucket: &Bucket, limit: &Limit, at: At, tenancies: &Tenancies) -> Bucket {
+fn refilled_and_expired(bucket: &Bucket, limit: &Limit, at: At, tenancies: &Tenancies) -> Bucket {
     let mut bucket = bucket.clone();
     bucket.refill(limit, at);
     bucket.expire(at, tenancies);

@@ -33,7 +33,7 @@ pub(crate) fn create(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Re
 
 /// Imports keys atomically.
 pub(crate) fn import(registry: &mut Registry, now: Wall, keys: &[ImportedKey]) -> Result<Effect, ProposalRejection> {
-    ProposalRejection::if_beyond(Field::ImportedKeys, keys.len(), KEYS_PER_IMPORT_MAX)?;
+    ProposalRejection::check_at_most(Field::ImportedKeys, keys.len(), KEYS_PER_IMPORT_MAX)?;
     for ImportedKey { id, consumer, label, scopes, hash, not_after } in keys {
         let (id, hash, not_after, origin) = (*id, *hash, *not_after, KeyOrigin::Imported);
         add(registry, now, &NewKey { id, consumer, label: label.as_deref(), scopes, hash, not_after, origin })?;
@@ -46,8 +46,8 @@ pub(crate) fn import(registry: &mut Registry, now: Wall, keys: &[ImportedKey]) -
 }
 
 fn add(registry: &mut Registry, now: Wall, new: &NewKey<'_>) -> Result<(), ProposalRejection> {
-    ProposalRejection::if_beyond(Field::LabelBytes, new.label.map_or(0, str::len), LABEL_BYTES_MAX)?;
-    ProposalRejection::if_beyond(Field::Labels, new.scopes.len(), LABELS_MAX)?;
+    ProposalRejection::check_at_most(Field::LabelBytes, new.label.map_or(0, str::len), LABEL_BYTES_MAX)?;
+    ProposalRejection::check_at_most(Field::Labels, new.scopes.len(), LABELS_MAX)?;
     ProposalRejection::if_full(ObjectKind::Key, registry.keys.len(), KEYS_MAX)?;
     if registry.keys.contains_key(&new.id) {
         return Err(ProposalRejection::already_exists(ObjectKind::Key, &new.id));
@@ -155,7 +155,7 @@ pub(crate) fn revoke(
 /// Deletes all keys of a consumer in bulk. There may be a million, and deleting them one by one would delay everything
 /// applied afterwards, including leases.
 pub(crate) fn delete_all(registry: &mut Registry, consumer: &Name) {
-    let ids = registry.ids_filed_under(consumer);
+    let ids = registry.candidate_key_ids(consumer);
     let (mut by_consumer, mut by_hash, mut by_user) = (Vec::with_capacity(ids.len()), Vec::new(), Vec::new());
     registry.keys.remove_all(&ids, |key| {
         let is_its = key.consumer() == consumer;

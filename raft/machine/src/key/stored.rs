@@ -26,7 +26,7 @@ pub struct Key {
 }
 
 /// The stored expiry of a secret that never expires. An explicit expiry with this value behaves the same, since it is
-/// never reached. [`KeyExtras::ends_at_last`] distinguishes the two for serialization.
+/// never reached. [`KeyExtras::has_explicit_max_expiry`] distinguishes the two for serialization.
 const NEVER: Wall = Wall(u64::MAX);
 
 /// The fields that a consumer's keys usually share.
@@ -42,7 +42,7 @@ struct KeyExtras {
     label: Option<Arc<str>>,
     previous: Option<Box<Secret>>,
     revoked_at: Option<Wall>,
-    ends_at_last: bool,
+    has_explicit_max_expiry: bool,
 }
 
 impl Key {
@@ -73,7 +73,7 @@ impl Key {
     /// The current secret.
     #[must_use]
     pub fn current(&self) -> Secret {
-        let has_end = self.not_after != NEVER || self.rare.as_ref().is_some_and(|rare| rare.ends_at_last);
+        let has_end = self.not_after != NEVER || self.rare.as_ref().is_some_and(|rare| rare.has_explicit_max_expiry);
         Secret { hash: self.hash, not_after: has_end.then_some(self.not_after) }
     }
 
@@ -133,7 +133,7 @@ impl Key {
     /// Builds a key with this owner. The consumer and scopes in `fields` are ignored.
     pub(crate) fn of(owner: Arc<KeyOwner>, fields: KeyFields) -> Self {
         let KeyFields { id, label, origin, current, previous, created_at, revoked_at, revision, .. } = fields;
-        let rare = KeyExtras { label, previous, revoked_at, ends_at_last: current.not_after == Some(NEVER) };
+        let rare = KeyExtras { label, previous, revoked_at, has_explicit_max_expiry: current.not_after == Some(NEVER) };
         Self {
             id,
             origin,

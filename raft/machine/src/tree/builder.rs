@@ -32,7 +32,7 @@ impl<T: Keyed> TreeBuilder<T> {
                 self.len = self.len.saturating_add(1);
                 return None;
             }
-            self.tree = Some(self.laid_down());
+            self.tree = Some(self.build_branches());
         }
         self.tree.as_mut().and_then(|tree| tree.insert(record))
     }
@@ -41,7 +41,7 @@ impl<T: Keyed> TreeBuilder<T> {
     pub(crate) fn finish(mut self) -> Tree<T> {
         match self.tree.take() {
             Some(tree) => tree,
-            None => self.laid_down(),
+            None => self.build_branches(),
         }
     }
 
@@ -53,7 +53,7 @@ impl<T: Keyed> TreeBuilder<T> {
     }
 
     /// Builds levels of branches above the leaves until one root remains.
-    fn laid_down(&mut self) -> Tree<T> {
+    fn build_branches(&mut self) -> Tree<T> {
         self.finish_leaf();
         let mut level = std::mem::take(&mut self.leaves);
         while level.len() > 1 {

@@ -17,14 +17,14 @@ use std::{
 /// The shortest interval over which demand is measured, and the longest between checks of a slot that holds allowances.
 const LOOK_US: u64 = 50_000;
 /// How often to check whether a worker still refers to an unused slot.
-const HELD_LOOK_US: u64 = 5_000_000;
+const UNUSED_SLOT_CHECK_US: u64 = 5_000_000;
 
 /// How long a node remembers the tokens owed to an unused bucket.
 const OWED_US: u64 = 3_600_000_000;
 
 /// How many times a standing share is checked per idle timeout. All shares are checked at the same instants, so that
 /// idle ones are closed in batches.
-const IDLE_LOOKS: u64 = 8;
+const SHARE_CHECKS_PER_IDLE: u64 = 8;
 
 /// The lowest request cost in each bucket. A denial does not say which cost was denied, but it was at least this one.
 pub(super) fn least_costs(wants: &[Want]) -> BTreeMap<&BucketId, u64> {
@@ -156,7 +156,7 @@ impl Account {
             // A quota takes back unspent tokens if its window is still open. A token bucket has counted them as spent.
             self.close(|holding| holding.deadline_us <= now_us);
         }
-        self.return_in_time(now_us, pace);
+        self.close_expiring(now_us, pace);
         // Only spending counts here. If arriving tokens counted, they would keep a finished demand alive.
         if now_us.saturating_sub(self.spent_us) >= pace.idle_us {
             self.demand = 0;
@@ -229,7 +229,7 @@ impl Account {
     /// When a renewal is due, this closes all that would expire before the next renewal could return them, provided the
     /// rest lasts until the reply. Otherwise it closes them shortly before expiry. Nothing is closed while the leader
     /// does not reply, because slots are not checked then.
-    fn return_in_time(&mut self, now_us: u64, pace: RefreshSettings) {
+    fn close_expiring(&mut self, now_us: u64, pace: RefreshSettings) {
         let last_us = now_us.saturating_add(pace.return_us);
         let before_next_us = last_us.saturating_add(pace.renew_us);
         let holdings = self.slot.holdings.load_full();
@@ -292,8 +292,8 @@ impl Account {
     pub(super) fn close_if_too_small(&mut self, cost: u64, now_us: u64) {
         let holdings = self.slot.holdings.load_full();
         let lasting = || holdings.iter().filter(|holding| holding.deadline_us > now_us).map(|holding| holding.left());
-        let is_vain = cost > self.slot.burst.load(Ordering::Relaxed) || lasting().all(|left| left == 0);
-        if is_vain || lasting().any(|left| left >= cost) {
+        let is_futile = cost > self.slot.burst.load(Ordering::Relaxed) || lasting().all(|left| left == 0);
+        if is_futile || lasting().any(|left| left >= cost) {
             return;
         }
         self.close(|_| true);
@@ -341,19 +341,19 @@ impl Account {
     pub(super) fn is_due(&self, now_us: u64, pace: RefreshSettings) -> bool {
         let unreported = self.unreported();
         let late = self.is_late(now_us, pace);
-        self.must_close()
+        self.must_report_closes()
             || (late && !(self.closes.is_empty() && self.in_flight.is_empty()))
             || (unreported > 0 && (unreported >= self.much() || late))
     }
 
     /// Whether closes must be reported at once, because other nodes are waiting or no renewal will follow. Otherwise
     /// they go with the next renewal.
-    fn must_close(&self) -> bool {
-        self.has_news() && (self.is_tight || self.hurries || self.slot.holdings.load().is_empty())
+    fn must_report_closes(&self) -> bool {
+        self.has_unreported_closes() && (self.is_tight || self.hurries || self.slot.holdings.load().is_empty())
     }
 
     /// Whether there is a close, a hold or a finished call that the cluster does not know of yet.
-    fn has_news(&self) -> bool {
+    fn has_unreported_closes(&self) -> bool {
         let is_news = |it: &InFlight| !it.is_known || !it.holding.is_reserved();
         !self.closes.is_empty() || self.in_flight.iter().any(is_news)
     }
@@ -390,10 +390,10 @@ impl Account {
     pub(super) fn was_reported(&mut self, report: &Spent) {
         if let Some(allowance) = report.held() {
             self.in_flight.iter_mut().filter(|it| it.holding.allowance == allowance).for_each(|it| it.is_known = true);
-            self.hurries &= self.has_news();
+            self.hurries &= self.has_unreported_closes();
         } else if report.close {
             self.closes.retain(|(allowance, _)| *allowance != report.allowance);
-            self.hurries &= self.has_news();
+            self.hurries &= self.has_unreported_closes();
         } else if let Some(holding) =
             self.slot.holdings.load().iter().find(|holding| holding.allowance == report.allowance)
         {
@@ -433,7 +433,7 @@ impl Account {
 
     /// When to check the account next.
     pub(super) fn next_look_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {
-        if self.must_close() {
+        if self.must_report_closes() {
             return now_us.saturating_add(1);
         }
         let next_us = self.next_look_at_tokens_us(now_us, pace);
@@ -447,13 +447,13 @@ impl Account {
             && holdings.is_empty()
             && self.closes.is_empty()
         {
-            let look_us = (pace.share_idle_us / IDLE_LOOKS).max(1);
+            let look_us = (pace.share_idle_us / SHARE_CHECKS_PER_IDLE).max(1);
             let together_us = now_us.saturating_add(1).next_multiple_of(look_us);
             return together_us.min(share.deadline_us.saturating_sub(pace.return_us)).max(now_us.saturating_add(1));
         }
         if holdings.is_empty() {
             let forgotten_us = self.used_us.saturating_add(pace.idle_us.saturating_mul(2));
-            return if forgotten_us > now_us { forgotten_us } else { now_us.saturating_add(HELD_LOOK_US) };
+            return if forgotten_us > now_us { forgotten_us } else { now_us.saturating_add(UNUSED_SLOT_CHECK_US) };
         }
         let mut next_us = now_us.saturating_add(LOOK_US).min(self.used_us.saturating_add(pace.idle_us));
         if self.demand > 0 {

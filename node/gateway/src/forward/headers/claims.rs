@@ -138,7 +138,7 @@ static CLAIMS: &[(&str, AllowedSender)] = &[
 ];
 
 /// Whether a request header must be dropped. `is_trusted` says whether a trusted proxy sent it.
-pub(super) fn is_disbelieved(name: &HeaderName, is_trusted: bool) -> bool {
+pub(super) fn is_untrusted_header(name: &HeaderName, is_trusted: bool) -> bool {
     match sender(name.as_str().as_bytes()) {
         None => false,
         Some(Neither) => true,
@@ -235,13 +235,13 @@ mod tests {
             for spelling in [claim.clone(), claim.replace('-', "_"), claim.replacen('-', "_", 1), claim.to_uppercase()]
             {
                 let is_twin = spelling.contains('_');
-                let is_disbelieved = |is_trusted| is_disbelieved(&name(&spelling), is_trusted);
+                let is_untrusted_header = |is_trusted| is_untrusted_header(&name(&spelling), is_trusted);
                 let expected = match sender {
                     Neither => (true, true),
                     Proxies => (true, is_twin),
                     Both => (is_twin, is_twin),
                 };
-                assert_eq!((is_disbelieved(false), is_disbelieved(true)), expected, "{spelling}");
+                assert_eq!((is_untrusted_header(false), is_untrusted_header(true)), expected, "{spelling}");
             }
         }
     }
@@ -279,7 +279,7 @@ mod tests {
             "x-user-id",
             "xx-real-ip",
         ] {
-            assert!(!is_disbelieved(&name(ordinary), false), "{ordinary}");
+            assert!(!is_untrusted_header(&name(ordinary), false), "{ordinary}");
         }
     }
 }

@@ -1,6 +1,6 @@
 //! Response headers: which of the upstream's are passed to the client, and which the gateway adds to every response.
 
-use super::{KEY_EXPIRES, NODE, Names, OwnFields, REQUEST_ID, is_of_connection, named_by_connection, remove, trailers};
+use super::{KEY_EXPIRES, NODE, Names, OwnFields, REQUEST_ID, is_hop_by_hop, named_by_connection, remove, trailers};
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
 use jiff::Timestamp;
 use machine::Wall;
@@ -18,7 +18,7 @@ pub(crate) fn pass_fields(fields: &FieldLines, is_replaced: impl Fn(&[u8]) -> bo
     fields.write(lines, |name| {
         has_date |= is_named(name, b"date");
         let is_written_later = is_named(name, b"content-length") || is_named(name, b"x-request-id");
-        !is_written_later && !is_ours_or_of_connection(name) && !is_replaced(name)
+        !is_written_later && !is_reserved_or_hop_by_hop(name) && !is_replaced(name)
     });
     has_date
 }
@@ -35,9 +35,9 @@ fn says_more(name: &[u8], value: &[u8]) -> bool {
 }
 
 /// Whether a header is never passed on: it is hop-by-hop, or reserved for the gateway.
-fn is_ours_or_of_connection(name: &[u8]) -> bool {
+fn is_reserved_or_hop_by_hop(name: &[u8]) -> bool {
     const OURS: &[u8; 10] = b"x-quorate-";
-    is_of_connection(name) || name.get(..OURS.len()).is_some_and(|begin| is_named(begin, OURS))
+    is_hop_by_hop(name) || name.get(..OURS.len()).is_some_and(|begin| is_named(begin, OURS))
 }
 
 /// Cleans an upstream's response head for the client, or returns why it cannot be passed on.
@@ -69,7 +69,7 @@ pub(crate) fn clean_answer<B>(response: &mut Response<B>) -> Result<(), &'static
             header::TRAILER => has_trailer = true,
             _ => {}
         }
-        if is_ours_or_of_connection(name.as_str().as_bytes()) {
+        if is_reserved_or_hop_by_hop(name.as_str().as_bytes()) {
             unwanted.push(name.clone());
         }
     }
@@ -106,7 +106,7 @@ pub(crate) fn add_ours(ours: &mut OwnFields<'_>, request_id: &[u8], node: Option
 }
 
 /// Tells the caller when its key expires, as an HTTP date.
-pub(crate) fn warn_of_end(headers: &mut HeaderMap, end: Wall) {
+pub(crate) fn add_key_expiry_header(headers: &mut HeaderMap, end: Wall) {
     let time = i64::try_from(end.0).ok().and_then(|ms| Timestamp::from_millisecond(ms).ok());
     let text = time.map(|time| time.strftime("%a, %d %b %Y %H:%M:%S GMT").to_string());
     if let Some(value) = text.and_then(|text| HeaderValue::try_from(text).ok()) {

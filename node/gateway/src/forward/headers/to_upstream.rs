@@ -2,9 +2,9 @@
 
 use super::{
     API_KEY, CONSUMER, FORWARDED_FOR, FORWARDED_HOST, FORWARDED_PROTO, Names, OwnFields, REQUEST_ID, SUBJECT, Trace,
-    claims::is_disbelieved, named_by_connection, remove, trace::TRACESTATE, trailers,
+    claims::is_untrusted_header, named_by_connection, remove, trace::TRACESTATE, trailers,
 };
-use access::{Caller, CredentialPlace, TRACEPARENT, credential};
+use access::{Caller, CredentialLocation, TRACEPARENT, credential};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Version, header};
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 use resources::{key_header, key_header::KeyHeader};
@@ -23,7 +23,7 @@ pub(crate) struct ForwardedRequest<'a> {
     pub(crate) version: Version,
     /// The host as the client named it, including the port.
     pub(crate) host: &'a HeaderValue,
-    pub(crate) credential: CredentialPlace<'a>,
+    pub(crate) credential: CredentialLocation<'a>,
     /// Other headers that may carry credentials on this route.
     pub(crate) key_headers: &'a [KeyHeader],
     pub(crate) caller: Option<&'a Caller>,
@@ -74,7 +74,7 @@ impl FieldScan {
                 }
                 _ => {}
             }
-            if is_disbelieved(name, is_trusted) {
+            if is_untrusted_header(name, is_trusted) {
                 scan.unwanted.push(name.clone());
             }
         }
@@ -197,10 +197,10 @@ fn join_cookies(headers: &mut HeaderMap) {
 /// carry keys. The upstream's operator could otherwise use them.
 fn remove_credentials(headers: &mut HeaderMap, facts: &ForwardedRequest<'_>, scan: &FieldScan) {
     let (accepted, has_api_key, has_authorization) = match facts.credential {
-        CredentialPlace::ApiKey => (headers.remove(API_KEY), false, scan.has_authorization),
-        CredentialPlace::Authorization => (headers.remove(header::AUTHORIZATION), scan.has_api_key, false),
-        CredentialPlace::Elsewhere(name) => (headers.remove(name), scan.has_api_key, scan.has_authorization),
-        CredentialPlace::Nowhere => (None, scan.has_api_key, scan.has_authorization),
+        CredentialLocation::ApiKey => (headers.remove(API_KEY), false, scan.has_authorization),
+        CredentialLocation::Authorization => (headers.remove(header::AUTHORIZATION), scan.has_api_key, false),
+        CredentialLocation::Elsewhere(name) => (headers.remove(name), scan.has_api_key, scan.has_authorization),
+        CredentialLocation::Nowhere => (None, scan.has_api_key, scan.has_authorization),
     };
     if has_api_key {
         remove_keys(headers, &API_KEY, accepted.as_ref());
@@ -258,7 +258,7 @@ mod tests {
     use machine::{Name, consumer::Consumer};
     use std::{collections::BTreeSet, sync::Arc};
 
-    fn sent(fields: &[(&str, &str)], is_trusted: bool, credential: CredentialPlace) -> Vec<String> {
+    fn sent(fields: &[(&str, &str)], is_trusted: bool, credential: CredentialLocation) -> Vec<String> {
         let name = Name::new("acme").unwrap();
         let acme = Consumer {
             name,
@@ -273,7 +273,12 @@ mod tests {
 
     /// The headers sent to the upstream. Asserts that they are the same whether the gateway's own go into lines or into
     /// the map.
-    fn sent_by(caller: &Caller, fields: &[(&str, &str)], is_trusted: bool, credential: CredentialPlace) -> Vec<String> {
+    fn sent_by(
+        caller: &Caller,
+        fields: &[(&str, &str)],
+        is_trusted: bool,
+        credential: CredentialLocation,
+    ) -> Vec<String> {
         let [among, beside] = [false, true].map(|is_beside| written(caller, fields, is_trusted, credential, is_beside));
         assert_eq!(among, beside);
         among
@@ -283,7 +288,7 @@ mod tests {
         caller: &Caller,
         fields: &[(&str, &str)],
         is_trusted: bool,
-        credential: CredentialPlace,
+        credential: CredentialLocation,
         is_beside: bool,
     ) -> Vec<String> {
         let mut headers = map(fields);
@@ -322,7 +327,7 @@ mod tests {
     #[test]
     fn whom_a_token_names_is_told_in_ascii() {
         let caller = Caller::Subject("corp/al,ice \u{e9}%\n".into());
-        let lines = sent_by(&caller, &[("x-quorate-subject", "corp/admin")], true, CredentialPlace::Nowhere);
+        let lines = sent_by(&caller, &[("x-quorate-subject", "corp/admin")], true, CredentialLocation::Nowhere);
         assert!(lines.contains(&"x-quorate-subject: corp/al%2Cice%20%C3%A9%25%0A".to_owned()), "{lines:?}");
         assert!(!lines.iter().any(|line| line.contains("admin") || line.contains("consumer")), "{lines:?}");
     }
@@ -342,14 +347,14 @@ mod tests {
                 ("expect", "100-continue"),
             ],
             false,
-            CredentialPlace::Nowhere,
+            CredentialLocation::Nowhere,
         );
         assert_eq!(lines, ADDED);
     }
 
     #[test]
     fn trailers_are_asked_for_if_the_client_takes_them() {
-        let lines = sent(&[("te", "gzip, Trailers"), ("connection", "te")], false, CredentialPlace::Nowhere);
+        let lines = sent(&[("te", "gzip, Trailers"), ("connection", "te")], false, CredentialLocation::Nowhere);
         assert!(
             lines.contains(&"te: trailers".to_owned()) && lines.contains(&"connection: te".to_owned()),
             "{lines:?}"
@@ -380,7 +385,7 @@ mod tests {
             ("trailer", "x-quorate-consumer"),
         ];
         for is_trusted in [false, true] {
-            assert_eq!(sent(&fields, is_trusted, CredentialPlace::Nowhere), ADDED);
+            assert_eq!(sent(&fields, is_trusted, CredentialLocation::Nowhere), ADDED);
         }
     }
 
@@ -398,7 +403,7 @@ mod tests {
             ("cookie", "c"),
             ("x-own", "1"),
         ];
-        let lines = sent(&fields, true, CredentialPlace::Nowhere);
+        let lines = sent(&fields, true, CredentialLocation::Nowhere);
         for line in [
             "x-forwarded-for: 10.0.0.1, 192.0.2.9",
             "x-forwarded-proto: gopher",
@@ -430,8 +435,8 @@ mod tests {
             ("traceparent", "mine"),
             ("tracestate", "a=b"),
         ];
-        assert_eq!(sent(&claims, false, CredentialPlace::Nowhere), ADDED);
-        let trusted = sent(&claims, true, CredentialPlace::Nowhere);
+        assert_eq!(sent(&claims, false, CredentialLocation::Nowhere), ADDED);
+        let trusted = sent(&claims, true, CredentialLocation::Nowhere);
         for line in [
             "x-forwarded-for: 10.0.0.1, 192.0.2.9",
             "x-forwarded-proto: gopher",
@@ -447,12 +452,12 @@ mod tests {
     #[test]
     fn the_credential_goes_and_nothing_else() {
         let both = [("x-api-key", "k"), ("authorization", "Bearer app"), ("cookie", "c")];
-        let lines = sent(&both, false, CredentialPlace::ApiKey);
+        let lines = sent(&both, false, CredentialLocation::ApiKey);
         assert!(
             lines.contains(&"authorization: Bearer app".to_owned())
                 && !lines.iter().any(|line| line.starts_with("x-api-key"))
         );
-        let lines = sent(&both, false, CredentialPlace::Authorization);
+        let lines = sent(&both, false, CredentialLocation::Authorization);
         assert!(!lines.iter().any(|line| line.starts_with("authorization")));
         assert!(lines.contains(&"cookie: c".to_owned()));
     }
@@ -464,7 +469,7 @@ mod tests {
             lines.retain(|line| line.starts_with("authorization") || line.starts_with("x-api-key"));
             lines.join(" | ")
         };
-        use CredentialPlace::{ApiKey, Authorization, Nowhere};
+        use CredentialLocation::{ApiKey, Authorization, Nowhere};
         assert_eq!(of(&[("x-api-key", "qk_a_b"), ("authorization", "Bearer qk_a_b")], ApiKey), "");
         assert_eq!(of(&[("x-api-key", "qk_a_b"), ("authorization", "Bearer qk_c_d")], ApiKey), "");
         assert_eq!(of(&[("x-api-key", "old-key"), ("authorization", "Bearer old-key")], ApiKey), "");
@@ -495,9 +500,9 @@ mod tests {
     #[test]
     fn cookies_are_one_field() {
         let lines =
-            sent(&[("cookie", "a=1"), ("accept", "b"), ("cookie", "b=2; c=3")], false, CredentialPlace::Nowhere);
+            sent(&[("cookie", "a=1"), ("accept", "b"), ("cookie", "b=2; c=3")], false, CredentialLocation::Nowhere);
         assert!(lines.contains(&"cookie: a=1; b=2; c=3".to_owned()), "{lines:?}");
-        let lines = sent(&[("cookie", "a=1"), ("accept", "b"), ("accept", "c")], false, CredentialPlace::Nowhere);
+        let lines = sent(&[("cookie", "a=1"), ("accept", "b"), ("accept", "c")], false, CredentialLocation::Nowhere);
         assert!(lines.contains(&"cookie: a=1".to_owned()) && lines.contains(&"accept: c".to_owned()), "{lines:?}");
     }
 

@@ -1,7 +1,7 @@
 //! Trailers are forwarded in both directions, except those that as headers would have been checked or would have
 //! changed how the message is read (RFC 9110, 6.5.1).
 
-use super::{API_KEY, REQUEST_ID, claims, is_of_connection, trace::TRACESTATE};
+use super::{API_KEY, REQUEST_ID, claims, is_hop_by_hop, trace::TRACESTATE};
 use access::TRACEPARENT;
 use http::{HeaderMap, HeaderName, HeaderValue, header};
 
@@ -66,10 +66,10 @@ fn may_trail(name: &HeaderName) -> bool {
     );
     let text = name.as_str();
     !(is_early
-        || is_of_connection(text.as_bytes())
+        || is_hop_by_hop(text.as_bytes())
         || [API_KEY, REQUEST_ID, TRACEPARENT, TRACESTATE].contains(name)
         || ["if-", "access-control-"].iter().any(|prefix| text.starts_with(prefix))
-        || claims::is_disbelieved(name, false))
+        || claims::is_untrusted_header(name, false))
 }
 
 #[cfg(test)]

@@ -35,7 +35,7 @@ const NOISE_US: u64 = 2_000;
 /// The smallest factor applied to the limit from one window to the next, in thousandths.
 const GRADIENT_MIN: u64 = 500;
 /// If half the concurrency keeps this share of the throughput (in thousandths), the other requests were only queueing.
-const AS_MANY: u64 = 750;
+const THROUGHPUT_KEPT_MIN: u64 = 750;
 /// Bounds of the interval between baseline measurements. The first ones come soon, since the node may have started
 /// during an overload.
 const INTERVAL_MIN_MS: u64 = 1_000;
@@ -160,7 +160,7 @@ impl AdaptiveLimit {
     fn measure(&mut self, before: Measurement, seen: Measurement, took_us: u64, wall_ms: u64) {
         let rate = before.rate.max(seen.rate);
         let latency_us = before.latency_us.min(seen.latency_us);
-        if seen.rate * 1_000 >= before.rate * AS_MANY && self.limit() > LIMIT_MIN {
+        if seen.rate * 1_000 >= before.rate * THROUGHPUT_KEPT_MIN && self.limit() > LIMIT_MIN {
             self.measuring = Some(Measurement { rate, latency_us });
             return self.halve();
         }

@@ -2,7 +2,7 @@
 
 use super::{
     adaptive::AdaptiveLimit,
-    waiting::{EnqueueResult, WaitingRoom},
+    waiting::{EnqueueResult, ThrottleQueue},
 };
 use resources::document::Priority;
 use std::{
@@ -53,7 +53,7 @@ enum SimulatedEvent {
 #[derive(Default)]
 struct SimulatedNode {
     limit: AdaptiveLimit,
-    room: WaitingRoom,
+    room: ThrottleQueue,
     waiting: HashMap<u64, SimulatedRequest>,
 }
 

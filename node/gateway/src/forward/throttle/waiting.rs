@@ -16,7 +16,7 @@ const ROOM_MAX: usize = 64;
 
 /// An upstream's requests in flight and in the queue.
 #[derive(Debug, Default)]
-pub(super) struct WaitingRoom {
+pub(super) struct ThrottleQueue {
     in_flight: usize,
     callers: HashMap<u64, CallerLoad>,
     waiting: Vec<QueuedRequest>,
@@ -48,7 +48,7 @@ pub(super) enum EnqueueResult {
     Refused,
 }
 
-impl WaitingRoom {
+impl ThrottleQueue {
     pub(super) const fn in_flight(&self) -> usize {
         self.in_flight
     }
@@ -60,7 +60,7 @@ impl WaitingRoom {
 
     /// Whether a new request would be rejected.
     pub(super) fn is_closed(&self, limit: usize, priority: Priority, caller: u64) -> bool {
-        self.is_full(limit) && self.waiting.len() >= room(limit) && self.makes_way(priority, caller).is_none()
+        self.is_full(limit) && self.waiting.len() >= room(limit) && self.displaced_by(priority, caller).is_none()
     }
 
     /// Admits, queues or rejects a new request.
@@ -72,7 +72,7 @@ impl WaitingRoom {
         let instead_of = if self.waiting.len() < room(limit) {
             None
         } else {
-            match self.makes_way(priority, caller) {
+            match self.displaced_by(priority, caller) {
                 Some(ticket) => Some(ticket),
                 None => return EnqueueResult::Refused,
             }
@@ -114,7 +114,7 @@ impl WaitingRoom {
     }
 
     /// The queued request that a new one would displace: one with a lower priority, or whose caller has more requests.
-    fn makes_way(&self, priority: Priority, caller: u64) -> Option<u64> {
+    fn displaced_by(&self, priority: Priority, caller: u64) -> Option<u64> {
         let count = |caller: u64| {
             let held = self.held(caller);
             held.in_flight + held.waiting

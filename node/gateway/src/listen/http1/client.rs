@@ -4,7 +4,7 @@ use super::{
     body_channel::{self, BodySender},
     send_buffer::SendBuffer,
 };
-use crate::listen::{client_body::ClientBody, connection::Connection, serving::GOODBYE_TIMEOUT, wire::Wire};
+use crate::listen::{client_body::ClientBody, connection::Connection, serving::GRACEFUL_CLOSE_TIMEOUT, wire::Wire};
 use bytes::Bytes;
 use http_body::Frame;
 use std::{
@@ -225,8 +225,8 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
 
     /// Closes the connection. If the client may still be sending, drains its data for up to 2 s so that it can read the
     /// response.
-    pub(super) async fn say_goodbye(&mut self) {
-        let _ = timeout(GOODBYE_TIMEOUT, self.wire.shutdown()).await;
+    pub(super) async fn close_gracefully(&mut self) {
+        let _ = timeout(GRACEFUL_CLOSE_TIMEOUT, self.wire.shutdown()).await;
         if self.is_unread {
             let _ = timeout(LINGER, self.wire.discard(DISCARDED_BYTES_MAX)).await;
         }

@@ -127,7 +127,7 @@ impl ConstrainedAuthorities {
 
     /// Whether a constrained CA may be above the first certificate of this chain. Constraints apply to alternative
     /// names but not to the common name (RFC 5280, section 4.2.1.10), so such a CA could sign any common name.
-    pub(super) fn stand_above(&self, chain: &[CertificateDer<'_>]) -> bool {
+    pub(super) fn may_be_in_chain(&self, chain: &[CertificateDer<'_>]) -> bool {
         let mut shown = chain.iter().filter_map(|certificate| parse(certificate).ok()).enumerate();
         shown.any(|(place, certificate)| {
             let issuer = certificate.issuer().as_raw();

@@ -1,7 +1,7 @@
 //! Plugins that respond instead of the upstream.
 
 use crate::{
-    answer::{self, AnswerDraft},
+    answer::{self, ResponseDraft},
     draft::{Draft, RouteDraft},
     plugin::PluginUse,
     remark::RemarkKind,
@@ -11,7 +11,7 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
     let config = plugin.config;
     if plugin.name == "redirect" {
         if config.get("http_to_https").truth() == Some(true) {
-            return plugin.say_once(draft, route, RemarkKind::Missing, answer::TO_ITSELF);
+            return plugin.remark_once(draft, route, RemarkKind::Missing, answer::HTTPS_REDIRECT_REMARK);
         }
         let Some(url) = config.get("uri").text() else {
             return plugin.close(
@@ -22,7 +22,7 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
         };
         let status = config.get("ret_code").number().unwrap_or(302);
         return match answer::redirect(route, &url, status) {
-            Ok(note) => note.into_iter().for_each(|note| plugin.say_once(draft, route, RemarkKind::Changed, note)),
+            Ok(note) => note.into_iter().for_each(|note| plugin.remark_once(draft, route, RemarkKind::Changed, note)),
             Err(reason) => plugin.close(draft, route, &reason),
         };
     }
@@ -41,7 +41,7 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
         (conditions, abort.get("http_status").number().unwrap_or_default(), None, abort.get("body"))
     };
     let body = body.text().unwrap_or_default();
-    let answer = AnswerDraft::fixed(status, content_type, body.clone());
+    let answer = ResponseDraft::fixed(status, content_type, body.clone());
     match answer.filter(|_| !conditions.is_there() && !body.contains('$')) {
         Some(answer) => route.answer = Some(answer),
         None => plugin.close(draft, route, "only answers that are the same for all requests have a counterpart"),

@@ -1,7 +1,7 @@
 //! Plugins that respond instead of the service.
 
 use crate::{
-    answer::{self, AnswerDraft},
+    answer::{self, ResponseDraft},
     draft::{Draft, RouteDraft},
     plugin::PluginUse,
     remark::RemarkKind,
@@ -23,7 +23,7 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
             url = format!("{origin}$request_uri");
         }
         match answer::redirect(route, &url, config.get("status_code").number().unwrap_or(301)) {
-            Ok(note) => note.into_iter().for_each(|note| plugin.say_once(draft, route, RemarkKind::Changed, note)),
+            Ok(note) => note.into_iter().for_each(|note| plugin.remark_once(draft, route, RemarkKind::Changed, note)),
             Err(reason) => plugin.close(draft, route, &reason),
         }
         return;
@@ -40,7 +40,7 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
             (JSON.to_owned(), message.map_or_else(String::new, |message| json!({ "message": message }).to_string()))
         }
     };
-    route.answer = AnswerDraft::fixed(status, Some(content_type), body);
+    route.answer = ResponseDraft::fixed(status, Some(content_type), body);
     if route.answer.is_none() {
         plugin.close(draft, route, "the status of an answer is from 200 to 599");
     }

@@ -35,7 +35,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
             match header::to_set(name.trim(), value.trim(), value.contains("$(")) {
                 Ok(()) => drop(edits.0.insert(name.trim().to_owned(), Some(value.trim().to_owned()))),
                 Err(reason) => {
-                    plugin.say_once(draft, route, RemarkKind::Missing, &format!("header {name}: {reason}"));
+                    plugin.remark_once(draft, route, RemarkKind::Missing, &format!("header {name}: {reason}"));
                 }
             }
         }
@@ -51,7 +51,7 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
     if !others.is_empty() {
         let text =
             format!("{} has no counterpart: headers are set and removed, and paths rewritten", others.join(", "));
-        plugin.say_once(draft, route, RemarkKind::Missing, &text);
+        plugin.remark_once(draft, route, RemarkKind::Missing, &text);
     }
 }
 

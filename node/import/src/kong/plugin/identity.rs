@@ -52,7 +52,7 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
                 wants_all |= !is_optional;
                 if is_optional {
                     let text = "callers without a credential are refused: anonymous ones have no counterpart";
-                    plugin.say_once(draft, route, RemarkKind::Changed, text);
+                    plugin.remark_once(draft, route, RemarkKind::Changed, text);
                 }
                 identify(draft, plugin, route);
             }
@@ -79,7 +79,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
                 || config.get("key_in_body").truth() == Some(true)
             {
                 let text = "keys in the query or body are not taken: clients send them in the header of the same name";
-                plugin.say_once(draft, route, RemarkKind::Changed, text);
+                plugin.remark_once(draft, route, RemarkKind::Changed, text);
             }
         }
         "jwt" => {
@@ -91,7 +91,7 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         "openid-connect" => {
             let issuer = config.get("issuer").text();
             let audiences = config.either(&["audience_required", "audience", "client_id"]).texts();
-            plugin.take_tokens(draft, route, issuer, &audiences);
+            plugin.accept_issuer_tokens(draft, route, issuer, &audiences);
         }
         "mtls-auth" => {
             route.guard.methods.push("client_certificate".to_owned());

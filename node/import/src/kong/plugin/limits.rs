@@ -21,7 +21,7 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
         }
     }
     if config.get("year").is_there() {
-        plugin.say_once(draft, route, RemarkKind::Missing, "no quota is longer than a month");
+        plugin.remark_once(draft, route, RemarkKind::Missing, "no quota is longer than a month");
     }
 }
 

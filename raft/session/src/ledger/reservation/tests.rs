@@ -29,7 +29,7 @@ fn id() -> BucketId {
 /// A ledger that holds an allowance of so many tokens, from time 0 until 2 s.
 fn holding(amount: u64) -> (Ledger, Arc<Slot>) {
     let mut ledger = Ledger::new(1, 77, PACE);
-    ledger.keep_calls();
+    ledger.enable_holds();
     let slot = ledger.slot(&id(), 100, 0);
     grant(&mut ledger, &slot, 5, amount, 0);
     (ledger, slot)
@@ -210,7 +210,7 @@ fn calls_and_refresher_at_once() {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     let pace = RefreshSettings { cycle_us: 1, renew_us: 20, election_us: 10, idle_us: 1_000, return_us: 2, ..PACE };
     let mut ledger = Ledger::new(1, 77, pace);
-    ledger.keep_calls();
+    ledger.enable_holds();
     let slot = ledger.slot(&id(), 1_000, 0);
     let (now, stop) = (AtomicU64::new(1), AtomicBool::new(false));
     let (mut granted, mut spent) = (0, 0);
