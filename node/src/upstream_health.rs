@@ -2,7 +2,6 @@
 //! firewall rules that it uses. The node that receives the query asks the others.
 
 use crate::{canary::Canary, key_uses::KeyUseReader, traffic};
-use bytes::Bytes;
 use futures::future::join_all;
 use gateway::{FirewallStatus, GatewayHandle, TargetStatus};
 use machine::{Name, allowance::BucketId, member::Member};

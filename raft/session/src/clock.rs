@@ -125,6 +125,13 @@ mod tests {
     }
 
     #[test]
+    fn a_jump_lands_on_the_median_however_old_the_anchor_is() {
+        let mut clock = ClusterClock::anchor(at(0, 1_000_000), 0);
+        clock.steer(900_000, 3, &[2_000_000, 2_000_000]);
+        assert_eq!(clock.now(900_000).wall, Wall(2_000_000));
+    }
+
+    #[test]
     fn steering_never_turns_time_back() {
         let mut clock = ClusterClock::anchor(at(0, 1_000_000), 0);
         let mut last = clock.now(0);

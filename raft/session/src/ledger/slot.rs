@@ -494,3 +494,32 @@ impl Holding {
         self.granted.saturating_sub(u64::try_from(left).unwrap_or(0))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use std::sync::atomic::AtomicUsize;
+
+    /// Two threads race for the only token of each holding, and one of them closes the holding straight afterwards.
+    #[test]
+    fn a_take_that_loses_a_race_returns_nothing_to_a_closed_holding() {
+        let holdings: Vec<Holding> = (0..300_000).map(|id| Holding::new(id, 1, 0, 1)).collect();
+        let current = AtomicUsize::new(0);
+        std::thread::scope(|scope| {
+            scope.spawn(|| {
+                while let Some(holding) = holdings.get(current.load(Ordering::Relaxed)) {
+                    holding.take(1);
+                }
+            });
+            for holding in &holdings {
+                // A varying delay, so that the two takes meet.
+                (0..holding.allowance % 8).for_each(|_| std::hint::spin_loop());
+                holding.take(1);
+                holding.close();
+                current.fetch_add(1, Ordering::Relaxed);
+            }
+        });
+        // Every token was taken and none was put back.
+        assert_eq!(holdings.iter().map(Holding::returned).sum::<u64>(), 0);
+    }
+}
