@@ -1,20 +1,20 @@
-//! Lists of bugs that can be put back, one at a time, to prove that the checkers find them.
+//! Lists of bugs that can be injected, one at a time, to prove that the checkers find them.
 
-/// Makes the enum `Mutation` of a list: each with what it is, its name, and how the command line names it.
+/// Generates the `Mutation` enum from a list of bugs, each with a description, a variant and a command-line name.
 #[macro_export]
 macro_rules! bugs {
     ($($(#[doc = $doc:literal])+ $name:ident = $text:literal,)+) => {
-        /// A bug that can be put back.
+        /// A bug that can be injected.
         #[derive(Clone, Copy, Debug, PartialEq, Eq)]
         pub enum Mutation {
             $($(#[doc = $doc])+ $name,)+
         }
 
         impl Mutation {
-            /// All of them.
+            /// All mutations.
             pub const ALL: &'static [Self] = &[$(Self::$name),+];
 
-            /// As the command line names it.
+            /// The name on the command line.
             #[must_use]
             pub const fn as_str(self) -> &'static str {
                 match self {

@@ -1,9 +1,9 @@
-//! What happened in a run on real processes: events as JSON lines in the run's folder, written while it runs and judged
-//! afterwards by [`crate::invariant`]. Nothing here judges.
+//! The history of a run on real processes. Events are written as JSON lines to the run's folder during the run, and
+//! checked afterwards by [`crate::invariant`]. This module only records.
 //!
-//! In a run's folder, by name: `history.jsonl` (the events), `secrets.jsonl` (every secret that the workload ever held,
-//! see [`Secret`]), and `written/`, whatever the nodes wrote or answered: logs, access logs, metrics, answers of the admin
-//! API but for the one that creates a secret, and the data folders of the nodes.
+//! A run's folder contains `history.jsonl` (the events), `secrets.jsonl` (every secret that the workload held, see
+//! [`Secret`]) and `written/`. The last holds all node output: logs, access logs, metrics, data folders, and admin API
+//! responses except those that create a secret.
 
 pub mod event;
 
@@ -27,25 +27,25 @@ use std::{
     time::Instant,
 };
 
-/// The file of the events.
+/// File name of the events.
 pub const HISTORY_FILE: &str = "history.jsonl";
-/// The file of the secrets.
+/// File name of the secrets.
 pub const SECRETS_FILE: &str = "secrets.jsonl";
-/// The folder of what the nodes wrote.
+/// Folder name for the nodes' output.
 pub const WRITTEN_FOLDER: &str = "written";
-/// Events that wait for the disk. A run that makes more waits: nothing may be missing.
+/// Maximum events queued for the disk. When the queue is full, recording blocks so that no event is lost.
 const BUFFER_EVENTS_MAX: usize = 16 * 1024;
-/// Bytes of a line: an event is small.
+/// Maximum line length. Events are small.
 const LINE_BYTES_MAX: u64 = 1024 * 1024;
 
-/// A secret that the workload held. It stands in a file of its own, never in the history.
+/// A secret that the workload held. Secrets are stored in their own file, never in the history.
 #[derive(Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Secret {
-    /// What it is, for people: `key k7#2`, `join token 3`, `authority key`.
+    /// A readable label: `key k7#2`, `join token 3`, `authority key`.
     pub name: String,
     /// The secret itself.
     pub text: String,
-    /// Parts of paths below `written/` in which it may be, in plain: `/pki/` for the keys of certificates.
+    /// Path fragments under `written/` where it may appear in plain text, such as `/pki/` for certificate keys.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub may_be_in: Vec<String>,
 }
@@ -56,16 +56,16 @@ impl std::fmt::Debug for Secret {
     }
 }
 
-/// Everything that is known of a run.
+/// Everything recorded about a run.
 #[derive(Clone, Debug, Default)]
 pub struct History {
-    /// In the order in which they were written.
+    /// The events, in the order written.
     pub events: Vec<Event>,
-    /// Whether the run came to its end: otherwise something may be missing.
+    /// Whether the run finished. If not, events may be missing.
     pub complete: bool,
-    /// Every secret there was.
+    /// Every secret used in the run.
     pub secrets: Vec<Secret>,
-    /// Where `written/` is, if there is one.
+    /// The path of `written/`, if it exists.
     pub written: Option<PathBuf>,
 }
 
@@ -73,7 +73,7 @@ impl History {
     /// Reads a run's folder.
     ///
     /// # Errors
-    /// If a file cannot be read, or a line of it is none. A last line that was cut off is no error: the run was killed.
+    /// If a file cannot be read or a line cannot be parsed. A truncated last line is accepted: the run was killed.
     pub fn read(folder: &Path) -> anyhow::Result<Self> {
         let mut names = HashSet::new();
         let mut events: Vec<Event> = lines(&folder.join(HISTORY_FILE))?;
@@ -94,7 +94,7 @@ impl History {
         Self { events, complete, ..Self::default() }
     }
 
-    /// What runs.
+    /// The run's parameters.
     #[must_use]
     pub fn run(&self) -> Option<&Run> {
         self.events.iter().find_map(|event| match &event.what {
@@ -104,7 +104,7 @@ impl History {
     }
 }
 
-/// Reads one value a line.
+/// Reads one value per line.
 fn lines<T: for<'a> Deserialize<'a>>(path: &Path) -> anyhow::Result<Vec<T>> {
     let file = File::open(path).with_context(|| format!("{} cannot be opened", path.display()))?;
     let mut reader = BufReader::new(file);
@@ -124,7 +124,7 @@ fn lines<T: for<'a> Deserialize<'a>>(path: &Path) -> anyhow::Result<Vec<T>> {
     }
 }
 
-/// Writes a history from many threads. Clones write the same one.
+/// Records a history from many threads. Clones write to the same history.
 #[derive(Clone, Debug)]
 pub struct Recorder {
     began: Instant,
@@ -146,10 +146,10 @@ enum Line {
 }
 
 impl Recorder {
-    /// Begins the history of a run, in a folder that exists.
+    /// Starts a run's history in an existing folder.
     ///
     /// # Errors
-    /// If the files cannot be made.
+    /// If the files cannot be created.
     pub fn begin(folder: &Path) -> anyhow::Result<(Self, Writer)> {
         let open = |name: &str| {
             let path = folder.join(name);
@@ -170,26 +170,26 @@ impl Recorder {
         u64::try_from(self.began.elapsed().as_micros()).unwrap_or(u64::MAX)
     }
 
-    /// Records something that is over now.
+    /// Records an event that ended now.
     pub fn record(&self, what: What) {
         self.record_at(self.now_us(), what);
     }
 
-    /// Records something that was over then.
+    /// Records an event that ended at `at_us`.
     pub fn record_at(&self, at_us: u64, what: What) {
-        // The writer is gone only after a failure of the disk, which its end reports.
+        // The writer exits early only after a disk error, which `end` reports.
         let _ = self.events.send(Line::Event(Event { at_us, what }));
     }
 
-    /// Notes a secret that the workload holds from now on. Before the request that shows it is sent.
+    /// Records a secret that the workload now holds. Call this before sending a request that presents it.
     pub fn secret(&self, secret: Secret) {
         let _ = self.events.send(Line::Secret(secret));
     }
 
-    /// Ends the history: writes [`What::End`]. What clones record afterwards is lost.
+    /// Ends the history with [`What::End`] and returns the number of events. Anything that clones record later is lost.
     ///
     /// # Errors
-    /// If the disk failed. Otherwise how many events there were.
+    /// If writing to the disk failed.
     pub fn end(self, writer: Writer) -> anyhow::Result<u64> {
         let _ = writer.events.send(Line::Last(self.now_us()));
         writer.thread.join().map_err(|_| anyhow::anyhow!("the history's thread panicked"))?
@@ -228,7 +228,7 @@ fn write_line(to: &mut BufWriter<File>, value: &impl Serialize) -> anyhow::Resul
 }
 
 impl Event {
-    /// Lets the events of a long history share the names that they repeat.
+    /// Interns repeated names, so that the events of a long history share them.
     fn share_names(&mut self, names: &mut HashSet<Text>) {
         let mut share = |text: &mut Text| match names.get(&**text) {
             Some(known) => *text = Arc::clone(known),

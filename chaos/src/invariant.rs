@@ -1,7 +1,7 @@
-//! What must hold of every run: one file each, each a pure function of the run's history. Nothing here runs anything.
+//! The invariants of every run, one per file. Each is a pure function of the run's history.
 //!
-//! *Unknown is not failed*: what a history does not tell is not held against the product. And what was not checked is
-//! not held: an invariant that found nothing to look at says so.
+//! *Unknown is not failed*: missing information never counts as a violation. Unchecked is not passed either: an
+//! invariant that found nothing to check reports that.
 
 mod acked_survives;
 mod applied_monotonic;
@@ -36,38 +36,38 @@ pub use same_index_same_state::SameIndexSameState;
 use crate::history::History;
 use std::fmt;
 
-/// What an invariant says of a run.
+/// The result of checking one invariant on a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Verdict {
-    /// It held, as often as it was looked at.
+    /// The invariant held in every check.
     Held {
-        /// How often.
+        /// The number of checks.
         checked: u64,
     },
-    /// It did not.
+    /// The invariant was violated.
     Violated {
         /// When, in the history's microseconds.
         at_us: u64,
         /// What was seen, and what should have been.
         why: String,
     },
-    /// The history has nothing that it could be seen by.
+    /// The history contains nothing to check.
     Vacuous {
         /// What is missing.
         why: String,
     },
-    /// The work was given up: neither held nor violated.
+    /// The checker gave up without a result.
     Undecided {
-        /// How far it came.
+        /// How far it got.
         why: String,
     },
 }
 
-/// Something that must hold of every run.
+/// A property that must hold in every run.
 pub trait Invariant {
-    /// As reports name it, like its file.
+    /// The name in reports, which is also the file name.
     fn name(&self) -> &'static str;
-    /// Judges a run.
+    /// Checks a run.
     fn check(&self, history: &History) -> Verdict;
 }
 

@@ -1,7 +1,8 @@
-//! Breaks Quorate on purpose and checks what it promised.
+//! Injects faults into Quorate and checks its guarantees.
 //!
-//! [`sim`] drives the pure core alone, thousands of runs a minute, each repeatable from its seed. [`run`] breaks real processes; it
-//! leaves a [`history`], which [`invariant`] judges; [`mutations`] proves that it can fail.
+//! [`sim`] drives only the pure core, at thousands of runs a minute, each reproducible from its seed. [`run`] injects
+//! faults into real processes and records a [`history`], which [`invariant`] checks. [`mutations`] proves that those
+//! checks can fail.
 
 mod bugs;
 pub mod history;

@@ -1,5 +1,6 @@
-//! Bugs that can be put back into the program under test, each with the invariant that must find it and a run in which it shows: the
-//! proof that a run can fail. The bugs themselves are in the product, in builds that tests alone have (`raft/allowances/src/mutation.rs`).
+//! Bugs that can be injected into the program under test, to prove that a run can fail. Each lists the invariant that
+//! must catch it and a run that exposes it. The bugs are implemented in the product, in test-only builds
+//! (`raft/allowances/src/mutation.rs`).
 
 use crate::run::report::say;
 use anyhow::{Context as _, ensure};
@@ -10,16 +11,16 @@ use std::{
     time::Instant,
 };
 
-/// A bug, and the run that shows it.
+/// A bug, and the run that exposes it.
 #[derive(Clone, Copy, Debug)]
 pub struct Proof {
-    /// As `QUORATE_MUTATION` names it.
+    /// The value of `QUORATE_MUTATION` that enables the bug.
     pub bug: &'static str,
     /// The invariant that must find it.
     pub found_by: &'static str,
-    /// The faults in which it shows.
+    /// The faults that expose it.
     pub faults: &'static str,
-    /// How long they go on.
+    /// The duration of the fault phase.
     pub seconds: u64,
 }
 
@@ -47,11 +48,11 @@ pub const PROOFS: [Proof; 16] = [
     proof("stays-alone", "keeps_serving", "leader-storm,kill-leader", 30),
 ];
 
-/// Puts bugs back one after another, and says of each whether its invariant found it: in one of so many seeds, for what the machine's
-/// scheduler does is not repeated. Whether all were found.
+/// Injects each bug in turn and reports whether its invariant caught it. Up to `seeds` seeds are tried, because OS
+/// scheduling is not reproducible. Returns whether all bugs were caught.
 ///
 /// # Errors
-/// There is no such bug, or this machine fails.
+/// If a bug name is unknown, or on a failure of this machine.
 pub fn prove(quorate: &Path, only: &[String], first_seed: u64, seeds: u64) -> anyhow::Result<bool> {
     for name in only {
         ensure!(PROOFS.iter().any(|proof| proof.bug == name), "no bug {name:?}");
@@ -85,7 +86,7 @@ fn is_found(proof: &Proof, quorate: &Path, first_seed: u64, seeds: u64) -> anyho
             .output()
             .context("a run")?;
         let said = String::from_utf8_lossy(&output.stdout);
-        // As reports print verdicts.
+        // Matches the verdict format of the report.
         let red: Vec<&str> = said.lines().filter(|line| line.contains(" VIOLATED at ")).map(str::trim_start).collect();
         let names: Vec<&str> = red.iter().filter_map(|line| line.split_whitespace().next()).collect();
         let verdict = red.iter().find(|line| line.split_whitespace().next() == Some(*found_by));
@@ -107,7 +108,7 @@ fn is_found(proof: &Proof, quorate: &Path, first_seed: u64, seeds: u64) -> anyho
 mod tests {
     use super::*;
 
-    /// A typo would be a run that finds nothing, or one that fails for its name.
+    /// A misspelled name would produce a run that finds nothing, or that fails only because of the name.
     #[test]
     fn bugs_and_invariants_are_there() {
         let invariants: Vec<_> = crate::invariant::all().iter().map(|invariant| invariant.name()).collect();

@@ -1,5 +1,6 @@
-//! One run on real processes: start a cluster, load it, break it by a seed, heal it, let it come back, and judge what was written
-//! down meanwhile. This page tells the story; the parts are in `run/`, what must hold is in [`crate::invariant`].
+//! One run on real processes: start a cluster, put it under load, inject seeded faults, heal them, wait for recovery,
+//! and check the recorded history. This file has the overall sequence. The parts are in `run/`, and the checks in
+//! [`crate::invariant`].
 #![expect(clippy::indexing_slicing, reason = "by the name of a field, into JSON: what is not there is null")]
 
 pub mod cluster;
@@ -32,37 +33,37 @@ use std::{
 };
 use workload::Workload;
 
-/// How to run.
+/// Options for a run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// Repeats the plan of faults and what clients do.
+    /// Determines the fault schedule and the clients' behaviour.
     pub seed: u64,
-    /// How long faults go on. Coming back and judging take their time after that.
+    /// The duration of the fault phase. Recovery and checking take extra time.
     pub length: Duration,
     /// How many nodes.
     pub nodes: usize,
-    /// The program; without it the one beside this program, built by cargo first.
+    /// The `quorate` binary. If `None`, cargo builds it next to this program.
     pub quorate: Option<PathBuf>,
-    /// The program of an older release: all nodes begin with it, and some change to the other one and back while the run lasts.
+    /// The binary of an older release. All nodes start with it, and some are upgraded and downgraded during the run.
     pub from: Option<PathBuf>,
-    /// Keep the run's folder also if all is well.
+    /// Keep the run's folder even if the run passes.
     pub keep: bool,
-    /// Kinds of faults by name, or how the names begin; all if empty.
+    /// Fault kinds, by name or name prefix; all if empty.
     pub faults: Vec<String>,
     /// No network namespaces, even if they are permitted.
     pub loopback: bool,
-    /// Where the run's folder is made.
+    /// The parent directory of the run's folder.
     pub folder: Option<PathBuf>,
 }
 
-/// What follows from a run.
+/// The overall result of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Conclusion {
-    /// Everything that was looked at held, under all faults of the plan but those that the machine does not permit.
+    /// Every check passed, under all scheduled faults that this machine permits.
     Green,
-    /// Something did not hold.
+    /// A check failed.
     Violated,
-    /// Nothing follows: a fault of the plan never took hold, or the history is not whole.
+    /// No result: a scheduled fault never took effect, or the history is incomplete.
     Void,
 }
 
@@ -79,7 +80,7 @@ impl Conclusion {
 }
 
 impl Options {
-    /// The line that repeats the run.
+    /// The command line that reproduces the run.
     #[must_use]
     pub fn repeat_line(&self) -> String {
         let mut line = format!("cargo run -p chaos -- run --seed {} --seconds {}", self.seed, self.length.as_secs());
@@ -119,7 +120,7 @@ impl Options {
 /// Runs once.
 ///
 /// # Errors
-/// The cluster did not start, or this machine failed: nothing follows from that.
+/// If the cluster did not start or this machine failed. The run then has no result.
 pub fn run(options: &Options) -> anyhow::Result<Conclusion> {
     let kinds = options.kinds()?;
     let folder = folder(options)?;
@@ -163,7 +164,7 @@ pub fn run(options: &Options) -> anyhow::Result<Conclusion> {
     }
     recorder.record(What::Healed);
 
-    // A cluster that is not one again has nothing more to say.
+    // The final checks are pointless unless the cluster converged.
     if finale::converge(&mut cluster, &mut report.broken) {
         finale::ask_everything(&cluster, &workload.shared, options.seed);
         finale::read_audit(&cluster, &mut report.void);
@@ -187,11 +188,11 @@ pub fn run(options: &Options) -> anyhow::Result<Conclusion> {
     Ok(conclusion)
 }
 
-/// By the timing profile `lan`.
+/// The values of the `lan` timing profile.
 const LEASE_US: u64 = 2_000_000;
 const ELECTION_US: u64 = 600_000;
 
-/// A node that ends although no fault ended it is a finding of its own.
+/// Reports as a finding any node that exits without a fault to explain it.
 fn watch(cluster: &mut Cluster, broken: &mut Vec<String>) {
     broken.append(&mut cluster.broken);
     for (node, expected, how) in cluster.ended() {
@@ -215,13 +216,13 @@ fn folder(options: &Options) -> anyhow::Result<PathBuf> {
     Ok(folder)
 }
 
-/// The program, built in the profile of this one.
+/// Builds `quorate` with the same cargo profile as this program, and returns its path.
 fn build() -> anyhow::Result<PathBuf> {
     if let Some(folder) = std::env::var_os("QUORATE_BIN_DIR") {
         return Ok(PathBuf::from(folder).join("quorate"));
     }
     let this = std::env::current_exe()?;
-    // Beside `chaos` itself, or one folder above its tests.
+    // Next to the `chaos` binary, or one folder above its test binaries.
     let folder = this.ancestors().skip(1).find(|folder| !folder.ends_with("deps")).context("target/<profile>")?;
     let profile = match folder.file_name().and_then(|name| name.to_str()) {
         Some("debug") | None => "dev",

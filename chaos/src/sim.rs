@@ -1,10 +1,10 @@
-//! Simulation of the pure core: the machine's buckets and the session's lease table, lease, ledger and clocks, driven by a
-//! seeded scheduler. Messages are delayed, lost, doubled and reordered; nodes crash, stall and are cut off; leaders
-//! change; clocks run at wrong rates and show wrong dates. After each run every interval of every bucket is checked,
-//! every admit, every allowance, and that all recovers.
+//! Simulation of the pure core: the state machine's buckets and the session's lease table, lease, ledger and clocks,
+//! driven by a seeded scheduler. Messages are delayed, lost, duplicated and reordered. Nodes crash, stall and are
+//! partitioned, leaders change, and clocks have wrong rates and dates. After each run, the checker verifies every
+//! interval of every bucket, every admit, every allowance, and that the cluster recovers.
 //!
-//! Nothing here is real but the code under test: the network, the disks, the clocks and consensus are models. A run
-//! depends on its seed alone: a seed that fails today fails tomorrow.
+//! Only the code under test is real: the network, disks, clocks and consensus are models. A run depends only on its
+//! seed, so a failing seed always reproduces.
 
 mod accounts;
 mod adversary;
@@ -27,7 +27,7 @@ mod world;
 pub use mutation::Mutation;
 pub use scenario::{Scenario, Steady};
 
-/// What became of a run.
+/// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Outcome {
     /// Requests admitted.
@@ -42,11 +42,11 @@ pub struct Outcome {
     pub writes: u64,
     /// Standing shares granted.
     pub shares: u64,
-    /// Requests admitted that spent a token of a share.
+    /// Admitted requests that spent a token from a share.
     pub by_share: u64,
     /// Log entries.
     pub entries: u64,
-    /// What does not hold, if anything.
+    /// The violation found, if any.
     pub verdict: Result<(), String>,
 }
 
@@ -56,7 +56,7 @@ pub fn run(scenario: Scenario, seed: u64, mutation: Option<Mutation>) -> Outcome
     world::World::new(scenario, seed, mutation).run()
 }
 
-/// The line that repeats a run.
+/// The command line that reproduces a run.
 #[must_use]
 pub fn repeat_line(scenario: Scenario, seed: u64, mutation: Option<Mutation>) -> String {
     let scenario = scenario.as_str();

@@ -1,8 +1,9 @@
-//! The soak: three real nodes under as many clients, keys and buckets as a busy gateway has, with bad clients among them, for as long
-//! as it is left alone. What must stay flat is sampled and judged by comparing the last third of the run with the first.
+//! The soak test: three real nodes with as many clients, keys and buckets as a busy gateway, including misbehaving
+//! clients, for any length of time. Metrics that must stay flat are sampled, and the last third of the run is compared
+//! with the first.
 //!
-//! This page tells the story; `soak/` has who asks ([`load`]), who misbehaves ([`bad`]), what is looked at ([`sample`]) and what
-//! follows ([`verdict`]).
+//! This file has the overall sequence. `soak/` has the normal clients ([`load`]), the misbehaving ones ([`bad`]), the
+//! sampling ([`sample`]) and the evaluation ([`verdict`]).
 
 pub mod bad;
 pub mod load;
@@ -30,45 +31,44 @@ use std::{
 use tests::{Cluster, Ctl, Upstream, upstream::Reply};
 use verdict::Verdict;
 
-/// How to run.
+/// Options for a soak run.
 #[derive(Clone, Debug)]
 pub struct Options {
-    /// What bad clients do, and when each client asks.
+    /// Determines the bad clients' behaviour and the timing of requests.
     pub seed: u64,
     /// How long samples are taken.
     pub length: Duration,
-    /// Clients, each with a connection that it keeps.
+    /// The number of clients, each with one persistent connection.
     pub connections: usize,
-    /// Keys that the cluster knows.
+    /// The number of keys in the cluster.
     pub keys: usize,
-    /// Of these, how many are used; each has a bucket of the global limit.
+    /// The number of keys in use. Each has its own bucket of the global limit.
     pub buckets: usize,
-    /// Requests in a second, of all clients together.
+    /// Requests per second, over all clients.
     pub rate: u64,
-    /// Bad clients at a time.
+    /// The number of concurrent bad clients.
     pub bad: usize,
-    /// A snapshot after so many log entries instead of the product's own measure, so that a short run cuts its log as well; 0 for the
-    /// product's.
+    /// The snapshot interval in log entries, so that a short run also compacts its log. 0 keeps the product's default.
     pub snapshot_entries: u64,
-    /// Where the samples go, as JSON lines. Without it they are only judged.
+    /// A file for the samples, as JSON lines. If `None`, they are only evaluated.
     pub samples: Option<PathBuf>,
 }
 
-/// Entries beside those of the limits: keys that come and go.
+/// The interval for creating and revoking a key, which adds log entries other than those for limits.
 const CHURN_EVERY: Duration = Duration::from_secs(1);
-/// Files that the harness needs beside its clients' connections: those of the upstream, of which a node keeps as many as it needs at once.
+/// File descriptors that the harness needs beyond its clients' connections, for the nodes' connections to the upstream.
 const FILES_BESIDE: usize = 4_000;
-/// So many samples at least, however short the run is.
+/// The minimum number of samples, however short the run.
 const SAMPLES_MIN: u32 = 30;
 /// The longest time between two samples.
 const SAMPLE_EVERY_MAX: Duration = Duration::from_secs(10);
-/// For connections to be made and buckets to be warm, before anything counts: this and a millisecond for each connection.
+/// Time to open connections and warm the buckets before sampling starts. One millisecond per connection is added.
 const WARM_UP: Duration = Duration::from_secs(10);
 
 /// Runs once.
 ///
 /// # Errors
-/// This machine does not permit it, or the cluster did not come up: nothing follows from that.
+/// If this machine does not permit the run, or the cluster did not come up. The run then has no result.
 pub fn run(options: &Options) -> anyhow::Result<Vec<Verdict>> {
     ensure!(options.buckets <= options.keys && options.buckets > 0, "a bucket needs a key");
     ensure!(options.connections > 0 && options.rate > 0, "there must be connections and a rate");
@@ -116,7 +116,7 @@ pub fn run(options: &Options) -> anyhow::Result<Vec<Verdict>> {
     Ok(verdict::judge(&samples, &verdict::Expected { connections: options.connections, bad: options.bad }))
 }
 
-/// Three nodes, with timeouts that short runs meet as well.
+/// Starts three nodes, with timeouts short enough to fire in short runs.
 fn start(options: &Options, idle_timeout: Duration) -> Cluster {
     let seconds = |duration: Duration| format!("{}s", duration.as_secs());
     let connections = (options.connections + options.bad + 100).to_string();
@@ -124,9 +124,9 @@ fn start(options: &Options, idle_timeout: Duration) -> Cluster {
         ("QUORATE_GATEWAY_CONNECTIONS_MAX", connections.as_str()),
         ("QUORATE_GATEWAY_HEADER_TIMEOUT", "3s"),
         ("QUORATE_GATEWAY_IDLE_TIMEOUT", &seconds(idle_timeout)),
-        // Written all the same; a file of hours of requests is not what this is about.
+        // The log is still written, but hours of requests need not be kept.
         ("QUORATE_ACCESS_LOG", "/dev/null"),
-        // What a node holds is measured, not what the kernel rounds up to huge pages when it comes by.
+        // Measure the node's own memory, without the kernel's rounding up to transparent huge pages.
         ("MIMALLOC_ALLOW_THP", "0"),
     ];
     let mut cluster = Cluster::start_with(3, &environment);
@@ -145,7 +145,7 @@ fn start(options: &Options, idle_timeout: Duration) -> Cluster {
     cluster
 }
 
-/// Routes, limits and keys.
+/// Creates the routes, limits and keys.
 fn prepare(cluster: &Cluster, options: &Options, upstream: &str) -> anyhow::Result<()> {
     let folder = &cluster.node(1).directory;
     let resources = format!(
@@ -168,12 +168,12 @@ fn prepare(cluster: &Cluster, options: &Options, upstream: &str) -> anyhow::Resu
     Ok(())
 }
 
-/// The credential of a key by its number: a foreign one, as of another gateway.
+/// The credential of the numbered key, in a foreign format as if imported from another gateway.
 fn credential(number: usize) -> String {
     format!("soak-{number:08}-{:016x}", Random::new(number as u64).next())
 }
 
-/// Keys that come and go: the log grows, and has to be cut.
+/// Continuously creates and revokes keys, so that the log grows and must be compacted.
 struct Churn {
     stop: Arc<AtomicBool>,
     thread: JoinHandle<u64>,
@@ -203,14 +203,14 @@ impl Churn {
         Self { stop, thread }
     }
 
-    /// How many came and went.
+    /// Stops, and returns the number of keys created and revoked.
     fn stop(self) -> u64 {
         self.stop.store(true, Ordering::Relaxed);
         self.thread.join().unwrap_or_default()
     }
 }
 
-/// So many files at once, for this process and the nodes that it starts.
+/// Raises the open file limit for this process and the nodes that it starts.
 fn raise_file_limit(files: usize) -> anyhow::Result<()> {
     let Rlimit { current, maximum } = getrlimit(Resource::Nofile);
     let wanted = files as u64;

@@ -1,4 +1,5 @@
-//! What limits cost and lose, within bounds: `cargo run -p chaos -- figures` prints the same.
+//! Checks that the overhead and token loss of limits stay within bounds. `cargo run -p chaos -- figures` prints the
+//! figures.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -45,19 +46,19 @@ fn entries_do_not_grow_with_requests() {
     }
 }
 
-/// A node that dies takes along what it held: at most what it would have spent until its next renewal and through an
-/// election, for at most as long as an allowance lasts.
+/// A crashed node's tokens are lost. It holds at most what it would spend until its next renewal plus one election, and
+/// the loss lasts at most one allowance lifetime.
 #[test]
 fn a_crash_costs_at_most_what_was_held() {
     let load = Steady { crashes: true, ..load(1_000, 2_000, 3_000) };
     let figures = measured(load);
-    // The cluster's clock runs a hundredth slower than any other, by design.
+    // By design, the cluster's clock runs 1 % slower than any other.
     let most = 990 * figures.seconds;
     assert!(figures.admitted + figures.stranded + 20 >= most, "{figures:?}");
     let load = Steady { per_second: 500, ..load };
     let figures = measured(load);
     assert!(figures.stranded > 0 && figures.stranded <= figures.held_max, "{figures:?}");
-    // A third of the requests, for a second and a half; demand is measured, and errs to the safe side.
+    // A third of the requests for 1.5 s, with a margin because the demand estimate errs on the high side.
     assert!(figures.held_max <= 500 / 3 * 3 / 2 * 3, "{figures:?}");
     assert!(figures.admitted * 100 >= figures.requests * 99, "others have enough: {figures:?}");
 }

@@ -1,4 +1,4 @@
-//! A short run on real processes, by a seed: what lasts longer is for `cargo run -p chaos -- run`.
+//! A short seeded run on real processes. Use `cargo run -p chaos -- run` for longer ones.
 #![allow(clippy::expect_used, reason = "a test fails by panicking")]
 
 use chaos::run::{Conclusion, Options, run};
@@ -18,10 +18,10 @@ fn options(seed: u64, seconds: u64, faults: &[&str]) -> Options {
     }
 }
 
-/// All but disks: a node that moves to one and back takes longer than such a short run has.
+/// No disk faults: moving a node to its own disk and back takes too long for such a short run.
 const KINDS: [&str; 10] = ["kill", "pause", "cut", "loss", "slow", "calendar", "clock", "leader", "member", "snapshot"];
 
-/// Nothing follows from a run in which a fault did not take hold: a busy machine gets a second one.
+/// Retries a void run once, because a fault may fail to take effect on a busy machine.
 fn green(options: &Options) -> Conclusion {
     match run(options).expect("the cluster starts") {
         Conclusion::Void => run(options).expect("the cluster starts"),

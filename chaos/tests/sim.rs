@@ -1,10 +1,10 @@
-//! The simulation of the pure core keeps every promise over a fixed set of seeds, and finds each bug that is put back.
+//! The simulation of the pure core upholds every guarantee over a fixed set of seeds, and finds each injected bug.
 
 #![allow(clippy::panic, reason = "a test fails by panicking")]
 
 use chaos::sim::{Mutation, Scenario, repeat_line, run};
 
-/// Enough that each promise is put to the test in several ways, few enough for every build.
+/// Enough seeds to exercise each guarantee in several ways, and few enough to run in every build.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=120;
 /// The most seeds that it may take to find a bug.
 const SEEDS_TO_FIND: u64 = 1_000;
@@ -50,8 +50,8 @@ fn a_seed_says_it_all() {
     }
 }
 
-/// One test for each bug, so that they run side by side and the name of a blind checker stands in the summary. The
-/// search begins at a seed that showed the bug when it was written, so that it is short; any later one will do.
+/// One test per bug, so that they run in parallel and the summary names any bug that goes undetected. To keep it short,
+/// the search starts at a seed that exposed the bug when the test was written; any later seed is accepted too.
 macro_rules! finds {
     ($($name:ident: $mutation:ident by $scenario:ident from $first:literal,)+) => {
         $(#[test]

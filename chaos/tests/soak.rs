@@ -1,5 +1,5 @@
-//! The soak, for some seconds and with few clients: that nothing grows in that time, and above all that the soak itself works. How
-//! anything is answered is not judged here: other things run on this machine.
+//! A soak of a few seconds with few clients. It checks that nothing grows in that time, and mainly that the soak itself
+//! works. Responses and latencies are not checked, because other processes share this machine.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -29,7 +29,7 @@ fn a_short_soak() {
             "memory" | "files" | "log on disk" | "state on disk" => {
                 assert_eq!(*judged, Judged::Held, "{name}: {why}");
             }
-            // In so short a time not each kind comes to its end, and on a busy machine there may be no snapshot.
+            // In such a short run not every kind of bad client finishes, and a busy machine may take no snapshot.
             "bad clients" | "snapshots" => assert_ne!(*judged, Judged::Violated, "{why}"),
             _ => {}
         }

@@ -1,9 +1,10 @@
-//! Admin writes per second beside etcd's: key creation through three nodes, and puts through three etcd nodes, by the same client on
-//! the same machine in the same run. A program to be run by hand, not a test:
+//! Admin writes per second compared with etcd: key creation on three nodes, and puts on three etcd nodes, with the same
+//! client, machine and run. This is a manual benchmark, not a test:
 //!
 //!     ETCD=/path/to/etcd cargo bench -p tests --bench admin_writes
 //!
-//! Both sides: default durability, a closed loop of clients over one HTTP/2 connection to each node, one second to warm up, then five.
+//! Both sides use default durability and closed-loop clients over one HTTP/2 connection per node. Each measurement
+//! takes 5 s, after a 1 s warm-up.
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,
@@ -108,7 +109,7 @@ fn start_etcd(program: &Path, directory: &Path, place: usize, client: u16, peer:
     Process::start(command, &directory.join(format!("etcd{place}")))
 }
 
-/// `etcdserverpb.PutRequest`, as far as it is used.
+/// The fields of `etcdserverpb.PutRequest` that are used here.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Put {
     #[prost(bytes, tag = "1")]
@@ -117,7 +118,7 @@ struct Put {
     value: Vec<u8>,
 }
 
-/// Any answer.
+/// Any response; its fields are ignored.
 #[derive(Clone, PartialEq, prost::Message)]
 struct Done {}
 
@@ -133,7 +134,7 @@ async fn connect(endpoint: &Endpoint) -> Channel {
     }
 }
 
-/// A closed loop of clients; prints a row.
+/// Runs closed-loop clients and prints one table row.
 fn measure<R>(
     what: &str,
     clients: usize,

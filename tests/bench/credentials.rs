@@ -1,10 +1,11 @@
-//! What the ways to identify a caller cost a node, in processor time of the threads that serve requests, in turn:
+//! The cost of each authentication method, in CPU time of a node's worker threads. The methods are measured in turn:
 //!
 //!     cargo build --profile dist -p quorate -p quoratectl
 //!     QUORATE_BIN_DIR=$PWD/target/dist cargo bench -p tests --bench credentials
 //!
-//! What a token costs more when it is seen first is compared with the bare check of the same signatures, in the same round. Such
-//! tokens have the claims of the tests' identity provider, and are signed here, because there are thousands.
+//! The extra cost of a token seen for the first time is compared with bare verification of the same signatures in the
+//! same round. These tokens carry the claims of the test identity provider, but are signed here because thousands are
+//! needed.
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,
@@ -43,14 +44,14 @@ use tests::{
 };
 
 const ROUNDS: usize = 60;
-/// Of each row in each round.
+/// Requests per row and round.
 const REQUESTS: usize = 64;
 /// The issuer of the tokens that are signed here.
 const ISSUER: &str = "https://bench.example";
 
-/// What the requests of a row show.
+/// The credential that a row's requests present.
 enum Shown<'s> {
-    /// The same in each request.
+    /// The same credential in every request.
     Same(Box<dyn Fn() -> Call + 's>),
     /// A token that the node has not seen.
     New(&'s Signer),
@@ -157,12 +158,12 @@ fn bearer(token: &str) -> Call {
 fn compare(process: u32, rows: &[(&str, &Client, Shown<'_>)], at_a_time: usize) {
     let connect = |client: &Client| (0..at_a_time).map(|_| client.connect().unwrap()).collect::<Vec<_>>();
     let mut connections: Vec<_> = rows.iter().map(|(_, client, _)| connect(client)).collect();
-    // By round and row: µs of the node, and of the bare check.
+    // By round and row: the node's CPU time and the bare verification time, in µs.
     let mut rounds: Vec<Vec<(f64, f64)>> = Vec::new();
     for _ in 0..ROUNDS {
         let prepared: Vec<_> = rows.iter().map(|(_, _, shown)| shown.prepare()).collect();
         let round = connections.iter_mut().zip(prepared).map(|(connections, (calls, bare_us))| {
-            // Every row begins alike: with a node that is awake, and connections that were just used.
+            // Warm up the node and the connections, so that every row starts from the same state.
             rounds::worker_us(process, connections, rows[0].2.prepare().0.split_off(REQUESTS - at_a_time));
             (rounds::worker_us(process, connections, calls), bare_us)
         });
@@ -185,7 +186,7 @@ fn compare(process: u32, rows: &[(&str, &Client, Shown<'_>)], at_a_time: usize) 
 }
 
 impl Shown<'_> {
-    /// The requests of a round, and the µs that the bare check of one of their signatures takes.
+    /// The requests of one round, and the time in µs for bare verification of one signature.
     fn prepare(&self) -> (Vec<Call>, f64) {
         match self {
             Self::Same(call) => ((0..REQUESTS).map(|_| call()).collect(), 0.0),
@@ -236,7 +237,7 @@ impl Signer {
         Self { jwk, claims, public, sign }
     }
 
-    /// A token with an id of its own.
+    /// Signs a token with a unique id.
     fn sign(&self) -> SignedToken {
         let (mut claims, mut id) = (self.claims.clone(), [0; 16]);
         aws_lc_rs::rand::fill(&mut id).unwrap();
@@ -247,7 +248,7 @@ impl Signer {
         SignedToken { signature: (self.sign)(message.as_bytes()), message }
     }
 
-    /// The processor time of checking a signature with a parsed key, in a loop that does nothing else, in µs.
+    /// The CPU time in µs to verify one signature with a parsed key, in a tight loop.
     fn check_us(&self, tokens: &[SignedToken]) -> f64 {
         let now = || {
             let now = clock_gettime(ClockId::ThreadCPUTime);

@@ -1,10 +1,10 @@
-//! What an idle connection of a client costs a node in memory. A program to be run by hand, not a test:
+//! A node's memory use per idle client connection. This is a manual benchmark, not a test:
 //!
 //!     cargo bench -p tests --bench idle_connections             # 5,000 of each kind
 //!     cargo bench -p tests --bench idle_connections -- 1000
 //!
-//! Each connection has served one request over HTTP/1.1, and is then left alone; once plain, once over TLS 1.3. Then the same for
-//! WebSockets that have been opened, where each holds a connection to the upstream too, and for nginx if that is installed.
+//! Each connection serves one HTTP/1.1 request and then stays idle, first in plain text and then over TLS 1.3. Open
+//! WebSockets, which each also hold an upstream connection, are measured next, and then nginx if it is installed.
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,
@@ -36,10 +36,10 @@ use tokio::{
     net::TcpListener,
 };
 
-/// Connections of each kind; the first ones are not counted: they find buffers that were never touched before.
+/// Connections of each kind. The warm-up ones are not counted, because they touch shared buffers for the first time.
 const WARM: usize = 250;
 const COUNTED: usize = 5_000;
-/// Longer than the gateway leaves a connection as it was.
+/// Longer than the gateway waits before it trims an idle connection.
 const REST: Duration = Duration::from_secs(15);
 
 fn main() {
@@ -53,7 +53,7 @@ fn main() {
     fs::write(&key, made.signing_key.serialize_pem()).expect("a file");
     println!("{:<28}{:>12}{:>16}", "idle connections", "count", "bytes each");
     for name in ["plain", "TLS 1.3"] {
-        // A node of its own: what one kind has left behind is not used again by the other.
+        // Use a fresh node, so that one kind cannot reuse memory that the other freed.
         let address = format!("127.0.0.1:{}", free_port());
         let files = format!("{}:{}", chain.display(), key.display());
         let upstream = Upstream::echo();
@@ -126,7 +126,7 @@ http {{ access_log off; client_body_temp_path {0}; proxy_temp_path {0}; fastcgi_
     }
 }
 
-/// Opens so many WebSockets through a gateway, and says what each costs its processes.
+/// Opens `counted` WebSockets through a gateway, and prints the memory that each costs its processes.
 fn websockets(name: &str, gateway: &str, counted: usize, processes: &[u32]) {
     let settled = || {
         sleep(REST);
@@ -157,7 +157,7 @@ fn websocket(gateway: &str) -> TcpStream {
     stream
 }
 
-/// Agrees to every WebSocket, and says nothing more.
+/// An upstream that accepts every WebSocket and then stays silent.
 fn agreeable_upstream() -> SocketAddr {
     let listener = runtime().block_on(TcpListener::bind("127.0.0.1:0")).expect("a free port");
     let address = listener.local_addr().expect("an address");

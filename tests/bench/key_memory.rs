@@ -1,6 +1,6 @@
-//! What a key costs: the resident memory of each of three nodes before and after keys are imported, and again after a restart, when
-//! nothing but the state is left; and how long a node takes to start with them, until it is ready. A program to be run by hand, with
-//! the number of keys (100,000):
+//! The cost of a key. Measures the resident memory of three nodes before and after importing keys, and again after a
+//! restart, when only the state remains. Also measures the time from start to ready. This is a manual benchmark; its
+//! argument is the number of keys (default 100,000):
 //!
 //!     cargo bench -p tests --bench key_memory -- 1000000
 #![allow(
@@ -31,7 +31,7 @@ fn main() {
     for file in 0..keys / KEYS_PER_FILE {
         let mut rows = "sha256,consumer,name,scopes,expires\n".to_owned();
         for key in file * KEYS_PER_FILE..(file + 1) * KEYS_PER_FILE {
-            // Spread over the whole range, as digests are.
+            // Spread the values over the whole range, like real digests.
             let word = (key + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
             writeln!(rows, "{word:016x}{word:016x}{word:016x}{word:016x},owner,,,").expect("a String");
         }
@@ -59,7 +59,7 @@ fn resident(cluster: &Cluster) -> Vec<u64> {
     cluster.nodes.iter().map(|node| resident_bytes(node.process.as_ref().expect("it runs").pid())).collect()
 }
 
-/// One after the other; how long each took to be ready.
+/// Restarts the nodes one at a time, and returns how long each took to become ready.
 fn restart(cluster: &mut Cluster) -> Vec<Duration> {
     let start_again = |node: &mut Node| {
         node.stop();

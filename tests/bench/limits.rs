@@ -1,4 +1,4 @@
-//! What global limits and the fence cost, on three real nodes. A program to be run by hand, not a test:
+//! The cost of global limits and of the fence, on three real nodes. This is a manual benchmark, not a test:
 //!
 //!     cargo bench -p tests --bench limits               # everything, some minutes
 //!     cargo bench -p tests --bench limits -- warm fence # these parts
@@ -54,7 +54,7 @@ fn main() {
     }
 }
 
-/// Three nodes, an upstream that says nothing, and a key.
+/// Three nodes, an upstream that sends empty responses, and a key.
 struct Bench {
     cluster: Cluster,
     _upstream: Upstream,
@@ -75,7 +75,7 @@ impl Bench {
         Self { key: text(&made, "key").to_owned(), cluster, _upstream: upstream }
     }
 
-    /// Processor time of all nodes, in seconds.
+    /// CPU time of all nodes, in seconds.
     fn cpu(&self) -> f64 {
         self.cluster.nodes.iter().map(|node| cpu_seconds(node.process.as_ref().expect("it runs").pid())).sum()
     }
@@ -84,7 +84,7 @@ impl Bench {
         self.cluster.nodes.iter().map(|node| node.gateway.clone()).collect()
     }
 
-    /// The leader's log: entries so far, and bytes of everybody's log folder.
+    /// The leader's last log index, and the size of its log folder in bytes.
     fn log(&self) -> (u64, u64) {
         let leader = self.cluster.leader();
         let metrics = self.cluster.node(leader).ops().send(get("/metrics")).text();
@@ -96,7 +96,7 @@ impl Bench {
     }
 }
 
-/// What became of a run of requests.
+/// The results of a run of requests.
 #[derive(Debug, Default)]
 struct Run {
     statuses: BTreeMap<u16, u64>,
@@ -116,23 +116,23 @@ impl Run {
     }
 }
 
-/// How long and how fast.
+/// The rate and duration of a run.
 #[derive(Clone, Copy)]
 enum Pace {
-    /// As fast as the answers come, for so long.
+    /// Closed loop, for this long.
     Closed(Duration),
-    /// As fast as the answers come, so many.
+    /// Closed loop, for this many requests.
     Count(u64),
-    /// So many a second, for so long.
+    /// Open loop, at `rate` requests per second.
     Open { rate: u64, during: Duration },
 }
 
-/// Who asks.
+/// The users that send the requests.
 #[derive(Clone, Copy)]
 enum Users {
-    /// So many, in turn.
+    /// This many users, round-robin.
     Many(u64),
-    /// This one.
+    /// Only this user.
     One(u64),
 }
 
@@ -151,7 +151,7 @@ impl Users {
     }
 }
 
-/// Requests to a path over keep-alive connections to these nodes in turn; each carries the number of its user.
+/// Sends requests to a path over keep-alive connections spread across these nodes. Each carries its user's number.
 fn ask(addresses: &[String], connections: usize, path: &str, key: &str, users: impl Into<Users>, pace: Pace) -> Run {
     let users = users.into();
     let next = Arc::new(AtomicU64::new(0));
@@ -217,7 +217,7 @@ async fn open(address: &str) -> SendRequest<Empty<bytes::Bytes>> {
     sender
 }
 
-/// Processor time of a request with a warm limit beside the same without, in interleaved pairs of blocks.
+/// CPU time per request with and without a warm limit, measured in interleaved pairs of blocks.
 fn warm() {
     let bench = Bench::start(
         "  wide: { rate: 1000000/s, burst: 4000000, per: key }\n",
@@ -234,7 +234,7 @@ fn warm() {
     block("/free");
     let mut pairs: Vec<(f64, f64)> = Vec::new();
     for round in 0..16 {
-        // Who comes first changes, so that what drifts hits both alike.
+        // Alternate the order, so that drift affects both equally.
         if round % 2 == 0 {
             let free = block("/free");
             pairs.push((free, block("/limited")));
@@ -262,7 +262,7 @@ fn warm() {
     println!("| difference within a pair | | {:.2} |", median(pairs.iter().map(|pair| pair.1 - pair.0).collect()));
 }
 
-/// A fence beside a commit, and with a node cut off.
+/// The latency of a fence compared with a plain commit, and with one node paused.
 fn fence() {
     let mut bench = Bench::start("  x: { rate: 1/s, burst: 1, per: key }\n", "");
     let context = bench.cluster.ctl().context().to_path_buf();
@@ -302,7 +302,7 @@ fn fence() {
     );
 }
 
-/// Log entries a second while the request rate grows on the same buckets.
+/// Log entries per second as the request rate on the same buckets grows.
 fn entries() {
     let bench = Bench::start(
         "  wide: { rate: 100000/s, burst: 100000, per: 'header:x-user', max_subjects: 1000 }\n",
@@ -336,7 +336,7 @@ fn hot() {
         "  wide: { rate: 100/s, burst: 1000, per: 'header:x-user', max_subjects: 20000 }\n",
         "  limited: { paths: ['/limited'], upstream: u, limits: [wide] }\n",
     );
-    // Every bucket is used on every node, again and again: 10,000 is no multiple of the connections.
+    // Every bucket is used repeatedly on every node, because 10,000 is not a multiple of the connection count.
     let pace = |seconds| Pace::Open { rate: 6_000, during: Duration::from_secs(seconds) };
     ask(&bench.addresses(), 48, "/limited", &bench.key, BUCKETS, pace(10));
     let (before, bytes) = bench.log();
@@ -359,8 +359,8 @@ fn hot() {
     );
 }
 
-/// Thousands of callers in turn, each with far less than a request a second: once everybody has been seen, what does a request
-/// cost beside those of one busy caller?
+/// The cost per request of thousands of callers that each send far less than one request per second, compared with busy
+/// callers. Measured after every node has seen every caller.
 fn tail() {
     let callers: u64 = std::env::var("KEYS").ok().and_then(|text| text.parse().ok()).unwrap_or(10_000);
     let bench = Bench::start(
@@ -374,7 +374,7 @@ fn tail() {
         let ((before, _), cpu) = (bench.log(), bench.cpu());
         let mut run = ask(addresses, 24, "/limited", &bench.key, users, Pace::Count(count));
         let cpu = (bench.cpu() - cpu) * 1e6 / run.count() as f64;
-        // The metric follows twice a second.
+        // The metric is updated twice per second.
         std::thread::sleep(Duration::from_secs(1));
         let entries = (bench.log().0 - before) as f64 / run.count() as f64;
         let (rate, p50, p99) = (run.count() as f64 / run.elapsed.as_secs_f64(), run.percentile(50), run.percentile(99));
@@ -388,14 +388,14 @@ fn tail() {
             callers,
         );
     }
-    // In turn, so that what drifts hits both alike. A busy caller is one of a few, so that its limit suffices.
+    // Alternate, so that drift affects both equally. Use several busy callers, so that each stays within its limit.
     for _ in 0..4 {
         row("30 busy callers", &addresses, 30, callers * 2);
         row("callers in turn", &addresses, callers, callers * 2);
     }
 }
 
-/// Callers of whom each node holds a share, and who then call all nodes at once: how much of their limit do they get?
+/// How much of its limit a caller gets when every node holds a share and the caller then bursts on all nodes at once.
 fn burst() {
     const CALLERS: u64 = 10;
     let (burst, rate, during) = (600, 100, Duration::from_secs(3));
@@ -409,7 +409,7 @@ fn burst() {
         for address in &addresses {
             ask_as(caller, std::slice::from_ref(address), 1, Pace::Count(2), &bench);
         }
-        // What that took has come back, and the shares are full.
+        // Wait until those tokens have refilled and the shares are full.
         std::thread::sleep(Duration::from_millis(500));
         let run = ask_as(caller, &addresses, 12, Pace::Closed(during), &bench);
         let admitted = run.statuses.get(&200).copied().unwrap_or_default();
@@ -418,12 +418,12 @@ fn burst() {
     }
 }
 
-/// Requests of one user.
+/// Sends requests as one user.
 fn ask_as(user: u64, addresses: &[String], connections: usize, pace: Pace, bench: &Bench) -> Run {
     ask(addresses, connections, "/limited", &bench.key, Users::One(user), pace)
 }
 
-/// Many keys, one request each: what the first costs, beside a warm one.
+/// Many keys with one request each: the cost of a key's first request compared with a warm one.
 fn cold() {
     let count: u64 = std::env::var("KEYS").ok().and_then(|text| text.parse().ok()).unwrap_or(1_000_000);
     let bench = Bench::start(
@@ -432,7 +432,7 @@ fn cold() {
     );
     let addresses = bench.addresses();
     let mut warm = Run::default();
-    // As many users as keep each of them within its limit.
+    // Use enough users that each stays within its limit.
     for _ in 0..2 {
         warm = ask(&addresses, 48, "/limited", &bench.key, 480, Pace::Count(40_000));
     }
@@ -455,7 +455,7 @@ fn cold() {
     );
 }
 
-/// A call that reserves and settles by a header, beside the same call under a plain limit, on a busy node.
+/// A call that reserves and settles by a header, compared with the same call under a plain limit, on a busy node.
 fn settle() {
     const PAIRS: usize = 4_000;
     const CALLS: usize = 64;
@@ -476,7 +476,7 @@ limits: {{ one: {{ rate: 1000000/s, per: route }} }}\nroutes:
     let mut connections: Vec<_> = (0..CALLS).map(|_| client.connect().unwrap()).collect();
     let mut took = |path| rounds::worker_us(process, &mut connections, (0..CALLS).map(|_| get(path)).collect());
     let pair = |number: usize| {
-        // Neither of the two is always the second.
+        // Alternate which of the two goes first.
         let first = number.is_multiple_of(2).then(|| took("/a"));
         let settled = took("/b");
         (first.unwrap_or_else(|| took("/a")), settled)

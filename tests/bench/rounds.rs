@@ -1,5 +1,5 @@
-//! Short rounds of requests, and their statistics. The speed of a shared machine changes within a second, so two kinds of
-//! requests are compared round by round, and the median of the comparisons counts.
+//! Short rounds of requests, and their statistics. A shared machine's speed varies within a second, so two kinds of
+//! requests are compared round by round, and the result is the median of those comparisons.
 
 use futures::future::join_all;
 use tests::{
@@ -8,7 +8,7 @@ use tests::{
     runtime::runtime,
 };
 
-/// Sends the calls over all connections at a time. Returns the processor time of the node's workers, in µs a request.
+/// Sends the calls over all connections concurrently. Returns the CPU time of the node's workers, in µs per request.
 pub fn worker_us(process: u32, connections: &mut [Connection], mut calls: Vec<Call>) -> f64 {
     let (count, before) = (calls.len(), thread_seconds(process, "worker-"));
     while !calls.is_empty() {
@@ -18,7 +18,7 @@ pub fn worker_us(process: u32, connections: &mut [Connection], mut calls: Vec<Ca
             answer.expect("an answer").ok();
         }
     }
-    // The kernel books the time of a thread when the thread goes to sleep.
+    // The kernel updates a thread's CPU time when the thread goes to sleep.
     std::thread::sleep(std::time::Duration::from_micros(200));
     (thread_seconds(process, "worker-") - before) * 1e6 / count as f64
 }

@@ -1,4 +1,4 @@
-//! An authority that issues certificates by ACME: Debian's `pebble`, with `pebble-challtestsrv` as its DNS, for which every name is
+//! An ACME CA for tests: Debian's `pebble`, with `pebble-challtestsrv` as its DNS server, which resolves every name to
 //! this machine.
 
 use crate::{
@@ -17,7 +17,7 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// A running authority.
+/// A running ACME CA.
 #[derive(Debug)]
 pub struct AcmeAuthority {
     address: String,
@@ -26,7 +26,8 @@ pub struct AcmeAuthority {
 }
 
 impl AcmeAuthority {
-    /// One whose certificates last so long, or `None` where it is not installed. It looks for the owners of domains at these ports.
+    /// Starts a CA that issues certificates valid for `life` and validates challenges on these ports. `None` if it is
+    /// not installed.
     pub fn start(http_port: u16, tls_port: u16, life: Duration) -> Option<Self> {
         let (pebble, names) = (programs::installed("pebble")?, programs::installed("pebble-challtestsrv")?);
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -69,7 +70,7 @@ impl AcmeAuthority {
         Some(Self { address, directory, _processes: [authority, names] })
     }
 
-    /// What a resource file says to order a certificate there.
+    /// The resource file snippet that orders a certificate from this CA.
     pub fn order(&self, domains: &[&str], challenge: &str) -> String {
         let ca = fs::read_to_string(self.directory.path().join("ca.pem")).expect("a certificate");
         let order = serde_json::json!({
@@ -79,13 +80,13 @@ impl AcmeAuthority {
         format!("{{ acme: {order} }}")
     }
 
-    /// A file with the certificate that its own chain to. Another one after each start.
+    /// The file with the root certificate that issued certificates chain to. It changes with each start.
     pub fn root(&self) -> PathBuf {
         self.directory.path().join("root.pem")
     }
 }
 
-/// `ca.pem`, and a certificate for the authority's own server that it has signed.
+/// Writes `ca.pem`, and a certificate signed by it for the ACME server itself.
 fn write_own_certificate(folder: &Path) {
     let key = || KeyPair::generate().expect("a key");
     let mut params = CertificateParams::new(Vec::new()).expect("names");

@@ -1,4 +1,5 @@
-//! The admin API without `quoratectl` between: for what the command line hides, such as request ids, and for measurements.
+//! Direct access to the admin API, without `quoratectl`: for details that the CLI hides, such as request ids, and for
+//! benchmarks.
 
 use rustls::{ClientConfig, ConfigBuilder, RootCertStore, client::WantsClientCert};
 use rustls_pki_types::{CertificateDer, PrivateKeyDer, ServerName, pem::PemObject};
@@ -32,8 +33,8 @@ pub async fn connect(context: &Path, address: &str) -> Channel {
         .unwrap_or_else(|error| panic!("{address}: {error:?}"))
 }
 
-/// The same, connecting with the first call, and again after every break: for a node that may be out of reach. A connection
-/// that is silent for this long is given up.
+/// Like `connect`, but connects on the first call and reconnects after failures, for a node that may be unreachable. A
+/// connection that is silent for `silence` is dropped.
 pub fn lazy(context: &Path, address: &str, silence: Duration) -> Channel {
     let _entered = crate::runtime::runtime().enter();
     Endpoint::from_static(ENDPOINT)
@@ -82,7 +83,7 @@ pub fn now_ms() -> u64 {
     u64::try_from(since.as_millis()).expect("before the year 500,000,000")
 }
 
-/// Trusts the cluster of a context file, and shows no certificate.
+/// A TLS connector that trusts the cluster of a context file and presents no client certificate.
 pub fn connector_without_certificate(file: &Path) -> TlsConnector {
     connector_with(file, |builder, _| builder.with_no_client_auth())
 }

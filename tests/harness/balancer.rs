@@ -1,4 +1,4 @@
-//! Load balancers of the machine with the configurations of `deploy/`: only addresses are replaced.
+//! Runs the machine's load balancers with the configurations in `deploy/`, replacing only the addresses.
 
 use crate::{cluster::Node, free_port::free_port, process::Process, programs};
 use std::{
@@ -11,11 +11,11 @@ use tempfile::TempDir;
 /// A running load balancer.
 #[derive(Debug)]
 pub struct Balancer {
-    /// Where it takes requests.
+    /// Its listen address.
     pub address: String,
-    /// The same over TLS; only HAProxy does.
+    /// Its TLS listen address (HAProxy only).
     pub tls_address: String,
-    /// What signed its certificate.
+    /// The CA file for its certificate.
     pub authority: PathBuf,
     /// Its process.
     pub process: Process,
@@ -31,19 +31,19 @@ impl Balancer {
         Self::haproxy_before(&nodes.iter().collect::<Vec<_>>())
     }
 
-    /// The same for any number of nodes, of which some may not run yet.
+    /// Like `haproxy`, for any number of nodes, some of which may not be running yet.
     pub fn haproxy_before(nodes: &[&Node]) -> Option<Self> {
         Self::haproxy_changed(nodes, |_| {})
     }
 
-    /// HAProxy that sends nothing twice but what it could not send at all.
+    /// HAProxy that retries only on connection failures, so it never sends a request twice.
     pub fn haproxy_that_repeats_connections_alone(nodes: &[Node]) -> Option<Self> {
         Self::haproxy_changed(&nodes.iter().collect::<Vec<_>>(), |text| {
             replace(text, "retry-on conn-failure empty-response", "retry-on conn-failure")
         })
     }
 
-    /// HAProxy that speaks HTTP/2 with the nodes, as gRPC needs it.
+    /// HAProxy that uses HTTP/2 to the nodes, as gRPC requires.
     pub fn haproxy_speaking_http2(nodes: &[Node]) -> Option<Self> {
         Self::haproxy_changed(&nodes.iter().collect::<Vec<_>>(), |text| {
             PLACES.iter().for_each(|place| replace(text, place, &format!("{place} proto h2 check-proto h1")))
@@ -69,7 +69,7 @@ impl Balancer {
             let port = node.ops.rsplit(':').next().expect("host:port");
             format!("{} port {port}", node.gateway)
         };
-        // Further ones stand behind the last that the file names, in both of its lists.
+        // Add extra nodes after the file's last server, in both of its server lists.
         let last = format!("server node3 {}\n", PLACES[2]);
         let more = (4..).zip(nodes.iter().skip(3));
         let more: String =
@@ -87,8 +87,8 @@ impl Balancer {
         Some(Self { tls_address, authority, ..Self::start(command, address, directory) })
     }
 
-    /// HAProxy that forwards TCP to one address, from 127.0.0.2, and says with `option` whose connection it is. `None` where it
-    /// is not installed.
+    /// HAProxy that forwards TCP to one address from 127.0.0.2. `option` selects how it passes on the client's address.
+    /// `None` if it is not installed.
     pub fn haproxy_forwarding_tcp(to: &str, option: &str) -> Option<Self> {
         let program = programs::installed("haproxy")?;
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -146,7 +146,7 @@ pub(crate) fn deployed(name: &str) -> String {
     fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
-/// Replaces a text that must be there.
+/// Replaces a string, and panics if it is missing.
 pub(crate) fn replace(text: &mut String, from: &str, to: &str) {
     assert!(text.contains(from), "the deployed file does not name {from:?}");
     *text = text.replace(from, to);

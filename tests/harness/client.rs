@@ -1,5 +1,5 @@
-//! An HTTP client for tests: blocking, one request a call or several on one connection, HTTP/1.1 and HTTP/2, plain and TLS. It never
-//! retries, follows or decodes anything.
+//! A blocking HTTP client for tests: HTTP/1.1 and HTTP/2, plain and TLS, with one or several requests per connection.
+//! It never retries, follows redirects or decodes bodies.
 
 use crate::{json::Value, runtime::runtime};
 use bytes::Bytes;
@@ -44,12 +44,12 @@ pub struct Call {
     body: Bytes,
 }
 
-/// What came back.
+/// A response.
 #[derive(Clone, Debug)]
 pub struct Answer {
     /// The status code.
     pub status: u16,
-    /// The version that was spoken.
+    /// The HTTP version.
     pub version: Version,
     /// The headers.
     pub headers: HeaderMap,
@@ -86,13 +86,13 @@ pub fn call(method: &str, target: &str) -> Call {
 }
 
 impl Call {
-    /// With an API key in `X-Api-Key`.
+    /// Adds an API key in `X-Api-Key`.
     #[must_use]
     pub fn key(self, key: &str) -> Self {
         self.header("x-api-key", key)
     }
 
-    /// With one more header.
+    /// Adds a header.
     #[must_use]
     pub fn header(mut self, name: &str, value: &str) -> Self {
         let name: HeaderName = name.parse().expect("a header name");
@@ -100,14 +100,14 @@ impl Call {
         self
     }
 
-    /// For this host.
+    /// Sets the host.
     #[must_use]
     pub fn host(mut self, host: &str) -> Self {
         self.host = host.to_owned();
         self
     }
 
-    /// With a body.
+    /// Sets the body.
     #[must_use]
     pub fn body(mut self, body: impl Into<Bytes>) -> Self {
         self.body = body.into();
@@ -126,20 +126,20 @@ impl Client {
         }
     }
 
-    /// Waits no longer than this for a connection, and no longer than this for an answer.
+    /// Sets the timeout, which applies separately to connecting and to each response.
     #[must_use]
     pub fn patience(mut self, patience: Duration) -> Self {
         self.patience = patience;
         self
     }
 
-    /// The same over TLS, trusting the certificates of a PEM file alone; the server is asked for as `localhost`.
+    /// Enables TLS, trusting only the certificates in a PEM file. The server name is `localhost`.
     #[must_use]
     pub fn tls(self, authorities: &Path) -> Self {
         self.over(ClientConfig::builder().with_root_certificates(roots(authorities)).with_no_client_auth())
     }
 
-    /// The same over TLS, asking the server for this name.
+    /// Sets the TLS server name.
     #[must_use]
     pub fn asking_for(mut self, name: &str) -> Self {
         let (_, asked) = self.tls.as_mut().expect("it speaks TLS");
@@ -147,7 +147,7 @@ impl Client {
         self
     }
 
-    /// The same as [`Self::tls`], and shows the certificate and key of a PEM file, whether or not they belong together.
+    /// Like [`Self::tls`], and presents the certificate and key from a PEM file, even if they do not match.
     #[must_use]
     pub fn tls_with_certificate(self, authorities: &Path, own: &Path) -> Self {
         let chain = CertificateDer::pem_file_iter(own).expect("a PEM file").map(|one| one.expect("a certificate"));
@@ -179,13 +179,13 @@ impl Client {
         })
     }
 
-    /// Sends one request on a connection of its own; panics if no answer comes.
+    /// Sends one request on a new connection; panics if there is no response.
     pub fn send(&self, call: Call) -> Answer {
         let text = format!("{} {}", call.method, call.target);
         self.try_send(call).unwrap_or_else(|error| panic!("{text} to {}: {error}", self.address))
     }
 
-    /// Sends one request on a connection of its own.
+    /// Sends one request on a new connection.
     pub fn try_send(&self, call: Call) -> Result<Answer, String> {
         self.connect()?.try_send(call)
     }
@@ -237,7 +237,7 @@ fn roots(authorities: &Path) -> RootCertStore {
 }
 
 impl Connection {
-    /// Sends a request; panics if no answer comes.
+    /// Sends a request; panics if there is no response.
     pub fn send(&mut self, call: Call) -> Answer {
         let text = format!("{} {}", call.method, call.target);
         self.try_send(call).unwrap_or_else(|error| panic!("{text}: {error}"))
@@ -276,7 +276,7 @@ impl Connection {
         })
     }
 
-    /// Sends a request, and waits for its answer without a time limit.
+    /// Sends a request and waits for its response, without a timeout.
     pub async fn exchange(&mut self, call: Call) -> Result<Answer, String> {
         let mut request = Request::builder().method(call.method);
         request = match &self.sender {
@@ -305,7 +305,7 @@ impl Connection {
 }
 
 impl Answer {
-    /// A header's value, if it is there exactly once.
+    /// A header's value; `None` if it is absent. Panics if it occurs more than once.
     pub fn header(&self, name: &str) -> Option<&str> {
         let mut values = self.headers.get_all(name).iter();
         let value = values.next().and_then(|value| value.to_str().ok());
@@ -323,7 +323,7 @@ impl Answer {
         String::from_utf8_lossy(&self.body).into_owned()
     }
 
-    /// Expects the upstream's answer.
+    /// Asserts status 200.
     pub fn ok(self) -> Self {
         assert_eq!(self.status, 200, "{self}");
         self
@@ -347,11 +347,11 @@ impl std::fmt::Display for Answer {
     }
 }
 
-/// Sends bytes as they are and reads until the peer closes or is silent for a while.
+/// Sends raw bytes, and reads until the peer closes or is silent for 5 s.
 pub fn raw(address: &str, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).expect("the listener accepts");
     stream.set_read_timeout(Some(Duration::from_secs(5))).expect("a timeout can be set");
-    // The peer may refuse before it has read everything.
+    // The peer may reject the request before reading all of it.
     let _ = stream.write_all(bytes);
     let mut answer = Vec::new();
     let mut piece = [0; 4096];

@@ -1,4 +1,5 @@
-//! A real cluster: nodes with settings files and data directories, started by `init`, `join` and `run`, on ports that stay theirs.
+//! A real cluster: nodes with settings files and data directories, started with `init`, `join` and `run`. Each node
+//! keeps its ports across restarts.
 
 use crate::{
     client::{Client, get},
@@ -19,13 +20,13 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// Nodes on this machine, and the first operator's context. The nodes end when it is dropped.
+/// Nodes on this machine, and the first operator's context. Dropping it stops the nodes.
 #[derive(Debug)]
 pub struct Cluster {
     /// The nodes, in the order in which they joined.
     pub nodes: Vec<Node>,
     context: PathBuf,
-    /// Settings that go before those in the files.
+    /// Environment variables, which override the settings files.
     environment: Vec<(&'static str, String)>,
     directory: TempDir,
     _permit: Option<Permit>,
@@ -42,31 +43,31 @@ pub struct Node {
     pub cluster: String,
     /// See `gateway`.
     pub ops: String,
-    /// Its settings file, data and logs lie below.
+    /// The directory with its settings file, data and logs.
     pub directory: PathBuf,
-    /// The gateway that it runs: today's, or that of an older release.
+    /// The gateway binary: the current one, or that of an older release.
     pub program: PathBuf,
-    /// What stands before the program when it runs: another one that becomes it, such as `taskset`, with its arguments.
+    /// A wrapper command that execs the program, such as `taskset`, with its arguments.
     pub under: Vec<String>,
-    /// Variables of its environment, when it runs.
+    /// Its environment variables.
     pub environment: Vec<(&'static str, String)>,
     /// The running program.
     pub process: Option<Process>,
 }
 
 impl Cluster {
-    /// As many nodes, all of them ready, with as many of them voting as the cluster wants.
+    /// Starts `count` nodes, and waits until all are ready and the cluster has its target number of voters.
     pub fn start(count: usize) -> Self {
         Self::start_with(count, &[])
     }
 
-    /// The same, with these variables in the environment of every node.
+    /// Like `start`, with these environment variables on every node.
     pub fn start_with(count: usize, environment: &[(&'static str, &str)]) -> Self {
         let environment: Vec<_> = environment.iter().map(|(name, value)| (*name, (*value).to_owned())).collect();
         Self::several(count, environment, |_| {})
     }
 
-    /// The same, each node changed before it runs.
+    /// Like `start`, applying `change` to each node before it runs.
     pub fn start_changed(count: usize, change: impl Fn(&mut Node)) -> Self {
         Self::several(count, Vec::new(), change)
     }
@@ -81,13 +82,13 @@ impl Cluster {
         cluster
     }
 
-    /// One node, with these lines at the head of its settings file.
+    /// Starts one node, with these lines at the top of its settings file.
     pub fn first(settings: &str) -> Self {
         let permit = Permit::take();
         Self { _permit: Some(permit), ..Self::first_beside(settings) }
     }
 
-    /// The same without a permit: for a second cluster beside one that has it.
+    /// Like `first`, without a permit: for a second cluster in a test that already holds one.
     pub fn first_beside(settings: &str) -> Self {
         Self::begin(settings, Vec::new(), |_| {})
     }
@@ -105,7 +106,8 @@ impl Cluster {
         Self { nodes: vec![node], context, environment, directory, _permit: None }
     }
 
-    /// Adds a node: a token, `join` with these further arguments, `run`; waits until it is ready. Returns its number.
+    /// Adds a node: creates a token, runs `join` with these extra arguments, then `run`. Waits until it is ready and
+    /// returns its id.
     pub fn add(&mut self, arguments: &[&str]) -> u64 {
         self.add_changed(arguments, |_| {})
     }
@@ -124,7 +126,7 @@ impl Cluster {
         self.id(&name)
     }
 
-    /// Settings and directories of one more node, which is neither joined nor started.
+    /// Creates the settings and directories for another node, without joining or starting it.
     pub fn prepare(&self, name: &str) -> Node {
         let mut node = Node::prepare(self.directory.path(), name, "");
         node.environment.clone_from(&self.environment);
@@ -137,22 +139,22 @@ impl Cluster {
         text(&made, "token").to_owned()
     }
 
-    /// The cluster address of a node that runs.
+    /// The cluster address of a running node.
     pub fn peer(&self) -> String {
         self.nodes.iter().find(|node| node.process.is_some()).expect("a node runs").cluster.clone()
     }
 
-    /// A node by its place, from 1.
+    /// A node by its position, from 1.
     pub fn node(&self, place: usize) -> &Node {
         &self.nodes[place - 1]
     }
 
-    /// A node by its place, from 1.
+    /// A node by its position, from 1.
     pub fn node_mut(&mut self, place: usize) -> &mut Node {
         &mut self.nodes[place - 1]
     }
 
-    /// The operator's command line, knowing every node.
+    /// The operator's CLI, with all nodes as endpoints.
     pub fn ctl(&self) -> Ctl {
         let endpoints: Vec<&str> = self.nodes.iter().map(|node| node.cluster.as_str()).collect();
         Ctl::new(&self.context).at(&endpoints)
@@ -163,19 +165,19 @@ impl Cluster {
         Ctl::new(&self.context).at(&[&self.node(place).cluster])
     }
 
-    /// What `cluster status` says.
+    /// The output of `cluster status`.
     pub fn status(&self) -> Value {
         self.ctl().json_soon(&["cluster", "status"])
     }
 
-    /// The number of a node by its name.
+    /// The id of the named node.
     pub fn id(&self, name: &str) -> u64 {
         let members = self.ctl().json_soon(&["members", "list"]);
         let member = find(list(&members, ""), "name", name).unwrap_or_else(|| panic!("no {name} in {members}"));
         member["id"].as_u64().expect("a number")
     }
 
-    /// The place of the leader, from 1, once there is one.
+    /// Waits for a leader and returns its position, from 1.
     pub fn leader(&self) -> usize {
         let id = dev::leader(&self.ctl());
         let status = self.status();
@@ -183,7 +185,7 @@ impl Cluster {
         self.nodes.iter().position(|node| node.name == name).expect("the leader is one of the nodes") + 1
     }
 
-    /// Waits until as many nodes vote, the leader included.
+    /// Waits until there are `count` voters, including the leader.
     pub fn wait_until_voting(&self, count: usize) {
         eventually(&format!("{count} voters"), || {
             let status = self.status();
@@ -192,7 +194,8 @@ impl Cluster {
         });
     }
 
-    /// A resource file with one open and one guarded route to this upstream, and a consumer `acme` that may use it.
+    /// Applies a resource file with one open and one guarded route to this upstream, and a consumer `acme` that may use
+    /// them.
     pub fn apply_example(&self, upstream: &str) {
         self.ctl().apply(&example(upstream));
     }
@@ -217,7 +220,7 @@ policies:
 }
 
 impl Node {
-    /// Writes the settings file of a node with ports of its own. `settings` stands at the head of the file.
+    /// Writes the settings file of a node with its own ports. `settings` goes at the top of the file.
     pub fn prepare(parent: &Path, name: &str, settings: &str) -> Self {
         let directory = parent.join(name);
         fs::create_dir_all(&directory).expect("a folder for the node");
@@ -242,7 +245,7 @@ impl Node {
         }
     }
 
-    /// Gives its cluster listener another address, in its settings file.
+    /// Moves the cluster listener to a new address in the settings file.
     pub fn renumber(&mut self) {
         let new = format!("127.0.0.1:{}", free_port());
         let text = fs::read_to_string(self.config()).expect("a settings file");
@@ -260,7 +263,7 @@ impl Node {
         self.directory.join("data")
     }
 
-    /// Runs `quorate VERB --config …` to its end.
+    /// Runs `quorate VERB --config …` to completion.
     pub fn quorate(&self, verb: &str, arguments: &[&str]) -> Ran {
         let config = self.config();
         let mut all = vec![verb, "--config", config.to_str().expect("UTF-8")];
@@ -273,7 +276,7 @@ impl Node {
         self.run_with(|_| {});
     }
 
-    /// Starts `quorate run`, changed in some way.
+    /// Starts `quorate run`, after applying `change` to the command.
     pub fn run_with(&mut self, change: impl FnOnce(&mut Command)) {
         let mut words = self.under.iter().map(OsStr::new).chain([self.program.as_os_str()]);
         let mut command = Command::new(words.next().expect("the program at least"));
@@ -283,17 +286,17 @@ impl Node {
         self.process = Some(Process::start(command, &self.directory.join("run")));
     }
 
-    /// SIGKILL.
+    /// Kills the node with SIGKILL.
     pub fn kill(&mut self) {
         self.process.take().expect("it runs").kill();
     }
 
-    /// SIGTERM; its exit code.
+    /// Stops the node with SIGTERM and returns its exit code.
     pub fn stop(&mut self) -> Option<i32> {
         self.process.take().expect("it runs").stop()
     }
 
-    /// Waits until `/readyz` says 200; panics at once if the process has ended.
+    /// Waits until `/readyz` returns 200; panics at once if the process has exited.
     pub fn wait_ready(&mut self) -> &Self {
         let ops = self.ops();
         let name = self.name.clone();
@@ -306,13 +309,13 @@ impl Node {
         self
     }
 
-    /// Waits until the key of the cluster's authority is there. A node fetches it when it gets its vote.
+    /// Waits until the node has the cluster CA's key. A node fetches it when it becomes a voter.
     pub fn wait_for_authority_key(&self) {
         let pki = self.data_dir().join("pki");
         eventually("the authority's key", || {
             let files = fs::read_dir(&pki).map_err(|error| error.to_string())?;
             let mut names = files.filter_map(|file| Some(file.ok()?.file_name().to_string_lossy().into_owned()));
-            // Not the one that is being written.
+            // Ignore a file that is still being written.
             if names.any(|name| name.starts_with("authority-") && name.ends_with(".pem")) {
                 Ok(())
             } else {
@@ -338,7 +341,7 @@ impl Node {
     }
 }
 
-/// Runs `quorate` with these arguments to its end; for commands that end by themselves.
+/// Runs `quorate` with these arguments to completion, for commands that exit by themselves.
 pub fn quorate(arguments: &[&str]) -> Ran {
     run_to_its_end(programs::quorate(), arguments)
 }

@@ -9,7 +9,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// A way to run the admin command line with one context.
+/// Runs the admin CLI with one context.
 #[derive(Clone, Debug)]
 pub struct Ctl {
     context: PathBuf,
@@ -30,7 +30,7 @@ pub struct Ran {
 }
 
 impl Ctl {
-    /// With a context file.
+    /// Uses the given context file.
     pub fn new(context: impl Into<PathBuf>) -> Self {
         Self { context: context.into(), endpoints: Vec::new() }
     }
@@ -54,7 +54,7 @@ impl Ctl {
         self.run_with_input(arguments, "")
     }
 
-    /// The same with text on standard input.
+    /// Like `run`, with text on standard input.
     pub fn run_with_input<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>, input: &str) -> Ran {
         let mut command = Command::new(programs::quoratectl());
         command.arg("--context").arg(&self.context);
@@ -62,7 +62,7 @@ impl Ctl {
             command.arg("--endpoint").arg(endpoint);
         }
         command.args(arguments);
-        // What the developer has set must not reach the tests.
+        // Keep the developer's environment out of the tests.
         for variable in ["QUORATE_CONTEXT", "QUORATE_HOME"] {
             command.env_remove(variable);
         }
@@ -91,7 +91,7 @@ impl Ctl {
         }
     }
 
-    /// Runs with `-o json` and expects success: what it printed.
+    /// Runs with `-o json`, asserts success, and returns the output.
     pub fn json<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>) -> Value {
         self.run_json(arguments).done()
     }
@@ -102,7 +102,8 @@ impl Ctl {
         self.run(["-o".into(), "json".into()].into_iter().chain(arguments))
     }
 
-    /// Runs with `-o json` until it is done: for the time without a leader. Only for commands that may be repeated.
+    /// Retries with `-o json` until the command succeeds, to ride out elections. Only for commands that are safe to
+    /// repeat.
     pub fn json_soon<S: AsRef<OsStr> + Clone>(&self, arguments: &[S]) -> Value {
         eventually("an admin command", || {
             let ran = self.run_json(arguments.iter().cloned());
@@ -127,7 +128,7 @@ impl Ctl {
 }
 
 impl Ran {
-    /// What it printed as JSON; panics unless the exit code is 0.
+    /// The output as JSON; panics unless the exit code is 0.
     pub fn done(&self) -> Value {
         assert_eq!(self.code, 0, "{self}");
         if self.stdout.trim().is_empty() {
@@ -136,7 +137,7 @@ impl Ran {
         serde_json::from_str(&self.stdout).unwrap_or_else(|error| panic!("not JSON ({error}): {self}"))
     }
 
-    /// The error object of standard error; panics unless the exit code is this one.
+    /// The error object from standard error; panics unless the exit code is `code`.
     pub fn refused(&self, code: i32) -> Value {
         assert_eq!(self.code, code, "{self}");
         assert!(self.stdout.trim().is_empty(), "a refused command prints nothing to standard output: {self}");

@@ -1,4 +1,4 @@
-//! `quorate dev` as a newcomer runs it: the real program, known by its ready file.
+//! Runs the real `quorate dev` as a new user would, and learns its addresses from its ready file.
 
 use crate::{
     client::Client,
@@ -29,7 +29,7 @@ pub struct Dev {
     _directory: TempDir,
 }
 
-/// How to start it.
+/// Options for `quorate dev`.
 #[derive(Clone, Debug, Default)]
 pub struct DevOptions {
     /// `--data-dir`; without one dev uses a temporary folder of its own.
@@ -53,20 +53,20 @@ pub struct Ready {
     pub api_key: String,
     /// `host:port` of the echo upstream.
     pub echo: Option<String>,
-    /// The same of its new release, which dies when it is told to.
+    /// `host:port` of the echo upstream's new release, which exits on request.
     pub echo_next: Option<String>,
 }
 
 /// A node in the ready file.
 #[derive(Clone, Debug, Deserialize)]
 pub struct Node {
-    /// Its number.
+    /// The node id.
     pub id: u64,
-    /// Its process.
+    /// The process id.
     pub pid: u32,
-    /// Where it takes requests.
+    /// The gateway address.
     pub gateway: String,
-    /// The same over TLS.
+    /// The gateway's TLS address.
     pub gateway_tls: String,
     /// Raft and administration.
     pub cluster: String,
@@ -79,7 +79,7 @@ pub struct Node {
 }
 
 impl Node {
-    /// SIGKILL, if its process is still its own: the kernel gives numbers out again.
+    /// Sends SIGKILL, after checking that the pid still belongs to this node, since the kernel reuses pids.
     fn kill(&self) {
         let command = fs::read(format!("/proc/{}/cmdline", self.pid)).unwrap_or_default();
         let folder = self.data_dir.parent().expect("below dev's folder").to_string_lossy();
@@ -95,7 +95,7 @@ impl Dev {
         Self::start_with(DevOptions::default())
     }
 
-    /// Waits for a permit, starts it and waits for the ready file.
+    /// Waits for a permit, starts `quorate dev`, and waits for the ready file.
     pub fn start_with(options: DevOptions) -> Self {
         let permit = Permit::take();
         let mut dev = Self::start_beside(options);
@@ -103,25 +103,25 @@ impl Dev {
         dev
     }
 
-    /// Starts it without a permit: for the one cluster that many tests share.
+    /// Starts without a permit, for the one cluster that many tests share.
     pub fn start_beside(options: DevOptions) -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let ready_file = directory.path().join("ready.json");
         let mut command = Self::command(&options, directory.path());
         command.arg("--ready-file").arg(&ready_file);
-        // What it puts into a temporary folder goes away with ours.
+        // Keep its temporary files inside our directory, so that they are removed with it.
         command.env("TMPDIR", directory.path());
         let mut process = Process::start(command, &directory.path().join("dev"));
         let ready: Ready = eventually_within(Duration::from_secs(120), "the ready file of quorate dev", || {
             assert!(process.ended().is_none(), "quorate dev ended before it was ready\n{}", process.tail());
             let text = fs::read_to_string(&ready_file)?;
-            // Written atomically: what is there is whole.
+            // The file is written atomically, so it is complete if it exists.
             Ok::<_, std::io::Error>(serde_json::from_str(&text).unwrap_or_else(|error| panic!("{error}: {text}")))
         });
         Self { ready, process, _permit: None, _directory: directory }
     }
 
-    /// The command line that these options mean.
+    /// The command line for these options.
     pub fn command(options: &DevOptions, directory: &Path) -> Command {
         let mut command = Command::new(programs::quorate());
         command.arg("dev");
@@ -137,7 +137,7 @@ impl Dev {
         command
     }
 
-    /// What the ready file says.
+    /// The contents of the ready file.
     pub fn ready(&self) -> &Ready {
         &self.ready
     }
@@ -147,7 +147,7 @@ impl Dev {
         &mut self.process
     }
 
-    /// A node by its number.
+    /// A node by its id.
     pub fn node(&self, id: u64) -> &Node {
         self.ready.nodes.iter().find(|node| node.id == id).unwrap_or_else(|| panic!("no node {id}: {:?}", self.ready))
     }
@@ -182,7 +182,7 @@ impl Dev {
         &self.ready.api_key
     }
 
-    /// The leader's number, once there is one.
+    /// Waits for a leader and returns its id.
     pub fn leader(&self) -> u64 {
         leader(&self.ctl())
     }
@@ -192,7 +192,7 @@ impl Dev {
         self.node(id).kill();
     }
 
-    /// Kills everything with SIGKILL, dev itself first, so that it cannot tidy up.
+    /// Kills everything with SIGKILL, starting with dev itself so that it cannot clean up.
     pub fn kill_all(mut self) {
         self.process.kill();
         for node in &self.ready.nodes {
@@ -223,7 +223,7 @@ impl Drop for Dev {
     }
 }
 
-/// The leader's number by `cluster status`, once there is one.
+/// Polls `cluster status` until there is a leader, and returns its id.
 pub fn leader(ctl: &Ctl) -> u64 {
     crate::eventually("a leader", || {
         let ran = ctl.run_json(["cluster", "status"]);

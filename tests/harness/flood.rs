@@ -1,4 +1,4 @@
-//! Connections that take room and ask for nothing, all from one address that no test uses for anything else.
+//! A flood of idle connections that use up capacity, all from one address that no test uses for anything else.
 
 use crate::runtime::runtime;
 use rustls_pki_types::ServerName;
@@ -11,16 +11,16 @@ use tokio::{
 use tokio_rustls::TlsConnector;
 
 const SOURCE: &str = "127.0.0.66:0";
-/// Pause before a closed connection is opened again. Of a thousand, about a hundred are then opened each second: enough
-/// that there is never room, and not so many that the machine has no time for anything else.
+/// The delay before reopening a closed connection. With a thousand connections, about a hundred reopen per second. That
+/// keeps the listener full without starving the machine.
 const PAUSE: Duration = Duration::from_secs(10);
 
-/// What a connection does before it is silent.
+/// What a connection does before it goes silent.
 #[derive(Clone)]
 pub enum Beginning {
     /// Sends these bytes.
     Bytes(&'static [u8]),
-    /// Shakes hands.
+    /// Completes a TLS handshake.
     Tls(TlsConnector),
 }
 
@@ -29,7 +29,7 @@ pub enum Beginning {
 pub struct Flood(Vec<JoinHandle<()>>);
 
 impl Flood {
-    /// So many connections to `host:port`.
+    /// Starts `connections` connections to `host:port`.
     pub fn start(target: &str, connections: usize, beginning: &Beginning) -> Self {
         let target: SocketAddr = target.parse().expect("an address and a port");
         let tasks = (0..connections).map(|_| {

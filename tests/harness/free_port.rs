@@ -1,5 +1,5 @@
-//! Ports for nodes that must keep theirs over restarts: below the range from which the kernel hands out ports by itself, so that no
-//! client's connection sits on one while its node is down.
+//! Ports for nodes that must keep them across restarts. They lie below the kernel's ephemeral range, so that no client
+//! connection takes a port while its node is down.
 
 use std::{
     net::TcpListener,
@@ -12,7 +12,7 @@ const COUNT: u16 = 21_760;
 /// A port that no process listens on, and that this process has not handed out before.
 pub fn free_port() -> u16 {
     static NEXT: AtomicU16 = AtomicU16::new(0);
-    // Processes that test at the same time begin far apart.
+    // Concurrent test processes start their search far apart.
     let start = u16::try_from(u64::from(std::process::id()) * 7919 % u64::from(COUNT)).expect("below COUNT");
     for _ in 0..COUNT {
         let step = NEXT.fetch_add(1, Ordering::Relaxed) % COUNT;

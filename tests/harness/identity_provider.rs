@@ -23,7 +23,7 @@ pub struct IdentityProvider {
 }
 
 impl IdentityProvider {
-    /// A running one, or `None` where it is not installed.
+    /// Starts the provider; `None` if it is not installed.
     pub fn start() -> Option<Self> {
         let node = programs::installed("node")?;
         let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("identity_provider");
@@ -44,7 +44,7 @@ impl IdentityProvider {
         Some(provider)
     }
 
-    /// What its tokens say in `iss`.
+    /// The `iss` claim of its tokens.
     pub fn issuer(&self) -> String {
         format!("http://{}", self.address)
     }
@@ -58,7 +58,7 @@ impl IdentityProvider {
         self.issue(&format!("alg={algorithm}"))
     }
 
-    /// A new token that the provider alone can read.
+    /// A new opaque token, which only the provider can read.
     pub fn opaque_token(&self) -> String {
         self.issue("opaque=1")
     }
@@ -68,7 +68,7 @@ impl IdentityProvider {
         self.ask(Self::request("").header("dpop", proof))
     }
 
-    /// Where tokens are asked for.
+    /// The token endpoint.
     pub fn token_url(&self) -> String {
         format!("{}/token", self.issuer())
     }
@@ -85,13 +85,13 @@ impl IdentityProvider {
     }
 
     fn ask(&self, request: Call) -> String {
-        // The host is a part of what a proof is for.
+        // A proof covers the URL, which includes the host.
         let answer = self.client().send(request.host(&self.address));
         assert_eq!(answer.status, 200, "{answer}");
         text(&answer.json(), "access_token").to_owned()
     }
 
-    /// Agrees to a login, as a person does who types this code in a browser.
+    /// Approves a login, as a user would by typing this code in a browser.
     pub fn approve(&self, code: &str) {
         let answer = self.client().send(call("POST", &format!("/approve?{code}")));
         assert_eq!(answer.status, 200, "{answer}");

@@ -1,8 +1,8 @@
-//! Short ways into JSON answers.
+//! Accessors for JSON responses.
 
 pub use serde_json::{Value, json};
 
-/// A field that must be a text.
+/// A field that must be a string.
 pub fn text<'a>(value: &'a Value, field: &str) -> &'a str {
     value[field].as_str().unwrap_or_else(|| panic!("no text {field:?} in {value}"))
 }
@@ -12,7 +12,7 @@ pub fn number(value: &Value, field: &str) -> u64 {
     value[field].as_u64().unwrap_or_else(|| panic!("no number {field:?} in {value}"))
 }
 
-/// A field that must be a list; or the value itself with an empty name.
+/// A field that must be a list. An empty field name selects the value itself.
 pub fn list<'a>(value: &'a Value, field: &str) -> &'a [Value] {
     let list = if field.is_empty() { value } else { &value[field] };
     list.as_array().unwrap_or_else(|| panic!("no list {field:?} in {value}"))

@@ -1,6 +1,6 @@
-//! What the black-box tests stand on: clusters of real processes, the admin command line, an HTTP client, an upstream, and waiting
-//! for conditions. It knows the outside of the product alone: programs, files, ports. Here a failure is a panic with a text that
-//! says what was expected of the product.
+//! The harness for black-box tests: clusters of real processes, the admin CLI, an HTTP client, an upstream, and helpers
+//! that wait for conditions. It uses only the product's external interfaces: programs, files and ports. A failure is a
+//! panic whose message says what the product was expected to do.
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,

@@ -1,4 +1,4 @@
-//! Steady traffic while something is broken on purpose.
+//! Steady traffic during an injected fault.
 
 use std::{
     sync::{
@@ -22,19 +22,19 @@ struct Shared {
     failures: Mutex<Vec<String>>,
 }
 
-/// What became of the requests.
+/// The outcomes of the requests.
 #[derive(Clone, Debug)]
 pub struct Report {
-    /// How many were answered as they should be.
+    /// The number of successful requests.
     pub done: u64,
-    /// What became of the others; the first thousand.
+    /// The first thousand failures.
     pub failures: Vec<String>,
 }
 
 const FAILURES_MAX: usize = 1000;
 
 impl Load {
-    /// Starts as many threads, each repeating what `make` gave it.
+    /// Starts `threads` threads, each repeating the request that `make` returns for it.
     pub fn start<R>(threads: usize, make: impl Fn(usize) -> R) -> Self
     where
         R: FnMut() -> Result<(), String> + Send + 'static,
@@ -63,12 +63,12 @@ impl Load {
         Self { shared, threads }
     }
 
-    /// How many requests were answered as they should be so far.
+    /// The number of successful requests so far.
     pub fn done(&self) -> u64 {
         self.shared.done.load(Ordering::Relaxed)
     }
 
-    /// Waits until that many more were answered: traffic flows again, or still.
+    /// Waits for `count` more successful requests, which shows that traffic is flowing.
     pub fn wait_for_more(&self, count: u64) {
         let before = self.done();
         crate::eventually("traffic flows", || {

@@ -20,7 +20,7 @@ pub struct ObjectStore {
 }
 
 impl ObjectStore {
-    /// `None` where it is not installed.
+    /// Starts the store; `None` if it is not installed.
     pub fn start() -> Option<Self> {
         let program = programs::installed("moto_server")?;
         let packages = program.ancestors().nth(2).expect("it lies in FOLDER/bin").to_owned();
@@ -40,7 +40,7 @@ impl ObjectStore {
         Some(Self { bucket, address, _process: process, _directory: directory })
     }
 
-    /// The names of all objects but hidden ones, in order.
+    /// The names of all objects except hidden ones, in order.
     pub fn names(&self) -> Vec<String> {
         let list = Client::new(&self.address).send(get("/backups?list-type=2")).ok().text();
         let names = list.split("<Key>").skip(1).filter_map(|rest| rest.split("</Key>").next());
@@ -49,7 +49,7 @@ impl ObjectStore {
 
     /// The bytes of an object.
     pub fn read(&self, name: &str) -> Vec<u8> {
-        // It believes any signature, but wants one.
+        // The store requires a signature but does not verify it.
         Client::new(&self.address).send(get(&format!("/backups/{name}?X-Amz-Signature=x"))).ok().body.to_vec()
     }
 }

@@ -1,4 +1,4 @@
-//! Keys, certificates and revocation lists as `openssl` makes them, also those that no honest authority signs.
+//! Keys, certificates and revocation lists created by `openssl`, including ones that no honest CA would sign.
 
 use crate::programs;
 use std::{
@@ -8,7 +8,7 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// What `openssl ca` signs by: whatever it is told.
+/// A configuration under which `openssl ca` signs anything.
 const SETTINGS: &str = "[ca]
 default_ca = any
 [any]
@@ -28,32 +28,32 @@ commonName = optional
 distinguished_name = names
 ";
 
-/// A folder in which `openssl` signs. Everything in it has a name: `NAME.key` is a key, `NAME.pem` a certificate.
+/// A working folder for `openssl`. Files are addressed by name: `NAME.key` is a key, `NAME.pem` a certificate.
 #[derive(Debug)]
 pub struct Openssl {
     program: PathBuf,
     folder: TempDir,
 }
 
-/// A certificate that is to be signed.
+/// The parameters of a certificate to sign.
 #[derive(Clone, Copy, Debug)]
 pub struct Signing<'a> {
-    /// Whose key it is for.
+    /// The name of the subject's key.
     pub key: &'a str,
-    /// The certificate of who signs it; the certificate's own name if it signs itself.
+    /// The name of the issuer's certificate, or the certificate's own name if it is self-signed.
     pub by: &'a str,
-    /// With which key; that of the signer's name if there is none.
+    /// The name of the signing key. `None` uses the issuer's key.
     pub signing_key: Option<&'a str>,
     /// `/CN=orders`
     pub subject: &'a str,
-    /// As `openssl` writes extensions, a line each.
+    /// The extensions in `openssl` syntax, one per line.
     pub extensions: &'a str,
     /// Further arguments of `openssl ca`.
     pub more: &'a [&'a str],
 }
 
 impl Openssl {
-    /// An empty folder, or `None` where openssl is not installed.
+    /// Creates an empty folder; `None` if openssl is not installed.
     pub fn new() -> Option<Self> {
         let program = programs::installed("openssl")?;
         let folder = tempfile::tempdir().expect("a temporary directory");
@@ -80,7 +80,7 @@ impl Openssl {
         path
     }
 
-    /// Runs it in the folder, and gives what it prints.
+    /// Runs `openssl` in the folder and returns its output.
     pub fn run(&self, arguments: &[&str]) -> String {
         let output =
             Command::new(&self.program).args(arguments).current_dir(self.folder.path()).output().expect("openssl runs");
@@ -88,7 +88,7 @@ impl Openssl {
         String::from_utf8_lossy(&output.stdout).into_owned()
     }
 
-    /// Makes a key: `EC`, or `RSA` with so many bits.
+    /// Generates a key: RSA with `rsa_bits` bits, or EC if that is `None`.
     pub fn key(&self, name: &str, rsa_bits: Option<u32>) {
         let file = format!("{name}.key");
         let (algorithm, option) = match rsa_bits {
@@ -112,14 +112,14 @@ impl Openssl {
         self.run(&[&arguments[..], &named, by, more].concat());
     }
 
-    /// Notes that a certificate is revoked, for lists that are made afterwards. Whose key is named does not matter.
+    /// Marks a certificate as revoked in all later revocation lists. It does not matter which `authority` is given.
     pub fn revoke(&self, name: &str, authority: &str) {
         let (revoked, certificate, key) =
             (format!("{name}.pem"), format!("{authority}.pem"), format!("{authority}.key"));
         self.run(&["ca", "-config", "settings", "-cert", &certificate, "-keyfile", &key, "-revoke", &revoked]);
     }
 
-    /// Makes the revocation list of an authority, with whatever was revoked.
+    /// Generates a CA's revocation list, with everything revoked so far.
     pub fn revocation_list(&self, authority: &str, more: &[&str]) -> PathBuf {
         let [certificate, key, list] = ["pem", "key", "crl"].map(|kind| format!("{authority}.{kind}"));
         let arguments =
@@ -134,7 +134,7 @@ impl Openssl {
         printed.trim().rsplit('=').next().expect("a fingerprint").replace(':', "").to_ascii_lowercase()
     }
 
-    /// Where it lies.
+    /// The path of the `openssl` binary.
     pub fn program(&self) -> &Path {
         &self.program
     }

@@ -1,4 +1,4 @@
-//! How many clusters may live at once: three nodes each, on machines with two cores.
+//! Limits the number of concurrent clusters, since each has three nodes and test machines may have only two cores.
 
 use std::sync::{Condvar, Mutex};
 
@@ -8,7 +8,7 @@ const CLUSTERS_MAX: usize = 2;
 static LIVING: Mutex<usize> = Mutex::new(0);
 static LEFT: Condvar = Condvar::new();
 
-/// The right to run one cluster; given back when dropped.
+/// The right to run one cluster, released when dropped.
 #[derive(Debug)]
 pub struct Permit(());
 

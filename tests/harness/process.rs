@@ -1,5 +1,5 @@
-//! A child process that never outlives the test program: it leads a process group, and a small shell beside it, waiting for the end
-//! of a pipe from the test program, kills that group and removes its folder however the test program ends.
+//! A child process that never outlives the test program. The child leads its own process group. A small shell waits for
+//! a pipe from the test program to close, then kills that group and removes its folder, however the test program ended.
 
 use rustix::process::{Pid, Signal, WaitId, WaitIdOptions};
 use std::{
@@ -27,7 +27,7 @@ impl Process {
         Self::start_or_remove(command, log, log.parent().expect("logs lie in a folder of the test"))
     }
 
-    /// The same, but what it wrote stays where it is, however the test program ends.
+    /// Like `start`, but keeps the output folder, however the test program ends.
     pub fn start_and_keep(command: Command, log: &Path) -> Self {
         Self::start_or_remove(command, log, Path::new(""))
     }
@@ -63,24 +63,24 @@ impl Process {
         self.child.id()
     }
 
-    /// Whether it has ended, and how. What it leaves behind in its group is killed.
+    /// The exit status, if it has exited. Any processes left in its group are killed.
     pub fn ended(&mut self) -> Option<ExitStatus> {
         if self.ended.is_none() && self.has_exited() {
-            // Until it is waited for, its number is taken: no other group can have it.
+            // Until the child is reaped its pid stays reserved, so no other group can have that id.
             kill_group(self.pid());
             self.ended = Some(self.child.wait().expect("a child can be waited for"));
         }
         self.ended
     }
 
-    /// Whether it has ended or been waited for; leaves it to be waited for.
+    /// Whether the child has exited. Does not reap it.
     fn has_exited(&self) -> bool {
         let options = WaitIdOptions::EXITED | WaitIdOptions::NOHANG | WaitIdOptions::NOWAIT;
         let child = pid(self.pid()).expect("a process has a number");
         rustix::process::waitid(WaitId::Pid(child), options).expect("a child can be asked for").is_some()
     }
 
-    /// SIGKILL for its whole group, now; waits for its end.
+    /// Sends SIGKILL to its whole group and waits for it to exit.
     pub fn kill(&mut self) {
         if self.ended().is_none() {
             kill_group(self.pid());
@@ -95,13 +95,13 @@ impl Process {
         }
     }
 
-    /// SIGTERM, and its exit code; kills it and panics if it takes longer than a minute.
+    /// Sends SIGTERM and returns the exit code. Kills it and panics if that takes longer than a minute.
     pub fn stop(&mut self) -> Option<i32> {
         self.signal(Signal::TERM);
         self.exit_code()
     }
 
-    /// Waits for its end: a minute at most.
+    /// Waits up to a minute for it to exit, and returns the exit code.
     pub fn exit_code(&mut self) -> Option<i32> {
         let started = Instant::now();
         loop {
@@ -126,7 +126,7 @@ impl Process {
         read(&self.stderr)
     }
 
-    /// The last lines of what it wrote.
+    /// The last lines of its output.
     pub fn tail(&self) -> String {
         let last = |text: String| {
             let lines: Vec<&str> = text.lines().collect();
@@ -171,7 +171,7 @@ pub fn resident_bytes(process: u32) -> u64 {
     memory_bytes(process, "VmRSS:")
 }
 
-/// The part of it that is no file: without the program itself, whose size depends on how it was built.
+/// Anonymous resident memory in bytes. This excludes the binary, whose size depends on the build.
 pub fn own_bytes(process: u32) -> u64 {
     memory_bytes(process, "RssAnon:")
 }
@@ -185,15 +185,16 @@ fn memory_bytes(process: u32, field: &str) -> u64 {
 /// User and system time that a process has used, in seconds.
 pub fn cpu_seconds(process: u32) -> f64 {
     let stat = std::fs::read_to_string(format!("/proc/{process}/stat")).expect("the process is alive");
-    // After the name, which may hold anything: state is the third field, user and system time are the 14th and 15th.
+    // Skip the name, which may contain anything. The state is the third field; user and system time are the 14th and
+    // 15th.
     let fields: Vec<&str> = stat.rsplit(')').next().expect("a name in brackets").split_whitespace().collect();
     let ticks = |field: usize| fields[field - 3].parse::<f64>().expect("a number");
-    // USER_HZ is 100 on every Linux that there is (proc_pid_stat(5)).
+    // USER_HZ is 100 on every Linux system (proc_pid_stat(5)).
     (ticks(14) + ticks(15)) / 100.0
 }
 
-/// Seconds that the threads of a process have used whose name begins so, by the scheduler's own account: in nanoseconds, where
-/// [`cpu_seconds`] counts hundredths of a second.
+/// CPU seconds used by a process's threads whose names start with `name`. This reads the scheduler's statistics, which
+/// have nanosecond resolution; [`cpu_seconds`] counts hundredths of a second.
 pub fn thread_seconds(process: u32, name: &str) -> f64 {
     let threads = std::fs::read_dir(format!("/proc/{process}/task")).expect("the process is alive");
     let used = threads.flatten().filter_map(|thread| {
@@ -204,7 +205,7 @@ pub fn thread_seconds(process: u32, name: &str) -> f64 {
     used.sum::<f64>() / 1e9
 }
 
-/// Kills a process group. Its leader must not have been waited for: after that, its number may be another process's.
+/// Kills a process group. Its leader must not have been reaped, because the pid could then belong to another process.
 fn kill_group(leader: u32) {
     if let Some(group) = pid(leader) {
         let _ = rustix::process::kill_process_group(group, Signal::KILL);

@@ -1,4 +1,4 @@
-//! The programs under test, built once by cargo in the profile of the tests, and asked for by name.
+//! The programs under test. Cargo builds them once, with the same profile as the tests.
 
 use std::{
     path::{Path, PathBuf},
@@ -16,8 +16,8 @@ pub fn quoratectl() -> &'static Path {
     &programs().1
 }
 
-/// A program of the machine, such as a load balancer. Where it is missing the caller says that it skips, unless
-/// `QUORATE_TESTS_REQUIRE_ALL` is set, as on CI: then that is a failure.
+/// Finds a system program, such as a load balancer. If it is missing, the test is reported as skipped, or fails if
+/// `QUORATE_TESTS_REQUIRE_ALL` is set, as on CI.
 pub fn installed(name: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH").unwrap_or_default();
     let found = std::env::split_paths(&path)
@@ -30,7 +30,7 @@ pub fn installed(name: &str) -> Option<PathBuf> {
     found
 }
 
-/// Says that a test is skipped; a failure where everything is required.
+/// Reports a skipped test, or panics if `QUORATE_TESTS_REQUIRE_ALL` is set.
 pub fn skip(reason: &str) {
     assert!(std::env::var_os("QUORATE_TESTS_REQUIRE_ALL").is_none(), "required and not possible: {reason}");
     eprintln!("SKIPPED: {reason}");
@@ -49,11 +49,10 @@ fn programs() -> &'static (PathBuf, PathBuf) {
     })
 }
 
-/// Builds both programs where the test program lies: `target/<profile>/deps/cluster-…`.
+/// Builds both programs in the target directory of the test binary (`target/<profile>/deps/cluster-…`).
 ///
-/// As the tests of the whole workspace build them: any other selection of packages unites the features of the
-/// dependencies differently, and would build all of those a second time. After `cargo test --workspace` little is left to
-/// do here.
+/// The build selects the whole workspace, as its tests do. Any other selection would unify the dependencies' features
+/// differently and rebuild them all. After `cargo test --workspace` little is left to build.
 fn build() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this program");
     let directory = test.ancestors().nth(2).expect("target/<profile>/deps/<program>").to_path_buf();

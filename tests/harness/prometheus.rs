@@ -24,7 +24,7 @@ pub struct Prometheus {
 const PLACES: [&str; 3] = ["10.0.0.11:9400", "10.0.0.12:9400", "10.0.0.13:9400"];
 
 impl Prometheus {
-    /// Scrapes three nodes each second, or is `None` where Prometheus is not installed.
+    /// Starts Prometheus, scraping three nodes every second; `None` if it is not installed.
     pub fn start(nodes: &[Node]) -> Option<Self> {
         let program = programs::installed("prometheus")?;
         let directory = tempfile::tempdir().expect("a temporary directory");
@@ -49,7 +49,7 @@ impl Prometheus {
         Some(Self { address, _process: process, _directory: directory })
     }
 
-    /// What a query gives now: a number for each series, `NaN` left out.
+    /// Runs an instant query and returns one number per series, omitting `NaN`.
     pub fn query(&self, query: &str) -> Vec<f64> {
         let mut encoded = String::new();
         for byte in query.bytes() {

@@ -1,5 +1,5 @@
-//! Releases of the past. The changelog names the commit of each, and the programs are built from the history, once: into
-//! `target/releases`, or whichever folder `QUORATE_RELEASES_DIR` names.
+//! Past releases. The changelog names the commit of each. Their programs are built once from the git history, into
+//! `target/releases` or the folder in `QUORATE_RELEASES_DIR`.
 
 use std::{
     fs,
@@ -11,9 +11,9 @@ use std::{
 /// A release that the changelog names.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// As users know it: `0.1.0`.
+    /// The version, such as `0.1.0`.
     pub version: String,
-    /// What it was built from.
+    /// The commit that it was built from.
     pub commit: String,
 }
 
@@ -21,13 +21,13 @@ pub struct Release {
 static BUILDING: Mutex<()> = Mutex::new(());
 
 impl Release {
-    /// The newest one whose commit the changelog names.
+    /// The newest release whose commit is in the changelog.
     pub fn last() -> Self {
         let text = fs::read_to_string(root().join("CHANGELOG.md")).expect("a changelog");
         Self::first_of(&text).expect("the changelog names the commit of a release")
     }
 
-    /// The first release of a changelog, which begins with the newest.
+    /// The first release listed in a changelog, which is the newest.
     fn first_of(changelog: &str) -> Option<Self> {
         let mut version = "";
         changelog.lines().find_map(|line| {
@@ -39,7 +39,7 @@ impl Release {
         })
     }
 
-    /// Its gateway. Built if it is not there yet, which takes minutes.
+    /// The release's gateway binary. It is built on first use, which takes minutes.
     pub fn quorate(&self) -> PathBuf {
         let _building = BUILDING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
         let folder = std::env::var_os("QUORATE_RELEASES_DIR").map_or_else(target, PathBuf::from).join(&self.version);
@@ -73,7 +73,7 @@ impl Release {
             .status()
             .expect("cargo runs");
         assert!(built.success(), "cargo could not build {self:?}");
-        // Renamed into place: what is there is whole.
+        // Rename into place, so that the binary is complete if it exists.
         fs::rename(folder.join("build/debug/quorate"), folder.join("quorate")).expect("a program was built");
     }
 }
@@ -82,7 +82,7 @@ fn root() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("..")
 }
 
-/// Beside the profiles of this build.
+/// The default releases folder, next to this build's profile directories.
 fn target() -> PathBuf {
     let this = std::env::current_exe().expect("the path of this program");
     let profile = this.ancestors().skip(1).find(|folder| !folder.ends_with("deps")).expect("target/<profile>");

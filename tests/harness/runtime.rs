@@ -1,4 +1,4 @@
-//! The one runtime behind the blocking faces of the client and the upstream.
+//! The single async runtime behind the blocking APIs of the client and the upstream.
 
 use std::sync::OnceLock;
 use tokio::runtime::{Builder, Runtime};

@@ -1,4 +1,5 @@
-//! A SAML identity provider, as far as it signs assertions: by the Python package `signxml`, which `tests/suites/install.sh` installs.
+//! A minimal SAML identity provider that only signs assertions. It uses the Python package `signxml`, which
+//! `tests/suites/install.sh` installs.
 
 use crate::{
     openssl::{Openssl, Signing},
@@ -9,9 +10,9 @@ use std::{
     process::Command,
 };
 
-/// What its assertions say in `Issuer`.
+/// The `Issuer` of its assertions.
 pub const ISSUER: &str = "https://idp.example/saml";
-/// For whom they are.
+/// The audience of its assertions.
 pub const AUDIENCE: &str = "https://api.example";
 
 /// A provider with a key of its own.
@@ -22,7 +23,7 @@ pub struct SamlProvider {
 }
 
 impl SamlProvider {
-    /// `None` where what it needs is not installed.
+    /// Creates a provider; `None` if its dependencies are not installed.
     pub fn new() -> Option<Self> {
         let (python, openssl) = (programs::installed("python3")?, Openssl::new()?);
         let imports = Command::new(&python).args(["-c", "import signxml"]).output().expect("Python runs");
@@ -48,7 +49,7 @@ impl SamlProvider {
         self.openssl.read("idp.pem")
     }
 
-    /// An assertion in base64url, good for five minutes, that was made so many minutes ago.
+    /// An assertion in base64url, issued `minutes_ago` minutes ago and valid for five minutes.
     pub fn assertion(&self, audience: &str, subject: &str, minutes_ago: u32) -> String {
         let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/saml/tests/assertions.py");
         let [key, certificate] = ["idp.key", "idp.pem"].map(|name| self.openssl.path(name));

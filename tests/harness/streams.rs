@@ -1,5 +1,5 @@
-//! What takes long, from both ends: WebSockets, uploads and answers in pieces. Bytes by hand, because nothing may be repeated or
-//! forgiven.
+//! Clients and a backend for long-lived traffic: WebSockets, chunked uploads and chunked responses. The protocols are
+//! implemented by hand, so that nothing is retried and no error is tolerated.
 
 use aws_lc_rs::digest::{SHA1_FOR_LEGACY_USE_ONLY, digest};
 use base64::{Engine, engine::general_purpose::STANDARD};
@@ -14,21 +14,22 @@ use std::{
     time::Duration,
 };
 
-/// Pieces of an answer or upload, and how long each takes.
+/// The number of chunks in a response or upload, and the time per chunk.
 pub const PIECES: usize = 20;
 const PIECE_TIME: Duration = Duration::from_millis(40);
-/// How long a backend that stops says so in its answers, before it closes connections on which no request comes.
+/// How long a stopping backend sends `connection: close` before it closes idle connections.
 const GOODBYE: Duration = Duration::from_millis(500);
-/// How soon a silent connection sees that its backend stops.
+/// How often an idle connection checks whether its backend is stopping.
 const LOOK: Duration = Duration::from_millis(20);
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// A text of a client, masked with zeros.
+/// A client's text frame, with an all-zero mask.
 const MESSAGE: [u8; 10] = [0x81, 0x84, 0, 0, 0, 0, b'p', b'i', b'n', b'g'];
-/// A Close frame that says that its sender goes away.
+/// A Close frame with the status "going away".
 const GOING_AWAY: [u8; 4] = [0x88, 2, 0x03, 0xe9];
 
-/// An upstream that echoes WebSockets, says how long uploads were, and answers everything else in pieces.
+/// An upstream that echoes WebSockets, responds to uploads with their length, and sends chunked responses to everything
+/// else.
 #[derive(Debug)]
 pub struct Backend {
     address: SocketAddr,
@@ -38,14 +39,14 @@ pub struct Backend {
 
 #[derive(Debug, Default)]
 struct Stage {
-    /// Answers are the last ones of their connections.
+    /// Each response closes its connection.
     is_leaving: AtomicBool,
-    /// Silent connections close.
+    /// Idle connections are closed.
     is_closing: AtomicBool,
 }
 
 impl Backend {
-    /// Starts one at a port of its own.
+    /// Starts a backend on a free port.
     pub fn start() -> Self {
         Self::at("127.0.0.1:0".parse().expect("an address"))
     }
@@ -61,19 +62,19 @@ impl Backend {
                     return;
                 }
                 let stage = Arc::clone(&shared);
-                // A client that leaves ends its thread.
+                // The thread ends when its client disconnects.
                 std::thread::spawn(move || stream.and_then(|stream| serve(stream, &stage)));
             }
         });
         Self { address, stage, listener: Some(listener) }
     }
 
-    /// As a resource file names it.
+    /// The URL for a resource file.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// Stops in good order and starts again at the same address. While it stops no connection can be made.
+    /// Stops gracefully and restarts at the same address. Connections are refused in between.
     pub fn restart(&mut self) {
         self.stop();
         *self = Self::at(self.address);
@@ -82,7 +83,7 @@ impl Backend {
     fn stop(&mut self) {
         let Some(listener) = self.listener.take() else { return };
         self.stage.is_leaving.store(true, Ordering::SeqCst);
-        // The listener sees it with the next connection.
+        // Connect once to wake the listener, so that it sees the flag.
         let _ = TcpStream::connect(self.address);
         listener.join().expect("it does not panic");
         sleep(GOODBYE);
@@ -96,7 +97,7 @@ impl Drop for Backend {
     }
 }
 
-/// Waits for a first byte. Without one, the client or this side is done.
+/// Waits for the first byte. Returns `false` if the client has closed or `ends` is set.
 fn is_called(reader: &mut BufReader<TcpStream>, ends: &AtomicBool) -> std::io::Result<bool> {
     reader.get_ref().set_read_timeout(Some(LOOK))?;
     loop {
@@ -151,26 +152,26 @@ fn serve(stream: TcpStream, stage: &Stage) -> std::io::Result<()> {
     Ok(())
 }
 
-/// The lines of a head.
+/// Reads a message head.
 fn head(reader: &mut impl BufRead) -> std::io::Result<String> {
     let mut head = String::new();
     while reader.read_line(&mut head)? > 2 {}
     Ok(head)
 }
 
-/// The value of a field.
+/// The value of a header.
 fn field<'h>(head: &'h str, name: &str) -> Option<&'h str> {
     let fields = head.lines().filter_map(|line| line.split_once(": "));
     fields.into_iter().find_map(|(one, value)| one.eq_ignore_ascii_case(name).then_some(value))
 }
 
-/// How a server shows that it speaks WebSocket (RFC 6455, 4.2.2).
+/// The `Sec-WebSocket-Accept` value for a key (RFC 6455, 4.2.2).
 fn accept(key: &str) -> String {
     let text = format!("{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11");
     STANDARD.encode(digest(&SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes()))
 }
 
-/// Reads the body of a request to its end: how long it was, if there is one.
+/// Reads the whole request body and returns its length; `None` if there is no body.
 fn upload(head: &str, reader: &mut impl BufRead) -> std::io::Result<Option<u64>> {
     if let Some(length) = field(head, "content-length") {
         let length = length.parse().expect("a length");
@@ -184,7 +185,7 @@ fn upload(head: &str, reader: &mut impl BufRead) -> std::io::Result<Option<u64>>
         let mut line = String::new();
         reader.read_line(&mut line)?;
         let length = u64::from_str_radix(line.trim(), 16).expect("the length of a chunk");
-        // The line break behind it too.
+        // Also consume the CRLF after the chunk.
         std::io::copy(&mut reader.take(length + 2), &mut std::io::sink())?;
         if length == 0 {
             return Ok(Some(sum));
@@ -193,7 +194,7 @@ fn upload(head: &str, reader: &mut impl BufRead) -> std::io::Result<Option<u64>>
     }
 }
 
-/// Sends back the messages of a WebSocket, and says goodbye when this side stops.
+/// Echoes a WebSocket's messages, and sends a Close frame when the backend stops.
 fn echo(reader: &mut BufReader<TcpStream>, writer: &mut TcpStream, stage: &Stage) -> std::io::Result<()> {
     while is_called(reader, &stage.is_leaving)? {
         let bytes = reader.fill_buf()?;
@@ -205,12 +206,12 @@ fn echo(reader: &mut BufReader<TcpStream>, writer: &mut TcpStream, stage: &Stage
         }
     }
     writer.write_all(&GOING_AWAY)?;
-    // The client's Close frame, behind whatever was on its way.
+    // Drain any messages in flight, and the client's Close frame.
     std::io::copy(reader, &mut std::io::sink())?;
     Ok(())
 }
 
-/// A client of one WebSocket after another.
+/// A WebSocket client that reconnects after a clean close.
 #[derive(Debug)]
 pub struct Talker {
     address: String,
@@ -220,23 +221,23 @@ pub struct Talker {
 }
 
 impl Talker {
-    /// One that asks for `target` with this key. It connects with its first message.
+    /// Creates a client for `target` with this API key. It connects on its first message.
     pub fn new(address: &str, target: &str, key: &str) -> Self {
         Self { address: address.to_owned(), target: target.to_owned(), key: key.to_owned(), open: None }
     }
 
-    /// Sends a message and waits for it to come back. The WebSocket may end with a Close frame alone, which says that the other side
-    /// goes away; then the next message opens another one.
+    /// Sends a message and waits for the echo. The WebSocket may end only with a "going away" Close frame; the next
+    /// message then opens a new one.
     ///
     /// # Errors
-    /// Anything else.
+    /// On any other outcome.
     pub fn talk(&mut self) -> Result<(), String> {
         let mut stream = match self.open.take() {
             Some(open) => open,
             None => self.connect()?,
         };
         let text = |error: std::io::Error| error.to_string();
-        // It fails if the other side has just said goodbye: then that is there to be read.
+        // The write fails if the peer has just closed. Its Close frame can then still be read.
         let _ = stream.write_all(&MESSAGE);
         let mut begin = [0; 4];
         stream.read_exact(&mut begin).map_err(|error| format!("no answer and no Close frame: {error}"))?;
@@ -261,7 +262,7 @@ impl Talker {
              sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n"
         )
         .map_err(text)?;
-        // One byte at a time: what comes behind the head is a frame.
+        // Read one byte at a time, because a frame may follow the head directly.
         let (mut head, mut byte) = (Vec::new(), [0]);
         while !head.ends_with(b"\r\n\r\n") {
             stream.read_exact(&mut byte).map_err(text)?;
@@ -271,10 +272,10 @@ impl Talker {
     }
 }
 
-/// Sends a body in pieces, and wants to hear how long it was.
+/// Uploads a chunked body, and expects the response to report its length.
 ///
 /// # Errors
-/// Any other answer, or none.
+/// On any other response, or none.
 pub fn upload_in_pieces(address: &str, target: &str, key: &str) -> Result<(), String> {
     let run = || -> std::io::Result<String> {
         let mut stream = TcpStream::connect(address)?;

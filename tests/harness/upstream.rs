@@ -1,4 +1,4 @@
-//! An upstream under the control of a test: it answers what a closure says, and remembers what it saw.
+//! An upstream controlled by a test. A closure produces its responses, and it records the requests.
 
 use crate::{
     json::{Value, json},
@@ -20,10 +20,10 @@ use std::{
 };
 use tokio::{net::TcpListener, task::AbortHandle};
 
-/// Bytes of a body that are remembered: some clients send without end.
+/// Maximum bytes recorded per body, because some clients send endlessly.
 pub const BODY_BYTES_KEPT: usize = 64 * 1024;
 
-/// A running upstream; it ends when dropped.
+/// A running upstream, stopped when dropped.
 #[derive(Debug)]
 pub struct Upstream {
     address: SocketAddr,
@@ -46,7 +46,7 @@ pub struct Seen {
     pub body: Bytes,
 }
 
-/// What to answer.
+/// The response to send.
 #[derive(Clone, Debug)]
 pub struct Reply {
     /// The status code.
@@ -55,7 +55,7 @@ pub struct Reply {
     pub headers: Vec<(&'static str, String)>,
     /// The body.
     pub body: Bytes,
-    /// Wait so long first.
+    /// The delay before responding.
     pub after: Duration,
 }
 
@@ -66,7 +66,7 @@ impl Default for Reply {
 }
 
 impl Upstream {
-    /// Answers with what it saw, as the echo of `quorate dev` does.
+    /// Echoes each request as JSON, like the echo upstream of `quorate dev`.
     pub fn echo() -> Self {
         Self::with(|seen| Reply {
             headers: vec![("content-type", "application/json".to_owned())],
@@ -75,13 +75,13 @@ impl Upstream {
         })
     }
 
-    /// Answers what the closure says.
+    /// Responds with whatever the closure returns.
     pub fn with(reply: impl Fn(&Seen) -> Reply + Send + Sync + 'static) -> Self {
         Self::at(Ipv4Addr::LOCALHOST.into(), usize::MAX, reply)
     }
 
-    /// The same at an address of this machine, remembering only so many of the requests that it saw: for long runs, which
-    /// write down for themselves what they want to know.
+    /// Like `with`, on a given local address, and records at most `remembered_max` requests. For long runs that keep
+    /// their own records.
     pub fn at(host: IpAddr, remembered_max: usize, reply: impl Fn(&Seen) -> Reply + Send + Sync + 'static) -> Self {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let reply = Arc::new(reply);
@@ -119,12 +119,12 @@ impl Upstream {
         Self { address, seen, task: task.abort_handle() }
     }
 
-    /// As a resource file names it.
+    /// The URL for a resource file.
     pub fn url(&self) -> String {
         format!("http://{}", self.address)
     }
 
-    /// What arrived so far.
+    /// The requests received so far.
     pub fn seen(&self) -> Vec<Seen> {
         self.seen.lock().expect("never poisoned").clone()
     }

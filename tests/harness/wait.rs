@@ -10,12 +10,12 @@ use std::{
 const DEADLINE: Duration = Duration::from_secs(60);
 const PAUSE: Duration = Duration::from_millis(25);
 
-/// Asks until the answer is `Ok`, for a minute at most; then panics with the last reason.
+/// Polls until the condition returns `Ok`. After a minute, panics with the last error.
 pub fn eventually<T, E: Display>(what: &str, condition: impl FnMut() -> Result<T, E>) -> T {
     eventually_within(DEADLINE, what, condition)
 }
 
-/// Asks until the answer is `Ok` or the deadline has passed; then panics with the last reason.
+/// Polls until the condition returns `Ok`. After `deadline`, panics with the last error.
 pub fn eventually_within<T, E: Display>(
     deadline: Duration,
     what: &str,

@@ -1,5 +1,5 @@
-//! What three nodes let through, as the upstream saw it: each request once, by its id, with the time at which it began at the client
-//! and the time at which it arrived. It was admitted somewhere in between.
+//! The requests that a cluster admitted, as seen by the upstream. Each is recorded once by its id, with its start time
+//! at the client and its arrival time. It was admitted somewhere in between.
 
 use crate::{
     client::{Answer, Call, Client, Connection},
@@ -15,7 +15,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// An upstream that counts by request id, and the clients that it counts.
+/// An upstream that counts requests by id, and the clients that send them.
 #[derive(Debug)]
 pub struct Witness {
     upstream: Upstream,
@@ -29,7 +29,7 @@ struct Records {
     arrived: BTreeMap<u64, Instant>,
 }
 
-/// Threads that ask until they are told to stop.
+/// Threads that send requests until stopped.
 #[derive(Debug)]
 pub struct Crowd {
     stop: Arc<AtomicBool>,
@@ -38,13 +38,13 @@ pub struct Crowd {
     refused_in_a_row: Arc<Vec<AtomicU64>>,
 }
 
-/// A connection that is made again when it breaks.
+/// A connection that reconnects after a failure.
 struct Line {
     client: Client,
     connection: Option<Connection>,
 }
 
-/// Pauses of a client that has nothing to win.
+/// A client's pause after a failed or rejected request.
 const PAUSE: Duration = Duration::from_millis(2);
 
 impl Witness {
@@ -56,14 +56,14 @@ impl Witness {
             let now = Instant::now();
             let id = seen.headers.get("x-request-id").and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
             let id = id.expect("nodes keep the request ids of trusted clients");
-            // The same request sent twice to the upstream was admitted once.
+            // A request that reached the upstream twice was still admitted only once.
             log.lock().expect("never poisoned").arrived.entry(id).or_insert(now);
             Reply::default()
         });
         Self { upstream, records, next: Arc::new(AtomicU64::new(1)) }
     }
 
-    /// As a resource file names it.
+    /// The URL for a resource file.
     pub fn url(&self) -> String {
         self.upstream.url()
     }
@@ -73,23 +73,23 @@ impl Witness {
         self.records.lock().expect("never poisoned").arrived.len() as u64
     }
 
-    /// Forgets everything: the requests of the next limit are counted from none.
+    /// Clears all records, so that the next limit is counted from zero.
     pub fn forget(&self) {
         *self.records.lock().expect("never poisoned") = Records::default();
     }
 
-    /// Sends one request, numbered.
+    /// Sends one request with a unique id.
     pub fn send(&self, client: &Client, call: Call) -> Answer {
         self.try_send(client, call).unwrap_or_else(|error| panic!("{error}"))
     }
 
-    /// The same, where there may be no answer.
+    /// Like `send`, but returns an error if there is no response.
     pub fn try_send(&self, client: &Client, call: Call) -> Result<Answer, String> {
         let mut line = Line { client: client.clone(), connection: None };
         line.ask(&self.records, &self.next, call)
     }
 
-    /// For each of these clients a thread that repeats the call.
+    /// Starts one thread per client, each repeating the call.
     pub fn crowd(&self, clients: Vec<Client>, call: &Call) -> Crowd {
         let stop = Arc::new(AtomicBool::new(false));
         let answers: Arc<Mutex<BTreeMap<u16, u64>>> = Arc::default();
@@ -117,8 +117,8 @@ impl Witness {
         Crowd { stop, threads, answers, refused_in_a_row }
     }
 
-    /// Panics if in any interval more requests were admitted than `burst + rate·length`. Only those count that surely were: they began
-    /// and arrived within it.
+    /// Panics if more than `burst + rate·length` requests were admitted in any interval. A request counts only if it
+    /// both started and arrived within the interval.
     pub fn never_above(&self, burst: u64, rate: u64) {
         let records = self.records.lock().expect("never poisoned");
         let mut spans: Vec<(Instant, Instant)> = records
@@ -128,8 +128,8 @@ impl Witness {
             .collect();
         spans.sort_by_key(|(began, _)| *began);
         let Some(first) = spans.first().map(|(began, _)| *began) else { return };
-        // An interval that holds more than it may can be shrunk until it begins with a request: it is enough to look at these, and a
-        // few hundred of them tell as much as all.
+        // An interval with an excess can be shrunk to start at a request, so only those starts are checked. A sample of
+        // a few hundred is enough.
         let step = (spans.len() / 300).max(1);
         for begin in (0..spans.len()).step_by(step) {
             let from = spans[begin].0;
@@ -172,7 +172,7 @@ impl Line {
 }
 
 impl Crowd {
-    /// Waits until every client has been refused 429 that many times on end: there is nothing left on any node.
+    /// Waits until every client has had `times` consecutive 429 responses, which means that no node has tokens left.
     pub fn wait_until_refused(&self, times: u64) {
         crate::eventually("every client is refused", || {
             let rows: Vec<u64> = self.refused_in_a_row.iter().map(|row| row.load(Ordering::Relaxed)).collect();
@@ -184,18 +184,18 @@ impl Crowd {
         });
     }
 
-    /// How many answers there were so far, by status; 0 for none at all.
+    /// Response counts so far, by status; status 0 counts requests without a response.
     pub fn answers(&self) -> BTreeMap<u16, u64> {
         self.answers.lock().expect("never poisoned").clone()
     }
 
-    /// Stops the threads. Returns the answers.
+    /// Stops the threads and returns the response counts.
     pub fn stop(mut self) -> BTreeMap<u16, u64> {
         self.end();
         self.answers()
     }
 
-    /// The statuses there were, whatever their number.
+    /// The distinct statuses seen.
     pub fn statuses(&self) -> BTreeSet<u16> {
         self.answers().into_keys().collect()
     }

@@ -1,4 +1,5 @@
-//! The cluster that hostile entries, records and requests meet: a little of everything, and the entries that made it.
+//! The fixture cluster that fuzzed entries, records and requests run against: a state with a few objects of each kind,
+//! and the log entries that built it.
 
 use machine::{
     Actor, Command, Entry, Name, Outcome, Proposal, RequestId, State, View,
@@ -13,11 +14,11 @@ use machine::{
 };
 use std::{collections::BTreeSet, sync::OnceLock};
 
-/// The instant at which it begins.
+/// The fixture's start time, in milliseconds since the epoch.
 const START_MS: u64 = 1_700_000_000_000;
 const HOUR_MS: u64 = 60 * 60 * 1000;
 
-/// What its operators wrote.
+/// The fixture's resource file.
 pub const RESOURCES: &str = "\
 consumers:
   acme: {roles: [gold], tier: three}
@@ -41,7 +42,7 @@ policies:
   gold: 'permit(principal in Role::\"gold\", action, resource == Route::\"orders\") when { context.scheme != \"ftp\" };'
 ";
 
-/// Makes the entries of a cluster, one after the other.
+/// Builds a cluster's log, one entry at a time.
 struct Story {
     state: State,
     entries: Vec<Entry>,
@@ -177,7 +178,7 @@ fn tell() -> Story {
     story
 }
 
-/// A bucket of the cluster.
+/// The id of a bucket in the fixture.
 #[must_use]
 pub fn bucket(limit: &str, subject: &[u8]) -> BucketId {
     BucketId { limit: name(limit), subject: subject.into() }
@@ -203,13 +204,13 @@ pub fn state() -> &'static State {
     &story().state
 }
 
-/// The entries that made it.
+/// The log entries that built the state.
 #[must_use]
 pub fn entries() -> &'static [Entry] {
     &story().entries
 }
 
-/// What its nodes read.
+/// The view that the fixture's nodes read.
 #[must_use]
 pub fn view() -> View {
     let State { at, registry, .. } = state();

@@ -1,5 +1,5 @@
-//! Checkpoints, by the bytes of sled's files: whatever happens to them, what is loaded is one of the states that were
-//! committed, whole, or nothing. sled itself panics on damage, and its panics end in storage.
+//! Damage to the sled files of a checkpoint. Loading must yield one complete committed state, or nothing. sled itself
+//! panics on damage; the storage crate catches those panics.
 
 use bytes::Bytes;
 use std::{
@@ -12,13 +12,13 @@ use storage::{Checkpoint, KeyValue};
 
 const EDITS_MAX: usize = 16;
 
-/// A checkpoint that was committed twice: its files, and both contents.
+/// A checkpoint that was committed twice: its files, and the contents of both commits.
 struct Sound {
     files: BTreeMap<PathBuf, Vec<u8>>,
     contents: [(Bytes, Vec<KeyValue>); 2],
 }
 
-/// Damage, as edits of eight bytes: what, where, and with what.
+/// Applies damage, encoded as eight-byte edits (operation, position, value), then loads the checkpoint.
 pub fn run(bytes: &[u8]) {
     let sound = sound();
     let mut files = sound.files.clone();
@@ -31,7 +31,7 @@ pub fn run(bytes: &[u8]) {
         fs::create_dir_all(path.parent().expect("a folder")).expect("a folder");
         fs::write(path, content).expect("a file");
     }
-    // A folder that cannot be opened at all says so, and the node says so with it.
+    // A folder that cannot be opened yields an error, which the node reports.
     let Ok(mut checkpoint) = Checkpoint::open(dir.path()) else { return };
     let loaded = checkpoint.load(|loading| (loading.marker.clone(), loading.records.by_ref().collect::<Vec<_>>()));
     let Ok(Some(loaded)) = loaded else { return };
@@ -59,7 +59,7 @@ fn damage(files: &mut BTreeMap<PathBuf, Vec<u8>>, edit: &[u8]) {
     }
 }
 
-/// In memory, where there is such a place: a run writes a megabyte.
+/// A temporary folder, in memory if possible, because each run writes a megabyte.
 fn folder() -> tempfile::TempDir {
     let memory = Path::new("/dev/shm");
     let made = if memory.is_dir() { tempfile::tempdir_in(memory) } else { tempfile::tempdir() };
@@ -96,7 +96,7 @@ fn gather(root: &Path, dir: &Path, files: &mut BTreeMap<PathBuf, Vec<u8>>) {
     }
 }
 
-/// An edit, for seeds.
+/// Encodes one edit, for seed files.
 #[must_use]
 pub fn edit(what: u8, which: u8, at: u32, with: u8, length: u8) -> [u8; 8] {
     let [a, b, c, d] = at.to_le_bytes();

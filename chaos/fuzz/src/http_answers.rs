@@ -1,12 +1,12 @@
-//! Answers of upstreams over HTTP/1, in any pieces: what is read does not depend on them, and hyper's client understands the
-//! same of whatever is taken for an answer.
+//! HTTP/1 responses from upstreams, split at arbitrary points. Parsing must not depend on the split, and hyper's client
+//! must agree on every response that is accepted.
 
-/// The first byte says how many pieces there are, and whether the request was a `HEAD`; the next ones how long they are.
+/// The first byte gives the number of pieces and whether the request was a `HEAD`. The next bytes give their lengths.
 pub fn run(bytes: &[u8]) {
     quorate::fuzzing::answers(bytes);
 }
 
-/// What answers are made of.
+/// Mutation dictionary for responses.
 pub const WORDS: &[&str] = &[
     "HTTP/1.1 200 OK\r\n",
     "HTTP/1.0 404 No\r\n",

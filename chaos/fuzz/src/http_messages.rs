@@ -1,12 +1,12 @@
-//! HTTP/1 on the wire, in any pieces: what is read does not depend on them, and hyper finds the same requests in the same
-//! bytes, with the same fields and bodies.
+//! HTTP/1 requests, split at arbitrary points. Parsing must not depend on the split, and hyper must find the same
+//! requests in the same bytes, with the same headers and bodies.
 
-/// The first byte says how many pieces there are, and the next ones how long they are.
+/// The first byte gives the number of pieces. The next bytes give their lengths.
 pub fn run(bytes: &[u8]) {
     quorate::fuzzing::messages(bytes);
 }
 
-/// What framing is made of.
+/// Mutation dictionary for message framing.
 pub const WORDS: &[&str] = &[
     "GET / HTTP/1.1\r\n",
     "POST /a HTTP/1.0\r\n",

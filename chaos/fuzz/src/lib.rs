@@ -1,10 +1,11 @@
-//! Fuzz targets: plain functions over bytes, one file each. A target takes whatever bytes it is given, does what the
-//! product would do with them, and panics where a promise does not hold: nothing that a disk, a peer, an operator or a
-//! stranger hands in may panic, hang, or be read as something else than was written.
+//! Fuzz targets: plain functions over bytes, one per file. A target processes its input as the product would, and
+//! panics if a property does not hold. No input from a disk, a peer, an operator or a client may cause a panic or a
+//! hang, or be decoded as something other than what was written.
 //!
-//! They run in two ways. On the stable toolchain `tests/replay.rs` takes each over its committed seeds and over seeded
-//! mutations of them for a few seconds, in every build. With `cargo +nightly fuzz` (`guided/`) libFuzzer looks for hours,
-//! guided by coverage; docs/testing.md says how. What it finds is fixed, and its input is kept among the seeds.
+//! The targets run in two ways. In every build, `tests/replay.rs` runs each one on the stable toolchain over its
+//! committed seeds, and over seeded mutations of them for a few seconds. With `cargo +nightly fuzz` (`guided/`),
+//! libFuzzer runs them for hours, guided by coverage; see docs/testing.md. Each finding is fixed, and its input is
+//! added to the seeds.
 
 #![allow(clippy::expect_used, clippy::panic, reason = "a target fails by panicking")]
 
@@ -27,11 +28,11 @@ pub mod snapshot_records;
 /// A fuzz target.
 #[derive(Clone, Copy)]
 pub struct Target {
-    /// Of its file, its seeds and its program.
+    /// The name of its source file, seed folder and libFuzzer binary.
     pub name: &'static str,
-    /// Takes any bytes; panics if something is broken.
+    /// Accepts any bytes, and panics if a property is violated.
     pub run: fn(&[u8]),
-    /// Words that mutations put in: bytes alone would never make them.
+    /// Dictionary of tokens that mutations insert. Random bytes would never produce them.
     pub words: &'static [&'static str],
 }
 

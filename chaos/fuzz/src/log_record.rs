@@ -1,5 +1,5 @@
-//! Log records: whatever a record of the log or a leader's append holds, it is read as one thing or not at all, and what
-//! is read can be applied: on every node alike, to a state that is sound and is what its records say.
+//! Log records, from disk or from a leader's append. A record either decodes unambiguously or is rejected. A decoded
+//! entry must apply identically on every node, and leave a valid state that round-trips through its records.
 
 use crate::{
     base,
@@ -8,10 +8,10 @@ use crate::{
 use machine::{Effects, Entry, State, invariant};
 use std::sync::Arc;
 
-/// Entries of one input: the time of a run is bounded.
+/// Maximum entries per input, to bound the run time.
 const ENTRIES_MAX: usize = 32;
 
-/// Entries, one after the other, to an empty cluster or one that has a past.
+/// Applies a sequence of entries to an empty cluster or to the fixture.
 pub fn run(bytes: &[u8]) {
     let (begins, rest) = choice(bytes);
     let before = if begins & 1 == 0 { base::state().clone() } else { State::default() };
@@ -29,7 +29,7 @@ pub fn run(bytes: &[u8]) {
     follow(&before, &state);
 }
 
-/// Outcomes and answers go over the wire to the nodes that asked.
+/// Checks that outcomes and replies round-trip through the codec, since they are sent to the requesting nodes.
 fn read_back(effects: &Effects) {
     for applied in &effects.applied {
         let written = raft::codec::encode(&applied.outcome).expect("an outcome can be written");
@@ -41,7 +41,7 @@ fn read_back(effects: &Effects) {
     }
 }
 
-/// A checkpoint holds what has changed: it must lead from the state before to the one after.
+/// Checks that the changes a checkpoint would store turn `before` into `after`.
 fn follow(before: &State, after: &State) {
     let mut records: std::collections::BTreeMap<_, _> = before.records().collect();
     for (key, record) in after.changes_since(before) {

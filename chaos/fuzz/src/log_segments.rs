@@ -1,5 +1,5 @@
-//! Segments of the log, by their bytes: a log opens and then holds what it says, or it is refused, whatever the records
-//! say of indexes, ranges and lengths. As they are, or with the checksums put right, so that what lies behind is reached.
+//! Raw log segments. Whatever indexes, ranges and lengths the records claim, the log is either rejected or opens and
+//! returns the entries it reports. Optionally the checksums are fixed first, to reach the code behind them.
 
 use crate::pieces::{choice, pieces};
 use bytes::Bytes;
@@ -13,7 +13,7 @@ const SEGMENTS_MAX: usize = 4;
 const HEADER: usize = 64;
 const RECORD_HEADER: usize = 32;
 
-/// The segments of a log, in order, numbered from 1.
+/// Splits the input into log segments, numbered from 1.
 pub fn run(bytes: &[u8]) {
     let (how, rest) = choice(bytes);
     let fs = SimulatedDisk::new();
@@ -63,7 +63,7 @@ fn asked(call: impl FnOnce(Box<dyn FnOnce(Result<(), Error>) + Send>)) -> Result
     wait.recv().expect("a log answers")
 }
 
-/// Puts number and checksums right, by the format as `storage/src/log/format.rs` describes it.
+/// Fixes the segment number and checksums, following the format in `storage/src/log/format.rs`.
 fn put_right(bytes: &mut [u8], number: u64) {
     if bytes.len() < HEADER {
         return;

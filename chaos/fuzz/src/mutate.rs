@@ -1,10 +1,10 @@
-//! Mutations without coverage: what the tests on the stable toolchain do to the seeds. The same number makes the same
-//! mutations, so that a failure can be repeated.
+//! Mutations without coverage guidance, which the tests on the stable toolchain apply to the seed inputs. The same
+//! random seed yields the same mutations, so a failure can be reproduced.
 
-/// The longest input that mutations make.
+/// Maximum length of a mutated input.
 const BYTES_MAX: usize = 32 * 1024;
 
-/// Numbers that code trips over.
+/// Boundary values that often expose bugs.
 const EDGES: [u64; 10] = [0, 1, 0x7f, 0x80, 0xff, 0xffff, i32::MAX as u64, u32::MAX as u64, i64::MAX as u64, u64::MAX];
 
 /// A source of mutations.
@@ -14,7 +14,7 @@ pub struct Mutations {
 }
 
 impl Mutations {
-    /// The mutations of this number.
+    /// The mutation sequence for a random seed.
     #[must_use]
     pub const fn of(seed: u64) -> Self {
         Self { random: seed ^ 0x9e37_79b9_7f4a_7c15 }
@@ -29,7 +29,7 @@ impl Mutations {
         mixed ^ (mixed >> 31)
     }
 
-    /// A number below this one, or 0.
+    /// A random number below `end`, or 0 if `end` is 0.
     fn below(&mut self, end: usize) -> usize {
         usize::try_from(self.next() % (end.max(1) as u64)).unwrap_or_default()
     }
@@ -66,7 +66,7 @@ impl Mutations {
             }
             2 => drop(bytes.drain(at..at + length)),
             3 => {
-                // As bincode, protobuf and our own files write it.
+                // Little-endian, as in bincode, protobuf and our own files.
                 let edge = EDGES.get(self.below(EDGES.len())).copied().unwrap_or_default().to_le_bytes();
                 let width = 1 << self.below(4);
                 for (place, byte) in bytes.iter_mut().skip(at).zip(edge.iter().take(width)) {

@@ -1,5 +1,5 @@
-//! Messages between nodes: raft's own, and what nodes ask of their leader. Read as one thing or refused; what is read
-//! means the same on its way back; and what the leader and the refreshers do with it is sound.
+//! Messages between nodes: Raft's own, and requests to the leader. A message either decodes unambiguously or is
+//! rejected. A decoded message must round-trip, and the leader and the refreshers must stay valid when they process it.
 
 use crate::{
     base,
@@ -18,10 +18,10 @@ use raft::fuzzing::{RAFT_MESSAGES, value};
 use session::ledger::{Ledger, RefreshSettings};
 use std::fmt::Debug;
 
-/// Acquires and answers of one input: the time of a run is bounded.
+/// Maximum acquires or replies per input, to bound the run time.
 const MESSAGES_MAX: usize = 32;
 
-/// One message, or several that follow each other; the first byte says of which kind.
+/// Runs one message or a sequence of them. The first byte selects the type.
 pub fn run(bytes: &[u8]) {
     let (kind, rest) = choice(bytes);
     let Some(kind) = kind.checked_sub(RAFT_MESSAGES) else { return raft::fuzzing::raft_message(kind, rest) };
@@ -60,7 +60,7 @@ fn protobuf<T: Message + Default + PartialEq + Debug>(bytes: &[u8]) -> Option<T>
     Some(message)
 }
 
-/// What nodes ask of the limits, all in one entry.
+/// Applies the nodes' allowance requests, all in one entry.
 fn acquires(bytes: &[u8]) {
     let acquires: Vec<Acquire> = pieces(bytes).take(MESSAGES_MAX).filter_map(value).collect();
     let mut state = base::state().clone();
@@ -75,7 +75,7 @@ fn acquires(bytes: &[u8]) {
     }
 }
 
-/// What a leader answers, as a node's ledger takes it.
+/// Feeds leader replies into a node's ledger.
 fn answers(bytes: &[u8]) {
     let pace = RefreshSettings {
         cycle_us: 10_000,
@@ -96,7 +96,7 @@ fn answers(bytes: &[u8]) {
         let asked = ledger.collect(now_us).map_or(1, |acquire| acquire.request);
         if let Some(answer) = value::<AcquireReply>(piece) {
             ledger.accept(asked, &answer, now_us);
-            // A second time it is ignored, or gives back what it grants.
+            // A duplicate reply is ignored, or its grants are returned.
             ledger.accept(asked, &answer, now_us);
         }
         for slot in [&each, &daily] {

@@ -1,10 +1,10 @@
-//! How a target's bytes become several things: pieces with their length before them. Whatever the bytes are, they are
-//! pieces, so that no mutation is wasted.
+//! Splits a target's input into length-prefixed pieces. Every byte string is a valid sequence of pieces, so no mutation
+//! is wasted.
 
-/// More pieces than this are not looked at: the time of a run is bounded.
+/// Further pieces are ignored, to bound the run time.
 pub const PIECES_MAX: usize = 512;
 
-/// The pieces in these bytes: each with its length in two bytes, little endian; the last may be cut short.
+/// Iterates over the pieces. Each has a two-byte little-endian length prefix; the last may be truncated.
 pub fn pieces(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     std::iter::from_fn(move || {
         let (length, rest) = bytes.split_first_chunk::<2>()?;
@@ -16,7 +16,7 @@ pub fn pieces(mut bytes: &[u8]) -> impl Iterator<Item = &[u8]> {
     .take(PIECES_MAX)
 }
 
-/// Bytes that hold these pieces.
+/// Encodes pieces as one input.
 #[must_use]
 pub fn join<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     let mut bytes = Vec::new();
@@ -28,7 +28,7 @@ pub fn join<'a>(pieces: impl IntoIterator<Item = &'a [u8]>) -> Vec<u8> {
     bytes
 }
 
-/// The first byte, and the rest: which of several things the rest is.
+/// Splits off the first byte, which selects how the rest is interpreted.
 #[must_use]
 pub fn choice(bytes: &[u8]) -> (u8, &[u8]) {
     bytes.split_first().map_or((0, bytes), |(first, rest)| (*first, rest))

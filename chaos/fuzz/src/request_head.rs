@@ -1,13 +1,13 @@
-//! Heads of requests. A head is refused, or it has one host, one path and one method, and the upstream gets exactly
-//! these. No field makes the upstream see another request, or another consumer behind it.
+//! Request heads. A head is either rejected or has one host, one path and one method, and the upstream gets exactly
+//! those. No header can make the upstream see a different request or a different consumer.
 
-/// The version's parity, then method, target and fields, a line each.
+/// The input has one item per line: the HTTP version (selected by parity), the method, the target, then the headers.
 pub fn run(bytes: &[u8]) {
     quorate::fuzzing::asked(bytes);
     quorate::fuzzing::forwarded(bytes);
 }
 
-/// What heads are made of.
+/// Mutation dictionary for request heads.
 pub const WORDS: &[&str] = &[
     "0\nGET\n/a?b\n",
     "1\nPOST\nhttp://a/b\n",

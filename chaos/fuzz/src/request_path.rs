@@ -1,10 +1,10 @@
-//! Paths of requests: refused, or brought into the one form that they have.
+//! Request paths. Each is either rejected or normalized to its canonical form.
 
-/// A path.
+/// Runs one path.
 pub fn run(bytes: &[u8]) {
     quorate::fuzzing::path(bytes);
 }
 
-/// What paths are made of.
+/// Mutation dictionary for paths.
 pub const WORDS: &[&str] =
     &["/", "//", "/.", "/..", "%2e", "%2F", "%5c", "%25", "%40", "%c3%bc", "%c0%af", "%3B", ";", "+", "|", "\\", "@"];

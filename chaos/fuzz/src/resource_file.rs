@@ -1,5 +1,5 @@
-//! Resource files: refused with places, or planned; what is planned is what the core takes, and what is exported from it
-//! is a file that changes nothing.
+//! Resource files. A file is either rejected with positioned diagnostics or planned. The core must accept the plan, and
+//! re-applying an export of the result must change nothing.
 
 use crate::base;
 use access::{
@@ -8,7 +8,7 @@ use access::{
 };
 use machine::{Actor, Command, Entry, Name, Outcome, Proposal, Registry, RequestId, State, invariant};
 
-/// Words of the language.
+/// Mutation dictionary for resource files.
 pub const WORDS: &[&str] = &[
     "\n  ",
     "\n",
@@ -78,10 +78,10 @@ pub const WORDS: &[&str] = &[
     "---",
 ];
 
-/// A file that holds more than this is not read here: nodes take larger ones, with the same code.
+/// Longer input is truncated here. Nodes accept larger files, using the same code.
 const BYTES_MAX: usize = 64 * 1024;
 
-/// A file for an empty cluster and for one that has a past, alone and in place of what is there.
+/// Plans a file against an empty cluster and against the fixture, with and without pruning.
 pub fn run(bytes: &[u8]) {
     let Ok(text) = std::str::from_utf8(bytes.get(..BYTES_MAX).unwrap_or(bytes)) else { return };
     let file = match resources::parse("fuzz.yaml", text) {
@@ -99,7 +99,7 @@ pub fn run(bytes: &[u8]) {
     }
 }
 
-/// A cluster that was only just made.
+/// A newly initialized cluster.
 fn fresh() -> State {
     let mut state = State::default();
     if let Some(first) = base::entries().first() {

@@ -1,5 +1,5 @@
-//! Snapshot files, by their bytes: read to the end or refused, whatever they say of lengths and counts. As they are, or
-//! with the checksums put right, so that what lies behind those is reached.
+//! Raw snapshot files. Whatever lengths and counts a file claims, it is either read to the end or rejected. Optionally
+//! the checksums are fixed first, to reach the code behind them.
 
 use crate::pieces::choice;
 use std::{path::Path, sync::Arc};
@@ -8,7 +8,7 @@ use storage::{
     snapshot::{Reader, Snapshots},
 };
 
-/// A file as a disk holds it, and as a peer sends it: both are taken in, or neither.
+/// Reads the file from disk and receives it as if from a peer. Both must accept it, or both must reject it.
 pub fn run(bytes: &[u8]) {
     let (how, bytes) = choice(bytes);
     let mut bytes = bytes.to_vec();
@@ -36,7 +36,7 @@ pub fn run(bytes: &[u8]) {
     }
 }
 
-/// Puts the checksums right, by the format as `storage/src/snapshot.rs` describes it.
+/// Fixes the checksums, following the format in `storage/src/snapshot.rs`.
 fn put_right(bytes: &mut [u8]) {
     const HEADER: usize = 24;
     let Some(head) = number(bytes, 12) else { return };

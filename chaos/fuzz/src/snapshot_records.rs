@@ -1,5 +1,5 @@
-//! Snapshots, by their records: a file whose checksums are right and whose records are anything. It is the snapshot of a
-//! sound state that goes on working, or it is refused.
+//! Snapshots with correct checksums and arbitrary records. A snapshot is either rejected or yields a valid state that
+//! can apply further entries.
 
 use crate::{base, pieces::pieces};
 use bytes::Bytes;
@@ -7,7 +7,7 @@ use machine::{State, invariant};
 use std::{path::Path, sync::Arc};
 use storage::{fs::SimulatedDisk, snapshot::Snapshots};
 
-/// The head, then keys and values in turn; heads and values get their checksums here.
+/// The input is the head, then alternating keys and values. Checksums are added to the head and the values here.
 pub fn run(bytes: &[u8]) {
     let mut pieces = pieces(bytes);
     let head = raft::fuzzing::record(pieces.next().unwrap_or_default());

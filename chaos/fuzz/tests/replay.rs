@@ -1,6 +1,6 @@
-//! Every target over its seeds, and over seeded mutations of them for a few seconds: without coverage, on any toolchain.
-//! `QUORATE_FUZZ_SECONDS` asks for more time, `QUORATE_FUZZ_SEED` for other mutations, `QUORATE_FUZZ_INPUT` for the one
-//! input in a file. What fails is written beside the crate, in `artifacts/`, and named.
+//! Runs every target over its seeds, and over seeded mutations for a few seconds, without coverage and on any
+//! toolchain. `QUORATE_FUZZ_SECONDS` sets the duration, `QUORATE_FUZZ_SEED` the random seed, and `QUORATE_FUZZ_INPUT` a
+//! single input file. A failing input is saved in the crate's `artifacts/` folder and its path is printed.
 
 #![allow(
     clippy::unwrap_used,
@@ -18,7 +18,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// No input may take this long, on whatever machine.
+/// Timeout for one input, on any machine.
 const PATIENCE: Duration = Duration::from_secs(60);
 
 fn number(variable: &str, without: u64) -> u64 {
@@ -29,11 +29,11 @@ fn folder(name: &str) -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join(name)
 }
 
-/// The seeds of a target, and those that are only read: `slow-` ones take so long that nothing else would be tried.
+/// A target's seeds: those to mutate, and the `slow-` ones. Slow seeds run only once, since they would use up the time.
 fn seeds(target: &Target) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     let folder = folder("seeds").join(target.name);
     let mut files: Vec<PathBuf> = fs::read_dir(&folder).unwrap().map(|entry| entry.unwrap().path()).collect();
-    // In the same order everywhere, or the same number would make other mutations.
+    // Sort so that the same random seed yields the same mutations on every machine.
     files.sort();
     let (slow, quick): (Vec<_>, Vec<_>) =
         files.into_iter().partition(|file| file.file_name().unwrap().to_str().unwrap().starts_with("slow-"));
@@ -41,10 +41,10 @@ fn seeds(target: &Target) -> (Vec<Vec<u8>>, Vec<Vec<u8>>) {
     (read(quick), read(slow))
 }
 
-/// Runs a target on a thread of its own, which says what it is about to try: one that hangs is seen as well.
+/// Runs a target on its own thread, which reports each input before trying it, so that hangs are detected too.
 fn take(target: Target) {
     let (trying, tried) = channel();
-    // As much stack as a thread of the product has: inputs that nest deeply must not overflow it.
+    // Same stack size as the product's threads: deeply nested input must not overflow it.
     let worker = std::thread::Builder::new().stack_size(2 << 20).spawn(move || work(target, &trying)).unwrap();
     let mut last = Vec::new();
     let failed = loop {
@@ -84,7 +84,7 @@ fn work(target: Target, trying: &Sender<Vec<u8>>) {
     println!("{}: {} seeds, {runs} mutations by {seed}", target.name, seeds.len() + slow.len());
 }
 
-/// Names a file after what is in it.
+/// Hashes an input to name its file.
 fn crc32(bytes: &[u8]) -> u32 {
     bytes.iter().fold(0, |sum: u32, byte| sum.rotate_left(5) ^ u32::from(*byte).wrapping_mul(0x9e37_79b1))
 }

@@ -1,8 +1,8 @@
-//! Makes the seeds: what the product itself writes, one of each kind. Run by hand when a format or a target changes:
+//! Generates the seeds from the product's own output, one of each kind. Run it by hand when a format or target changes:
 //!
 //!     cargo test -p fuzz --test seeds -- --ignored
 //!
-//! Files of other names (what fuzzing has found) stay as they are.
+//! Files with other names (inputs found by fuzzing) are left untouched.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -38,7 +38,7 @@ fn with(choice: u8, rest: &[u8]) -> Vec<u8> {
     [&[choice], rest].concat()
 }
 
-/// What a record holds: the record without version and checksum.
+/// A record's payload, without version and checksum.
 fn content(value: &impl Serialize) -> Vec<u8> {
     raft::codec::encode(value).unwrap()[5..].to_vec()
 }
@@ -47,7 +47,7 @@ fn frozen(name: &str) -> Vec<u8> {
     fs::read(root().join("raft/tests/frozen").join(name)).unwrap()[5..].to_vec()
 }
 
-/// A log entry as the log holds it: its id, which variant, and the proposals.
+/// A log entry in its stored form: id, variant and proposals.
 fn log_entry(index: u64, entry: &Entry) -> Vec<u8> {
     content(&(3_u64, 2_u64, index, 1_u32, entry))
 }
@@ -330,8 +330,8 @@ fn resource_files() {
             put("resource_file", entry.file_name().unwrap().to_str().unwrap(), &fs::read(&entry).unwrap());
         }
     }
-    // Read, and not mutated: they take as long as anything may.
-    // Each alias stands for ten of the one before.
+    // These seeds are run but not mutated, because they are the slowest inputs allowed. Each alias expands to ten of
+    // the previous one.
     let mut laughs = "a0: &a0 lol\n".to_owned();
     for level in 1..12 {
         let ten = vec![format!("*a{}", level - 1); 10].join(", ");

@@ -1,9 +1,9 @@
-//! What can happen in a run, as its history says it. Times are the harness's monotonic microseconds, see
-//! [`super::Recorder::now_us`]; an event is dated by its end, and what takes time says when it began.
+//! The events of a run's history. Times are microseconds on the harness's monotonic clock, see
+//! [`super::Recorder::now_us`]. An event's timestamp is its end; events with a duration also record their start.
 //!
-//! Names: a *node* is named by its number in the cluster, a *credential* by what the harness calls one secret of a key
-//! (`k7#2`, the second secret of the key `k7`), an *object* of the admin API by its kind and name (`key/k7`,
-//! `consumer/acme`, `limit/burst`). A secret itself is never in a history.
+//! A *node* is identified by its id in the cluster. A *credential* is the harness's name for one secret of a key
+//! (`k7#2` is the second secret of key `k7`). An admin API *object* is identified by kind and name (`key/k7`,
+//! `consumer/acme`, `limit/burst`). A history never contains a secret itself.
 
 use serde::{Deserialize, Serialize};
 use std::sync::Arc;
@@ -17,24 +17,24 @@ pub const REVOKED: &str = "revoked";
 /// One event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Event {
-    /// When it was over.
+    /// When the event ended.
     pub at_us: u64,
-    /// What it was.
+    /// The payload.
     pub what: What,
 }
 
-/// What an event says.
+/// The payload of an event.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum What {
-    /// The first event: what runs.
+    /// The first event: the run's parameters.
     Run(Run),
-    /// A step in a fault's life.
+    /// A fault changed phase.
     Fault(Fault),
-    /// What a route is: before its first request, and again when it changes.
+    /// A route's definition, recorded before its first request and on every change.
     Route(Route),
-    /// What a limit is, and when it became so.
+    /// A limit's definition, and when it took effect.
     Limit(Limit),
-    /// What a credential is: once the harness has it.
+    /// A credential, recorded once the harness has it.
     Credential(Credential),
     /// A client's request, when it ended.
     Request(Request),
@@ -44,100 +44,100 @@ pub enum What {
     Logged(Logged),
     /// An operation of the admin API, when its last attempt ended.
     Admin(Admin),
-    /// What a node said of itself.
+    /// A node's reported status.
     Observed(Observed),
     /// One entry of the audit log, read after everything settled.
     Audited(Audited),
-    /// Every fault is healed, and the workload has stopped. What follows is how the cluster comes back.
+    /// Every fault is healed and the workload has stopped. Later events show the cluster's recovery.
     Healed,
-    /// The cluster has come back, or had all the time that it gets for it. What follows is judged as its final state:
-    /// reads of every object that was ever written, what every node says of itself (asked until all say a digest of one
-    /// index), every credential shown to every node on a route without limits.
+    /// The cluster has recovered, or the recovery timeout has passed. Later events are checked as the final state: a
+    /// read of every object ever written, every node's status (polled until all report a digest for the same index),
+    /// and every credential presented to every node on a route without limits.
     Settled {
-        /// The members there are now.
+        /// The current members.
         nodes: Vec<u64>,
     },
-    /// What a limit let through under more demand than it admits, after everything settled.
+    /// A limit's throughput under saturating demand, after everything settled.
     FullRate(FullRate),
     /// The last event: nothing is missing.
     End,
 }
 
-/// What runs.
+/// The parameters of a run.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Run {
-    /// What repeats it.
+    /// The seed that reproduces the run.
     pub seed: u64,
-    /// The numbers of the nodes at the start.
+    /// The ids of the initial nodes.
     pub nodes: Vec<u64>,
-    /// How long authority and allowances last, by the cluster's timing profile.
+    /// The duration of leases and allowances in the cluster's timing profile.
     pub lease_us: u64,
-    /// The longest that a voter is silent before it seeks election.
+    /// The longest election timeout.
     pub election_us: u64,
 }
 
-/// Where a fault is in its life.
+/// The phase of a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Phase {
-    /// It will be attempted from now on.
+    /// Installation will be attempted from now on.
     Planned,
-    /// It was seen to have taken hold.
+    /// The fault was confirmed to be in effect.
     Installed,
-    /// The machine does not permit it.
+    /// This machine does not permit the fault.
     Skipped {
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// Whether it took hold is not known: such a run is void.
+    /// It is unknown whether the fault took effect, which makes the run void.
     Unknown {
-        /// Why.
+        /// The reason.
         why: String,
     },
-    /// It is over.
+    /// The fault is over.
     Healed,
 }
 
-/// A step in a fault's life.
+/// A phase change of a fault.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Fault {
-    /// Which one of the schedule: the steps of one fault share it.
+    /// The fault's number in the schedule, shared by all its phase changes.
     pub number: u64,
-    /// What it is: `kill`, `stop`, `partition`, …
+    /// The kind of fault: `kill`, `stop`, `partition`, …
     pub kind: String,
-    /// Details for people.
+    /// A readable description.
     pub about: String,
-    /// The nodes that it touches.
+    /// The affected nodes.
     pub nodes: Vec<u64>,
-    /// Whether the nodes that it does not touch must go on serving warm keys all the same: it takes away no majority
-    /// and slows nothing that they need.
+    /// Whether unaffected nodes must keep serving warm keys. True if the fault leaves a majority and slows nothing that
+    /// they depend on.
     pub spares_others: bool,
-    /// The step.
+    /// The new phase.
     pub phase: Phase,
 }
 
-/// What a route is.
+/// A route's definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Route {
     /// Its name.
     pub name: Text,
-    /// The limits that count its requests, those of scope `cluster` alone.
+    /// The route's limits with scope `cluster`.
     pub limits: Vec<Text>,
-    /// What a request takes of each.
+    /// The cost of one request against each limit.
     pub cost: u64,
     /// `when_isolated: serve`.
     pub serves_isolated: bool,
 }
 
-/// Whom a limit counts: the buckets it has.
+/// How a limit is divided into buckets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Per {
-    /// One bucket a key.
+    /// One bucket per key.
     Key,
-    /// One a consumer.
+    /// One bucket per consumer.
     Consumer,
-    /// One a route.
+    /// One bucket per route.
     Route,
-    /// One a key and route.
+    /// One bucket per key and route.
     KeyAndRoute,
 }
 
@@ -146,48 +146,48 @@ pub enum Per {
 pub enum Rule {
     /// A token bucket.
     Rate {
-        /// Tokens that come in a period.
+        /// Tokens added per period.
         tokens: u64,
         /// The period.
         period_us: u64,
-        /// The most that can be saved up.
+        /// The bucket's capacity.
         burst: u64,
     },
-    /// A number for each window of the calendar.
+    /// A fixed amount per calendar window.
     Quota {
-        /// How many.
+        /// The amount per window.
         amount: u64,
         /// The window's length: a minute, an hour or a day.
         window_us: u64,
     },
 }
 
-/// What a limit is.
+/// A limit's definition.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Limit {
     /// Its name.
     pub name: Text,
     /// How much it admits.
     pub rule: Rule,
-    /// Whom it counts.
+    /// How it is divided into buckets.
     pub per: Per,
-    /// When the edit that made it so was first sent. For the limits of the start: when the run began.
+    /// When the edit was first sent. For initial limits, the start of the run.
     pub began_us: u64,
-    /// Whether the edit is known to be done (acknowledged, at the event's time). Otherwise it may be in force from
-    /// `began_us` on, or never.
+    /// Whether the edit was acknowledged (at the event's time). If not, it may take effect at any time from `began_us`
+    /// on, or never.
     pub known: bool,
 }
 
-/// What a credential is.
+/// A credential and its owner.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Credential {
-    /// As requests name it.
+    /// The name that request events use.
     pub name: Text,
-    /// The key, as objects name it, without `key/`.
+    /// The key's object name, without `key/`.
     pub key: Text,
     /// The key's id.
     pub key_id: Text,
-    /// Whose it is.
+    /// The consumer that owns the key.
     pub consumer: Text,
 }
 
@@ -198,31 +198,31 @@ pub struct Request {
     pub request: u64,
     /// The node that it was sent to.
     pub node: u64,
-    /// The credential that it showed.
+    /// The credential presented.
     pub credential: Text,
-    /// The route that it asked for.
+    /// The route requested.
     pub route: Text,
-    /// Before its first byte was sent, its connection included.
+    /// The time before connecting and sending the first byte.
     pub began_us: u64,
-    /// What came of it.
+    /// The outcome.
     pub outcome: RequestOutcome,
 }
 
-/// What came of a request.
+/// The outcome of a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum RequestOutcome {
-    /// An answer.
+    /// A response arrived.
     Answered {
         /// Its status.
         status: u16,
-        /// Of a refusal by the gateway, its problem's type: `isolated`, `rate-limited`, …
+        /// The problem type if the gateway rejected the request: `isolated`, `rate-limited`, …
         problem: Option<Text>,
     },
-    /// No whole answer: it may have been admitted.
+    /// No complete response arrived. The request may have been admitted.
     Lost {
-        /// Why.
+        /// The reason.
         why: Text,
-        /// Nothing was sent: no connection was made. It was surely not admitted.
+        /// No connection was made, so the request was certainly not admitted.
         unsent: bool,
     },
 }
@@ -230,17 +230,17 @@ pub enum RequestOutcome {
 /// The upstream saw a request.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Arrival {
-    /// By its `X-Request-Id`; the event is dated by the arrival of its head.
+    /// The request's `X-Request-Id`. The event's timestamp is the arrival of the request head.
     pub request: u64,
     /// `X-Quorate-Consumer`, as the gateway set it.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub consumer: Option<Text>,
 }
 
-/// One line of an access log. The event is dated by when it was read.
+/// One line of an access log. The event's timestamp is when the line was read.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Logged {
-    /// Whose log.
+    /// The node that wrote the line.
     pub node: u64,
     /// `request_id`.
     pub request: u64,
@@ -254,76 +254,77 @@ pub struct Logged {
     pub limit: Option<Text>,
     /// `tick`: the cluster's time of the decision, in microseconds.
     pub tick_us: u64,
-    /// `time`: the cluster's calendar at the beginning of the request, in milliseconds since the epoch.
+    /// `time`: the cluster's wall clock at the start of the request, in milliseconds since the epoch.
     pub wall_ms: u64,
-    /// `duration_us.decide`: from there to the decision.
+    /// `duration_us.decide`: the time from the start of the request to the decision.
     pub decide_us: u64,
 }
 
-/// An operation of the admin API with its interval: from before its first attempt to the end of its last. Attempts share
-/// a request id.
+/// An admin API operation. Its interval runs from before the first attempt to the end of the last. All attempts share
+/// one request id.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Admin {
-    /// Who asked; a client asks one thing at a time.
+    /// The calling client. A client runs one operation at a time.
     pub client: u32,
     /// The node of the last attempt.
     pub node: u64,
-    /// Before the first attempt.
+    /// The time before the first attempt.
     pub began_us: u64,
-    /// How often it was sent. An attempt after a lost answer has the same request id.
+    /// The number of attempts. A retry after a lost response uses the same request id.
     pub attempts: u32,
-    /// The request id of a write, in hexadecimal digits; empty for a read. Two events with one id are one operation
-    /// whose answer was asked for twice.
+    /// The request id of a write, in hex; empty for a read. Two events with the same id are one operation that was sent
+    /// twice.
     pub request: String,
-    /// What it is to do.
+    /// The operation.
     pub operation: Operation,
-    /// The credentials that admit nothing any more once it is acknowledged.
+    /// The credentials that must be rejected once the operation is acknowledged.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub ends: Vec<Text>,
-    /// How the audit log names it, if its subject is known: action and subject, `key.revoke` and the key's id.
+    /// The action and subject in the audit log, such as `key.revoke` and the key's id. `None` if the subject is
+    /// unknown.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub audit: Option<(String, String)>,
-    /// What came of it.
+    /// The outcome.
     pub outcome: AdminOutcome,
 }
 
-/// What an operation is to do with one object. A file that changes several objects is several events with one request
-/// id and one interval.
+/// An operation on one object. A file that changes several objects is recorded as several events with the same request
+/// id and interval.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Operation {
-    /// Reads it.
+    /// Reads the object.
     Read {
-        /// Which.
+        /// The object to read.
         object: String,
     },
-    /// Makes it; it must not exist.
+    /// Creates the object, which must not exist.
     Create {
-        /// Which.
+        /// The object to create.
         object: String,
-        /// What it is to hold.
+        /// The new value.
         value: String,
     },
-    /// Makes or replaces it.
+    /// Creates or replaces the object.
     Put {
-        /// Which.
+        /// The object to write.
         object: String,
-        /// What it is to hold.
+        /// The new value.
         value: String,
-        /// `--if-revision`, where that is on the object itself.
+        /// `--if-revision`, if it applies to the object itself.
         expected: Option<u64>,
     },
-    /// Changes what exists. Revoking a key is changing it to [`REVOKED`].
+    /// Changes an existing object. Revoking a key changes its value to [`REVOKED`].
     Change {
-        /// Which.
+        /// The object to change.
         object: String,
-        /// What it is to hold.
+        /// The new value.
         value: String,
         /// `--if-revision`.
         expected: Option<u64>,
     },
-    /// Deletes it.
+    /// Deletes the object.
     Delete {
-        /// Which.
+        /// The object to delete.
         object: String,
         /// `--if-revision`.
         expected: Option<u64>,
@@ -331,7 +332,7 @@ pub enum Operation {
 }
 
 impl Operation {
-    /// The object that it is about.
+    /// The target object.
     #[must_use]
     pub fn object(&self) -> &str {
         match self {
@@ -343,86 +344,86 @@ impl Operation {
         }
     }
 
-    /// Whether it changes nothing.
+    /// Whether the operation is a read.
     #[must_use]
     pub const fn is_read(&self) -> bool {
         matches!(self, Self::Read { .. })
     }
 }
 
-/// What an object holds, and the revision of its last change.
+/// An object's value and the revision of its last change.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Version {
     /// The revision of the last change.
     pub revision: u64,
-    /// What it holds.
+    /// The value.
     pub value: String,
 }
 
-/// What a fence says of a node.
+/// A node's state in a fence.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Fenced {
-    /// It enforces the write.
+    /// The node enforces the write.
     Applied,
-    /// Its lease from before the write is over.
+    /// The node's lease from before the write has expired.
     Expired,
-    /// The same, but it serves routes with `when_isolated: serve`.
+    /// The lease has expired, but the node still serves routes with `when_isolated: serve`.
     ServingIsolated,
-    /// Not known: the wait ended first.
+    /// Unknown: the wait timed out first.
     Pending,
 }
 
-/// What came of an operation.
+/// The outcome of an operation.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum AdminOutcome {
-    /// A read's answer; `None` if there is no such object.
+    /// A read's result; `None` if the object does not exist.
     Found(Option<Version>),
     /// A write's acknowledgement.
     Done {
-        /// The cluster's revision after it, as the answer says.
+        /// The cluster revision after the write, as given in the response.
         revision: u64,
-        /// What it says of each node; empty if the operation did not wait for the nodes.
+        /// Each node's state; empty if the operation did not wait for the nodes.
         fence: Vec<(u64, Fenced)>,
     },
-    /// Surely not done: what it expected does not hold.
+    /// Definitely not applied: a precondition failed.
     Refused(Refused),
-    /// Surely not done, for a reason that says nothing about the object (no leader, overloaded, a full disk). Only if
-    /// that is so of every attempt.
+    /// Definitely not applied, for a reason unrelated to the object (no leader, overload, a full disk). Used only if
+    /// every attempt failed this way.
     Failed {
         /// The problem's type.
         why: String,
     },
-    /// It may have been done, or may yet be.
+    /// The operation may have been applied, or may still be.
     Unknown {
-        /// Why.
+        /// The reason.
         why: String,
     },
 }
 
-/// Why an operation was refused: each says something about the object.
+/// Why an operation was rejected. Each reason reveals something about the object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub enum Refused {
     /// `already_exists`.
     AlreadyExists,
     /// `not_found`.
     NotFound,
-    /// `conflict`: it is at another revision than was expected.
+    /// `conflict`: the object is not at the expected revision.
     Conflict {
-        /// The revision it has, if the answer says so.
+        /// The object's revision, if the response gives it.
         actual: Option<u64>,
     },
     /// The key is revoked.
     Revoked,
 }
 
-/// What a node said of itself, in one answer: its lease was looked at before everything else in it.
+/// One status response from a node. The node reads its lease before every other value in it.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Observed {
     /// The node.
     pub node: u64,
-    /// Which of its processes, counted from 1 by the harness.
+    /// The node's process, numbered from 1 by the harness.
     pub incarnation: u64,
-    /// Before it was asked.
+    /// The time before the request.
     pub began_us: u64,
     /// The log index that it has applied.
     pub applied: u64,
@@ -430,12 +431,12 @@ pub struct Observed {
     pub revision: u64,
     /// The log index that all its workers enforce.
     pub enforced: u64,
-    /// The cluster revision at that index, if it says so.
+    /// The cluster revision at that index, if reported.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub enforced_revision: Option<u64>,
     /// Whether it holds a lease.
     pub authority: bool,
-    /// Digests of its state at some indexes, each as hexadecimal digits.
+    /// State digests at some log indexes, in hex.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub digests: Vec<(u64, String)>,
 }
@@ -445,23 +446,23 @@ pub struct Observed {
 pub struct Audited {
     /// Its number.
     pub number: u64,
-    /// What was done, `key.revoke`.
+    /// The action, such as `key.revoke`.
     pub action: String,
-    /// To what.
+    /// The action's subject.
     pub subject: String,
-    /// The revision that the change made.
+    /// The revision that the change created.
     pub revision: u64,
 }
 
-/// What a limit let through under more demand than it admits.
+/// A limit's throughput under saturating demand.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FullRate {
     /// The limit.
     pub limit: Text,
-    /// How long it was measured, after its burst was spent.
+    /// The length of the measurement, which starts after the burst is spent.
     pub measured_us: u64,
-    /// How many requests arrived meanwhile.
+    /// The requests that reached the upstream in that time.
     pub admitted: u64,
-    /// The fewest that are the full rate, as the harness reckons for the demand that it made.
+    /// The minimum that counts as the full rate, as estimated by the harness for the demand it generated.
     pub least: u64,
 }

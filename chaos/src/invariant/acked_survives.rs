@@ -1,28 +1,28 @@
-//! Every acknowledged write is seen in the final state, unless one that came later, or at the same time, took its place.
+//! Every acknowledged write is in the final state, unless a later or concurrent write replaced it.
 //!
-//! The final state is what reads say that began after the run settled. Revisions tell which write an object holds; a
-//! write that changed nothing (it put what was there) holds if its value is there.
+//! The final state comes from reads that started after the run settled. An object's revision identifies the write it
+//! holds. A no-op write (one that stored the existing value) survives if its value is present.
 
 use super::{Invariant, Verdict, joined};
 use crate::history::{Admin, AdminOutcome, Event, History, Operation, Version, What};
 use std::collections::BTreeMap;
 
-/// See above.
+/// Checks that no acknowledged write is lost.
 #[derive(Clone, Copy, Debug)]
 pub struct AckedSurvives;
 
-/// A write that was done, or may have been.
+/// A write that was applied, or may have been.
 #[derive(Clone, Copy)]
 struct Write<'a> {
     admin: &'a Admin,
-    /// The end of time for one that may have been done.
+    /// `u64::MAX` if the outcome is unknown.
     ended_us: u64,
     /// Its revision, if it was acknowledged.
     revision: Option<u64>,
 }
 
 impl Write<'_> {
-    /// What it makes of the object; `None` if it deletes it.
+    /// The value written; `None` for a deletion.
     fn value(&self) -> Option<&str> {
         match &self.admin.operation {
             Operation::Create { value, .. } | Operation::Put { value, .. } | Operation::Change { value, .. } => {
@@ -78,12 +78,12 @@ impl Invariant for AckedSurvives {
     }
 }
 
-/// Whether an acknowledged write is in the final version, or another one that may have come after it is.
+/// Whether the final version comes from this acknowledged write, or from another that may have followed it.
 fn is_accounted_for(write: &Write<'_>, found: Option<&Version>, writes: &[Write<'_>]) -> bool {
     let revision = write.revision.unwrap_or(0);
     match (found, write.value()) {
         (None, None) => return true,
-        // Of its revision; or older, and then it changed nothing, as its value was there already.
+        // An older revision is fine too: the value was already there, so the write was a no-op.
         (Some(found), Some(value)) if found.value == value && found.revision <= revision => return true,
         (Some(found), _) if found.revision <= revision => return false,
         _ => {}

@@ -1,18 +1,18 @@
-//! What a process has applied never goes back, and what any process has ever applied is there at the end: an entry is
-//! applied once it is committed, and what is committed is never lost. No node enforces what it has not applied.
+//! A process's applied index never decreases, and every entry that any process applied is present at the end: only
+//! committed entries are applied, and those are never lost. No node enforces an index that it has not applied.
 //!
-//! Over a restart a node may begin with less, as long as it has no lease (see
-//! [`super::authority_is_exclusive_of_stale`]): it reads its log again.
+//! A restarted node replays its log, so it may report a lower index while it has no lease (see
+//! [`super::authority_is_exclusive_of_stale`]).
 
 use super::{Invariant, Verdict, joined};
 use crate::history::{Event, History, Observed, What};
 use std::collections::BTreeMap;
 
-/// See above.
+/// Checks that applied indexes never decrease.
 #[derive(Clone, Copy, Debug)]
 pub struct AppliedMonotonic;
 
-/// The largest of each number that a process has said so far.
+/// The highest values that a process has reported so far.
 #[derive(Clone, Copy, Default)]
 struct Most {
     at_us: u64,
@@ -32,7 +32,7 @@ impl Invariant for AppliedMonotonic {
         for Event { at_us, what } in &history.events {
             let What::Observed(observed) = what else { continue };
             let said = processes.entry((observed.node, observed.incarnation)).or_default();
-            // Two answers may cross: only one that was over before the other was asked for is earlier.
+            // Status requests can overlap. One counts as earlier only if it ended before this one started.
             let earlier = said.iter().rev().find(|most| most.at_us <= observed.began_us).copied();
             if let Some(why) = went_back(earlier.unwrap_or_default(), observed) {
                 return Verdict::Violated { at_us: *at_us, why };
@@ -73,7 +73,7 @@ fn went_back(earlier: Most, now: &Observed) -> Option<String> {
     Some(format!("process {process} of node {node} {what} {after}, after it had said {before}"))
 }
 
-/// Every member must have at the end what any process had applied before.
+/// Checks that every member ends with at least the highest index that any process applied.
 fn lost_at_the_end(history: &History, checked: &mut u64) -> Option<Verdict> {
     let (settled_us, members) = joined::settled(history)?;
     let mut most = (0, 0);

@@ -1,22 +1,22 @@
-//! A node that holds a lease decides by everything that was acknowledged before: no node says that it has a lease, and
-//! at the same time enforces less than a fence whose acknowledgement came before it was asked.
+//! A node that holds a lease enforces every acknowledged write. No node may report a lease together with an enforced
+//! revision below that of a fence acknowledged before the status request.
 //!
-//! An acknowledgement that says of a node that it is not known (`pending`) binds that node to nothing.
+//! A fence that lists a node as `pending` promises nothing about that node.
 
 use super::{Invariant, Verdict};
 use crate::history::{AdminOutcome, Event, Fenced, History, What};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See above.
+/// Checks that no lease holder enforces stale state.
 #[derive(Clone, Copy, Debug)]
 pub struct AuthorityIsExclusiveOfStale;
 
-/// The acknowledged writes that bind a node, by the time of their acknowledgement: each with the largest revision so far.
+/// The fences that bind a node, as (acknowledgement time, highest revision so far), sorted by time.
 #[derive(Default)]
 struct Bound(Vec<(u64, u64)>);
 
 impl Bound {
-    /// The revision that the node enforces at least, if it has a lease.
+    /// The minimum revision that the node must enforce at `at_us` if it holds a lease.
     fn least_at(&self, at_us: u64) -> u64 {
         let count = self.0.partition_point(|(acknowledged_us, _)| *acknowledged_us <= at_us);
         count.checked_sub(1).and_then(|last| self.0.get(last)).map_or(0, |(_, revision)| *revision)
@@ -55,7 +55,7 @@ impl Invariant for AuthorityIsExclusiveOfStale {
     }
 }
 
-/// What binds each node that was asked.
+/// The fences that bind each observed node.
 fn bounds(history: &History) -> BTreeMap<u64, Bound> {
     let mut fences: Vec<(u64, u64, BTreeSet<u64>)> = Vec::new();
     let mut nodes = BTreeSet::new();

@@ -1,23 +1,23 @@
-//! After everything healed, the cluster is one again: every member says the same of itself, serves every key that lives,
-//! refuses every one that was revoked, and the limits let their full rate through.
+//! After all faults are healed, the cluster converges: every member reports the same state, serves every live key and
+//! rejects every revoked key, and limits admit their full rate.
 //!
-//! A key is judged by the last answer that each node gave for it. Two cases are not judged: a key that may have been
-//! ended, and an answer that is about the client alone (`rate-limited`).
+//! Each key is checked against each node's last response for it. Two cases are skipped: a key that may have been
+//! revoked, and a response that concerns only the client (`rate-limited`).
 
 use super::{Invariant, Verdict, joined};
 use crate::history::{AdminOutcome, Credential, Event, History, Observed, RequestOutcome, Text, What};
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 
-/// See above.
+/// Checks that the cluster converges after the faults.
 #[derive(Clone, Copy, Debug)]
 pub struct Converged;
 
-/// How a credential ought to be answered.
+/// The expected response to a credential.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Ought {
     Serve,
     Refuse,
-    /// What ended it may not have been done.
+    /// The operation that would revoke the credential has an unknown outcome.
     Either,
 }
 
@@ -42,7 +42,8 @@ impl Invariant for Converged {
     }
 }
 
-/// Every member has a lease, one revision, and one digest of one index that none of them had when the run settled.
+/// Checks that all members have a lease, the same revision, and the same digest at an index no lower than any applied
+/// before the run settled.
 fn states(history: &History, settled_us: u64, members: &[u64], checked: &mut u64) -> Option<(u64, String)> {
     let mut last: BTreeMap<u64, &Observed> = BTreeMap::new();
     let mut digests: BTreeMap<u64, BTreeMap<u64, &str>> = BTreeMap::new();
@@ -72,7 +73,7 @@ fn states(history: &History, settled_us: u64, members: &[u64], checked: &mut u64
     if revisions.values().collect::<BTreeSet<_>>().len() > 1 {
         return Some((settled_us, format!("the members end at different revisions: {revisions:?}")));
     }
-    // Nodes that say no digests at all were not asked for them.
+    // If no node reports digests, they were not requested.
     if last.values().all(|observed| observed.digests.is_empty()) {
         return None;
     }
@@ -88,7 +89,7 @@ fn states(history: &History, settled_us: u64, members: &[u64], checked: &mut u64
     (states.len() > 1).then(|| (settled_us, format!("the members end in different states at index {index}: {said:?}")))
 }
 
-/// Every node serves what lives and refuses what was revoked.
+/// Checks that every node serves live keys and rejects revoked ones.
 fn keys(history: &History, settled_us: u64, members: &[u64], checked: &mut u64) -> Option<(u64, String)> {
     let ought = ought(history);
     let mut last: BTreeMap<(&Text, u64), (u64, &RequestOutcome)> = BTreeMap::new();

@@ -1,24 +1,24 @@
-//! An operation that was sent again with the same request id took effect once: every answer to it says the same, and the
-//! audit log has no more changes of a subject than there were operations that may have made them.
+//! An operation that is retried with the same request id takes effect once. All responses to it agree, and the audit
+//! log has no more changes to a subject than the operations can explain.
 //!
-//! A retry of the creation of a key whose answer was lost may rotate the key's secret: that is what it promises.
+//! Retrying a key creation whose response was lost may rotate the key's secret. That is the promised behaviour.
 
 use super::{Invariant, Verdict};
 use crate::history::{Admin, AdminOutcome, Event, History, Operation, What};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See above.
+/// Checks that retried operations take effect once.
 #[derive(Clone, Copy, Debug)]
 pub struct ExactlyOnce;
 
-/// What may have changed a subject in one way.
+/// The operations that may have performed one action on one subject.
 #[derive(Default)]
 struct Tried<'a> {
     /// Request ids that were acknowledged, with their revisions.
     done: BTreeMap<&'a str, u64>,
     /// Request ids whose outcome is not known.
     unknown: BTreeSet<&'a str>,
-    /// Changes that retries may have made beside.
+    /// The number of extra changes that retries may have made.
     beside: u64,
 }
 
@@ -58,7 +58,7 @@ impl Invariant for ExactlyOnce {
     }
 }
 
-/// Two known answers to one request that do not agree.
+/// Returns two definite responses to the same request, if they disagree.
 fn contradiction<'a>(
     answers: &mut BTreeMap<(&'a str, &'a str), &'a Admin>,
     admin: &'a Admin,
@@ -101,7 +101,7 @@ fn note<'a>(tried: &mut BTreeMap<Named<'a>, Tried<'a>>, admin: &'a Admin) {
     }
 }
 
-/// More changes in the audit log than operations that may have made them.
+/// Reports a violation if the audit log has more changes than the operations can explain.
 fn twice_in_the_audit_log(
     history: &History,
     tried: &BTreeMap<Named<'_>, Tried<'_>>,
@@ -111,7 +111,7 @@ fn twice_in_the_audit_log(
     for Event { what, .. } in &history.events {
         let What::Audited(audited) = what else { continue };
         let of = changes.entry((&audited.action, &audited.subject)).or_default();
-        // By its number: the log may have been read more than once.
+        // Keyed by entry number, because the log may have been read more than once.
         of.insert(audited.number, audited.revision);
     }
     let at_us = history.events.last().map_or(0, |event| event.at_us);
@@ -120,7 +120,7 @@ fn twice_in_the_audit_log(
         *checked += 1;
         let acknowledged: BTreeSet<u64> = of.done.values().copied().collect();
         let others = changes.values().filter(|revision| !acknowledged.contains(revision)).count() as u64;
-        // The creation of a key is answered with the revision of the rotation that a retry made.
+        // A retried key creation returns the revision of the rotation that the retry caused.
         let may_be = of.unknown.len() as u64 + of.beside;
         let revisions: BTreeSet<u64> = changes.values().copied().collect();
         let is_once = name.0 != "key.create" || changes.len() <= 1;

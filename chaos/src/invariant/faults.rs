@@ -1,21 +1,21 @@
-//! The faults of a run, each with its whole life.
+//! The faults of a run, each with its time span.
 
 use crate::history::{Event, Fault, History, Phase, What};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// A fault that took hold, or may have.
+/// A fault that took effect, or may have.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) struct Life {
     pub kind: String,
     pub nodes: BTreeSet<u64>,
     pub spares_others: bool,
-    /// From when it may have been there.
+    /// The earliest time it may have been in effect.
     pub from_us: u64,
-    /// Until when: the end of time for one that was never healed.
+    /// When it was healed; `u64::MAX` if never.
     pub until_us: u64,
 }
 
-/// All of them, in the order in which they began.
+/// All faults, sorted by start time.
 pub(super) fn lives(history: &History) -> Vec<Life> {
     let mut lives: BTreeMap<u64, Life> = BTreeMap::new();
     let mut skipped = BTreeSet::new();
@@ -28,7 +28,7 @@ pub(super) fn lives(history: &History) -> Vec<Life> {
             from_us: *at_us,
             until_us: u64::MAX,
         });
-        // Which nodes it touches may be known only once it is there.
+        // The affected nodes may be known only after installation.
         life.nodes.extend(nodes);
         life.spares_others &= spares_others;
         match phase {
@@ -43,7 +43,7 @@ pub(super) fn lives(history: &History) -> Vec<Life> {
     lives
 }
 
-/// Whether so many nodes had a wrong clock at once that the cluster's calendar may have followed them.
+/// Whether a majority had wrong clocks at the same time, so that the cluster's wall clock may have followed them.
 pub(super) fn may_have_moved_the_calendar(history: &History) -> bool {
     let lives = lives(history);
     let wrong: Vec<&Life> = lives.iter().filter(|life| life.kind.contains("calendar")).collect();

@@ -1,5 +1,5 @@
-//! Requests joined with what the upstream saw of them, and the marks of a run. What cannot be joined is unknown, and left
-//! out.
+//! Joins requests with their arrivals at the upstream, and finds a run's milestones. Events that cannot be joined count
+//! as unknown and are omitted.
 
 use crate::history::{Event, History, Request, RequestOutcome, What};
 use std::collections::HashMap;
@@ -7,7 +7,7 @@ use std::collections::HashMap;
 /// A request that a client sent.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Joined<'a> {
-    /// What its client says.
+    /// The client's record.
     pub request: &'a Request,
     /// When it ended for the client.
     pub ended_us: u64,
@@ -16,12 +16,12 @@ pub(super) struct Joined<'a> {
 }
 
 impl Joined<'_> {
-    /// Whether it was surely admitted.
+    /// Whether the request was definitely admitted.
     pub(super) fn is_admitted(&self) -> bool {
         self.arrived_us.is_some() || self.is_served()
     }
 
-    /// Whether its client got what it asked for.
+    /// Whether the client got a 2xx response.
     pub(super) fn is_served(&self) -> bool {
         matches!(self.request.outcome, RequestOutcome::Answered { status: 200..=299, .. })
     }
@@ -32,7 +32,7 @@ pub(super) fn requests(history: &History) -> Vec<Joined<'_>> {
     let mut arrived: HashMap<u64, u64> = HashMap::new();
     for Event { at_us, what } in &history.events {
         if let What::Arrival(arrival) = what {
-            // Sent to the upstream twice, it was admitted once.
+            // A request that reached the upstream twice was still admitted only once.
             arrived.entry(arrival.request).and_modify(|first| *first = (*first).min(*at_us)).or_insert(*at_us);
         }
     }
@@ -45,7 +45,7 @@ pub(super) fn requests(history: &History) -> Vec<Joined<'_>> {
     joined.collect()
 }
 
-/// When the final state begins and who its members are, if the run came so far.
+/// The time and the members when the run settled, if it got that far.
 pub(super) fn settled(history: &History) -> Option<(u64, &[u64])> {
     history.events.iter().rev().find_map(|event| match &event.what {
         What::Settled { nodes } => Some((event.at_us, nodes.as_slice())),

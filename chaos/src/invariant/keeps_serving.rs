@@ -1,31 +1,34 @@
-//! A warm key is served by every node that is in order itself, while a majority is: losing one other node, the leader
-//! too, costs no request.
+//! Every healthy node serves warm keys while a majority is healthy. Losing one other node, even the leader, fails no
+//! request.
 //!
-//! A request is judged if all of this holds: no fault touches its node; since the last fault that did, the node has
-//! served the same credential on the same route; no operator was about to end the credential; the nodes that no fault
-//! touches are a majority; every other fault spares them; and at most one fault came or went so shortly before that its
-//! change of leader may be going on. The request may be refused for what the client did (`rate-limited`), for an
-//! overload, and, on a route with limits, for want of an allowance (`limit-unavailable`): no more is promised. Errors
-//! of the upstream are not the cluster's. Nothing is judged while the machine is starved: while a node in order takes
-//! longer than half an election to report its status.
+//! A request is checked only if all of these hold:
+//! - No fault affects its node.
+//! - The node has served the same credential on the same route since its last fault.
+//! - No operator was about to revoke the credential.
+//! - The unaffected nodes form a majority, and every other fault spares them.
+//! - At most one fault started or ended so recently that its leader change may still be in progress.
+//! - The machine is not starved: no healthy node takes more than half an election timeout to report its status.
+//!
+//! The request may still be rejected as `rate-limited`, for overload, or, on a route with limits, for lack of an
+//! allowance (`limit-unavailable`). Upstream errors do not count against the cluster.
 
 use super::{Invariant, Verdict, faults, faults::Life, joined};
 use crate::history::{AdminOutcome, Event, History, RequestOutcome, Text, What};
 use std::collections::{BTreeSet, HashMap, HashSet};
 
-/// See above.
+/// Checks that healthy nodes keep serving warm keys.
 #[derive(Clone, Copy, Debug)]
 pub struct KeepsServing;
 
-/// How long after its end a fault's nodes may still be coming back, beside the lease: a process starts and reads its log.
+/// Recovery time for a fault's nodes after it ends, on top of the lease: a process must start and replay its log.
 const COMING_BACK_US: u64 = 10_000_000;
 
-/// What is known of the cluster over the time of a run.
+/// The cluster's health over the course of a run.
 struct Weather {
     lives: Vec<Life>,
     members: BTreeSet<u64>,
     window_us: u64,
-    /// When a node in order was slow to answer, by beginning: the machine had no time.
+    /// The (start, end) intervals in which a healthy node responded slowly, meaning that the machine was starved.
     starved: Vec<(u64, u64)>,
 }
 
@@ -85,7 +88,7 @@ impl Invariant for KeepsServing {
     }
 }
 
-/// When nodes that no fault touched took longer than this to say how they are.
+/// The intervals in which an unaffected node took longer than `patience_us` to report its status.
 fn starved(history: &History, lives: &[Life], patience_us: u64) -> Vec<(u64, u64)> {
     let slow = history.events.iter().filter_map(|Event { at_us, what }| match what {
         What::Observed(observed) if at_us.saturating_sub(observed.began_us) > patience_us => {
@@ -99,7 +102,7 @@ fn starved(history: &History, lives: &[Life], patience_us: u64) -> Vec<(u64, u64
     slow.collect()
 }
 
-/// What is wrong with an outcome, if anything.
+/// Describes why an outcome is a failure, or returns `None` if it is acceptable.
 fn failure(outcome: &RequestOutcome, limited: bool) -> Option<String> {
     match outcome {
         RequestOutcome::Lost { why, .. } => Some(format!("got no answer ({why})")),
@@ -112,11 +115,11 @@ fn failure(outcome: &RequestOutcome, limited: bool) -> Option<String> {
     }
 }
 
-/// What was done to keys, consumers and routes.
+/// The admin operations on keys, consumers and routes.
 struct Edits {
-    /// When the first operation began that may end a credential.
+    /// For each credential, the start of the first operation that may revoke it.
     ends: HashMap<Text, u64>,
-    /// When operations on a route or consumer began, and when they were over.
+    /// For each route or consumer, the (start, end) of every operation on it.
     touched: HashMap<String, Vec<(u64, u64)>>,
     consumers: HashMap<Text, (Text, Text)>,
     /// The routes with limits.
@@ -154,7 +157,7 @@ impl Edits {
         edits
     }
 
-    /// Whether something was done since it was served last that may change the answer.
+    /// Whether an operation since the last served request may change the response.
     fn may_end(&self, credential: &Text, route: &Text, warm_us: u64, ended_us: u64) -> bool {
         let touched = |object: String| {
             let of = self.touched.get(&object).into_iter().flatten();
@@ -199,7 +202,7 @@ impl Weather {
         events <= 1 && in_order * 2 > self.members.len()
     }
 
-    /// Whether a fault was there meanwhile, or shortly before.
+    /// Whether a fault was active during the request or shortly before.
     fn is_eventful(&self, began_us: u64, ended_us: u64) -> bool {
         let since_us = began_us.saturating_sub(self.window_us);
         self.lives.iter().any(|life| life.from_us <= ended_us && life.until_us >= since_us)

@@ -1,10 +1,10 @@
-//! Admin operations are linearizable: there is an order of them, in which each lies between its beginning and its answer,
-//! and in which every answer is right.
+//! Admin operations are linearizable: there is an order in which each operation takes effect between its start and its
+//! response, and every response is correct.
 //!
-//! Linearizability is local (Herlihy and Wing): it holds if it holds of each object alone, so the operations are divided
-//! by object. A file that changes several objects counts for each of them, which checks less than that it changed them at
-//! once, never more. What is not known to have been done may have been done at any time since, or never. What was surely
-//! not done for reasons of its own is left out. The search is bounded: where it gives up, it says so.
+//! Linearizability is local (Herlihy and Wing), so each object is checked separately. A file that changes several
+//! objects counts as one operation on each; this is weaker than checking its atomicity, never stricter. An operation
+//! with an unknown outcome may take effect at any time after its start, or never. Operations that definitely failed for
+//! reasons unrelated to the object are omitted. The search is bounded and reports when it gives up.
 
 mod doubt;
 mod object;
@@ -16,11 +16,11 @@ use object::{Answer, Deed};
 use search::{Found, Timed};
 use std::collections::{BTreeMap, HashMap};
 
-/// See above.
+/// Checks that admin operations are linearizable.
 #[derive(Clone, Copy, Debug)]
 pub struct LinearizableAdmin;
 
-/// Steps of the search for one object.
+/// Maximum search steps per object.
 const STEPS_MAX: u64 = 3_000_000;
 
 impl Invariant for LinearizableAdmin {
@@ -59,7 +59,7 @@ impl Invariant for LinearizableAdmin {
     }
 }
 
-/// The operations on each object, those first that began first. Two events of one request are one operation.
+/// The operations on each object, sorted by start time. Events with the same request id are merged.
 fn by_object(history: &History) -> BTreeMap<&str, Vec<Timed<'_>>> {
     let mut objects: BTreeMap<&str, Vec<Timed<'_>>> = BTreeMap::new();
     let mut requests: HashMap<(&str, &str), usize> = HashMap::new();
@@ -88,7 +88,7 @@ fn by_object(history: &History) -> BTreeMap<&str, Vec<Timed<'_>>> {
     objects
 }
 
-/// An operation as the search sees it; `None` if it says nothing of the object.
+/// Converts an operation for the search; `None` if it reveals nothing about the object.
 fn timed(admin: &Admin, at_us: u64) -> Option<Timed<'_>> {
     let deed = match &admin.operation {
         Operation::Read { .. } => Deed::Read,

@@ -1,13 +1,14 @@
-//! No limit is ever exceeded: in every interval of every bucket at most `burst + rate × length` requests were admitted,
-//! and of a quota at most its number in each window.
+//! No limit is ever exceeded. A token bucket admits at most `burst + rate × length` requests in every interval, and a
+//! quota at most its amount in each window.
 //!
-//! Only what was surely admitted within an interval counts: what its client began to send in it, and the upstream saw in
-//! it. Windows of a quota are those of the cluster's calendar, as the access log says it of each decision; what has no
-//! line there is counted by the harness's clock alone, of which any interval of a window's length touches two windows.
+//! A request counts in an interval only if it was definitely admitted there: the client started sending it and the
+//! upstream saw it within the interval. Quota windows follow the cluster's wall clock, as recorded in the access log
+//! for each decision. Requests without a log line are counted on the harness's clock, where an interval as long as a
+//! window overlaps two windows.
 //!
-//! Where a limit was edited, every edit may give a bucket its whole new burst once more (guarantees.md says so of lowering
-//! and raising); while it settles, the larger of old and new holds; of an edit whose outcome is unknown both hold from then
-//! on. Left out are limits that change whom they count or what they are, and routes that change their limits meanwhile.
+//! Each edit of a limit may grant a bucket its full new burst again (see lowering and raising in guarantees.md). While
+//! an edit settles, the larger of the old and new rule applies. If its outcome is unknown, both apply from then on. The
+//! check skips limits whose kind or `per` changes, and limits that a route gains or loses during the run.
 
 mod allowed;
 mod busiest;
@@ -18,11 +19,11 @@ use allowed::Allowed;
 use busiest::{Admit, Excess};
 use std::collections::{BTreeMap, HashMap};
 
-/// See above.
+/// Checks that no limit is exceeded.
 #[derive(Clone, Copy, Debug)]
 pub struct NeverOverspend;
 
-/// What the calendar of a node may be behind the leader's by, beside a lease: what a grant takes on its way.
+/// How far a node's wall clock may lag the leader's, on top of one lease: the transit time of a grant.
 const CALENDAR_SLACK_US: u64 = 1_000_000;
 
 /// The bucket that a request counts in.
@@ -84,7 +85,7 @@ impl Invariant for NeverOverspend {
     }
 }
 
-/// Every bucket with what was admitted in it.
+/// Every bucket with its admitted requests.
 fn buckets(history: &History, limits: &BTreeMap<&Text, Vec<(u64, &Limit)>>) -> BTreeMap<Bucket, Vec<Admit>> {
     let mut credentials: HashMap<&Text, &Credential> = HashMap::new();
     let mut routes: HashMap<&Text, (Vec<&Text>, u64)> = HashMap::new();
@@ -125,7 +126,7 @@ fn buckets(history: &History, limits: &BTreeMap<&Text, Vec<(u64, &Limit)>>) -> B
     buckets
 }
 
-/// Of a route that changes, what is true of it all the time.
+/// Keeps only the limits common to all versions of a route, and the lowest cost.
 fn narrow<'a>(routes: &mut HashMap<&'a Text, (Vec<&'a Text>, u64)>, route: &'a Route) {
     routes
         .entry(&route.name)
@@ -146,7 +147,7 @@ fn subject(per: Per, route: &Text, credential: Option<&&Credential>) -> Option<T
 }
 
 impl Rule {
-    /// The most that can be there at once.
+    /// The bucket's capacity.
     const fn burst(self) -> u64 {
         match self {
             Self::Rate { burst, .. } => burst,
@@ -154,7 +155,7 @@ impl Rule {
         }
     }
 
-    /// Tokens a microsecond.
+    /// Tokens per microsecond.
     fn rate(self) -> f64 {
         match self {
             Self::Rate { tokens, period_us, .. } => tokens as f64 / (period_us.max(1)) as f64,
@@ -162,7 +163,7 @@ impl Rule {
         }
     }
 
-    /// Of a quota.
+    /// The window length of a quota; `None` for a rate.
     const fn window_us(self) -> Option<u64> {
         match self {
             Self::Rate { .. } => None,

@@ -1,9 +1,9 @@
-//! No secret that the workload ever held stands in anything that the nodes wrote: logs, access logs, metrics, answers of
-//! the admin API, data folders.
+//! No secret that the workload held appears in any node output: logs, access logs, metrics, admin API responses or data
+//! folders.
 //!
-//! A secret is looked for as its text and as the bytes that the text stands for. Of a key or token only the secret part
-//! counts: its id may be known. Of a certificate's key each line of its text counts but the first, which only names the
-//! kind of key. Where a secret may be in plain, its line in the history's file of secrets says so.
+//! Each secret is searched for both as text and as decoded bytes. For a key or token only the secret part counts, since
+//! its id is public. For a certificate's private key every line counts except the first, which only identifies the key
+//! type. The history's secrets file lists where each secret may appear in plain text.
 
 use super::{Invariant, Verdict};
 use crate::history::{History, Secret};
@@ -15,18 +15,18 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// See above.
+/// Checks that no secret leaks into node output.
 #[derive(Clone, Copy, Debug)]
 pub struct NoSecretInLogs;
 
-/// Less than this is no secret: it could stand anywhere by chance.
+/// Shorter patterns are ignored, because they could match by coincidence.
 const NEEDLE_BYTES_MIN: usize = 16;
-/// Read at a time.
+/// The size of one read.
 const CHUNK_BYTES: usize = 1024 * 1024;
-/// Files that are looked through.
+/// Maximum number of files to search.
 const FILES_MAX: usize = 100_000;
 
-/// Where a secret stands.
+/// An occurrence of a secret in a file.
 #[derive(Clone, Debug, PartialEq, Eq)]
 struct Leak {
     secret: usize,
@@ -89,13 +89,13 @@ fn may_be_in(secret: &Secret, path: &Path) -> bool {
     secret.may_be_in.iter().any(|part| shown.contains(part.as_str()))
 }
 
-/// What betrays a secret.
+/// The byte patterns that reveal a secret.
 fn needles(text: &str) -> Vec<Vec<u8>> {
     let mut needles: Vec<Vec<u8>> = Vec::new();
     if text.contains("-----BEGIN") {
         let body: Vec<&str> = text.lines().map(str::trim).filter(|line| !line.starts_with("-----")).collect();
         needles.extend(body.iter().skip(1).map(|line| line.as_bytes().to_vec()));
-        // Behind the head of a key of any kind come bytes that are random.
+        // For every key type, the bytes after the header are random.
         let bytes = BASE64.decode(body.concat().as_bytes()).unwrap_or_default();
         needles.extend(bytes.get(40..64).map(<[u8]>::to_vec));
     } else {
@@ -125,7 +125,7 @@ fn collect(folder: &Path, files: &mut Vec<PathBuf>) -> io::Result<()> {
     Ok(())
 }
 
-/// Every needle in a file, each secret once.
+/// Searches a file for all patterns, and reports each secret at most once.
 fn find(
     mut from: impl Read,
     search: &AhoCorasick,
@@ -149,7 +149,7 @@ fn find(
                 leaks.push(Leak { secret, at_byte: offset + found.start() as u64 });
             }
         }
-        // A needle may lie over the border of two reads.
+        // A pattern may span two reads.
         let keep_from = (kept + read).saturating_sub(overlap);
         buffer.drain(..keep_from);
         offset += keep_from as u64;

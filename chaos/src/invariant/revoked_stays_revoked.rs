@@ -1,18 +1,17 @@
-//! After a revocation was acknowledged, nothing that began afterwards is admitted by that credential, on any node.
+//! Once a revocation is acknowledged, no node admits a request with that credential that starts afterwards.
 //!
-//! A node of which the acknowledgement says that it is not known (`pending`) is left out, and so are routes with
-//! `when_isolated: serve` where it says that they are served. A node that it does not name joined later, or was let go
-//! before, and is bound all the same.
+//! Nodes that the fence lists as `pending` are exempt. So are routes with `when_isolated: serve` on nodes that it lists
+//! as serving them. A node that the fence does not list joined later or was removed earlier, and is still checked.
 
 use super::{Invariant, Verdict, joined};
 use crate::history::{AdminOutcome, Event, Fenced, History, Text, What};
 use std::collections::{BTreeMap, HashMap, HashSet};
 
-/// See above.
+/// Checks that revoked credentials are never admitted.
 #[derive(Clone, Copy, Debug)]
 pub struct RevokedStaysRevoked;
 
-/// The acknowledgement that ended a credential.
+/// The acknowledgement of a credential's revocation.
 struct End<'a> {
     at_us: u64,
     fence: BTreeMap<u64, Fenced>,

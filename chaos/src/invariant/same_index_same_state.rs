@@ -1,15 +1,15 @@
-//! Two nodes that have applied the same log index are in the same state: the same digest, whatever restarts, snapshots and
-//! checkpoints lie between.
+//! Two nodes that have applied the same log index have the same state digest, regardless of restarts, snapshots and
+//! checkpoints.
 
 use super::{Invariant, Verdict};
 use crate::history::{Event, History, What};
 use std::collections::{BTreeMap, BTreeSet};
 
-/// See above.
+/// Checks that state digests agree at every index.
 #[derive(Clone, Copy, Debug)]
 pub struct SameIndexSameState;
 
-/// What was said of an index first, and who has said the same: nodes with the number of their process.
+/// The first digest reported for an index, and the (node, incarnation) pairs that reported it.
 struct Said<'a> {
     digest: &'a str,
     first: (u64, u64),

@@ -1,4 +1,4 @@
-//! Histories made by hand, for the tests of the invariants.
+//! Hand-written histories for testing the invariants.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use super::{Invariant, Verdict};
@@ -10,7 +10,7 @@ use crate::history::{
 /// A second.
 pub const S: u64 = 1_000_000;
 
-/// A history that grows. Times are microseconds.
+/// A history builder. Times are microseconds.
 #[derive(Default)]
 pub struct Script {
     pub events: Vec<Event>,
@@ -54,7 +54,7 @@ impl Script {
         self.at(ended_us, What::Arrival(Arrival { request, consumer: None }))
     }
 
-    /// The line of the last request in the access log.
+    /// Adds an access log line for the last request.
     pub fn logged(&mut self, node: u64, wall_ms: u64) -> &mut Self {
         let request = self.next;
         let (key_id, limit, tick_us) = (None, None, 0);
@@ -121,7 +121,7 @@ impl Script {
         }
     }
 
-    /// An observation with authority, in which the node enforces what it has applied.
+    /// Adds a status report in which the node holds a lease and enforces everything it has applied.
     pub fn said(&mut self, node: u64, at_us: u64, applied: u64, revision: u64) -> &mut Observed {
         let observed = Observed {
             node,

@@ -1,4 +1,4 @@
-//! Every invariant, red and green, by histories made by hand. Those with arithmetic of their own have tests beside them.
+//! Passing and failing hand-written histories for every invariant. The more complex checkers have their own tests.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
 use super::{
@@ -28,11 +28,11 @@ fn what_was_revoked_is_admitted_no_more() {
     let everywhere = [(1, Fenced::Applied), (2, Fenced::Expired), (3, Fenced::Pending)];
     let mut script = revoked(&everywhere);
     script.is_vacuous(&RevokedStaysRevoked);
-    // Before and during the revocation anything goes.
+    // Requests before and during the revocation may be admitted.
     script.served(2, "k1#1", "open", S, S + 10).served(2, "k1#1", "open", 2 * S, 3 * S);
     script.refused(1, "k1#1", 3 * S, 401, "unauthenticated");
     assert_eq!(script.holds(&RevokedStaysRevoked), 1);
-    // The acknowledgement says that node 3 is not known.
+    // The fence lists node 3 as pending.
     script.served(3, "k1#1", "open", 3 * S, 3 * S + 10);
     assert_eq!(script.holds(&RevokedStaysRevoked), 1);
     script.served(2, "k1#1", "open", 2 * S + 1, 3 * S);
@@ -78,9 +78,9 @@ fn what_was_acknowledged_is_there_at_the_end() {
     ends(&one, AdminOutcome::Found(None)).is_violated(&AckedSurvives);
     ends(&one, found("0", 3)).is_violated(&AckedSurvives);
     ends(&one, found("2", 7)).is_violated(&AckedSurvives);
-    // Put what was there already: the revision is the older one.
+    // A no-op put keeps the older revision.
     ends(&one, found("1", 3)).holds(&AckedSurvives);
-    // A write that may have been done takes its place, unless it was over before.
+    // An in-doubt write may replace it, but a write that ended earlier may not.
     ends(&[one[0], (5, 6, "2", None)], found("2", 7)).holds(&AckedSurvives);
     ends(&[(0, 4, "2", Some(5)), (6, 7, "1", Some(6))], found("2", 5)).is_violated(&AckedSurvives);
     ends(&[(0, 9, "2", Some(6)), (6, 7, "1", Some(5))], found("2", 6)).holds(&AckedSurvives);
@@ -117,7 +117,7 @@ fn a_request_is_answered_the_same_and_changes_things_once() {
     script.holds(&ExactlyOnce);
     script.at(42, change_at(2, 8));
     assert!(script.is_violated(&ExactlyOnce).contains("[5, 8]"));
-    // Another request may have done it.
+    // Another request may have made the second change.
     let admin = script.admin((0, 10), change("key/k1", REVOKED, None), unknown());
     admin.audit = Some(("key.revoke".to_owned(), "id-k1".to_owned()));
     script.holds(&ExactlyOnce);
@@ -162,7 +162,7 @@ fn what_was_applied_does_not_go_back() {
     let mut script = Script::new();
     script.said(1, 1_000, 10, 1);
     script.is_vacuous(&AppliedMonotonic);
-    // Another process may begin with less, and two answers may cross.
+    // A restarted process may report a lower index, and two status requests may overlap.
     script.said(1, 2_000, 3, 1).incarnation = 2;
     script.said(1, 2_050, 2, 1).incarnation = 2;
     script.said(1, 3_000, 11, 1);
@@ -196,7 +196,7 @@ fn who_has_authority_enforces_what_was_acknowledged() {
     script.said(1, 2 * S, 40, 7);
     script.said(3, 2 * S, 30, 6);
     script.said(2, 2 * S, 30, 6).authority = false;
-    // It was asked before the acknowledgement.
+    // This status request started before the acknowledgement.
     script.said(2, S + 50, 30, 6);
     assert_eq!(script.holds(&AuthorityIsExclusiveOfStale), 1);
     let mut workers = Script::new();
@@ -220,7 +220,7 @@ fn warm_keys_are_served_while_another_node_dies() {
     let mut script = one_dies();
     script.is_vacuous(&KeepsServing);
     script.served(1, "k1#1", "open", 21 * S, 21 * S + 10);
-    // The node that died, and one that was never asked for this key.
+    // The dead node, and a node that has never served this key.
     script.lost(3, "k1#1", 21 * S).refused(2, "k1#1", 21 * S, 503, "isolated");
     assert_eq!(script.holds(&KeepsServing), 1);
     for failed in [
@@ -248,7 +248,7 @@ fn what_was_not_promised_is_not_held_against_it() {
     let mut script = one_dies();
     script.served(1, "k1#1", "open", 21 * S, 21 * S + 10);
     script.refused(1, "k1#1", 22 * S, 429, "rate-limited").refused(1, "k1#1", 22 * S, 502, "upstream-unavailable");
-    // A limit that is asked for more than it has.
+    // A limit whose demand exceeds its supply.
     script.route("limited", &["burst"], false);
     script.asked(1, "k1#1", "limited", 19 * S, 19 * S + 9, 200, None);
     script.asked(1, "k1#1", "limited", 22 * S, 22 * S + 9, 503, Some("limit-unavailable"));
@@ -258,18 +258,18 @@ fn what_was_not_promised_is_not_held_against_it() {
     admin.ends = vec!["k1#1".into()];
     script.refused(1, "k1#1", 23 * S, 401, "unauthenticated");
     assert_eq!(script.holds(&KeepsServing), checked);
-    // No majority is in order.
+    // No healthy majority.
     let mut two = one_dies();
     two.served(1, "k1#1", "open", 21 * S, 21 * S + 10);
     two.fault(2, 2, (22 * S, None)).refused(1, "k1#1", 30 * S, 503, "isolated");
     two.holds(&KeepsServing);
-    // A starved machine: a node in order is slow to report its status.
+    // A starved machine: a healthy node is slow to report its status.
     let mut starved = one_dies();
     starved.served(1, "k1#1", "open", 21 * S, 21 * S + 10);
     starved.said(2, 31 * S, 9, 9).began_us = 30 * S;
     starved.refused(1, "k1#1", 32 * S, 503, "isolated");
     starved.holds(&KeepsServing);
-    // A node that comes back is not warm before it has served again.
+    // A restarted node is not warm until it has served the key again.
     let mut back = one_dies();
     back.served(3, "k1#1", "open", 19 * S, 19 * S + 10).served(1, "k1#1", "open", 21 * S, 21 * S + 10);
     back.refused(3, "k1#1", 60 * S, 503, "isolated");

@@ -1,5 +1,6 @@
-//! The cluster under test: real `quorate` processes with settings, data and logs in the run's folder, started, stopped, killed,
-//! paused and replaced by the harness. Nothing here panics when the product misbehaves: that is what a run is about.
+//! The cluster under test: real `quorate` processes that the harness starts, stops, kills, pauses and replaces. Their
+//! settings, data and logs are in the run's folder. Nothing here panics when the product misbehaves, since finding that
+//! is the purpose of a run.
 
 use super::{network::Network, operator::Operator};
 use crate::history::{Recorder, Secret};
@@ -23,83 +24,83 @@ use tests::{
     process::Process,
 };
 
-/// Places that are free at first, for nodes that are added.
+/// Initially empty slots, for nodes added during the run.
 const SPARE_PLACES: usize = 2;
-/// A node that is asked how it is answers at once, or is not well.
+/// Timeout for a status request. A healthy node responds at once.
 const STATUS_PATIENCE: Duration = Duration::from_secs(1);
-/// Until a node of a new cluster is ready, on a busy machine.
+/// Timeout for a node of a new cluster to become ready, on a busy machine.
 const START_PATIENCE: Duration = Duration::from_secs(120);
-/// A node that is told to stop drains for 5 s at most, and ends.
+/// Timeout for a graceful stop. A node drains for at most 5 s, then exits.
 const STOP_PATIENCE: Duration = Duration::from_secs(10);
-/// The longest that one attempt to join may take.
+/// Maximum duration of one join attempt.
 const JOIN_PATIENCE_MAX: Duration = Duration::from_secs(20);
-/// What every node of a run does: so few entries between two snapshots that a run of minutes makes many, and cuts the log behind
-/// them; and digests of the state.
+/// Test settings for every node: state digests, and a snapshot interval short enough that a run of a few minutes takes
+/// many snapshots and compacts the log.
 const ALWAYS: &str = "snapshot_entries = 400
 digest_entries = 50
 ";
 
-/// What a cluster is made of.
+/// A cluster of real processes.
 #[derive(Debug)]
 pub struct Cluster {
-    /// Where the nodes live.
+    /// The nodes' network.
     pub network: Network,
-    /// The nodes by their places; a place may be empty.
+    /// The nodes by slot (called a place in the code). A slot may be empty.
     pub nodes: Vec<Node>,
-    /// What the workload knows of them.
+    /// The workload's view of the nodes.
     pub seats: Arc<Seats>,
-    /// Where everything is written down.
+    /// The history recorder.
     pub recorder: Recorder,
-    /// Who administers.
+    /// The admin API client.
     pub operator: Operator,
     /// How many nodes there were at the start.
     pub size: usize,
-    /// What faults have seen that must not be.
+    /// Violations that the faults themselves detected.
     pub broken: Vec<String>,
     folder: PathBuf,
     quorate: PathBuf,
-    /// The program of an older release, if there is one.
+    /// The binary of an older release, if any.
     older: Option<PathBuf>,
     joined: u64,
 }
 
-/// A place for a node, and the node that has it now.
+/// A node slot and its current occupant.
 #[derive(Debug)]
 pub struct Node {
-    /// From 0.
+    /// The slot index, from 0.
     pub place: usize,
-    /// Its number in the cluster; 0 while there is no node in this place.
+    /// The node id; 0 while the slot is empty.
     pub id: u64,
-    /// Its name; a replaced node's successor has another.
+    /// The node name. A replacement node gets a new one.
     pub name: String,
     /// Its settings, data and logs.
     pub folder: PathBuf,
     /// The running program, also while it is paused.
     pub process: Option<Process>,
-    /// The fault that has its process or its disk, if any: no other may touch them meanwhile.
+    /// The fault that holds the node's process or disk, if any. No other fault may touch them meanwhile.
     pub held_by: Option<String>,
-    /// Whether a fault may make it end by itself. Otherwise that is a finding.
+    /// Whether a fault may cause the node to exit. Otherwise an exit is a finding.
     pub may_end: bool,
-    /// Whether it was removed from the cluster, so that it will end.
+    /// Whether the node was removed from the cluster, and will therefore exit.
     pub removed: bool,
     /// Whether it runs the older release.
     pub is_older: bool,
-    /// What its calendar is to be ahead.
+    /// The injected wall clock offset.
     pub utc_ahead_ms: i64,
-    /// How much faster its clock for durations is to run, in millionths.
+    /// The injected rate error of the monotonic clock, in parts per million.
     pub boot_rate_ppm: i64,
-    /// What every sync of it takes longer.
+    /// The injected delay per sync.
     pub sync_delay_ms: u64,
     /// Whether its syncs fail.
     pub sync_fails: bool,
     address: [String; 3],
 }
 
-/// What clients know of the nodes.
+/// The clients' view of the nodes.
 #[derive(Debug)]
 pub struct Seats(pub Vec<Seat>);
 
-/// Addresses of a place, and who is there.
+/// A slot's addresses and its current node.
 #[derive(Debug)]
 pub struct Seat {
     /// The gateway.
@@ -112,29 +113,29 @@ pub struct Seat {
     incarnation: AtomicU64,
 }
 
-/// How a run makes its cluster.
+/// The parameters of a new cluster.
 #[derive(Debug)]
 pub struct Wanted<'a> {
     /// How many nodes.
     pub nodes: usize,
-    /// The program.
+    /// The `quorate` binary.
     pub quorate: &'a Path,
-    /// That of an older release, with which all nodes begin.
+    /// The binary of an older release, which all nodes start with.
     pub older: Option<&'a Path>,
     /// The run's folder.
     pub folder: &'a Path,
-    /// No namespaces, even if they were permitted.
+    /// Do not use network namespaces, even if they are permitted.
     pub loopback: bool,
 }
 
 impl Seat {
-    /// The number of the node here; 0 for none.
+    /// The id of the node in this slot; 0 if empty.
     #[must_use]
     pub fn id(&self) -> u64 {
         self.id.load(Ordering::Relaxed)
     }
 
-    /// Which process it is of those that this place has seen.
+    /// The number of processes started in this slot so far.
     #[must_use]
     pub fn incarnation(&self) -> u64 {
         self.incarnation.load(Ordering::Relaxed)
@@ -142,10 +143,10 @@ impl Seat {
 }
 
 impl Cluster {
-    /// Starts a cluster; all nodes are ready.
+    /// Starts a cluster and waits until all nodes are ready.
     ///
     /// # Errors
-    /// It did not come up: without faults that is a failure of this machine, or a broken product.
+    /// If the cluster does not come up. Without faults, that means a machine failure or a product bug.
     pub fn start(wanted: &Wanted<'_>, recorder: Recorder) -> anyhow::Result<Self> {
         let places = wanted.nodes + SPARE_PLACES;
         let network = Network::make(places, wanted.loopback);
@@ -191,7 +192,7 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Writes the settings of a node to be, in a folder of its own.
+    /// Writes a new node's settings to its own folder.
     fn prepare(&mut self, place: usize, voters: usize) -> anyhow::Result<()> {
         self.joined += 1;
         let name = format!("n{}", self.joined);
@@ -201,7 +202,7 @@ impl Cluster {
         let node = self.nodes.get_mut(place).context("no such place")?;
         let [gateway, cluster, ops] = &node.address;
         let mut settings = format!("name = \"{name}\"\ndata_dir = \"data\"\naccess_log = \"./access.log\"\n");
-        // An odd number of voters: the fourth node follows.
+        // Keep the number of voters odd: a fourth node is a learner.
         writeln!(settings, "voters = {}\ndrain_delay = \"500ms\"\ndrain_timeout = \"5s\"", voters - (voters + 1) % 2)?;
         writeln!(settings, "[gateway]\nbind = \"{gateway}\"\nworkers = 2\ntrusted_proxies = [\"{own}/32\"]")?;
         writeln!(settings, "[cluster]\nbind = \"{cluster}\"\n[ops]\nbind = \"{ops}\"")?;
@@ -220,24 +221,25 @@ impl Cluster {
         self.older.as_ref().filter(|_| is_older).unwrap_or(&self.quorate).clone()
     }
 
-    /// The program under test; that of the newer release if there are two.
+    /// The binary under test; the newer one if there are two releases.
     #[must_use]
     pub fn program_of_today(&self) -> &Path {
         &self.quorate
     }
 
-    /// The run's folder: for what is not judged.
+    /// The run's folder, for files that are not checked.
     #[must_use]
     pub fn folder(&self) -> &Path {
         &self.folder
     }
 
-    /// Stops a node in good order, starts it with the other release, and waits until it answers. Returns which program that is.
+    /// Stops a node gracefully, restarts it with the other release, and waits until it responds. Returns its new
+    /// version and binary.
     ///
     /// # Errors
-    /// It does not stop, or not in good order, or does not come back.
+    /// If the node does not stop cleanly or does not come back.
     pub fn change_release(&mut self, place: usize) -> anyhow::Result<String> {
-        // A process that has just been started does not wait for signals yet, and would end by this one.
+        // A process that has just started has no signal handlers yet, so SIGTERM would kill it.
         self.answers(place)?;
         let node = self.node_mut(place)?;
         let mut process = node.process.take().with_context(|| format!("{} does not run", node.name))?;
@@ -259,11 +261,11 @@ impl Cluster {
             self.broken.push(format!("{name} was told to stop and ended with {ended}\n{}", process.tail()));
         }
         self.run(place)?;
-        // Another build of the same version is another release too.
+        // Include the path, because two builds of the same version also count as different releases.
         Ok(format!("{} of {}", self.answers(place)?["version"], self.program(place).display()))
     }
 
-    /// Waits until a node says how it stands.
+    /// Waits until a node reports its status.
     fn answers(&self, place: usize) -> anyhow::Result<Value> {
         let began = Instant::now();
         loop {
@@ -275,7 +277,7 @@ impl Cluster {
         }
     }
 
-    /// Runs `quorate VERB` for a node to its end; what it printed.
+    /// Runs `quorate VERB` for a node to completion, and returns its JSON output.
     fn quorate(&self, place: usize, verb: &str, arguments: &[&str]) -> anyhow::Result<Value> {
         let node = self.node(place)?;
         let output = Command::new("timeout")
@@ -293,10 +295,10 @@ impl Cluster {
         serde_json::from_slice(&output.stdout).with_context(|| format!("quorate {verb} prints JSON"))
     }
 
-    /// Adds a node at a place that is empty: a token, `join`, `run`. Returns its number.
+    /// Adds a node in an empty slot: creates a token, then runs `join` and `run`. Returns the node id.
     ///
     /// # Errors
-    /// Not within this time.
+    /// If the node has not joined within `patience`.
     pub fn join(&mut self, place: usize, patience: Duration) -> anyhow::Result<u64> {
         let size = self.size;
         self.prepare(place, size)?;
@@ -320,7 +322,7 @@ impl Cluster {
         let running: Vec<&Node> = self.nodes.iter().filter(|node| node.process.is_some() && node.id != 0).collect();
         ensure!(!running.is_empty(), "no node runs");
         let peer = running.get(attempt % running.len()).context("there is one")?;
-        // Nothing else happens meanwhile: what does not succeed soon is tried again later.
+        // The schedule is blocked meanwhile, so use short timeouts and retry later.
         let (patience, join_timeout) = (patience.min(Duration::from_secs(10)) / 2, patience.min(JOIN_PATIENCE_MAX));
         let made = self.operator.ask(peer.place, patience, async |channel| {
             let message = proto::admin::CreateJoinTokenRequest {
@@ -342,7 +344,7 @@ impl Cluster {
         joined["node"].as_u64().context("join prints the node's number")
     }
 
-    /// Notes a secret, with the parts of paths in which it may stand.
+    /// Records a secret, and the path fragments where it may appear.
     pub fn hide(&self, name: &str, text: &str, may_be_in: &[&str]) {
         let may_be_in = may_be_in.iter().map(|part| (*part).to_owned()).collect();
         self.recorder.secret(Secret { name: name.to_owned(), text: text.to_owned(), may_be_in });
@@ -357,7 +359,7 @@ impl Cluster {
         }
     }
 
-    /// The node of a place is gone for good.
+    /// Empties a slot whose node is permanently gone.
     pub fn empty(&mut self, place: usize) {
         self.is_there(place, 0);
         if let Some(node) = self.nodes.get_mut(place) {
@@ -365,7 +367,7 @@ impl Cluster {
         }
     }
 
-    /// Starts a member again that has ended by itself and that no fault has.
+    /// Restarts a member that has exited, unless a fault holds it.
     ///
     /// # Errors
     /// It cannot be started.
@@ -377,26 +379,26 @@ impl Cluster {
         Ok(())
     }
 
-    /// A node.
+    /// The node in a slot.
     ///
     /// # Errors
-    /// There is no such place.
+    /// If there is no such slot.
     pub fn node(&self, place: usize) -> anyhow::Result<&Node> {
         self.nodes.get(place).context("no such place")
     }
 
-    /// A node.
+    /// The node in a slot.
     ///
     /// # Errors
-    /// There is no such place.
+    /// If there is no such slot.
     pub fn node_mut(&mut self, place: usize) -> anyhow::Result<&mut Node> {
         self.nodes.get_mut(place).context("no such place")
     }
 
-    /// Starts the process of a node. It is not waited for.
+    /// Starts a node's process without waiting for it.
     ///
     /// # Errors
-    /// It runs already, or there is none.
+    /// If it is already running, or there is no such slot.
     pub fn run(&mut self, place: usize) -> anyhow::Result<()> {
         let mut command = self.network.command(place, &self.program(place));
         let node = self.nodes.get_mut(place).context("no such place")?;
@@ -410,10 +412,10 @@ impl Cluster {
         Ok(())
     }
 
-    /// SIGKILL, and waits for its end. Proof: the process is gone.
+    /// Sends SIGKILL and verifies that the process is gone. Returns its pid.
     ///
     /// # Errors
-    /// There is no such place, or it lives on.
+    /// If there is no such slot, or the process survives.
     pub fn kill(&mut self, place: usize) -> anyhow::Result<u32> {
         let node = self.node_mut(place)?;
         let mut process = node.process.take().with_context(|| format!("{} does not run", node.name))?;
@@ -423,10 +425,10 @@ impl Cluster {
         Ok(pid)
     }
 
-    /// SIGSTOP or SIGCONT; waits until every thread of the process is so.
+    /// Sends SIGSTOP or SIGCONT, and waits until every thread of the process is in that state.
     ///
     /// # Errors
-    /// It does not become so.
+    /// If the threads do not reach that state.
     pub fn pause(&mut self, place: usize, paused: bool) -> anyhow::Result<()> {
         let node = self.node_mut(place)?;
         let process = node.process.as_mut().with_context(|| format!("{} does not run", node.name))?;
@@ -444,7 +446,7 @@ impl Cluster {
         Ok(())
     }
 
-    /// Changes what a node is told to get wrong.
+    /// Updates the faults injected into a node.
     ///
     /// # Errors
     /// The file cannot be written.
@@ -452,7 +454,7 @@ impl Cluster {
         let node = self.node_mut(place)?;
         change(node);
         let file = node.folder.join(FAULTS);
-        // Renamed into place: a node never reads half of it.
+        // Write and rename, so that the node never reads a partial file.
         let beside = file.with_extension("new");
         let lines = format!(
             "{ALWAYS}utc_offset_ms = {}\nboot_rate_ppm = {}\nsync_delay_ms = {}\nsync_fails = {}\n",
@@ -462,7 +464,7 @@ impl Cluster {
         Ok(fs::rename(beside, file)?)
     }
 
-    /// What `/status` of a node says, if it answers.
+    /// The node's `/status`, if it responds.
     #[must_use]
     pub fn status(&self, place: usize) -> Option<Value> {
         let seat = self.seats.0.get(place)?;
@@ -470,20 +472,20 @@ impl Cluster {
         (answer.status == 200).then(|| serde_json::from_slice(&answer.body).ok()).flatten()
     }
 
-    /// The places of members whose processes run and that no fault holds.
+    /// The slots of running members that no fault holds.
     #[must_use]
     pub fn free(&self) -> Vec<usize> {
         let free = |node: &&Node| node.id != 0 && node.process.is_some() && node.held_by.is_none() && !node.removed;
         self.nodes.iter().filter(free).map(|node| node.place).collect()
     }
 
-    /// The places of all members.
+    /// The slots of all members.
     #[must_use]
     pub fn members(&self) -> Vec<usize> {
         self.nodes.iter().filter(|node| node.id != 0 && !node.removed).map(|node| node.place).collect()
     }
 
-    /// Who leads: of those that say so, the one with the latest term.
+    /// The leader's slot. If several nodes claim to lead, the highest term wins.
     #[must_use]
     pub fn leader(&self) -> Option<usize> {
         let leading = self.members().into_iter().filter_map(|place| {
@@ -493,13 +495,14 @@ impl Cluster {
         leading.max().map(|(_, place)| place)
     }
 
-    /// The numbers of nodes.
+    /// The node ids of these slots.
     #[must_use]
     pub fn ids(&self, places: &[usize]) -> Vec<u64> {
         places.iter().filter_map(|place| self.nodes.get(*place)).map(|node| node.id).collect()
     }
 
-    /// Processes that have ended by themselves since this was last asked: name, how, and the last lines that they wrote.
+    /// Processes that have exited since the last call: node id, whether the exit was expected, and a message with the
+    /// exit status and last output.
     pub fn ended(&mut self) -> Vec<(u64, bool, String)> {
         let mut ended = Vec::new();
         for node in &mut self.nodes {
@@ -527,7 +530,7 @@ impl Cluster {
         }
     }
 
-    /// Whether `/readyz` says so.
+    /// Whether `/readyz` returns 200.
     #[must_use]
     pub fn is_ready(&self, place: usize) -> bool {
         let Some(seat) = self.seats.0.get(place) else { return false };
@@ -551,7 +554,7 @@ impl Cluster {
     }
 }
 
-/// The file beside the settings through which a node is told what to get wrong.
+/// The file, next to the settings, from which a node reads its injected faults.
 const FAULTS: &str = "faults.toml";
 
 impl Node {
@@ -595,7 +598,7 @@ impl Node {
     }
 }
 
-/// Gateway, cluster and ops listeners of a place.
+/// The gateway, cluster and ops addresses of a slot.
 fn addresses(network: &Network, place: usize) -> [String; 3] {
     let host = network.host(place);
     match network {
@@ -604,7 +607,7 @@ fn addresses(network: &Network, place: usize) -> [String; 3] {
     }
 }
 
-/// Whether all threads of a process are stopped, or none is; `None` for neither.
+/// `Some(true)` if all threads of a process are stopped, `Some(false)` if none is, otherwise `None`.
 fn threads_stopped(process: u32) -> Option<bool> {
     let threads = fs::read_dir(format!("/proc/{process}/task")).ok()?;
     let states: Vec<bool> = threads

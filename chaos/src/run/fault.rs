@@ -1,5 +1,5 @@
-//! What is done to the cluster: one file a family, one line in [`all`] a kind. A fault proves that it took hold; one that did not
-//! makes the run void, and one that the machine does not permit is skipped, never passed.
+//! The faults to inject: one file per family, one line in [`ALL`] per kind. Each fault must prove that it took effect,
+//! or the run is void. A fault that this machine does not permit is reported as skipped, never as passed.
 
 mod clock;
 mod cut;
@@ -18,57 +18,57 @@ mod upgrade;
 use super::cluster::Cluster;
 use crate::sim::random::Random;
 
-/// A fault, made by a seed. It is installed once and healed once.
+/// A fault generated from a seed. It is installed once and healed once.
 pub trait Fault: Send {
-    /// What it does, for people: with its figures, known before it is installed.
+    /// A readable description with the fault's parameters, available before installation.
     fn about(&self) -> String;
 
-    /// Does it, and proves that it is done: within seconds, for nothing else happens meanwhile.
+    /// Installs the fault and proves that it took effect. Must finish within seconds, because it blocks the schedule.
     fn install(&mut self, cluster: &mut Cluster) -> Took;
 
-    /// Undoes it. Called also after [`Took::Unknown`], for whatever is there.
+    /// Undoes the fault. Also called after [`Took::Unknown`], to clean up a partial installation.
     fn heal(&mut self, cluster: &mut Cluster) -> Healing;
 
-    /// Whether the nodes that it does not touch must go on serving warm keys all the same: it takes away no majority, and
-    /// slows nothing that they need.
+    /// Whether unaffected nodes must keep serving warm keys. True if the fault leaves a majority and slows nothing that
+    /// they depend on.
     fn spares_others(&self) -> bool {
         false
     }
 }
 
-/// What became of an installation.
+/// The result of installing a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Took {
-    /// It took hold.
+    /// The fault took effect.
     Installed {
-        /// The numbers of the nodes that it touches.
+        /// The ids of the affected nodes.
         nodes: Vec<u64>,
-        /// How that is known.
+        /// The evidence that it took effect.
         proof: String,
     },
-    /// What it needs is not there at the moment (no leader, no node that no other fault has): it is tried again.
+    /// A prerequisite is missing for now (no leader, no free node). Installation is retried.
     NotNow(String),
-    /// The machine does not permit it.
+    /// This machine does not permit the fault.
     Skipped(String),
-    /// It may have taken hold or not.
+    /// It is unknown whether the fault took effect.
     Unknown(String),
 }
 
-/// What became of an attempt to heal.
+/// The result of an attempt to heal a fault.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Healing {
-    /// It is over.
+    /// The fault is over.
     Healed,
-    /// It is not over yet, and needs the cluster for it: it is tried again, at last when every other fault is over.
+    /// Healing needs a working cluster. It is retried, the last time after all other faults are over.
     NotYet(String),
 }
 
 /// A kind of fault.
 #[derive(Clone, Copy, Debug)]
 pub struct Kind {
-    /// As `--faults` and reports name it.
+    /// The name in `--faults` and in reports.
     pub name: &'static str,
-    /// Makes one.
+    /// Creates a fault of this kind.
     pub make: fn(&mut Random) -> Box<dyn Fault>,
 }
 
@@ -112,15 +112,15 @@ pub const ALL: &[Kind] = &[
 ];
 
 impl Took {
-    /// A failure of a step that may have done something.
+    /// The result for a failed step that may have had a partial effect.
     #[must_use]
     pub fn unknown(error: &anyhow::Error) -> Self {
         Self::Unknown(format!("{error:#}"))
     }
 }
 
-/// What became of a fault of one node that is proved by a count. None may be chance, or another fault that leaves nothing to count: it is
-/// undone, and tried again later.
+/// The result for a single-node fault that is proved by a counter. A count of 0 may be a coincidence or caused by
+/// another fault, so the fault is undone and retried later.
 fn counted(
     fault: &mut impl Fault,
     cluster: &mut Cluster,
@@ -138,7 +138,7 @@ fn counted(
     }
 }
 
-/// Some places, in an order made by chance.
+/// Shuffles slots.
 #[must_use]
 pub fn shuffled(mut places: Vec<usize>, random: &mut Random) -> Vec<usize> {
     for last in (1..places.len()).rev() {
@@ -148,7 +148,7 @@ pub fn shuffled(mut places: Vec<usize>, random: &mut Random) -> Vec<usize> {
     places
 }
 
-/// Which node a fault takes.
+/// The node that a fault targets.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Whom {
     /// Any node.
@@ -158,7 +158,7 @@ pub enum Whom {
 }
 
 impl Whom {
-    /// A place whose process no other fault has.
+    /// Finds a slot whose process no other fault holds.
     ///
     /// # Errors
     /// There is none at the moment.

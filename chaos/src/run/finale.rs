@@ -1,5 +1,5 @@
-//! How a run ends: the cluster comes back, says that all its nodes are one, serves every key, lets its full rate through; then every
-//! object, the audit log and the access logs are read, and everything is stopped. It only asks and writes down.
+//! The end of a run: wait for the cluster to converge, present every key, measure the full rate, read every object, the
+//! audit log and the access logs, and stop all nodes. This module only queries and records; it checks nothing.
 
 use super::{
     cluster::Cluster,
@@ -23,16 +23,16 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long a cluster of which nothing is broken any more may take to be one again.
+/// Timeout for the cluster to converge once all faults are healed.
 const CONVERGED: Duration = Duration::from_secs(60);
-/// The full rate is measured for so long, after its burst is spent.
+/// The length of the full-rate measurement, after the burst is spent.
 const MEASURED: Duration = Duration::from_secs(5);
-/// What of it must come through in any case: nodes, clients and everything else share a machine.
+/// The minimum percentage of the rate that must be admitted. Nodes, clients and harness share one machine.
 const LEAST_PERCENT: u64 = 70;
-/// A node that is told to stop drains, and ends.
+/// Timeout for a node to drain and exit after SIGTERM.
 const STOPPED: Duration = Duration::from_secs(40);
 
-/// Brings all nodes to the newer release, and has the cluster use what is new in it.
+/// Upgrades all nodes to the newer release and finalizes the upgrade.
 pub fn upgrade(cluster: &mut Cluster, broken: &mut Vec<String>) {
     for place in cluster.members() {
         if cluster.node(place).is_ok_and(|node| node.is_older && node.process.is_some())
@@ -51,14 +51,14 @@ pub fn upgrade(cluster: &mut Cluster, broken: &mut Vec<String>) {
         });
         match asked {
             Ok(_) => return,
-            // Nodes tell their release once they hear of the leader.
+            // Nodes report their release only once they know the leader.
             Err(_) if began.elapsed() < CONVERGED => std::thread::sleep(Duration::from_millis(300)),
             Err(failure) => return broken.push(format!("the upgrade cannot be finished: {failure}")),
         }
     }
 }
 
-/// Waits until all members are ready and have applied the same; whether they did. Says why not if that takes too long.
+/// Waits until all members are ready and have applied the same index. On timeout, records why and returns `false`.
 pub fn converge(cluster: &mut Cluster, broken: &mut Vec<String>) -> bool {
     let began = Instant::now();
     let mut last = None;
@@ -72,7 +72,7 @@ pub fn converge(cluster: &mut Cluster, broken: &mut Vec<String>) -> bool {
         };
         let states: Vec<Option<u64>> = members.iter().map(state).collect();
         let one = states.first().copied().flatten();
-        // Twice in a row: nothing is on its way any more.
+        // The same index twice in a row means that no write is in flight.
         if one.is_some() && states.iter().all(|state| *state == one) && last == one {
             cluster.recorder.record(What::Settled { nodes: cluster.ids(&members) });
             return true;
@@ -90,17 +90,17 @@ pub fn converge(cluster: &mut Cluster, broken: &mut Vec<String>) -> bool {
     }
 }
 
-/// Asks for everything that the final state is judged by.
+/// Runs all the queries that the final-state checks need.
 pub fn ask_everything(cluster: &Cluster, shared: &Shared, seed: u64) {
     let mut random = Random::new(seed ^ 0xf1a1);
     let mut asker: Asker<'_> = shared.asker(u32::MAX - 1, cluster, &mut random);
     asker.read_everything();
     measure_full_rate(cluster, shared);
-    // Last, for the last answer to a key is what counts.
+    // This comes last, because only the last response for each key is checked.
     show_every_key(cluster, shared);
 }
 
-/// Every credential there ever was, to every node, on a route without limits.
+/// Presents every credential of the run to every node, on a route without limits.
 fn show_every_key(cluster: &Cluster, shared: &Shared) {
     let all: Vec<Shown> = shared.credentials.keys().iter().flat_map(|key| key.secrets.clone()).collect();
     std::thread::scope(|scope| {
@@ -116,7 +116,7 @@ fn show_every_key(cluster: &Cluster, shared: &Shared) {
     });
 }
 
-/// More demand on one bucket, from all nodes, than it admits.
+/// Saturates one bucket from all nodes and records how many requests are admitted.
 fn measure_full_rate(cluster: &Cluster, shared: &Shared) {
     let (limit, route, rate) = rules::HOT;
     let Some(shown) = shared.credentials.keys().first().and_then(|key| key.secrets.last().cloned()) else { return };
@@ -138,7 +138,7 @@ fn measure_full_rate(cluster: &Cluster, shared: &Shared) {
                 });
             }
         }
-        // The burst.
+        // Wait until the burst is spent.
         std::thread::sleep(Duration::from_secs(3));
         let now = || (admitted.load(Ordering::Relaxed), asked.load(Ordering::Relaxed));
         let (before, began) = (now(), Instant::now());
@@ -150,12 +150,12 @@ fn measure_full_rate(cluster: &Cluster, shared: &Shared) {
     });
     let (admitted, asked, took) = measured;
     let measured_us = u64::try_from(took.as_micros()).unwrap_or(u64::MAX);
-    // A machine that is too busy to ask for more gets no more.
+    // On a busy machine the clients may send fewer requests than the rate allows.
     let least = (rate * measured_us / 1_000_000).min(asked) * LEAST_PERCENT / 100;
     shared.recorder.record(What::FullRate(FullRate { limit: limit.into(), measured_us, admitted, least }));
 }
 
-/// Reads the audit log, and keeps what nodes say of themselves.
+/// Reads the audit log into the history.
 pub fn read_audit(cluster: &Cluster, void: &mut Vec<String>) {
     let patience = Duration::from_secs(20);
     let mut entries = None;
@@ -188,7 +188,7 @@ pub fn read_audit(cluster: &Cluster, void: &mut Vec<String>) {
     }
 }
 
-/// Keeps metrics and status of every node beside its logs.
+/// Saves every node's metrics and status next to its logs.
 pub fn keep_metrics(cluster: &Cluster) {
     for place in cluster.members() {
         let (Some(seat), Ok(node)) = (cluster.seats.0.get(place), cluster.node(place)) else { continue };
@@ -201,7 +201,7 @@ pub fn keep_metrics(cluster: &Cluster) {
     }
 }
 
-/// SIGTERM for all nodes: what they have to write they write.
+/// Stops all nodes with SIGTERM, so that they flush their output.
 pub fn stop(cluster: &mut Cluster, broken: &mut Vec<String>) {
     for node in &mut cluster.nodes {
         if let Some(process) = &mut node.process {
@@ -227,7 +227,7 @@ pub fn stop(cluster: &mut Cluster, broken: &mut Vec<String>) {
     }
 }
 
-/// Reads the access logs of all nodes that there were.
+/// Reads the access logs of every node that existed during the run.
 ///
 /// # Errors
 /// A file cannot be read.
@@ -237,7 +237,7 @@ pub fn read_access_logs(written: &Path, shared: &Shared) -> anyhow::Result<()> {
         let Ok(opened) = fs::File::open(&file) else { continue };
         for line in BufReader::new(opened).split(b'\n') {
             let line = line.with_context(|| file.display().to_string())?;
-            // The last line of a node that was killed may be half a line.
+            // A killed node's last line may be truncated.
             if let Some(logged) = serde_json::from_slice(&line).ok().and_then(|line| logged(&line)) {
                 shared.count(if logged.allowed { "logged as allowed" } else { "logged as refused" });
                 shared.recorder.record(What::Logged(logged));
@@ -261,7 +261,7 @@ fn logged(line: &Value) -> Option<Logged> {
     })
 }
 
-/// Milliseconds since the epoch of `2026-11-22T18:00:00.123Z`.
+/// Converts a time such as `2026-11-22T18:00:00.123Z` to milliseconds since the epoch.
 fn milliseconds(time: &str) -> Option<u64> {
     let number = |from: usize, to: usize| time.get(from..to)?.parse::<i64>().ok();
     let (year, month, day) = (number(0, 4)?, number(5, 7)?, number(8, 10)?);

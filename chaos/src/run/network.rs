@@ -1,7 +1,7 @@
-//! Where the nodes live: each in a network namespace of its own on one bridge, so that what passes between any two of them can be
-//! filtered in each direction; or, where namespaces are not permitted, all on loopback, where nothing can be filtered.
+//! The nodes' network. Each node gets its own network namespace on a shared bridge, so that traffic between any two can
+//! be filtered per direction. Where namespaces are not permitted, all nodes use loopback and nothing can be filtered.
 //!
-//! Everything is named `qch<process>…`. What a harness that was killed has left is removed by the next one.
+//! All names start with `qch<pid>`. Leftovers of a killed harness are removed by the next run.
 
 use anyhow::{Context as _, bail, ensure};
 use rustix::thread::{LinkNameSpaceType, move_into_link_name_space};
@@ -15,25 +15,25 @@ use std::{
     time::Duration,
 };
 
-/// How everything of ours begins; behind it the number of the process that made it.
+/// The prefix of all our names. It is followed by the harness's pid.
 const TAG: &str = "qch";
 /// The host part of the first node's address.
 const FIRST_NODE: u8 = 11;
-/// The host part of the first node's second face: the address from which a relay speaks for it.
+/// The host part of the first node's relay address, the source address of traffic relayed for that node.
 const FIRST_FACE: u8 = 111;
 /// A port at which no process listens.
 const CLOSED_PORT: u16 = 9;
-/// Knocks at a door that is cut off, where another fault loses up to half of all packets.
+/// Maximum probes of a partition. Another fault may drop up to half of all packets.
 const KNOCKS_MAX: u32 = 10;
-/// The most nodes that have an address.
+/// Maximum number of node addresses.
 pub const PLACES_MAX: usize = 9;
 
-/// Where the nodes live. Places count from 0.
+/// The nodes' network. Slots are numbered from 0.
 #[derive(Debug)]
 pub enum Network {
     /// Namespaces on a bridge.
     Bridge(Bridge),
-    /// All on loopback; and why.
+    /// All nodes on loopback, with the reason.
     Loopback(String),
 }
 
@@ -45,19 +45,19 @@ pub struct Bridge {
     places: usize,
 }
 
-/// What became of an attempt to connect.
+/// The result of a connection probe.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Knock {
     /// A process listens.
     Open,
-    /// The machine is there, but no process listens.
+    /// The host is reachable, but no process listens.
     Refused,
-    /// No answer at all.
+    /// No response at all.
     Silence,
 }
 
 impl Network {
-    /// Makes namespaces for so many nodes, or says why it cannot.
+    /// Creates namespaces for `places` nodes, or falls back to loopback and records why.
     #[must_use]
     pub fn make(places: usize, loopback: bool) -> Self {
         if loopback {
@@ -90,7 +90,7 @@ impl Network {
         }
     }
 
-    /// The address of the harness: its clients come from here, and the upstream is here.
+    /// The harness's address, used by its clients and by the upstream.
     #[must_use]
     pub fn own(&self) -> IpAddr {
         match self {
@@ -99,12 +99,12 @@ impl Network {
         }
     }
 
-    /// A program that runs where a node lives.
+    /// A command that runs a program in a node's namespace.
     #[must_use]
     pub fn command(&self, place: usize, program: &Path) -> Command {
         match self {
             Self::Bridge(bridge) => {
-                // `ip` becomes the program: its process is the node's.
+                // `ip` execs the program, so the child's pid is the node's.
                 let mut command = Command::new("ip");
                 command.args(["netns", "exec", &bridge.namespace(place)]).arg(program);
                 command
@@ -119,7 +119,7 @@ impl Bridge {
         ensure!(places <= PLACES_MAX, "at most {PLACES_MAX} nodes");
         let process = std::process::id();
         let made = Self { tag: format!("{TAG}{process}"), subnet: free_subnet(process)?, places };
-        // Dropped, with all that is there already, if a step fails.
+        // If a step fails, dropping the bridge removes everything created so far.
         made.build()?;
         Ok(made)
     }
@@ -138,7 +138,7 @@ impl Bridge {
             ip(&["-n", &namespace, "addr", "add", &format!("{}/24", self.host(place)), "dev", "eth0"])?;
             ip(&["-n", &namespace, "link", "set", "eth0", "up"])?;
             ip(&["-n", &namespace, "link", "set", "lo", "up"])?;
-            // What a relay says for this node comes from here.
+            // The source address of traffic relayed for this node.
             ip(&["addr", "add", &format!("{}/24", self.face(place)), "dev", &bridge])?;
         }
         for place in 0..self.places {
@@ -147,7 +147,7 @@ impl Bridge {
         Ok(())
     }
 
-    /// Packets pass, and a filter stops them: anything else would make every later fault a lie.
+    /// Verifies that packets pass and that a filter stops them. Otherwise no later network fault could be trusted.
     fn check(&self, place: usize) -> anyhow::Result<()> {
         let listener = TcpListener::bind((self.at(1), 0)).context("listening on the bridge")?;
         let target = listener.local_addr()?;
@@ -174,7 +174,7 @@ impl Bridge {
         self.at(FIRST_NODE.saturating_add(small(place)))
     }
 
-    /// The address from which a relay speaks for a node: filters that stop the node stop this too.
+    /// The source address of traffic relayed for a node. Filters that block the node block this address too.
     #[must_use]
     pub fn face(&self, place: usize) -> IpAddr {
         self.at(FIRST_FACE.saturating_add(small(place)))
@@ -194,24 +194,24 @@ impl Bridge {
         format!("{}n{place}", self.tag)
     }
 
-    /// The end of a node's cable that is on the bridge.
+    /// The bridge side of a node's veth pair.
     #[must_use]
     pub fn outside(&self, place: usize) -> String {
         format!("{}v{place}", self.tag)
     }
 
-    /// Puts chains into a node's namespace, in a table of this name. Rules that say `counter` are counted.
+    /// Adds nftables chains to a node's namespace, in the named table. Rules with `counter` count their packets.
     ///
     /// # Errors
-    /// nft refuses.
+    /// If `nft` fails.
     pub fn filter(&self, place: usize, table: &str, chains: &str) -> anyhow::Result<()> {
         self.nft(place, &["-f", "-"], &format!("table inet {table} {{\n{chains}\n}}\n")).map(drop)
     }
 
-    /// Takes a table out again.
+    /// Deletes a table.
     ///
     /// # Errors
-    /// nft refuses.
+    /// If `nft` fails.
     pub fn unfilter(&self, place: usize, table: &str) -> anyhow::Result<()> {
         self.nft(place, &["delete", "table", "inet", table], "").map(drop)
     }
@@ -230,13 +230,13 @@ impl Bridge {
         Ok(counts.sum())
     }
 
-    /// Tries to connect from where a node lives.
+    /// Tries to connect from a node's namespace.
     ///
     /// # Errors
     /// The namespace cannot be entered.
     pub fn knock(&self, from: usize, to: SocketAddr, patience: Duration) -> anyhow::Result<Knock> {
         let file = File::open(format!("/run/netns/{}", self.namespace(from)))?;
-        // Only the thread moves, and it ends there.
+        // Only this short-lived thread enters the namespace.
         let thread = std::thread::spawn(move || {
             move_into_link_name_space(file.as_fd(), Some(LinkNameSpaceType::Network))?;
             Ok(match TcpStream::connect_timeout(&to, patience) {
@@ -248,15 +248,16 @@ impl Bridge {
         thread.join().map_err(|_| anyhow::anyhow!("a thread in a namespace panicked"))?
     }
 
-    /// Proves that nothing passes from one node to another because a table at the other end stops it. Returns how many
-    /// packets it stopped meanwhile. The test connects to a closed port, which refuses while anything passes. The
-    /// nodes' own ports may be turned to relays, and what is sent to a relay does not arrive.
+    /// Proves that a table at the receiving node blocks traffic from another node, and returns how many packets it
+    /// dropped during the probe. The probe connects to a closed port, which would refuse the connection if packets
+    /// passed. The nodes' own ports are unsuitable: they may be redirected to relays, and the probe would then not
+    /// reach the filter.
     ///
     /// # Errors
-    /// Something passes, or it is not this table that stops it.
+    /// If packets pass, or are dropped by something other than this table.
     pub fn prove_cut(&self, from: usize, to: usize, table: &str, patience: Duration) -> anyhow::Result<u64> {
         let before = self.dropped(to, table)?;
-        // A knock that another fault loses on its way says nothing of this table.
+        // Retry, because another fault may drop the probe before it reaches this table.
         for _ in 0..KNOCKS_MAX {
             let knock = self.knock(from, SocketAddr::new(self.host(to), CLOSED_PORT), patience)?;
             ensure!(knock == Knock::Silence, "{from} still reaches {to}: {knock:?}");
@@ -285,7 +286,7 @@ impl Drop for Bridge {
     }
 }
 
-/// Removes what harnesses that do not live any more have left.
+/// Removes the leftovers of harness processes that no longer exist.
 fn sweep() {
     let left = |name: &str| {
         let number: String = name.strip_prefix(TAG)?.chars().take_while(char::is_ascii_digit).collect();
@@ -308,7 +309,7 @@ fn sweep() {
     }
 }
 
-/// A subnet that no interface of this machine is in. Harnesses that run at the same time begin far apart.
+/// A subnet that no interface of this machine uses. Concurrent harnesses start their search far apart.
 fn free_subnet(process: u32) -> anyhow::Result<[u8; 3]> {
     let addresses = ip(&["-o", "-4", "addr", "show"])?;
     let [high, low, ..] = process.wrapping_mul(40_503).to_be_bytes();
@@ -322,18 +323,18 @@ fn free_subnet(process: u32) -> anyhow::Result<[u8; 3]> {
     bail!("no subnet is free")
 }
 
-/// Runs `ip`; what it printed.
+/// Runs `ip` and returns its output.
 ///
 /// # Errors
-/// It is missing or refuses.
+/// If it is missing or fails.
 pub fn ip(arguments: &[&str]) -> anyhow::Result<String> {
     perform("ip", arguments, "")
 }
 
-/// Runs a program of the machine; what it printed.
+/// Runs a system program and returns its output.
 ///
 /// # Errors
-/// It is missing or refuses.
+/// If it is missing or fails.
 pub fn perform(program: &str, arguments: &[&str], input: &str) -> anyhow::Result<String> {
     let text = || format!("{program} {}", arguments.join(" "));
     let mut child = Command::new(program)
@@ -344,7 +345,7 @@ pub fn perform(program: &str, arguments: &[&str], input: &str) -> anyhow::Result
         .spawn()
         .with_context(text)?;
     if let Some(mut stdin) = child.stdin.take() {
-        // A program that does not read has said what is wrong by then.
+        // A program that does not read its input has already reported an error.
         let _ = stdin.write_all(input.as_bytes());
     }
     let output = child.wait_with_output().with_context(text)?;
@@ -362,7 +363,7 @@ mod tests {
 
     const SOON: Duration = Duration::from_millis(300);
 
-    /// A cut is proved, and a missing cut is not, also while the ports of the nodes are turned to relays.
+    /// The proof succeeds only for a real partition, even while the nodes' ports are redirected to relays.
     #[test]
     fn a_cut_is_proved_behind_relays_too() {
         let network = Network::make(2, false);
@@ -370,7 +371,7 @@ mod tests {
             Ok(bridge) => bridge,
             Err(why) => return eprintln!("skipped: {why}"),
         };
-        // A relay that takes what is meant for the second node and never passes it on.
+        // A relay that accepts the second node's traffic and never forwards it.
         let relay = TcpListener::bind((bridge.face(1), 0)).expect("an address of the bridge");
         let here = relay.local_addr().expect("an address");
         let door = SocketAddr::new(bridge.host(1), 7_400);

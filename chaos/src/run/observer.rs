@@ -1,4 +1,4 @@
-//! Observers: they ask every node for its status, all the time, and record the answers.
+//! Observers, which continuously poll every node's status and record the responses.
 
 use super::cluster::{Seat, Seats};
 use crate::history::{Observed, Recorder, What};
@@ -16,12 +16,12 @@ use tests::{
     client::{Client, get},
 };
 
-/// Between two questions to a node.
+/// The polling interval per node.
 const INTERVAL: Duration = Duration::from_millis(100);
-/// A node that stands still answers later, or never.
+/// Timeout for a poll. A paused node responds late or never.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Observers of all places.
+/// The observers of all slots.
 #[derive(Debug)]
 pub struct Observers {
     stop: Arc<AtomicBool>,
@@ -29,7 +29,7 @@ pub struct Observers {
 }
 
 impl Observers {
-    /// Starts one for each place.
+    /// Starts one observer per slot.
     #[must_use]
     pub fn start(seats: &Arc<Seats>, recorder: &Recorder) -> Self {
         let stop = Arc::new(AtomicBool::new(false));
@@ -59,7 +59,7 @@ impl Drop for Observers {
     }
 }
 
-/// Asks once, and records what a node says of itself.
+/// Polls a node once and records its status.
 fn observe(seat: &Seat, connection: &mut Option<Connection>, recorder: &Recorder) {
     let (incarnation, began_us) = (seat.incarnation(), recorder.now_us());
     if connection.is_none() {
@@ -72,7 +72,7 @@ fn observe(seat: &Seat, connection: &mut Option<Connection>, recorder: &Recorder
         *connection = None;
         return;
     };
-    // Another process has come meanwhile: whose answer that was is not known.
+    // Discard the response if the node restarted meanwhile, since either process could have sent it.
     if seat.incarnation() == incarnation
         && let Some(observed) = said(&status, incarnation, began_us)
     {

@@ -1,5 +1,5 @@
-//! The admin API, asked of one node at a time, within a deadline. What a failure says about whether something was done is kept
-//! apart: *unknown is not failed*.
+//! An admin API client that calls one node at a time, with a deadline. Failures distinguish "not applied" from "outcome
+//! unknown": *unknown is not failed*.
 
 use prost::Message as _;
 use std::{
@@ -9,7 +9,7 @@ use std::{
 use tests::{admin, runtime::runtime};
 use tonic::{Code, Request, Response, Status, transport::Channel};
 
-/// A connection on which nothing comes for so long is replaced.
+/// A connection that is silent for this long is replaced.
 const SILENCE: Duration = Duration::from_secs(2);
 
 /// An operator with a connection to each node. Clones share the connections.
@@ -19,32 +19,32 @@ pub struct Operator {
     channels: Vec<Channel>,
 }
 
-/// Why there is no answer, or none that is wanted.
+/// Why a call did not succeed.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Failure {
-    /// Surely not done. The problem's stable type, and what it says.
+    /// Definitely not applied. Holds the problem's stable type and its message.
     Refused(String, String),
-    /// Not done, for a reason that says nothing about what was asked: another node, or later, may do it.
+    /// Not applied, for a reason unrelated to the request. A retry, later or on another node, may succeed.
     NotNow(String),
-    /// It may have been done, or may yet be.
+    /// The operation may have been applied, or may still be.
     Unknown(String),
 }
 
 impl Operator {
-    /// The operator of a context file, for nodes whose cluster listeners are these.
+    /// Creates an operator from a context file, for nodes with these cluster listener addresses.
     #[must_use]
     pub fn new(context: &Path, addresses: &[String]) -> Self {
         let channels = addresses.iter().map(|address| admin::lazy(context, address, SILENCE)).collect();
         Self { context: context.to_owned(), channels }
     }
 
-    /// The same operator with connections of its own: for who must not wait behind others.
+    /// The same operator with separate connections, for callers that must not queue behind others.
     #[must_use]
     pub fn again(&self, addresses: &[String]) -> Self {
         Self::new(&self.context, addresses)
     }
 
-    /// Asks the node at a place.
+    /// Calls the node in a slot.
     ///
     /// # Errors
     /// [`Failure`].
@@ -72,7 +72,7 @@ impl Failure {
         let problem = proto::admin::Problem::decode(status.details()).unwrap_or_default();
         let text = format!("{:?}: {}", status.code(), status.message());
         match (status.code(), problem.r#type.as_str()) {
-            // Not an answer of the product: the connection broke, or was never made.
+            // Not a response from the product: the connection broke or was never established.
             (Code::Unavailable, "") if is_unsent(status) => Self::NotNow(text),
             (_, "" | "unavailable" | "unknown_outcome" | "transfer_timed_out" | "internal") => Self::Unknown(text),
             (_, "no_leader" | "no_key" | "overloaded" | "behind" | "stopping" | "disk_full") => Self::NotNow(text),
@@ -91,7 +91,7 @@ impl std::fmt::Display for Failure {
     }
 }
 
-/// Whether no connection could be made, so that nothing was sent.
+/// Whether the connection attempt failed, so that nothing was sent.
 fn is_unsent(status: &Status) -> bool {
     let mut source = std::error::Error::source(status);
     while let Some(error) = source {

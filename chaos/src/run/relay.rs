@@ -1,6 +1,7 @@
-//! A relay between two nodes that takes its time: every byte arrives so much later, in order. For kernels that cannot delay packets.
+//! A TCP relay between two nodes that delays every byte by a fixed time, preserving order. For kernels that cannot
+//! delay packets.
 //!
-//! It speaks from the second face of the node that connects, so that whatever cuts that node's cable cuts this as well.
+//! It connects from the sending node's relay address, so a partition of that node also blocks the relay.
 
 use super::network::Bridge;
 use anyhow::Context as _;
@@ -24,12 +25,12 @@ use tokio::{
     time::Instant,
 };
 
-/// What is read at once.
+/// The size of one read.
 const PIECE_BYTES: usize = 16 * 1024;
-/// Pieces on their way in one direction: a sender that is faster waits, as it would for a window.
+/// Maximum chunks in flight per direction. A faster sender blocks, as it would on a full TCP window.
 const PIECES_MAX: usize = 256;
 
-/// A relay that runs; its connections break when it is dropped.
+/// A running relay. Dropping it breaks its connections.
 #[derive(Debug)]
 pub struct Relay {
     /// Where it listens.
@@ -39,7 +40,7 @@ pub struct Relay {
 }
 
 impl Relay {
-    /// Starts one for what a node sends to another's listener.
+    /// Starts a relay for one node's traffic to another node's listener.
     ///
     /// # Errors
     /// It cannot listen.
@@ -50,7 +51,7 @@ impl Relay {
         let carried = Arc::new(AtomicU64::new(0));
         let count = Arc::clone(&carried);
         let task = runtime().spawn(async move {
-            // Ends, and breaks all of them, with this task.
+            // Dropped with this task, which aborts all connections.
             let mut connections = JoinSet::new();
             while let Ok((stream, _)) = listener.accept().await {
                 let count = Arc::clone(&count);
@@ -63,7 +64,7 @@ impl Relay {
         Ok(Self { address, carried, task })
     }
 
-    /// How many bytes it has carried.
+    /// The number of bytes relayed.
     #[must_use]
     pub fn carried(&self) -> u64 {
         self.carried.load(Ordering::Relaxed)
@@ -89,7 +90,7 @@ async fn carry(
     stream.set_nodelay(true)?;
     onward.set_nodelay(true)?;
     let ((from, back), (from_target, to)) = (stream.into_split(), onward.into_split());
-    // When one side ends, both end: half a connection is of no use here.
+    // Close both directions when either ends. Half-closed connections are not needed here.
     tokio::select! {
         done = later(from, to, delay, count) => done,
         done = later(from_target, back, delay, count) => done,

@@ -1,4 +1,4 @@
-//! What a run says: as it goes, and at its end.
+//! A run's progress output and final report.
 
 use super::{
     Conclusion, Options,
@@ -13,23 +13,23 @@ pub fn say(line: &str) {
     let _ = writeln!(std::io::stdout(), "{line}");
 }
 
-/// What is known at the end of a run.
+/// The results of a run.
 #[derive(Debug, Default)]
 pub struct Report {
-    /// Every fault of the plan.
+    /// Every scheduled fault.
     pub faults: Vec<Went>,
-    /// Things that happened, by what they are: requests by answer, arrivals, admin operations.
+    /// Event counts by kind: requests by response, arrivals, admin operations.
     pub counts: BTreeMap<String, u64>,
-    /// What each invariant says.
+    /// Each invariant's verdict.
     pub verdicts: Vec<(&'static str, Verdict)>,
-    /// What the harness itself saw that must not be: a node that ended by itself, a cluster that does not come back.
+    /// Violations that the harness itself detected, such as an unexpected exit or a cluster that does not recover.
     pub broken: Vec<String>,
-    /// Why nothing follows from the run, beside faults that did not take hold.
+    /// Reasons why the run is void, other than faults that did not take effect.
     pub void: Vec<String>,
 }
 
 impl Report {
-    /// What follows.
+    /// The overall result.
     #[must_use]
     pub fn conclusion(&self) -> Conclusion {
         let violated = |(_, verdict): &(_, Verdict)| matches!(verdict, Verdict::Violated { .. });
@@ -42,7 +42,7 @@ impl Report {
         if void { Conclusion::Void } else { Conclusion::Green }
     }
 
-    /// Says it all.
+    /// Prints the report.
     pub fn print(&self, options: &Options, folder: &Path) {
         say("\nfaults: kind, how many took hold, were skipped, are not known to have taken hold");
         let mut kinds: BTreeMap<&str, [usize; 3]> = BTreeMap::new();

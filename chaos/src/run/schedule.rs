@@ -1,8 +1,8 @@
-//! Which faults, when and for how long: planned from the seed before anything starts, so that a seed repeats them. Whom a fault takes is
-//! decided when it is installed, by the same seed and by who leads then.
+//! The fault schedule: which faults, when, and for how long. It is derived from the seed before the run starts, so a
+//! seed reproduces it. A fault's target is chosen at installation, from the same seed and the current leader.
 //!
-//! Faults come in bouts, several at a time; between two bouts the cluster has a few seconds to get well, or nothing would ever be
-//! admitted that could be counted.
+//! Faults come in bouts of several at a time. Between bouts the cluster gets a few seconds to recover; otherwise it
+//! would admit no requests to check.
 
 use super::{
     cluster::Cluster,
@@ -14,16 +14,16 @@ use crate::{
 };
 use std::time::{Duration, Instant};
 
-/// Before the first fault: warm keys, and leases.
+/// The delay before the first fault, to warm up keys and leases.
 const HEAD: Duration = Duration::from_secs(5);
-/// The most faults of one bout.
+/// Maximum faults per bout.
 const BOUT_FAULTS_MAX: u64 = 4;
-/// Between attempts at something that was not possible yet.
+/// The retry interval for installing or healing a fault.
 const AGAIN: Duration = Duration::from_millis(500);
-/// After the last bout, for what still waits and for what needs a well cluster to be healed.
+/// Extra time after the last bout, for faults that are still waiting or that need a healthy cluster to be healed.
 const TAIL_PATIENCE: Duration = Duration::from_secs(60);
 
-/// A fault of the plan.
+/// A scheduled fault.
 pub struct Planned {
     number: u64,
     kind: &'static str,
@@ -38,21 +38,21 @@ pub struct Planned {
 
 #[derive(Clone, Debug, PartialEq, Eq)]
 enum Life {
-    /// Why it was not possible so far, once it was tried.
+    /// Not installed yet. Holds the reason why the last attempt failed, if there was one.
     Waits(Option<String>),
-    /// Until it is to be healed, whom it touches, what it spares.
+    /// Installed. Holds the time to heal it, the affected nodes, and whether it spares the others.
     Active(Duration, Vec<u64>, bool),
     Over(Ended),
 }
 
-/// How a fault of the plan ended.
+/// How a scheduled fault ended.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Ended {
-    /// It took hold, by this proof, and was healed.
+    /// The fault took effect, with this proof, and was healed.
     Healed(String),
-    /// The machine does not permit it.
+    /// This machine does not permit the fault.
     Skipped(String),
-    /// It is not known to have taken hold, or did not end: the run is void.
+    /// The fault is not known to have taken effect, or was never healed. The run is void.
     Unknown(String),
 }
 
@@ -62,32 +62,32 @@ pub struct Schedule {
     length: Duration,
 }
 
-/// How one fault of a run went.
+/// The result of one fault.
 #[derive(Clone, Debug)]
 pub struct Went {
     /// Its kind.
     pub kind: &'static str,
-    /// What it was.
+    /// Its description.
     pub about: String,
     /// How it ended.
     pub ended: Ended,
 }
 
 impl Schedule {
-    /// The plan of a seed.
+    /// Derives the schedule from a seed.
     #[must_use]
     pub fn plan(seed: u64, length: Duration, kinds: &[Kind]) -> Self {
         let mut random = Random::new(seed ^ 0x5ced);
         let mut planned = Vec::new();
         let mut deck: Vec<usize> = Vec::new();
         let mut bout = HEAD;
-        // What is left at the end is for the last bout to end in.
+        // Leave time at the end for the last bout to finish.
         while !kinds.is_empty() && bout + Duration::from_secs(8) < length {
             let span = Duration::from_millis(random.between(8_000, 18_000)).min(length.saturating_sub(bout));
             let millis = u64::try_from(span.as_millis()).unwrap_or(u64::MAX);
             for _ in 0..random.between(1, BOUT_FAULTS_MAX) {
                 if deck.is_empty() {
-                    // Every kind once before any comes again.
+                    // Use every kind once before repeating any.
                     deck = shuffled((0..kinds.len()).collect(), &mut random);
                 }
                 let Some(kind) = deck.pop().and_then(|place| kinds.get(place)) else { break };
@@ -117,13 +117,13 @@ impl Schedule {
         self.planned.len()
     }
 
-    /// Whether none is.
+    /// Whether no fault is planned.
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.planned.is_empty()
     }
 
-    /// Carries the plan out, and heals everything. `look` is called between two steps.
+    /// Executes the schedule and heals all faults. `look` is called between steps.
     pub fn carry_out(&mut self, cluster: &mut Cluster, mut look: impl FnMut(&mut Cluster)) -> Vec<Went> {
         let began = Instant::now();
         let recorder = cluster.recorder.clone();
@@ -158,12 +158,12 @@ impl Schedule {
         }
     }
 
-    /// Heals all that is there; then, for a while, what could not begin or end before.
+    /// Heals all active faults, then retries those that could not start or end earlier, until a timeout.
     fn end(&mut self, cluster: &mut Cluster, recorder: &Recorder, look: &mut impl FnMut(&mut Cluster)) {
         let began = Instant::now();
         while began.elapsed() < TAIL_PATIENCE {
             let now = self.length + began.elapsed();
-            // First what hurts; what waits for a well cluster comes last.
+            // Heal active faults first. Faults that are waiting for a healthy cluster come last.
             for fault in &mut self.planned {
                 if let Life::Active(..) = fault.life {
                     fault.heal(now, cluster, recorder);
@@ -174,7 +174,7 @@ impl Schedule {
                 let waiting = self.planned.iter_mut().find(|fault| matches!(fault.life, Life::Waits(_)));
                 let Some(fault) = waiting else { return };
                 fault.install(now, cluster, recorder);
-                // It gets its time, alone.
+                // Let the fault run on its own.
                 std::thread::sleep(fault.lasts.min(Duration::from_secs(3)));
             }
             look(cluster);
@@ -201,7 +201,8 @@ impl Planned {
         }
         match self.fault.install(cluster) {
             Took::Installed { nodes, proof } => {
-                // What is promised while others are in order is judged by the members of the start.
+                // The availability check knows only the initial members, so a fault on a later one does not count as
+                // sparing others.
                 let known = nodes.iter().all(|node| self.members.contains(node));
                 let spares = known && self.fault.spares_others();
                 self.record(recorder, &nodes, spares, Phase::Installed);

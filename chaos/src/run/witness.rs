@@ -1,4 +1,5 @@
-//! The upstream behind the gateways: what arrives here was admitted. It writes down the number of each request, and answers at once.
+//! The upstream behind the gateways. Every request that arrives here was admitted. It records each request id and
+//! responds at once.
 
 use crate::history::{Arrival, Recorder, What};
 use std::net::IpAddr;
@@ -9,7 +10,7 @@ use tests::{Upstream, upstream::Reply};
 pub fn start(host: IpAddr, recorder: Recorder) -> Upstream {
     Upstream::at(host, 0, move |seen| {
         let header = |name: &str| seen.headers.get(name).and_then(|value| value.to_str().ok());
-        // Whatever has no number was not sent by a client of this run.
+        // A request without a numeric id was not sent by this run's clients.
         if let Some(request) = header("x-request-id").and_then(|id| id.parse().ok()) {
             recorder.record(What::Arrival(Arrival { request, consumer: header("x-quorate-consumer").map(Into::into) }));
         }

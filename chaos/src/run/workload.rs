@@ -1,5 +1,5 @@
-//! What the cluster has to do while it is broken: clients on every node with keys under several limits, and people who make, rotate and
-//! revoke keys and edit resources, through any node. All of it is written down; nothing is judged here.
+//! The workload during faults. Clients on every node use keys under several limits, while administrators create, rotate
+//! and revoke keys and edit resources through any node. Everything is recorded; nothing is checked here.
 
 pub mod administrator;
 pub mod attempt;
@@ -26,31 +26,31 @@ use std::{
     time::Duration,
 };
 
-/// Clients of each node.
+/// Clients per node.
 const CLIENTS: usize = 4;
-/// Administrators.
+/// The number of administrators.
 const ADMINISTRATORS: u32 = 3;
-/// Keys that are there from the start.
+/// The number of initial keys.
 const KEYS: usize = 16;
-/// Between two requests of a client, on average.
+/// The mean interval between a client's requests.
 const PACE_MS: u64 = 40;
 
-/// A workload that runs.
+/// A running workload.
 #[derive(Debug)]
 pub struct Workload {
-    /// What its parts share.
+    /// The state shared by its threads.
     pub shared: Arc<Shared>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// What clients and administrators share.
+/// The state shared by clients and administrators.
 #[derive(Debug)]
 pub struct Shared {
     /// The keys.
     pub credentials: Credentials,
-    /// Where the nodes are.
+    /// The nodes' addresses.
     pub seats: Arc<Seats>,
-    /// Where everything is written down.
+    /// The history recorder.
     pub recorder: Recorder,
     counts: Mutex<BTreeMap<String, u64>>,
     stop: AtomicBool,
@@ -60,7 +60,7 @@ pub struct Shared {
 }
 
 impl Shared {
-    /// One more of these.
+    /// Increments a named counter.
     pub fn count(&self, what: &str) {
         let mut counts = self.counts.lock().unwrap_or_else(PoisonError::into_inner);
         match counts.get_mut(what) {
@@ -69,7 +69,7 @@ impl Shared {
         }
     }
 
-    /// How many of each there were.
+    /// All counters.
     #[must_use]
     pub fn counts(&self) -> BTreeMap<String, u64> {
         self.counts.lock().unwrap_or_else(PoisonError::into_inner).clone()
@@ -77,10 +77,10 @@ impl Shared {
 }
 
 impl Workload {
-    /// Applies resources, makes the first keys and starts to ask.
+    /// Applies the resources, creates the initial keys, and starts clients and administrators.
     ///
     /// # Errors
-    /// The cluster, of which nothing is broken yet, does not take them.
+    /// If the cluster rejects the resources or keys. No fault is active yet.
     pub fn start(cluster: &Cluster, upstream: &str, seed: u64) -> anyhow::Result<Self> {
         let shared = Arc::new(Shared {
             credentials: Credentials::default(),
@@ -132,11 +132,11 @@ impl Workload {
         Ok(Self { shared, threads })
     }
 
-    /// Stops asking, once what was asked is answered or lost.
+    /// Stops the workload, waiting until each request in flight has completed or is lost.
     pub fn stop(&mut self) {
         self.shared.stop.store(true, Ordering::Relaxed);
         for thread in self.threads.drain(..) {
-            // A client that panicked has said so on standard error; what it recorded stands.
+            // A client's panic is already on standard error, and its recorded events remain valid.
             let _ = thread.join();
         }
     }

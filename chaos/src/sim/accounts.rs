@@ -1,4 +1,4 @@
-//! Scenes in which all nodes spend to the last token, so that one too many shows.
+//! Scenarios in which all nodes spend every last token, so that a single excess token is detected.
 
 use super::{
     node::Packet,
@@ -9,27 +9,27 @@ use super::{
 };
 use machine::{limit::Rule, member::NodeId};
 
-/// How late requests of one node or answers to it are: within what it waits for them.
+/// The delay of one node's requests or replies. It stays within the node's reply timeout.
 const LATE_US: std::ops::Range<u64> = 1_200_000..1_800_000;
 
-/// A step of one of these scenes.
+/// A step of one of these scenarios.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Account {
-    /// Begins with an unused bucket.
+    /// Starts with an unused bucket.
     Open { bucket: usize },
-    /// Nodes have their shares, and spend them. One asks for more, or for its first, and is answered late.
+    /// Nodes hold shares and spend them. The victim asks for more, or for its first share, and the reply is late.
     Late { bucket: usize, victim: NodeId },
-    /// Waits for the late answer.
+    /// Waits for the late reply.
     Arrives { bucket: usize, victim: NodeId, not_before_us: u64, patience_us: u64 },
-    /// Workers of one node take all of its share and stop, for a request that another limit will refuse.
+    /// The victim's workers take its whole share and pause, for requests that another limit will reject.
     Halt { bucket: usize, victim: NodeId },
-    /// A node takes nearly all that no node holds, again and again, and never asks for more than there is.
+    /// A node repeatedly takes almost all unallocated tokens, never asking for more than are available.
     Drain { bucket: usize, node: NodeId, until_us: u64 },
-    /// A node spends exactly what its share has.
+    /// A node spends exactly the tokens in its share.
     SpendShare { bucket: usize, node: NodeId },
-    /// All that there is, everywhere at once.
+    /// All nodes request the full burst at once.
     Burst { bucket: usize, until_us: u64 },
-    /// Goes on with the next bucket.
+    /// Continues with the next bucket.
     Close { bucket: usize },
 }
 
@@ -40,7 +40,7 @@ impl World {
             Account::Open { bucket } => {
                 let all = self.all();
                 let victim = self.random.pick(&all).copied().unwrap_or(1);
-                // In half of the runs about late answers it holds no share yet.
+                // In about half of the late-share runs, the victim holds no share yet.
                 let is_first = self.scenario == Scenario::LateShares && self.random.chance(600);
                 for node in all.into_iter().filter(|node| !is_first || *node != victim) {
                     self.request(node, &[bucket]);
@@ -58,14 +58,14 @@ impl World {
                 let others: Vec<NodeId> = self.all().into_iter().filter(|node| *node != victim).collect();
                 let mut not_before_us = self.real_us;
                 if self.held_share(victim, bucket).is_none() && self.random.chance(500) {
-                    // The others want back what is on its way.
+                    // The other nodes cause a recall of the share while it is in flight.
                     self.slow = Some(victim);
                     self.request(victim, &[bucket]);
                     let until_us = self.real_us + 10_000;
                     later(self, 5_000, Account::Burst { bucket, until_us });
                     not_before_us += LATE_US.end + self.full_us();
                 } else {
-                    // All is spent, also what refills while the request is on its way.
+                    // Spend everything, including the refill while the request is in flight.
                     self.late_requests = Some(victim);
                     let until_us = self.real_us + LATE_US.end;
                     let node = others.first().copied().unwrap_or(victim);
@@ -92,7 +92,7 @@ impl World {
                 let halts_us = self.full_us() + 10_000;
                 let level = self.held_share(victim, bucket).map_or(0, |share| share.level);
                 (0..level).for_each(|_| self.request_that_halts(victim, &[bucket, narrow], halts_us));
-                // Time has replaced by then what the halted requests have in their hands.
+                // By then the refill has replaced the tokens that the paused requests hold.
                 later(self, halts_us - 10, Account::SpendShare { bucket, node: victim });
                 later(self, halts_us + 10, Account::SpendShare { bucket, node: victim });
                 later(self, halts_us + 20, Account::Burst { bucket, until_us: self.real_us + halts_us + 50_000 });
@@ -101,7 +101,7 @@ impl World {
             Account::SpendShare { bucket, node } => {
                 self.spend_share(node, bucket);
                 if self.scenario == Scenario::LateShares {
-                    // And one more, for which it must ask.
+                    // One more request, which forces the node to ask the leader.
                     self.request(node, &[bucket]);
                 }
             }
@@ -132,13 +132,13 @@ impl World {
         (0..level).for_each(|_| self.request_with(node, &[bucket], true));
     }
 
-    /// What no node holds of a bucket, as the leader knows.
+    /// A bucket's unallocated tokens, according to the leader.
     fn left_of(&self, bucket: usize) -> u64 {
         let leader = self.nodes.values().find(|node| node.is_ready_leader());
         leader.zip(self.buckets.get(bucket)).map_or(0, |(leader, id)| leader.available(id, self.real_us))
     }
 
-    /// How long an empty bucket of the first limit takes to fill, by any clock.
+    /// An upper bound, on any clock, for an empty bucket of the first limit to fill.
     pub(super) fn full_us(&self) -> u64 {
         match self.first_rule() {
             Some(Rule::Rate(rate)) => rate.burst * rate.period_us / rate.tokens / 100 * 104,
@@ -146,7 +146,7 @@ impl World {
         }
     }
 
-    /// A request whose worker stops for so long after it has taken tokens of the first limit.
+    /// Sends a request whose worker pauses for `halts_us` after taking tokens from the first limit.
     fn request_that_halts(&mut self, id: NodeId, combination: &[usize], halts_us: u64) {
         let combination = combination.iter().filter_map(|place| self.buckets.get(*place).cloned()).collect();
         let started_us = self.real_us;
@@ -155,7 +155,7 @@ impl World {
         });
     }
 
-    /// How late a packet is in these scenes, if it is.
+    /// A packet's delay in these scenarios; `None` if it is not delayed.
     pub(super) fn late_by_us(&mut self, from: NodeId, to: NodeId, packet: &Packet) -> Option<u64> {
         let is_late = match packet {
             Packet::Answered { .. } => self.slow == Some(to),

@@ -1,5 +1,5 @@
-//! An adversary that knows what every node holds and what time it is everywhere: it spends what a node holds at the last moment,
-//! and bursts elsewhere just after. Random traffic misses what it finds.
+//! An adversary that knows every node's allowances and clock. It spends a node's tokens at the last moment, then bursts
+//! on another node just after. It finds bugs that random traffic misses.
 
 use super::{
     node::LEASE_US,
@@ -8,29 +8,29 @@ use super::{
 };
 use machine::member::NodeId;
 
-/// How long the adversary lets a node sleep over the end of what it holds.
+/// How long a node stays paused past the expiry of its allowances.
 const SLEEP_US: u64 = 100_000;
 
-/// What the adversary does next.
+/// The adversary's next step.
 #[derive(Clone, Copy)]
 pub(super) enum Attack {
-    /// Makes a node hold much, its answers coming late.
+    /// Makes the victim acquire large allowances, with delayed replies.
     Warm { victim: NodeId, elsewhere: NodeId, until_us: u64 },
-    /// Cuts it off and keeps it awake.
+    /// Keeps the partitioned victim's bucket active.
     Hold { victim: NodeId, until_us: u64 },
-    /// Lets it sleep over the end of what it holds.
+    /// Pauses the victim until after its allowances expire.
     Sleep { victim: NodeId, until_us: u64 },
-    /// Spends all that it holds.
+    /// Spends all of the victim's tokens.
     Spend { victim: NodeId },
-    /// Waits until the cluster has written off what it held.
+    /// Waits until the cluster has written off the victim's allowances.
     Expiry { node: NodeId, victim: NodeId, not_before_us: u64, patience_us: u64, touched: bool },
-    /// Asks elsewhere, just after.
+    /// Bursts on another node just afterwards.
     Elsewhere { node: NodeId, until_us: u64 },
 }
 
 impl World {
-    /// Spend everything just before it expires while cut off, and burst elsewhere just after. The adversary knows what
-    /// every node holds, what time it is everywhere, and when the cluster writes something off.
+    /// Spends a partitioned node's tokens just before they expire, and bursts elsewhere just after. The adversary knows
+    /// every node's allowances and clock, and when the cluster writes an allowance off.
     pub(super) fn attack(&mut self, attack: Attack) {
         if self.real_us >= self.heals_us {
             return;
@@ -46,7 +46,8 @@ impl World {
                     self.isolate(victim);
                     let until_us = self.last_deadline_us(victim);
                     let sleeps = self.random.chance(300);
-                    // Either as soon as the cluster has written it off, or when the victim spends it, if that is later.
+                    // Burst as soon as the cluster has written the allowances off, or wait until the victim has also
+                    // spent them.
                     let not_before_us = match (self.random.chance(500), sleeps) {
                         (false, _) => 0,
                         (true, false) => until_us.saturating_sub(1_000),
@@ -86,7 +87,7 @@ impl World {
                     (0, Attack::Elsewhere { node, until_us: self.real_us + 60_000 })
                 } else {
                     if gone && !touched {
-                        // One request makes the cluster look at the bucket: from now on its room refills.
+                        // One request makes the cluster update the bucket, so the freed capacity refills from now on.
                         self.demand(node, 1);
                     }
                     (500, Attack::Expiry { node, victim, not_before_us, patience_us, touched: gone })
@@ -111,7 +112,7 @@ impl World {
         self.schedule(delay_us, Event::Adversary(next));
     }
 
-    /// Requests to a route that serves when isolated: it gets round the lease, never round the limit.
+    /// Sends requests to a route that serves when isolated, which bypasses the lease but never the limit.
     fn demand(&mut self, id: NodeId, requests: u64) {
         for _ in 0..requests {
             self.request_with(id, &[0], true);

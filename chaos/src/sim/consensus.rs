@@ -1,6 +1,6 @@
-//! A model of Raft, small enough to be read at once: the log is sent whole, so that there is nothing to go wrong in
-//! indexes. It has what the session stands on: terms, elections by up-to-date logs, commit by a majority in the own
-//! term, and rounds that confirm leadership. The real consensus is tested elsewhere.
+//! A minimal model of Raft. Each append carries the whole log, which rules out index errors. The model has what the
+//! session depends on: terms, elections that require an up-to-date log, majority commit in the leader's own term, and
+//! rounds that confirm leadership. The real consensus is tested elsewhere.
 
 use imbl::Vector;
 use machine::member::NodeId;
@@ -9,22 +9,22 @@ use std::{collections::BTreeMap, sync::Arc};
 /// One entry of the log.
 #[derive(Debug)]
 pub struct LogEntry<P> {
-    /// The term of the leader that made it.
+    /// The term of the leader that created it.
     pub term: u64,
-    /// What it says.
+    /// The payload.
     pub payload: P,
 }
 
-/// The log: entry number 1 is at place 0.
+/// The log. Entry number 1 is at index 0.
 pub type Log<P> = Vector<Arc<LogEntry<P>>>;
 
-/// What survives a crash.
+/// The state that survives a crash.
 #[derive(Clone, Debug)]
 pub struct Disk<P: Clone> {
     term: u64,
     voted_for: Option<NodeId>,
     log: Log<P>,
-    /// The term of the leader from which the log was taken last.
+    /// The term of the leader that last replaced this log.
     log_term: u64,
 }
 
@@ -34,27 +34,27 @@ impl<P: Clone> Default for Disk<P> {
     }
 }
 
-/// What nodes say to each other.
+/// A consensus message.
 #[derive(Clone, Debug)]
 pub enum Message<P: Clone> {
     /// Asks for a vote.
     Vote { term: u64, last: (u64, usize) },
-    /// Answers.
+    /// The reply to `Vote`.
     Voted { term: u64, granted: bool },
     /// The whole log, and a round that confirms leadership.
     Append { term: u64, log: Log<P>, commit: usize, round: u64 },
-    /// Answers.
+    /// The reply to `Append`.
     Appended { term: u64, len: usize, round: u64 },
 }
 
 impl<P: Clone> Message<P> {
-    /// Whether it says that the log has arrived.
+    /// Whether this message acknowledges an append.
     pub const fn is_acknowledgement(&self) -> bool {
         matches!(self, Self::Appended { .. })
     }
 }
 
-/// What one node does in a term.
+/// A node's role in a term.
 #[derive(Clone, Debug)]
 enum Role {
     Follower,
@@ -62,7 +62,7 @@ enum Role {
     Leader { matched: BTreeMap<NodeId, usize>, rounds: BTreeMap<NodeId, u64> },
 }
 
-/// One node's part in consensus. `P` is what entries say.
+/// One node's consensus state. `P` is the entry payload.
 #[derive(Debug)]
 pub struct Consensus<P: Clone> {
     id: NodeId,
@@ -72,18 +72,18 @@ pub struct Consensus<P: Clone> {
     role: Role,
     commit: usize,
     leader: Option<NodeId>,
-    /// Local time of the next election, or as leader of the next heartbeat.
+    /// The local time of the next election or, for a leader, the next heartbeat.
     due_us: u64,
     round: u64,
 }
 
-/// How often a leader is heard of.
+/// The heartbeat interval.
 pub const HEARTBEAT_US: u64 = 60_000;
-/// The longest time after which a follower stands for election.
+/// The longest election timeout.
 pub const ELECTION_MAX_US: u64 = 500_000;
 
 impl<P: Clone> Consensus<P> {
-    /// A node that starts with what its disk holds. `jitter` spreads elections.
+    /// Starts a node from its disk. `jitter` randomizes the election timeout.
     pub fn start(id: NodeId, voters: &[NodeId], learners: &[NodeId], disk: Disk<P>, now_us: u64, jitter: u64) -> Self {
         Self {
             id,
@@ -98,7 +98,7 @@ impl<P: Clone> Consensus<P> {
         }
     }
 
-    /// What would survive a crash now.
+    /// The state that would survive a crash now.
     pub const fn disk(&self) -> &Disk<P> {
         &self.disk
     }
@@ -113,7 +113,7 @@ impl<P: Clone> Consensus<P> {
         matches!(self.role, Role::Leader { .. })
     }
 
-    /// Who leads, as far as this node knows.
+    /// The leader, as far as this node knows.
     pub const fn leader(&self) -> Option<NodeId> {
         self.leader
     }
@@ -123,7 +123,7 @@ impl<P: Clone> Consensus<P> {
         self.commit
     }
 
-    /// A learner has been removed: it learns no more.
+    /// Stops replicating to a removed learner.
     pub fn stop_sending(&mut self, node: NodeId) {
         self.learners.retain(|learner| *learner != node);
     }
@@ -133,7 +133,7 @@ impl<P: Clone> Consensus<P> {
         self.disk.log.get(number.checked_sub(1)?)
     }
 
-    /// Whether the last committed entry is of the own term.
+    /// Whether the last committed entry is from the current term.
     pub fn has_committed_in_term(&self) -> bool {
         self.entry(self.commit).is_some_and(|entry| entry.term == self.disk.term)
     }
@@ -145,7 +145,7 @@ impl<P: Clone> Consensus<P> {
         self.disk.log.len()
     }
 
-    /// Asks everybody whether this node still leads. Returns the number of the round.
+    /// Starts a round that confirms this node's leadership with all peers. Returns the round's number.
     pub fn begin_round(&mut self, out: &mut Vec<(NodeId, Message<P>)>) -> u64 {
         self.round += 1;
         for peer in self.voters.iter().chain(&self.learners).filter(|peer| **peer != self.id) {
@@ -163,7 +163,7 @@ impl<P: Clone> Consensus<P> {
         majority(self.voters.iter().map(|voter| rounds.get(voter).copied().unwrap_or(0)))
     }
 
-    /// Lets time pass.
+    /// Advances time, sending a heartbeat or starting an election if one is due.
     pub fn tick(&mut self, now_us: u64, jitter: u64, out: &mut Vec<(NodeId, Message<P>)>) {
         if now_us < self.due_us || !self.voters.contains(&self.id) {
             return;
@@ -183,7 +183,7 @@ impl<P: Clone> Consensus<P> {
         }
     }
 
-    /// Takes a message. Returns whether this node has just become leader.
+    /// Handles a message. Returns whether this node has just become leader.
     pub fn receive(
         &mut self,
         from: NodeId,
@@ -232,7 +232,7 @@ impl<P: Clone> Consensus<P> {
                     self.role = Role::Follower;
                     self.leader = Some(from);
                     self.due_us = now_us + election_us(jitter);
-                    // A leader's log only grows: an older message of it must not take anything back.
+                    // A leader's log only grows, so an older message from the same leader must not truncate ours.
                     if self.disk.log_term < term || self.disk.log.len() < log.len() {
                         self.disk.log = log;
                         self.disk.log_term = term;
@@ -268,7 +268,7 @@ impl<P: Clone> Consensus<P> {
     }
 }
 
-/// The largest number that more than half of these have reached.
+/// The largest value that a majority has reached.
 fn majority<N: Ord + Copy + Default>(reached: impl Iterator<Item = N>) -> N {
     let mut reached: Vec<N> = reached.collect();
     reached.sort_unstable();

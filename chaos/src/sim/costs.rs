@@ -1,5 +1,6 @@
-//! Calls whose cost is known only when they have ended: they reserve, last for up to seconds, and settle. Some cost more than they
-//! had reserved. Nodes crash, are cut off and stall meanwhile, as in every run that chance makes.
+//! Metered calls, whose cost is known only when they end. Each reserves tokens, runs for up to a few seconds, and
+//! settles. Some cost more than they reserved. Meanwhile nodes crash, stall and are partitioned, as in every random
+//! run.
 
 use super::{
     mutation::Mutation,
@@ -16,12 +17,12 @@ use machine::{
 use session::ledger::{self, Reservation, TokenResult};
 use std::{collections::BTreeMap, mem};
 
-/// Buckets that calls are under: one of a rate, one of a quota.
+/// The buckets that calls are metered against: one rate and one quota.
 const BUCKETS: [usize; 2] = [0, 2];
-/// The most that a call reserves.
+/// The largest reservation of a call.
 const TOKENS_MAX: u64 = 12;
 
-/// A call that is to begin.
+/// A call that has not started yet.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub(super) bucket: BucketId,
@@ -37,7 +38,7 @@ pub(super) struct Calls {
     waiting: Vec<(Call, u64)>,
     in_flight: BTreeMap<u64, InFlight>,
     begun: u64,
-    /// Only with [`Mutation::ReservationForgottenAtRestart`]: what the process says of the one before it.
+    /// Only with [`Mutation::ReservationForgottenAtRestart`]: the report that this process sends for its predecessor.
     forgotten: Option<Acquire>,
 }
 
@@ -51,7 +52,7 @@ struct InFlight {
 }
 
 impl InFlight {
-    /// What a checker sees of it, once it is known that it has cost so much of what it had reserved.
+    /// The admit that the checker sees, once the call is known to have used `cost` of its reservation.
     fn admitted(&self, node: NodeId, cost: u64) -> Admit {
         let tokens = usize::try_from(cost).unwrap_or(0);
         Admit {
@@ -66,7 +67,7 @@ impl InFlight {
 }
 
 impl World {
-    /// The next call, of a node by chance.
+    /// Starts the next call on a random node.
     pub(super) fn next_call(&mut self) {
         if self.real_us + SECOND_US / 2 >= self.heals_us {
             return;
@@ -76,7 +77,7 @@ impl World {
         let tokens = self.random.between(1, TOKENS_MAX);
         let most = if self.random.chance(200) { 2 * tokens } else { tokens };
         let lasts_us = if self.random.chance(500) { 20_000 } else { 4 * SECOND_US };
-        // All have ended when everything is well again.
+        // All calls end before the faults are healed.
         let lasts_us = self.random.between(1, lasts_us).min(self.heals_us - self.real_us - 1);
         let cost = self.random.between(0, most);
         if let Some(bucket) = self.buckets.get(place).cloned() {
@@ -87,8 +88,8 @@ impl World {
         self.schedule(gap_us, Event::Call);
     }
 
-    /// What a process leaves behind when it ends: calls in flight, of which the upstream goes on, and what it owed. Returns what
-    /// the next process begins with.
+    /// Accounts for an ending process's debt and its calls in flight, which the upstream continues. Returns the initial
+    /// state for the next process.
     pub(super) fn abandon_calls(&mut self, id: NodeId) -> Calls {
         let forgets = self.mutation == Some(Mutation::ReservationForgottenAtRestart);
         let Some(node) = self.nodes.get_mut(&id) else { return Calls::default() };
@@ -104,7 +105,7 @@ impl World {
 }
 
 impl Node {
-    /// A call reserves what it may cost, or waits for it.
+    /// Reserves a call's estimated cost, or queues the call until tokens arrive.
     pub(super) fn begin_call(&mut self, call: Call, context: &mut Context<'_>) {
         let now_us = self.now(context);
         if !self.try_call(&call, context) {
@@ -120,7 +121,7 @@ impl Node {
         parts
     }
 
-    /// Whether something became of it: it is admitted or refused.
+    /// Returns `true` if the call was admitted or rejected, and `false` if it must wait.
     fn try_call(&mut self, call: &Call, context: &mut Context<'_>) -> bool {
         let now_us = self.now(context);
         let parts = self.parts_of(call, now_us);
@@ -146,7 +147,7 @@ impl Node {
         true
     }
 
-    /// A call has ended: it settles.
+    /// Settles a finished call.
     pub(super) fn end_call(&mut self, number: u64, context: &mut Context<'_>) {
         let Some(ended) = self.calls.in_flight.remove(&number) else { return };
         let now_us = self.now(context);
@@ -175,7 +176,7 @@ impl Node {
         }
     }
 
-    /// Tokens have arrived: calls that wait try again.
+    /// Retries the waiting calls, for example after tokens have arrived.
     pub(super) fn retry_calls(&mut self, context: &mut Context<'_>) {
         let now_us = self.now(context);
         for (call, gives_up_us) in mem::take(&mut self.calls.waiting) {
@@ -188,8 +189,8 @@ impl Node {
         }
     }
 
-    /// With [`Mutation::ReservationForgottenAtRestart`]: the next process closes the allowances of this one as if nothing had
-    /// been reserved of them.
+    /// With [`Mutation::ReservationForgottenAtRestart`]: the next process closes this one's allowances as if nothing
+    /// had been reserved from them.
     fn forget_calls(&self) -> Calls {
         let mut reports = Vec::new();
         for call in self.calls.in_flight.values() {

@@ -1,5 +1,5 @@
-//! Three scenes about how shares end, each of which brings about the one moment in which a rule is needed: chance alone finds
-//! them in one run of thousands.
+//! Three scenarios about how shares end. Each stages the one moment at which a protocol rule is needed; random runs hit
+//! that moment once in thousands.
 
 use super::{
     node::{LEASE_US, Packet},
@@ -11,24 +11,24 @@ use machine::{bucket::Spent, member::NodeId};
 
 /// The quota's bucket.
 const QUOTA: usize = 2;
-/// Requests of a node that are remembered for later.
+/// How many of a node's requests are kept for later replay.
 const ASKED_MAX: usize = 64;
 
-/// A step of one of these scenes.
+/// A step of one of these scenarios.
 #[derive(Clone, Copy, Debug)]
 pub(super) enum Ending {
-    /// Waits until a new process holds a share, and then lets requests of the dead one arrive.
+    /// Waits until the restarted process holds a share, then replays requests of the dead process.
     Haunted { bucket: usize, victim: NodeId, dead: u64, patience_us: u64 },
     /// Waits until the leader ends the tenancy of a node whose session is cut.
     Lapsed { bucket: usize, victim: NodeId, patience_us: u64 },
-    /// Cuts off a node that holds a share of the quota, shortly before the window ends.
+    /// Partitions a node that holds a share of the quota, shortly before the window ends.
     LastSecond,
-    /// Waits until the next window has begun, and spends what the node holds of the last.
+    /// Waits until the next window has started, then spends the node's share from the previous one.
     Turn { victim: NodeId, until_us: u64 },
 }
 
 impl World {
-    /// What the scenario does to a node that holds a share, if it does only that.
+    /// Starts the scenario's attack on a node that holds a share; `None` if the scenario has no dedicated attack.
     pub(super) fn end_share(&mut self, bucket: usize, victim: NodeId) -> Option<Ending> {
         match self.scenario {
             Scenario::DeadRequests => {
@@ -80,7 +80,7 @@ impl World {
                 let slowest = holders.min_by_key(|id| self.nodes.get(id).map_or(0, |node| node.clock.rate_ppm));
                 let Some(victim) = slowest else { return };
                 self.isolate(victim);
-                // While a request is not answered, the node does not close what is about to end.
+                // While a request to the leader is pending, the node does not close shares that are about to expire.
                 self.burst_at(victim, 1);
                 let until_us = self.window_ends_us + SECOND_US / 5;
                 let wait_us = self.window_ends_us.saturating_sub(self.real_us + SECOND_US / 10);
@@ -102,7 +102,7 @@ impl World {
         }
     }
 
-    /// Requests of a dead process arrive, and what they could change is put to use.
+    /// Replays a dead process's requests, then exploits any effect that they had.
     fn haunt(&mut self, bucket: usize, victim: NodeId, dead: u64) {
         let leader = self.nodes.values().find(|node| node.is_ready_leader()).map(|node| node.id);
         let (Some(leader), Some(id)) = (leader, self.buckets.get(bucket).cloned()) else {
@@ -120,21 +120,21 @@ impl World {
             self.schedule(1_000, Event::Packet { from: victim, to: leader, packet });
         }
         if self.random.chance(500) {
-            // If the share was ended, its node does not hear of it.
+            // If the share was ended, the partition keeps its node from learning that.
             self.isolate(victim);
             let until_us = self.real_us + LEASE_US;
             let spend = Move::Spend { bucket, node: victim, requests: 1, until_us, pause_us: 5_000 };
             self.schedule(2_000, Event::Share(spend));
             self.schedule(LEASE_US, Event::Share(Move::Mend { bucket }));
         } else {
-            // If the cluster has forgotten the share, the bucket fills up beside it.
+            // If the cluster has forgotten the share, the bucket refills in addition to it.
             let full_us = self.full_us();
             let until_us = self.real_us + full_us + 1;
             self.schedule(full_us, Event::Share(Move::Sip { bucket, until_us }));
         }
     }
 
-    /// Remembers what nodes ask, for a scene in which it arrives again much later.
+    /// Saves the nodes' requests for scenarios that replay them much later.
     pub(super) fn remember(&mut self, from: NodeId, packet: &Packet) {
         if self.scenario == Scenario::DeadRequests && matches!(packet, Packet::Report { acquire: Some(_), .. }) {
             let asked = self.asked.entry(from).or_default();
@@ -145,7 +145,7 @@ impl World {
         }
     }
 
-    /// Whether a packet gets through although its node is nearly cut off; `None` if it goes the common way.
+    /// Whether a packet passes a node's selective partition; `None` if the normal delivery rules apply.
     pub(super) fn passes_keyhole(&self, from: NodeId, to: NodeId, packet: &Packet) -> Option<bool> {
         let (_, keyhole) = self.keyhole.filter(|(node, _)| from == *node || to == *node)?;
         match (keyhole, matches!(packet, Packet::Raft(_))) {

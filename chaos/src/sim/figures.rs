@@ -1,11 +1,12 @@
-//! What limits cost and lose under a steady load: figures, where the rest of the simulation knows only right and wrong.
+//! Measures the overhead and token loss of limits under steady load. The rest of the simulation only checks
+//! correctness.
 
 use super::{
     scenario::{Scenario, Steady},
     world::{SECOND_US, World},
 };
 
-/// What was measured over some seconds of a steady load.
+/// Measurements over several seconds of steady load.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Figures {
     /// Requests made.
@@ -16,23 +17,23 @@ pub struct Figures {
     pub unavailable: u64,
     /// Log entries.
     pub entries: u64,
-    /// Requests of nodes for allowances, with what they report.
+    /// Allowance requests from nodes, including their reports.
     pub asked: u64,
-    /// Tokens that one node held and had not spent, at the most.
+    /// The most unspent tokens that one node held.
     pub held_max: u64,
     /// Tokens that a node held when it crashed.
     pub stranded: u64,
-    /// Over how many seconds.
+    /// The length of the measurement.
     pub seconds: u64,
 }
 
-/// From here to there a run is measured.
+/// The start and end of the measurement.
 const MEASURED: (u64, u64) = (4 * SECOND_US, 14 * SECOND_US);
 
-/// Runs a steady load of three nodes.
+/// Runs a steady load on three nodes.
 ///
 /// # Errors
-/// What does not hold, in words.
+/// A description of the violation, if a check fails.
 pub fn steady(seed: u64, load: Steady) -> Result<Figures, String> {
     let mut world = World::new(Scenario::Steady(load), seed, None);
     world.run_until(MEASURED.0);

@@ -1,4 +1,5 @@
-//! What a simulated process does while it leads: record, confirm, answer, fence, in the order that the real one must keep.
+//! The leader's side of a simulated process: record, confirm, reply and fence, in the order that the real leader must
+//! follow.
 
 use super::{
     mutation::Mutation,
@@ -16,10 +17,10 @@ use session::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// What the leader of a term keeps.
+/// A leader's state for one term.
 pub(super) struct Leading {
     pub(super) elected_us: u64,
-    /// Once the first entry of the own term is applied.
+    /// Set once the first entry of this term is applied.
     pub(super) clock: Option<ClusterClock>,
     pub(super) leases: LeaseTable,
     pub(super) utc: BTreeMap<NodeId, (u64, u64)>,
@@ -32,10 +33,10 @@ pub(super) struct Leading {
     pub(super) ending: BTreeMap<NodeId, usize>,
 }
 
-/// How old the stamp of an entry is with [`Mutation::StampedBeforeReports`].
+/// The age of an entry's timestamp with [`Mutation::StampedBeforeReports`].
 const STALE_STAMP_US: u64 = 300_000;
 
-/// By what the leader knows a process: with [`Mutation::LeasesByNode`], by its node alone.
+/// The process id that the leader tracks. With [`Mutation::LeasesByNode`], all processes of a node share one id.
 fn known_process(process: u64, mutation: Option<Mutation>) -> u64 {
     if mutation == Some(Mutation::LeasesByNode) { 0 } else { process }
 }
@@ -89,11 +90,11 @@ impl Node {
         leading.utc.insert(from, (utc_ms, now_us));
         leading.leases.report(from, enforced);
         leading.acquires.extend(acquire.map(|acquire| (from, acquire)));
-        // A lease that is granted once a tenancy has ended asks for a state in which it has.
+        // Grant no lease until the tenancy has ended, so that the lease's read index includes the end.
         if leading.ending.contains_key(&from) && context.mutation != Some(Mutation::LeaseWhileEnding) {
             return self.lead(context);
         }
-        // First record the grant, then take the read index, then confirm, then answer.
+        // First record the grant, then take the read index, then confirm, then reply.
         if context.mutation != Some(Mutation::GrantBookedAfterReadIndex) {
             leading.leases.grant_process(from, known_process(process, context.mutation), now_us);
         }
@@ -154,7 +155,7 @@ impl Node {
         }
     }
 
-    /// What a leader does as time goes by and acknowledgements come in.
+    /// The leader's work on each tick and acknowledgement.
     pub(super) fn lead(&mut self, context: &mut Context<'_>) {
         if !self.consensus.leads() {
             self.leading = None;
@@ -206,7 +207,7 @@ impl Node {
         send(out, context);
     }
 
-    /// Ends the tenancies of processes that can hold no lease any more.
+    /// Ends the tenancies of processes that can no longer hold a lease.
     fn end_tenancies(&mut self, at: At, context: &mut Context<'_>) {
         let now_us = self.now(context);
         let Some(leading) = self.leading.as_mut() else { return };
@@ -219,7 +220,7 @@ impl Node {
             }
         }
         if context.mutation == Some(Mutation::EndInAnotherTerm) {
-            // What was looked at in one term is written when this node leads again.
+            // The bug: an end that was decided in one term is written when this node leads again.
             let term = self.consensus.term();
             let late = self.looked_over.iter().filter(|(_, looked)| **looked < term).map(|(of, _)| *of).collect();
             self.looked_over.retain(|_, looked| *looked >= term);

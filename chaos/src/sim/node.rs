@@ -1,4 +1,4 @@
-//! One simulated process: the model of consensus, and around it the real session: lease table, lease, ledger, clocks.
+//! One simulated process: the consensus model plus the real session code (lease table, lease, ledger and clocks).
 
 use super::{
     consensus::{Consensus, Disk, ELECTION_MAX_US, Message},
@@ -25,7 +25,7 @@ use session::{
 };
 use std::{collections::BTreeMap, sync::Arc};
 
-/// How long a lease lasts: a renewal interval and three of the longest elections.
+/// The lease duration: one renewal interval plus three times the longest election timeout.
 pub const LEASE_US: u64 = RENEWAL_US + 3 * ELECTION_MAX_US;
 const RENEWAL_US: u64 = 500_000;
 const REPEAT_US: u64 = 150_000;
@@ -42,53 +42,54 @@ const PACE: RefreshSettings = RefreshSettings {
     share_idle_us: 8_000_000,
 };
 
-/// What nodes send to each other.
+/// A message between nodes.
 #[derive(Clone, Debug)]
 pub enum Packet {
-    /// Of consensus.
+    /// A consensus message.
     Raft(Message<Payload>),
-    /// A node's report to the leader, which asks for a lease.
+    /// A node's report to the leader, which also requests a lease.
     Report { sequence: u64, process: u64, enforced: u64, utc_ms: u64, acquire: Option<Acquire> },
     /// A lease.
     Granted { sequence: u64, process: u64, ttl_us: u64, read_index: u64 },
-    /// Shares that are wanted back.
+    /// Shares that the leader recalls.
     Recalled(Vec<Recall>),
-    /// The answer to an acquire.
+    /// The reply to an acquire.
     Answered { request: u64, process: u64, answer: AcquireReply },
 }
 
-/// What a node wants to happen later to itself.
+/// An event that a node schedules for itself.
 #[derive(Clone, Debug)]
 pub enum Wake {
-    /// Its workers have taken over the View of this index.
+    /// The workers now have the View at this index.
     Published { process: u64, index: u64, report: bool, state: Enforced },
-    /// A request that has taken tokens of one limit goes on with the next, by its number.
+    /// Resumes the numbered request, which has taken tokens from its first limit, with its remaining limits.
     GoOn { process: u64, number: u64 },
-    /// With [`Mutation::ShareBeforeLease`]: looks at the lease at last.
+    /// With [`Mutation::ShareBeforeLease`]: the delayed lease check.
     Decide { process: u64, now_us: u64, admit: Admit },
-    /// With [`Mutation::ShareDroppedAfterLease`]: what should have happened before a lease came into force.
+    /// With [`Mutation::ShareDroppedAfterLease`]: drops shares, which should have happened before the lease took
+    /// effect.
     DropShares { process: u64, state: Enforced },
-    /// With [`Mutation::ReportedBeforeClosed`]: what should have happened before the report.
+    /// With [`Mutation::ReportedBeforeClosed`]: closes shares, which should have happened before the report.
     CloseShares { process: u64, recalls: Vec<Recall> },
-    /// A stalled request goes on.
+    /// Resumes a stalled request.
     Request(Request),
-    /// A call has ended, by its number.
+    /// The numbered call has ended.
     EndCall { process: u64, number: u64 },
-    /// The task that asks for allowances looks whether there is something to ask.
+    /// Wakes the task that requests allowances.
     Ask { process: u64 },
 }
 
-/// What a node's ledger must know of a state before the node enforces it.
+/// The parts of a state that the ledger must know before the node enforces that state.
 #[derive(Clone, Debug)]
 pub struct Enforced {
     tenancy: u32,
     limits: OrdMap<Name, Limit>,
 }
 
-/// A clock: local microseconds for real ones.
+/// A node's clock, which maps real microseconds to local ones.
 #[derive(Clone, Copy, Debug)]
 pub struct LocalClock {
-    /// How wrong its rate is, in millionths; at most half of the assumed error between two machines.
+    /// The rate error in parts per million; at most half of the assumed error between two machines.
     pub rate_ppm: i64,
     /// Local time at real time 0.
     pub offset_us: u64,
@@ -101,7 +102,7 @@ impl LocalClock {
         self.offset_us + u64::try_from(scaled).unwrap_or(0)
     }
 
-    /// The first real time at which the clock shows this.
+    /// The first real time at which the clock shows `local_us`.
     pub fn real(&self, local_us: u64) -> u64 {
         let local = i128::from(local_us) - i128::from(self.offset_us);
         let rate = 1_000_000 + i128::from(self.rate_ppm);
@@ -109,35 +110,35 @@ impl LocalClock {
     }
 }
 
-/// What a node needs of the world while it acts.
+/// A node's access to the simulated world during one step.
 pub struct Context<'a> {
     /// Real time.
     pub real_us: u64,
     /// The run's random numbers.
     pub random: &'a mut Random,
-    /// The bug that is put back.
+    /// The injected bug, if any.
     pub mutation: Option<Mutation>,
     /// Packets to send.
     pub out: &'a mut Vec<(NodeId, Packet)>,
-    /// Things to come, with real delays.
+    /// Events to schedule, with delays in real time.
     pub later: &'a mut Vec<(u64, Wake)>,
-    /// What happened.
+    /// The run's trace.
     pub trace: &'a mut Trace,
 }
 
 /// One simulated process.
 pub struct Node {
-    /// Its number.
+    /// The node id.
     pub id: NodeId,
     /// Its clock.
     pub clock: LocalClock,
-    /// How wrong its UTC is.
+    /// The error of its UTC clock.
     pub utc_error_ms: i64,
-    /// How long its workers take to take over a View, at most.
+    /// The maximum delay until its workers have a new View.
     pub publish_us: u64,
     /// How often a request stalls between two steps, in thousandths.
     pub stalls: u64,
-    /// Which process of the node this is: changes with each restart.
+    /// The process id, which changes with each restart.
     pub process: u64,
     pub(super) consensus: Consensus<Payload>,
     pub(super) replica: Replica,
@@ -158,17 +159,17 @@ pub struct Node {
     session_leader: Option<NodeId>,
     pub(super) cached_us: u64,
     pub(super) leading: Option<Leading>,
-    /// Only with [`Mutation::AllowanceReusedAfterRestart`]: what a process finds of the grants of the one before it, with
-    /// the local time at which each ends.
+    /// Only with [`Mutation::AllowanceReusedAfterRestart`]: the grants that the next process inherits, each with its
+    /// local expiry time.
     remembered: Vec<(Grant, u64)>,
-    /// The limits of the state that the ledger knows.
+    /// The limits as the ledger last saw them.
     limits: OrdMap<Name, Limit>,
-    /// Requests whose worker stopped between two limits.
+    /// Requests whose worker paused between two limits.
     pub(super) halfway: BTreeMap<u64, Halfway>,
     pub(super) halfways: u64,
-    /// Only with [`Mutation::EndInAnotherTerm`]: tenancies that were found to be over, and in which term.
+    /// Only with [`Mutation::EndInAnotherTerm`]: tenancies found to be over, and the term of that check.
     pub(super) looked_over: BTreeMap<(NodeId, u32), u64>,
-    /// Only with bugs: what the next request reports as well.
+    /// Only with injected bugs: extra reports for the next request.
     extra: Vec<(BucketId, Spent)>,
     /// Calls whose cost is not known yet.
     pub(super) calls: Calls,
@@ -228,7 +229,7 @@ impl Node {
         }
     }
 
-    /// Begins a new process with what the disk holds.
+    /// Starts a new process from the disk's contents.
     pub fn restart(
         &mut self,
         voters: &[NodeId],
@@ -253,7 +254,7 @@ impl Node {
         *self = next;
     }
 
-    /// The bug: a ledger that begins with what another process was granted.
+    /// The injected bug: loads the previous process's grants into the new ledger.
     fn hold_again(&mut self, now_us: u64) {
         let old = std::mem::take(&mut self.remembered);
         for (grant, ends_us) in old.into_iter().filter(|(_, ends_us)| *ends_us > now_us) {
@@ -273,7 +274,7 @@ impl Node {
         self.consensus.leads() && self.leading.as_ref().is_some_and(|leading| leading.clock.is_some())
     }
 
-    /// As leader: whether nothing that another node holds of a bucket counts any more.
+    /// As leader: whether all of `holder`'s allowances from a bucket have expired.
     pub fn has_written_off(&self, id: &BucketId, holder: NodeId, real_us: u64) -> bool {
         let Some(clock) = self.leading.as_ref().and_then(|leading| leading.clock.as_ref()) else { return true };
         let tick = clock.now(self.clock.local(real_us)).tick.0;
@@ -282,27 +283,27 @@ impl Node {
         of_holder.all(|allowance| allowance.expires.0 <= tick)
     }
 
-    /// What is left of its lease.
+    /// The remaining time of its lease.
     pub fn lease_left_us(&self, real_us: u64) -> u64 {
         self.lease.remaining_us(self.clock.local(real_us))
     }
 
-    /// The share that it holds of a bucket.
+    /// Its share of a bucket, if any.
     pub fn held_share(&self, id: &BucketId, real_us: u64) -> Option<ledger::HeldShare> {
         self.slots.get(id).and_then(|slot| slot.held_share(self.clock.local(real_us)))
     }
 
-    /// The number of a node's tenancy, as far as this one has applied.
+    /// The number of a node's tenancy, in the state that this node has applied.
     pub fn tenancy(&self, node: NodeId) -> u32 {
         self.replica.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number)
     }
 
-    /// Whether it waits for an answer of the leader about limits.
+    /// Whether it is waiting for the leader's reply to an acquire.
     pub fn is_asking(&self) -> bool {
         self.ledger.under_way().is_some()
     }
 
-    /// As leader: what no node holds of a bucket.
+    /// As leader: a bucket's unallocated tokens.
     pub fn available(&self, id: &BucketId, real_us: u64) -> u64 {
         let Some(clock) = self.leading.as_ref().and_then(|leading| leading.clock.as_ref()) else { return 0 };
         let at = clock.now(self.clock.local(real_us));
@@ -314,7 +315,7 @@ impl Node {
         self.leading.as_ref().is_some_and(|leading| leading.ending.contains_key(&node))
     }
 
-    /// What it holds of a bucket.
+    /// Its allowances from a bucket.
     pub fn held(&self, id: &BucketId) -> Vec<ledger::HeldAllowance> {
         self.slots.get(id).map(|slot| slot.held()).unwrap_or_default()
     }
@@ -323,7 +324,7 @@ impl Node {
         self.clock.local(context.real_us)
     }
 
-    /// The timer thread: a few hundred times a second.
+    /// One tick of the timer thread, which runs a few hundred times per second.
     pub fn tick(&mut self, context: &mut Context<'_>) {
         let now_us = self.now(context);
         if now_us >= self.cached_us + CLOCK_CACHE_US {
@@ -351,7 +352,7 @@ impl Node {
         self.lead(context);
     }
 
-    /// A packet has arrived.
+    /// Handles an incoming packet.
     pub fn receive(&mut self, from: NodeId, packet: Packet, context: &mut Context<'_>) {
         let now_us = self.now(context);
         match packet {
@@ -386,13 +387,13 @@ impl Node {
         }
     }
 
-    /// Something that was to come has come.
+    /// Handles a scheduled event.
     pub fn wake(&mut self, wake: Wake, context: &mut Context<'_>) {
         match wake {
             Wake::Published { process, index, report, state } => {
                 if process == self.process && index > self.view {
                     self.view = index;
-                    // First the shares that this state ends, then the lease that waits for it.
+                    // First drop the shares that this state ends, then activate the lease that waits for this state.
                     if context.mutation == Some(Mutation::ShareDroppedAfterLease) {
                         let delay_us = context.random.between(500, 20_000);
                         context.later.push((delay_us, Wake::DropShares { process, state }));
@@ -402,7 +403,7 @@ impl Node {
                     if context.mutation != Some(Mutation::AppliedBeforePublished) {
                         self.lease_keeper.enforced(&self.lease, index);
                     }
-                    // Buckets are not in the View: only what changed it is worth a report of its own.
+                    // Buckets are not part of the View, so only entries that change the View trigger a report.
                     if report {
                         self.report(None, context);
                     }
@@ -447,7 +448,7 @@ impl Node {
         }
     }
 
-    /// Reports to the leader, which asks for a lease.
+    /// Sends a report to the leader, which also requests a lease.
     pub fn report(&mut self, acquire: Option<Acquire>, context: &mut Context<'_>) {
         let Some(leader) = self.consensus.leader() else { return };
         let now_us = self.now(context);
@@ -478,7 +479,7 @@ impl Node {
         true_ms.saturating_add_signed(self.utc_error_ms)
     }
 
-    /// Sends what the ledger wants to send; again if the leader has changed or does not answer.
+    /// Sends the ledger's next acquire. Resends a pending one if the leader has changed or has not replied.
     fn ask(&mut self, context: &mut Context<'_>) {
         let now_us = self.now(context);
         if let Some(mut acquire) = self.ledger.collect(now_us) {
@@ -543,7 +544,7 @@ impl Node {
         }
     }
 
-    /// Applies what is committed, and lets the workers take it over a little later.
+    /// Applies committed entries, and publishes the result to the workers after a short delay.
     pub(super) fn follow(&mut self, context: &mut Context<'_>) {
         let before = self.replica.applied;
         let mut report = false;
@@ -572,7 +573,7 @@ impl Node {
         }
     }
 
-    /// Ends what shares must not outlive, before a lease that asks for this state comes into force.
+    /// Drops the shares that this state invalidates, before a lease that requires this state takes effect.
     fn enforce_shares(&mut self, state: &Enforced, context: &Context<'_>) {
         let now_us = self.now(context);
         if context.mutation != Some(Mutation::KeepsOldRule) {
@@ -586,7 +587,7 @@ impl Node {
         }
     }
 
-    /// The leader wants shares back.
+    /// Handles the leader's recall of shares.
     fn recalled(&mut self, recalls: Vec<Recall>, context: &mut Context<'_>) {
         let now_us = self.now(context);
         for recall in &recalls {
@@ -633,7 +634,7 @@ impl Node {
         context.trace.tenancies(&self.replica.buckets.tenancies, context.real_us);
     }
 
-    /// What a rule allows at the most, for the checker: see [`Trace`].
+    /// The rule of a bucket's limit, for the checker: see [`Trace`].
     pub fn rule(&self, id: &BucketId) -> Option<Rule> {
         self.replica.limits.get(&id.limit).map(|limit| limit.rule)
     }

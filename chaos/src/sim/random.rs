@@ -1,5 +1,5 @@
-//! Seeded random numbers. SplitMix64 (Steele, Lea, Flood 2014): the same on every platform and in every release, which
-//! a seed that is printed today and replayed next year needs.
+//! Seeded random numbers, using SplitMix64 (Steele, Lea, Flood 2014). The sequence is the same on every platform and in
+//! every release, so a seed printed today still replays next year.
 
 /// A stream of random numbers.
 #[derive(Clone, Debug)]
@@ -26,12 +26,12 @@ impl Random {
         low + self.next() % (high - low + 1)
     }
 
-    /// True in so many of a thousand cases.
+    /// Returns `true` with a probability of `per_mille` / 1000.
     pub const fn chance(&mut self, per_mille: u64) -> bool {
         self.next() % 1_000 < per_mille
     }
 
-    /// One of these.
+    /// A random element; `None` if the slice is empty.
     pub fn pick<'a, T>(&mut self, from: &'a [T]) -> Option<&'a T> {
         let place = usize::try_from(self.next() % (from.len().max(1) as u64)).unwrap_or(0);
         from.get(place)

@@ -1,4 +1,4 @@
-//! What the simulated log does to a node's state: the real buckets, with just enough around them.
+//! The simulated state machine: the real buckets, with a minimal wrapper.
 
 use super::{mutation::Mutation, unsound::Memory};
 use imbl::{OrdMap, OrdSet};
@@ -12,29 +12,29 @@ use machine::{
 };
 use std::sync::Arc;
 
-/// What an entry says.
+/// The payload of a log entry.
 #[derive(Clone, Debug)]
 pub enum Payload {
     /// The first entry of a term.
     Nothing,
     /// The requests of many nodes.
     Acquires { at: At, acquires: Arc<Vec<Acquire>> },
-    /// A node's tenancy ends: its process can hold no lease any more.
+    /// Ends a node's tenancy, because its process can no longer hold a lease.
     End { at: At, node: NodeId, number: u32 },
     /// An admin write, by its number.
     Write { at: At, write: u64, change: Change },
 }
 
-/// What an admin write does.
+/// The effect of an admin write.
 #[derive(Clone, Debug)]
 pub enum Change {
-    /// Revokes something: all that matters of it is the index at which it is enforced.
+    /// A revocation. Only the index at which it is enforced matters.
     Revoke,
-    /// Gives a limit another rule.
+    /// Changes a limit's rule.
     SetLimit(Name, Rule),
-    /// Sends a member away.
+    /// Marks a member as leaving.
     Remove(NodeId),
-    /// Forgets a member that can hold no lease any more.
+    /// Forgets a member that can no longer hold a lease.
     Forget(NodeId),
 }
 
@@ -51,15 +51,15 @@ pub struct Replica {
     pub buckets: Buckets,
     /// Members, leaving ones included.
     pub members: OrdSet<NodeId>,
-    /// Members on their way out.
+    /// Members that are leaving.
     pub leaving: OrdSet<NodeId>,
-    /// The cluster's feature level knows standing shares.
+    /// Whether the cluster's feature level supports standing shares.
     pub has_shares: bool,
-    /// Only with bugs of shares: see [`super::unsound`].
+    /// Only with injected share bugs: see [`super::unsound`].
     pub(super) memory: Memory,
     /// Only with [`Mutation::DeltaReports`]: the sums that this bug adds up.
     sums: OrdMap<AllowanceId, u64>,
-    /// Only with [`Mutation::QuotaReturnsIntoNextWindow`]: what allowances of a past window had.
+    /// Only with [`Mutation::QuotaReturnsIntoNextWindow`]: the amounts of past windows' allowances.
     past: OrdMap<AllowanceId, u64>,
 }
 
@@ -155,7 +155,7 @@ impl Replica {
         }
     }
 
-    /// Among how many members buckets are shared.
+    /// The number of members among which buckets are shared.
     pub(super) fn sharers(&self) -> u32 {
         let stays = |node: &&NodeId| self.has_shares && !self.leaving.contains(*node);
         u32::try_from(self.members.iter().filter(stays).count()).unwrap_or(u32::MAX)
@@ -165,7 +165,7 @@ impl Replica {
         self.buckets.serve(&self.limits, self.at, TERMS, self.sharers(), acquires)
     }
 
-    /// What must come after the refill, before it: what expires, or what is reported.
+    /// The injected bug: processes expiries or reports before the refill instead of after it.
     fn before_refill(&mut self, acquires: &[Acquire], expires: bool) {
         if expires {
             for (id, bucket) in self.buckets.buckets.clone() {
@@ -192,7 +192,7 @@ impl Replica {
             let gone =
                 self.buckets.buckets.get(id).is_none_or(|bucket| !bucket.allowances().contains_key(&spent.allowance));
             if gone && spent.close && granted > spent.spent {
-                // The bug gives it back by raising what the window has, for as long as it lasts.
+                // The bug returns the tokens by raising the quota's amount.
                 if let Some(limit) = self.limits.get_mut(&id.limit)
                     && let Rule::Quota(quota) = &mut limit.rule
                 {

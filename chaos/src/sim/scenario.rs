@@ -1,5 +1,5 @@
-//! Scenes that chance does not show: each brings about, step by step, the one moment in which a rule of the protocol is
-//! needed. What happens in it must be allowed all the same, so that every scenario also runs without a bug.
+//! Scripted scenarios that random runs do not produce. Each stages, step by step, the one moment at which a protocol
+//! rule is needed. Every step is legal, so each scenario must also pass without an injected bug.
 
 use super::{
     node::Packet,
@@ -12,57 +12,58 @@ use machine::{
     member::NodeId,
 };
 
-/// What a run is about.
+/// The scenario of a run.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
 pub enum Scenario {
-    /// Faults, writes and requests by chance, and in half of the runs an adversary.
+    /// Random faults, writes and requests, plus an adversary in half of the runs.
     #[default]
     Chance,
-    /// Answers reach one node late; it spends what they brought at the last moment, cut off, while others take all that
-    /// the cluster has.
+    /// Replies reach one node late. That node is partitioned and spends its grants at the last moment, while the others
+    /// take all of the cluster's tokens.
     LateAnswers,
-    /// A write is committed and acknowledged by a leader that then loses its connections. The next leader has it in its log and
-    /// does not know that it is committed; requests come before it learns.
+    /// A leader commits and acknowledges a write, then loses its connections. The next leader has the write in its log,
+    /// and requests arrive before it learns that the write is committed.
     UnknownCommit,
-    /// A node with a slow clock is cut off from a leader with a fast one just after it was granted a lease, and decides
-    /// requests to the end of it.
+    /// A node with a slow clock is partitioned from a leader with a fast clock just after it was granted a lease, and
+    /// admits requests until the lease ends.
     SlowClock,
-    /// A node is stopped just after it has asked for all that a bucket holds, and workers of it just after they have read
-    /// the clock. The answer is older than what it brings lasts when the node goes on.
+    /// A node is paused just after requesting a bucket's whole burst, and its workers just after reading the clock.
+    /// When it resumes, the allowance in the reply has already expired.
     StoppedWorkers,
-    /// Light callers and an adversary, with standing shares and faults by chance: see [`super::sharing`].
+    /// Light callers and an adversary, with standing shares and random faults: see [`super::sharing`].
     Shares,
-    /// A node restarts, and a request of its dead process arrives when the new one holds a share.
+    /// A node restarts, and a request from its dead process arrives once the new process holds a share.
     DeadRequests,
     /// A node without a lease asks for one at the moment at which its tenancy ends.
     LeaseAtTheEnd,
-    /// A node is cut off with a share of a quota and spends it as soon as the cluster has begun the next window.
+    /// A partitioned node spends its share of a quota as soon as the cluster has started the next window.
     NextWindow,
-    /// A share arrives late, while all else is spent or others want it back.
+    /// A share arrives late, while all other tokens are being spent or the share is being recalled.
     LateShares,
     /// All clocks run fast, and all shares are spent as they refill.
     FastClocks,
-    /// Requests take from a share, stop, and are refused by another limit when time has replaced what they took.
+    /// Requests take tokens from a share, pause, and are rejected by another limit after the refill has replaced those
+    /// tokens.
     UndoneRequests,
-    /// Calls that reserve what they may cost and settle when they have ended, with faults by chance: see [`super::costs`].
+    /// Metered calls that reserve tokens and settle when they end, with random faults: see [`super::costs`].
     Costs,
-    /// Nothing but a steady load: for [`super::figures`].
+    /// Only a steady load, for [`super::figures`].
     Steady(Steady),
 }
 
-/// A steady load on one bucket, by chance spread over all nodes.
+/// A steady load on one bucket, spread randomly over all nodes.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub struct Steady {
     /// The limit.
     pub rate: Rate,
-    /// Requests a second, of all nodes together.
+    /// Requests per second, over all nodes.
     pub per_second: u64,
-    /// A node that does not lead crashes on the way and stays away.
+    /// Whether a follower crashes during the run and stays down.
     pub crashes: bool,
 }
 
 impl Scenario {
-    /// All that judge; the others measure.
+    /// All scenarios that check correctness. The others only measure.
     pub const ALL: [Self; 13] = [
         Self::Chance,
         Self::LateAnswers,
@@ -79,7 +80,7 @@ impl Scenario {
         Self::Costs,
     ];
 
-    /// As the command line names it.
+    /// The name on the command line.
     #[must_use]
     pub const fn as_str(self) -> &'static str {
         match self {
@@ -100,17 +101,17 @@ impl Scenario {
         }
     }
 
-    /// Whether it is played among light callers that hold standing shares.
+    /// Whether the scenario uses light callers that hold standing shares.
     pub(super) const fn is_about_shares(self) -> bool {
         matches!(self, Self::Shares | Self::DeadRequests | Self::LeaseAtTheEnd | Self::NextWindow) || self.is_exact()
     }
 
-    /// Whether nothing happens but what the scene itself does: see [`super::accounts`].
+    /// Whether the scenario runs only its scripted steps: see [`super::accounts`].
     pub(super) const fn is_exact(self) -> bool {
         matches!(self, Self::LateShares | Self::FastClocks | Self::UndoneRequests)
     }
 
-    /// Its first scene, if it has any, and when it begins.
+    /// The start time and the first scene, if the scenario has one.
     pub(super) fn opening(self) -> Option<(u64, Scene)> {
         match self {
             Self::Chance | Self::LateAnswers | Self::Costs => None,
@@ -126,19 +127,19 @@ impl Scenario {
 pub(super) enum Scene {
     /// Waits for a leader, and for the moment that the scenario needs.
     Leader { patience_us: u64 },
-    /// Waits until the write is acknowledged by the leader that is cut off.
+    /// Waits until the partitioned leader acknowledges the write.
     Acknowledged { writes: usize, heir: NodeId, behind: NodeId, patience_us: u64 },
     /// The next request of a steady load.
     Load,
-    /// The whole process stops.
+    /// Pauses the whole process.
     Stop { node: NodeId, until_us: u64 },
-    /// Requests of the first limit, all at once.
+    /// Simultaneous requests under the first limit.
     Burst { node: NodeId, requests: u64 },
     /// Requests without limits to two nodes.
     Requests { to: [NodeId; 2], until_us: u64 },
 }
 
-/// Acknowledgements of the log from one node to another are late: leadership is confirmed late, nothing else.
+/// Delays the log acknowledgements from one node to another. This delays only the confirmation of leadership.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct LateAcks {
     pub(super) from: NodeId,
@@ -213,7 +214,7 @@ impl World {
         }
     }
 
-    /// The leader commits a write with the help of one other node, and is cut off before it can tell.
+    /// The leader commits a write with one follower, and is partitioned before it can announce the commit.
     fn commit_unheard(&mut self, leader: NodeId) {
         let mut others = self.voters.iter().copied().filter(|id| *id != leader);
         let (Some(heir), Some(behind)) = (others.next(), others.next()) else { return };
@@ -222,15 +223,15 @@ impl World {
         self.writes += 1;
         let write = self.writes;
         self.act(leader, |node, context| node.write(write, Change::Revoke, context));
-        // The write is on its way to the heir, whose acknowledgement comes back; what is sent from here on does not
-        // arrive, and after that nothing does.
+        // The write is already in flight to the next leader, whose acknowledgement still gets back. Later messages to
+        // it are dropped, and then the reverse direction is cut too.
         self.cut.insert((leader, heir));
         self.schedule(20_000, Event::Cut(heir, leader));
         let patience_us = self.real_us + 4 * SECOND_US;
         self.schedule(1_000, Event::Scene(Scene::Acknowledged { writes, heir, behind, patience_us }));
     }
 
-    /// Waits until a node with a slow clock holds a lease that is nearly new, cuts it off, and writes.
+    /// Waits until a node with a slow clock holds an almost fresh lease, then partitions it and makes a write.
     fn cut_off_after_a_lease(&mut self, leader: NodeId, scene: Scene) {
         let is_fast = |id: &NodeId| self.nodes.get(id).is_some_and(|node| node.clock.rate_ppm > 0);
         if !is_fast(&leader) {
@@ -251,8 +252,9 @@ impl World {
         self.schedule(1_000, Event::Scene(Scene::Requests { to: [slow, leader], until_us }));
     }
 
-    /// One node asks for the whole burst and stops at once; so do workers that have read the clock. Another node spends the
-    /// burst as soon as the cluster has written off the first and time has filled the bucket again; then the first goes on.
+    /// One node requests the whole burst and is paused at once, along with workers that have read the clock. Another
+    /// node spends the burst as soon as the cluster has written off the first node's allowance and the bucket has
+    /// refilled. Then the first node resumes.
     fn stop_after_the_clock(&mut self, leader: NodeId) {
         let others: Vec<NodeId> = self.voters.iter().copied().filter(|id| *id != leader).collect();
         let Some(Rule::Rate(rate)) = self.first_rule() else { return };
@@ -261,19 +263,19 @@ impl World {
             self.request_with(stopped, &[0], true);
             self.request_of_a_stopped_worker(stopped, 0, 10_000);
         }
-        // Clocks differ by 1 % at the most, and cluster time is scaled down by as much.
+        // Clocks differ by at most 1 %, and cluster time is scaled down by the same amount.
         let written_off_us = (TERMS.ttl_us + TERMS.margin_us) / 100 * 103;
         let full_us = written_off_us + rate.burst * rate.period_us / rate.tokens / 100 * 103;
         let resumes_us = full_us + self.random.between(30_000, 60_000);
-        // Its request is on the way by then, and the answer is not.
+        // By then the node's request has been sent, but the reply has not.
         let until_us = self.real_us + resumes_us;
         self.schedule(100, Event::Scene(Scene::Stop { node: stopped, until_us }));
-        // The first request makes the cluster look at the bucket: what is written off frees its room from then on.
+        // The first request makes the cluster update the bucket, which frees the capacity of the expired allowance.
         self.schedule(written_off_us, Event::Scene(Scene::Burst { node: leader, requests: 1 }));
         self.schedule(full_us, Event::Scene(Scene::Burst { node: leader, requests: rate.burst }));
     }
 
-    /// How long a packet takes on top of what all take, if the scenario says so.
+    /// The packet's scenario-specific delay, if any.
     pub(super) fn held_up_us(&mut self, from: NodeId, to: NodeId, packet: &Packet) -> Option<u64> {
         match (self.scenario, packet) {
             (scenario, _) if scenario.is_about_shares() => self.held_up_by_shares_us(from, to, packet),

@@ -1,6 +1,6 @@
-//! Standing shares put to the test: light callers on all nodes, so that each node holds a share of every bucket, and an
-//! adversary that knows what every node holds and strikes one bucket after another, because a bucket that was contended has
-//! no shares for a while.
+//! Tests standing shares. Light callers on all nodes make each node hold a share of every bucket. An adversary that
+//! knows every node's holdings attacks one bucket after another, because a contended bucket has no shares for some
+//! time.
 
 use super::{
     accounts::Account,
@@ -17,7 +17,7 @@ use machine::{
 };
 use session::ledger::HeldShare;
 
-/// Buckets of the first limit.
+/// The number of light callers' buckets under the first limit.
 pub(super) const SUBJECTS: usize = 5;
 
 /// A step of light callers or of the adversary.
@@ -25,19 +25,19 @@ pub(super) const SUBJECTS: usize = 5;
 pub(super) enum Move {
     /// The next request of a light caller.
     Light,
-    /// Chooses how to strike the next bucket, once it is full and every node holds a share of it.
+    /// Chooses an attack on the next bucket, once it is full and every node holds a share of it.
     Choose { bucket: usize, patience_us: u64 },
-    /// A node spends what it can of a bucket, again and again.
+    /// A node repeatedly spends as much of a bucket as it can.
     Spend { bucket: usize, node: NodeId, requests: u64, until_us: u64, pause_us: u64 },
-    /// All nodes spend exactly what their shares have, until one has to ask the cluster.
+    /// All nodes spend exactly the tokens in their shares, until one has to ask the cluster.
     Sip { bucket: usize, until_us: u64 },
-    /// Goes on once the victim's tenancy has ended and time has filled the bucket.
+    /// Continues once the victim's tenancy has ended and the bucket has refilled.
     Ended { bucket: usize, victim: NodeId, tenancy: u32, patience_us: u64 },
-    /// One of the scenes about how shares end.
+    /// A step of a scenario about how shares end.
     End(Ending),
-    /// One of the scenes in which every token counts.
+    /// A step of a scenario in which every token counts.
     Account(Account),
-    /// Everything works again.
+    /// Heals the network.
     Mend { bucket: usize },
 }
 
@@ -73,7 +73,8 @@ impl World {
                 let leader = self.nodes.values().find(|node| node.is_ready_leader());
                 let ended = leader.is_some_and(|leader| leader.tenancy(victim) > tenancy);
                 if ended || self.real_us > patience_us {
-                    // One request makes the cluster look: from then on the room of what has ended refills.
+                    // One request makes the cluster update the bucket, so the ended share's capacity refills from then
+                    // on.
                     let others: Vec<NodeId> = self.all().into_iter().filter(|id| *id != victim).collect();
                     let node = self.random.pick(&others).copied().unwrap_or(victim);
                     let until_us = self.real_us + 3 * SECOND_US;
@@ -101,7 +102,7 @@ impl World {
         }
     }
 
-    /// Requests so rare that a share bears them.
+    /// Sends requests at a rate low enough for a share to cover.
     fn light_request(&mut self) {
         let all = self.all();
         let node = self.random.pick(&all).copied().unwrap_or(1);
@@ -109,10 +110,10 @@ impl World {
         let first = super::world::FIRST_SUBJECT;
         match place {
             0 => self.request(node, &[2]),
-            // The second limit refuses now and then: what was taken of the first goes back.
+            // The second limit sometimes rejects, so the tokens taken from the first are returned.
             1 => self.request(node, &[first, 1]),
             2 => self.request(node, &[1]),
-            // What is held of this one when all is well again must come back.
+            // Shares of this bucket must be returned after healing.
             3 => self.request(node, &[0]),
             _ => self.request(node, &[first + place - 4]),
         }
@@ -141,7 +142,7 @@ impl World {
             patience_us: world.real_us + delay_us + 2 * LEASE_US,
         };
         match self.random.between(0, 7) {
-            // All that there is, everywhere at once.
+            // All nodes request the full burst at once.
             0 => {
                 self.burst_everywhere(bucket);
                 self.schedule(SECOND_US, Event::Share(Move::Mend { bucket }));
@@ -150,7 +151,7 @@ impl World {
                 let until_us = self.real_us + self.random.between(2, 6) * SECOND_US;
                 self.schedule(1, Event::Share(Move::Sip { bucket, until_us }));
             }
-            // The victim is cut off, and spends to the end of its lease and beyond it.
+            // The victim is partitioned, and keeps spending past the end of its lease.
             2 | 3 => {
                 self.isolate(victim);
                 let until_us = self.real_us + 2 * LEASE_US;
@@ -159,7 +160,7 @@ impl World {
                 let next = ended(self, 0);
                 self.schedule(1, Event::Share(next));
             }
-            // It is stopped, and so are workers of it that have read the clock. It goes on when its tenancy has ended.
+            // The victim is paused, along with workers that have read the clock. It resumes when its tenancy has ended.
             4 => {
                 let stopped_us = self.random.between(LEASE_US / 2, 2 * LEASE_US);
                 for place in 0..40 {
@@ -169,7 +170,7 @@ impl World {
                 let next = ended(self, stopped_us);
                 self.schedule(1, Event::Share(next));
             }
-            // It restarts, and the new process asks at once.
+            // The victim restarts, and the new process asks for tokens at once.
             5 => {
                 self.down.insert(victim);
                 let delay_us = self.random.between(1_000, SECOND_US);
@@ -182,13 +183,13 @@ impl World {
                 let next = ended(self, delay_us);
                 self.schedule(1, Event::Share(next));
             }
-            // Its answers come late, and others are hungry.
+            // The victim's replies are late while the other nodes have high demand.
             6 => {
                 self.slow = Some(victim);
                 self.burst_everywhere(bucket);
                 self.schedule(2 * SECOND_US, Event::Share(Move::Mend { bucket }));
             }
-            // The limit changes while the victim does not hear of it.
+            // The limit changes, possibly without the victim learning of it.
             _ => {
                 if self.random.chance(500) {
                     self.isolate(victim);
@@ -225,7 +226,7 @@ impl World {
         id.held_share(self.buckets.get(bucket)?, self.real_us)
     }
 
-    /// In a run about shares the answers to one node can be late for longer than it waits for them, and so can its requests.
+    /// In share scenarios, one node's requests and replies can be delayed beyond its reply timeout.
     pub(super) fn held_up_by_shares_us(&mut self, from: NodeId, to: NodeId, packet: &Packet) -> Option<u64> {
         if self.scenario.is_exact() {
             return self.late_by_us(from, to, packet);

@@ -1,4 +1,4 @@
-//! What happened in a run, seen from outside, and whether it was allowed.
+//! The externally observed trace of a run, and the checks on it.
 
 use super::{
     replica::{Change, Payload},
@@ -17,33 +17,33 @@ use std::collections::BTreeMap;
 /// A request that was admitted.
 #[derive(Clone, Debug)]
 pub struct Admit {
-    /// When, in real time.
+    /// The real time of the decision.
     pub real_us: u64,
     /// When it started.
     pub started_us: u64,
-    /// Who admitted it.
+    /// The node that admitted it.
     pub node: NodeId,
     /// The index of the View that decided.
     pub view: u64,
-    /// Whether it needed a lease: a route that serves without has opted out of G2.
+    /// Whether it required a lease. A route that serves without one has opted out of G2.
     pub leased: bool,
-    /// The allowances and shares it spent a token of.
+    /// The allowances and shares that it spent a token from.
     pub spent: Spending,
 }
 
-/// A window of a quota, as the cluster began it.
+/// A quota window that the cluster has started.
 #[derive(Debug)]
 struct Window {
     begun_us: u64,
     end: Wall,
-    /// Shares from before it that it counts as spent.
+    /// Shares from earlier windows that this one counts as spent.
     shares: Vec<AllowanceId>,
 }
 
-/// What happened in a run.
+/// The trace of a run.
 #[derive(Debug, Default)]
 pub struct Trace {
-    /// In the order of decision.
+    /// Admitted requests, in decision order.
     pub admits: Vec<Admit>,
     /// Requests refused by a limit.
     pub refused: u64,
@@ -51,7 +51,7 @@ pub struct Trace {
     pub isolated: u64,
     /// Requests that waited for an allowance and got none.
     pub unavailable: u64,
-    /// Requests of nodes for allowances.
+    /// Allowance requests from nodes.
     pub asked: u64,
     /// Acknowledged writes: index and real time.
     pub acknowledged: Vec<(u64, u64)>,
@@ -64,22 +64,23 @@ pub struct Trace {
     windows: BTreeMap<BucketId, Vec<Window>>,
     /// Shares that were granted.
     pub shares: u64,
-    /// By which entry each share was granted.
+    /// The entry that granted each share.
     granted_by: BTreeMap<AllowanceId, usize>,
-    /// Which entries changed a limit.
+    /// The entries that changed a limit.
     changed_by: Vec<(Name, usize)>,
-    /// What calls have cost beyond their reservations, less what died with a process that owed it, or is still owed.
+    /// Per bucket: the tokens that calls cost beyond their reservations, and the part of that debt left unpaid when a
+    /// process or the run ended.
     owed: BTreeMap<BucketId, (u64, u64)>,
 }
 
 impl Trace {
-    /// A trace that knows the first rules.
+    /// Creates a trace with the initial rules.
     pub fn new(limits: &[(Name, Rule)]) -> Self {
         let rules = limits.iter().map(|(name, rule)| (name.clone(), vec![*rule])).collect();
         Self { rules, ..Self::default() }
     }
 
-    /// An allowance or a share was granted. Of a share there is no telling how much it will have.
+    /// Records a granted allowance or share. A share's total is not known in advance, so its `amount` is `u64::MAX`.
     pub fn granted(&mut self, id: AllowanceId, bucket: &BucketId, amount: u64, window: Wall) {
         let is_share = amount == u64::MAX;
         let count = &mut self.shares;
@@ -89,12 +90,12 @@ impl Trace {
         });
     }
 
-    /// A share was granted by this entry, applied first or again; or an answer that came again says so.
+    /// Records the entry that granted a share. Replayed entries and repeated replies are ignored.
     pub fn shared(&mut self, share: AllowanceId, number: usize) {
         self.granted_by.entry(share).or_insert(number);
     }
 
-    /// A bucket after an entry, applied by this node first or again.
+    /// Records a bucket's state after an entry, which other nodes may have applied before.
     pub fn bucket(&mut self, id: &BucketId, bucket: &Bucket, real_us: u64) {
         let windows = self.windows.entry(id.clone()).or_default();
         if windows.last().is_none_or(|last| last.end < bucket.window_end()) {
@@ -103,12 +104,12 @@ impl Trace {
         }
     }
 
-    /// How many windows of a quota the cluster has begun.
+    /// The number of windows that the cluster has started for a quota.
     pub fn windows(&self, id: Option<&BucketId>) -> usize {
         id.and_then(|id| self.windows.get(id)).map_or(0, Vec::len)
     }
 
-    /// An entry was applied, by this node first or again.
+    /// Records an applied entry. Only its first application counts.
     pub fn entry(&mut self, number: usize, payload: &Payload) {
         if number > self.entries {
             self.entries = number;
@@ -119,7 +120,7 @@ impl Trace {
         }
     }
 
-    /// The tenancies of nodes after an entry: those before them have ended.
+    /// Records the nodes' tenancies after an entry, which implies that the previous ones have ended.
     pub fn tenancies(&mut self, tenancies: &Tenancies, real_us: u64) {
         for (node, tenancy) in tenancies {
             if let Some(before) = tenancy.number.checked_sub(1) {
@@ -135,30 +136,30 @@ impl Trace {
         }
     }
 
-    /// A call has cost so much more than it had reserved.
+    /// Records a call's cost beyond its reservation.
     pub fn overran(&mut self, id: &BucketId, tokens: u64) {
         if tokens > 0 {
             self.owed.entry(id.clone()).or_default().0 += tokens;
         }
     }
 
-    /// A process that owed so much is over, or the run is.
+    /// Records the unpaid debt of a process when it ends, or when the run does.
     pub fn forgave(&mut self, id: &BucketId, tokens: u64) {
         if tokens > 0 {
             self.owed.entry(id.clone()).or_default().1 += tokens;
         }
     }
 
-    /// Requests that spent a token of a share.
+    /// The number of requests that spent a token from a share.
     pub fn by_share(&self) -> u64 {
         let spends = |admit: &&Admit| admit.spent.iter().any(|(_, source)| matches!(source, Source::Share(..)));
         self.admits.iter().filter(spends).count() as u64
     }
 
-    /// Checks all that must hold.
+    /// Checks all invariants.
     ///
     /// # Errors
-    /// The first thing that does not, in words.
+    /// A description of the first violation.
     pub fn check(&self) -> Result<(), String> {
         self.no_limit_is_exceeded()?;
         self.no_window_is_exceeded()?;
@@ -170,9 +171,9 @@ impl Trace {
         self.acknowledged_is_enforced()
     }
 
-    /// G1 for token buckets: in every interval at most `burst + rate·d`. Driving the admits through a bucket that leaks
-    /// at the rate and must not rise above the burst says the same of all intervals at once. Where a limit was changed,
-    /// the largest of its rules holds.
+    /// G1 for token buckets: at most `burst + rate·d` in every interval. All intervals are checked at once by feeding
+    /// the admits into a leaky bucket that drains at the rate and must not exceed the burst. If a limit was changed,
+    /// its largest rate and burst apply.
     fn no_limit_is_exceeded(&self) -> Result<(), String> {
         let mut by_bucket: BTreeMap<&BucketId, Vec<(u64, NodeId)>> = BTreeMap::new();
         for admit in &self.admits {
@@ -235,7 +236,7 @@ impl Trace {
         Ok(())
     }
 
-    /// Conservation: no more is spent of an allowance than it had.
+    /// Conservation: no allowance is overspent.
     fn no_allowance_is_exceeded(&self) -> Result<(), String> {
         let mut spent: BTreeMap<AllowanceId, u64> = BTreeMap::new();
         for (_, source) in self.admits.iter().flat_map(|admit| &admit.spent) {
@@ -252,8 +253,8 @@ impl Trace {
         Ok(())
     }
 
-    /// A tenancy ends only when its node can spend shares of it no more. Intervals alone would find a share that is spent
-    /// late only if others had taken its tokens already.
+    /// A tenancy ends only once its node can no longer spend its shares. The interval check alone would catch a late
+    /// spend only if other nodes had already taken those tokens.
     fn no_share_is_spent_after_its_end(&self) -> Result<(), String> {
         for admit in &self.admits {
             for (id, source) in &admit.spent {
@@ -270,7 +271,7 @@ impl Trace {
         Ok(())
     }
 
-    /// Once a change of a limit is acknowledged, no node spends from a share by the old rule.
+    /// Once a limit change is acknowledged, no node spends from a share granted under the old rule.
     fn no_share_outlives_its_rule(&self) -> Result<(), String> {
         for (limit, changed) in &self.changed_by {
             let acknowledged = self.acknowledged.iter().filter(|(index, _)| *index == *changed as u64);
@@ -289,7 +290,7 @@ impl Trace {
         Ok(())
     }
 
-    /// What was granted in one window of a quota is not spent in the next, unless the next has counted it.
+    /// Tokens granted in one quota window are not spent in the next, unless the next has counted them.
     fn no_quota_is_spent_after_its_window(&self) -> Result<(), String> {
         for admit in &self.admits {
             for (id, source) in &admit.spent {
@@ -311,7 +312,7 @@ impl Trace {
         Ok(())
     }
 
-    /// All that calls have cost of a quota is within what its windows had, but for what is still owed.
+    /// The total cost of calls against a quota is at most the sum of its windows plus the unpaid debt.
     fn what_is_owed_is_paid(&self) -> Result<(), String> {
         for (id, (overrun, forgiven)) in &self.owed {
             let Some(Rule::Quota(quota)) = self.rules.get(&id.limit).and_then(|rules| rules.first()) else { continue };

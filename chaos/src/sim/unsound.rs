@@ -1,5 +1,5 @@
-//! Bugs of standing shares in the replicated state: each serves requests by the real code and then, or before, does what a
-//! missing rule would have allowed.
+//! Injected standing-share bugs in the replicated state. Each serves requests with the real code, and before or after
+//! that does what a missing rule would have allowed.
 
 use super::{mutation::Mutation, replica::Replica};
 use imbl::OrdMap;
@@ -12,14 +12,14 @@ use machine::{
 };
 use std::sync::Arc;
 
-/// What bugs remember.
+/// State that the injected bugs keep.
 #[derive(Clone, Debug, Default)]
 pub struct Memory {
     /// Every share that was ever granted.
     granted: OrdMap<AllowanceId, Share>,
 }
 
-/// Nodes with numbers from here on are none: a share that is never disowned is recorded for one of them.
+/// Ids from here on are not real nodes. A share that is never disowned is recorded under such an id.
 const NOT_A_NODE: NodeId = 1_000;
 
 impl Replica {
@@ -78,7 +78,7 @@ impl Replica {
         }
     }
 
-    /// Puts tokens into a bucket that were never its own: as the close of a share that it has room for.
+    /// Adds tokens that the bucket never granted, by closing a fake share.
     fn return_to(&mut self, id: &BucketId, tokens: u64) {
         let Some(bucket) = self.buckets.buckets.get_mut(id).filter(|_| tokens > 0) else { return };
         let share = Share {
@@ -113,7 +113,7 @@ impl Replica {
         }
     }
 
-    /// A light want that got an allowance gets a share as well as if there were room.
+    /// Turns a light caller's allowance into a share, as if the bucket had capacity for one.
     fn share_without_room(&mut self, acquire: &Acquire, answer: &mut machine::allowance::AcquireReply) {
         let members = self.sharers().max(1);
         for (id, spent) in &acquire.reports {
@@ -163,7 +163,7 @@ impl Replica {
     }
 }
 
-/// Of which buckets which nodes say that they hold no share.
+/// The (bucket, node) pairs for which a node declares that it holds no share.
 fn disowned(acquires: &[Acquire]) -> impl Iterator<Item = (&BucketId, NodeId)> {
     let of = |acquire: &'_ Acquire| acquire.node;
     acquires.iter().flat_map(move |acquire| {

@@ -1,5 +1,5 @@
-//! A request on its way through a simulated node, in the steps of a real worker: clock, lease, View, tokens. It may stop between
-//! any two, while the rest of the process goes on.
+//! A request's path through a simulated node, in the steps of a real worker: clock, lease, View, tokens. The worker may
+//! pause between any two steps while the rest of the process continues.
 
 use super::{
     mutation::Mutation,
@@ -10,29 +10,29 @@ use machine::{allowance::BucketId, bucket::AllowanceId};
 use session::ledger::{self, Slot, TokenResult};
 use std::sync::Arc;
 
-/// How long the task that asks for allowances takes to wake up.
+/// The wake-up latency of the task that requests allowances.
 const ASK_DELAY_US: u64 = 20;
 
-/// A request on its way through a node.
+/// A request in progress on a node.
 #[derive(Clone, Debug)]
 pub struct Request {
-    /// The process that took it.
+    /// The process that accepted it.
     pub process: u64,
     /// Real time at which it started.
     pub started_us: u64,
-    /// What it is limited by.
+    /// The buckets that it counts against.
     pub combination: Vec<BucketId>,
-    /// Its route serves without a lease, too.
+    /// Whether its route serves without a lease.
     serves_isolated: bool,
     stage: Stage,
     now_us: u64,
     view: u64,
     leased: bool,
-    /// Local time at which it stops waiting, once it waits.
+    /// The local time at which it stops waiting for tokens; `None` until it has to wait.
     pub(super) gives_up_us: Option<u64>,
-    /// How long its worker stops before it takes tokens, once.
+    /// A one-time pause before the worker takes tokens.
     stops_us: Option<u64>,
-    /// How long it stops between the first limit and the next, once.
+    /// A one-time pause between the first limit and the next.
     halts_us: Option<u64>,
 }
 
@@ -62,20 +62,20 @@ impl Request {
         }
     }
 
-    /// The same, with a worker that stops for so long before it takes tokens.
+    /// Makes the worker pause before it takes tokens.
     pub const fn stopping(mut self, stops_us: u64) -> Self {
         self.stops_us = Some(stops_us);
         self
     }
 
-    /// The same, with a worker that stops for so long after it has taken tokens of the first limit.
+    /// Makes the worker pause after it has taken tokens from the first limit.
     pub const fn halting(mut self, halts_us: u64) -> Self {
         self.halts_us = Some(halts_us);
         self
     }
 }
 
-/// A request that has taken tokens of its first limit.
+/// A request that has taken tokens from its first limit.
 #[derive(Debug)]
 pub(super) struct Halfway {
     request: Request,
@@ -83,7 +83,7 @@ pub(super) struct Halfway {
     spent: Spending,
 }
 
-/// What a request spent: an allowance, or a share with its tenancy.
+/// The source of a spent token: an allowance, or a share with its tenancy.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Source {
     /// An allowance.
@@ -95,7 +95,7 @@ pub enum Source {
 /// Sources by bucket.
 pub type Spending = Vec<(BucketId, Source)>;
 
-/// What can be seen of a slot before and after a request.
+/// A slot's observable state, compared before and after a request.
 struct Seen {
     held: Vec<ledger::HeldAllowance>,
     share: Option<ledger::HeldShare>,
@@ -106,7 +106,7 @@ impl Seen {
         Self { held: slot.held(), share: slot.held_share(now_us) }
     }
 
-    /// What was spent since.
+    /// The source that was spent from since this observation.
     fn spent(&self, slot: &Slot, now_us: u64) -> Option<(BucketId, Source)> {
         let after = Self::of(slot, now_us);
         let changed = after.held.iter().find(|held| self.held.iter().all(|old| old != *held));
@@ -118,8 +118,8 @@ impl Seen {
 }
 
 impl Node {
-    /// A request goes through the steps of a worker: clock, lease, View, spend, in this order. It may stall between
-    /// any two while the rest of the process goes on.
+    /// Runs a request through the worker's steps, in order: clock, lease, View, spend. It may stall between any two
+    /// while the rest of the process continues.
     pub fn go_on(&mut self, mut request: Request, context: &mut Context<'_>) {
         let view_first = context.mutation == Some(Mutation::ViewBeforeLease);
         loop {
@@ -136,7 +136,7 @@ impl Node {
                 }
                 Stage::Lease => {
                     request.leased = if view_first {
-                        // The bug with its real face: View, then clock and lease.
+                        // The bug as it would really occur: first the View, then the clock and the lease.
                         self.lease.is_valid(self.now(context))
                     } else {
                         self.lease.is_valid(request.now_us)
@@ -194,13 +194,13 @@ impl Node {
             Some(Mutation::SpendWhatCameLater) => ledger::admit_arrived(&parts, now_us, u64::MAX),
             _ => ledger::admit(&parts, now_us),
         };
-        // As a real worker before it waits: tokens may have arrived since it read the clock.
+        // Like a real worker, retry before waiting: tokens may have arrived since it read the clock.
         if verdict == TokenResult::Dry && context.mutation != Some(Mutation::CachedClock) {
             verdict = ledger::admit(&parts, local_us);
         }
         match verdict {
             TokenResult::Admitted { at_us } => {
-                // The instant that counts cannot be before the clock that the worker should have read.
+                // The admit time cannot be earlier than the clock value that the worker should have read.
                 let wrong_clock = matches!(
                     context.mutation,
                     Some(Mutation::SpendAfterExpiry | Mutation::SpendWhatCameLater | Mutation::CachedClock)
@@ -236,7 +236,7 @@ impl Node {
                 }
                 request.stage = Stage::Clock;
                 self.waiting.push(request);
-                // Another task asks, a moment later: other workers may run before it.
+                // A separate task sends the acquire a moment later, so other workers may run first.
                 if !std::mem::replace(&mut self.asks_soon, true) {
                     context.later.push((ASK_DELAY_US, Wake::Ask { process: self.process }));
                 }
@@ -244,7 +244,7 @@ impl Node {
         }
     }
 
-    /// A worker takes tokens of the first limit and stops.
+    /// Takes tokens from the first limit and pauses the worker.
     fn begin_halfway(&mut self, mut request: Request, parts: &[(Arc<Slot>, u64)], context: &mut Context<'_>) {
         let Some((slot, cost)) = parts.first() else { return };
         let (local_us, halts_us) = (self.now(context), request.halts_us.take());
@@ -257,7 +257,7 @@ impl Node {
         context.later.push((delay_us, Wake::GoOn { process: self.process, number: self.halfways }));
     }
 
-    /// It goes on: the other limits admit the request, or what was taken is put back.
+    /// Resumes the worker. Either the other limits admit the request, or the tokens already taken are put back.
     pub(super) fn end_halfway(&mut self, Halfway { request, taken, mut spent }: Halfway, context: &mut Context<'_>) {
         let local_us = self.now(context);
         let parts = self.parts(&request.combination, local_us);

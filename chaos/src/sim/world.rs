@@ -28,7 +28,7 @@ use std::{
 
 const TICK_US: u64 = 5_000;
 pub(super) const SECOND_US: u64 = 1_000_000;
-/// Where the buckets of light callers begin.
+/// The index of the first light caller's bucket.
 pub(super) const FIRST_SUBJECT: usize = 3;
 
 pub(super) enum Event {
@@ -47,12 +47,12 @@ pub(super) enum Event {
     Restart(NodeId),
     Heal,
     Write,
-    /// The next call of a run about costs.
+    /// The next call in the costs scenario.
     Call,
     Adversary(Attack),
     Scene(Scene),
     Share(Move),
-    /// One way of a link is cut.
+    /// Cuts one direction of a link.
     Cut(NodeId, NodeId),
 }
 
@@ -78,40 +78,40 @@ pub struct World {
     pub(super) heals_us: u64,
     ends_us: u64,
     gap_us: u64,
-    /// Half of what the limit lets through: a node that is served well is given much ahead.
+    /// The request interval for half the limit's rate. A node whose demand is met gets large allowances in advance.
     pub(super) warm_gap_us: u64,
     pub(super) buckets: Vec<BucketId>,
     pub(super) writes: u64,
     removes: bool,
     changes_limits: bool,
     hostile: bool,
-    /// Whose answers come late.
+    /// The node whose replies are delayed.
     pub(super) slow: Option<NodeId>,
-    /// Whose requests to the leader are late.
+    /// The node whose requests to the leader are delayed.
     pub(super) late_requests: Option<NodeId>,
     /// Only the adversary makes requests.
     pub(super) silent: bool,
     pub(super) trace: Trace,
-    /// Of a steady load.
+    /// The number of requests of a steady load.
     pub(super) requests: u64,
-    /// When the window of the quota ends, about.
+    /// The approximate end of the quota's window.
     pub(super) window_ends_us: u64,
-    /// What nodes have asked, for scenes in which it arrives again much later.
+    /// The nodes' past requests, for scenarios that replay them much later.
     pub(super) asked: BTreeMap<NodeId, Vec<Packet>>,
-    /// Of this node only its session with the leader works, or all but that.
+    /// A selectively partitioned node: only its session with the leader works, or everything except that.
     pub(super) keyhole: Option<(NodeId, Keyhole)>,
 }
 
-/// What gets through between a node and the others.
+/// The traffic that passes a selective partition.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Keyhole {
-    /// Its session with the leader, at once.
+    /// Only the session with the leader, without delay.
     Session,
-    /// The log.
+    /// Only log replication.
     Log,
 }
 
-/// What has been counted so far.
+/// The counters so far.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Count {
     pub(super) requests: u64,
@@ -122,10 +122,10 @@ pub(super) struct Count {
 }
 
 impl World {
-    /// The world of a seed.
+    /// Builds the world for a seed.
     pub fn new(scenario: Scenario, seed: u64, mutation: Option<Mutation>) -> Self {
         let mut random = Random::new(seed);
-        // A scenario brings its own faults and nothing else.
+        // A scripted scenario has only its own faults.
         let is_about_shares = scenario.is_about_shares();
         let by_chance = matches!(scenario, Scenario::Chance | Scenario::Costs) || is_about_shares;
         let voter_count = if random.chance(250) && by_chance { 5 } else { 3 };
@@ -231,7 +231,7 @@ impl World {
         if by_chance && !scenario.is_exact() {
             world.schedule(1_800_000, Event::Write);
         }
-        // Half of the adversaries work alone: other faults would only disturb them.
+        // Half of the adversaries run without random faults, which would only get in their way.
         if by_chance
             && !scenario.is_exact()
             && (!hostile || world.random.chance(if is_about_shares { 200 } else { 500 }))
@@ -288,7 +288,7 @@ impl World {
         self.trace.check()
     }
 
-    /// Tokens that a node has in its hands, of the node that has most.
+    /// The most tokens that any one node holds.
     pub(super) fn held_most(&self) -> u64 {
         self.voters.iter().map(|id| self.held_tokens(*id)).max().unwrap_or(0)
     }
@@ -297,7 +297,7 @@ impl World {
         self.held(id).iter().map(|held| held.remaining).sum()
     }
 
-    /// The node that does not lead and holds most goes away for good. Returns what it held.
+    /// Permanently crashes the follower that holds the most tokens. Returns how many it held.
     pub(super) fn crash_a_follower(&mut self) -> u64 {
         let followers = self.nodes.values().filter(|node| !node.is_ready_leader()).map(|node| node.id);
         let Some(id) = followers.max_by_key(|id| self.held_tokens(*id)) else { return 0 };
@@ -340,13 +340,13 @@ impl World {
         self.trace.admits.iter().filter(|admit| admit.spent.iter().any(|(id, _)| id.limit.as_str() == "rate")).count()
     }
 
-    /// Liveness: in the last three seconds, long after everything has healed and with more demand than the limit lets
-    /// through, nearly the full rate is admitted: no token is lost for good.
+    /// Liveness: no token is lost permanently. In the last three seconds, long after healing and under saturating
+    /// demand, almost the full rate must be admitted.
     fn full_rate_is_reached(&self, admitted_before: usize) -> Result<(), String> {
         let Some(Rule::Rate(rate)) = self.first_rule() else { return Ok(()) };
         let admitted = self.admitted_of_rate().saturating_sub(admitted_before) as u64;
         let expected = rate.tokens * 3 * 88 / 100;
-        // A burst of less than 20 ms of traffic cannot be used to the full; neither can one of a few tokens.
+        // A burst of under 20 ms of traffic, or of only a few tokens, cannot be fully used.
         if rate.burst >= rate.tokens / 10 && admitted + 3 < expected {
             return Err(format!("liveness: {admitted} admitted in three seconds of {}/s after healing", rate.tokens));
         }
@@ -452,10 +452,10 @@ impl World {
     }
 
     fn arrival(&mut self) {
-        // While the adversary is at work, others leave the buckets to it; after healing, demand is above every limit.
+        // While the adversary is active, other clients stay off its buckets. After healing, demand exceeds every limit.
         let healed = self.real_us >= self.heals_us;
         let quiet = self.hostile && !healed;
-        // One node gets all of a run about shares: what the others hold must come back to it.
+        // In share scenarios one node gets all this traffic, so the other nodes' shares must be returned.
         let all = if self.scenario.is_about_shares() { vec![1] } else { self.all() };
         if let Some(node) = self.random.pick(&all).copied() {
             let combination: Vec<usize> = if quiet || healed {
@@ -491,7 +491,7 @@ impl World {
         });
     }
 
-    /// A request whose worker stops for so long after it has read the clock and the lease, and before it takes tokens.
+    /// Sends a request whose worker pauses for `stops_us` after reading the clock and the lease, before taking tokens.
     pub(super) fn request_of_a_stopped_worker(&mut self, id: NodeId, bucket: usize, stops_us: u64) {
         let combination: Vec<BucketId> = self.buckets.get(bucket).cloned().into_iter().collect();
         let started_us = self.real_us;
@@ -501,7 +501,7 @@ impl World {
         });
     }
 
-    /// The rule of the limit that most requests are under.
+    /// The rule of the limit that applies to most requests.
     pub(super) fn first_rule(&self) -> Option<Rule> {
         let id = self.buckets.first()?;
         self.nodes.values().find_map(|node| node.rule(id))
@@ -514,7 +514,7 @@ impl World {
         let all = self.all();
         match self.random.between(0, 9) {
             0..=2 => {
-                // A group is cut off, or only cannot send, or only cannot hear.
+                // Partition a random group: in both directions, or only outbound, or only inbound.
                 let group: BTreeSet<NodeId> = all.iter().copied().filter(|_| self.random.chance(400)).collect();
                 let way = self.random.between(0, 3);
                 for from in &all {
@@ -526,7 +526,7 @@ impl World {
                 }
             }
             3 => {
-                // The leader, alone.
+                // Partition only the leader.
                 let leader = self.nodes.values().find(|node| node.is_ready_leader()).map(|node| node.id);
                 if let Some(leader) = leader {
                     self.isolate(leader);
@@ -598,7 +598,7 @@ impl World {
     }
 
     pub(super) fn write_change(&mut self, change: Change) {
-        // An old leader that does not know yet may be asked, too.
+        // The write may also go to a deposed leader that does not know it yet.
         let leaders: Vec<NodeId> =
             self.nodes.values().filter(|node| node.is_ready_leader()).map(|node| node.id).collect();
         if let Some(leader) = self.random.pick(&leaders).copied() {

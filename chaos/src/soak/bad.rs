@@ -1,5 +1,5 @@
-//! Bad clients: they send slowly, never send, never read, send far too much, or do not speak HTTP at all. A node ends
-//! each of them by itself, in bounded time, and other clients do not notice.
+//! Bad clients: they send slowly, never send, never read, send far too much, or do not speak HTTP. A node must close
+//! each of these connections in bounded time, without affecting other clients.
 
 use super::load::connect;
 use crate::sim::random::Random;
@@ -19,30 +19,30 @@ use tokio::{
     net::TcpStream,
 };
 
-/// A node that has not ended a bad client so long after the idle timeout never will.
+/// A connection that is still open this long after the idle timeout counts as never closed.
 const PATIENCE: Duration = Duration::from_secs(90);
-/// The receive buffer of a client that never reads. The kernel's own choice is megabytes: on a busy machine, a node
-/// could go on answering for minutes before a write has to wait.
+/// The receive buffer of a client that never reads. With the kernel's default of megabytes, a node on a busy machine
+/// could keep responding for minutes before a write blocks.
 const UNREAD_BYTES: u32 = 4 * 1024;
 
-/// What a bad client does.
+/// A bad client's behaviour.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Kind {
-    /// A head, one byte at a time.
+    /// Sends a request head one byte at a time.
     SlowHead,
-    /// Nothing at all.
+    /// Sends nothing.
     Silent,
-    /// Half of a request, and nothing more.
+    /// Sends half a request, then nothing.
     Half,
-    /// Many requests, and never reads an answer.
+    /// Sends many requests and never reads a response.
     NeverReads,
-    /// A header without an end.
+    /// Sends an endless header.
     Oversize,
-    /// A body that is larger than any may be.
+    /// Sends a body larger than any limit.
     LargeBody,
-    /// Bytes by chance.
+    /// Sends random bytes.
     Garbage,
-    /// Breaks off in the middle, with a reset.
+    /// Resets the connection in the middle of a request.
     Reset,
 }
 
@@ -57,7 +57,7 @@ const KINDS: [(Kind, &str); 8] = [
     (Kind::Reset, "reset"),
 ];
 
-/// Bad clients at work, until the program ends.
+/// The running bad clients. They run until the program exits.
 #[derive(Debug)]
 pub struct Bad(Arc<[Count; 8]>);
 
@@ -67,17 +67,17 @@ struct Count {
     endless: AtomicU64,
 }
 
-/// How many of a kind came to their end so far.
+/// The number of finished connections of one kind.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, serde::Serialize)]
 pub struct Ended {
-    /// The node ended them, or they themselves.
+    /// Connections closed by the node or by the client.
     pub ended: u64,
-    /// The node let them go on for longer than it ever should.
+    /// Connections that the node left open for too long.
     pub endless: u64,
 }
 
 impl Bad {
-    /// By kind, since the start.
+    /// The counts by kind, since the start.
     #[must_use]
     pub fn ended(&self) -> BTreeMap<&'static str, Ended> {
         let count = |count: &Count| Ended {
@@ -91,7 +91,7 @@ impl Bad {
 /// How many kinds there are.
 pub const KINDS_COUNT: usize = KINDS.len();
 
-/// Starts as many, each of another kind each time, on nodes that give everybody so long between two bytes.
+/// Starts `clients` bad clients, each cycling through the kinds, against nodes with the given idle timeout.
 #[must_use]
 pub fn start(gateways: &[SocketAddr], clients: usize, idle_timeout: Duration, seed: u64) -> Bad {
     let counts: Arc<[Count; 8]> = Arc::default();
@@ -99,14 +99,14 @@ pub fn start(gateways: &[SocketAddr], clients: usize, idle_timeout: Duration, se
         let (counts, gateways) = (Arc::clone(&counts), gateways.to_vec());
         let mut random = Random::new(seed ^ 0xbad ^ ((client as u64) << 32));
         runtime().spawn(async move {
-            // Each begins with another one, so that the first few have them all.
+            // Each client starts with a different kind, so that the first few cover all kinds.
             for kind in client.. {
                 let place = kind % KINDS.len();
                 let (Some((kind, _)), Some(count)) = (KINDS.get(place), counts.get(place)) else { return };
                 match tokio::time::timeout(idle_timeout + PATIENCE, misbehave(*kind, &gateways, client, &mut random))
                     .await
                 {
-                    // That no connection could be made is nothing that it did.
+                    // A failed connection attempt is not counted.
                     Ok(Err(Unconnected)) => {}
                     Ok(Ok(())) => drop(count.ended.fetch_add(1, Ordering::Relaxed)),
                     Err(_) => drop(count.endless.fetch_add(1, Ordering::Relaxed)),
@@ -120,13 +120,13 @@ pub fn start(gateways: &[SocketAddr], clients: usize, idle_timeout: Duration, se
 
 struct Unconnected;
 
-/// Until the node ends it.
+/// Misbehaves on one connection until it is closed.
 async fn misbehave(kind: Kind, gateways: &[SocketAddr], client: usize, random: &mut Random) -> Result<(), Unconnected> {
-    // Each time another node.
+    // Pick a random node each time.
     let client = client + usize::try_from(random.between(0, 9)).unwrap_or(0);
     let unread = (kind == Kind::NeverReads).then_some(UNREAD_BYTES);
     let mut stream = connect(gateways, client, unread).await.map_err(|_| Unconnected)?;
-    // However it ends, it has ended.
+    // An error also means that the connection has ended.
     drop(speak(kind, &mut stream, random).await);
     Ok(())
 }
@@ -171,7 +171,7 @@ async fn speak(kind: Kind, stream: &mut TcpStream, random: &mut Random) -> io::R
     read_to_end(stream).await
 }
 
-/// Writes until a write fails, or until the node has answered and closed the connection.
+/// Writes until a write fails, or until the node has responded and closed the connection.
 async fn pour(stream: &mut TcpStream, what: &[u8]) -> io::Result<()> {
     let piece = what.repeat(16 * 1024);
     let (mut from, mut to) = stream.split();

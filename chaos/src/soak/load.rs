@@ -1,5 +1,5 @@
-//! Good clients: each keeps a connection and asks on it now and then, with another key each time. They speak just enough HTTP/1.1, so
-//! that ten thousand of them cost less than what they ask of.
+//! Well-behaved clients. Each keeps one connection and sends periodic requests, with a random key each time. They
+//! implement minimal HTTP/1.1, so that ten thousand of them use less CPU than the nodes.
 
 use crate::sim::random::Random;
 use std::{
@@ -18,40 +18,40 @@ use tokio::{
     net::{TcpSocket, TcpStream},
 };
 
-/// An answer that takes longer counts as lost.
+/// A slower response counts as lost.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Before a connection that broke is made again.
+/// The delay before reconnecting.
 const AGAIN: Duration = Duration::from_millis(500);
-/// Addresses that clients come from: a node may have a cap for each.
+/// The number of client source addresses. A node may cap the connections per address.
 const CLIENT_ADDRESSES: usize = 128;
-/// The longest head and body of an answer.
+/// The maximum size of a response's head and of its body.
 const ANSWER_BYTES_MAX: usize = 64 * 1024;
 
-/// What clients ask.
+/// The clients' request parameters.
 #[derive(Debug)]
 pub struct Targets {
-    /// Of whom.
+    /// The gateway addresses.
     pub gateways: Vec<SocketAddr>,
-    /// With these credentials in turn.
+    /// The credentials, picked at random for each request.
     pub keys: Vec<String>,
-    /// How often each client asks.
+    /// The mean interval between a client's requests.
     pub period: Duration,
 }
 
-/// What happened since it was last asked.
+/// The statistics since they were last taken.
 #[derive(Clone, Debug, Default)]
 pub struct Happened {
-    /// Microseconds from each request to the end of its answer, in no order.
+    /// Microseconds from each request to the end of its response, unsorted.
     pub latencies_us: Vec<u32>,
-    /// Answers by status; 0 for those that were lost.
+    /// Response counts by status; status 0 counts lost responses.
     pub answers: BTreeMap<u16, u64>,
     /// Connections that are open now.
     pub open: usize,
-    /// Connections that broke, or could not be made.
+    /// Connections that broke or could not be established.
     pub broken: u64,
 }
 
-/// Good clients at work.
+/// The running well-behaved clients.
 #[derive(Debug)]
 pub struct Load(Arc<Shared>);
 
@@ -64,7 +64,7 @@ struct Shared {
 }
 
 impl Load {
-    /// Starts as many clients.
+    /// Starts `clients` clients.
     #[must_use]
     pub fn start(targets: &Arc<Targets>, clients: usize, seed: u64) -> Self {
         let shared = Arc::new(Shared::default());
@@ -76,7 +76,7 @@ impl Load {
         Self(shared)
     }
 
-    /// What happened since the last call.
+    /// Returns and resets the statistics.
     #[must_use]
     pub fn take(&self) -> Happened {
         let mut taken = std::mem::take(&mut *self.0.happened.lock().unwrap_or_else(PoisonError::into_inner));
@@ -91,13 +91,13 @@ impl Load {
     }
 }
 
-/// The address that a client comes from.
+/// A client's source address.
 pub(super) fn source(client: usize) -> SocketAddr {
     let host = u8::try_from(client % CLIENT_ADDRESSES).unwrap_or(0) + 1;
     SocketAddr::from((Ipv4Addr::new(127, 9, 0, host), 0))
 }
 
-/// A connection to one of these from the address of this client; with how much it lets wait unread, if it says so.
+/// Connects to a gateway from the client's source address. `unread` sets the receive buffer size.
 pub(super) async fn connect(gateways: &[SocketAddr], client: usize, unread: Option<u32>) -> io::Result<TcpStream> {
     let target = gateways.get(client % gateways.len().max(1)).copied().ok_or(io::ErrorKind::AddrNotAvailable)?;
     let socket = TcpSocket::new_v4()?;
@@ -114,7 +114,7 @@ pub(super) async fn connect(gateways: &[SocketAddr], client: usize, unread: Opti
 async fn ask_on(shared: &Shared, targets: &Targets, client: usize, mut random: Random) {
     let period_us = u64::try_from(targets.period.as_micros()).unwrap_or(u64::MAX).max(2);
     while !shared.stop.load(Ordering::Relaxed) {
-        // Not all at once, neither at the start nor after all were thrown out.
+        // Spread the connection attempts, both at the start and after a mass disconnect.
         tokio::time::sleep(Duration::from_micros(random.between(0, period_us))).await;
         let Ok(mut stream) = connect(&targets.gateways, client, None).await else {
             shared.broken.fetch_add(1, Ordering::Relaxed);
@@ -145,7 +145,7 @@ async fn ask_on(shared: &Shared, targets: &Targets, client: usize, mut random: R
     }
 }
 
-/// One request and its answer: the status, and how long it took.
+/// Sends one request, and returns the status and the latency.
 async fn ask(stream: &mut TcpStream, targets: &Targets, random: &mut Random) -> io::Result<(u16, Duration)> {
     let key = random.pick(&targets.keys).map_or("", String::as_str);
     let request = format!("GET /soak/x HTTP/1.1\r\nhost: soak.example\r\nx-api-key: {key}\r\n\r\n");
@@ -158,7 +158,7 @@ async fn ask(stream: &mut TcpStream, targets: &Targets, random: &mut Random) -> 
     Ok((status, began.elapsed()))
 }
 
-/// Reads an answer with a length to its end.
+/// Reads a complete response that has a `Content-Length`.
 async fn answer(stream: &mut TcpStream) -> io::Result<u16> {
     let mut bytes = Vec::with_capacity(512);
     let head = loop {

@@ -1,54 +1,54 @@
-//! What is looked at: of each node memory, files and disk, from outside; of the clients how they were answered.
+//! Sampling: each node's memory, open files and disk use, measured from outside, and the clients' responses.
 
 use super::{bad::Ended, load::Happened};
 use serde::Serialize;
 use std::{collections::BTreeMap, fs, os::unix::fs::MetadataExt as _, path::Path, path::PathBuf, time::Duration};
 use tests::{Client, Cluster, client::get, process::resident_bytes};
 
-/// One look at everything.
+/// One sample of the whole cluster.
 #[derive(Clone, Debug, Default, PartialEq, Serialize)]
 pub struct Sample {
-    /// Since the first.
+    /// The time since sampling started.
     pub at_ms: u64,
     /// Each node.
     pub nodes: Vec<Node>,
-    /// Since the sample before: the median, and what only one in a hundred took longer than.
+    /// The median latency since the previous sample.
     pub p50_us: u32,
-    /// See `p50_us`.
+    /// The 99th percentile of the latency since the previous sample.
     pub p99_us: u32,
-    /// Answers since the sample before, by status; 0 for lost ones.
+    /// Responses since the previous sample, by status; status 0 counts lost ones.
     pub answers: BTreeMap<u16, u64>,
     /// Good connections that are open.
     pub open: usize,
-    /// Good connections that broke since the sample before.
+    /// Good connections that broke since the previous sample.
     pub broken: u64,
     /// Bad clients since the start.
     pub bad: BTreeMap<&'static str, Ended>,
 }
 
-/// One look at a node.
+/// One sample of a node.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
 pub struct Node {
-    /// Memory that is its own or shared.
+    /// Resident memory, private and shared.
     pub resident_bytes: u64,
     /// Open files, connections included.
     pub files: u64,
-    /// What the log takes on disk.
+    /// The log's disk use.
     pub log_bytes: u64,
-    /// What checkpoint and snapshots take on disk.
+    /// The disk use of the checkpoint and the snapshots.
     pub state_bytes: u64,
-    /// The last entry in its newest snapshot: it moves when the log is cut behind one.
+    /// The last index in its newest snapshot. It advances when the log is compacted.
     pub snapshot: u64,
 }
 
-/// Where to look.
+/// The processes, folders and addresses to sample.
 #[derive(Debug)]
 pub struct Sampler {
     nodes: Vec<(u32, PathBuf, String)>,
 }
 
 impl Sampler {
-    /// For the nodes as they run now.
+    /// Creates a sampler for the currently running nodes.
     #[must_use]
     pub fn new(cluster: &Cluster) -> Self {
         let node =
@@ -56,7 +56,7 @@ impl Sampler {
         Self { nodes: cluster.nodes.iter().filter_map(node).collect() }
     }
 
-    /// Looks.
+    /// Takes a sample.
     pub fn sample(&mut self, at: Duration, happened: &Happened, bad: BTreeMap<&'static str, Ended>) -> Sample {
         let mut latencies = happened.latencies_us.clone();
         latencies.sort_unstable();
@@ -87,7 +87,7 @@ fn look(process: u32, data: &Path, ops: &str) -> Node {
     }
 }
 
-/// What the files below a folder take, holes apart. They come and go meanwhile.
+/// The disk use of the files under a folder, excluding holes. Files may appear and vanish meanwhile.
 fn disk_bytes(folder: &Path) -> u64 {
     let Ok(entries) = fs::read_dir(folder) else { return 0 };
     entries

@@ -1,4 +1,4 @@
-//! What follows from the samples: the last third of them compared with the first, by tolerances that are stated here.
+//! Evaluates the samples by comparing the last third with the first, within the tolerances defined here.
 
 use super::{
     bad::KINDS_COUNT,
@@ -6,21 +6,21 @@ use super::{
 };
 use crate::run::{Conclusion, report::say};
 
-/// Fewer samples than this say nothing.
+/// The minimum number of samples for a verdict.
 const SAMPLES_MIN: usize = 9;
-/// Memory may grow by so much: a tenth, and what allocators keep.
+/// Permitted memory growth, as (factor, slack): 10 %, plus what the allocator retains.
 const MEMORY_GROWTH: (f64, u64) = (1.10, 24 << 20);
-/// Open files: bad clients come and go, and so do files of the log.
+/// Permitted growth in open files. Bad clients and log files come and go.
 const FILES_GROWTH: (f64, u64) = (1.05, 64);
-/// The log and the state on disk: between two snapshots they grow, by a segment and a snapshot at most.
+/// Permitted growth of the log and the state on disk: between snapshots, at most one segment and one snapshot.
 const DISK_GROWTH: (f64, u64) = (1.25, 160 << 20);
-/// The median of the latency, and of its 99th percentile: other things run on this machine.
+/// Permitted growth of the median and 99th percentile latency. Other processes share this machine.
 const P50_GROWTH: (f64, u64) = (1.5, 1_000);
 const P99_GROWTH: (f64, u64) = (2.0, 20_000);
-/// Of a million answers, how many may be others than 200.
+/// Permitted non-200 responses per million.
 const OTHER_ANSWERS_PPM: u64 = 1_000;
 
-/// What the run was to be.
+/// The run's configured load.
 #[derive(Clone, Copy, Debug)]
 pub struct Expected {
     /// Good connections.
@@ -29,29 +29,29 @@ pub struct Expected {
     pub bad: usize,
 }
 
-/// What is said about one thing.
+/// The verdict on one metric.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Verdict {
-    /// What it is about.
+    /// The metric's name.
     pub name: &'static str,
-    /// How it went.
+    /// The result.
     pub judged: Judged,
     /// The figures.
     pub why: String,
 }
 
-/// How it went.
+/// The result of one check.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Judged {
-    /// As it should.
+    /// The check passed.
     Held,
-    /// Not as it should.
+    /// The check failed.
     Violated,
-    /// It was not put to the test.
+    /// The run did not exercise the check.
     Vacuous,
 }
 
-/// Judges a run.
+/// Evaluates a run.
 #[must_use]
 pub fn judge(samples: &[Sample], expected: &Expected) -> Vec<Verdict> {
     if samples.len() < SAMPLES_MIN {
@@ -76,7 +76,7 @@ pub fn judge(samples: &[Sample], expected: &Expected) -> Vec<Verdict> {
     ]
 }
 
-/// Says them all, and what follows.
+/// Prints all verdicts and returns the overall result.
 #[must_use]
 pub fn print(verdicts: &[Verdict]) -> Conclusion {
     for Verdict { name, judged, why } in verdicts {
@@ -117,7 +117,7 @@ fn of_nodes(
         of(samples.iter().filter_map(|sample| sample.nodes.get(node)).map(figure).collect())
     };
     let all: Vec<(u64, u64)> = (0..nodes).map(|node| (figures(first, node), figures(last, node))).collect();
-    // A node of which nothing is seen has ended.
+    // A zero reading means that the node has exited.
     let held =
         nodes > 0 && all.iter().all(|(before, after)| *before > 0 && *after > 0 && *after <= allowed(*before, growth));
     let listed: Vec<String> = all.iter().map(|(before, after)| format!("{before} -> {after}")).collect();
@@ -131,7 +131,7 @@ fn flat(name: &'static str, (first, last): Thirds<'_>, growth: (f64, u64), figur
     verdict(name, held, format!("{before} -> {after} (at most x {} + {})", growth.0, growth.1))
 }
 
-/// That the log stays small says something only if it was cut.
+/// A small log proves something only if the log was compacted during the run.
 fn cut(samples: &[Sample]) -> Verdict {
     let snapshots =
         |sample: Option<&Sample>| sample.map_or(0, |sample| sample.nodes.iter().map(|node| node.snapshot).sum::<u64>());
@@ -165,7 +165,7 @@ fn answers(samples: &[Sample]) -> Verdict {
 fn connections(samples: &[Sample], expected: &Expected) -> Verdict {
     let fewest = samples.iter().map(|sample| sample.open).min().unwrap_or(0);
     let broken: u64 = samples.iter().map(|sample| sample.broken).sum();
-    // At any moment a few are being made again.
+    // A few clients are reconnecting at any moment.
     let held = fewest * 100 >= expected.connections * 99;
     verdict("connections", held, format!("{fewest} of {} at the least; {broken} broke", expected.connections))
 }
@@ -228,7 +228,7 @@ mod tests {
         assert!(judge(&flat_run(), &EXPECTED).iter().all(|verdict| verdict.judged == Judged::Held));
     }
 
-    /// Each thing that can go wrong, and the verdict that says so.
+    /// Each possible failure, and the verdict that reports it.
     #[test]
     fn what_grows_is_seen() {
         type Spoil = fn(u64, &mut Sample);

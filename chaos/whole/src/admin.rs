@@ -1,5 +1,5 @@
-//! Operators: one client at each node, which makes and revokes keys, switches consumers on and off if they are as expected, changes limits,
-//! and reads. What a crash leaves unanswered is asked again elsewhere, under the same request id.
+//! Simulated operators, one per node. Each creates and revokes keys, conditionally enables and disables consumers,
+//! changes limits, and reads. An operation left unanswered by a crash is retried elsewhere with the same request id.
 
 use super::{
     clock::now_us,
@@ -22,7 +22,7 @@ use machine::{
 use raft::{Fence, FenceState, Handle, ProposeError};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 
-/// A name that is one.
+/// Converts a constant that is known to be a valid name.
 pub(super) fn name(text: &str) -> Name {
     Name::new(text).unwrap_or_else(|_| unreachable!("a constant of this crate"))
 }
@@ -37,7 +37,7 @@ pub(super) fn request(cluster: &Cluster, handle: &Handle) -> RequestId {
     RequestId { issued: handle.time().wall, random: u128::from(cluster.seed) << 64 | u128::from(cluster.number()) }
 }
 
-/// The limits of the beginning.
+/// The initial limits.
 const LIMITS: [(&str, Rule); 5] = [
     ("rate", rate(40, 30)),
     ("scarce", rate(5, 5)),
@@ -46,7 +46,7 @@ const LIMITS: [(&str, Rule); 5] = [
     ("both-plan", quota(200)),
 ];
 
-/// Consumers whose keys no client shows: they are enabled and disabled.
+/// Consumers that are only enabled and disabled. No client presents their keys.
 const SWITCHED: [&str; 3] = ["c1", "c2", "c3"];
 
 const fn rate(tokens: u64, burst: u64) -> Rule {
@@ -64,7 +64,7 @@ fn said(rule: Rule) -> Said {
     }
 }
 
-/// Makes what all runs begin with.
+/// Creates the initial resources of every run.
 pub(super) async fn found(seat: &Arc<Seat>, handle: &Handle) {
     let began_us = now_us();
     let consumers = SWITCHED
@@ -125,7 +125,7 @@ fn put(limit: &str, rule: Rule) -> Change {
     Change::PutLimit { name: name(limit), bytes: format!("{rule:?}").into_bytes().into(), rule }
 }
 
-/// One client, at one node.
+/// Runs one node's admin client.
 pub(super) async fn work(seat: Arc<Seat>, handle: Handle) {
     let mut phase = seat.cluster.phase.subscribe();
     if phase.wait_for(|phase| *phase >= Phase::Work).await.is_err() {
@@ -145,7 +145,7 @@ pub(super) async fn work(seat: Arc<Seat>, handle: Handle) {
     }
 }
 
-/// What to do next: an earlier operation whose outcome is unknown, or a new one.
+/// The next operation: either a retry of one whose outcome is unknown, or a new one.
 fn next(seat: &Arc<Seat>, handle: &Handle) -> Option<Pending> {
     let cluster = &seat.cluster;
     if seat.chance(500)
@@ -185,7 +185,7 @@ fn next(seat: &Arc<Seat>, handle: &Handle) -> Option<Pending> {
         }
         35..55 => {
             let mut keys = lock(&cluster.keys);
-            // One good key stays, so that something can always be admitted.
+            // Keep at least one valid key, so that requests can always be admitted.
             let many = keys.iter().filter(|key| key.made && !key.ending).count() > 2;
             let good: Vec<usize> =
                 keys.iter().enumerate().filter(|(_, key)| key.made && !key.ending).map(|(at, _)| at).collect();
@@ -233,7 +233,7 @@ fn pick(seat: &Seat, from: &[&'static str]) -> Option<&'static str> {
     from.get(usize::try_from(seat.between(0, from.len() as u64 - 1)).ok()?).copied()
 }
 
-/// An operation under way. If the process dies, its outcome is unknown.
+/// An operation in flight. If the process dies, its outcome is recorded as unknown.
 struct UnderWay<'a> {
     seat: &'a Seat,
     pending: Option<Pending>,
@@ -244,7 +244,7 @@ impl UnderWay<'_> {
     fn over(&mut self, outcome: AdminOutcome) {
         let Some(mut pending) = self.pending.take() else { return };
         let outcome = match outcome {
-            // It says nothing of the attempt before.
+            // This failure reveals nothing about the earlier attempt.
             AdminOutcome::Failed { why } if pending.tried => AdminOutcome::Unknown { why },
             AdminOutcome::Refused(why) if pending.tried => AdminOutcome::Unknown { why: format!("{why:?}") },
             outcome => outcome,
@@ -301,7 +301,7 @@ async fn write(seat: &Arc<Seat>, handle: &Handle, pending: Pending) {
             let came_to = format!("{:?} at {}", written.outcome, written.index);
             let before =
                 record.note(|known| known.outcomes.entry(id.random).or_insert_with(|| came_to.clone()).clone());
-            // A refusal is not remembered: asked again, the world may be another.
+            // Rejections are not deduplicated, so a retry may meet a different state and have a different outcome.
             if before != came_to && !matches!(written.outcome, Outcome::Refused(_)) && !before.contains("Refused") {
                 record.violated(format!("one request was done twice: {before}, and {came_to}"));
             }
@@ -320,7 +320,7 @@ async fn write(seat: &Arc<Seat>, handle: &Handle, pending: Pending) {
             }
         }
         Err(ProposeError::Unknown) => AdminOutcome::Unknown { why: "no answer".to_owned() },
-        // This attempt was not done; one before it may have been.
+        // This attempt was not applied, but an earlier one may have been.
         Err(error) => AdminOutcome::Failed { why: error.to_string() },
     };
     under_way.over(outcome);

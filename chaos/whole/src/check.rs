@@ -1,4 +1,4 @@
-//! What must hold of a run, by the true times that only a simulation has. The history's own invariants are checked beside these.
+//! Exact checks that use the true times, which only a simulation knows. The history invariants are checked as well.
 
 use super::{
     record::{Admit, Known},
@@ -13,10 +13,10 @@ use chaos::{
 };
 use machine::{View, limit::Rule};
 
-/// What cannot be told apart: a clock's last microseconds, as tokens.
+/// The tolerance for clock rounding. The tokens that refill in this time are added to the burst.
 const ROUNDING_US: u128 = 10;
 
-/// Checks all that can be checked at the end.
+/// Runs all end-of-run checks.
 pub(super) fn all(known: &Known) -> Vec<String> {
     let checks = [no_rate_is_exceeded, no_quota_is_exceeded, acknowledged_is_enforced, reads_are_fresh, the_history];
     checks.iter().filter_map(|check| check(known).err()).collect()
@@ -26,7 +26,7 @@ fn admits_under<'a>(known: &'a Known, limit: &'a str) -> impl Iterator<Item = &'
     known.admits.iter().filter(move |admit| admit.limits.contains(&limit))
 }
 
-/// G1 for rates: in every interval at most `burst + rate·d`. Where a limit was changed, the largest of its rules holds.
+/// G1 for rates: at most `burst + rate·d` in every interval. If a limit was changed, its largest rate and burst apply.
 fn no_rate_is_exceeded(known: &Known) -> Result<(), String> {
     for (limit, rules) in &known.rules {
         let rates: Vec<_> = rules
@@ -55,7 +55,7 @@ fn no_rate_is_exceeded(known: &Known) -> Result<(), String> {
     Ok(())
 }
 
-/// G1 for quotas. All of a run lies in one window.
+/// G1 for quotas. A run lies entirely within one window.
 fn no_quota_is_exceeded(known: &Known) -> Result<(), String> {
     for (limit, rules) in &known.rules {
         let quotas = rules.iter().filter_map(|rule| match rule {
@@ -111,7 +111,7 @@ fn reads_are_fresh(known: &Known) -> Result<(), String> {
     Ok(())
 }
 
-/// G4: what was acknowledged is in the last state.
+/// G4: every acknowledged write is in the final state.
 pub(super) fn acknowledged_survives(view: &View, keys: &[Key]) -> Result<(), String> {
     for (number, key) in keys.iter().enumerate().filter(|(_, key)| key.made) {
         match view.registry.keys.get(&key.id) {
@@ -125,10 +125,11 @@ pub(super) fn acknowledged_survives(view: &View, keys: &[Key]) -> Result<(), Str
     Ok(())
 }
 
-/// What holds of every history.
+/// Checks the history invariants.
 fn the_history(known: &Known) -> Result<(), String> {
     let history = History::of(known.events.clone());
-    // The others want what a run on real processes alone has: faults one by one, access logs, an upstream that counts.
+    // The other invariants need data that only real-process runs have: fault events, access logs and a recording
+    // upstream.
     let judges: [&dyn Invariant; 7] = [
         &RevokedStaysRevoked,
         &AckedSurvives,

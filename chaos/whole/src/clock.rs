@@ -1,5 +1,5 @@
-//! Time in the simulation: the one true time, and each node's clocks, which run at a rate of their own and show a date of their own. Where
-//! the product reads a clock, it reads one of these; its timers are the executor's, which run true.
+//! Simulated time: the one true time, and each node's clocks with their own rate and date. The product's clock reads
+//! use a node's clocks. Its timers belong to the executor and run on true time.
 
 use allowances::Clock;
 use std::{
@@ -7,10 +7,10 @@ use std::{
     sync::{Mutex, MutexGuard, PoisonError},
 };
 
-/// The true date at the beginning: noon, in the middle of a month, so that no window ends by chance.
+/// The true date at the start: noon in the middle of a month, so that no quota window ends during a run.
 pub const EPOCH_MS: u64 = 1_789_300_800_000;
 
-/// Parts of a million.
+/// The denominator of rates in parts per million.
 const MILLION: u128 = 1_000_000;
 
 thread_local! {
@@ -36,7 +36,7 @@ pub struct NodeClock {
 
 #[derive(Debug)]
 struct Inner {
-    /// Since when the clock has run at which rate, oldest first.
+    /// The clock's rate history, oldest first.
     spans: Vec<Span>,
     utc_error_ms: i64,
 }
@@ -45,7 +45,7 @@ struct Inner {
 struct Span {
     real_us: u64,
     local_us: u64,
-    /// How many microseconds it counts in a true second.
+    /// Local microseconds per true second.
     rate: u64,
 }
 
@@ -62,20 +62,20 @@ impl Span {
 }
 
 impl NodeClock {
-    /// A clock that shows `local_us` now, and is wrong by so many parts of a million.
+    /// A clock that shows `local_us` now and has a rate error of `ppm` parts per million.
     #[must_use]
     pub fn new(local_us: u64, ppm: i64, utc_error_ms: i64) -> Self {
         let span = Span { real_us: now_us(), local_us, rate: rate(ppm) };
         Self { inner: Mutex::new(Inner { spans: vec![span], utc_error_ms }) }
     }
 
-    /// From now on it is wrong by so much.
+    /// Sets the rate error from now on.
     pub fn run_at(&self, ppm: i64) {
         let (now_us, local_us) = (now_us(), self.boot_us());
         self.lock().spans.push(Span { real_us: now_us, local_us, rate: rate(ppm) });
     }
 
-    /// The machine has restarted: the clock begins elsewhere.
+    /// Simulates a reboot: the clock restarts from `local_us`.
     pub fn reboot(&self, local_us: u64) {
         let real_us = now_us();
         let mut inner = self.lock();
@@ -83,12 +83,12 @@ impl NodeClock {
         inner.spans = vec![Span { real_us, local_us, rate }];
     }
 
-    /// From now on the date is wrong by so much.
+    /// Sets the wall clock error from now on.
     pub fn date_wrong_by(&self, utc_error_ms: i64) {
         self.lock().utc_error_ms = utc_error_ms;
     }
 
-    /// The true time at which it showed this.
+    /// The true time at which the clock showed `local_us`.
     #[must_use]
     pub fn real_us(&self, local_us: u64) -> u64 {
         let inner = self.lock();

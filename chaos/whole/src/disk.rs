@@ -1,4 +1,4 @@
-//! A node's disk: one that forgets what was not synced, and takes its time.
+//! A node's simulated disk, which has latency and loses unsynced data.
 
 use super::{Mutation, seat::lock};
 use chaos::sim::random::Random;
@@ -18,7 +18,7 @@ use storage::fs::{File, Fs, Loss, SimulatedDisk};
 #[derive(Debug)]
 pub struct Disk {
     files: Mutex<SimulatedDisk>,
-    /// An older state of it, for a bug.
+    /// An older image of the disk, for an injected bug.
     image: Mutex<Option<SimulatedDisk>>,
     slowest_us: Arc<AtomicU64>,
     random: Arc<Mutex<Random>>,
@@ -36,7 +36,7 @@ impl Disk {
         }
     }
 
-    /// What a process stands on that starts now.
+    /// The storage environment for a process that starts now.
     pub(super) fn environment(&self) -> Environment {
         let files = lock(&self.files).clone();
         let files: Arc<dyn Fs> = match self.mutation {
@@ -51,36 +51,36 @@ impl Disk {
         Environment::Simulated(Stands { files, pause })
     }
 
-    /// From now on a write takes at most so long.
+    /// Sets the maximum write latency from now on.
     pub(super) fn slow(&self, slowest_us: u64) {
         self.slowest_us.store(slowest_us, Ordering::Relaxed);
     }
 
-    /// Lets the disk die after so many more operations, in the middle of whatever that is.
+    /// Cuts the disk's power after `steps` more operations, in the middle of whatever is running.
     pub(super) fn dies_after(&self, steps: u64) {
         lock(&self.files).power_ends_after(steps);
     }
 
-    /// Lets a sync fail.
+    /// Makes a sync fail after `steps` more operations.
     pub(super) fn sync_fails(&self, steps: u64) {
         lock(&self.files).sync_fails_after(steps);
     }
 
-    /// The process has ended: the next one finds everything that was written.
+    /// Simulates a process exit: the next process finds everything that was written.
     pub(super) fn killed(&self) {
         let mut files = lock(&self.files);
         let next = files.killed();
         *files = self.or_older(next);
     }
 
-    /// The power is off: the next process finds what was synced, and of the rest what chance wants.
+    /// Simulates a power cut: the next process finds the synced data, and as much of the rest as `loss` leaves.
     pub(super) fn power_cut(&self, loss: Loss) {
         let mut files = lock(&self.files);
         let next = files.power_cut(loss);
         *files = self.or_older(next);
     }
 
-    /// Remembers the disk as it is now, if the bug is to bring it back.
+    /// Saves an image of the disk, if the injected bug will restore it later.
     pub(super) fn keep_image(&self) {
         if self.mutation == Some(Mutation::OldDisk) {
             *lock(&self.image) = Some(lock(&self.files).copy());
@@ -92,7 +92,7 @@ impl Disk {
     }
 }
 
-/// A disk that says that it has synced.
+/// A disk that reports file syncs as successful without performing them.
 #[derive(Debug)]
 struct Lying(SimulatedDisk);
 

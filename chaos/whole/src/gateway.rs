@@ -1,4 +1,5 @@
-//! A node's workers, as the data plane works: clock, lease, View, limits, in this order. Any two of these steps may be far apart.
+//! A node's workers, modelled on the data plane: clock, lease, View, limits, in this order. A worker may stall between
+//! any two steps.
 
 use super::{
     Mutation,
@@ -16,7 +17,7 @@ use std::{
     time::Duration,
 };
 
-/// As the product waits.
+/// The allowance wait, as in the product.
 const WAIT: Duration = Duration::from_millis(250);
 
 /// A route, and the limits of its requests.
@@ -52,14 +53,14 @@ impl Gateway {
         let _: Result<(), _> = self.handle.set(handle.clone());
     }
 
-    /// Takes Views for the workers: they have it a little later, and then it is enforced.
+    /// The callback that publishes Views. The workers get a View after a short delay, and only then is it enforced.
     pub(super) fn publish(self: &Arc<Self>) -> Publish {
         let gateway = Arc::clone(self);
         Arc::new(move |view| {
             let gateway = Arc::clone(&gateway);
             async move {
                 gateway.seat.cluster.record.state(gateway.seat.id, &view);
-                // In the product it asks the others for that.
+                // In the product, the node requests this endorsement from its peers.
                 if let Some(Endorsed(revision)) = Endorsed::by(&view, gateway.seat.id) {
                     gateway.seat.certificate.send_modify(|certificate| certificate.endorsed_at = revision);
                 }
@@ -87,7 +88,7 @@ impl Gateway {
         Arc::clone(&lock(&self.view))
     }
 
-    /// Takes one request after the other.
+    /// Handles requests one at a time.
     pub(super) async fn work(self: Arc<Self>) {
         let cluster = Arc::clone(&self.seat.cluster);
         loop {
@@ -103,7 +104,7 @@ impl Gateway {
         }
     }
 
-    /// What a client chooses.
+    /// Picks a key and a route, as a client would.
     fn choose(&self) -> Option<(usize, machine::key::KeyId, Route)> {
         let cluster = &self.seat.cluster;
         let keys = lock(&cluster.keys);
@@ -120,7 +121,7 @@ impl Gateway {
         Some((key, id, *route))
     }
 
-    /// Sometimes a worker is away for a while, between any two steps.
+    /// Occasionally stalls the worker for up to 2.5 s. Called between steps.
     async fn stall(&self) {
         if self.seat.chance(4) {
             let away_us = self.seat.between(1_000, 2_500_000);
@@ -148,7 +149,7 @@ impl Gateway {
         };
         let early = if cluster.is(Mutation::ViewBeforeLease) { Some(self.view()) } else { None };
         if early.is_some() && cluster.phase() == Phase::Work && seat.chance(500) {
-            // Long enough for a lease to end and another to come.
+            // Long enough for a lease to expire and a new one to be granted.
             tokio::time::sleep(Duration::from_micros(seat.between(1_000, 2_500_000))).await;
         }
         self.stall().await;
@@ -223,7 +224,7 @@ impl Gateway {
         Some(parts)
     }
 
-    /// Notes what was granted, if the bug is to use it again.
+    /// Records the granted allowances, if the injected bug will reuse them.
     fn remember(&self, route: Route, parts: &[(Arc<Slot>, u64)]) {
         if !self.seat.cluster.is(Mutation::AllowanceReusedAfterRestart) {
             return;
@@ -238,7 +239,7 @@ impl Gateway {
         }
     }
 
-    /// The bug: spends what a process before this one was granted.
+    /// The injected bug: spends allowances that were granted to an earlier process.
     fn spend_remembered(&self, route: Route, parts: &[(Arc<Slot>, u64)]) -> bool {
         let ([limit], true) = (route.limits, self.seat.cluster.is(Mutation::AllowanceReusedAfterRestart)) else {
             return false;

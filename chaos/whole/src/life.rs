@@ -1,4 +1,5 @@
-//! A node's process: what `quorate` does around consensus, as far as it matters here. It ends when raft fails, or when it is told to.
+//! A node's process: the relevant parts of what `quorate` runs around consensus. It exits when Raft fails or when
+//! ordered to.
 
 use super::{
     admin,
@@ -17,13 +18,13 @@ use std::{
 };
 use turmoil::net::TcpListener;
 
-/// So many requests at a time does a node's gateway decide.
+/// The number of requests that a node's gateway handles concurrently.
 const WORKERS: usize = 3;
 
-/// How often a node says how it stands.
+/// The interval between a node's status reports.
 const LOOK: Duration = Duration::from_millis(53);
 
-/// Often enough for snapshots and cuts in a short run.
+/// Frequent enough that a short run takes snapshots and compacts the log.
 const UPKEEP: Maintenance = Maintenance {
     checkpoint_bytes: u64::MAX,
     checkpoint_every: Duration::from_secs(100_000),
@@ -34,7 +35,7 @@ const UPKEEP: Maintenance = Maintenance {
     digest_entries: 0,
 };
 
-/// Lives once.
+/// Runs one process from start to exit.
 pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     let mut admitted = seat.admitted.subscribe();
     if admitted.wait_for(|admitted| *admitted).await.is_err() {
@@ -92,7 +93,7 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     Ok(())
 }
 
-/// Carries out orders until one says to stop.
+/// Executes orders until one says to stop.
 async fn obey(seat: Arc<Seat>, handle: Handle) {
     loop {
         let order = lock(&seat.orders).pop_front();
@@ -123,7 +124,7 @@ async fn carry_out(seat: &Arc<Seat>, handle: &Handle, order: Order) {
     }
 }
 
-/// Lets a node in. Without an answer it stays outside; if it was given a number, that number stays unused.
+/// Admits a new node. If no reply arrives, the node stays out, and any id assigned to it stays unused.
 async fn admit(seat: &Arc<Seat>, handle: &Handle, newcomer: &Arc<Seat>, learner: bool) {
     let mut token_hash = [0; 32];
     token_hash[..8].copy_from_slice(&seat.cluster.number().to_le_bytes());
@@ -163,7 +164,8 @@ async fn ask(seat: &Arc<Seat>, handle: &Handle, command: Command) -> Option<Outc
     handle.propose(request, actor, command, Fence::None).await.ok().map(|written| written.outcome)
 }
 
-/// What the release can do that a node runs in this life: see [`super::plan::Plan::upgrades`]. Who joins later is new.
+/// The maximum feature level of the release that a node runs in this incarnation: see [`super::plan::Plan::upgrades`].
+/// Nodes that join later run the new release.
 fn level_of(seat: &Seat, incarnation: u64) -> u32 {
     let is_founder = seat.id == 1 || lock(&seat.cluster.founders).iter().any(|founder| founder.id == seat.id);
     if seat.cluster.upgrades && is_founder && incarnation == 1 { 1 } else { machine::FEATURE_LEVEL_MAX }
@@ -182,7 +184,7 @@ fn spec(id: u64, feature_level_max: u32) -> MemberSpec {
     }
 }
 
-/// Makes the cluster, as the first node.
+/// Bootstraps the cluster on the first node.
 async fn make(seat: Arc<Seat>, handle: Handle) {
     let level = level_of(&seat, 1);
     let initialize = Initialize {
@@ -211,7 +213,7 @@ async fn make(seat: Arc<Seat>, handle: Handle) {
         admit(&seat, &handle, &newcomer, false).await;
     }
     admin::found(&seat, &handle).await;
-    // Until everybody votes who shall.
+    // Wait until all intended voters are voters.
     loop {
         tokio::time::sleep(LOOK).await;
         let Ok(seen) = handle.observe().await else { continue };
@@ -224,7 +226,7 @@ async fn make(seat: Arc<Seat>, handle: Handle) {
     }
 }
 
-/// Says how the node stands, again and again.
+/// Records the node's status periodically.
 async fn observe(seat: Arc<Seat>, handle: Handle, incarnation: u64) {
     let record = &seat.cluster.record;
     let (mut applied, mut snapshot) = (0, 0);
@@ -268,7 +270,7 @@ async fn observe(seat: Arc<Seat>, handle: Handle, incarnation: u64) {
     }
 }
 
-/// Once the faults are over: shows that the node takes part again.
+/// After the faults are over, verifies that the node takes part in the cluster again.
 async fn recover(seat: Arc<Seat>, handle: Handle) {
     let mut phase = seat.cluster.phase.subscribe();
     if phase.wait_for(|phase| *phase >= Phase::Recover).await.is_err() {
@@ -282,7 +284,7 @@ async fn recover(seat: Arc<Seat>, handle: Handle) {
         let now = handle.local();
         let takes_part = match written {
             Ok(written) => !matches!(written.outcome, Outcome::Refused(_)),
-            // It changes nothing, and serves all the same.
+            // A learner cannot write, but still serves reads.
             Err(ProposeError::Learner) => handle.read().await.is_ok(),
             Err(_) => false,
         };

@@ -1,6 +1,5 @@
-//! Prints what nodes log on standard error, for a person who watches a run. The usual subscriber is not used: it keeps
-//! hash maps, whose keys come from the same source of chance as everything in a run. That is not enough: some seeds
-//! still run differently while they are watched.
+//! Prints the nodes' logs to standard error, for watching a run. The usual subscriber is avoided because its hash maps
+//! draw their keys from the same random source as the run. Even so, some seeds run differently with logging on.
 
 #![allow(clippy::print_stderr, reason = "a log goes there")]
 
@@ -11,16 +10,16 @@ use tracing::{
     span,
 };
 
-/// Who is heard, and up to which level: the first of these whose name the target begins with.
+/// The log filter, as (target prefix, maximum level). The first matching prefix applies.
 struct Log(Vec<(String, Level)>);
 
-/// Begins to write down what is said, by `RUST_LOG`: `raft=debug,openraft=info`, or a level alone for all.
+/// Starts logging with a `RUST_LOG` filter: `raft=debug,openraft=info`, or a bare level for all targets.
 pub(super) fn begin(targets: &str) {
     let wanted = targets.split(',').filter_map(|part| match part.split_once('=') {
         Some((target, level)) => Some((target.to_owned(), level.parse().ok()?)),
         None => Some((String::new(), part.parse().ok()?)),
     });
-    // There is no other.
+    // No other subscriber is ever installed.
     let _ = tracing::subscriber::set_global_default(Log(wanted.collect()));
 }
 
@@ -54,7 +53,7 @@ struct Said(String);
 
 impl Visit for Said {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        // A string takes everything.
+        // Writing to a string cannot fail.
         let _ = match field.name() {
             "message" => write!(self.0, " {value:?}"),
             name => write!(self.0, " {name}={value:?}"),

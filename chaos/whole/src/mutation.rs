@@ -1,19 +1,19 @@
-//! Bugs that can be put back where the product meets the simulation, one at a time, to prove that the checkers see them. The bugs of the
-//! protocol itself are put back in the simulation of the pure core.
+//! Bugs that can be injected at the boundary between product and simulation, one at a time, to prove that the checkers
+//! find them. Bugs in the protocol itself are injected in the simulation of the pure core.
 
 chaos::bugs! {
-    /// The disk says that it has synced, and has not.
+    /// The disk reports a sync without performing it.
     SyncLeftOut = "sync-left-out",
-    /// A node comes back with the disk of some seconds ago, as from an image.
+    /// A node restarts with a disk image from a few seconds earlier.
     OldDisk = "old-disk",
-    /// Workers admit without looking at the lease.
+    /// Workers admit requests without checking the lease.
     LeaseIgnored = "lease-ignored",
-    /// A worker takes its View before it looks at the lease.
+    /// A worker takes its View before it checks the lease.
     ViewBeforeLease = "view-before-lease",
-    /// A node says that it enforces a state before its workers have it: fences end too early.
+    /// A node reports a state as enforced before its workers have it, so fences end too early.
     EnforcedEarly = "enforced-early",
-    /// A restarted node goes on with the allowances it had, as they were granted.
+    /// A restarted node reuses its old allowances, at their full granted amounts.
     AllowanceReusedAfterRestart = "allowance-reused-after-restart",
-    /// The clock of a node that is cut off runs at half the speed: wrong by more than leases and allowances allow for.
+    /// A partitioned node's clock runs at half speed, beyond the drift that leases and allowances tolerate.
     SlowClock = "slow-clock",
 }

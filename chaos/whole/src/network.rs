@@ -1,5 +1,5 @@
-//! How nodes reach each other: the product's own gRPC, over the simulation's TCP. TLS is left out, because its randomness would be one more: a
-//! node says who it is, and is believed.
+//! The nodes' transport: the product's own gRPC over simulated TCP. TLS is omitted because it would add a source of
+//! randomness, so a node's claimed identity is trusted.
 
 use super::seat::{Cluster, lock};
 use futures::{FutureExt as _, Stream, stream};
@@ -24,17 +24,17 @@ use turmoil::net::{TcpListener, TcpStream};
 /// The port of the cluster listener.
 pub const PORT: u16 = 7000;
 
-/// As the product has them.
+/// The same values as in the product.
 const KEEPALIVE: Duration = Duration::from_secs(5);
 const STREAM_WINDOW: u32 = 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
-/// Where a node listens, for its peers.
+/// A node's cluster listener address.
 pub fn address(node: u64) -> String {
     format!("n{node}:{PORT}")
 }
 
-/// How a node reaches another.
+/// The dialer that a node uses to connect to its peers.
 pub fn dial(from: u64, patience: Duration) -> Dial {
     Arc::new(move |_, address| {
         async move {
@@ -76,8 +76,8 @@ pub async fn serve(
         .await
 }
 
-/// Gives an answer a date of its own. Otherwise hyper adds this machine's: the answers of a run that takes longer would have other
-/// lengths, and the run would be another one.
+/// Sets a fixed `Date` header. Otherwise hyper adds the real date, so response lengths would depend on how long the run
+/// takes and the run would not be reproducible.
 fn dated<B>(mut answer: tonic::codegen::http::Response<B>) -> tonic::codegen::http::Response<B> {
     answer.headers_mut().insert(
         tonic::codegen::http::header::DATE,
@@ -86,7 +86,7 @@ fn dated<B>(mut answer: tonic::codegen::http::Response<B>) -> tonic::codegen::ht
     answer
 }
 
-/// Who calls, as [`dial`] says it, and what others say of it.
+/// Attaches the caller's identity, as sent by [`dial`], and its endorsement to a request.
 fn proved(cluster: &Cluster, mut request: Request<()>) -> Result<Request<()>, Status> {
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok()).unwrap_or_default();
     let node = agent.split(' ').next().and_then(|node| node.parse().ok());

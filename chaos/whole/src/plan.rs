@@ -1,91 +1,91 @@
-//! What a seed means: how many nodes, how the network and the disks are, and which faults come when.
+//! The plan derived from a seed: the number of nodes, network and disk behaviour, and the fault schedule.
 
 use super::{Mutation, record::Figures};
 use chaos::sim::random::Random;
 use machine::member::MemberStanding;
 use storage::fs::Loss;
 
-/// The shortest time of work and faults.
+/// The minimum duration of the work and fault phase.
 const WORK_MS_MIN: u64 = 4_000;
-/// The longest.
+/// The maximum duration of that phase.
 const WORK_MS_MAX: u64 = 14_000;
 
-/// The most a clock may be wrong by, in parts of a million: two of them together by what the product allows for.
+/// A clock's maximum rate error in parts per million. Two clocks then differ by no more than the product tolerates.
 const PPM_MAX: u64 = 4_500;
 
-/// A link or a disk that is meant to be slow is at least so slow.
+/// The minimum latency of a slow link or disk.
 const SLOW_MS: u64 = 61;
 const SLOW_DISK_US: u64 = 50_000;
 
-/// How wrong the clock of [`Mutation::SlowClock`] is: half the speed.
+/// The rate error for [`Mutation::SlowClock`]: half speed.
 const FAR_TOO_SLOW_PPM: i64 = -500_000;
 
-/// What happens in a run.
+/// The plan of a run.
 #[derive(Clone, Debug)]
 pub(super) struct Plan {
     pub(super) founders: u64,
-    /// Nodes that may join later.
+    /// The number of nodes that may join later.
     pub(super) spares: u64,
     pub(super) voters: u8,
-    /// Whether the cluster begins as one of the first release, and its nodes are upgraded one after the other while it works.
+    /// Whether the cluster starts on the first release and gets a rolling upgrade under load.
     pub(super) upgrades: bool,
     pub(super) latency_ms: u64,
     pub(super) disk_us: u64,
     pub(super) publish_us: u64,
     pub(super) idle_us: u64,
-    /// A cut holds messages back, as TCP does that sends again, or loses them.
+    /// Whether a partition holds messages back, like TCP retransmission, instead of losing them.
     pub(super) holds: bool,
     pub(super) random_order: bool,
-    /// Of each node: parts of a million, and milliseconds.
+    /// Per node: the rate error in parts per million, and the wall clock error in milliseconds.
     pub(super) clocks: Vec<(i64, i64)>,
     pub(super) work_ms: u64,
-    /// When, since the work began, in order.
+    /// The actions, sorted by milliseconds since the work began.
     pub(super) actions: Vec<(u64, Action)>,
 }
 
-/// What is done to the cluster. Nodes are counted from 0.
+/// An action on the cluster. Nodes are indexed from 0.
 #[derive(Clone, Debug)]
 pub(super) enum Action {
-    /// Cuts what leads from one to the other.
+    /// Cuts the links between these pairs.
     Cut(Vec<(usize, usize)>),
-    /// Only one way.
+    /// Cuts these links in one direction only.
     CutOneWay(Vec<(usize, usize)>),
-    /// Joins it again.
+    /// Restores these links.
     Join(Vec<(usize, usize)>),
-    /// Messages take up to so long between these.
+    /// Sets the maximum latency of these links, in milliseconds.
     Latency(Vec<(usize, usize)>, u64),
     /// Kills the process.
     Kill(usize),
-    /// Lets the disk die after so many more operations.
+    /// Makes the disk die after this many more operations.
     DiskDies(usize, u64),
     /// Cuts the power.
     Power(usize, Loss),
-    /// Starts it again, if it is down.
+    /// Restarts the node, if it is down.
     Start(usize),
-    /// Stops it cleanly.
+    /// Stops the node cleanly.
     Stop(usize),
-    /// Its disk takes up to so many microseconds.
+    /// Sets the disk's maximum latency, in microseconds.
     Disk(usize, u64),
-    /// A sync fails after so many more operations.
+    /// Makes a sync fail after this many more operations.
     SyncFails(usize, u64),
-    /// Its clock is wrong by so much from now on.
+    /// Sets the clock's rate error, in parts per million.
     Rate(usize, i64),
-    /// Its date is.
+    /// Sets the wall clock error, in milliseconds.
     Date(usize, i64),
-    /// Leadership goes to this one.
+    /// Transfers leadership to this node.
     Transfer(usize),
-    /// What is wanted of a member.
+    /// Sets a member's standing.
     Stand(usize, MemberStanding),
-    /// The cluster is told to use what the newest release can do.
+    /// Finalizes the upgrade, which enables the newest release's features.
     FinalizeUpgrade,
     /// A new node joins.
     Admit(usize, bool),
-    /// Its disk as it is now is what comes back later: for a bug.
+    /// Saves a disk image that an injected bug restores later.
     Image(usize),
 }
 
 impl Action {
-    /// Where it is counted, if it begins a fault.
+    /// The counter for this action, if it starts a fault.
     pub(super) fn counted(&self) -> Option<fn(&mut Figures) -> &mut u64> {
         Some(match self {
             Self::Cut(_) => |figures| &mut figures.cuts,
@@ -114,7 +114,7 @@ impl Action {
 }
 
 impl Plan {
-    /// What this seed means.
+    /// Derives the plan from a seed.
     pub(super) fn of(seed: u64, mutation: Option<Mutation>) -> Self {
         let mut random = Random::new(seed);
         let founders = *random.pick(&[3, 3, 4, 5]).unwrap_or(&3);
@@ -146,7 +146,7 @@ impl Plan {
         plan
     }
 
-    /// For bugs that show only in a node that is cut off for longer than its lease: at least one is.
+    /// Partitions one node for longer than its lease, for the bugs that show only then.
     fn adversary(&mut self, random: &mut Random, mutation: Option<Mutation>) {
         if !matches!(mutation, Some(Mutation::SlowClock | Mutation::ViewBeforeLease)) {
             return;
@@ -163,7 +163,7 @@ impl Plan {
         self.work_ms = self.work_ms.max(at_ms + 8_000);
     }
 
-    /// Every node is restarted, by which it becomes one of the newest release, in the first half of the work.
+    /// Restarts every node in the first half of the work, which upgrades it to the newest release.
     fn upgrade(&mut self) {
         for node in 0..self.founders {
             let (at_ms, node) =
@@ -171,7 +171,7 @@ impl Plan {
             self.at(at_ms, Action::Stop(node));
             self.at(at_ms + 100, Action::Start(node));
         }
-        // Refused while a node of the first release is there: an operator tries again.
+        // Finalizing is rejected while a node still runs the first release, so retry as an operator would.
         for eighth in 4..8 {
             self.at(eighth * self.work_ms / 8, Action::FinalizeUpgrade);
         }
@@ -179,7 +179,7 @@ impl Plan {
 
     fn schedule(&mut self, random: &mut Random, ppm_max: u64, mutation: Option<Mutation>) {
         let nodes = usize::try_from(self.founders).unwrap_or(3);
-        // Some runs are calm, some are not.
+        // The fault frequency varies between runs.
         let pause_ms = *random.pick(&[300, 800, 2_000]).unwrap_or(&800);
         let mut at_ms = random.between(0, pause_ms);
         let mut spare = nodes;
@@ -273,7 +273,7 @@ impl Plan {
         self.at(until_ms, Action::Join(pairs));
     }
 
-    /// All links of a node, or those between two halves, or one.
+    /// Picks links at random: all links of a node, those between two halves, or a single one.
     fn links(&self, random: &mut Random, node: usize) -> Vec<(usize, usize)> {
         let nodes = usize::try_from(self.founders + self.spares).unwrap_or(3);
         let others = (0..nodes).filter(|other| *other != node);

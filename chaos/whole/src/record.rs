@@ -1,4 +1,4 @@
-//! What happened in a run, as a history and, with the true times that only a simulation has, for the exact checks.
+//! The record of a run: a history, plus the true times that only a simulation knows, for the exact checks.
 
 use super::{clock::now_us, seat::lock};
 use chaos::history::{Event, What};
@@ -12,56 +12,56 @@ use std::{
 /// A request that was admitted.
 #[derive(Clone, Debug)]
 pub struct Admit {
-    /// The instant that counts, in true time.
+    /// The true time of the admit decision.
     pub real_us: u64,
     /// When it started.
     pub started_us: u64,
-    /// Who admitted it.
+    /// The node that admitted it.
     pub node: u64,
     /// The index of the View that decided.
     pub view: u64,
-    /// The key that it showed.
+    /// The key that it presented.
     pub key: usize,
-    /// The limits that it took a token of.
+    /// The limits that it took a token from.
     pub limits: &'static [&'static str],
 }
 
-/// A write that was acknowledged, and enforced everywhere.
+/// An acknowledged write.
 #[derive(Clone, Debug)]
 pub struct Acknowledged {
-    /// The number of its log entry.
+    /// Its log index.
     pub index: u64,
-    /// When the client heard of it.
+    /// When the client received the acknowledgement.
     pub at_us: u64,
     /// Whether the fence waited for every member.
     pub fenced: bool,
 }
 
-/// A read that everybody may rely on.
+/// A linearizable read.
 #[derive(Clone, Debug)]
 pub struct Read {
-    /// When it was asked for.
+    /// When it started.
     pub began_us: u64,
-    /// The number of the last log entry that it saw.
+    /// The last log index that it saw.
     pub index: u64,
 }
 
 macro_rules! figures {
     ($($(#[doc = $doc:literal])+ $name:ident,)+) => {
-        /// Figures of a run.
+        /// The counters of a run.
         #[derive(Clone, Debug, Default, PartialEq, Eq)]
         pub struct Figures {
             $($(#[doc = $doc])+ pub $name: u64,)+
         }
 
         impl Figures {
-            /// All of them, with their names.
+            /// All counters, with their names.
             #[must_use]
             pub fn numbers(&self) -> [(&'static str, u64); [$(stringify!($name)),+].len()] {
                 [$((stringify!($name), self.$name)),+]
             }
 
-            /// Adds to the one with this name, if there is one.
+            /// Adds to the named counter, if it exists.
             pub fn add(&mut self, name: &str, number: u64) {
                 match name {
                     $(stringify!($name) => self.$name += number,)+
@@ -75,104 +75,104 @@ macro_rules! figures {
 figures! {
     /// Requests admitted.
     admitted,
-    /// Requests refused: by a limit, or because the key is not good.
+    /// Requests rejected by a limit or because of an invalid key.
     refused,
     /// Requests that found no lease.
     isolated,
     /// Requests that waited for an allowance and got none.
     unavailable,
-    /// Admin operations that were done.
+    /// Admin operations that succeeded.
     writes,
-    /// Those that were refused or failed.
+    /// Admin operations that were rejected or failed.
     not_done,
-    /// Those whose outcome is unknown.
+    /// Admin operations with an unknown outcome.
     unknown,
     /// Reads answered.
     reads,
-    /// Faults of every kind that took hold.
+    /// Faults of all kinds that took effect.
     faults,
-    /// Links of a node or between two sides cut.
+    /// Partitions, of one node or between two sides.
     cuts,
-    /// Cut in one direction.
+    /// One-way partitions.
     one_way_cuts,
     /// Links made slow.
     slow_links,
     /// Processes killed.
     kills,
-    /// Machines without power.
+    /// Power cuts.
     power_cuts,
-    /// Disks that were to die in the middle of a write.
+    /// Disks set to die in the middle of a write.
     dying_disks,
-    /// Disks that were to fail a sync.
+    /// Disks set to fail a sync.
     failing_syncs,
     /// Disks made slow.
     slow_disks,
     /// Clocks made to run too fast or slow.
     wrong_rates,
-    /// Dates made wrong.
+    /// Wall clocks set wrong.
     wrong_dates,
-    /// Leadership sent elsewhere.
+    /// Leadership transfers.
     transfers,
-    /// Votes taken and given, and members told to leave.
+    /// Standing changes: demotions, promotions and removals.
     standings,
-    /// Clusters that use a new release after all their nodes were upgraded.
+    /// Upgrades finalized after all nodes were upgraded.
     upgrades,
     /// Nodes told to join.
     joins,
     /// Processes told to stop.
     stops,
-    /// Processes that ended by themselves: after a failed write or sync, or because they were told to.
+    /// Processes that exited, after a failed write or sync or because they were told to.
     ended,
-    /// Tasks that died of a bug of openraft in a process that was ending: see `run`.
+    /// Tasks that hit a known openraft panic in an exiting process: see `run`.
     asked_too_late,
     /// States of a node compared with those of others at the same index.
     states,
-    /// The last log entry.
+    /// The last log index.
     entries,
-    /// Leaders that there were.
+    /// Distinct leaders, by term and node.
     leaders,
     /// Starts of nodes.
     starts,
-    /// Snapshots, of every node.
+    /// Snapshots, over all nodes.
     snapshots,
 }
 
-/// What is known of a run.
+/// Everything recorded about a run.
 #[derive(Debug, Default)]
 pub struct Known {
     /// The history.
     pub events: Vec<Event>,
-    /// In the order of decision.
+    /// Admitted requests, in decision order.
     pub admits: Vec<Admit>,
-    /// See there.
+    /// Acknowledged writes.
     pub acknowledged: Vec<Acknowledged>,
-    /// See there.
+    /// Completed reads.
     pub reads: Vec<Read>,
-    /// What each limit was, from the first on.
+    /// All rules that each limit has had, oldest first.
     pub rules: BTreeMap<&'static str, Vec<Rule>>,
     /// The newest state that any node had.
     pub latest: Arc<View>,
-    /// What each request id came to.
+    /// The outcome of each request id.
     pub outcomes: BTreeMap<u128, String>,
-    /// Which state some node had at an index.
+    /// Per index: the first node that reached it, and its state digest.
     digests: BTreeMap<u64, (u64, u64)>,
-    /// What each node showed last: many looks are at the same state.
+    /// Each node's last View and its digest, cached because many polls see the same state.
     shown: BTreeMap<u64, (Arc<View>, u64)>,
-    /// Who led in which term.
+    /// The (term, node) pairs of all leaders.
     leaders: BTreeSet<(u64, u64)>,
-    /// See there.
+    /// The counters.
     pub figures: Figures,
-    /// What was seen at once to be wrong.
+    /// Violations detected during the run.
     pub violations: Vec<String>,
     hash: u64,
 }
 
-/// What is known of a run, as it becomes known.
+/// The shared, growing record of a run.
 #[derive(Debug, Default)]
 pub struct Record(Mutex<Known>);
 
 impl Record {
-    /// Notes an event, now.
+    /// Records an event at the current time.
     pub fn event(&self, what: What) {
         let event = Event { at_us: now_us(), what };
         let mut known = lock(&self.0);
@@ -180,19 +180,19 @@ impl Record {
         known.events.push(event);
     }
 
-    /// Notes something else.
+    /// Gives a closure access to the record.
     pub fn note<T>(&self, note: impl FnOnce(&mut Known) -> T) -> T {
         note(&mut lock(&self.0))
     }
 
-    /// Notes that something is wrong.
+    /// Records a violation.
     pub fn violated(&self, what: String) {
         let mut known = lock(&self.0);
         known.trace(format_args!("{what}"));
         known.violations.push(format!("at {}.{:06} s: {what}", now_us() / 1_000_000, now_us() % 1_000_000));
     }
 
-    /// Notes a state that a node has, and returns its digest.
+    /// Records a node's state and returns its digest.
     pub fn state(&self, node: u64, view: &Arc<View>) -> u64 {
         let shown = self.note(|known| {
             known.shown.get(&node).filter(|(shown, _)| Arc::ptr_eq(shown, view)).map(|(_, digest)| *digest)
@@ -201,7 +201,7 @@ impl Record {
             return digest;
         }
         let mut hash = Fnv::default();
-        // The hasher takes everything.
+        // Writing to the hasher cannot fail.
         let _: Result<(), _> = write!(hash, "{:?} {:?}", view.at, view.registry);
         let mut known = lock(&self.0);
         known.figures.entries = known.figures.entries.max(view.index);
@@ -218,27 +218,27 @@ impl Record {
         hash.0
     }
 
-    /// Notes who leads. A term can have several leaders, one after another: votes are ordered by term and node, and what a leader is
-    /// known by is both. One that comes back says that it leads until it hears of the next.
+    /// Records a leader. A term can have several leaders in sequence, because votes are ordered by term and node, and a
+    /// leader is identified by both. A returning leader claims to lead until it hears of its successor.
     pub fn leads(&self, node: u64, term: u64) {
         let mut known = lock(&self.0);
         known.leaders.insert((term, node));
         known.figures.leaders = known.leaders.len() as u64;
     }
 
-    /// Everything, at the end.
+    /// Takes the whole record at the end of the run.
     pub fn take(&self) -> Known {
         std::mem::take(&mut lock(&self.0))
     }
 }
 
 impl Known {
-    /// Whether something was seen to be wrong.
+    /// Whether a violation has been detected.
     pub fn is_broken(&self) -> bool {
         !self.violations.is_empty()
     }
 
-    /// Notes something that is no event, so that two runs in which it differs are not the same.
+    /// Adds a non-event value to the trace hash, so that runs that differ in it have different hashes.
     pub fn traced(&mut self, what: &impl std::fmt::Debug) {
         self.trace(format_args!("{what:?}"));
     }
@@ -249,13 +249,13 @@ impl Known {
         self.hash = hash.0;
     }
 
-    /// A number that two runs share only if the same happened in them.
+    /// The trace hash. Two runs share it only if they were identical.
     pub fn hash(&self) -> u64 {
         self.hash
     }
 }
 
-/// FNV-1a: the same everywhere and always.
+/// FNV-1a, which is stable across platforms and releases.
 struct Fnv(u64);
 
 impl Default for Fnv {

@@ -1,5 +1,5 @@
-//! One seed, from its plan to its verdict. A run depends on its seed alone, if the process has no other source of
-//! chance: `main` sees to that.
+//! Runs one seed, from plan to verdict. A run depends only on its seed, provided that the process has no other source
+//! of randomness. `main` ensures that.
 
 use super::{Mutation, record::Figures, world::World};
 use std::{
@@ -10,27 +10,27 @@ use std::{
 static PANICKED: AtomicBool = AtomicBool::new(false);
 static ASKED_TOO_LATE: AtomicBool = AtomicBool::new(false);
 
-/// openraft's `join_core_task` must not be dropped while it waits for a core that is ending. If it is, while the
-/// process is on its way out, the next caller panics with the first of these texts, and the callers after that with the
-/// second, because the lock was held. Such a task would die a moment later with the process; it acknowledges nothing.
+/// openraft's `join_core_task` must not be dropped while it waits for an exiting core. If that happens during process
+/// shutdown, the next caller panics with the first of these messages. Later callers panic with the second, because the
+/// lock was held. Such a task acknowledges nothing and would die with the process a moment later.
 const KNOWN_PANICS: [&str; 2] = ["RaftCore should have already quit", "PoisonError"];
-/// Where they come from.
+/// The source file of those panics.
 const KNOWN_PLACE: &str = "raft_inner.rs";
 
-/// What became of a run.
+/// The result of a run.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(crate) struct Outcome {
-    /// What there was.
+    /// The counters.
     pub(crate) figures: Figures,
-    /// Two runs with the same number were the same.
+    /// The trace hash. Runs with the same hash were identical.
     pub(crate) trace: u64,
-    /// What does not hold.
+    /// The violations found.
     pub(crate) violations: Vec<String>,
 }
 
-/// Runs one seed. Once in a process: a second run would not begin as the first did.
+/// Runs one seed. Call it once per process: a second run would start from a different state.
 pub(crate) fn run(seed: u64, mutation: Option<Mutation>) -> Outcome {
-    // A task that panics is otherwise a task that ends.
+    // Without this hook, a task that panics would look like one that finished.
     let before = std::panic::take_hook();
     std::panic::set_hook(Box::new(move |panic| {
         let is_known = panic.location().is_some_and(|place| place.file().ends_with(KNOWN_PLACE))
@@ -51,7 +51,7 @@ fn said<'a>(panic: &'a PanicHookInfo<'_>) -> Option<&'a str> {
     payload.downcast_ref::<&str>().copied().or_else(|| payload.downcast_ref::<String>().map(String::as_str))
 }
 
-/// The line that repeats a run.
+/// The command line that reproduces a run.
 pub(crate) fn repeat_line(seed: u64, mutation: Option<Mutation>) -> String {
     let mutation = mutation.map(|mutation| format!(" --mutation {}", mutation.as_str())).unwrap_or_default();
     format!("cargo run -p whole -- --seed {seed}{mutation}")
@@ -62,7 +62,7 @@ pub(crate) fn panicked() -> bool {
     PANICKED.load(Ordering::Relaxed)
 }
 
-/// Whether a task has died of the one panic that is known, since this was last asked.
+/// Whether a task has hit the known panic since the last call.
 pub(crate) fn asked_too_late() -> bool {
     ASKED_TOO_LATE.swap(false, Ordering::Relaxed)
 }

@@ -1,4 +1,5 @@
-//! What outlives a process: the seat of a node with its disk and its clocks, and the cluster as the harness sees it.
+//! State that outlives a process: a node's seat (its machine, with disk and clocks), and the harness's view of the
+//! cluster.
 
 use super::{Mutation, clock::NodeClock, disk::Disk, record::Record};
 use chaos::{history::Operation, sim::random::Random};
@@ -12,50 +13,50 @@ use std::{
 };
 use tokio::sync::{Notify, watch};
 
-/// Locks, whatever happened to others who held it.
+/// Locks a mutex, ignoring poisoning.
 pub(super) fn lock<T>(mutex: &Mutex<T>) -> MutexGuard<'_, T> {
     mutex.lock().unwrap_or_else(PoisonError::into_inner)
 }
 
-/// What is going on in a run.
+/// The phase of a run.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Phase {
-    /// The cluster is being made.
+    /// The cluster is being created.
     Making,
     /// Work and faults.
     Work,
-    /// The faults are over: every node is to show that it serves.
+    /// The faults are over, and every node must show that it serves.
     Recover,
-    /// Only nodes write.
+    /// No client traffic; only the nodes themselves write.
     Quiet,
     /// Full demand.
     Demand,
 }
 
-/// Something that a node is told to do.
+/// An order for a node.
 #[derive(Clone)]
 pub(super) enum Order {
-    /// Hands leadership to this node.
+    /// Transfers leadership to this node.
     Transfer(u64),
-    /// Changes what is wanted of a member.
+    /// Sets a member's standing.
     Stand(u64, MemberStanding),
     /// Raises the feature level.
     FinalizeUpgrade,
-    /// Lets this seat's node in.
+    /// Admits this seat's node, as a learner if the flag is set.
     Admit(Arc<Seat>, bool),
     /// Stops cleanly.
     Stop,
 }
 
-/// A key that was asked for.
+/// A key whose creation was requested.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Key {
     pub(super) id: KeyId,
-    /// Surely there.
+    /// Its creation was acknowledged.
     pub(super) made: bool,
     /// A node has been told to revoke it.
     pub(super) ending: bool,
-    /// Surely revoked.
+    /// Its revocation was acknowledged.
     pub(super) revoked: bool,
 }
 
@@ -66,7 +67,7 @@ pub(super) struct Pending {
     pub(super) command: Command,
     pub(super) operation: Operation,
     pub(super) key: Option<usize>,
-    /// There was an attempt before.
+    /// Whether there was an earlier attempt.
     pub(super) tried: bool,
 }
 
@@ -79,17 +80,17 @@ pub(super) struct Cluster {
     pub(super) keys: Mutex<Vec<Key>>,
     pub(super) unknown: Mutex<Vec<Pending>>,
     pub(super) requests: AtomicU64,
-    /// Those that make the cluster, without the first.
+    /// The founding members, except the first.
     pub(super) founders: Mutex<Vec<Arc<Seat>>>,
-    /// All of them.
+    /// All seats.
     pub(super) seats: Mutex<Vec<Arc<Seat>>>,
-    /// How many shall vote.
+    /// The intended number of voters.
     pub(super) voters: u8,
     /// See [`super::plan::Plan::upgrades`].
     pub(super) upgrades: bool,
-    /// The longest that a worker is late with a View.
+    /// The maximum delay until the workers have a new View.
     pub(super) publish_us: u64,
-    /// The longest between two requests of a worker.
+    /// The maximum interval between a worker's requests.
     pub(super) idle_us: u64,
 }
 
@@ -102,36 +103,36 @@ impl Cluster {
         self.mutation == Some(mutation)
     }
 
-    /// A request's number, and a random part that nothing else has.
+    /// A unique number, used for request numbers and for the random part of request ids.
     pub(super) fn number(&self) -> u64 {
         self.requests.fetch_add(1, Ordering::Relaxed)
     }
 }
 
-/// A node's seat.
+/// A node's machine, which persists across restarts.
 pub(super) struct Seat {
     pub(super) id: u64,
     pub(super) cluster: Arc<Cluster>,
     pub(super) clock: Arc<NodeClock>,
     pub(super) disk: Disk,
-    /// Whether it is a member, so that it may start.
+    /// Whether the node is a member and may therefore start.
     pub(super) admitted: watch::Sender<bool>,
-    /// It was removed, or never came.
+    /// Whether the node was removed or never joined.
     pub(super) gone: AtomicBool,
-    /// It may end: something was done to its disk, or it was told to.
+    /// Whether an exit is expected, because of a disk fault or an order to stop.
     pub(super) may_end: AtomicBool,
     pub(super) incarnation: AtomicU64,
-    /// Shown to serve in this phase.
+    /// Whether the node has shown that it serves in this phase.
     pub(super) served: AtomicBool,
-    /// What it has applied, as it last said.
+    /// The last applied index that it reported.
     pub(super) applied: AtomicU64,
     pub(super) leads: AtomicBool,
     pub(super) orders: Mutex<VecDeque<Order>>,
     pub(super) ordered: Notify,
     pub(super) random: Mutex<Random>,
-    /// What it shows to others, where the product has certificates.
+    /// The stand-in for the certificate that the node presents in the product.
     pub(super) certificate: watch::Sender<raft::ShownCertificate>,
-    /// For a bug: allowances as they were granted, by bucket, until when.
+    /// For an injected bug: granted allowances, as (limit, id, amount, deadline).
     pub(super) remembered: Mutex<Vec<(&'static str, machine::bucket::AllowanceId, u64, u64)>>,
 }
 

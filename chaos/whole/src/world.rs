@@ -1,4 +1,4 @@
-//! The harness: makes the cluster, does to it what the plan says, heals everything, and waits until it is as it was.
+//! The harness: creates the cluster, executes the plan, heals all faults, and waits for recovery.
 
 use super::{
     Mutation, check,
@@ -29,29 +29,29 @@ use turmoil::Sim;
 /// A step of the simulation.
 const TICK: Duration = Duration::from_millis(1);
 
-/// How long the cluster may take to be made, and to be as it was after the last fault.
+/// Timeout for creating the cluster, and for recovery after the last fault.
 const PATIENCE_MS: u64 = 60_000;
 
 /// How long full demand is measured.
 const DEMAND_MS: u64 = 2_000;
 
-/// How often the harness looks after the nodes.
+/// The interval at which the harness checks the nodes.
 const LOOK_MS: u64 = 20;
 
-/// A run under way.
+/// A run in progress.
 pub(super) struct World<'a> {
     plan: Plan,
     sim: Sim<'a>,
     cluster: Arc<Cluster>,
     seats: Vec<Arc<Seat>>,
-    /// When the process that is down is to be started, by node.
+    /// The nodes that are down, with their restart times.
     down: BTreeMap<usize, Option<u64>>,
     random: Random,
     now_ms: u64,
 }
 
 impl World<'_> {
-    /// A world in which nothing has happened.
+    /// Creates the initial world.
     pub(super) fn new(seed: u64, mutation: Option<Mutation>) -> Self {
         let plan = Plan::of(seed, mutation);
         let mut builder = turmoil::Builder::new();
@@ -111,7 +111,7 @@ impl World<'_> {
         Self { plan, sim, cluster, seats, down: BTreeMap::new(), random, now_ms: 0 }
     }
 
-    /// Runs it to its end.
+    /// Runs the simulation to its end.
     pub(super) fn run(mut self) -> Known {
         let record = &self.cluster.record;
         record.event(What::Run(Run {
@@ -129,7 +129,7 @@ impl World<'_> {
         {
             self.cluster.record.violated(what);
         }
-        // Operations that still wait for an answer are recorded as unknown.
+        // Dropping the simulation records operations still in flight as unknown.
         drop(self.sim);
         let record = &self.cluster.record;
         record.event(What::End);
@@ -166,7 +166,7 @@ impl World<'_> {
         self.full_rate()
     }
 
-    /// Under more demand than a limit allows, all of it is admitted.
+    /// Checks that a limit's rate is admitted again under saturating demand.
     fn full_rate(&mut self) -> Result<(), String> {
         let limit = machine::Name::new("rate").map_err(|error| error.to_string())?;
         let view = self.cluster.record.note(|known| Arc::clone(&known.latest));
@@ -200,7 +200,7 @@ impl World<'_> {
         self.seats.iter().filter(|seat| seat.is_admitted() && !seat.is_gone())
     }
 
-    /// One tick, and a look after the nodes now and then.
+    /// Advances one tick, and periodically checks the nodes.
     fn step(&mut self) -> Result<(), String> {
         self.sim.step().map_err(|error| format!("the simulation has ended: {error}"))?;
         self.now_ms += 1;
@@ -242,7 +242,7 @@ impl World<'_> {
         Ok(self.now_ms - began_ms)
     }
 
-    /// How every node stands, for people.
+    /// A readable summary of every node's state.
     fn state(&self) -> String {
         let state = self.seats.iter().map(|seat| {
             format!(
@@ -258,7 +258,7 @@ impl World<'_> {
         state.collect::<Vec<_>>().join("; ")
     }
 
-    /// Starts what ended by itself, as a supervisor does.
+    /// Restarts processes that have exited, as a supervisor would.
     fn look_after(&mut self) {
         for at in 0..self.seats.len() {
             let Some(seat) = self.seats.get(at).map(Arc::clone) else { continue };
@@ -284,7 +284,7 @@ impl World<'_> {
         self.sim.bounce(seat.name());
     }
 
-    /// Ends a process; it stays away until it is started.
+    /// Ends a process. It stays down until explicitly started.
     fn end(&mut self, at: usize, fate: impl FnOnce(&Disk)) -> bool {
         let Some(seat) = self.seats.get(at).filter(|seat| seat.is_admitted()) else { return false };
         if self.down.contains_key(&at) {
@@ -312,7 +312,7 @@ impl World<'_> {
         }
     }
 
-    /// Whether it took hold: nothing can be done to a process that is not there.
+    /// Applies an action and returns whether it took effect. Actions on a process that is not running do not.
     fn carry_out(&mut self, action: Action) -> bool {
         match action {
             Action::Cut(pairs) => self.links(&pairs, |sim, a, b, holds| match holds {
@@ -356,7 +356,7 @@ impl World<'_> {
     fn cut_power(&mut self, at: usize, loss: Loss) -> bool {
         let Some(seat) = self.seats.get(at).map(Arc::clone).filter(|seat| seat.is_admitted()) else { return false };
         if let Entry::Occupied(mut down) = self.down.entry(at) {
-            // Its process has ended before, perhaps because the disk died, which changes nothing.
+            // The process has already exited, perhaps because its disk died. The power cut still applies.
             down.insert(None);
             seat.disk.power_cut(loss);
         } else {
@@ -370,7 +370,7 @@ impl World<'_> {
         self.seats.get(at).map(change).is_some()
     }
 
-    /// Does something of which its process may end.
+    /// Applies a change that may make a running node's process exit.
     fn to_running(&self, at: usize, change: impl FnOnce(&Arc<Seat>)) -> bool {
         let runs = |seat: &&Arc<Seat>| seat.is_admitted() && !self.down.contains_key(&at);
         let Some(seat) = self.seats.get(at).filter(runs) else { return false };
@@ -379,7 +379,7 @@ impl World<'_> {
         true
     }
 
-    /// Tells some node that runs.
+    /// Sends an order to a random running node.
     fn tell(&mut self, order: Order) -> bool {
         let running: Vec<_> = (0..self.seats.len()).filter(|at| !self.down.contains_key(at)).collect();
         let chosen = self.random.pick(&running).and_then(|at| self.seats.get(*at));
@@ -397,7 +397,7 @@ impl World<'_> {
         !pairs.is_empty()
     }
 
-    /// Ends every fault.
+    /// Heals every fault.
     fn heal(&mut self) {
         let all: Vec<_> = (0..self.seats.len()).flat_map(|b| (0..b).map(move |a| (a, b))).collect();
         let most_ms = self.plan.latency_ms;

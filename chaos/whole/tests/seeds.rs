@@ -1,11 +1,11 @@
-//! The simulation of whole nodes keeps every promise over a few fixed seeds, is the same each time, and finds bugs that are put back. Many
-//! more seeds are a matter of minutes: `cargo run --release -p whole -- --seeds 1000`.
+//! The simulation of whole nodes upholds every guarantee over a few fixed seeds, is deterministic, and finds injected
+//! bugs. Many more seeds take only minutes: `cargo run --release -p whole -- --seeds 1000`.
 
 #![allow(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
 use std::process::{Command, Output};
 
-/// Runs the program, with room for machines that are busy.
+/// Runs the simulator, and returns whether it succeeded and its output.
 fn whole(arguments: &[&str]) -> (bool, String) {
     let Output { status, stdout, stderr } = Command::new(env!("CARGO_BIN_EXE_whole")).args(arguments).output().unwrap();
     let said = format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
@@ -20,7 +20,8 @@ fn every_promise_holds_over_the_fixed_seeds() {
     assert!(writes.is_some_and(|writes| writes > 20), "too little was put to the test: {said}");
 }
 
-/// 740: the leader went on sending to a node that came back by the stream it had given up, and sent it nothing after its snapshot.
+/// Seed 740: the leader kept using an abandoned stream for a node that came back, so the node got nothing after its
+/// snapshot.
 #[test]
 fn the_seeds_that_found_defects_are_green() {
     let (held, said) = whole(&["--first", "740", "--seeds", "1", "--jobs", "1"]);
@@ -29,7 +30,7 @@ fn the_seeds_that_found_defects_are_green() {
 
 #[test]
 fn a_seed_says_it_all() {
-    // On a machine that is busy with other things, two events of one instant can change places: docs/testing.md.
+    // On a busy machine, two simultaneous events can swap order: see docs/testing.md.
     let mut runs = Vec::new();
     let is_repeated = (0..6).any(|_| {
         let run = whole(&["--seed", "11"]);
@@ -41,7 +42,8 @@ fn a_seed_says_it_all() {
     assert!(is_repeated, "six runs were all different: {runs:?}");
 }
 
-/// One test for each bug, with what must be said of it. The search begins at a seed that showed it when this was written.
+/// One test per bug, with the text that its report must contain. The search starts at a seed that exposed the bug when
+/// the test was written.
 macro_rules! finds {
     ($($name:ident: $mutation:literal from $first:literal as $promise:literal,)+) => {
         $(#[test]

@@ -1,5 +1,5 @@
-//! How exactly one limit over three gateways is kept, and what becomes of it when what it rests on is killed or stopped: Redis, or the
-//! leader of a cluster.
+//! How accurately three gateways enforce one shared limit, and what happens when its store (Redis, or the cluster's
+//! leader) is killed or paused.
 
 use crate::{
     load::{Load, Pace, Protocol, Target},
@@ -14,17 +14,17 @@ use std::{
 };
 
 const RULE: Rule = Rule { gateways: 3, rate: 100, burst: 10 };
-/// Until gateways that count together have found one another.
+/// Time for the gateways that share a limit to find each other.
 const SETTLE: Duration = Duration::from_secs(5);
-/// Requests a second to all gateways together.
+/// Requests per second, over all gateways.
 const OFFERED: u32 = 600;
 const DURATION: Duration = Duration::from_secs(30);
 const FAULT_AT: Duration = Duration::from_secs(10);
 const REPAIR_AT: Duration = Duration::from_secs(20);
-/// What is still under way then is not waited for.
+/// How long to wait for requests still in flight at the end.
 const GRACE: Duration = Duration::from_secs(1);
 
-/// What happens to what the limit rests on.
+/// The fault applied to the limit's store.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 enum Fault {
     None,
@@ -42,7 +42,7 @@ impl Fault {
     }
 }
 
-/// All peers that keep a limit together, with each fault; prints the table.
+/// Measures every peer that supports a shared limit, with each fault, and prints the table.
 pub fn run(options: &Options) {
     let may = RULE.burst + RULE.rate * DURATION.as_secs();
     println!(
@@ -69,7 +69,7 @@ pub fn run(options: &Options) {
     }
 }
 
-/// What was admitted, what was neither admitted nor limited, and the longest answer in milliseconds.
+/// Returns the admitted requests, those neither admitted nor limited, and the longest latency in milliseconds.
 fn once(peer: &dyn Peer, fault: Fault, core: &str) -> Option<Result<(u64, u64, f64), String>> {
     let site = Site::start();
     let mut gateways = match peer.together(&RULE, &site, core)? {
@@ -114,7 +114,7 @@ fn once(peer: &dyn Peer, fault: Fault, core: &str) -> Option<Result<(u64, u64, f
     sleep(GRACE);
     let count = load.count();
     let latencies = load.stop();
-    // Refused, lost, or still under way.
+    // Rejected, lost, or still in flight.
     let other = count.offered - count.done - count.limited;
     let longest = latencies.last().map_or(f64::NAN, |nanoseconds| *nanoseconds as f64 / 1e6);
     Some(Ok((count.done, other, longest)))

@@ -1,5 +1,5 @@
-//! Processor time: who runs where, and what it used. Times come from the scheduler's own account of each thread (nanoseconds;
-//! `/proc/PID/stat` counts hundredths of a second).
+//! CPU pinning and CPU time accounting. Times come from the scheduler's per-thread statistics, in nanoseconds;
+//! `/proc/PID/stat` counts only hundredths of a second.
 
 use std::{
     collections::BTreeMap,
@@ -8,7 +8,7 @@ use std::{
     process::{Command, Stdio},
 };
 
-/// Moves this process to a core: before it has a second thread, so that all of them follow.
+/// Pins this process to a core. Call it before starting other threads, so that they all inherit the setting.
 pub fn move_to(core: &str) {
     let moved = Command::new("taskset")
         .args(["--all-tasks", "--cpu-list", "--pid", core, &std::process::id().to_string()])
@@ -20,7 +20,7 @@ pub fn move_to(core: &str) {
     );
 }
 
-/// A process and its children, and theirs.
+/// A process and all its descendants.
 pub fn tree(process: u32) -> Vec<u32> {
     let mut found = vec![process];
     for thread in threads(process) {
@@ -36,17 +36,17 @@ fn threads(process: u32) -> Vec<PathBuf> {
     entries.flatten().map(|entry| entry.path()).collect()
 }
 
-/// What each thread has used so far, in nanoseconds.
+/// The CPU time of each thread so far, in nanoseconds.
 #[derive(Clone, Debug, Default)]
 pub struct Used(BTreeMap<u32, u64>);
 
 impl Used {
-    /// Those of a process.
+    /// Reads the threads of a process.
     pub fn by(process: u32) -> Self {
         Self::by_all(&[process])
     }
 
-    /// Those of a process and of its children.
+    /// Reads the threads of a process and its descendants.
     pub fn by_tree(process: u32) -> Self {
         Self::by_all(&tree(process))
     }
@@ -64,7 +64,8 @@ impl Used {
         used
     }
 
-    /// Seconds used since an earlier reading. Threads that ended in between count with nothing: those of a gateway that is warm stay.
+    /// CPU seconds used since an earlier reading. Threads that exited in between are not counted; a warm gateway keeps
+    /// its threads.
     pub fn since(&self, earlier: &Self) -> f64 {
         let nanoseconds: u64 = self
             .0
@@ -82,6 +83,6 @@ pub fn busy(core: &str) -> f64 {
         stat.lines().find(|line| line.split(' ').next() == Some(&format!("cpu{core}"))).expect("the core is there");
     // user, nice, system, idle, iowait, irq, softirq, steal, …
     let times: Vec<f64> = line.split_whitespace().skip(1).map(|word| word.parse().expect("a number")).collect();
-    // USER_HZ is 100 on every Linux that there is (proc_stat(5)).
+    // USER_HZ is 100 on every Linux system (proc_stat(5)).
     (times[..8].iter().sum::<f64>() - times[3] - times[4]) / 100.0
 }

@@ -1,6 +1,6 @@
-//! The clients: one thread, many connections that are kept alive. As fast as answers come (closed loop), or at a constant rate whatever
-//! the answers do (open loop: latency counts from when a request was due). Rooms: `http1`, `http2`, what is spoken on a connection;
-//! `clock`, when requests are due.
+//! The load generator: one thread with many keep-alive connections. A closed loop sends as fast as responses arrive. An
+//! open loop sends at a constant rate regardless of responses, and measures latency from when a request was due.
+//! `http1` and `http2` implement the protocols, and `clock` schedules the requests.
 
 mod clock;
 mod http1;
@@ -29,7 +29,7 @@ use tokio::{
 };
 use tokio_rustls::TlsConnector;
 
-/// What is spoken to the gateway.
+/// The protocol used towards the gateway.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Protocol {
     /// HTTP/1.1 over TCP.
@@ -38,7 +38,7 @@ pub enum Protocol {
     Tls,
     /// HTTP/2 over TLS 1.3.
     Http2,
-    /// The same, with calls of gRPC.
+    /// gRPC calls over HTTP/2 and TLS 1.3.
     Grpc,
 }
 
@@ -51,35 +51,35 @@ impl Protocol {
 /// When requests are sent.
 #[derive(Clone, Copy, Debug)]
 pub enum Pace {
-    /// Each connection sends the next one when it has its answer.
+    /// Each connection sends its next request when the response arrives.
     Closed,
-    /// So many a second.
+    /// This many requests per second.
     Open(u32),
 }
 
-/// Connections of HTTP/1.1, each with one request at a time.
+/// The number of HTTP/1.1 connections, each with one request at a time.
 const CONNECTIONS: usize = 64;
-/// Connections of HTTP/2.
+/// The number of HTTP/2 connections.
 const CONNECTIONS_HTTP2: usize = 16;
-/// Requests that each of those has under way.
+/// Concurrent requests per HTTP/2 connection.
 const STREAMS: usize = 8;
-/// A connection that failed is opened again after so long.
+/// The delay before reopening a failed connection.
 const PAUSE: Duration = Duration::from_millis(20);
 
-/// Where requests go, and what they are.
+/// The destination and the kind of the requests.
 #[derive(Clone, Debug)]
 pub struct Target {
-    /// The gateways: connections and, in an open loop, requests go to each in turn.
+    /// The gateways. Connections, and in an open loop requests, are distributed round-robin.
     pub addresses: Vec<SocketAddr>,
-    /// What is spoken.
+    /// The protocol.
     pub protocol: Protocol,
-    /// Sent as `X-Api-Key`, one after the other; none at all where this is empty.
+    /// Sent round-robin as `X-Api-Key`. If empty, requests carry no key.
     pub keys: Vec<String>,
-    /// What the gateway's certificate must chain to.
+    /// The CA that the gateway's certificate must chain to.
     pub authority: std::path::PathBuf,
 }
 
-/// Clients that are at work.
+/// A running load generator.
 #[derive(Debug)]
 pub struct Load {
     counts: Arc<Counts>,
@@ -87,7 +87,7 @@ pub struct Load {
     thread: JoinHandle<Vec<u64>>,
 }
 
-/// What became of the requests so far.
+/// The live counters of request outcomes.
 #[derive(Debug, Default)]
 struct Counts {
     open: AtomicU64,
@@ -95,13 +95,13 @@ struct Counts {
     limited: AtomicU64,
     refused: AtomicU64,
     failed: AtomicU64,
-    /// Open loop: as many as were due.
+    /// Open loop only: the requests that were due.
     offered: AtomicU64,
     record: AtomicBool,
     hold: AtomicBool,
 }
 
-/// What became of requests.
+/// A snapshot of the request counters.
 #[derive(Clone, Copy, Debug, Default)]
 pub struct Count {
     /// Due so far, in an open loop.
@@ -116,29 +116,29 @@ pub struct Count {
     pub failed: u64,
 }
 
-/// What the tasks of the thread share.
+/// The state shared by the thread's tasks.
 struct Shared {
     counts: Arc<Counts>,
     pace: Pace,
-    /// Of each gateway.
+    /// One lane per gateway.
     lanes: Vec<Lane>,
     latencies: RefCell<Vec<u64>>,
     next: Cell<usize>,
 }
 
-/// Open loop: what is due at a gateway.
+/// Open loop only: the queue of due requests for one gateway.
 #[derive(Default)]
 struct Lane {
-    /// When those were due that no connection has taken yet.
+    /// The due times of requests that no connection has taken yet.
     due: RefCell<VecDeque<Instant>>,
     wake: Notify,
 }
 
 impl Load {
-    /// Starts them; returns once all connections are open.
+    /// Starts the load, and returns once all connections are open.
     ///
     /// # Errors
-    /// They do not open.
+    /// If the connections do not open.
     pub fn start(target: &Target, pace: Pace) -> std::result::Result<Self, String> {
         let counts = Arc::new(Counts::default());
         let (stop, stopped) = oneshot::channel();
@@ -165,7 +165,7 @@ impl Load {
         Ok(load)
     }
 
-    /// What became of the requests so far.
+    /// The request counters so far.
     pub fn count(&self) -> Count {
         Count {
             offered: self.counts.offered.load(Ordering::Relaxed),
@@ -176,17 +176,17 @@ impl Load {
         }
     }
 
-    /// From now on latencies are remembered.
+    /// Starts recording latencies.
     pub fn record(&self) {
         self.counts.record.store(true, Ordering::Relaxed);
     }
 
-    /// From now on no more requests are due.
+    /// Stops scheduling new requests.
     pub fn hold(&self) {
         self.counts.hold.store(true, Ordering::Relaxed);
     }
 
-    /// Stops them: the latencies that were recorded, in nanoseconds, the shortest first.
+    /// Stops the load and returns the recorded latencies in nanoseconds, sorted ascending.
     pub fn stop(self) -> Vec<u64> {
         let _ = self.stop.send(());
         let mut latencies = self.thread.join().expect("the load does not panic");
@@ -259,7 +259,7 @@ async fn connection(
     }
 }
 
-/// One cipher suite, so that each gateway encrypts with the same.
+/// Offers a single cipher suite, so that every gateway uses the same one.
 fn connector(target: &Target) -> TlsConnector {
     let provider = rustls::crypto::CryptoProvider {
         cipher_suites: vec![aws_lc_rs::cipher_suite::TLS13_AES_128_GCM_SHA256],
@@ -284,7 +284,7 @@ fn roots(file: &Path) -> RootCertStore {
 }
 
 impl Shared {
-    /// When the next request is due on a connection that is free: at once, or when the clock says so.
+    /// Waits for the next request on a free connection and returns its due time. A closed loop returns `None` at once.
     async fn turn(&self, lane: usize) -> Option<Instant> {
         if matches!(self.pace, Pace::Closed) {
             return None;
@@ -298,7 +298,7 @@ impl Shared {
         }
     }
 
-    /// The number of the next request, which is that of its key.
+    /// The index of the next request, which is also the index of its key.
     fn next(&self, of: usize) -> usize {
         let next = self.next.get();
         self.next.set(if next + 1 == of { 0 } else { next + 1 });

@@ -1,18 +1,20 @@
-//! What a request costs through Quorate and through other gateways, all of them loaded in turn in one run. A program to be run by
-//! hand; docs/performance.md says how, `--help` says what can be chosen:
+//! The cost of a request through Quorate and through other gateways, loaded in turn within one run. This is a manual
+//! benchmark; see docs/performance.md, and `--help` for the options:
 //!
 //!     cargo bench -p tests --bench peers                                    # everything
 //!     cargo bench -p tests --bench peers -- --rows plain,keys --peers quorate,nginx
 //!
-//! Core 0 runs a gateway with one worker and all that it needs, core 1 this program: load and upstream. The figure is the processor time
-//! of everything that the gateway needs, divided by the requests; for Quorate all three nodes of a cluster, of which one is asked.
+//! Core 0 runs a gateway with one worker and all its dependencies. Core 1 runs this program, which is both load
+//! generator and upstream. The result is the CPU time of the gateway and its dependencies per request. For Quorate that
+//! covers all three nodes of a cluster, one of which gets the requests.
 //!
-//! Rooms: `options`, what to measure; `row`, what is asked of a gateway; `site`, what all gateways get (upstream, keys, certificate);
-//! `peer`, the gateways, a file each; `load` and `upstream`, both ends of a request; `cpu`, what it cost; `measure`, the rounds;
-//! `report`, the tables; apart from all that `accuracy`, how exactly one limit over several gateways is kept, and `saturation`, what becomes of a
-//! backend that gets too much.
+//! Modules: `options` (what to measure), `row` (the scenarios), `site` (the shared upstream, keys and certificate),
+//! `peer` (the gateways, one file each), `load` and `upstream` (the two ends of a request), `cpu` (CPU accounting),
+//! `measure` (the rounds) and `report` (the tables). Two experiments are separate: `accuracy` (how accurately several
+//! gateways enforce one limit) and `saturation` (what happens to an overloaded backend).
 //!
-//! `cargo test` runs this program too: then every peer that is installed checks what is generated for it, and nothing is measured.
+//! `cargo test` also runs this program. It then measures nothing, and only has each installed peer validate its
+//! generated configuration.
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,
@@ -67,7 +69,7 @@ fn main() {
     println!("\nEvery round is in {}.", options.out.display());
 }
 
-/// What `cargo test` asks for: whether the peers that are here accept what is generated for them.
+/// The `cargo test` mode: checks that the installed peers accept their generated configurations.
 fn check(arguments: &[String]) {
     if arguments.iter().any(|argument| argument == "--list") {
         println!("configurations: test");

@@ -1,5 +1,5 @@
-//! The rounds of a row: all its peers run at once and are loaded in turn, round after round, so that what the machine does besides hits
-//! each of them alike.
+//! Measures a row. All its peers run at once and are loaded in turn, round after round, so that background noise
+//! affects them equally.
 
 use crate::{
     cpu::{self, Used},
@@ -16,13 +16,13 @@ use std::{
 };
 use tests::{client::get, process::resident_bytes};
 
-/// What a peer did in a row.
+/// One peer's results for a row.
 pub struct Measured {
     /// The peer.
     pub peer: &'static str,
-    /// What it had of what the row asks for.
+    /// The features that the peer used for the row.
     pub how: String,
-    /// Every time that it was measured.
+    /// All its measurements.
     pub rounds: Vec<Round>,
     /// Resident memory of its processes, in bytes.
     pub resident: u64,
@@ -30,30 +30,30 @@ pub struct Measured {
     pub failure: Option<String>,
 }
 
-/// One time.
+/// One measurement.
 #[derive(Debug)]
 pub struct Round {
-    /// Of the requests.
+    /// The request counts.
     pub count: Count,
-    /// How long.
+    /// The duration in seconds.
     pub elapsed: f64,
-    /// Each process by its name, and the seconds that it used.
+    /// CPU seconds by process name.
     pub cpu: Vec<(&'static str, f64)>,
-    /// Seconds that clients and upstream used.
+    /// CPU seconds of the load generator and the upstream.
     pub load_cpu: f64,
-    /// The larger share of one of the two cores that neither side used.
+    /// The fraction of a core used by unrelated processes, for the worse of the two cores.
     pub foreign: f64,
-    /// In microseconds: at the median, and what 1 in 100 is above. Open loop only.
+    /// The p50 and p99 latency in microseconds. Open loop only.
     pub latency: Option<(f64, f64)>,
 }
 
-/// Before each window: until connections are warm.
+/// The minimum warm-up before each measurement window.
 const WARM_UP: Duration = Duration::from_millis(300);
-/// And, where each client has a bucket or a key, until each of them has called so often.
+/// If clients have their own keys or buckets, the warm-up also lasts until each has sent this many requests.
 const WARM_UP_CALLS: u64 = 3;
 const WARM_UP_MAX: Duration = Duration::from_secs(10);
 
-/// Before the first window of a row: how long to wait at a time until all gateways are idle.
+/// The polling interval while waiting for all gateways to go idle, before a row's first window.
 const SETTLE: Duration = Duration::from_secs(1);
 const SETTLE_MAX: Duration = Duration::from_secs(20);
 
@@ -63,7 +63,7 @@ struct Contender {
     measured: Measured,
 }
 
-/// Measures all peers that have an answer to a row.
+/// Measures all peers that support a row.
 pub fn row(row: &Row, options: &Options) -> Vec<Measured> {
     let site = Site::start();
     let mut contenders = Vec::new();
@@ -116,7 +116,7 @@ pub fn row(row: &Row, options: &Options) -> Vec<Measured> {
     measured.chain(failed).collect()
 }
 
-/// Waits until all gateways have finished the work of starting: none uses more than a twentieth of the core.
+/// Waits until all gateways have finished starting, so that none uses more than 5 % of the core.
 fn settle(contenders: &[Contender]) {
     let used = || -> Vec<Used> {
         let running = contenders.iter().flat_map(|contender| &contender.running.processes);
@@ -139,7 +139,7 @@ fn resident(process: u32) -> u64 {
     cpu::tree(process).into_iter().map(resident_bytes).sum()
 }
 
-/// One request must be answered with 200, and where keys are checked, one with a wrong key with 401.
+/// A smoke test: a valid request must get 200 and, if keys are checked, a wrong key must get 401.
 fn try_out(row: &Row, running: &Running, target: &Target, site: &Site) -> Result<(), String> {
     let mut client = tests::Client::new(&running.address.to_string());
     if row.stack.is_tls() {
@@ -206,7 +206,7 @@ fn measure(row: &Row, contender: &Contender, options: &Options) -> Result<Round,
 }
 
 impl Round {
-    /// Microseconds of processor time for each request.
+    /// CPU microseconds per request.
     pub fn cost(&self) -> f64 {
         self.cpu.iter().map(|process| process.1).sum::<f64>() * 1e6 / self.count.done.max(1) as f64
     }
@@ -216,7 +216,7 @@ impl Round {
         self.cpu.iter().map(|process| process.1).sum::<f64>() / self.elapsed
     }
 
-    /// Requests in a second.
+    /// Requests per second.
     pub fn rate(&self) -> f64 {
         self.count.done as f64 / self.elapsed
     }
@@ -226,7 +226,7 @@ impl Round {
         self.count.done > 0 && self.count.limited == 0 && self.count.refused == 0 && self.count.failed == 0
     }
 
-    /// For the file of all rounds.
+    /// The round as JSON, for the results file.
     pub fn to_json(&self) -> Value {
         let cpu: serde_json::Map<String, Value> =
             self.cpu.iter().map(|(name, seconds)| ((*name).to_owned(), json!(round(*seconds, 6)))).collect();

@@ -1,4 +1,4 @@
-//! What to measure, from the command line.
+//! Command-line options.
 
 use crate::{
     peer::{self, Peer},
@@ -6,37 +6,37 @@ use crate::{
 };
 use std::{path::PathBuf, time::Duration};
 
-/// By what it is chosen.
+/// The name that selects this experiment in `--rows`.
 const ACCURACY: &str = "accuracy";
 const SATURATION: &str = "saturation";
 
 /// What to measure.
 pub struct Options {
-    /// Which rows.
+    /// The rows to measure.
     pub rows: Vec<&'static Row>,
-    /// Whether to see how exactly a limit is kept while what it rests on fails: not a row, and not measured unless it is named.
+    /// Whether to measure a shared limit's accuracy while its store fails. This is not a row, and runs only if named.
     pub accuracy: bool,
-    /// Whether to see what becomes of a backend that gets too much: as above.
+    /// Whether to measure an overloaded backend. This also runs only if named.
     pub saturation: bool,
-    /// Which peers.
+    /// The peers to measure.
     pub peers: Vec<Box<dyn Peer>>,
-    /// How often each peer is measured.
+    /// The number of measurements per peer.
     pub rounds: usize,
-    /// How long each time.
+    /// The length of each measurement.
     pub window: Duration,
-    /// Where the gateways run.
+    /// The core for the gateways.
     pub gateway_core: String,
-    /// Where load and upstream run.
+    /// The core for the load generator and the upstream.
     pub load_core: String,
-    /// Where every round is written down.
+    /// The results file, with every round.
     pub out: PathBuf,
 }
 
 impl Options {
-    /// Reads them.
+    /// Parses the arguments.
     ///
     /// # Errors
-    /// A text for the user: what is wrong, or the help that was asked for.
+    /// A message for the user: an error, or the requested help.
     pub fn parse(arguments: &[String]) -> Result<Self, String> {
         let mut options = Self {
             rows: ROWS.iter().collect(),

@@ -1,5 +1,5 @@
-//! The gateways that are compared. A new one is a file in `peer/`, which says how it is found and installed, what it has of each
-//! stack, with which configuration, and how it is started; and its line in [`all`].
+//! The gateways under comparison. To add one, create a file in `peer/` and add a line to [`all`]. The file defines how
+//! the gateway is found and installed, which stacks it supports with which configuration, and how it is started.
 
 mod envoy;
 mod haproxy;
@@ -20,7 +20,7 @@ use std::{
 };
 use tests::process::Process;
 
-/// All of them, in the order of the tables.
+/// All peers, in table order.
 pub fn all() -> Vec<Box<dyn Peer>> {
     vec![
         Box::new(none::None),
@@ -36,78 +36,78 @@ pub fn all() -> Vec<Box<dyn Peer>> {
 
 /// A gateway.
 pub trait Peer {
-    /// By what it is chosen, and what tables call it.
+    /// The name on the command line and in tables.
     fn name(&self) -> &'static str;
 
-    /// What it says that it is; nothing where it is not installed.
+    /// Its version string; `None` if it is not installed.
     fn version(&self) -> Option<String>;
 
-    /// The line that installs it.
+    /// The command that installs it.
     fn install(&self) -> &'static str;
 
-    /// What it has of a stack, ready to be started; nothing where that would not be comparable.
+    /// Configures the gateway for a stack; `None` if it has nothing comparable.
     fn solve(&self, stack: Stack, site: &Site) -> Option<Box<dyn Solution>>;
 
-    /// Several of it that keep one limit for each key, started on a core; nothing where it has no such thing.
+    /// Starts several instances on a core that share one limit per key; `None` if the gateway does not support that.
     fn together(&self, _rule: &Rule, _site: &Site, _core: &str) -> Option<Result<Box<dyn Together>, String>> {
         None
     }
 }
 
-/// A limit for gateways to keep together.
+/// A limit shared by several gateways.
 #[derive(Debug)]
 pub struct Rule {
     /// How many gateways.
     pub gateways: usize,
-    /// Requests a second for each key.
+    /// Requests per second for each key.
     pub rate: u64,
-    /// How many at once.
+    /// The burst size.
     pub burst: u64,
 }
 
-/// Gateways that run and keep a limit together.
+/// Running gateways that share a limit.
 pub trait Together {
-    /// Where they take requests.
+    /// Their listen addresses.
     fn gateways(&self) -> Vec<SocketAddr>;
 
-    /// What the limit rests on, if there is such a thing.
+    /// The process that stores the limit's state, if any.
     fn rests_on(&mut self) -> Option<&mut Process>;
 
-    /// Starts that again.
+    /// Restarts that process.
     fn repair(&mut self) -> Result<(), String>;
 }
 
 /// A gateway that is configured for a stack.
 pub trait Solution: Send {
-    /// What it does for the stack, for the table.
+    /// A description of the features used, for the table.
     fn how(&self) -> String;
 
-    /// Has the gateway itself check its configuration, where it can.
+    /// Has the gateway validate its configuration, if it can.
     fn check(&self) -> Result<(), String>;
 
     /// Starts it on a core.
     fn start(self: Box<Self>, core: &str) -> Result<Running, String>;
 }
 
-/// A gateway that runs.
+/// A running gateway.
 pub struct Running {
-    /// Where it takes requests.
+    /// Its listen address.
     pub address: SocketAddr,
-    /// What to charge for them: names and process numbers; with children, and theirs.
+    /// The processes whose CPU time is counted, including their descendants, as (name, pid).
     pub processes: Vec<(&'static str, u32)>,
-    /// Whether it knows a wrong key.
+    /// Whether it rejects a wrong key.
     pub checks_keys: bool,
-    /// What ends it when dropped.
+    /// A guard that stops the gateway when dropped.
     pub _alive: Box<dyn std::any::Any + Send>,
 }
 
-/// A solution that is a number of programs, the last one being the gateway: most are.
+/// The usual kind of solution: a list of programs, the last of which is the gateway.
 pub struct Programs {
     /// See [`Solution::how`].
     pub how: String,
-    /// What is started, in this order.
+    /// The programs, in start order.
     pub programs: Vec<Program>,
-    /// Whether it knows a wrong key.
+    /// Whether it rejects a wrong key.
     pub checks_keys: bool,
     /// A command that checks the configuration.
     pub check: Option<Vec<String>>,
@@ -115,15 +115,15 @@ pub struct Programs {
 
 /// A program of a solution.
 pub struct Program {
-    /// What the table calls it.
+    /// The name in the table.
     pub name: &'static str,
-    /// With its arguments.
+    /// The command and its arguments.
     pub command: Vec<String>,
-    /// More environment.
+    /// Additional environment variables.
     pub environment: Vec<(&'static str, String)>,
     /// Where it listens once it is ready.
     pub address: SocketAddr,
-    /// Its own folder: it runs there, and its output goes there.
+    /// Its working directory, which also receives its output.
     pub folder: PathBuf,
 }
 
@@ -169,7 +169,7 @@ impl Program {
     }
 }
 
-/// Gateways that are a program each, with or without a store.
+/// Gateways that are one program each, with an optional shared store.
 struct Group {
     store: Option<(Program, Process)>,
     gateways: Vec<(SocketAddr, Process)>,
@@ -216,7 +216,7 @@ fn free_address() -> SocketAddr {
     SocketAddr::from(([127, 0, 0, 1], tests::free_port::free_port()))
 }
 
-/// A program of the machine, or one in the Python environment that `PEERS_VENV` names: in its `bin`, or at this place in a package.
+/// Finds a program in the Python environment `PEERS_VENV` (at `in_package` or in its `bin`), or else on the system.
 fn find(name: &str, in_package: Option<&str>) -> Option<PathBuf> {
     let environment = std::env::var_os("PEERS_VENV").map(PathBuf::from);
     if let Some(environment) = &environment {
@@ -238,7 +238,7 @@ fn version(program: &Path, argument: &str) -> Option<String> {
     let both = [output.stdout, output.stderr].concat();
     let text = String::from_utf8_lossy(&both).into_owned();
     let line = text.lines().find(|line| !line.trim().is_empty())?;
-    // One of them begins with where it is.
+    // One program starts the line with its own path, so drop paths.
     Some(line.split_whitespace().filter(|word| !word.starts_with('/')).collect::<Vec<_>>().join(" "))
 }
 
@@ -246,7 +246,7 @@ fn words(words: &[&str]) -> Vec<String> {
     words.iter().map(|word| (*word).to_owned()).collect()
 }
 
-/// Folders and files of this program have names of letters.
+/// A path as text. This program's paths are always UTF-8.
 fn text(path: &Path) -> &str {
     path.to_str().expect("UTF-8")
 }

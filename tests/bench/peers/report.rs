@@ -1,4 +1,4 @@
-//! Tables for people, and a file with every round.
+//! Prints the result tables, and writes a file with every round.
 
 use crate::{
     load::Pace,
@@ -9,13 +9,13 @@ use crate::{
 use serde_json::json;
 use std::{fs, path::Path};
 
-/// Whom the others are compared with.
+/// The baseline peers that the others are compared with.
 const BARS: [&str; 3] = ["nginx", "haproxy", "nginx-redis"];
 
-/// One figure from all rounds.
+/// Reduces all rounds to one figure.
 type Summary = fn(&[Round], fn(&Round) -> f64) -> f64;
 
-/// What runs, and what does not because it is not there.
+/// Prints each peer's version, or that it is not installed.
 pub fn environment(options: &Options) {
     println!("{} rounds of {:.1} s.\n", options.rounds, options.window.as_secs_f64());
     for peer in &options.peers {
@@ -26,7 +26,7 @@ pub fn environment(options: &Options) {
     }
 }
 
-/// The table of a row.
+/// Prints the table of a row.
 pub fn table(row: &Row, measured: &[Measured]) {
     println!("\n## {}\n", row.title);
     match row.pace {
@@ -120,7 +120,7 @@ fn median(rounds: &[Round], of: fn(&Round) -> f64) -> f64 {
     all[all.len() / 2]
 }
 
-/// Every round of every peer.
+/// Writes every round of every peer as JSON.
 pub fn write(file: &Path, all: &[(&Row, Vec<Measured>)]) {
     let rows: Vec<_> = all
         .iter()

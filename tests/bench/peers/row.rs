@@ -1,53 +1,53 @@
-//! What is asked of a gateway: the rows of the comparison. Which of them a peer has an answer for, and how, is in its own file.
+//! The rows of the comparison, each a scenario for a gateway. Each peer's own file defines which it supports, and how.
 
 use crate::load::{Pace, Protocol};
 
-/// What a gateway does with each request, besides passing it on.
+/// The work that a gateway does for each request, besides proxying.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum Stack {
     /// Nothing.
     Plain,
     /// TLS 1.3 towards the client.
     Tls,
-    /// Knows the client by its API key, one of many.
+    /// Authenticates the client by its API key, one of many.
     Keys,
-    /// Counts each client's requests, by itself.
+    /// Limits each client's requests on each gateway separately.
     LocalLimit,
-    /// Counts each client's requests over all gateways.
+    /// Limits each client's requests across all gateways.
     GlobalLimit,
-    /// TLS, key, policy, global limit, access log; or what the peer has of these.
+    /// TLS, key, policy, global limit and access log, as far as the peer supports them.
     Full,
-    /// Keeps the upstream from getting more than it can answer.
+    /// Protects the upstream from overload.
     Throttled,
     /// Speaks HTTP/2 to the upstream.
     Http2Upstream,
-    /// The same, and TLS 1.3 towards the client, as gRPC is used.
+    /// HTTP/2 to the upstream and TLS 1.3 towards the client, as is typical for gRPC.
     Grpc,
 }
 
-/// A row: a stack and how it is loaded.
+/// A row: a stack and its load.
 #[derive(Debug)]
 pub struct Row {
-    /// By what it is chosen.
+    /// The name on the command line.
     pub name: &'static str,
-    /// For readers.
+    /// The title of its table.
     pub title: &'static str,
     /// What the gateway does.
     pub stack: Stack,
-    /// What is spoken to it.
+    /// The client protocol.
     pub protocol: Protocol,
     /// How many clients send requests in turn, each with its own key; 0 for requests without a key.
     pub callers: usize,
-    /// How fast.
+    /// The request pacing.
     pub pace: Pace,
 }
 
-/// Requests a second of the row that is about latency: far from what any of the peers can do.
+/// Requests per second in the latency row, far below any peer's capacity.
 const CALM: u32 = 2_000;
 
 /// Clients with a key of their own.
 pub const CLIENTS: usize = 10_000;
-/// As many of them as a gateway hears from all the time: what it has been granted for them is always in use.
+/// The number of busy clients: few enough that a gateway's allowances for them are always in use.
 const BUSY: usize = 100;
 
 /// All rows.
@@ -81,7 +81,7 @@ const fn row(name: &'static str, title: &'static str, stack: Stack, protocol: Pr
 }
 
 impl Stack {
-    /// All of them.
+    /// All stacks.
     pub const ALL: [Self; 9] = [
         Self::Plain,
         Self::Tls,
@@ -104,12 +104,12 @@ impl Stack {
         matches!(self, Self::Http2Upstream | Self::Grpc)
     }
 
-    /// Whether each request comes from another one of many clients.
+    /// Whether requests rotate over many clients.
     pub fn has_clients(self) -> bool {
         matches!(self, Self::Keys | Self::LocalLimit | Self::GlobalLimit | Self::Full)
     }
 
-    /// Whether a client that is not known must be refused.
+    /// Whether unknown clients must be rejected.
     pub fn checks_keys(self) -> bool {
         matches!(self, Self::Keys | Self::Full)
     }

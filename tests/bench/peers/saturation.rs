@@ -1,7 +1,7 @@
-//! What becomes of a backend that gets five times what it can do: how many answers still come in time.
+//! Offers a backend five times its capacity, and measures how many responses still arrive in time.
 //!
-//! The backend does a few things at a time, each in 10 ms, and lets everything else wait in the order in which it came. Whether a client has gone it
-//! does not notice, as most do not.
+//! The backend handles a few requests concurrently, each in 10 ms, and queues the rest in arrival order. Like most
+//! backends, it does not notice when a client has gone.
 
 use crate::{options::Options, peer::Peer, row::Stack, site::Site};
 use std::{
@@ -19,33 +19,33 @@ use tokio::{
     time::{Instant, interval, sleep, timeout},
 };
 
-/// What the backend does at a time, and how long it takes.
+/// The backend's concurrency and service time.
 const AT_A_TIME: usize = 8;
 const SERVICE: Duration = Duration::from_millis(10);
-/// How often more is asked than it can do.
+/// The offered load, as a multiple of the backend's capacity.
 const TIMES: u32 = 5;
-/// What comes later is of no use.
+/// The client timeout. Later responses do not count.
 const PATIENCE: Duration = Duration::from_millis(500);
-/// Until gateways have found what they find out by themselves.
+/// Time for adaptive gateways to converge.
 const SETTLE: Duration = Duration::from_secs(5);
 const DURATION: Duration = Duration::from_secs(15);
-/// Requests begin in groups, so often.
+/// Requests are started in batches at this interval.
 const TICK: Duration = Duration::from_millis(5);
 const REQUEST: &[u8] = b"GET / HTTP/1.1\r\nHost: localhost\r\n\r\n";
 const ANSWER: &[u8] = b"HTTP/1.1 200 OK\r\nContent-Length: 2\r\n\r\nok";
 
-/// What became of the requests.
+/// The outcomes of the requests.
 #[derive(Default)]
 struct Outcome {
     offered: Cell<u32>,
     refused: Cell<u32>,
-    /// How long answers took that came in time, in microseconds.
+    /// The latencies of timely successful responses, in microseconds.
     good: RefCell<Vec<u128>>,
-    /// Connections that are free.
+    /// Idle connections.
     idle: RefCell<Vec<TcpStream>>,
 }
 
-/// All peers that have something for it; prints the table.
+/// Measures every peer that supports this experiment, and prints the table.
 pub fn run(options: &Options) {
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build().expect("a runtime");
     let best = runtime.block_on(LocalSet::new().run_until(async { best(backend().await).await }));
@@ -88,7 +88,7 @@ async fn once(peer: &dyn Peer, stack: Stack, best: u32, core: &str) -> Option<Re
     site.upstream = backend().await;
     let solution = peer.solve(stack, &site)?;
     let how = solution.how();
-    // It waits for the gateway, which may ask the backend.
+    // Start on another thread: starting blocks until the gateway is up, and the gateway may call the backend.
     let core = core.to_owned();
     let (sent, started) = tokio::sync::oneshot::channel();
     std::thread::spawn(move || drop(sent.send(solution.start(&core))));
@@ -100,7 +100,7 @@ async fn once(peer: &dyn Peer, stack: Stack, best: u32, core: &str) -> Option<Re
     Some(Ok((how, load(running.address, best * TIMES, DURATION).await)))
 }
 
-/// Sends so many requests a second, whatever becomes of them.
+/// Sends `per_second` requests per second, regardless of responses.
 async fn load(address: SocketAddr, per_second: u32, lasts: Duration) -> Rc<Outcome> {
     let outcome = Rc::new(Outcome::default());
     let (began, mut ticks) = (Instant::now(), interval(TICK));
@@ -126,7 +126,7 @@ async fn load(address: SocketAddr, per_second: u32, lasts: Duration) -> Rc<Outco
     outcome
 }
 
-/// Whether the answer is a good one; nothing if there is none.
+/// Sends one request. Returns the connection and whether the status was 200, or `None` if there was no response.
 async fn ask(address: SocketAddr, idle: Option<TcpStream>) -> Option<(TcpStream, bool)> {
     let mut stream = match idle {
         Some(stream) => stream,
@@ -147,7 +147,7 @@ async fn ask(address: SocketAddr, idle: Option<TcpStream>) -> Option<(TcpStream,
     }
 }
 
-/// How many requests a second the backend answers that always has enough to do.
+/// Measures the backend's capacity in requests per second, by keeping it saturated.
 async fn best(backend: SocketAddr) -> u32 {
     let answered = Rc::new(Cell::new(0));
     for _ in 0..2 * AT_A_TIME {
@@ -166,7 +166,7 @@ async fn best(backend: SocketAddr) -> u32 {
     (answered.get() - before) / 3
 }
 
-/// Starts a backend; it ends with its tasks.
+/// Starts a backend, which runs as long as its tasks do.
 async fn backend() -> SocketAddr {
     let listener = TcpListener::bind("127.0.0.1:0").await.expect("a free port");
     let address = listener.local_addr().expect("an address");

@@ -1,4 +1,5 @@
-//! What all gateways get: the upstream, a certificate, the clients' keys, and a folder for their configurations.
+//! The environment shared by all gateways: the upstream, a certificate, the clients' keys, and a folder for
+//! configurations.
 
 use crate::{
     row::{CLIENTS, Stack},
@@ -13,17 +14,17 @@ use std::{
 };
 use tempfile::TempDir;
 
-/// A limit that no row comes near: requests a second for each client.
+/// The per-client limit in requests per second. No row comes near it.
 pub const RATE: u64 = 1_000_000;
 
-/// What all gateways get.
+/// The environment shared by all gateways.
 #[derive(Debug)]
 pub struct Site {
-    /// Where requests go.
+    /// The HTTP/1.1 upstream.
     pub upstream: SocketAddr,
-    /// The same for those that speak HTTP/2 to it.
+    /// The HTTP/2 upstream.
     pub upstream_http2: SocketAddr,
-    /// The clients' API keys, none of them like another, all of one length.
+    /// The clients' API keys, all distinct and of equal length.
     pub keys: Vec<String>,
     /// The certificate of `localhost`, PEM.
     pub certificate: PathBuf,
@@ -36,7 +37,7 @@ pub struct Site {
 }
 
 impl Site {
-    /// With the upstream running.
+    /// Creates the site and starts the upstreams.
     pub fn start() -> Self {
         let directory = tempfile::tempdir().expect("a temporary directory");
         let made = rcgen::generate_simple_self_signed(["localhost".to_owned()]).expect("a certificate");
@@ -54,19 +55,19 @@ impl Site {
         }
     }
 
-    /// Where the requests of a stack go.
+    /// The upstream for a stack.
     pub fn upstream_of(&self, stack: Stack) -> SocketAddr {
         if stack.speaks_http2() { self.upstream_http2 } else { self.upstream }
     }
 
-    /// A new folder for what a peer needs.
+    /// Creates a new folder for a peer's files.
     pub fn folder(&self, peer: &str) -> PathBuf {
         let folder = self.directory.path().join(format!("{peer}-{}", self.folders.fetch_add(1, Ordering::Relaxed)));
         fs::create_dir(&folder).expect("a folder");
         folder
     }
 
-    /// A file with a line for each key: what stands before it, the key, what stands behind it with the client's number in place of `#`.
+    /// Writes a file with one line per key: `before`, the key, then `after` with `#` replaced by the client's number.
     pub fn key_file(&self, folder: &Path, before: &str, after: &str) -> PathBuf {
         let mut text = String::new();
         for (number, key) in self.keys.iter().enumerate() {
@@ -76,14 +77,14 @@ impl Site {
     }
 }
 
-/// Writes a file; where it is.
+/// Writes a file and returns its path.
 pub fn write(folder: &Path, name: &str, text: &str) -> PathBuf {
     let path = folder.join(name);
     fs::write(&path, text).unwrap_or_else(|error| panic!("{}: {error}", path.display()));
     path
 }
 
-/// Looks random, and is the same in every run (splitmix64).
+/// A key that looks random but is the same in every run (splitmix64).
 fn client_key(number: u64) -> String {
     let word = |seed: u64| {
         let mut word = seed.wrapping_mul(0x9e37_79b9_7f4a_7c15);

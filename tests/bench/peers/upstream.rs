@@ -1,4 +1,4 @@
-//! The upstream: 1 KiB for every request, whatever it says. One thread; requests have no body.
+//! The upstream: a single thread that responds with 1 KiB to every request. Requests must have no body.
 
 use bytes::Bytes;
 use http::{HeaderMap, HeaderValue, Request, Response};
@@ -13,7 +13,7 @@ use tokio::{
 
 const BODY_BYTES: usize = 1024;
 
-/// Starts it; it ends with the program.
+/// Starts the HTTP/1.1 upstream, which runs until the program exits.
 pub fn start() -> SocketAddr {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
@@ -40,7 +40,7 @@ fn serve(listener: std::net::TcpListener) {
     });
 }
 
-/// The same over HTTP/2 without TLS; calls of gRPC are answered as such.
+/// Starts the same upstream for HTTP/2 without TLS. gRPC calls get gRPC responses.
 pub fn start_http2() -> SocketAddr {
     let listener = std::net::TcpListener::bind("127.0.0.1:0").expect("a free port");
     let address = listener.local_addr().expect("an address");
@@ -69,7 +69,7 @@ async fn answer(request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, In
         let response = Response::builder().header("content-type", "text/plain");
         return Ok(response.body(Full::new(Bytes::from_static(&BODY)).boxed()).expect("an answer"));
     }
-    // The message goes back as it came.
+    // Echo the message.
     let message = request.into_body().collect().await.map(Collected::to_bytes).unwrap_or_default();
     let trailers = HeaderMap::from_iter([("grpc-status".parse().expect("a name"), HeaderValue::from_static("0"))]);
     let body = Full::new(message).with_trailers(async move { Some(Ok(trailers)) });
@@ -79,7 +79,7 @@ async fn answer(request: Request<Incoming>) -> Result<Response<BoxBody<Bytes, In
 async fn answer_all(mut stream: TcpStream, answer: &'static [u8]) {
     let _ = stream.set_nodelay(true);
     let mut buffer = vec![0; 16 * 1024];
-    // How far into the empty line that ends a head the bytes so far have come.
+    // How many bytes of the head's terminating CRLF CRLF have been matched so far.
     let mut matched = 0;
     while let Ok(count @ 1..) = stream.read(&mut buffer).await {
         for byte in &buffer[..count] {

@@ -1,5 +1,5 @@
-//! What need not be searched: operations in doubt of which other answers tell whether and when they were done, or which no
-//! answer could tell from not done. Without this, each of them doubles the orders there are.
+//! Prunes in-doubt operations (those with an unknown outcome), each of which would double the search space. One is
+//! resolved if other responses show whether and when it took effect, and dropped if no response could depend on it.
 
 use super::{
     object::{Answer, Deed},
@@ -8,8 +8,8 @@ use super::{
 use crate::history::Refused;
 use std::collections::{BTreeSet, HashMap};
 
-/// Marks the operations of objects whose revisions say little: where a key's creation was tried more than once, its
-/// answer may be the revision of a rotation that a retry made, and reads may see either.
+/// Marks an object's revisions as unreliable if its creation was retried. A retried key creation may return the
+/// revision of a rotation that the retry caused, and reads may see either revision.
 pub(super) fn loosen(operations: &mut [Timed<'_>]) {
     let tried_again = |operation: &Timed<'_>| matches!(operation.deed, Deed::Create { .. }) && operation.attempts > 1;
     if operations.iter().any(tried_again) {
@@ -17,13 +17,13 @@ pub(super) fn loosen(operations: &mut [Timed<'_>]) {
     }
 }
 
-/// A write in doubt was done before the end of the first read that saw its value, if no other operation wrote that
-/// value and if the value is known not to have been there from the beginning.
+/// Resolves in-doubt writes. A write took effect before the end of the first read that saw its value, provided that no
+/// other operation wrote that value and the value is known not to be the initial one.
 pub(super) fn settle(operations: &mut [Timed<'_>]) {
     let mut writers: HashMap<&str, u32> = HashMap::new();
-    // The end and the revision of the read of a value that was over first, and when the first of them began.
+    // Per value: the end and revision of the read that finished first, and the earliest start of any read.
     let mut seen: HashMap<&str, (u64, u64, u64)> = HashMap::new();
-    // When something is known of the object: what is read later was not there from the beginning.
+    // The first time the object's state is known. A value first read after that is not the initial one.
     let mut known_us = u64::MAX;
     for operation in operations.iter() {
         if let Some(value) = operation.deed.value() {
@@ -55,9 +55,9 @@ pub(super) fn settle(operations: &mut [Timed<'_>]) {
     }
 }
 
-/// Drops writes in doubt whose value no read and no acknowledged write has, if no answer needs a revision beside the
-/// known ones: an order with such a write is an order without it. A `Put` stays if it may have made what a later change
-/// found there, and all stay if one of them may be why a later write changed anything.
+/// Drops in-doubt writes whose value appears in no read and no acknowledged write, provided that no response needs an
+/// unknown revision. A valid order stays valid without such a write. A `Put` is kept if it may have created the object
+/// that a later change found. All are kept if one of them may be the reason a later write was not a no-op.
 pub(super) fn forget(operations: &mut Vec<Timed<'_>>) {
     let perhaps = perhaps_no_change(operations);
     let known: BTreeSet<u64> = operations
@@ -69,7 +69,7 @@ pub(super) fn forget(operations: &mut Vec<Timed<'_>>) {
     let is_explained = |operation: &Timed<'_>| match (operation.answer, operation.deed) {
         (Answer::Refused(Refused::Conflict { actual: Some(actual) }), _) => known.contains(&actual),
         (Answer::Refused(_), _) => false,
-        // One in doubt may have to have been done, and then it found what it expects.
+        // An in-doubt write may be needed in the order, and then its precondition must have held.
         (Answer::Done(_) | Answer::Unknown, deed) => deed.expected().is_none_or(|expected| known.contains(&expected)),
         (Answer::Found(Some(version)), _) => known.contains(&version.revision),
         (Answer::Found(None), _) => true,
@@ -98,7 +98,7 @@ pub(super) fn forget(operations: &mut Vec<Timed<'_>>) {
     });
 }
 
-/// What the object held at a revision, unless the write changed nothing.
+/// The value and revision that an operation shows. For a no-op write, the revision is not the object's.
 fn version_of<'a>(operation: &Timed<'a>) -> Option<(&'a str, u64)> {
     match operation.answer {
         Answer::Found(version) => version.map(|version| (version.value.as_str(), version.revision)),
@@ -107,8 +107,8 @@ fn version_of<'a>(operation: &Timed<'a>) -> Option<(&'a str, u64)> {
     }
 }
 
-/// The revisions of values of which some write may have changed nothing, because the value was there before it: then the object had
-/// fewer of them, unless something came between.
+/// The revisions of values for which some write may have been a no-op, because the value was already there. Unless
+/// another write came in between, the object never had some of these revisions.
 fn perhaps_no_change(operations: &[Timed<'_>]) -> BTreeSet<u64> {
     let versions: BTreeSet<(&str, u64)> = operations.iter().filter_map(version_of).collect();
     let of = |value| versions.iter().filter(move |(held, _)| *held == value).map(|(_, revision)| *revision);

@@ -1,9 +1,9 @@
-//! One object of the admin API, as far as its operations tell: a value and the revision of its last change. What is not
-//! known is a set of possibilities, so that each operation has one next state or none.
+//! The model of one admin API object: a value and the revision of its last change. Unknown parts are represented as
+//! sets of possibilities, so each operation has at most one next state.
 
 use crate::history::{REVOKED, Refused, Version};
 
-/// What an operation is to do.
+/// The action that an operation requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deed<'a> {
     Read,
@@ -13,7 +13,7 @@ pub(super) enum Deed<'a> {
     Delete { expected: Option<u64> },
 }
 
-/// What came of it.
+/// The outcome of an operation.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Answer<'a> {
     Found(Option<&'a Version>),
@@ -22,27 +22,27 @@ pub(super) enum Answer<'a> {
     Unknown,
 }
 
-/// What is known of an object.
+/// The known state of an object.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 pub(super) struct Object<'a> {
     there: There<'a>,
-    /// The largest cluster revision that was seen: what changes from now on gets a larger one.
+    /// The highest cluster revision seen. Every later change gets a higher one.
     floor: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash)]
 enum There<'a> {
-    /// Nothing is known: it is older than the history.
+    /// Nothing is known: the object predates the history.
     Anything,
-    /// There is none.
+    /// The object does not exist.
     Absent,
-    /// There is one.
+    /// The object exists.
     Present {
-        /// What it holds, if that is known.
+        /// The value, if known.
         value: Option<&'a str>,
-        /// Its revision is not below this,
+        /// Inclusive lower bound of the revision.
         low: u64,
-        /// and not above this.
+        /// Inclusive upper bound of the revision.
         high: u64,
     },
 }
@@ -50,7 +50,7 @@ enum There<'a> {
 use There::{Absent, Anything, Present};
 
 impl<'a> Deed<'a> {
-    /// What a write makes of the object.
+    /// The value that a write stores.
     pub(super) const fn value(self) -> Option<&'a str> {
         match self {
             Self::Create { value } | Self::Put { value, .. } | Self::Change { value, .. } => Some(value),
@@ -71,8 +71,8 @@ impl<'a> Object<'a> {
     /// An object that is older than the history.
     pub(super) const UNSEEN: Self = Self { there: Anything, floor: 0 };
 
-    /// The state after an operation with this answer; `None` if the answer is wrong in this state. Where revisions say
-    /// little (`loose`), they are not looked at.
+    /// The state after an operation with this response; `None` if the response is impossible in this state. Revisions
+    /// are ignored if they are unreliable (`loose`).
     pub(super) fn after(self, deed: Deed<'a>, answer: Answer<'a>, loose: bool) -> Option<Self> {
         let next = match answer {
             Answer::Found(found) => self.found(found, loose),
@@ -110,7 +110,7 @@ impl<'a> Object<'a> {
         fits.then(|| Self { there, floor: self.floor.max(version.revision) })
     }
 
-    /// The same, now that its revision is known to be this.
+    /// Narrows the state to the expected revision; `None` if the object cannot be at that revision.
     fn at(self, expected: Option<u64>) -> Option<Self> {
         let Some(revision) = expected else { return Some(self) };
         let value = match self.there {
@@ -122,7 +122,7 @@ impl<'a> Object<'a> {
         Some(Self { there, floor: self.floor.max(revision) })
     }
 
-    /// The state once it holds this since this revision, which no other change has had.
+    /// The state after `value` is written at `revision`, which must be higher than any seen so far.
     fn made(self, value: &'a str, revision: u64) -> Option<Self> {
         let there = Present { value: Some(value), low: revision, high: revision };
         (revision > self.floor).then_some(Self { there, floor: revision })
@@ -143,11 +143,11 @@ impl<'a> Object<'a> {
         }
     }
 
-    /// What is there is replaced, or was this already: then its revision stays, and the answer is the cluster's.
+    /// Replaces the value. If it is unchanged, the object keeps its revision and the response carries the cluster's.
     fn replaced(self, new: &'a str, revision: u64) -> Option<Self> {
         let there = match self.there {
             Absent => return None,
-            // Revoked is for good.
+            // Revocation is permanent.
             Present { value: Some(REVOKED), .. } if new != REVOKED => return None,
             Present { value: Some(value), .. } if value != new => return self.made(new, revision),
             Present { value: Some(_), low, high } => Present { value: Some(new), low, high: high.min(revision) },
@@ -165,7 +165,7 @@ impl<'a> Object<'a> {
             (Refused::AlreadyExists | Refused::Revoked, Absent) => None,
             (Refused::NotFound, Anything | Absent) => Some(self.is(Absent)),
             (Refused::NotFound, Present { .. }) => None,
-            // An object that is gone is at no revision, or at none.
+            // An absent object reports revision 0 or no revision.
             (Refused::Conflict { actual }, Absent) => actual.is_none_or(|actual| actual == 0).then_some(self),
             (Refused::Conflict { actual: Some(actual) }, Anything | Present { .. }) => {
                 (deed.expected() != Some(actual)).then(|| self.at(Some(actual))).flatten()
@@ -191,7 +191,7 @@ impl<'a> Object<'a> {
             (Deed::Create { value }, Anything | Absent) | (Deed::Put { value, .. }, Absent) => made(value),
             (Deed::Create { .. }, Present { .. }) | (Deed::Change { .. } | Deed::Delete { .. }, Absent) => None,
             (Deed::Delete { .. }, Anything | Present { .. }) => Some(Self { there: Absent, floor }),
-            // It changed nothing, which is as if it had not been done.
+            // A no-op is the same as never having taken effect.
             (Deed::Put { value, .. } | Deed::Change { value, .. }, Present { value: Some(before), .. })
                 if before == value || before == REVOKED =>
             {

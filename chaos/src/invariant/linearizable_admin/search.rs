@@ -1,6 +1,5 @@
-//! The search for an order (Wing and Gong, with the memory of Lowe): depth first over which operation comes next, where an
-//! operation may come next if none that is not placed yet ended before it began. A state in which the same operations are
-//! placed and the object is the same is looked at once.
+//! Searches for a linearization (Wing and Gong, with Lowe's memoization), depth first. An operation may come next if no
+//! unplaced operation ended before it started. Each combination of placed operations and object state is visited once.
 
 use super::object::{Answer, Deed, Object};
 use std::{collections::HashSet, fmt};
@@ -9,39 +8,39 @@ use std::{collections::HashSet, fmt};
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Timed<'a> {
     pub began_us: u64,
-    /// `None` for one that may have been done at any time since, or never.
+    /// `None` if the operation may have taken effect at any time after its start, or never.
     pub ended_us: Option<u64>,
     pub deed: Deed<'a>,
     pub answer: Answer<'a>,
-    /// How often it was sent.
+    /// The number of attempts.
     pub attempts: u32,
-    /// The object's revisions say little.
+    /// Whether the object's revisions are unreliable.
     pub loose: bool,
 }
 
 /// What the search found.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub(super) enum Found {
-    /// An order.
+    /// A valid order exists.
     Order,
-    /// There is none.
+    /// No valid order exists.
     None {
-        /// The operations, one of which would have to come next where the longest order ends.
+        /// The candidates for the next operation at the end of the longest partial order.
         stuck: Vec<usize>,
     },
-    /// It took too long.
+    /// The step limit was reached.
     GaveUp,
 }
 
-/// Which operations are placed: all before `first` whose end is known, and these.
+/// The placed operations: the first `first` of those with a known end, plus `others`.
 #[derive(Clone, Debug, Default, PartialEq, Eq, Hash)]
 struct Placed {
     first: u32,
-    /// In order: later ones with a known end, and all without.
+    /// Sorted indexes of the remaining placed operations: later ones with a known end, and all without one.
     others: Vec<u32>,
 }
 
-/// A place of the search: what was placed, the object then, and what may come next.
+/// A search frame: the placed operations, the resulting state, and the candidates for the next step.
 struct Frame<'a> {
     placed: Placed,
     object: Object<'a>,
@@ -49,7 +48,7 @@ struct Frame<'a> {
 }
 
 impl Timed<'_> {
-    /// The same operation, asked for twice: it was done once, before the first known answer.
+    /// Merges a retry of the same operation, which took effect once, before the first definite response.
     pub(super) fn merge(&mut self, other: Self) {
         self.began_us = self.began_us.min(other.began_us);
         self.attempts = self.attempts.saturating_add(other.attempts);
@@ -71,7 +70,7 @@ impl fmt::Display for Timed<'_> {
     }
 }
 
-/// Looks for an order of operations that are sorted by their beginnings.
+/// Searches for a valid order. `operations` must be sorted by start time.
 pub(super) fn search(operations: &[Timed<'_>], steps_max: u64) -> Found {
     let (known, unknown): (Vec<u32>, Vec<u32>) =
         (0_u32..).take(operations.len()).partition(|place| ended(operations, *place).is_some());
@@ -89,7 +88,7 @@ pub(super) fn search(operations: &[Timed<'_>], steps_max: u64) -> Found {
             if stack.is_empty() || count > longest.0 {
                 longest = (count, open.iter().map(|place| *place as usize).collect());
             }
-            // Popped from the end: those whose end is known are tried first, earliest first.
+            // Candidates are popped from the back, so those with a known end are tried first, earliest first.
             let began = |place: &&u32| began(operations, **place);
             let until_us = open.iter().filter_map(|place| ended(operations, *place)).min().unwrap_or(u64::MAX);
             let waiting = unknown.iter().take_while(|place| began(place) <= until_us);
@@ -141,13 +140,13 @@ fn open(operations: &[Timed<'_>], known: &[u32], placed: &Placed) -> Option<Vec<
         until_us = until_us.min(ended(operations, *place).unwrap_or(u64::MAX));
         open.push(*place);
     }
-    // One that began early may still have to wait for another that ended before it.
+    // An operation must still wait for any other that ended before it started.
     open.retain(|place| began(operations, *place) <= until_us);
     (!open.is_empty()).then_some(open)
 }
 
 impl Placed {
-    /// These and one more. `first` counts in the list of those whose end is known.
+    /// This set plus one operation. `first` indexes into `known`, the operations with a known end.
     fn with(&self, place: u32, known: &[u32]) -> Self {
         let mut others = self.others.clone();
         if let Err(at) = others.binary_search(&place) {

@@ -1,4 +1,4 @@
-//! Histories that are linearizable and that are not, and the search against one that tries every order.
+//! Tests with linearizable and non-linearizable histories, and a comparison of the search with brute force.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
 use super::{
@@ -49,9 +49,9 @@ fn a_read_sees_what_was_acknowledged_before_it() {
     let with = |row| [both[0].clone(), both[1].clone(), row];
     holds(&with((4, 5, read("a"), found("2", 6))));
     is_violated(&with((4, 5, read("a"), found("1", 5))));
-    // The read and the second write cross.
+    // The read overlaps the second write.
     holds(&with((1, 5, read("a"), found("1", 5))));
-    // Another object is another matter.
+    // Objects are independent.
     holds(&with((4, 5, read("b"), none())));
 }
 
@@ -71,9 +71,9 @@ fn what_is_not_known_may_be_done_late_or_never() {
     holds(&[lost.clone(), old(2), old(4)]);
     holds(&[lost.clone(), old(2), new(4), new(6)]);
     is_violated(&[lost.clone(), old(2), new(4), old(6)]);
-    // It cannot be done before it was asked for.
+    // A write cannot take effect before it is sent.
     is_violated(&[new(0), (4, 5, put("a", "2"), unknown()), old(6), new(8)]);
-    // Once only.
+    // A write takes effect only once.
     let over = (6, 7, put("a", "3"), done(9));
     is_violated(&[lost.clone(), old(2), new(4), over, (8, 9, read("a"), found("2", 10))]);
 }
@@ -107,7 +107,7 @@ fn things_are_made_once_and_gone_when_deleted() {
 fn revisions_grow() {
     is_violated(&[(0, 1, put("a", "1"), done(5)), (2, 3, put("a", "2"), done(4))]);
     is_violated(&[(0, 1, delete("a"), done(5)), (2, 3, create("a", "2"), done(4))]);
-    // What is there already is not changed, and the cluster's revision is another's.
+    // A no-op write keeps the object's revision and returns the cluster's.
     holds(&[(0, 1, put("a", "1"), done(5)), (2, 3, put("a", "1"), done(9)), (4, 5, read("a"), found("1", 5))]);
     is_violated(&[(0, 1, put("a", "1"), done(5)), (2, 3, put("a", "1"), done(9)), (4, 5, read("a"), found("1", 9))]);
 }
@@ -149,7 +149,7 @@ fn what_takes_too_long_is_not_held() {
     // Twenty writes that may have been done, and a read of a value that was never written.
     let values: Vec<String> = (0..20).map(|value| value.to_string()).collect();
     let mut rows: Vec<_> = values.iter().map(|value| (0, 1, put("a", value), unknown())).collect();
-    // The edit expects a revision that no answer names.
+    // The edit expects a revision that no response mentions.
     rows.push((0, 1, read("a"), found("0", 7)));
     rows.push((2, 3, change("a", "20", Some(50)), done(60)));
     rows.push((4, 5, read("a"), found("nobody's", 90)));
@@ -163,7 +163,7 @@ fn what_takes_too_long_is_not_held() {
 
 #[test]
 fn a_long_history_is_judged() {
-    // Four clients for a long time, each write in doubt now and then.
+    // A long history of four clients, with an occasional in-doubt write.
     let mut rows = Vec::new();
     let mut revision = 1;
     for round in 0..500_u64 {
@@ -172,7 +172,7 @@ fn a_long_history_is_judged() {
         if round % 50 == 7 {
             rows.push((at, at + 5, put("a", &value), unknown()));
         } else if round % 50 == 9 {
-            // It was done all the same, and a read shows it.
+            // This in-doubt write took effect, and a read shows it.
             revision += 2;
             rows.push((at, at + 5, put("a", &value), unknown()));
             rows.push((at + 6, at + 8, read("a"), found(&value, revision)));
@@ -185,11 +185,11 @@ fn a_long_history_is_judged() {
     }
     holds(&rows);
     rows.push((rows.len() as u64 * 10, u64::MAX, read("a"), found("7", revision)));
-    // The write of 7 is in doubt, and may have been done at last, but not at a revision that was another's.
+    // The in-doubt write of 7 may take effect last, but not at another write's revision.
     is_violated(&rows);
 }
 
-/// What an operation of a random history is.
+/// One operation of a random history.
 #[derive(Clone, Debug)]
 struct Row {
     began: u64,
@@ -217,7 +217,7 @@ fn row() -> impl Strategy<Value = Row> {
     )
 }
 
-/// Rows of few values, without preconditions, that are written and read alone: what one of them did shows in another.
+/// Only reads and unconditional puts, over two values, so that operations often observe each other.
 fn plain_row() -> impl Strategy<Value = Row> {
     row().prop_map(|row| Row { deed: if row.deed % 2 == 0 { 0 } else { 2 }, value: row.value % 2, expected: 0, ..row })
 }
@@ -282,18 +282,19 @@ fn what_need_not_be_searched_makes_no_difference() {
     let versions: Vec<Version> =
         (1..5).flat_map(|revision| VALUES.map(|value| Version { revision, value: value.to_owned() })).collect();
     let histories = [
-        // The put in doubt made what the change found.
+        // The in-doubt put created the object that the change found.
         vec![of((0, 0, 0, 0), (0, 0, 1)), of((0, 0, 2, 0), (0, 4, 1)), of((6, 0, 3, 0), (2, 0, 2))],
-        // What the read found may have been there from the beginning, before it was deleted: it says nothing of the creation in doubt.
+        // The read may have seen the initial value, before the deletion, so it proves nothing about the in-doubt
+        // creation.
         vec![of((0, 0, 4, 0), (0, 0, 2)), of((0, 7, 0, 2), (0, 2, 1)), of((1, 0, 1, 2), (0, 4, 1))],
-        // The creation needs the deletion in doubt, which needs the put in doubt.
+        // The creation needs the in-doubt deletion, which needs the in-doubt put.
         vec![
             of((0, 0, 0, 0), (0, 2, 1)),
             of((0, 0, 2, 1), (0, 4, 1)),
             of((0, 0, 4, 0), (2, 4, 1)),
             of((0, 0, 1, 0), (0, 0, 4)),
         ],
-        // The second put changed something because of the one in doubt, whose value no read saw.
+        // The in-doubt put, whose value no read saw, is why the last put was not a no-op.
         vec![
             of((0, 0, 2, 0), (0, 0, 1)),
             of((1, 0, 2, 1), (0, 4, 1)),
@@ -322,7 +323,7 @@ proptest! {
         let mut operations: Vec<Timed<'_>> = rows.iter().map(|row| operation(row, &versions)).collect();
         operations.sort_by_key(|operation| operation.began_us);
         let found = search(&operations, STEPS_MAX) == Found::Order;
-        // What need not be searched makes no difference.
+        // Pruning does not change the result.
         let mut fewer = operations.clone();
         doubt::settle(&mut fewer);
         doubt::forget(&mut fewer);
@@ -330,8 +331,8 @@ proptest! {
         prop_assert_eq!(found, by_hand(&operations, &mut Vec::new(), Object::UNSEEN));
     }
 
-    /// A register that exists: whatever it answers is in order, and stays so when the ends of the intervals are moved apart
-    /// and some answers are lost. One answer of another time is not.
+    /// A real register's history is linearizable, even with widened intervals and some lost responses. Adding one
+    /// impossible response breaks that.
     #[test]
     fn what_a_real_register_says_is_in_order(
         rows in prop::collection::vec(row(), 1..60),
@@ -342,7 +343,7 @@ proptest! {
         let (mut object, mut revision): (Option<(String, u64)>, u64) = (None, 0);
         for (place, row) in rows.iter().enumerate() {
             let at = place as u64 * 10 + 100;
-            // Every value is another, but for what is put twice.
+            // Values differ unless the same row is put twice.
             let value = format!("{} {}", row.value, row.revision);
             let expected = (row.expected > 2).then(|| revision.saturating_sub(u64::from(row.expected - 3)));
             let stale = |object: &Option<(String, u64)>| match (object, expected) {

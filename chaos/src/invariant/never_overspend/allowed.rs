@@ -1,12 +1,12 @@
-//! How much a bucket may admit in an interval, over all edits of its limit: what may be there at its beginning, what comes
-//! in it, and what each edit in it may give once more.
+//! How much a bucket may admit in an interval, across all edits of its limit: the tokens it may hold at the start, the
+//! refill during the interval, and an extra burst for each edit in the interval.
 
 use crate::history::Limit;
 
 /// How much a bucket of a limit may admit.
 #[derive(Clone, Debug)]
 pub(super) struct Allowed {
-    /// Of a quota, its window.
+    /// The window length of a quota; `None` for a rate.
     pub window_us: Option<u64>,
     burst: Steps,
     income: Steps,
@@ -14,27 +14,28 @@ pub(super) struct Allowed {
     given_before: Steps,
 }
 
-/// A number that changes at instants: from each on its value there, and what it grows by in a microsecond.
+/// A piecewise linear function of time, as (start, value at the start, slope per microsecond).
 #[derive(Clone, Debug, Default)]
 struct Steps(Vec<(u64, f64, f64)>);
 
-/// One thing that the limit was, or may have been.
+/// One version of the limit that was, or may have been, in force.
 #[derive(Clone, Copy, Debug)]
 struct Epoch {
     /// The first instant at which it may be in force.
     from_us: u64,
-    /// The first at which it surely is. The end of time for an edit that may never have been made.
+    /// The first instant at which it is definitely in force; `u64::MAX` if the edit's outcome is unknown.
     sure_us: u64,
-    /// The first at which it surely is no more.
+    /// The first instant at which it is definitely no longer in force.
     until_us: u64,
-    /// The same for what was granted by it.
+    /// The first instant at which all allowances granted under it have expired.
     settled_us: u64,
     burst: f64,
     rate: f64,
 }
 
 impl Allowed {
-    /// From the edits of a limit, each with the time at which it was known; `None` if they change what the limit is.
+    /// Builds the bound from a limit's edits, each with its event time. `None` if the edits change the limit's kind,
+    /// window or `per`.
     pub(super) fn of(edits: &[(u64, &Limit)], lease_us: u64) -> Option<Self> {
         let (_, first) = edits.first()?;
         let window_us = first.rule.window_us();
@@ -66,24 +67,24 @@ impl Allowed {
         })
     }
 
-    /// The most that may be there at an instant.
+    /// The most tokens that the bucket may hold at an instant.
     pub(super) fn burst_at(&self, at_us: u64) -> f64 {
         self.burst.at(at_us)
     }
 
-    /// What edits may have given up to the end of an interval. With [`Self::given_before`] of its beginning taken away, it
-    /// is what edits in the interval may give: a whole burst each.
+    /// The tokens that edits may have granted up to an instant, at one full burst each. Subtract [`Self::given_before`]
+    /// at an interval's start to get the tokens granted within the interval.
     pub(super) fn given_until(&self, at_us: u64) -> f64 {
         self.given_until.at(at_us)
     }
 
-    /// What edits gave that were surely made before an instant.
+    /// The tokens granted by edits that definitely took effect before an instant.
     pub(super) fn given_before(&self, at_us: u64) -> f64 {
         self.given_before.at(at_us)
     }
 
-    /// What has come in from the beginning on: the difference of two is what comes in between. While two rules may be in
-    /// force, the larger rate counts.
+    /// The cumulative refill up to an instant; the difference of two values is the refill between them. While two rules
+    /// may be in force, the higher rate counts.
     pub(super) fn income(&self, at_us: u64) -> f64 {
         self.income.at(at_us)
     }
@@ -97,13 +98,14 @@ impl Steps {
     }
 }
 
-/// What the limit was, in the order in which its edits began. It was its first from the beginning of time.
+/// The limit's versions, sorted by the start of their edits. The first one applies from time 0.
 fn epochs(edits: &[(u64, &Limit)], lease_us: u64) -> Vec<Epoch> {
     let mut edits = edits.to_vec();
     edits.sort_by_key(|(at_us, edit)| (edit.began_us, *at_us));
     let settle_us = lease_us.saturating_add(lease_us / 50).saturating_add(100_000);
     let epoch_of = |(place, (at_us, edit)): (usize, &(u64, &Limit))| {
-        // It is gone with the first edit that surely came after it; one that may have been made may come at any time.
+        // A version ends with the first edit that definitely followed it. An edit with an unknown outcome may take
+        // effect at any time.
         let later = edits.get(place + 1..).unwrap_or_default().iter();
         let surely_later = later.filter(|(_, later)| later.known && edit.known && later.began_us >= *at_us);
         let until_us = surely_later.map(|(at_us, _)| *at_us).min().unwrap_or(u64::MAX);

@@ -1,26 +1,26 @@
-//! The interval in which a bucket admitted most beyond what it may, of all intervals, in `n log n`.
+//! Searches all intervals for one in which a bucket admitted more than allowed, in `n log n`.
 //!
-//! With `allowed(s, e) = burst(s) + income(e) − income(s) + given(e) − given before(s)`, what an interval has too much is
-//! `(admitted in it + what depends on s) − what depends on e`. The ends are walked in order; for each beginning a tree
-//! holds the first bracket, where an admit that began at `b` adds to all beginnings up to `b`.
+//! With `allowed(s, e) = burst(s) + income(e) − income(s) + given(e) − given before(s)`, an interval's excess is
+//! `(admitted in it + terms in s) − terms in e`. The ends are visited in order. A tree holds the bracketed sum for each
+//! start, and an admit that began at `b` adds its cost to all starts up to `b`.
 
 use super::allowed::Allowed;
 use std::collections::BTreeMap;
 
-/// Something admitted.
+/// An admitted request.
 #[derive(Clone, Copy, Debug)]
 pub(super) struct Admit {
     pub request: u64,
     pub cost: u64,
-    /// Its client began to send it.
+    /// When the client started sending it.
     pub began_us: u64,
-    /// The upstream saw it.
+    /// When the upstream saw it.
     pub arrived_us: u64,
-    /// When it was decided by the cluster's calendar, if its line is there.
+    /// The decision time on the cluster's wall clock, if the access log has a line for it.
     pub wall_ms: Option<u64>,
 }
 
-/// An interval with too much in it.
+/// An interval that exceeds its limit.
 #[derive(Clone, Copy, Debug, PartialEq)]
 pub(super) struct Excess {
     pub from_us: u64,
@@ -31,12 +31,13 @@ pub(super) struct Excess {
     pub example: u64,
 }
 
-/// No more than this is an error of the arithmetic: tokens are whole. A half that is one by sums of fractions is not more than a half.
+/// An excess up to this is rounding error, since tokens are whole. The epsilon absorbs floating-point error at exactly
+/// one half.
 const HALF_A_TOKEN: f64 = 0.5 + 1e-6;
 
-/// The first interval that holds more than a rate allows. The admits are in the order of their arrivals.
+/// The first interval that exceeds a rate limit. `admits` must be sorted by arrival.
 pub(super) fn interval(admits: &[Admit], allowed: &Allowed) -> Option<Excess> {
-    // An interval with too much can be shrunk until it begins with one that was admitted in it.
+    // An interval with an excess can be shrunk to start where one of its requests starts.
     let mut begins: Vec<u64> = admits.iter().map(|admit| admit.began_us).collect();
     begins.sort_unstable();
     begins.dedup();
@@ -45,7 +46,7 @@ pub(super) fn interval(admits: &[Admit], allowed: &Allowed) -> Option<Excess> {
     let end_of = |admit: &Admit| begins.partition_point(|begin| *begin <= admit.began_us);
     for (place, admit) in admits.iter().enumerate() {
         tree.add_to_first(end_of(admit), admit.cost as f64);
-        // Those that arrive at one instant are counted together.
+        // Requests that arrive at the same instant are counted together.
         if admits.get(place + 1).is_some_and(|next| next.arrived_us == admit.arrived_us) {
             continue;
         }
@@ -66,12 +67,12 @@ fn excess_of(until: &[Admit], from_us: u64, last: &Admit, excess: f64) -> Excess
     Excess { from_us, to_us: last.arrived_us, count, most: count as f64 - excess, example: last.request }
 }
 
-/// What a node may be ahead of the leader's calendar by, beside what two nodes are seen to be apart.
+/// How far a node's wall clock may lead the leader's, on top of the observed spread between nodes.
 const AHEAD_MS: u64 = 30;
 
-/// The first window of the calendar with more in it than a quota allows. The end of a node's window is where it may be
-/// behind the leader's calendar, and its beginning where it may be ahead of it, as after a change of leader: what was decided
-/// there may belong to either window.
+/// The first calendar window that exceeds a quota. Decisions near a window's edges are ignored, because they may belong
+/// to either window: a node's clock may lag the leader's at the end of a window, and lead it at the start (for example
+/// after a leader change).
 pub(super) fn window(admits: &[Admit], allowed: &Allowed, window_us: u64, slack_us: u64) -> Option<Excess> {
     let (window_ms, slack_ms) = ((window_us / 1000).max(1), slack_us / 1000);
     let mut windows: BTreeMap<u64, Vec<&Admit>> = BTreeMap::new();
@@ -84,14 +85,14 @@ pub(super) fn window(admits: &[Admit], allowed: &Allowed, window_us: u64, slack_
     windows.into_values().find_map(|admits| {
         let from_us = admits.iter().map(|admit| admit.began_us).min()?;
         let last = admits.iter().max_by_key(|admit| admit.arrived_us)?;
-        // A calendar that jumped while these were admitted says nothing of them: then no one distance between it and the
-        // harness's clock puts each decision between the beginning of the request and its arrival.
+        // Skip the window if the wall clock jumped during it. After a jump, no single offset from the harness's clock
+        // puts every decision between its request's start and arrival.
         let ahead_ms = |of: fn(&Admit) -> u64| {
             admits.iter().filter_map(move |admit| Some(i128::from(admit.wall_ms?) - i128::from(of(admit) / 1000)))
         };
         let spread_ms = ahead_ms(|admit| admit.arrived_us).max()? - ahead_ms(|admit| admit.began_us).min()?;
         let ahead_ms = u64::try_from(spread_ms).unwrap_or(0).saturating_add(AHEAD_MS);
-        // The window may have begun before the first of them.
+        // The window may have started before its first request.
         let before_us = from_us.saturating_sub(window_us);
         let most = allowed.burst_at(before_us).max(allowed.burst_at(from_us)) + allowed.given_until(last.arrived_us)
             - allowed.given_before(before_us);
@@ -107,9 +108,9 @@ pub(super) fn window(admits: &[Admit], allowed: &Allowed, window_us: u64, slack_
     })
 }
 
-/// The first interval of the length of a window with more in it than two windows allow.
+/// The first window-length interval that holds more than two windows allow.
 pub(super) fn interval_of_a_window(admits: &[Admit], allowed: &Allowed, window_us: u64) -> Option<Excess> {
-    // The cluster's calendar may run a little faster than the harness's clock while it is slewed.
+    // The cluster's wall clock may run slightly faster than the harness's clock while it is slewed.
     let length_us = window_us / 100 * 95;
     let mut begins: Vec<u64> = admits.iter().map(|admit| admit.began_us).collect();
     begins.sort_unstable();
@@ -130,11 +131,11 @@ pub(super) fn interval_of_a_window(admits: &[Admit], allowed: &Allowed, window_u
     None
 }
 
-/// Numbers to which something is added from the first up to a place, and whose largest is asked for.
+/// A segment tree that supports adding to a prefix and finding the maximum of a prefix.
 struct Tree {
     /// The number of leaves, a power of two.
     leaves: usize,
-    /// What was added to all below a node, and the largest below it with that.
+    /// Per node: the amount added to its whole subtree, and the subtree's maximum including that amount.
     added: Vec<f64>,
     largest: Vec<f64>,
 }
@@ -172,7 +173,7 @@ impl Tree {
 
     /// Adds to the first `count` numbers.
     fn add_to_first(&mut self, count: usize, amount: f64) {
-        // Walks down to the border: what hangs left of it is inside as a whole.
+        // Walk down to the prefix boundary. Subtrees left of the path are fully inside the prefix.
         let (mut node, mut width, mut left) = (1, self.leaves, count.min(self.leaves));
         let mut path = Vec::new();
         while left > 0 && left < width {
@@ -192,7 +193,7 @@ impl Tree {
         path.into_iter().rev().for_each(|node| self.combine(node));
     }
 
-    /// The largest of the first `count` numbers, and its place.
+    /// The index and value of the largest of the first `count` numbers.
     fn most_of_first(&self, count: usize) -> Option<(usize, f64)> {
         let mut best: Option<(usize, f64)> = None;
         let (mut node, mut width, mut left, mut above) = (1, self.leaves, count.min(self.leaves), 0.0);
@@ -224,7 +225,7 @@ impl Tree {
         Some((node - self.leaves, value))
     }
 
-    /// One number.
+    /// The number at an index.
     fn at(&self, place: usize) -> Option<f64> {
         let mut node = self.leaves.checked_add(place).filter(|node| *node < 2 * self.leaves)?;
         let mut value = Self::get(&self.largest, node);

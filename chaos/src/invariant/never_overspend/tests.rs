@@ -1,4 +1,4 @@
-//! Limits that are exceeded, or just not.
+//! Tests with limits that are exceeded, or almost exceeded.
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
 use super::{NeverOverspend, allowed::Allowed, busiest};
@@ -24,7 +24,7 @@ fn limited(rule: Rule) -> Script {
     script
 }
 
-/// So many requests, one after the other over all nodes, evenly over this time.
+/// Sends `count` requests, round-robin over the nodes and evenly spaced over `over_us`.
 fn spend(script: &mut Script, count: u64, from_us: u64, over_us: u64) {
     for place in 0..count {
         let began_us = from_us + over_us * place / count;
@@ -39,7 +39,7 @@ fn a_rate_is_not_exceeded_in_any_interval() {
     spend(&mut script, 20, 5 * S, 1_000);
     spend(&mut script, 100, 6 * S, 10 * S);
     assert_eq!(script.holds(&NeverOverspend), 120);
-    // More than came since: only an interval over both bursts shows it.
+    // More than has been refilled. Only an interval that covers both bursts reveals it.
     spend(&mut script, 17, 16 * S + 500_000, 1_000);
     let why = script.is_violated(&NeverOverspend);
     assert!(why.contains("k1") && why.contains("burst"), "{why}");
@@ -68,7 +68,7 @@ fn each_bucket_counts_for_itself() {
         script.served(1, "k2#1", "limited", S + place, S + place + 5);
     }
     script.holds(&NeverOverspend);
-    // Two secrets of one key are one key.
+    // Two secrets of one key share a bucket.
     script.served(2, "k1#2", "limited", S, S + 10);
     assert!(script.is_violated(&NeverOverspend).contains("k1 of the limit"));
 }
@@ -77,7 +77,7 @@ fn each_bucket_counts_for_itself() {
 fn a_request_that_hung_counts_where_it_surely_was() {
     let mut script = limited(rate(1, 5));
     for place in 0..5 {
-        // Sent early, admitted at some time, forwarded late: it may have been admitted at any time in between.
+        // Sent early and forwarded late, so it may have been admitted at any time in between.
         script.served(1, "k1#1", "limited", place, 100 * S);
         script.served(1, "k1#1", "limited", 99 * S, 100 * S);
     }
@@ -120,14 +120,14 @@ fn while_an_edit_settles_both_rules_count() {
     let mut late = lowered();
     spend(&mut late, 12, 20 * S, 1_000);
     late.is_violated(&NeverOverspend);
-    // Whether it was lowered is not known.
+    // The outcome of the edit that lowers the limit is unknown.
     let mut unknown = limited(rate(1, 100));
     unknown.limit("burst", rate(1, 10), 10 * S, 11 * S, false);
     spend(&mut unknown, 90, 20 * S, 1_000);
     unknown.holds(&NeverOverspend);
 }
 
-/// Seen in a run: a node whose calendar was 130 ms ahead of the two others' spent the last of a window.
+/// Seen in a real run: a node whose wall clock was 130 ms ahead of the other two spent the rest of a window.
 #[test]
 fn a_node_that_is_ahead_spends_the_window_before() {
     let end_ms = 60_000 * 17_000_000;
@@ -150,7 +150,7 @@ fn allowed(rule: Rule) -> Allowed {
     Allowed::of(&[(0, &limit)], 2 * S).unwrap()
 }
 
-/// Every interval, one by one.
+/// Checks every interval by brute force.
 fn by_hand(admits: &[Admit], tokens: u64, burst: u64) -> bool {
     let begins = admits.iter().map(|admit| admit.began_us);
     begins.into_iter().any(|from_us| {

@@ -1,4 +1,4 @@
-//! Secrets in files made by hand.
+//! Tests with secrets in hand-written files.
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
 use super::*;

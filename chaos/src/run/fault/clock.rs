@@ -1,13 +1,14 @@
-//! Clocks that are wrong, one node's at a time: its calendar, by seconds or years, ahead or behind, jumping; and the rate of its clock
-//! for durations, within what the guarantees assume. Injected where the node reads its clocks, proved by what it says they show.
+//! Clock faults, on one node at a time. The wall clock is set ahead or behind by seconds or years, or jumps. The
+//! monotonic clock runs at a wrong rate, within the bound that the guarantees assume. The error is injected where the
+//! node reads its clocks, and proved by the node's status.
 
 use super::{Fault, Healing, Took, Whom};
 use crate::{run::cluster::Cluster, sim::random::Random};
 use std::time::{Duration, Instant};
 
-/// Until a node has read the file again.
+/// Timeout for a node to reload the faults file.
 const TAKEN: Duration = Duration::from_secs(5);
-/// Any two clocks of a cluster are within 1 % of each other: each is within a little less than half of that.
+/// Any two clocks must run within 1 % of each other, so each may be off by slightly less than half of that.
 const RATE_PPM_MAX: u64 = 4_500;
 const YEAR_MS: u64 = 365 * 24 * 60 * 60 * 1_000;
 
@@ -33,37 +34,37 @@ fn calendar(whom: Whom, offsets_ms: Vec<i64>, random: &Random) -> Box<dyn Fault>
     Box::new(Calendar { whom, offsets_ms, random: random.clone(), at: None })
 }
 
-/// By seconds.
+/// Offsets a node's wall clock by seconds.
 pub(super) fn seconds(random: &mut Random) -> Box<dyn Fault> {
     let offset = signed(random, 200, 60_000);
     calendar(Whom::Any, vec![offset], random)
 }
 
-/// By years.
+/// Offsets a node's wall clock by up to 20 years.
 pub(super) fn years(random: &mut Random) -> Box<dyn Fault> {
     let offset = signed(random, YEAR_MS / 12, 20 * YEAR_MS);
     calendar(Whom::Any, vec![offset], random)
 }
 
-/// The leader's, by more than it may lead with.
+/// Offsets the leader's wall clock by more than a leader is allowed.
 pub(super) fn leader(random: &mut Random) -> Box<dyn Fault> {
     let offset = signed(random, 2_000, YEAR_MS);
     calendar(Whom::Leader, vec![offset], random)
 }
 
-/// Jumping both ways.
+/// Makes a node's wall clock jump back and forth.
 pub(super) fn jumping(random: &mut Random) -> Box<dyn Fault> {
     let offsets = (0..5).map(|_| signed(random, 500, 3_600_000)).collect();
     calendar(Whom::Any, offsets, random)
 }
 
-/// A rate that is wrong.
+/// Skews the rate of a node's monotonic clock.
 pub(super) fn rate(random: &mut Random) -> Box<dyn Fault> {
     let ppm = signed(random, RATE_PPM_MAX / 3, RATE_PPM_MAX);
     Box::new(Rate { ppm, random: random.clone(), at: None })
 }
 
-/// What a node says that its calendar is ahead, in milliseconds, and its clock for durations, in microseconds.
+/// The offsets that a node reports: wall clock in milliseconds, monotonic clock in microseconds.
 fn ahead(cluster: &Cluster, place: usize) -> Option<(i64, i64)> {
     let status = cluster.status(place)?;
     let wrong = &status["unsafe_test_faults"];
@@ -93,7 +94,7 @@ impl Fault for Calendar {
             Ok(place) => place,
             Err(why) => return Took::NotNow(why),
         };
-        // What a majority believes is the date: of three nodes two may not be wrong, and of two that are left neither.
+        // The cluster's date follows the majority, so at most one clock may be wrong at a time.
         if let Some(wrong) = cluster.nodes.iter().find(|node| node.utc_ahead_ms != 0) {
             return Took::NotNow(format!("the calendar of {} is wrong already", wrong.name));
         }
@@ -111,7 +112,8 @@ impl Fault for Calendar {
             }
             seen.push(offset.to_string());
         }
-        // Its certificate may not hold by such a calendar: then it does not start, if another fault makes it.
+        // The node's certificate may be invalid at this date. If another fault restarts the node, it then fails to
+        // start.
         if let Ok(node) = cluster.node_mut(place) {
             node.may_end = true;
         }
@@ -129,7 +131,7 @@ impl Fault for Calendar {
         if let Ok(node) = cluster.node_mut(place) {
             node.may_end = false;
         }
-        // If it had to end, it may start again.
+        // Restart the node if the wrong date made it exit.
         if let Err(error) = cluster.run_if_ended(place) {
             return Healing::NotYet(format!("{error:#}"));
         }
@@ -160,7 +162,7 @@ impl Fault for Rate {
         let mut grown = 0;
         let goes = until(|| {
             grown = ahead(cluster, place).map_or(0, |(_, now_us)| now_us - before_us);
-            // A tenth of a second at this rate.
+            // The drift of a tenth of a second at this rate.
             grown.signum() == ppm.signum() && grown.abs() > ppm.abs() / 10
         });
         if !goes {

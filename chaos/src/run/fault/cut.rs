@@ -1,5 +1,5 @@
-//! Cut cables: packets that do not pass from one node to another, in one direction or both, or between clients and a node. Proved by
-//! an attempt to connect that gets no answer, and by the filter's own counter of what it has dropped.
+//! Network partitions: packets are dropped between nodes, in one or both directions, or between clients and a node.
+//! Proved by a connection attempt that times out and by the packet filter's drop counter.
 
 use super::{Fault, Healing, Took, shuffled};
 use crate::{
@@ -28,32 +28,32 @@ enum Shape {
     Clients,
 }
 
-/// Two nodes do not hear each other.
+/// Partitions two nodes from each other.
 pub(super) fn pair(random: &mut Random) -> Box<dyn Fault> {
     cut(Shape::Pair, random)
 }
 
-/// One node does not hear another, and is heard by it.
+/// Drops packets between two nodes in one direction only.
 pub(super) fn one_way(random: &mut Random) -> Box<dyn Fault> {
     cut(Shape::OneWay, random)
 }
 
-/// A minority and a majority do not hear each other.
+/// Partitions a minority from the majority.
 pub(super) fn halves(random: &mut Random) -> Box<dyn Fault> {
     cut(Shape::Halves, random)
 }
 
-/// Each node hears its two neighbours alone; of three nodes, one hears two others that do not hear each other.
+/// Leaves each node connected only to its two neighbours. With three nodes, cuts one of the links.
 pub(super) fn ring(random: &mut Random) -> Box<dyn Fault> {
     cut(Shape::Ring, random)
 }
 
-/// The leader and all other nodes do not hear each other; clients reach the leader.
+/// Partitions the leader from all other nodes. Clients still reach it.
 pub(super) fn leader(random: &mut Random) -> Box<dyn Fault> {
     cut(Shape::Leader, random)
 }
 
-/// Clients do not reach the leader; nodes and operators reach it.
+/// Partitions the leader from clients. Nodes and operators still reach it.
 pub(super) fn clients(random: &mut Random) -> Box<dyn Fault> {
     cut(Shape::Clients, random)
 }
@@ -64,7 +64,7 @@ fn cut(shape: Shape, random: &mut Random) -> Box<dyn Fault> {
 }
 
 impl Cut {
-    /// From whom to whom nothing passes.
+    /// The (from, to) directions to block.
     fn directions(&mut self, cluster: &Cluster) -> Result<Vec<(usize, usize)>, String> {
         let members = shuffled(cluster.members(), &mut self.random);
         let both = |pairs: Vec<(usize, usize)>| pairs.into_iter().flat_map(|(a, b)| [(a, b), (b, a)]).collect();
@@ -79,7 +79,7 @@ impl Cut {
             Shape::Ring => {
                 let count = members.len();
                 let numbered: Vec<_> = members.iter().copied().enumerate().collect();
-                // In a ring of three everybody is everybody's neighbour: one link less.
+                // In a ring of three all nodes are neighbours, so cut one link.
                 let apart =
                     |i: usize, j: usize| if count == 3 { (i, j) == (0, 1) } else { j - i != 1 && j - i != count - 1 };
                 let pairs = numbered.iter().flat_map(|(i, a)| {
@@ -105,7 +105,7 @@ impl Cut {
                 let gateway: SocketAddr = cluster.node(*to)?.gateway().parse()?;
                 rules.push(format!("ip saddr {} tcp dport {} counter drop", bridge.own(), gateway.port()));
             } else {
-                // Also what a relay brings in its name.
+                // Also drop the traffic that a relay forwards for the node.
                 rules.push(format!("ip saddr {{ {}, {} }} counter drop", bridge.host(*from), bridge.face(*from)));
             }
         }

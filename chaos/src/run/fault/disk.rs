@@ -1,8 +1,8 @@
-//! Disks that fail. A node's data is moved to a small ext4 in a file of its own, mounted where its data was, so that
-//! the fault touches no other node; afterwards the data moves back. Syncs are made slow or fail inside the node
-//! (`sync`), and damage to files needs no disk (`damage`).
+//! Disk faults. A node's data is moved to a small ext4 image mounted at its data directory, so that the fault affects
+//! no other node, and moved back afterwards. Slow and failing syncs are injected inside the node (`sync`), and file
+//! corruption needs no separate disk (`damage`).
 //!
-//! Mounts are removed when a fault is dropped; what a harness that was killed has left is removed by the next one.
+//! A fault removes its mounts when dropped. Mounts left by a killed harness are removed by the next run.
 
 pub(super) mod damage;
 pub(super) mod full;
@@ -20,20 +20,20 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Room for the log's reserve, a segment, snapshots and sled.
+/// Enough for the log's reserve, a segment, snapshots and sled.
 const DISK_BYTES: u64 = 512 << 20;
-/// Until a node that was moved is up again, on a busy machine; otherwise the fault is not known to have taken hold.
+/// Timeout for a moved node to come back up on a busy machine. After that, the fault's result is unknown.
 const UP_PATIENCE: Duration = Duration::from_secs(30);
-/// Until no process holds a file of a node that was killed.
+/// Timeout for a killed node's files to be closed.
 const UNMOUNT_PATIENCE: Duration = Duration::from_secs(10);
 
-/// A file system of its own where a node's data is.
+/// A separate file system mounted at a node's data directory.
 struct Disk {
-    /// The place of the node.
+    /// The node's slot.
     place: usize,
     /// Where it is mounted.
     at: PathBuf,
-    /// What it lies in.
+    /// The image file.
     image: PathBuf,
     mounted: bool,
 }
@@ -51,7 +51,7 @@ impl Disk {
         fs::rename(&at, &plain)?;
         fs::create_dir(&at)?;
         let mut disk = Self { place, at, image, mounted: false };
-        // Synced: what the node itself has synced must not be lost because it was moved.
+        // Sync the copy, so that the move cannot lose data that the node had already synced.
         let moved = disk.mount().and_then(|()| copy(&plain, &disk.at)).and_then(|()| flush(&disk.at));
         if let Err(error) = moved {
             disk.unmount()?;
@@ -84,11 +84,11 @@ impl Disk {
         Ok(())
     }
 
-    /// Moves the data of the node, which has ended, back to where it was.
+    /// Moves the stopped node's data back to the original file system.
     fn away(&mut self, cluster: &mut Cluster) -> anyhow::Result<()> {
         let folder = aside(cluster, self.place)?;
         let plain = folder.join("plain");
-        // Of an attempt that did not come to its end.
+        // Remove leftovers of an interrupted attempt.
         drop(fs::remove_dir_all(&plain));
         fs::create_dir(&plain)?;
         copy(&self.at, &plain)?;
@@ -101,13 +101,13 @@ impl Disk {
         Ok(())
     }
 
-    /// Free bytes, for who is not root.
+    /// Free bytes available to non-root users.
     fn free(&self) -> anyhow::Result<u64> {
         let room = rustix::fs::statvfs(&self.at)?;
         Ok(room.f_bavail.saturating_mul(room.f_frsize))
     }
 
-    /// What the kernel has done with the device so far: writes, flushes, and what is on its way.
+    /// The kernel's counters for the device: writes, flushes, and requests in flight.
     fn activity(&self) -> anyhow::Result<[u64; 3]> {
         let mounts = fs::read_to_string("/proc/mounts")?;
         let at = self.at.to_str().context("a path is UTF-8")?;
@@ -128,21 +128,21 @@ impl Drop for Disk {
     }
 }
 
-/// What one fault does to the disk of a node.
+/// The effect of one fault on a node's disk.
 trait Harm: Send {
-    /// As [`super::ALL`] names it.
+    /// The name in [`super::ALL`].
     const NAME: &'static str;
     /// See [`Fault::about`].
     const ABOUT: &'static str;
-    /// Whether the node may end of it.
+    /// Whether the fault may cause the node to exit.
     const MAY_END: bool = false;
     /// See [`Fault::spares_others`].
     const SPARES_OTHERS: bool = false;
 
-    /// Does it, and says how that is known.
+    /// Applies the fault and returns the evidence that it took effect.
     fn harm(&self, cluster: &mut Cluster, disk: &mut Disk, random: &mut Random) -> anyhow::Result<String>;
 
-    /// What has to go before the node is stopped.
+    /// Cleanup that must run before the node is stopped.
     fn ease(&self, _: &Disk) {}
 
     /// Makes the disk readable and writable again. The node is stopped.
@@ -151,7 +151,7 @@ trait Harm: Send {
     }
 }
 
-/// The fault: a node is moved to a disk of its own, harm is done to that, and afterwards the data moves back.
+/// A disk fault: moves a node to its own disk, applies `H` to that disk, and moves the data back when healed.
 struct Harmed<H> {
     harm: H,
     random: Random,
@@ -160,7 +160,7 @@ struct Harmed<H> {
 }
 
 impl<H: Harm + 'static> Harmed<H> {
-    /// Of any node.
+    /// Creates the fault for a random node.
     fn any(harm: H, random: &Random) -> Box<dyn Fault> {
         Box::new(Self { harm, random: random.clone(), disk: None, place: None })
     }
@@ -210,7 +210,7 @@ impl<H: Harm> Fault for Harmed<H> {
     }
 }
 
-/// A node for a fault of its disk, which is then its own.
+/// Picks a node and reserves it for a disk fault.
 fn take(cluster: &mut Cluster, random: &mut Random, fault: &str) -> Result<usize, Took> {
     sweep();
     let place = Whom::Any.find(cluster, random).map_err(Took::NotNow)?;
@@ -219,7 +219,7 @@ fn take(cluster: &mut Cluster, random: &mut Random, fault: &str) -> Result<usize
     Ok(place)
 }
 
-/// Frees the node for other faults, and starts it if it does not run.
+/// Releases the node for other faults, and starts it if it is not running.
 fn give_back(cluster: &mut Cluster, place: usize) -> anyhow::Result<()> {
     let node = cluster.node_mut(place)?;
     (node.held_by, node.may_end) = (None, false);
@@ -229,7 +229,7 @@ fn give_back(cluster: &mut Cluster, place: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Gives a node a disk of its own and waits until it is up on it. Without the right to mount, nothing has changed.
+/// Moves a node to its own disk and waits until it is up. If mounting is not permitted, nothing changes.
 fn moved(cluster: &mut Cluster, place: usize) -> Result<Disk, Took> {
     let unknown = |error: anyhow::Error| Took::unknown(&error);
     if let Err(error) = may_mount(cluster, place) {
@@ -242,7 +242,7 @@ fn moved(cluster: &mut Cluster, place: usize) -> Result<Disk, Took> {
     Ok(disk)
 }
 
-/// Tries it with an empty file system, before a node is touched.
+/// Tests mounting with an empty file system, before any node is touched.
 fn may_mount(cluster: &Cluster, place: usize) -> anyhow::Result<()> {
     let folder = aside(cluster, place)?;
     let (image, at) = (folder.join("probe.img"), folder.join("probe"));
@@ -254,7 +254,7 @@ fn may_mount(cluster: &Cluster, place: usize) -> anyhow::Result<()> {
     disk.unmount()
 }
 
-/// Until it answers for itself: whether it is ready depends on what other faults do meanwhile.
+/// Waits until the node reports its status. Readiness is not required, since it depends on other faults.
 fn wait_up(cluster: &mut Cluster, place: usize) -> anyhow::Result<()> {
     let began = Instant::now();
     while !is_up(cluster, place) {
@@ -268,12 +268,12 @@ fn wait_up(cluster: &mut Cluster, place: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Whether a node has read its files and takes part.
+/// Whether a node has loaded its files and reports a Raft role.
 fn is_up(cluster: &Cluster, place: usize) -> bool {
     cluster.status(place).is_some_and(|status| status["raft"]["role"].is_string())
 }
 
-/// SIGKILL, unless it has ended by itself.
+/// Kills the node, unless it has already exited.
 fn stop(cluster: &mut Cluster, place: usize) -> anyhow::Result<()> {
     if cluster.node(place)?.process.is_some() {
         cluster.kill(place)?;
@@ -281,7 +281,7 @@ fn stop(cluster: &mut Cluster, place: usize) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// A folder for what is not a node's: beside what nodes have written, which is searched for secrets.
+/// A scratch folder for a node, outside the node output that is searched for secrets.
 fn aside(cluster: &Cluster, place: usize) -> anyhow::Result<PathBuf> {
     let node = cluster.node(place)?;
     let run = node.folder.ancestors().nth(2).context("a node's folder lies in the run's")?;
@@ -290,7 +290,7 @@ fn aside(cluster: &Cluster, place: usize) -> anyhow::Result<PathBuf> {
     Ok(folder)
 }
 
-/// Copies what is in a folder into another.
+/// Copies a folder's contents into another folder.
 fn copy(from: &Path, to: &Path) -> anyhow::Result<()> {
     run("cp", &["-a".as_ref(), from.join(".").as_ref(), to.as_ref()])
 }
@@ -306,7 +306,7 @@ fn run(program: &str, arguments: &[&std::ffi::OsStr]) -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Unmounts what harnesses that are gone have left.
+/// Unmounts file systems left by harness processes that no longer exist.
 fn sweep() {
     let mounts = fs::read_to_string("/proc/mounts").unwrap_or_default();
     for at in mounts.lines().filter_map(|line| line.split(' ').nth(1)) {

@@ -1,4 +1,4 @@
-//! SIGKILL, and a start some time later: of one node, of the leader, of all nodes at once.
+//! SIGKILL and a later restart, for one node, the leader, or all nodes at once.
 
 use super::{Fault, Healing, Took, Whom};
 use crate::{run::cluster::Cluster, sim::random::Random};
@@ -9,17 +9,17 @@ struct Kill {
     killed: Vec<usize>,
 }
 
-/// One node.
+/// Kills one node.
 pub(super) fn one(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Kill { whom: Some(Whom::Any), random: random.clone(), killed: Vec::new() })
 }
 
-/// The leader.
+/// Kills the leader.
 pub(super) fn leader(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Kill { whom: Some(Whom::Leader), random: random.clone(), killed: Vec::new() })
 }
 
-/// All nodes.
+/// Kills all nodes.
 pub(super) fn all(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Kill { whom: None, random: random.clone(), killed: Vec::new() })
 }

@@ -1,4 +1,4 @@
-//! Packets that get lost by chance: those between one node and all others, in both directions. Proved by the filter's counter.
+//! Random packet loss between one node and all others, in both directions. Proved by the filter's drop counter.
 
 use super::{Fault, Healing, Took, counted, shuffled};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 use std::time::{Duration, Instant};
 
-/// Nodes that live say something several times a second.
+/// Timeout for the first dropped packet. Live nodes send several times per second.
 const SOON: Duration = Duration::from_secs(6);
 
 struct Loss {
@@ -17,7 +17,7 @@ struct Loss {
     at: Option<usize>,
 }
 
-/// Some percent of all packets.
+/// Drops 2 to 40 % of the packets.
 pub(super) fn packets(random: &mut Random) -> Box<dyn Fault> {
     let table = format!("loss{}", random.between(0, u64::from(u32::MAX)));
     Box::new(Loss { percent: random.between(2, 40), table, random: random.clone(), at: None })

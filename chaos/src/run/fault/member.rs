@@ -1,5 +1,5 @@
-//! Members that come and go under load: one is added and leaves again; one is removed while it runs; one dies for good, and another
-//! takes its place. Proved by the list of members, and by processes that run or have ended.
+//! Membership changes under load: a node joins and leaves again, a running node is removed, or a node dies permanently
+//! and is replaced. Proved by the member list and by the state of the processes.
 
 use super::{Fault, Healing, Took, Whom};
 use crate::{
@@ -12,16 +12,16 @@ use crate::{
 use proto::admin::{ListMembersRequest, MemberRequest, members_client::MembersClient};
 use std::time::{Duration, Instant};
 
-/// For one step: nothing else is installed or healed meanwhile.
+/// Timeout for one step, during which no other fault is installed or healed.
 const PATIENCE: Duration = Duration::from_secs(8);
-/// A node that was removed is told so, and ends.
+/// Timeout for a removed node to learn of its removal and exit.
 const ENDS: Duration = Duration::from_secs(10);
 
 struct Change {
     how: How,
     random: Random,
     at: Option<usize>,
-    /// Who is to leave, until it has left.
+    /// The name of the member to remove, until it has been removed.
     leaves: Option<String>,
 }
 
@@ -32,17 +32,17 @@ enum How {
     Replace,
 }
 
-/// One more, for a while.
+/// Adds a member until healed.
 pub(super) fn add(random: &mut Random) -> Box<dyn Fault> {
     change(How::Add, random)
 }
 
-/// One less, for a while.
+/// Removes a running member; a new one joins when healed.
 pub(super) fn remove(random: &mut Random) -> Box<dyn Fault> {
     change(How::Remove, random)
 }
 
-/// One dies for good; another one comes.
+/// Kills and removes a member; a new one joins when healed.
 pub(super) fn replace(random: &mut Random) -> Box<dyn Fault> {
     change(How::Replace, random)
 }
@@ -51,7 +51,7 @@ fn change(how: How, random: &Random) -> Box<dyn Fault> {
     Box::new(Change { how, random: random.clone(), at: None, leaves: None })
 }
 
-/// Removes a member through some node; done as well if there is no such member any more.
+/// Removes a member through any node. Also succeeds if the member is already gone.
 fn let_go(cluster: &Cluster, name: &str) -> Result<(), String> {
     let mut last = "no node runs".to_owned();
     for place in cluster.free() {
@@ -69,7 +69,7 @@ fn let_go(cluster: &Cluster, name: &str) -> Result<(), String> {
     Err(last)
 }
 
-/// The standing of a member by its name; `None` if it is not in the list.
+/// The standing of the named member; `None` if it is not listed.
 fn standing(cluster: &Cluster, name: &str) -> Result<Option<String>, String> {
     let mut last = "no node runs".to_owned();
     for place in cluster.free() {
@@ -86,8 +86,8 @@ fn standing(cluster: &Cluster, name: &str) -> Result<Option<String>, String> {
     Err(last)
 }
 
-/// Whether as many vote as at the start, by what they say themselves. A newcomer does not yet, for a moment: of two voters none may die
-/// for good.
+/// Whether as many nodes report being voters as at the start. A new node is briefly not yet a voter, and with only two
+/// voters neither may be lost permanently.
 fn all_vote(cluster: &Cluster) -> bool {
     let votes = |place: &usize| cluster.status(*place).is_some_and(|status| status["raft"]["voter"] == true);
     // An odd number of voters.
@@ -116,12 +116,12 @@ impl Change {
                         proof: format!("{name} is in the list of members: {standing}"),
                     },
                     Ok(None) => Took::Unknown(format!("{name} has joined and is not in the list of members")),
-                    // That it has joined is known from its own process, which has its number.
+                    // The join itself is proof enough: the node was assigned an id.
                     Err(_) => Took::Installed { nodes: vec![id], proof: format!("{name} was given the number {id}") },
                 }
             }
             Err(error) => {
-                // Its number may have been given out, and its answer lost.
+                // The cluster may have admitted the node even though the response was lost.
                 let name = cluster.nodes.get(place).map(|node| node.name.clone()).unwrap_or_default();
                 let _ = let_go(cluster, &name);
                 Took::NotNow(format!("{error:#}"))
@@ -165,7 +165,7 @@ impl Change {
         }
         let name = self.leaves.clone().unwrap_or_default();
         if let Ok(node) = cluster.node_mut(place) {
-            // From now on it may hear of it at any time.
+            // From now on the node may learn of its removal and exit at any time.
             node.removed = true;
         }
         match let_go(cluster, &name) {
@@ -174,7 +174,7 @@ impl Change {
         }
     }
 
-    /// Waits until the process of a removed node has ended, or ends it. Whether it did by itself.
+    /// Waits for a removed node to exit, and kills it on timeout. Returns whether it exited by itself.
     fn ends(cluster: &mut Cluster, place: usize) -> bool {
         let began = Instant::now();
         while began.elapsed() < ENDS {
@@ -227,8 +227,8 @@ impl Fault for Change {
                     return Healing::NotYet("another fault has the node".to_owned());
                 }
                 node.held_by = Some("member-add".to_owned());
-                // Another fault may have replaced the newcomer. Then its successor leaves: otherwise that one would be
-                // killed below and stay a member to the end of the run.
+                // Another fault may have replaced the added node. Remove its successor then, which would otherwise be
+                // killed below and stay a member for the rest of the run.
                 name.clone_from(&node.name);
             }
             if let Ok(node) = cluster.node_mut(place) {

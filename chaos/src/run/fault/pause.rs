@@ -1,10 +1,10 @@
-//! SIGSTOP and SIGCONT: a node that stands still and does not know it, for less and for longer than a lease lasts.
+//! SIGSTOP and SIGCONT: freezes a node without its knowledge, for less or more than one lease.
 
 use super::{Fault, Healing, Took, Whom};
 use crate::{run::cluster::Cluster, sim::random::Random};
 use std::time::Duration;
 
-/// What a lease lasts at most, drift included.
+/// Maximum lease duration, including drift.
 const LEASE: Duration = Duration::from_millis(2_100);
 
 struct Pause {
@@ -14,26 +14,26 @@ struct Pause {
     paused: Option<usize>,
 }
 
-/// How long, beside how long the schedule lets it last.
+/// The length of the pause, in addition to its scheduled duration.
 enum Length {
-    /// Less than a lease, and over when it is installed.
+    /// Shorter than a lease. The node resumes before installation returns.
     Short(Duration),
-    /// Longer than a lease: until it is healed.
+    /// Longer than a lease. The node resumes when the fault is healed.
     Long,
 }
 
-/// Less than a lease.
+/// Pauses a node for less than a lease.
 pub(super) fn short(random: &mut Random) -> Box<dyn Fault> {
     let length = Length::Short(Duration::from_millis(random.between(100, 1_900)));
     Box::new(Pause { whom: Whom::Any, length, random: random.clone(), paused: None })
 }
 
-/// Longer than a lease.
+/// Pauses a node for longer than a lease.
 pub(super) fn long(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Pause { whom: Whom::Any, length: Length::Long, random: random.clone(), paused: None })
 }
 
-/// The leader, longer than a lease.
+/// Pauses the leader for longer than a lease.
 pub(super) fn leader(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Pause { whom: Whom::Leader, length: Length::Long, random: random.clone(), paused: None })
 }

@@ -1,5 +1,5 @@
-//! A renewal while the leader dies: an operator asks for its next certificate, and the leader that signs it is killed. Whatever became of
-//! that request, the operator must not be locked out: with the certificate that it has it gets another one, and that one works.
+//! Kills the leader while it renews an operator's certificate. Whatever the outcome of that request, the operator must
+//! not be locked out: the old certificate must still obtain a new one, and the new one must work.
 
 use super::{Fault, Healing, Took, kill};
 use crate::{
@@ -18,22 +18,22 @@ use std::{fs, path::Path, time::Duration};
 use tests::admin::write_options;
 
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long after the request the leader dies, at most: about as long as it takes when nothing is wrong.
+/// Maximum delay between the request and the kill: about the duration of a normal renewal.
 const LATER_MS: u64 = 4;
 
 struct Renewal {
     random: Random,
     kill: Box<dyn Fault>,
-    /// Who has asked, and what they trust.
+    /// The renewing operator and its trusted CA certificates.
     asked: Option<(Operator, String)>,
 }
 
-/// The leader dies while it renews a certificate.
+/// Kills the leader during a certificate renewal.
 pub(super) fn leader_dies(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Renewal { random: random.clone(), kill: kill::leader(random), asked: None })
 }
 
-/// A key, and the request for its certificate.
+/// Generates a key and a certificate signing request for it.
 fn request() -> anyhow::Result<(KeyPair, String)> {
     let key = KeyPair::generate()?;
     let request = CertificateParams::default().serialize_request(&key)?.pem()?;
@@ -64,7 +64,7 @@ fn renew(operator: &Operator, place: usize, certificate_request_pem: String) -> 
 }
 
 impl Renewal {
-    /// Makes the operator whose certificate is to be renewed.
+    /// Creates the operator whose certificate will be renewed.
     fn prepare(&mut self, cluster: &Cluster, place: usize) -> Result<(), String> {
         let text = |error: anyhow::Error| format!("{error:#}");
         let (key, certificate_request_pem) = request().map_err(text)?;
@@ -84,7 +84,7 @@ impl Renewal {
         Ok(())
     }
 
-    /// Whether the certificate of before still gets another one, and that works.
+    /// Checks that the old certificate can still obtain a new one, and that the new one works.
     fn goes_on(&self, cluster: &mut Cluster) -> Result<(), String> {
         let text = |error: anyhow::Error| format!("{error:#}");
         let Some((asked, authorities)) = &self.asked else { return Ok(()) };

@@ -1,5 +1,5 @@
-//! A restore under load: a backup that is taken while everything goes on becomes a cluster of its own beside this one, as after a
-//! disaster. Proved by that cluster, which serves, and of which a backup holds as much as the first did.
+//! Disaster recovery under load: a backup of the running cluster is restored into a second, separate cluster. Proved by
+//! that cluster becoming ready, and by its own backup having the same object counts as the first.
 
 use super::{Fault, Healing, Took};
 use crate::{
@@ -25,18 +25,18 @@ use tests::{
 };
 
 const SAVE_PATIENCE: Duration = Duration::from_secs(6);
-/// Until the other cluster serves.
+/// Timeout for the restored cluster to become ready.
 const START_PATIENCE: Duration = Duration::from_secs(20);
-/// What of a backup is compared: everything that only an administrator changes.
+/// The object counts to compare: those that only an administrator changes.
 const COMPARED: [&str; 6] = ["consumers", "keys", "upstreams", "limits", "routes", "policies"];
 
 struct Restore {
     random: Random,
-    /// The node of the other cluster, and its folder.
+    /// The restored cluster's node and its folder.
     beside: Option<(Process, PathBuf)>,
 }
 
-/// A cluster from a backup.
+/// Restores a backup into a second cluster.
 pub(super) fn beside(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Restore { random: random.clone(), beside: None })
 }
@@ -122,7 +122,7 @@ impl Restore {
     }
 }
 
-/// A backup, by the node at a place.
+/// Takes a backup through the node in a slot.
 fn save(operator: &Operator, place: usize) -> Result<Vec<u8>, Failure> {
     operator.ask(place, SAVE_PATIENCE, async |channel| {
         let request = within(SaveSnapshotRequest {}, SAVE_PATIENCE);
@@ -135,7 +135,7 @@ fn save(operator: &Operator, place: usize) -> Result<Vec<u8>, Failure> {
     })
 }
 
-/// Writes a backup into a file; what `snapshot inspect` finds there.
+/// Writes a backup to a file and returns the output of `snapshot inspect` for it.
 fn inspect(cluster: &Cluster, file: &Path, backup: &[u8]) -> anyhow::Result<Value> {
     fs::write(file, backup)?;
     quorate(cluster, &["snapshot", "inspect"], |command| {
@@ -143,7 +143,7 @@ fn inspect(cluster: &Cluster, file: &Path, backup: &[u8]) -> anyhow::Result<Valu
     })
 }
 
-/// Runs the program to its end; what it printed.
+/// Runs `quorate` to completion and returns its JSON output.
 fn quorate(cluster: &Cluster, verbs: &[&str], add: impl FnOnce(&mut Command)) -> anyhow::Result<Value> {
     let mut command = Command::new("timeout");
     command.args(["--signal=KILL", "30"]).arg(cluster.program_of_today()).args(verbs);

@@ -1,5 +1,5 @@
-//! Slow links: everything between one node and the others takes longer, in both directions. By relays of the harness, to which the
-//! nodes' connections are turned. Proved by bytes that were carried.
+//! Slow links: delays all traffic between one node and the others, in both directions, by redirecting their connections
+//! through relays in the harness. Proved by the number of bytes relayed.
 
 use super::{Fault, Healing, Took, counted, shuffled};
 use crate::{
@@ -12,7 +12,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// How long to wait until connections have broken and go through the relays.
+/// Timeout for the nodes to reconnect through the relays.
 const SOON: Duration = Duration::from_secs(8);
 
 struct Slow {
@@ -23,7 +23,7 @@ struct Slow {
     turned: Vec<usize>,
 }
 
-/// Milliseconds up to more than an election takes.
+/// Adds 5 to 400 ms each way, so a round trip can exceed the election timeout.
 pub(super) fn links(random: &mut Random) -> Box<dyn Fault> {
     let delay = Duration::from_millis(if random.chance(700) { random.between(5, 80) } else { random.between(80, 400) });
     let table = format!("slow{}", random.between(0, u64::from(u32::MAX)));
@@ -46,7 +46,7 @@ impl Slow {
             }
         }
         for (from, rules) in rules {
-            // Open connections are turned to the relay too, which breaks them: the nodes then connect again through it.
+            // The rule also redirects open connections, which breaks them. The nodes then reconnect through the relay.
             let chain = format!("chain out {{ type nat hook output priority -100; {}; }}", rules.join("; "));
             bridge.filter(from, &self.table, &chain)?;
             self.turned.push(from);

@@ -1,5 +1,5 @@
-//! Snapshots under load: backups are taken through a node while the nodes write snapshots of their own and cut their logs behind them.
-//! Proved by the bytes of a backup, and by a snapshot of a node that is newer than before.
+//! Snapshots under load: takes a backup through one node while the nodes write their own snapshots and compact their
+//! logs. Proved by a non-empty backup and by a node that has a newer snapshot than before.
 
 use super::{Fault, Healing, Took};
 use crate::{
@@ -13,11 +13,11 @@ const PATIENCE: Duration = Duration::from_secs(6);
 
 struct Snapshots {
     random: Random,
-    /// The newest snapshot of each node when it first answered. At the first attempt all nodes may be down.
+    /// Each node's newest snapshot when it first responded. All nodes may be down on the first attempt.
     before: BTreeMap<usize, u64>,
 }
 
-/// A backup, and snapshots.
+/// Takes a backup while the nodes write snapshots.
 pub(super) fn backup(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Snapshots { random: random.clone(), before: BTreeMap::new() })
 }

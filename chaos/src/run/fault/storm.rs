@@ -1,4 +1,4 @@
-//! Leadership that is handed over again and again, to whomever. Proved by a term that another node leads.
+//! Repeated leadership transfers to random nodes. Proved by a new term with another leader.
 
 use super::{Fault, Healing, Took};
 use crate::{
@@ -31,7 +31,7 @@ pub(super) fn transfers(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Storm { random: random.clone(), stop: Arc::default(), thread: None })
 }
 
-/// Hands over to one of the members, asked through another.
+/// Transfers leadership to a random member, sending the request to a random node.
 fn transfer(operator: &Operator, seats: &Seats, random: &mut Random) -> Result<TransferLeaderReply, String> {
     let living: Vec<(usize, u64)> =
         seats.0.iter().enumerate().map(|(place, seat)| (place, seat.id())).filter(|(_, id)| *id != 0).collect();
@@ -60,7 +60,7 @@ impl Fault for Storm {
         self.thread = Some(std::thread::spawn(move || {
             while !stop.load(Ordering::Relaxed) {
                 std::thread::sleep(Duration::from_millis(random.between(50, 600)));
-                // Some are refused, for there is no leader at the moment.
+                // Some transfers fail because there is no leader at that moment.
                 let _ = transfer(&operator, &seats, &mut random);
             }
         }));

@@ -1,22 +1,22 @@
-//! Releases that change: a node stops in good order and comes back with the other release, the newer or the older one, and keeps it; also
-//! while the cluster is cut in two. So most of a run has nodes of both. Proved by the program that answers.
+//! Upgrades and downgrades, optionally during a partition. A node stops gracefully, restarts with the other release and
+//! stays on it, so the cluster has mixed versions for most of a run. Proved by the version that responds.
 
 use super::{Fault, Healing, Took, Whom, cut};
 use crate::{run::cluster::Cluster, sim::random::Random};
 
 struct Upgrade {
     random: Random,
-    /// What is in force meanwhile.
+    /// The partition that is active during the change, if any.
     partition: Option<Box<dyn Fault>>,
     at: Option<usize>,
 }
 
-/// A node of a cluster that is in order.
+/// Changes the release of one node, without a partition.
 pub(super) fn one(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Upgrade { random: random.clone(), partition: None, at: None })
 }
 
-/// A node of a cluster in which a minority and a majority do not hear each other.
+/// Changes the release of one node while a minority is partitioned from the majority.
 pub(super) fn in_a_partition(random: &mut Random) -> Box<dyn Fault> {
     let partition = Some(cut::halves(random));
     Box::new(Upgrade { random: random.clone(), partition, at: None })

@@ -1,5 +1,6 @@
-//! An administrator that changes things all the time, through any node. It makes, rotates and revokes keys; writes,
-//! deletes and reads what others write and read too; edits what others may have edited since; and edits a limit.
+//! An administrator that makes continuous changes through any node. It creates, rotates and revokes keys; writes,
+//! deletes and reads objects shared with other administrators; makes conditional edits that may conflict; and edits a
+//! limit.
 
 use super::{
     attempt::{Asker, Wish, timed},
@@ -13,13 +14,13 @@ use proto::admin::{
 };
 use std::{sync::atomic::Ordering, time::Duration};
 
-/// Keys that live at the same time.
+/// Maximum number of live keys.
 const KEYS_MAX: usize = 60;
-/// Between two things that are done.
+/// The range of the pause between operations.
 const PAUSE_MS: (u64, u64) = (20, 250);
 
 impl Asker<'_> {
-    /// Does one thing after another until the workload stops.
+    /// Runs random operations until the workload stops.
     pub(super) fn work(&mut self) {
         while !self.shared.stop.load(Ordering::Relaxed) {
             std::thread::sleep(Duration::from_millis(self.random.between(PAUSE_MS.0, PAUSE_MS.1)));
@@ -32,14 +33,14 @@ impl Asker<'_> {
                 64..78 => self.look(),
                 78..83 => self.delete(),
                 83..97 => self.toggle(),
-                // One alone edits it: whose edit came later would not be known.
+                // Only one administrator edits the limit, because the order of concurrent edits would be unknown.
                 _ if self.number == 0 => self.edit_limit(),
                 _ => self.look(),
             }
         }
     }
 
-    /// Makes a key.
+    /// Creates a key.
     pub(crate) fn create_key(&mut self) {
         let shared = self.shared;
         if shared.credentials.keys().iter().filter(|key| !key.ends).count() >= KEYS_MAX {
@@ -52,7 +53,7 @@ impl Asker<'_> {
             usize::try_from(number % 4).ok().and_then(|place| rules::CONSUMERS.get(place)).copied().unwrap_or("c0");
         let operation = Operation::Create { object: format!("key/{name}"), value: "active".to_owned() };
         let wish = Wish { operation, ends: Vec::new(), audit: None };
-        // Who tries again may be given a secret by a rotation: that is counted as well.
+        // A retry may get its secret through a rotation. The checker accounts for that too.
         let audit = |made: &CreateKeyReply| Some(("key.create".to_owned(), made.id.clone()));
         let made = self.write_named(
             wish,
@@ -89,7 +90,7 @@ impl Asker<'_> {
                 KeysClient::new(channel).rotate(timed(message)).await
             },
         );
-        // Without an answer, the present secret of the key is not known: the key is left alone from now on.
+        // Without a response the key's current secret is unknown, so the key is left alone from now on.
         if let (Some(made), _) = made {
             shared.credentials.rotated(&shared.recorder, &key.name, &made.consumer, &made.key);
             if let Some(key) = shared.credentials.keys().iter_mut().find(|one| one.name == key.name) {
@@ -122,7 +123,7 @@ impl Asker<'_> {
         }
     }
 
-    /// Reads a key whose secret is never replaced.
+    /// Reads a key that is never rotated.
     pub(crate) fn read_key(&mut self, name: &str, id: &str) {
         let version = |key: &KeyInfo| Some(Version { revision: key.revision, value: key.state.clone() });
         self.read(&format!("key/{name}"), version, async |channel| {
@@ -197,7 +198,7 @@ impl Asker<'_> {
 
     fn delete(&mut self) {
         let name = self.register();
-        // Half of the time only what was read.
+        // Half of the deletions are conditional on the revision just read.
         let expected = if self.random.chance(500) {
             let Some(version) = self.read_register(name) else { return };
             Some(version.revision)
@@ -217,7 +218,7 @@ impl Asker<'_> {
         );
     }
 
-    /// Reads a flag, and turns it unless another administrator has changed it since.
+    /// Reads a flag and toggles it, unless another administrator has changed it since.
     fn toggle(&mut self) {
         let name = self.random.pick(&rules::FLAGS).copied().unwrap_or("flag0");
         let Some(version) = self.read_flag(name) else { return };
@@ -249,7 +250,7 @@ fn flag(enabled: bool) -> String {
     if enabled { "enabled" } else { "disabled" }.to_owned()
 }
 
-/// What a run made: every object that was ever written, for its last reading.
+/// The final reads of a run.
 impl Asker<'_> {
     /// Reads every object that was ever written.
     pub(crate) fn read_everything(&mut self) {

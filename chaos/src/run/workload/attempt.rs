@@ -1,5 +1,5 @@
-//! One operation of the admin API: sent to one node after another with the same request id until it is answered, and recorded with its
-//! interval. What may have been done and what was surely not done are kept apart.
+//! One admin API operation. It is retried on random nodes with the same request id until it gets a definite response,
+//! and recorded with its interval. An unknown outcome is distinguished from a definite failure.
 
 use super::Shared;
 use crate::{
@@ -14,16 +14,16 @@ use std::{
 };
 use tonic::{Request, Response, Status, transport::Channel};
 
-/// For one attempt; a fence waits for a lease at most.
+/// Timeout for one attempt. A fence waits for at most one lease.
 const PATIENCE: Duration = Duration::from_secs(5);
-/// How long the cluster may wait for its nodes before it answers.
+/// The fence timeout: how long the cluster may wait for its nodes before responding.
 const FENCE_MS: u32 = 3_500;
-/// Until an operation is given up.
+/// Timeout for an operation, over all attempts.
 const GIVEN_UP: Duration = Duration::from_secs(20);
-/// Between two attempts.
+/// The pause between attempts.
 const PAUSE: Duration = Duration::from_millis(200);
 
-/// Who sends operations, one at a time.
+/// An admin client that sends one operation at a time.
 pub(crate) struct Asker<'a> {
     pub(crate) shared: &'a Shared,
     pub(crate) number: u32,
@@ -31,7 +31,7 @@ pub(crate) struct Asker<'a> {
     pub(crate) random: Random,
 }
 
-/// What is to be done, beside the call itself.
+/// The history's description of an operation.
 pub(crate) struct Wish {
     pub(crate) operation: Operation,
     pub(crate) ends: Vec<Text>,
@@ -39,7 +39,7 @@ pub(crate) struct Wish {
 }
 
 impl Asker<'_> {
-    /// Writes. Returns the answer, if there is one.
+    /// Runs a write. Returns the response, if any, and the start time.
     pub(crate) fn write<T>(
         &mut self,
         wish: Wish,
@@ -49,7 +49,7 @@ impl Asker<'_> {
         self.write_named(wish, result, |_| None, call)
     }
 
-    /// The same for what has its name in the audit log only once it is done.
+    /// Like `write`, for operations whose audit subject is known only from the response.
     pub(crate) fn write_named<T>(
         &mut self,
         mut wish: Wish,
@@ -76,7 +76,7 @@ impl Asker<'_> {
             }
             Err(Failure::Unknown(why)) => (AdminOutcome::Unknown { why }, None),
             Err(Failure::NotNow(why)) => (AdminOutcome::Failed { why }, None),
-            // An attempt before it may yet arrive.
+            // An earlier attempt may still take effect.
             Err(Failure::Refused(kind, why)) if asked.doubt => {
                 (AdminOutcome::Unknown { why: format!("{kind}: {why}") }, None)
             }
@@ -86,7 +86,7 @@ impl Asker<'_> {
         (answer, began_us)
     }
 
-    /// Reads. Returns the version, if the object is there and was read.
+    /// Runs a read. Returns the version if the read succeeded and the object exists.
     pub(crate) fn read<T>(
         &mut self,
         object: &str,
@@ -123,7 +123,7 @@ impl Asker<'_> {
         self.shared.recorder.record(What::Admin(admin));
     }
 
-    /// Asks one node after another, in an order made by chance.
+    /// Calls random nodes until one gives a definite response or the operation times out.
     fn ask<T>(&mut self, call: impl AsyncFn(Channel) -> Result<Response<T>, Status>) -> Asked<T> {
         let began_us = self.shared.recorder.now_us();
         let began = Instant::now();
@@ -152,7 +152,7 @@ impl Asker<'_> {
             };
             if !again || began.elapsed() > GIVEN_UP {
                 let ended = match ended {
-                    // Not done this time, and perhaps by an attempt before.
+                    // This attempt was not applied, but an earlier one may have been.
                     Err(Failure::NotNow(why)) if doubt => Err(Failure::Unknown(why)),
                     other => other,
                 };
@@ -171,7 +171,7 @@ struct Asked<T> {
     ended: Result<T, Failure>,
 }
 
-/// A message with a deadline of one attempt.
+/// Wraps a message with the deadline of one attempt.
 pub(crate) fn timed<T>(message: T) -> Request<T> {
     within(message, PATIENCE)
 }
@@ -190,7 +190,7 @@ fn refused(kind: &str, operation: &Operation, why: String) -> AdminOutcome {
         "already_exists" => AdminOutcome::Refused(Refused::AlreadyExists),
         "not_found" => AdminOutcome::Refused(Refused::NotFound),
         "key_revoked" => AdminOutcome::Refused(Refused::Revoked),
-        // Without an expectation it is about other resources of the file.
+        // Without an expected revision, the conflict concerns other resources in the file.
         "conflict" if expected(operation).is_some() => AdminOutcome::Refused(Refused::Conflict { actual: None }),
         _ => AdminOutcome::Failed { why: format!("{kind}: {why}") },
     }

@@ -1,4 +1,4 @@
-//! A client of one node: it asks again and again, as fast as its pace lets it, with a number of its own on every request.
+//! A client of one node. It sends paced requests continuously, each with a unique request id.
 
 use super::{Shared, credentials::Shown, rules};
 use crate::{
@@ -11,10 +11,10 @@ use tests::{
     client::{Answer, Client, get},
 };
 
-/// Longer than a lease and an allowance's wait together; a request that takes longer is lost.
+/// The request timeout: longer than a lease plus the allowance wait. A slower request counts as lost.
 const PATIENCE: Duration = Duration::from_secs(3);
 
-/// Asks one node until the workload stops.
+/// Sends requests to one node until the workload stops.
 pub(super) fn work(shared: &Shared, place: usize, mut random: Random) {
     let Some(mut line) = Line::new(shared, place) else { return };
     while !shared.stop.load(Ordering::Relaxed) {
@@ -24,7 +24,7 @@ pub(super) fn work(shared: &Shared, place: usize, mut random: Random) {
     }
 }
 
-/// A connection to a node, made again when it breaks.
+/// A connection to a node that reconnects after a failure.
 pub(crate) struct Line<'a> {
     shared: &'a Shared,
     place: usize,
@@ -38,7 +38,7 @@ impl<'a> Line<'a> {
         Some(Self { shared, place, client: Client::new(&seat.gateway).patience(PATIENCE), connection: None })
     }
 
-    /// Sends a request and records its outcome. Returns the status, if any. Does nothing if the place has no node.
+    /// Sends a request and records its outcome. Returns the status, if any. Does nothing if the slot is empty.
     pub(crate) fn ask(&mut self, route: &str, shown: &Shown) -> Option<u16> {
         let shared = self.shared;
         let node = shared.seats.0.get(self.place)?.id();
@@ -86,7 +86,7 @@ impl<'a> Line<'a> {
     }
 }
 
-/// The type of a problem document, without what stands before its name.
+/// The last segment of a problem document's `type`.
 fn problem(answer: &Answer) -> Option<String> {
     if answer.status < 400 {
         return None;

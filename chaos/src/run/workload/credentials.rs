@@ -1,4 +1,4 @@
-//! The keys of a run: what clients may show, what should be served, and what should not any more.
+//! The keys of a run: the credentials that clients can present, both live and revoked.
 
 use crate::{
     history::{Credential, Recorder, Secret, Text, What},
@@ -6,29 +6,29 @@ use crate::{
 };
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
-/// Every key of a run. Clones are the same book.
+/// Every key of a run. Clones share the same list.
 #[derive(Clone, Debug, Default)]
 pub struct Credentials(Arc<Mutex<Vec<Key>>>);
 
 /// A key.
 #[derive(Clone, Debug)]
 pub struct Key {
-    /// As objects name it: `k7`.
+    /// The object name, such as `k7`.
     pub name: String,
     /// Its id.
     pub id: String,
-    /// Whether its secrets are replaced: then its state is not read, for it would not show that.
+    /// Whether the key gets rotated. Such a key is never read, because its state would not show the rotations.
     pub rotates: bool,
-    /// The secrets it had, the last one in force.
+    /// All its secrets. The last one is current.
     pub secrets: Vec<Shown>,
-    /// Whether an administrator is about to end it, or has.
+    /// Whether an administrator has revoked its current secret or is about to.
     pub ends: bool,
 }
 
-/// A credential as a client shows it.
+/// A credential that a client presents.
 #[derive(Clone)]
 pub struct Shown {
-    /// As requests name it: `k7#2`.
+    /// The name in request events, such as `k7#2`.
     pub name: Text,
     /// The secret.
     pub text: Arc<str>,
@@ -46,14 +46,14 @@ impl Credentials {
         self.0.lock().unwrap_or_else(PoisonError::into_inner)
     }
 
-    /// Takes in a key that was made.
+    /// Adds a newly created key.
     pub fn made(&self, recorder: &Recorder, name: &str, id: &str, consumer: &str, rotates: bool, text: &str) {
         let first = note(recorder, name, 1, id, consumer, text);
         let key = Key { name: name.to_owned(), id: id.to_owned(), rotates, secrets: vec![first], ends: false };
         self.keys().push(key);
     }
 
-    /// Takes in the next secret of a key.
+    /// Adds a key's new secret.
     pub fn rotated(&self, recorder: &Recorder, name: &str, consumer: &str, text: &str) {
         let mut keys = self.keys();
         let Some(key) = keys.iter_mut().find(|key| key.name == name) else { return };
@@ -61,8 +61,8 @@ impl Credentials {
         key.secrets.push(next);
     }
 
-    /// A key that no administrator is about to end. With `ends`, it is marked as about to end. A few keys are never
-    /// ended, so that they are warm everywhere.
+    /// Picks a key that no administrator is about to revoke. With `ends`, marks it as about to be revoked. A few keys
+    /// are never revoked, so that they stay warm on every node.
     pub fn pick(&self, random: &mut Random, rotates: Option<bool>, ends: bool) -> Option<Key> {
         let mut keys = self.keys();
         let fit = |key: &Key| !key.ends && rotates.is_none_or(|rotates| rotates == key.rotates);
@@ -74,7 +74,7 @@ impl Credentials {
         Some(Key::clone(key))
     }
 
-    /// A credential to show: mostly one that lives, one of the first few half of the time; sometimes one that was ended.
+    /// Picks a credential to present. Most are live, and half of those come from the first few keys. Some are revoked.
     pub fn show(&self, random: &mut Random) -> Option<Shown> {
         let keys = self.keys();
         let one = |from: &[&Key], random: &mut Random| random.pick(from).copied().cloned();
@@ -86,7 +86,7 @@ impl Credentials {
                     key.secrets.iter().take(last)
                 })
                 .collect();
-            // The youngest of them: that is where a mistake would show.
+            // Prefer the newest of them, where a bug is most likely to show.
             let young = old.len().saturating_sub(6);
             if let Some(shown) = random.pick(old.get(young..).unwrap_or_default()) {
                 return Some(Shown::clone(shown));
@@ -102,7 +102,7 @@ impl Credentials {
 /// The first keys of a run are neither revoked nor rotated.
 pub const STAYING: usize = 4;
 
-/// A secret that the run holds from now on.
+/// Records a new secret and its credential in the history.
 fn note(recorder: &Recorder, key: &str, number: usize, id: &str, consumer: &str, text: &str) -> Shown {
     let name: Text = format!("{key}#{number}").into();
     recorder.secret(Secret { name: format!("key {name}"), text: text.to_owned(), may_be_in: Vec::new() });

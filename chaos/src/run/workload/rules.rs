@@ -1,4 +1,4 @@
-//! The limits and routes that a run has: hot and cold buckets, many and few, rates and quotas, alone and together.
+//! The limits and routes of a run: hot and cold buckets, many and few, rates and quotas, alone and combined.
 
 use crate::history::{Limit, Per, Recorder, Route, Rule, What};
 use std::fmt::Write as _;
@@ -16,7 +16,7 @@ pub const HOT: (&str, &str, u64) = ("hot", "hot", 40);
 /// A route without limits.
 pub const FREE: &str = "free";
 
-/// A limit as files say it and as the history does.
+/// A limit, both in resource file syntax and as the history describes it.
 struct Known {
     name: &'static str,
     text: &'static str,
@@ -60,19 +60,19 @@ const LIMITS: [Known; 6] = [
     Known { name: EDITED, text: "rate: 20/s, burst: 20, per: key", rule: edited(20), per: Per::Key },
 ];
 
-/// The rule of the edited limit at a rate.
+/// The rule of the edited limit for a given rate.
 #[must_use]
 pub const fn edited(rate: u64) -> Rule {
     Rule::Rate { tokens: rate, period_us: SECOND_US, burst: rate }
 }
 
-/// A file that edits it.
+/// A resource file that sets the edited limit to a given rate.
 #[must_use]
 pub fn edited_file(rate: u64) -> String {
     format!("limits: {{ {EDITED}: {{ rate: {rate}/s, burst: {rate}, per: key }} }}\n")
 }
 
-/// The event of such an edit.
+/// The history event for such an edit.
 #[must_use]
 pub fn edited_event(rate: u64, began_us: u64, known: bool) -> What {
     What::Limit(Limit { name: EDITED.into(), rule: edited(rate), per: Per::Key, began_us, known })
@@ -90,7 +90,7 @@ const ROUTES: [(&str, &[&str], bool); 8] = [
     ("lax", &[HOT.0], true),
 ];
 
-/// A route by a number, hot ones more often.
+/// Maps a random number to a route, favouring hot routes.
 #[must_use]
 pub fn route(number: u64) -> &'static str {
     const OFTEN: [&str; 14] = [
@@ -123,7 +123,7 @@ pub fn file(upstream: &str) -> String {
     text
 }
 
-/// Says what limits and routes there are, from when the file was first sent.
+/// Records the initial limits and routes, in force from when the file was first sent.
 pub fn record(recorder: &Recorder, began_us: u64) {
     for Known { name, rule, per, .. } in LIMITS {
         recorder.record(What::Limit(Limit { name: name.into(), rule, per, began_us, known: true }));

@@ -1,4 +1,5 @@
-//! When requests of an open loop are due: every so many nanoseconds, by a timer of the kernel that is not rounded to milliseconds.
+//! Schedules the requests of an open loop at a fixed interval, using a kernel timer that is not rounded to
+//! milliseconds.
 
 use super::Shared;
 use rustix::time::{
@@ -11,7 +12,7 @@ use std::{
 };
 use tokio::{io::AsyncReadExt, net::unix::pipe::Receiver};
 
-/// Says so at this rate until it is held.
+/// Marks requests as due at `rate` per second, until the load is put on hold.
 pub async fn tick(rate: u32, shared: Rc<Shared>) {
     let interval = Duration::from_secs(1) / rate;
     let timer =
@@ -20,7 +21,7 @@ pub async fn tick(rate: u32, shared: Rc<Shared>) {
     let began = Instant::now();
     timerfd_settime(&timer, TimerfdTimerFlags::empty(), &Itimerspec { it_interval: every, it_value: every })
         .expect("a time");
-    // A timer is waited for and read just as a pipe is.
+    // A timerfd can be polled and read like a pipe.
     let mut timer = Receiver::from_owned_fd_unchecked(timer).expect("a timer can be waited for");
     let (mut expired, mut sent) = ([0; 8], 0);
     loop {

@@ -1,13 +1,13 @@
-//! HTTP/1.1 from the client's side: one request at a time, an answer with a length or in chunks.
+//! A minimal HTTP/1.1 client: one request at a time, and responses with a `Content-Length` or chunked encoding.
 
 use super::Shared;
 use std::io::{Error, ErrorKind, Result};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 
-/// Larger than any answer of the upstream with what gateways add.
+/// Larger than any upstream response, including the headers that gateways add.
 const ANSWER_BYTES_MAX: usize = 16 * 1024;
 
-/// The requests, ready to be sent: one for each key, or just one.
+/// The encoded requests: one per key, or a single one if there are no keys.
 pub fn requests(keys: &[String]) -> Vec<Vec<u8>> {
     let request = |key: &str| {
         format!("GET / HTTP/1.1\r\nHost: localhost\r\nUser-Agent: bench\r\nAccept: */*\r\n{key}\r\n").into_bytes()
@@ -60,7 +60,7 @@ pub async fn speak(
 struct Head {
     status: [u8; 3],
     bytes: usize,
-    /// Of the body; none where it comes in chunks.
+    /// The body length; `None` if the body is chunked.
     length: Option<usize>,
     closes: bool,
 }
@@ -70,7 +70,7 @@ impl Head {
         let mut head = Self { status: *b"000", bytes: bytes.len(), length: None, closes: false };
         head.status.copy_from_slice(&bytes[9..12]);
         for line in bytes.split(|byte| *byte == b'\n') {
-            // By their length first: most lines are none of these.
+            // Match on the name's length first, since most headers are neither of these.
             match line.iter().position(|byte| *byte == b':') {
                 Some(14) if line[..14].eq_ignore_ascii_case(b"content-length") => {
                     let digits = line[15..].trim_ascii().iter();

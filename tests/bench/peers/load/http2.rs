@@ -1,5 +1,6 @@
-//! HTTP/2 from the client's side, no more of it than requests without a body and unary calls of gRPC need: a real client costs several times as much, and
-//! the gateway would wait for it. Of an answer's head it understands whether its first field is the status 200 of the static table.
+//! A minimal HTTP/2 client, for requests without a body and unary gRPC calls. A full client costs several times as much
+//! CPU and would become the bottleneck. In a response head, it only checks whether the first header is the static
+//! table's status 200.
 
 use super::Shared;
 use std::io::{Error, ErrorKind, Result};
@@ -8,7 +9,7 @@ use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};
 const PREFACE: &[u8] = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n";
 const FRAME_HEAD: usize = 9;
 const BUFFER_BYTES: usize = 256 * 1024;
-/// The most that a window can be.
+/// The maximum flow-control window.
 const WINDOW: u32 = 0x7fff_ffff;
 const WINDOW_AT_FIRST: u32 = 65_535;
 
@@ -30,7 +31,7 @@ mod flag {
     pub const PRIORITY: u8 = 0x20;
 }
 
-/// The head of a connection's first request: it fills the gateway's dynamic table with what stays the same.
+/// The head of a connection's first request. It adds the constant headers to the gateway's dynamic table.
 fn first_head() -> Vec<u8> {
     // :method GET, :scheme https and :path / of the static table, then literals with incremental indexing.
     let mut head = vec![0x82, 0x87, 0x84];
@@ -41,10 +42,10 @@ fn first_head() -> Vec<u8> {
     head
 }
 
-/// The head of every further one: the same fields from the tables, the newest of the dynamic table being 62.
+/// The head of every later request: the same headers by index. The newest dynamic table entry is 62.
 const HEAD: [u8; 6] = [0x82, 0x87, 0x84, 0x80 | 64, 0x80 | 63, 0x80 | 62];
 
-/// The same of a call: `:method POST`, and two fields more.
+/// The first head for gRPC calls, with `:method POST` and the gRPC headers.
 fn first_head_of_call() -> Vec<u8> {
     let mut head = vec![0x83, 0x87, 0x84];
     for (name, value) in [(1, "localhost"), (58, "bench"), (31, "application/grpc")] {
@@ -59,7 +60,7 @@ fn first_head_of_call() -> Vec<u8> {
 
 const HEAD_OF_CALL: [u8; 7] = [0x83, 0x87, 0x84, 0x80 | 65, 0x80 | 64, 0x80 | 63, 0x80 | 62];
 
-/// What a call says: a message of 32 bytes, with its length before it.
+/// The body of a call: a length-prefixed message of 32 bytes.
 const MESSAGE: [u8; 37] = {
     let mut message = [b'x'; 37];
     message[0] = 0;
@@ -70,13 +71,13 @@ const MESSAGE: [u8; 37] = {
     message
 };
 
-/// The fields that follow the head: each time another key, or nothing.
+/// The headers appended to the head: one API key per request, or nothing.
 pub fn requests(keys: &[String]) -> Vec<Vec<u8>> {
     if keys.is_empty() {
         return vec![Vec::new()];
     }
     let field = |key: &String| {
-        // A literal that must not be indexed, as credentials are sent.
+        // A never-indexed literal, as is usual for credentials.
         let mut field = vec![0x10];
         text(&mut field, "x-api-key");
         text(&mut field, key);
@@ -100,22 +101,22 @@ fn frame(to: &mut Vec<u8>, kind: u8, flags: u8, stream: u32, parts: [&[u8]; 2]) 
     to.extend_from_slice(parts[1]);
 }
 
-/// What a connection is about.
+/// The state of one connection.
 struct Connection<'a> {
     shared: &'a Shared,
     requests: &'a [Vec<u8>],
     out: Vec<u8>,
     next_stream: u32,
-    /// Requests that are not answered, and whether their answer's head said 200.
+    /// The open streams, and whether each response head had status 200.
     waiting: Vec<(u32, bool)>,
-    /// The gateway has said how it wants to be spoken to.
+    /// Whether the gateway's SETTINGS frame has arrived.
     is_greeted: bool,
     received: u32,
-    /// Whether requests are calls of gRPC.
+    /// Whether requests are gRPC calls.
     calls: bool,
 }
 
-/// Keeps so many requests under way until the connection fails.
+/// Keeps `streams` requests in flight until the connection fails.
 pub async fn speak(
     mut stream: impl AsyncRead + AsyncWrite + Unpin,
     requests: &[Vec<u8>],
@@ -244,7 +245,7 @@ impl Connection<'_> {
 fn says_200(body: &[u8], flags: u8) -> bool {
     let padding = usize::from(flags & flag::PADDED != 0);
     let priority = if flags & flag::PRIORITY == 0 { 0 } else { 5 };
-    // The gateway may first say that it keeps a smaller table.
+    // Skip a leading dynamic table size update.
     let mut fields = body.iter().skip(padding + priority).skip_while(|byte| *byte & 0xe0 == 0x20);
     fields.next() == Some(&0x88)
 }

@@ -1,5 +1,5 @@
-//! Envoy: keys by `api_key_auth`, a limit of its own by `local_ratelimit`. Its global limit needs a rate limit service, which neither
-//! Debian nor PyPI has: left out.
+//! Envoy: keys with `api_key_auth`, and a local limit with `local_ratelimit`. Its global limit is omitted because it
+//! needs a rate limit service, which neither Debian nor PyPI provides.
 
 use super::{Peer, Program, Programs, Solution, find, free_address, text, version, words};
 use crate::{
@@ -8,14 +8,14 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-/// See the file.
+/// The Envoy peer.
 pub struct Envoy;
 
 fn program() -> Option<std::path::PathBuf> {
     find("envoy", Some("envoy/_bin/envoy"))
 }
 
-/// A part of the configuration with the type that Envoy finds its code by.
+/// A configuration block with the `@type` that selects Envoy's extension.
 fn typed(name: &str, kind: &str, mut fields: Value) -> Value {
     fields["@type"] = json!(format!("type.googleapis.com/envoy.extensions.{kind}"));
     json!({"name": name, "typed_config": fields})
@@ -73,7 +73,7 @@ impl Peer for Envoy {
             filters.push(typed(
                 "envoy.filters.http.adaptive_concurrency",
                 "filters.http.adaptive_concurrency.v3.AdaptiveConcurrency",
-                // As its documentation has it.
+                // The values from Envoy's documentation.
                 json!({"gradient_controller_config": {
                     "sample_aggregate_percentile": {"value": 90},
                     "concurrency_limit_params": {"concurrency_update_interval": "0.1s"},

@@ -1,4 +1,4 @@
-//! HAProxy: keys in a map file, a limit of its own by a stick table.
+//! HAProxy: keys in a map file, and a local limit with a stick table.
 
 use super::{Group, Peer, Program, Programs, Rule, Solution, Together, find, free_address, text, version, words};
 use crate::{
@@ -6,7 +6,7 @@ use crate::{
     site::{RATE, Site, write},
 };
 
-/// See the file.
+/// The HAProxy peer.
 pub struct Haproxy;
 
 fn program() -> Option<std::path::PathBuf> {
@@ -103,7 +103,7 @@ backend up
         }))
     }
 
-    /// With a table that they tell one another about, which counts what was admitted.
+    /// Counts admitted requests in a stick table that is synchronized between the instances.
     fn together(&self, rule: &Rule, site: &Site, core: &str) -> Option<Result<Box<dyn Together>, String>> {
         let haproxy = program()?;
         let peers: String = (0..rule.gateways).map(|number| format!("  peer g{number} {}\n", free_address())).collect();

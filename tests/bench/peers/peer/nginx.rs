@@ -1,4 +1,4 @@
-//! nginx by itself: keys in a `map`, a limit of its own by `limit_req`. Its configuration is also what `nginx_redis` adds to.
+//! Plain nginx: keys in a `map`, and a local limit with `limit_req`. `nginx_redis` extends this configuration.
 
 use super::{Group, Peer, Program, Programs, Rule, Solution, Together, find, free_address, text, version, words};
 use crate::{
@@ -7,7 +7,7 @@ use crate::{
 };
 use std::{fmt::Write, fs};
 
-/// See the file.
+/// The nginx peer.
 pub struct Nginx;
 
 impl Peer for Nginx {
@@ -40,7 +40,7 @@ impl Peer for Nginx {
         Some(Box::new(wanted.configure(how, Vec::new(), site)))
     }
 
-    /// Each for itself.
+    /// Each instance counts on its own.
     fn together(&self, rule: &Rule, site: &Site, core: &str) -> Option<Result<Box<dyn Together>, String>> {
         let gateway = |_| {
             let wanted = Wanted {
@@ -54,25 +54,25 @@ impl Peer for Nginx {
     }
 }
 
-/// What an nginx is to do, besides passing on.
+/// The features to configure, beyond proxying.
 #[derive(Default)]
 pub struct Wanted {
     /// TLS towards the client.
     pub tls: bool,
-    /// Refuse who has no key.
+    /// Reject requests without a valid key.
     pub keys: bool,
     /// Keep an access log.
     pub log: bool,
-    /// More at the top of the file.
+    /// Extra directives at the top of the file.
     pub main: String,
-    /// More in the `http` block.
+    /// Extra directives in the `http` block.
     pub http: String,
-    /// More in the only `location` block.
+    /// Extra directives in the only `location` block.
     pub location: String,
 }
 
 impl Wanted {
-    /// Writes it down, with programs that must be there before.
+    /// Writes the configuration. `programs` are started before nginx.
     pub fn configure(mut self, how: &str, mut programs: Vec<Program>, site: &Site) -> Programs {
         let nginx = find("nginx", None).unwrap_or_else(|| "nginx".into());
         let folder = site.folder("nginx");

@@ -1,4 +1,5 @@
-//! nginx with Lua and Redis, which counts over all gateways: a window of a second (`INCR`), or a token bucket (a script).
+//! nginx with Lua and Redis, for a limit across all gateways: a one-second window (`INCR`) or a token bucket (a
+//! script).
 
 use super::{Group, Peer, Program, Rule, Solution, Together, find, nginx::Wanted, redis, version};
 use crate::{
@@ -11,12 +12,12 @@ use std::path::Path;
 const MODULES: &str = "/usr/lib/nginx/modules";
 const LIMIT: &str = include_str!("limit.lua");
 
-/// How it counts.
+/// The rate limiting algorithm.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub enum NginxRedis {
-    /// By `INCR`: cheap, and up to twice the limit around the end of a window.
+    /// A fixed window with `INCR`. It is cheap, but admits up to twice the limit around a window boundary.
     Window,
-    /// By a script: what the limit says.
+    /// A token bucket in a script, which enforces the limit exactly.
     Bucket,
 }
 
@@ -55,7 +56,7 @@ impl Peer for NginxRedis {
         Some(Box::new(wanted.configure(how, vec![store], site)))
     }
 
-    /// As is commonly done, requests pass where Redis does not answer.
+    /// Fails open, as is common: requests pass if Redis does not respond.
     fn together(&self, rule: &Rule, site: &Site, core: &str) -> Option<Result<Box<dyn Together>, String>> {
         let store = redis::program(site)?;
         let gateway =
@@ -66,7 +67,8 @@ impl Peer for NginxRedis {
 }
 
 impl NginxRedis {
-    /// An nginx that keeps this limit; with what it answers where Redis does not.
+    /// An nginx configuration that enforces this limit. `without` is the status if Redis does not respond; `None` fails
+    /// open.
     fn limit(self, rate: u64, burst: u64, without: Option<&str>, store: &Program, site: &Site) -> Wanted {
         let (host, port) = (store.address.ip().to_string(), store.address.port().to_string());
         let folder = site.folder("lua");

@@ -1,10 +1,10 @@
-//! No gateway at all: what the rows' clients and the upstream take by themselves. Latencies are compared to it.
+//! No gateway: the load generator talks directly to the upstream. This is the baseline for latencies.
 
 use super::{Peer, Running, Solution};
 use crate::{row::Stack, site::Site};
 use std::net::SocketAddr;
 
-/// See the file.
+/// The baseline peer.
 pub struct None;
 
 impl Peer for None {

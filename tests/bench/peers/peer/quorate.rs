@@ -1,5 +1,5 @@
-//! Quorate: a cluster of three voters, each with one worker, all on the gateways' core. Only one of them is asked, one that does not
-//! lead: it asks another for its share of the limits. All three are charged.
+//! Quorate: three voters with one worker each, all on the gateways' core. One follower gets all requests, so it must
+//! get its share of the limits from another node. The CPU time of all three is counted.
 
 use super::{Peer, Rule, Running, Solution, Together, free_address, text, version};
 use crate::{
@@ -12,7 +12,7 @@ use tests::{Cluster, process::Process, programs};
 const NODES: usize = 3;
 const NAMES: [&str; NODES] = ["node 1", "node 2", "node 3"];
 
-/// See the file.
+/// The Quorate peer.
 pub struct Quorate;
 
 impl Peer for Quorate {
@@ -81,7 +81,7 @@ impl Peer for Quorate {
         }))
     }
 
-    /// With one node more, which leads and is not asked.
+    /// Uses one extra node, which is the leader and gets no requests.
     fn together(&self, rule: &Rule, site: &Site, core: &str) -> Option<Result<Box<dyn Together>, String>> {
         let cluster = Cluster::start_changed(rule.gateways + 1, |node| {
             node.under = super::words(&["taskset", "--cpu-list", core]);
@@ -97,7 +97,7 @@ impl Peer for Quorate {
     }
 }
 
-/// A cluster of which all but one node are asked.
+/// A cluster in which every node except the leader gets requests.
 struct Asked {
     cluster: Cluster,
     leader: usize,

@@ -1,9 +1,9 @@
-//! The store of those who count over several gateways, in memory alone: nothing is written to a disk.
+//! Redis as the store for limits across gateways. It runs in memory only, without persistence.
 
 use super::{Program, find, free_address, text, words};
 use crate::site::Site;
 
-/// Where it is installed.
+/// The Redis program; `None` if it is not installed.
 pub fn program(site: &Site) -> Option<Program> {
     let redis = find("redis-server", None)?;
     let folder = site.folder("redis");

@@ -1,4 +1,4 @@
-//! Traefik: a limit of its own, or one in Redis, by `rateLimit`. It does not know API keys.
+//! Traefik: a local or Redis-backed limit with `rateLimit`. It does not support API keys.
 
 use super::{
     Group, Peer, Program, Programs, Rule, Solution, Together, find, free_address, redis, text, version, words,
@@ -9,7 +9,7 @@ use crate::{
 };
 use serde_json::{Value, json};
 
-/// See the file.
+/// The Traefik peer.
 pub struct Traefik;
 
 impl Peer for Traefik {

@@ -1,9 +1,10 @@
-//! Bytes of a stopped node that have changed: flipped, zeroed, or cut off at the end. Started on them the node refuses, naming the
-//! file, or it recovers what they said from elsewhere (a checkpoint from snapshot and log, a snapshot from the checkpoint). What it
-//! serves is judged by the invariants. A node that refused gets its files back as they were.
+//! Corrupts a stopped node's files by flipping, zeroing or truncating bytes. On restart, the node must either refuse to
+//! start and name the file, or recover the data from elsewhere (a checkpoint from snapshot and log, a snapshot from the
+//! checkpoint). The invariants check what it then serves. A node that refused gets its original files back.
 //!
-//! Of the newest segment of the log nothing is touched behind its middle: what was acknowledged last is told from a torn tail only by
-//! what was written after it, and no disk that keeps its promises loses that. There, a torn tail is what is put behind its end.
+//! The second half of the newest log segment is never changed. Only later writes distinguish the last acknowledged
+//! entry from a torn tail, and a disk that honours syncs does not lose that entry. For this segment, a torn tail is
+//! simulated by appending bytes.
 
 use super::{aside, copy, give_back, is_up, stop, take};
 use crate::{
@@ -21,7 +22,7 @@ use std::{
 };
 use tests::process::Process;
 
-/// Until a node has refused or answers for itself.
+/// Timeout for a node to refuse to start or to report its status.
 const PATIENCE: Duration = Duration::from_secs(40);
 
 #[derive(Clone, Copy)]
@@ -34,16 +35,16 @@ struct Damage {
     how: How,
     random: Random,
     place: Option<usize>,
-    /// Its files as they were, if it has refused those with damage.
+    /// A copy of the original files, kept if the node refuses the damaged ones.
     kept: Option<PathBuf>,
 }
 
-/// A bit is another, somewhere.
+/// Flips one random bit.
 pub(in super::super) fn flipped(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Damage { how: How::Flipped, random: random.clone(), place: None, kept: None })
 }
 
-/// The end of a file is gone, or a part of it zeros, or there is a torn tail behind it.
+/// Truncates a file, zeroes part of it, or appends a torn tail.
 pub(in super::super) fn torn(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Damage { how: How::Torn, random: random.clone(), place: None, kept: None })
 }
@@ -106,7 +107,7 @@ impl Damage {
         Ok(format!("{name}: {what}; {became}"))
     }
 
-    /// Each part of the data directory is as likely, whatever the number of its files.
+    /// Picks a file. Each part of the data directory is equally likely, however many files it has.
     fn pick(&mut self, data: &Path) -> anyhow::Result<PathBuf> {
         let mut parts: Vec<Vec<PathBuf>> = Vec::new();
         for part in ["log", "checkpoint", "snapshots", "pki"] {
@@ -148,7 +149,7 @@ impl Damage {
         Ok(what)
     }
 
-    /// What the node does with it.
+    /// Starts the node on the damaged file and describes the result.
     fn start(&mut self, cluster: &mut Cluster, place: usize, file: &str) -> anyhow::Result<String> {
         let before = fs::read_to_string(cluster.node(place)?.folder.join("run.err")).unwrap_or_default().len();
         cluster.run(place)?;

@@ -1,5 +1,5 @@
-//! A disk that fills to its last byte at once, while the node writes: nothing stops, what can be refused is refused, and all comes
-//! back with the room.
+//! Fills a disk completely while the node is writing. The node must keep running, reject the writes that it can reject,
+//! and recover when space is freed.
 
 use super::{Disk, Harm, Harmed};
 use crate::{
@@ -10,7 +10,7 @@ use std::{fs, io::Write as _};
 
 struct Full;
 
-/// Of any node.
+/// Creates the fault for a random node.
 pub(in super::super) fn any(random: &mut Random) -> Box<dyn Fault> {
     Harmed::any(Full, random)
 }
@@ -28,7 +28,7 @@ impl Harm for Full {
     }
 }
 
-/// What takes the room.
+/// The file that fills the disk.
 const BALLAST: &str = "ballast";
 
 /// Writes until nothing more can be written.

@@ -1,5 +1,5 @@
-//! The loss of power: of the disk there is left what had been written to its device at one instant, and of the process nothing. What
-//! was acknowledged must be there when it comes back.
+//! Power loss: the process is killed, and the disk keeps only what had reached the block device at one instant. Every
+//! acknowledged write must be present after the restart.
 
 use super::{Disk, Harm, Harmed, run};
 use crate::{
@@ -12,14 +12,14 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Until the device is quiet: what was being synced when the node was stopped completes.
+/// Timeout for the device to go idle. Syncs in flight when the node was paused still complete.
 const PATIENCE: Duration = Duration::from_secs(20);
-/// Written and not synced, to see that it is lost.
+/// A file that is written but not synced, to verify that unsynced data is lost.
 const PROBE: &str = "unsynced";
 
 struct Power;
 
-/// Of any node.
+/// Creates the fault for a random node.
 pub(in super::super) fn any(random: &mut Random) -> Box<dyn Fault> {
     Harmed::any(Power, random)
 }
@@ -41,7 +41,7 @@ impl Harm for Power {
     }
 }
 
-/// Replaces the disk by what was on its device at an instant at which nothing was written to it.
+/// Replaces the disk with a copy of its block device, taken while no write was in flight.
 fn cut(cluster: &mut Cluster, disk: &mut Disk) -> anyhow::Result<String> {
     let probe = vec![0x5a_u8; 64 * 1024];
     fs::write(disk.at.join(PROBE), &probe)?;

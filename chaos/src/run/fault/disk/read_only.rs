@@ -1,5 +1,5 @@
-//! A disk that its kernel makes read-only, as it does after an error: nothing can be written from one instant to the next. The node
-//! must stop rather than acknowledge, and what it had acknowledged must be there once the disk is repaired.
+//! Makes a disk read-only without warning, as the kernel does after an error. The node must stop rather than
+//! acknowledge writes, and everything it acknowledged earlier must be present once the disk is repaired.
 
 use super::{Disk, Harm, Harmed, run};
 use crate::{
@@ -11,7 +11,7 @@ use std::{fs, process::Command};
 
 struct ReadOnly;
 
-/// Of any node.
+/// Creates the fault for a random node.
 pub(in super::super) fn any(random: &mut Random) -> Box<dyn Fault> {
     Harmed::any(ReadOnly, random)
 }
@@ -32,7 +32,7 @@ impl Harm for ReadOnly {
     }
 }
 
-/// As ext4 does it by itself when its journal meets an error.
+/// Aborts the file system, as ext4 does after a journal error.
 fn abort(disk: &Disk) -> anyhow::Result<String> {
     run("mount", &["-o".as_ref(), "remount,abort".as_ref(), disk.at.as_ref()])?;
     match fs::write(disk.at.join("probe"), b"x") {

@@ -1,8 +1,9 @@
-//! Syncs that take long, and syncs that fail. They are made so where storage calls the operating system, by the node itself: no file
-//! system that can be made here without more than root lets a sync fail.
+//! Slow and failing syncs. The node itself injects them where storage calls the operating system, because no file
+//! system available here with root rights alone can make a sync fail.
 //!
-//! A node whose sync has failed must stop: the kernel may have dropped what was to be saved and call the next sync a success. If it
-//! does not stop, that is a finding, and its run is not green. A checkpoint's may fail: it is thrown away, and the log has everything.
+//! A node must stop after a failed sync, because the kernel may drop the unsaved data and report the next sync as
+//! successful. A node that keeps running is a finding and fails the run. A checkpoint's sync may fail: the checkpoint
+//! is discarded, and the log still has everything.
 
 use super::{give_back, stop, take};
 use crate::{
@@ -15,13 +16,13 @@ use crate::{
 use anyhow::bail;
 use std::time::{Duration, Instant};
 
-/// A node that is written to syncs many times in a second.
+/// Timeout for the first sync. A node that receives writes syncs many times per second.
 const SYNCS_WITHIN: Duration = Duration::from_secs(8);
-/// After a sync has failed.
+/// Timeout for a node to exit after a failed sync.
 const ENDS_WITHIN: Duration = Duration::from_secs(30);
-/// What the error of a sync that a test lets fail says.
+/// The error message of an injected sync failure.
 const FAILED: &str = "a test lets this sync fail";
-/// What a node says that goes on without a checkpoint.
+/// The log message of a node that continues without a checkpoint.
 const NO_CHECKPOINT: &str = "no checkpoint could be written";
 
 #[derive(Clone, Copy)]
@@ -36,13 +37,13 @@ struct Sync {
     place: Option<usize>,
 }
 
-/// Slow, on any node.
+/// Slows the syncs of a random node.
 pub(in super::super) fn slow(random: &mut Random) -> Box<dyn Fault> {
     let how = How::Slow(random.between(50, 1_500));
     Box::new(Sync { how, random: random.clone(), place: None })
 }
 
-/// Failing, on any node.
+/// Fails the syncs of a random node.
 pub(in super::super) fn fails(random: &mut Random) -> Box<dyn Fault> {
     Box::new(Sync { how: How::Fails, random: random.clone(), place: None })
 }
@@ -67,7 +68,7 @@ impl Fault for Sync {
         };
         match proof {
             Ok(Some(proof)) => Took::Installed { nodes: cluster.ids(&[place]), proof },
-            // Cut off, for instance: then it writes nothing.
+            // The node wrote nothing, for example because it is partitioned.
             Ok(None) => match self.heal(cluster) {
                 Healing::Healed => Took::NotNow("the node syncs nothing".to_owned()),
                 Healing::NotYet(why) => Took::Unknown(why),
@@ -88,7 +89,7 @@ impl Fault for Sync {
     }
 }
 
-/// What the node wrote to standard error after it had written so much.
+/// The node's standard error from byte offset `before` on.
 fn said_since(cluster: &Cluster, place: usize, before: usize) -> String {
     let said = cluster.node(place).ok().and_then(|node| Some(node.process.as_ref()?.stderr()));
     said.and_then(|said| Some(said.get(before..)?.to_owned())).unwrap_or_default()
@@ -107,12 +108,12 @@ fn slowed(cluster: &mut Cluster, place: usize, ms: u64) -> anyhow::Result<String
     bail!("the node does not say that its syncs wait")
 }
 
-/// Whether a sync has failed after which a node must end.
+/// Whether the output shows a failed sync that must stop the node.
 fn has_failed(said: &str) -> bool {
     said.lines().any(|line| line.contains(FAILED) && !line.contains(NO_CHECKPOINT))
 }
 
-/// The proof; `None` if no sync was made at all, or a checkpoint's alone.
+/// Makes syncs fail and returns the proof; `None` if the node synced nothing, or only a checkpoint.
 fn failed(cluster: &mut Cluster, place: usize) -> anyhow::Result<Option<String>> {
     let before = said_since(cluster, place, 0).len();
     cluster.node_mut(place)?.may_end = true;
@@ -146,7 +147,7 @@ fn failed(cluster: &mut Cluster, place: usize) -> anyhow::Result<Option<String>>
 mod tests {
     use super::*;
 
-    /// A leader that is alone commits nothing, and tries to write a checkpoint every few seconds.
+    /// An isolated leader commits nothing, and tries to write a checkpoint every few seconds.
     #[test]
     fn a_checkpoint_that_cannot_be_synced_is_no_reason_to_end() {
         let checkpoint =
