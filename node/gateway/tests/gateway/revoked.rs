@@ -3,15 +3,18 @@
 use crate::harness::*;
 use access::credential::Credential;
 use bytes::Bytes;
+use clock::SystemClock;
+use futures::FutureExt;
+use gateway::{GatewayClock, GatewayOptions};
 use http::{Request, Response};
 use http_body_util::{BodyExt, StreamBody};
 use hyper::body::{Frame, Incoming};
-use machine::{Command, Name, Wall, command::Precondition, key::KeyId, resource::Change};
+use machine::{At, Command, Name, Tick, View, Wall, command::Precondition, key::KeyId, resource::Change};
 use std::sync::{
     Arc,
-    atomic::{AtomicUsize, Ordering},
+    atomic::{AtomicBool, AtomicUsize, Ordering},
 };
-use tokio::{net::TcpStream, sync::mpsc};
+use tokio::{io::AsyncWriteExt, net::TcpStream, sync::mpsc};
 use tokio_stream::wrappers::ReceiverStream;
 
 type Part = Result<Frame<Bytes>, Box<dyn std::error::Error + Send + Sync>>;
@@ -324,4 +327,68 @@ async fn nothing_slips_through_while_requests_begin() {
         }
         until("that nothing is in flight", || cluster.gateway.status().in_flight == 0).await;
     }
+}
+
+/// A clock that pauses the worker at its 80th reading, until the test clears `is_paused`.
+#[derive(Default)]
+struct PausingClock {
+    readings: AtomicUsize,
+    is_paused: AtomicBool,
+}
+
+impl GatewayClock for PausingClock {
+    fn boot_us(&self) -> u64 {
+        let is_worker = std::thread::current().name() == Some("worker-0");
+        if is_worker && self.readings.fetch_add(1, Ordering::SeqCst) == 79 {
+            self.is_paused.store(true, Ordering::SeqCst);
+            while self.is_paused.load(Ordering::SeqCst) {
+                std::thread::yield_now();
+            }
+        }
+        SystemClock.boot_us()
+    }
+
+    fn time(&self) -> At {
+        At { tick: Tick(42), wall: Wall(NOW_MS) }
+    }
+}
+
+/// The HTTP/2 preface, empty settings, and 120 requests for `/x`.
+fn many_streams(key: &str) -> Vec<u8> {
+    let mut head = b"\x82\x86\x04\x02/x\x01\x01a\x00\x09x-api-key".to_vec();
+    head.push(u8::try_from(key.len()).unwrap());
+    head.extend(key.as_bytes());
+    let mut bytes = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n\0\0\0\x04\0\0\0\0\0".to_vec();
+    for stream in (1..240_u8).step_by(2) {
+        bytes.extend([0, 0, u8::try_from(head.len()).unwrap(), 1, 5, 0, 0, 0, stream]);
+        bytes.extend(&head);
+    }
+    bytes
+}
+
+/// Each stream runs in its own task, so the revocation check can run after a stream was accepted and before it starts.
+#[tokio::test]
+async fn a_revocation_ends_http_2_streams_whose_tasks_have_not_started() {
+    let endless = || BodyExt::boxed(StreamBody::new(futures::stream::pending::<Part>()));
+    let upstream = Upstream::start(move |_| async move { Response::new(endless()) }).await;
+    let mut cluster = Cluster::start(&resources(&upstream.url())).await;
+    let key = cluster.create_key("acme", None, &[]).await;
+    let view = |cluster: &Cluster| {
+        Arc::new(View { index: cluster.index, at: cluster.state.at, registry: cluster.state.registry.clone() })
+    };
+    let before = view(&cluster);
+    cluster.revoke_key(key.id()).await;
+
+    let clock = Arc::new(PausingClock::default());
+    let node = gateway::start(GatewayOptions { workers: 1, ..settings() }, 8, clock.clone(), before).unwrap();
+    let mut client = TcpStream::connect(node.addresses().plain.unwrap()).await.unwrap();
+    client.write_all(&many_streams(&key.text())).await.unwrap();
+    until("the pause", || clock.is_paused.load(Ordering::SeqCst)).await;
+    // The first poll stores the view and queues the worker's check.
+    let mut publishing = node.publish(view(&cluster));
+    let published = publishing.as_mut().now_or_never();
+    clock.is_paused.store(false, Ordering::SeqCst);
+    assert!(published.is_none(), "the revocation waits for the worker");
+    soon("the revocation", publishing).await;
+    until("the end of all streams", || node.status().in_flight == 0).await;
 }
