@@ -51,9 +51,11 @@ where
         let stream = Arc::<Stream>::default();
         *connection.newest.lock() = Some(Arc::clone(&stream));
         let (mut parts, body) = request.into_parts();
-        let context = RequestContext::begin(connection, Some(stream), &mut parts);
         // Boxed: the future is large, and is moved by hyper, the stream and the runtime.
         Box::into_pin(memory::boxed(|| async move {
+            // Read the view in the stream's own task. A revocation check can run before that task starts, and would
+            // miss a request that already had the old view.
+            let context = RequestContext::begin(connection, Some(stream), &mut parts);
             Ok::<_, Infallible>(crate::handle(context, &mut parts, ClientBody::Http2(body)).await)
         }))
     });
