@@ -202,3 +202,31 @@ async fn an_answer_that_costs_more_than_was_reserved_goes_on_or_is_ended() {
     };
     assert!(!is_whole, "it breaks off");
 }
+
+#[tokio::test]
+async fn a_request_cannot_hide_its_model_or_its_maximum_cost() {
+    let scene = Scene::new(
+        "  money: { quota: 1000/day, per: consumer }",
+        "  chat:
+    paths: ['/{*rest}']
+    upstream: u
+    policies: off
+    limits: [money]
+    cost: { reserve: max_tokens or 50, settle: usage.output_tokens, prices: { small: [1], large: [100] } }",
+    )
+    .await;
+    let deep = format!("{}1{}", r#"{"a":["#.repeat(100), "]}".repeat(100));
+    let zeros = "0".repeat(300);
+    for (rest, problem) in [
+        (format!(r#""x":{deep},"max_tokens":2000"#), "429 rate-limited"),
+        (format!(r#""x":{deep},"model":"large""#), "400 invalid-body"),
+        (format!(r#""max_tokens":2000.{zeros}"#), "400 invalid-body"),
+        (r#""max_tokens":2000,"max_tokens":"x","max_tokens":1"#.to_owned(), "400 invalid-body"),
+        (r#""model":"large","model":"small""#.to_owned(), "400 invalid-body"),
+    ] {
+        let reply = scene.post("/json", &format!(r#"{{"model":"small",{rest}}}"#)).await;
+        assert_eq!(reply.problem(), problem, "{rest}");
+    }
+    let reply = scene.post("/json", &format!(r#"{{"x":{deep},"model":"small","model":"small"}}"#)).await;
+    assert_eq!(reply.status, 200, "{reply:?}");
+}
