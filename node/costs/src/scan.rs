@@ -7,7 +7,7 @@ use memchr::memchr2;
 
 /// Maximum buffered length of a name or value. Anything longer cannot be a name in a path or a model with a price.
 const HELD_BYTES_MAX: usize = 256;
-/// Maximum nesting depth. The scanner stops finding values once it is exceeded.
+/// Maximum nesting depth at which values are found. Deeper arrays and objects are skipped.
 const LEVELS_MAX: u32 = 128;
 
 /// A value that was found.
@@ -28,6 +28,8 @@ pub struct ValueScanner {
     /// One bit for each open array or object, set for an object.
     kinds: u128,
     levels: u32,
+    /// The number of open arrays and objects beyond [`LEVELS_MAX`].
+    skipped: u64,
     /// How many of the open levels are objects.
     objects: usize,
     state: ScanState,
@@ -35,6 +37,8 @@ pub struct ValueScanner {
     held: Vec<u8>,
     /// Whether the current value was too long to buffer.
     is_over: bool,
+    /// See [`Self::is_ambiguous`].
+    is_ambiguous: bool,
 }
 
 #[derive(Clone, Debug)]
@@ -54,8 +58,6 @@ enum ScanState {
     NameText,
     Text,
     Scalar,
-    /// The input is nested too deeply.
-    Lost,
 }
 
 impl ValueScanner {
@@ -72,11 +74,13 @@ impl ValueScanner {
             takes_largest: false,
             kinds: 0,
             levels: 0,
+            skipped: 0,
             objects: 0,
             state: ScanState::Value,
             is_escaped: false,
             held: Vec::new(),
             is_over: false,
+            is_ambiguous: false,
         }
     }
 
@@ -103,10 +107,17 @@ impl ValueScanner {
         }
     }
 
+    /// Whether another parser may read a different value at one of the paths: a value was too long to buffer, or it
+    /// replaced a different one. Numbers do not replace each other after [`Self::taking_largest`].
+    #[must_use]
+    pub const fn is_ambiguous(&self) -> bool {
+        self.is_ambiguous
+    }
+
     /// Starts another document, keeping the values found so far.
     pub fn restart(&mut self) {
         self.end_scalar();
-        (self.kinds, self.levels, self.objects) = (0, 0, 0);
+        (self.kinds, self.levels, self.skipped, self.objects) = (0, 0, 0, 0);
         (self.state, self.is_escaped) = (ScanState::Value, false);
         self.forget();
     }
@@ -116,7 +127,6 @@ impl ValueScanner {
         let mut rest = piece;
         while let Some((byte, behind)) = rest.split_first() {
             rest = match self.state {
-                ScanState::Lost => return,
                 ScanState::NameText | ScanState::Text => self.text(rest),
                 ScanState::Scalar if is_scalar(*byte) => {
                     self.hold(&[*byte]);
@@ -136,11 +146,13 @@ impl ValueScanner {
 
     fn begin(&mut self, byte: u8) {
         match byte {
+            b'{' | b'[' if self.levels == LEVELS_MAX => {
+                self.skipped += 1;
+                self.state = ScanState::Value;
+            }
+            b'}' | b']' if self.skipped > 0 => self.skipped -= 1,
+            b',' if self.skipped > 0 => {}
             b'{' | b'[' => {
-                if self.levels == LEVELS_MAX {
-                    self.state = ScanState::Lost;
-                    return;
-                }
                 let is_object = byte == b'{';
                 self.kinds = self.kinds << 1 | u128::from(is_object);
                 self.levels += 1;
@@ -166,7 +178,7 @@ impl ValueScanner {
 
     /// Whether the current value is at one of the paths.
     fn is_wanted(&self) -> bool {
-        self.places.iter().any(|place| place.is_reached(self.objects))
+        self.skipped == 0 && self.places.iter().any(|place| place.is_reached(self.objects))
     }
 
     fn hold(&mut self, bytes: &[u8]) {
@@ -174,6 +186,7 @@ impl ValueScanner {
             return;
         }
         self.is_over |= self.held.len() + bytes.len() > HELD_BYTES_MAX;
+        self.is_ambiguous |= self.is_over && self.state != ScanState::NameText;
         if !self.is_over {
             self.held.extend_from_slice(bytes);
         }
@@ -255,7 +268,10 @@ impl ValueScanner {
                 (Some(FoundValue::Number(one)), FoundValue::Number(other)) if takes_largest => {
                     FoundValue::Number(*one.max(other))
                 }
-                _ => value.clone(),
+                (before, _) => {
+                    self.is_ambiguous |= before.as_ref().is_some_and(|before| before != value);
+                    value.clone()
+                }
             });
         }
     }

@@ -198,6 +198,10 @@ async fn assess_body(
     let mut scanner = ValueScanner::new(&costs.of_request).taking_largest();
     scanner.push(&bytes);
     scanner.finish();
+    if scanner.is_ambiguous() {
+        let detail = "a field that determines the cost of the request is too long, or has conflicting values";
+        return Err(Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail));
+    }
     note(context, costs, headers, Some(&scanner), bytes.len() as u64)?;
     Ok(body)
 }
