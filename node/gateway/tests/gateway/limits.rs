@@ -527,3 +527,16 @@ async fn a_network_of_ipv6_is_counted_as_one_client() {
         assert!(admits_from("198.51.100.1".to_owned()).await, "{scope}: a newcomer");
     }
 }
+
+#[tokio::test]
+async fn a_rejection_names_the_exhausted_limit_and_not_one_without_an_allowance() {
+    let limits = "  wide: { quota: 100/day, per: key }
+  plan: { quota: 2/day, per: key }";
+    let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [plan] }
+  b: { paths: [/b], upstream: u, policies: off, limits: [wide, plan] }";
+    let scene = Scene::new(limits, routes).await;
+    assert_eq!((scene.ask(3, "/a").await, scene.ask(1, "/b").await), (2, 0));
+    for line in scene.log(4).await {
+        assert_eq!(line["limit"], "plan", "{line}");
+    }
+}
