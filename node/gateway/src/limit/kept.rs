@@ -17,6 +17,7 @@ use resources::{
     subject::OVERFLOW,
 };
 use std::{
+    cmp::Reverse,
     collections::HashMap,
     sync::{Arc, atomic::Ordering},
     time::Duration,
@@ -235,10 +236,19 @@ impl RouteLimits {
 
     /// The index of the enforced limit for which the node holds too few tokens.
     pub(super) fn dry(&self, parts: &[SlotCharge], now_us: u64) -> usize {
-        let is_dry = |(slot, cost): &SlotCharge| slot.remaining(now_us) < *cost;
-        let part = parts.iter().position(is_dry).unwrap_or(0);
-        self.shared.get(part).copied().unwrap_or(0)
+        self.shared.get(blocking_part(parts, now_us)).copied().unwrap_or(0)
     }
+}
+
+/// The index of the part that kept a request from being admitted: the one that is exhausted for the longest time, or
+/// else the first that neither an allowance nor a standing share covers.
+pub(super) fn blocking_part(parts: &[SlotCharge], now_us: u64) -> usize {
+    let short = parts.iter().enumerate().filter(|(_, (slot, cost))| slot.remaining(now_us) < *cost);
+    let blocking = short.min_by_key(|(_, (slot, cost))| {
+        let has_share = slot.held_share(now_us).is_some_and(|share| share.level >= *cost);
+        (Reverse(slot.refused_us(*cost, now_us)), has_share)
+    });
+    blocking.map_or(0, |(part, _)| part)
 }
 
 /// The current time for a rule. Rates skip the cluster's wall clock: only quotas need it, and it costs more to read

@@ -222,7 +222,8 @@ impl Slot {
     }
 
     /// Microseconds for which a request of this cost is still rejected locally; `None` if it is not.
-    pub(super) fn refused_us(&self, cost: u64, now_us: u64) -> Option<u64> {
+    #[must_use]
+    pub fn refused_us(&self, cost: u64, now_us: u64) -> Option<u64> {
         let is_dry = || self.remaining(now_us) < cost && self.share_level(now_us) < cost;
         let refused_us = self.used_up_until_us(cost).saturating_sub(now_us);
         (refused_us > 0 && is_dry()).then_some(refused_us)
