@@ -1,6 +1,9 @@
 //! WebSockets, from the handshake to the end of each kind.
 
-use crate::{bank::Bank, harness::*};
+use crate::{
+    bank::{Bank, Refresher},
+    harness::*,
+};
 use access::credential::Credential;
 use base64::{Engine, engine::general_purpose::STANDARD};
 use gateway::{AccessLogTarget, GatewayOptions};
@@ -8,7 +11,15 @@ use http::Request;
 use http_body_util::BodyExt;
 use hyper::{ext::Protocol, upgrade::Upgraded};
 use hyper_util::rt::TokioIo;
-use std::time::Duration;
+use metrics::{Counter, Gauge, Histogram, Key, KeyName, Metadata, Recorder, SharedString, Unit};
+use std::{
+    collections::BTreeMap,
+    sync::{
+        Arc, Mutex,
+        atomic::{AtomicU64, Ordering},
+    },
+    time::Duration,
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpListener, TcpStream},
@@ -210,6 +221,63 @@ routes:
         assert_eq!(receive(&mut stream).await, *b"\x88\x02\x03\xf0", "closed for a violation of policy");
         ends(&mut stream).await;
     }
+}
+
+/// A recorder that keeps only `quorate_limit_refusals_total`, by limit. All tests of the process share it.
+struct Refusals;
+
+impl Refusals {
+    fn of(limit: &str) -> Arc<AtomicU64> {
+        static COUNTS: Mutex<BTreeMap<String, Arc<AtomicU64>>> = Mutex::new(BTreeMap::new());
+        Arc::clone(COUNTS.lock().unwrap().entry(limit.to_owned()).or_default())
+    }
+}
+
+impl Recorder for Refusals {
+    fn describe_counter(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_gauge(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn describe_histogram(&self, _: KeyName, _: Option<Unit>, _: SharedString) {}
+    fn register_counter(&self, key: &Key, _: &Metadata<'_>) -> Counter {
+        let limit = key.labels().find(|label| label.key() == "limit" && key.name() == "quorate_limit_refusals_total");
+        limit.map_or_else(Counter::noop, |limit| Counter::from_arc(Self::of(limit.value())))
+    }
+    fn register_gauge(&self, _: &Key, _: &Metadata<'_>) -> Gauge {
+        Gauge::noop()
+    }
+    fn register_histogram(&self, _: &Key, _: &Metadata<'_>) -> Histogram {
+        Histogram::noop()
+    }
+}
+
+/// Starts a gateway and opens a WebSocket at `/a`. `limits` and `routes` are lines of a resource file.
+async fn open_limited(limits: &str, routes: &str) -> (Cluster, Refresher, TcpStream) {
+    let (url, _) = echo().await;
+    let text = format!(
+        "defaults: {{ allowance_wait: 10s }}\nupstreams: {{ u: {{ targets: ['{url}'] }} }}\n\
+         limits:\n{limits}\nroutes:\n{routes}\n"
+    );
+    let options = settings();
+    let cluster = Cluster::start_with(options.clone(), &text).await;
+    let bank = Bank::default();
+    bank.follow(&cluster.state);
+    let refresher = bank.serve(options.allowances);
+    let (mut stream, head) = open(&cluster, "/a", "").await;
+    assert!(head.starts_with("http/1.1 101 "), "{head}");
+    assert_eq!(receive(&mut stream).await, *PLAIN);
+    (cluster, refresher, stream)
+}
+
+#[tokio::test]
+async fn a_rejected_message_is_counted_against_the_limit_that_rejected_it() {
+    assert!(metrics::set_global_recorder(Refusals).is_ok());
+    let limits = "  many-messages: { quota: 100/day, per: route }
+  one-message: { quota: 1/day, per: route }";
+    let routes = "  a: { paths: [/a], upstream: u, authenticate: [none], limit_messages: true, \
+                  limits: [many-messages, one-message] }";
+    let (_cluster, _refresher, mut stream) = open_limited(limits, routes).await;
+    stream.write_all(MASKED).await.unwrap();
+    assert_eq!(receive(&mut stream).await, *b"\x88\x02\x03\xf0");
+    assert_eq!(["many-messages", "one-message"].map(|limit| Refusals::of(limit).load(Ordering::SeqCst)), [0, 1]);
 }
 
 #[tokio::test]
