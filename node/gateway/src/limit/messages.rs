@@ -1,7 +1,7 @@
 //! Limits on WebSocket messages, for routes that count each message as a request. A message cannot get a 429, so a
 //! rejected message closes the WebSocket. The upstream never receives a message over the limit.
 
-use super::{SlotCharges, kept, kept::RouteLimits};
+use super::{SlotCharges, kept, kept::RouteLimits, slots::SlotCharge};
 use crate::worker::Worker;
 use allowances::TokenResult;
 use futures::future::BoxFuture;
@@ -24,7 +24,7 @@ pub(crate) struct MessageLimits {
     cost: u64,
     wait: Duration,
     /// The pending wait for an allowance. The lock is never contended and only makes this type `Sync`.
-    waiting: Option<Mutex<BoxFuture<'static, TokenResult>>>,
+    waiting: Option<Mutex<BoxFuture<'static, (TokenResult, SlotCharges)>>>,
 }
 
 /// A limit and the subject that it counts.
@@ -75,24 +75,28 @@ impl MessageLimits {
             };
             match verdict {
                 TokenResult::Admitted { .. } => return Poll::Ready(true),
-                TokenResult::Refused { .. } => return Poll::Ready(self.refuse(worker)),
+                TokenResult::Refused { .. } => return Poll::Ready(refuse(&parts, worker)),
                 TokenResult::Dry => {}
             }
             let (allowances, wait) = (Arc::clone(&worker.shared.settings.allowances), self.wait);
-            self.waiting = Some(Mutex::new(Box::pin(async move { allowances.wait(&parts, wait).await })));
+            self.waiting = Some(Mutex::new(Box::pin(async move {
+                let verdict = allowances.wait(&parts, wait).await;
+                (verdict, parts)
+            })));
         }
         let Some(waiting) = &mut self.waiting else { return Poll::Ready(false) };
-        let verdict = ready!(waiting.get_mut().as_mut().poll(cx));
+        let (verdict, parts) = ready!(waiting.get_mut().as_mut().poll(cx));
         self.waiting = None;
-        Poll::Ready(matches!(verdict, TokenResult::Admitted { .. }) || self.refuse(worker))
+        Poll::Ready(matches!(verdict, TokenResult::Admitted { .. }) || refuse(&parts, worker))
     }
+}
 
-    /// Counts a rejection in the metrics. Always returns false, for use as the verdict.
-    fn refuse(&self, worker: &Worker) -> bool {
-        let plan = Arc::clone(&worker.snapshot().plan);
-        if let Some(limit) = self.limits.iter().find_map(|counted| plan.limits.get(&counted.limit)) {
-            limit.node.meter.refused.increment(1);
-        }
-        false
+/// Counts a rejection against the cluster limit that caused it. Always returns false, for use as the verdict.
+fn refuse(parts: &[SlotCharge], worker: &Worker) -> bool {
+    let plan = Arc::clone(&worker.snapshot().plan);
+    let blocking = parts.get(kept::blocking_part(parts, worker.shared.clock.boot_us()));
+    if let Some(limit) = blocking.and_then(|(slot, _)| plan.limits.get(&slot.id().limit)) {
+        limit.node.meter.refused.increment(1);
     }
+    false
 }
