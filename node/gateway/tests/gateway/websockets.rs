@@ -281,6 +281,28 @@ async fn a_rejected_message_is_counted_against_the_limit_that_rejected_it() {
 }
 
 #[tokio::test]
+async fn a_rejected_message_spends_no_tokens_of_a_node_limit() {
+    for scope in ["cluster", "node"] {
+        let limits = format!(
+            "  here: {{ quota: 4/day, per: ip, scope: node }}\n  two: {{ quota: 2/day, per: route, scope: {scope} }}"
+        );
+        let routes =
+            "  a: { paths: [/a], upstream: u, authenticate: [none], limits: [here, two], limit_messages: true }
+  b: { paths: [/b], upstream: u, authenticate: [none], limits: [here] }";
+        let (cluster, _refresher, mut stream) = open_limited(&limits, routes).await;
+        stream.write_all(MASKED).await.unwrap();
+        assert_eq!(receive(&mut stream).await, *PLAIN);
+        stream.write_all(MASKED).await.unwrap();
+        assert_eq!(receive(&mut stream).await, *b"\x88\x02\x03\xf0");
+        // The handshake and the admitted message have spent two of the four tokens.
+        for status in [101, 101, 429] {
+            let (_, head) = open(&cluster, "/b", "").await;
+            assert!(head.starts_with(&format!("http/1.1 {status} ")), "{scope}: {head}");
+        }
+    }
+}
+
+#[tokio::test]
 async fn an_upstream_can_decline() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
