@@ -1,11 +1,11 @@
 //! Limits on WebSocket messages, for routes that count each message as a request. A message cannot get a 429, so a
 //! rejected message closes the WebSocket. The upstream never receives a message over the limit.
 
-use super::{SlotCharges, kept, kept::RouteLimits, slots::SlotCharge};
+use super::{SlotCharges, kept, kept::RouteLimits, local::Now, locals::LocalBuckets, slots::SlotCharge};
 use crate::worker::Worker;
 use allowances::TokenResult;
 use futures::future::BoxFuture;
-use machine::Name;
+use machine::{Name, limit::Rule};
 use parking_lot::Mutex;
 use resources::{
     document::Per,
@@ -32,6 +32,16 @@ struct MessageLimit {
     limit: Name,
     per: Vec<Per>,
     subject: Box<[u8]>,
+    reserved: Option<ReservedTokens>,
+}
+
+/// Tokens of a limit with `scope: node`, reserved until the other limits have decided.
+struct ReservedTokens {
+    buckets: Arc<LocalBuckets>,
+    rule: Rule,
+    is_overflow: bool,
+    cost: u64,
+    since: Now,
 }
 
 impl MessageLimits {
@@ -41,25 +51,52 @@ impl MessageLimits {
             let compiled = &limit.node.compiled;
             let mut subject = Vec::new();
             subject::encode(&compiled.per, traits, &mut subject);
-            MessageLimit { limit: compiled.name.clone(), per: compiled.per.clone(), subject: subject.into() }
+            MessageLimit {
+                limit: compiled.name.clone(),
+                per: compiled.per.clone(),
+                subject: subject.into(),
+                reserved: None,
+            }
         });
         Box::new(Self { limits: counted.collect(), cost: limits.cost, wait: limits.wait, waiting: None })
     }
 
     /// Resolves to whether `messages` more messages are admitted, all of them or none.
     pub(crate) fn poll_admit(&mut self, messages: u64, worker: &Worker, cx: &mut Context<'_>) -> Poll<bool> {
+        let is_admitted = ready!(self.poll_charge(messages, worker, cx));
+        for limit in &mut self.limits {
+            if let Some(ReservedTokens { buckets, rule, is_overflow, cost, .. }) = limit.reserved.take() {
+                let spent = if is_admitted { cost } else { 0 };
+                buckets.settle(&limit.subject, is_overflow, cost, spent, kept::now(worker, Some(rule)));
+            }
+        }
+        Poll::Ready(is_admitted)
+    }
+
+    /// Reserves tokens from the node limits, then charges the cluster limits.
+    fn poll_charge(&mut self, messages: u64, worker: &Worker, cx: &mut Context<'_>) -> Poll<bool> {
         // Use the current limits, which may have changed since the WebSocket was opened.
         let plan = Arc::clone(&worker.snapshot().plan);
         let cost = self.cost.saturating_mul(messages);
         if self.waiting.is_none() {
             let mut parts = SlotCharges::new();
-            for MessageLimit { limit, per, subject } in &self.limits {
+            // With a single limit nothing else can reject the message, so the tokens are spent immediately.
+            let is_single = self.limits.len() == 1;
+            for MessageLimit { limit, per, subject, reserved } in &mut self.limits {
                 let Some(limit) = plan.limits.get(limit) else { continue };
                 let (rule, now) = (limit.node.compiled.rule, kept::now(worker, Some(limit.node.compiled.rule)));
                 let is_admitted = if limit.node.compiled.per != *per {
                     false
                 } else if let Some(locals) = &limit.node.locals {
-                    locals.reserve(rule, subject, cost, now, true).is_ok()
+                    let taken = locals.reserve(rule, subject, cost, now, is_single).ok();
+                    *reserved = taken.filter(|_| !is_single).map(|taken| ReservedTokens {
+                        buckets: Arc::clone(locals),
+                        rule,
+                        is_overflow: taken.is_overflow,
+                        cost,
+                        since: now,
+                    });
+                    taken.is_some()
                 } else {
                     let slot = limit.slots.find(subject).or_else(|| limit.fetch(worker, subject));
                     slot.map(|slot| parts.push((slot, cost))).is_some()
@@ -88,6 +125,16 @@ impl MessageLimits {
         let (verdict, parts) = ready!(waiting.get_mut().as_mut().poll(cx));
         self.waiting = None;
         Poll::Ready(matches!(verdict, TokenResult::Admitted { .. }) || refuse(&parts, worker))
+    }
+}
+
+impl Drop for MessageLimit {
+    /// Returns the reserved tokens if the WebSocket ends while a message waits for an allowance. The time of the
+    /// reservation is sufficient, because a bucket's time never goes back.
+    fn drop(&mut self) {
+        if let Some(ReservedTokens { buckets, is_overflow, cost, since, .. }) = self.reserved.take() {
+            buckets.settle(&self.subject, is_overflow, cost, 0, since);
+        }
     }
 }
 
