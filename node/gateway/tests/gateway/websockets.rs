@@ -303,6 +303,16 @@ async fn a_rejected_message_spends_no_tokens_of_a_node_limit() {
 }
 
 #[tokio::test]
+async fn a_limit_switched_to_shadow_mode_does_not_close_open_websockets() {
+    let routes = "  a: { paths: [/a], upstream: u, authenticate: [none], limits: [one], limit_messages: true }";
+    let (mut cluster, _refresher, mut stream) =
+        open_limited("  one: { quota: 1/day, per: route, scope: node }", routes).await;
+    cluster.apply("limits: { one: { quota: 1/day, per: route, scope: node, mode: shadow } }").await;
+    stream.write_all(MASKED).await.unwrap();
+    assert_eq!(receive(&mut stream).await, *PLAIN);
+}
+
+#[tokio::test]
 async fn an_upstream_can_decline() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
