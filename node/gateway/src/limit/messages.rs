@@ -83,7 +83,9 @@ impl MessageLimits {
             // With a single limit nothing else can reject the message, so the tokens are spent immediately.
             let is_single = self.limits.len() == 1;
             for MessageLimit { limit, per, subject, reserved } in &mut self.limits {
-                let Some(limit) = plan.limits.get(limit) else { continue };
+                let Some(limit) = plan.limits.get(limit).filter(|limit| limit.node.compiled.is_enforced) else {
+                    continue;
+                };
                 let (rule, now) = (limit.node.compiled.rule, kept::now(worker, Some(limit.node.compiled.rule)));
                 let is_admitted = if limit.node.compiled.per != *per {
                     false
