@@ -180,15 +180,22 @@ impl DecisionCache {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identify::KnownToken;
+    use crate::{
+        identify::KnownToken,
+        pending::{ResolvedCredentials, TokenQuestion},
+    };
     use machine::{
         Registry, Wall,
         key::{Key, KeyFields, KeyId, KeyOrigin, Secret, SecretHash},
         resource::{Change, Document},
     };
-    use resources::{compile::Compiled, table::RouteMatch};
+    use resources::{
+        compile::{ClaimSource, Compiled, CompiledIntrospection},
+        table::RouteMatch,
+    };
     use serde_json::json;
     use sha2::Digest as _;
+    use std::time::Duration;
     use tokens::{IssuerSettings, KeySet, TrustedIssuer};
 
     fn compiled(policies: &str) -> Compiled {
@@ -327,6 +334,27 @@ forbid(principal == Consumer::\"evil\", action, resource);",
 
         let gate = Gate::new("permit(principal, action, resource) when { context.scopes.contains(\"1\") };");
         assert!(gate.may(&ann("1", "reader"), "GET", "/a", ip) && !gate.may(&ann("2", "reader"), "GET", "/a", ip));
+    }
+
+    #[test]
+    fn a_token_that_is_introspected_again_is_decided_by_the_new_response() {
+        let settings = IssuerSettings::new(Name::new("corp").unwrap(), "https://id.test", Vec::new());
+        let introspection = Arc::new(CompiledIntrospection {
+            issuer: Arc::new(TrustedIssuer { settings, keys: KeySet::default() }),
+            source: ClaimSource::Saml("".into()),
+            cache: Duration::from_secs(60),
+        });
+        let (resolved, digest) = (ResolvedCredentials::default(), [7; 32]);
+        let introspected = |scope: &str| {
+            let answer = json!({ "active": true, "token_type": "Bearer", "sub": "ann", "scope": scope }).to_string();
+            let question = TokenQuestion::new(&introspection, "opaque", digest);
+            resolved.record_introspection(&question, answer.as_bytes(), Wall(0));
+            let known = resolved.cached_introspection(&digest, &introspection, Wall(0)).unwrap().unwrap();
+            Identity { caller: Caller::Subject("corp/ann".into()), credential: CredentialRef::Token(known) }
+        };
+        let gate = Gate::new("permit(principal, action, resource) when { context.scopes.contains(\"write\") };");
+        assert!(gate.may(&introspected("read write"), "GET", "/a", "192.0.2.1"));
+        assert!(!gate.may(&introspected("read"), "GET", "/a", "192.0.2.1"));
     }
 
     #[test]
