@@ -27,7 +27,7 @@ const CACHED_BYTES_MAX: usize = 8 << 20;
 pub struct KnownToken {
     /// The token's contents.
     pub token: VerifiedToken,
-    /// SHA-256 of the token's text. It does not reveal the token.
+    /// SHA-256 of the token's text, and of its introspection response if it has one. It does not reveal the token.
     pub(crate) sha256: [u8; 32],
     /// SHA-256 of the token's issuer, subject, consumer and roles.
     named: [u8; 32],
