@@ -158,3 +158,43 @@ impl ExchangeSource {
         }
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identify::KnownToken;
+    use tokens::{KeySet, TrustedIssuer};
+
+    const NOW: Wall = Wall(1_800_000_000_000);
+
+    fn issuer(name: &str) -> TrustedIssuer {
+        let url = format!("https://{name}.test");
+        let settings = IssuerSettings::new(Name::new(name).unwrap(), &url, vec!["api".to_owned()]);
+        TrustedIssuer { settings, keys: KeySet::default() }
+    }
+
+    /// The holder of a token of the issuer `name` with these claims.
+    fn bearer(name: &str, claims: Value) -> Identity {
+        let Value::Object(claims) = claims else { panic!() };
+        let known = KnownToken::new(tokens::assume(claims, &issuer(name), NOW).unwrap(), [0; 32]);
+        let subject = Arc::clone(known.subject().unwrap());
+        Identity { caller: Caller::Subject(subject), credential: CredentialRef::Token(Arc::new(known)) }
+    }
+
+    /// The holder of the token that `identity` gets in an exchange. `id` is its `jti`.
+    fn exchanged(identity: &Identity, id: &str) -> Identity {
+        let (settings, wish) = (issuer("gateway").settings, ExchangeOptions::default());
+        let claims = exchange_claims(identity, &settings, &wish, Duration::from_secs(600), id, NOW).unwrap();
+        bearer("gateway", Value::Object(claims))
+    }
+
+    #[test]
+    fn exchanges_do_not_extend_the_life_of_a_token() {
+        let end = json!(NOW.0 / 1000 + 60);
+        let mut identity = bearer("corp", json!({ "sub": "ann", "exp": end }));
+        for id in ["1", "2", "3"] {
+            identity = exchanged(&identity, id);
+            assert_eq!(identity.token().unwrap().token.claims.get("exp"), Some(&end), "exchange {id}");
+        }
+    }
+}
