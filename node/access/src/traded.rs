@@ -86,6 +86,8 @@ pub fn exchange_claims(
     let audiences = if wish.audiences.is_empty() { &issuer.audiences } else { &wish.audiences };
     let end = now.plus_ms(u64::try_from(lifetime.min(SIGNED_LIFE_MAX).as_millis()).unwrap_or(u64::MAX));
     let end = identity.credential.not_after().map_or(end, |own| own.min(end));
+    // A token's `not_after` includes the clock skew, which every further exchange would add again.
+    let end = identity.token().map_or(end, |known| known.token.expires.min(end));
     let name = identity.caller.name();
     let mut claims = Claims::new();
     let said = [

@@ -23,6 +23,8 @@ pub struct VerifiedToken {
     pub id: Option<Box<str>>,
     /// `iat`
     pub issued_at: Option<Wall>,
+    /// `exp`
+    pub expires: Wall,
     /// The first instant at which the token is rejected: its expiry plus the clock skew.
     pub refused_from: Wall,
     /// The consumer that the token names, if the issuer's settings specify a claim for it.
@@ -140,6 +142,7 @@ pub(crate) fn read_claims(
         subject: registered.subject.map(Into::into),
         id: registered.id.map(Into::into),
         issued_at: registered.issued_at,
+        expires: registered.expires,
         refused_from: registered.expires.plus_ms(skew),
         consumer: claims::consumer(claims, settings)?,
         roles: claims::roles(claims, settings)?,
