@@ -165,6 +165,10 @@ impl ExchangeSource {
 mod tests {
     use super::*;
     use crate::identify::KnownToken;
+    use machine::{
+        resource::Document,
+        revocation::{Revocation, Revoked},
+    };
     use tokens::{KeySet, TrustedIssuer};
 
     const NOW: Wall = Wall(1_800_000_000_000);
@@ -190,6 +194,16 @@ mod tests {
         bearer("gateway", Value::Object(claims))
     }
 
+    /// A view that trusts the issuers `corp` and `gateway`.
+    fn trusting() -> View {
+        let mut view = View::default();
+        for name in ["corp", "gateway"] {
+            let document = Document { bytes: Arc::from(b"{}".as_slice()), revision: 1 };
+            view.registry.documents.insert((Kind::Issuer, Name::new(name).unwrap()), document);
+        }
+        view
+    }
+
     #[test]
     fn exchanges_do_not_extend_the_life_of_a_token() {
         let end = json!(NOW.0 / 1000 + 60);
@@ -197,6 +211,19 @@ mod tests {
         for id in ["1", "2", "3"] {
             identity = exchanged(&identity, id);
             assert_eq!(identity.token().unwrap().token.claims.get("exp"), Some(&end), "exchange {id}");
+        }
+    }
+
+    #[test]
+    fn revoking_any_token_in_a_chain_of_exchanges_revokes_the_last() {
+        let first = bearer("corp", json!({ "sub": "ann", "jti": "first" }));
+        let last = exchanged(&exchanged(&first, "second"), "last");
+        assert!(last.credential.renewed(&trusting(), NOW).is_some());
+        for (url, id) in [("https://corp.test", "first"), ("https://gateway.test", "second")] {
+            let (mut view, never) = (trusting(), Wall(u64::MAX));
+            let revocation = Revocation { issued_before: never, kept_until: never, revoked_at: NOW, revision: 2 };
+            view.registry.revocations.insert(Revoked::Token { issuer: url.into(), id: id.into() }, revocation);
+            assert!(last.credential.renewed(&view, NOW).is_none(), "{id}");
         }
     }
 }
