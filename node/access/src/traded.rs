@@ -59,14 +59,16 @@ pub fn exchange_claims(
                 let secret = (key.origin == KeyOrigin::Issued).then(|| fingerprint(&shown.hash));
                 sources.push(json!({ "key": key.id.to_string(), "secret": secret }));
             }
-            CredentialRef::Token(known) => match known.token.claims.get(SOURCES) {
-                // A token that itself came from an exchange passes on its own sources.
-                Some(Value::Array(of_token)) => sources.extend(of_token.iter().cloned()),
-                _ => sources.push(json!({
+            CredentialRef::Token(known) => {
+                // A token that itself came from an exchange also passes on its own sources.
+                if let Some(Value::Array(of_token)) = known.token.claims.get(SOURCES) {
+                    sources.extend(of_token.iter().cloned());
+                }
+                sources.push(json!({
                     "issuer": known.token.issuer, "iss": *known.token.issuer_url, "sub": known.token.subject.as_deref(),
                     "jti": known.token.id.as_deref(), "iat": known.token.issued_at.map(|at| at.0),
-                })),
-            },
+                }));
+            }
             CredentialRef::Other(_) | CredentialRef::All(_) => {
                 return Err(refused("untradable-credential", "this credential cannot be exchanged"));
             }
