@@ -168,9 +168,11 @@ mod tests {
     use super::*;
     use crate::identify::KnownToken;
     use machine::{
+        consumer::Consumer,
         resource::Document,
         revocation::{Revocation, Revoked},
     };
+    use std::collections::{BTreeMap, BTreeSet};
     use tokens::{KeySet, TrustedIssuer};
 
     const NOW: Wall = Wall(1_800_000_000_000);
@@ -227,5 +229,22 @@ mod tests {
             view.registry.revocations.insert(Revoked::Token { issuer: url.into(), id: id.into() }, revocation);
             assert!(last.credential.renewed(&view, NOW).is_none(), "{id}");
         }
+    }
+
+    #[test]
+    fn a_token_exchanged_for_a_consumers_token_ends_with_the_consumer() {
+        let name = Name::new("acme").unwrap();
+        let acme = |enabled| {
+            let (roles, attributes, certificates) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
+            Arc::new(Consumer { name: name.clone(), roles, attributes, certificates, enabled, revision: 1 })
+        };
+        let credential = bearer("corp", json!({ "sub": "ann" })).credential;
+        let token = exchanged(&Identity { caller: Caller::Consumer(acme(true)), credential }, "1").credential;
+        let mut view = trusting();
+        view.registry.consumers.insert(name.clone(), acme(true));
+        assert!(token.renewed(&view, NOW).is_some());
+        view.registry.consumers.insert(name.clone(), acme(false));
+        assert!(token.renewed(&view, NOW).is_none(), "disabled");
+        assert!(token.renewed(&trusting(), NOW).is_none(), "deleted");
     }
 }
