@@ -37,6 +37,8 @@ pub(crate) enum ExchangeSource {
     Key(KeyId, Option<String>),
     /// A token of this issuer.
     Token(Name, RevocableToken),
+    /// The consumer that an exchanged token identified.
+    Consumer(Name),
 }
 
 /// Builds the claims of the cluster's token for this caller. `id` is its `jti`.
@@ -132,7 +134,14 @@ impl ExchangeSource {
     /// A source is malformed.
     pub(crate) fn read(claims: &TokenClaims) -> Result<Vec<Self>, ()> {
         let Some(sources) = claims.get(SOURCES) else { return Ok(Vec::new()) };
-        sources.as_array().ok_or(())?.iter().map(|source| Self::of(source).ok_or(())).collect()
+        let mut sources: Vec<Self> =
+            sources.as_array().ok_or(())?.iter().map(Self::of).collect::<Option<_>>().ok_or(())?;
+        // A key leads to its consumer, but a token does not. `sub` is a valid name only if the caller was a consumer.
+        if sources.iter().any(|source| matches!(source, Self::Token(..))) {
+            let consumer = claims.get("sub").and_then(Value::as_str).and_then(|name| Name::new(name).ok());
+            sources.extend(consumer.map(Self::Consumer));
+        }
+        Ok(sources)
     }
 
     fn of(source: &Value) -> Option<Self> {
@@ -159,6 +168,7 @@ impl ExchangeSource {
             Self::Token(issuer, token) => {
                 registry.document(Kind::Issuer, issuer).is_some() && !registry.is_token_revoked(token)
             }
+            Self::Consumer(name) => registry.consumers.get(name).is_some_and(|consumer| consumer.enabled),
         }
     }
 }
