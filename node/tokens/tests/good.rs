@@ -107,6 +107,18 @@ fn one_issuer_may_stand_twice_with_other_audiences() {
     assert_eq!(verified.issuer.as_str(), "billing");
 }
 
+/// Only this error makes the leader fetch the keys.
+#[test]
+fn an_unknown_key_is_reported_if_an_issuer_stands_twice() {
+    let keys = json!({ "keys": [SIGNER.jwk("rsa")] });
+    let (orders, mut billing) = (corp(&keys), corp(&keys));
+    billing.settings.audiences = vec!["billing".to_owned()];
+    let token = SIGNER.sign(Algorithm::Es256, &claims());
+    for issuers in [[&orders, &billing], [&billing, &orders]] {
+        assert_eq!(verify(&token, issuers, Wall(NOW * 1_000)).err(), Some(TokenError::UnknownKey));
+    }
+}
+
 #[test]
 fn only_keys_that_can_verify_are_kept() {
     let key = |id: &str, changes: Value| {
