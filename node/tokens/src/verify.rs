@@ -43,7 +43,7 @@ pub struct VerifiedToken {
 ///
 /// # Errors
 /// [`TokenError`] says why the token is rejected. If several issuers have the token's `iss`, this is the last one's
-/// error.
+/// error, unless one of them lacks the token's key.
 pub fn verify<'i>(
     token: &str,
     issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
@@ -66,6 +66,8 @@ fn accepted<'i>(
     for issuer in issuers.into_iter().filter(|issuer| *issuer.settings.issuer == *named) {
         match check(jws, claims, issuer, now) {
             Ok(token) => return Ok(token),
+            // This error triggers a fetch of the keys, so another issuer's error must not replace it.
+            Err(_) if refused == TokenError::UnknownKey => {}
             Err(error) => refused = error,
         }
     }
