@@ -145,6 +145,20 @@ fn what_is_needed_is_not_deleted() {
 }
 
 #[test]
+fn an_issuer_that_signs_identity_tokens_is_not_deleted() {
+    let mut registry = Registry::default();
+    let text = "issuers: {own: {issuer: 'https://api.example.com', jwks_url: cluster, audiences: [api]}}\n\
+                upstreams: {u: {targets: [http://a], identity_token: own}}";
+    let (said, changes) = planned(&registry, "f", text, false);
+    assert!(!changes.is_empty(), "{said}");
+    apply(&mut registry, &changes);
+    let deleted = resources::delete(&registry, "issuers".parse().unwrap(), "own");
+    let Err(resources::DeleteError::Referenced(places)) = deleted else { panic!("the issuer can be deleted") };
+    let fields: Vec<&str> = places.iter().map(|place| place.field.as_str()).collect();
+    assert_eq!(fields, ["upstreams.u.identity_token"]);
+}
+
+#[test]
 fn one_resource_is_shown_as_it_is_stored() {
     let mut registry = Registry::default();
     let text = "upstreams: {u: {targets: ['HTTP://A:80/'], response_timeout: 1000ms}}\nconsumers: {c: {env: prod, roles: [b, a]}}\n\
