@@ -221,7 +221,13 @@ impl ResourceSet {
                     let index = one.authenticate.methods().iter().position(|method| method.each().contains(&wanted))?;
                     Some(route(needs, format!("authenticate[{index}]")))
                 };
-                routes.filter_map(takes).collect()
+                let upstreams = self.of_kind(Kind::Upstream).filter_map(|(needs, resource)| match resource {
+                    Ok(Resource::Upstream(upstream)) if upstream.identity_token.as_ref() == Some(name) => {
+                        Some((ResourceKind::Document(Kind::Upstream), needs.clone(), "identity_token".to_owned()))
+                    }
+                    _ => None,
+                });
+                routes.filter_map(takes).chain(upstreams).collect()
             }
             Kind::Defaults | Kind::Policy | Kind::Suspension | Kind::Certificate => Vec::new(),
         }
