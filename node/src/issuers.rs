@@ -137,17 +137,10 @@ impl IssuerKeys {
             let revision = document.revision.max(of_signing);
             // Treat keys that a previous leader fetched as fresh, so that elections do not let unknown keys trigger
             // extra fetches.
-            let last = match fetched.get(name) {
-                Some(last) => last,
-                None if registry.key_sets.contains_key(name) => {
-                    fetched.entry(name.clone()).or_insert(Fetched { at: Instant::now(), revision: 0, failures: 0 })
-                }
-                None => {
-                    due.push((name.clone(), document.clone()));
-                    continue;
-                }
-            };
-            if last.is_due(revision, wanted_at) {
+            if let Some(keys) = registry.key_sets.get(name) {
+                fetched.entry(name.clone()).or_insert_with(|| Fetched::inherited(revision, keys.revision));
+            }
+            if fetched.get(name).is_none_or(|last| last.is_due(revision, wanted_at)) {
                 due.push((name.clone(), document.clone()));
             }
         }
@@ -219,6 +212,11 @@ fn show_fetched(issuer: &Name, at: u64) {
 }
 
 impl Fetched {
+    /// The record for keys that a previous leader stored at the cluster revision `stored`.
+    fn inherited(_revision: u64, _stored: u64) -> Self {
+        Self { at: Instant::now(), revision: 0, failures: 0 }
+    }
+
     fn is_due(&self, revision: u64, wanted_at: Option<Instant>) -> bool {
         let age = self.at.elapsed();
         let interval = match self.failures {
@@ -238,5 +236,18 @@ impl Issuers for IssuerKeys {
         }
         self.unknown_key.notify_one();
         Ok(Response::new(RefreshKeysReply {}))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_new_leader_fetches_keys_when_their_issuer_changes() {
+        let last = Fetched::inherited(5, 7);
+        assert!(!last.is_due(5, None), "the keys were stored after the last change");
+        assert!(last.is_due(9, None), "a change after the election");
+        assert!(Fetched::inherited(9, 7).is_due(9, None), "a change just before the election");
     }
 }
