@@ -212,9 +212,10 @@ fn show_fetched(issuer: &Name, at: u64) {
 }
 
 impl Fetched {
-    /// The record for keys that a previous leader stored at the cluster revision `stored`.
-    fn inherited(_revision: u64, _stored: u64) -> Self {
-        Self { at: Instant::now(), revision: 0, failures: 0 }
+    /// The record for keys that a previous leader stored at the cluster revision `stored`. If the issuer has changed
+    /// since then, that leader may have missed the change, so a fetch is due.
+    fn inherited(revision: u64, stored: u64) -> Self {
+        Self { at: Instant::now(), revision: revision.min(stored), failures: 0 }
     }
 
     fn is_due(&self, revision: u64, wanted_at: Option<Instant>) -> bool {
@@ -224,7 +225,7 @@ impl Fetched {
             failures => RETRY.saturating_mul(1 << failures.min(10)).min(RETRY_MAX),
         };
         let is_wanted = wanted_at.is_some_and(|wanted_at| self.at < wanted_at) && age >= UNKNOWN_KEY_INTERVAL;
-        (revision != self.revision && self.revision != 0) || age >= interval || is_wanted
+        revision != self.revision || age >= interval || is_wanted
     }
 }
 
