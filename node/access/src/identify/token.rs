@@ -280,3 +280,53 @@ impl Default for TokenCache {
         Self(RecentMap::new(CACHED_BYTES_MAX))
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pending::ResolvedCredentials;
+    use data_encoding::BASE64URL_NOPAD;
+    use resources::{
+        compile::{ClaimSource, Compiled, CompiledIntrospection, CompiledTarget, IntrospectionServer},
+        document::{SecretReference, Target},
+    };
+    use std::time::Duration;
+    use tokens::{IssuerSettings, KeySet};
+
+    fn endpoint() -> ClaimSource {
+        let url: http::Uri = "http://127.0.0.1:9/introspect".parse().unwrap();
+        let server = CompiledTarget::with_ca(&Target::of(&url).unwrap(), None).unwrap();
+        let (client_id, client_secret) = ("gateway".to_owned(), SecretReference::Sealed(Name::new("idp").unwrap()));
+        ClaimSource::Server(Arc::new(IntrospectionServer { server, url, client_id, client_secret }))
+    }
+
+    /// Whether the text is passed on to `source`, which belongs to the only issuer.
+    fn is_passed_to(source: ClaimSource, text: &str) -> bool {
+        let is_assertion = matches!(source, ClaimSource::Saml(_));
+        let settings = IssuerSettings::new(Name::new("corp").unwrap(), "https://id.test", Vec::new());
+        let issuer = Arc::new(TrustedIssuer { settings, keys: KeySet::default() });
+        let mut compiled = Compiled::default();
+        compiled.issuers.push(Arc::clone(&issuer));
+        compiled.introspections.push(Arc::new(CompiledIntrospection { issuer, source, cache: Duration::ZERO }));
+        let (view, resolved) = (View::default(), ResolvedCredentials::default());
+        let rules = Rules {
+            view: &view,
+            compiled: &compiled,
+            cache: None,
+            tokens: None,
+            resolved: Some(&resolved),
+            proofs: None,
+            is_exchange: is_assertion,
+            has_lease: true,
+        };
+        known(&rules, (text, is_assertion), compiled.issuers.iter(), Wall(0)).unwrap_err().pending.is_some()
+    }
+
+    #[test]
+    fn an_opaque_token_with_two_dots_is_introspected() {
+        assert!(is_passed_to(endpoint(), "abcd.efgh.ijkl"));
+        let parts = [r#"{"alg":"ES256","kid":7}"#, r#"{"iss":"https://other.test"}"#, "signature"];
+        let foreign = parts.map(|part| BASE64URL_NOPAD.encode(part.as_bytes())).join(".");
+        assert!(!is_passed_to(endpoint(), &foreign), "another issuer's token, with an invalid header");
+    }
+}
