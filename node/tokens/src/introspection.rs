@@ -2,10 +2,10 @@
 //! come directly from the issuer.
 
 use crate::{
-    TOKEN_BYTES_MAX, TokenError, TrustedIssuer, VerifiedToken,
+    TokenError, TrustedIssuer, VerifiedToken,
     claims::{self, TokenClaims},
     json::{self, InvalidJson, Members},
-    jws::{EmbeddedKey, Jws},
+    jws,
     verify::read_claims,
 };
 use machine::Wall;
@@ -64,11 +64,13 @@ fn check_kind(claims: &Members<'_>, has_audience: bool) -> Result<(), TokenError
     if has_audience || said.contains(&Some(true)) { Ok(()) } else { Err(TokenError::ClaimMissing("token_type")) }
 }
 
-/// The issuer that a JSON Web Token names, or `None` for other kinds of token. Nothing is verified.
+/// The issuer that a JSON Web Token names, or `None` for other kinds of token. Nothing is verified. The header is
+/// not read, because a token with an invalid header must not be sent to another issuer either.
 #[must_use]
 pub fn claimed_issuer(token: &str) -> Option<String> {
-    let jws = Jws::parse(token, TOKEN_BYTES_MAX, EmbeddedKey::Refused).ok()?;
-    claims::text(&jws.claims().ok()?, "iss").ok().flatten().map(str::to_owned)
+    let payload = jws::decode(token.split('.').nth(1)?.as_bytes()).ok()?;
+    let claims = json::members(&payload).ok()?;
+    claims::text(&claims, "iss").ok().flatten().map(str::to_owned)
 }
 
 #[cfg(test)]

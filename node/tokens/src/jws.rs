@@ -72,7 +72,7 @@ impl<'a> Jws<'a> {
 }
 
 /// Rejects padding, other alphabets and non-zero trailing bits, so that a token has only one encoding.
-fn decode(part: &[u8]) -> Result<Vec<u8>, TokenError> {
+pub(crate) fn decode(part: &[u8]) -> Result<Vec<u8>, TokenError> {
     #[cfg(any(target_arch = "x86_64", target_arch = "aarch64"))]
     static BASE64: std::sync::LazyLock<base64::engine::Simd> =
         std::sync::LazyLock::new(|| base64::engine::Simd::url_safe(general_purpose::NO_PAD));

@@ -164,9 +164,9 @@ fn known<'r>(
     let token = match tokens::verify(text, verifying.map(|issuer| &**issuer), now) {
         Ok(token) => token,
         // The token is not from any issuer with local keys.
-        Err(error @ (TokenError::Malformed | TokenError::Encrypted | TokenError::UnknownIssuer))
-            if !asked.is_empty() =>
-        {
+        Err(
+            error @ (TokenError::Malformed | TokenError::Header | TokenError::Encrypted | TokenError::UnknownIssuer),
+        ) if !asked.is_empty() => {
             return introspected::identify(rules, text, issuers, (error, is_assertion), now);
         }
         Err(error) => return Err(error.into()),
