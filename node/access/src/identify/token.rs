@@ -329,4 +329,11 @@ mod tests {
         let foreign = parts.map(|part| BASE64URL_NOPAD.encode(part.as_bytes())).join(".");
         assert!(!is_passed_to(endpoint(), &foreign), "another issuer's token, with an invalid header");
     }
+
+    #[test]
+    fn an_assertion_may_be_longer_than_a_token() {
+        let long = "A".repeat(tokens::TOKEN_BYTES_MAX + 4);
+        assert!(is_passed_to(ClaimSource::Saml("".into()), &long));
+        assert!(!is_passed_to(endpoint(), &long));
+    }
 }
