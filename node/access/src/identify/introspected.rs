@@ -25,7 +25,7 @@ pub(super) fn identify<'r>(
     let mut refused = Unidentified::from(error);
     // Never send an issuer what may be one of our API keys, or a token of another issuer.
     let is_key = token.starts_with(PREFIX) || rules.view.registry.key_of_hash(&hash_of_text(token)).is_some();
-    if is_key || token.len() > TOKEN_BYTES_MAX {
+    if is_key || (!is_assertion && token.len() > TOKEN_BYTES_MAX) {
         return Err(refused);
     }
     let named = claimed_issuer(token);

@@ -169,6 +169,10 @@ fn known<'r>(
         ) if !asked.is_empty() => {
             return introspected::identify(rules, text, issuers, (error, is_assertion), now);
         }
+        // Assertions have their own, larger bound, which their parser checks.
+        Err(error @ TokenError::TooLong) if is_assertion => {
+            return introspected::identify(rules, text, issuers, (error, is_assertion), now);
+        }
         Err(error) => return Err(error.into()),
     };
     let issuer =
