@@ -340,6 +340,13 @@ mod tests {
         let unverified =
             json!({ "sub": "1", "email": "ada@example.com", "email_verified": false, "groups": ["platform"] });
         assert!(told(unverified).unwrap_err().contains("not verified"));
+        let stating = |verified: Value| {
+            told(json!({ "sub": "1", "email": "ada@example.com", "email_verified": verified, "groups": ["platform"] }))
+        };
+        for verified in [json!("false"), json!("False"), json!(0)] {
+            assert!(stating(verified).unwrap_err().contains("not verified"));
+        }
+        assert!(stating(json!(true)).is_ok() && stating(json!("true")).is_ok());
         assert!(told(json!({ "sub": "1", "email": "../root", "groups": ["platform"] })).is_err());
     }
 }
