@@ -343,4 +343,20 @@ policies:
         assert_eq!(impact.differences.len(), 834 - 1, "all of the sample but acme");
         assert!(access_impact(&before, &changed(&before, permit), || true).differences.is_empty());
     }
+
+    #[test]
+    fn a_changed_attribute_that_a_condition_compares_with_the_request_is_reported() {
+        let text = r#"
+upstreams: { u: { targets: [http://a] } }
+consumers: { acme: { network: "10.0.0.0/8" } }
+routes: { orders: { paths: [/orders], upstream: u, methods: [GET], attributes: { site: a } } }
+policies:
+  office: permit(principal, action, resource) when { context.client.isInRange(ip(principal.network)) && context.host == resource.site };
+"#;
+        let before = changed(&Registry::default(), text);
+        for (from, to, expected) in [("10.0.0.0/8", "0.0.0.0/0", 1), ("site: a", "site: b", 1), ("/orders", "/o", 0)] {
+            let impact = access_impact(&before, &changed(&before, &text.replace(from, to)), || false);
+            assert_eq!(impact.differences.iter().filter(|one| one.depends == ["GET"]).count(), expected, "{to}");
+        }
+    }
 }
