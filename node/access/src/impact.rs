@@ -176,6 +176,10 @@ fn compare(
         policies: Vec::new(),
     };
     let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::methods).collect();
+    // A condition that reads the request can also read these.
+    let has_same_inputs = was.roles == is.roles
+        && was.attributes == is.attributes
+        && old.map(|side| &side.document.attributes) == new.map(|side| &side.document.attributes);
     for method in methods {
         let decide = |side: Option<&RouteVersion>, consumer: &Consumer| {
             side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, method))
@@ -185,7 +189,11 @@ fn compare(
         let list = match (then, now) {
             (Outlook::Denied, Outlook::Allowed) => &mut difference.gains,
             (Outlook::Allowed, Outlook::Denied) => &mut difference.loses,
-            (Outlook::Depends, Outlook::Depends) if !because(&old_policies) && !because(&new_policies) => continue,
+            (Outlook::Depends, Outlook::Depends)
+                if has_same_inputs && !because(&old_policies) && !because(&new_policies) =>
+            {
+                continue;
+            }
             (then, now) if then == now && now != Outlook::Depends => continue,
             _ => &mut difference.depends,
         };
