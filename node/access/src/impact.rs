@@ -176,6 +176,10 @@ fn compare(
         policies: Vec::new(),
     };
     let methods: BTreeSet<&str> = [old, new].into_iter().flatten().flat_map(RouteVersion::methods).collect();
+    // A condition that reads the request can also read these.
+    let has_same_inputs = was.roles == is.roles
+        && was.attributes == is.attributes
+        && old.map(|side| &side.document.attributes) == new.map(|side| &side.document.attributes);
     for method in methods {
         let decide = |side: Option<&RouteVersion>, consumer: &Consumer| {
             side.map_or((Outlook::Denied, Vec::new()), |side| side.decide(consumer, method))
@@ -185,7 +189,11 @@ fn compare(
         let list = match (then, now) {
             (Outlook::Denied, Outlook::Allowed) => &mut difference.gains,
             (Outlook::Allowed, Outlook::Denied) => &mut difference.loses,
-            (Outlook::Depends, Outlook::Depends) if !because(&old_policies) && !because(&new_policies) => continue,
+            (Outlook::Depends, Outlook::Depends)
+                if has_same_inputs && !because(&old_policies) && !because(&new_policies) =>
+            {
+                continue;
+            }
             (then, now) if then == now && now != Outlook::Depends => continue,
             _ => &mut difference.depends,
         };
@@ -342,5 +350,21 @@ policies:
         );
         assert_eq!(impact.differences.len(), 834 - 1, "all of the sample but acme");
         assert!(access_impact(&before, &changed(&before, permit), || true).differences.is_empty());
+    }
+
+    #[test]
+    fn a_changed_attribute_that_a_condition_compares_with_the_request_is_reported() {
+        let text = r#"
+upstreams: { u: { targets: [http://a] } }
+consumers: { acme: { network: "10.0.0.0/8" } }
+routes: { orders: { paths: [/orders], upstream: u, methods: [GET], attributes: { site: a } } }
+policies:
+  office: permit(principal, action, resource) when { context.client.isInRange(ip(principal.network)) && context.host == resource.site };
+"#;
+        let before = changed(&Registry::default(), text);
+        for (from, to, expected) in [("10.0.0.0/8", "0.0.0.0/0", 1), ("site: a", "site: b", 1), ("/orders", "/o", 0)] {
+            let impact = access_impact(&before, &changed(&before, &text.replace(from, to)), || false);
+            assert_eq!(impact.differences.iter().filter(|one| one.depends == ["GET"]).count(), expected, "{to}");
+        }
     }
 }

@@ -37,6 +37,8 @@ pub(crate) enum ExchangeSource {
     Key(KeyId, Option<String>),
     /// A token of this issuer.
     Token(Name, RevocableToken),
+    /// The consumer that an exchanged token identified.
+    Consumer(Name),
 }
 
 /// Builds the claims of the cluster's token for this caller. `id` is its `jti`.
@@ -59,14 +61,16 @@ pub fn exchange_claims(
                 let secret = (key.origin == KeyOrigin::Issued).then(|| fingerprint(&shown.hash));
                 sources.push(json!({ "key": key.id.to_string(), "secret": secret }));
             }
-            CredentialRef::Token(known) => match known.token.claims.get(SOURCES) {
-                // A token that itself came from an exchange passes on its own sources.
-                Some(Value::Array(of_token)) => sources.extend(of_token.iter().cloned()),
-                _ => sources.push(json!({
+            CredentialRef::Token(known) => {
+                // A token that itself came from an exchange also passes on its own sources.
+                if let Some(Value::Array(of_token)) = known.token.claims.get(SOURCES) {
+                    sources.extend(of_token.iter().cloned());
+                }
+                sources.push(json!({
                     "issuer": known.token.issuer, "iss": *known.token.issuer_url, "sub": known.token.subject.as_deref(),
                     "jti": known.token.id.as_deref(), "iat": known.token.issued_at.map(|at| at.0),
-                })),
-            },
+                }));
+            }
             CredentialRef::Other(_) | CredentialRef::All(_) => {
                 return Err(refused("untradable-credential", "this credential cannot be exchanged"));
             }
@@ -86,6 +90,8 @@ pub fn exchange_claims(
     let audiences = if wish.audiences.is_empty() { &issuer.audiences } else { &wish.audiences };
     let end = now.plus_ms(u64::try_from(lifetime.min(SIGNED_LIFE_MAX).as_millis()).unwrap_or(u64::MAX));
     let end = identity.credential.not_after().map_or(end, |own| own.min(end));
+    // A token's `not_after` includes the clock skew, which every further exchange would add again.
+    let end = identity.token().map_or(end, |known| known.token.expires.min(end));
     let name = identity.caller.name();
     let mut claims = Claims::new();
     let said = [
@@ -128,7 +134,14 @@ impl ExchangeSource {
     /// A source is malformed.
     pub(crate) fn read(claims: &TokenClaims) -> Result<Vec<Self>, ()> {
         let Some(sources) = claims.get(SOURCES) else { return Ok(Vec::new()) };
-        sources.as_array().ok_or(())?.iter().map(|source| Self::of(source).ok_or(())).collect()
+        let mut sources: Vec<Self> =
+            sources.as_array().ok_or(())?.iter().map(Self::of).collect::<Option<_>>().ok_or(())?;
+        // A key leads to its consumer, but a token does not. `sub` is a valid name only if the caller was a consumer.
+        if sources.iter().any(|source| matches!(source, Self::Token(..))) {
+            let consumer = claims.get("sub").and_then(Value::as_str).and_then(|name| Name::new(name).ok());
+            sources.extend(consumer.map(Self::Consumer));
+        }
+        Ok(sources)
     }
 
     fn of(source: &Value) -> Option<Self> {
@@ -155,6 +168,93 @@ impl ExchangeSource {
             Self::Token(issuer, token) => {
                 registry.document(Kind::Issuer, issuer).is_some() && !registry.is_token_revoked(token)
             }
+            Self::Consumer(name) => registry.consumers.get(name).is_some_and(|consumer| consumer.enabled),
         }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::identify::KnownToken;
+    use machine::{
+        consumer::Consumer,
+        resource::Document,
+        revocation::{Revocation, Revoked},
+    };
+    use std::collections::{BTreeMap, BTreeSet};
+    use tokens::{KeySet, TrustedIssuer};
+
+    const NOW: Wall = Wall(1_800_000_000_000);
+
+    fn issuer(name: &str) -> TrustedIssuer {
+        let url = format!("https://{name}.test");
+        let settings = IssuerSettings::new(Name::new(name).unwrap(), &url, vec!["api".to_owned()]);
+        TrustedIssuer { settings, keys: KeySet::default() }
+    }
+
+    /// The holder of a token of the issuer `name` with these claims.
+    fn bearer(name: &str, claims: Value) -> Identity {
+        let Value::Object(claims) = claims else { panic!() };
+        let known = KnownToken::new(tokens::assume(claims, &issuer(name), NOW).unwrap(), [0; 32]);
+        let subject = Arc::clone(known.subject().unwrap());
+        Identity { caller: Caller::Subject(subject), credential: CredentialRef::Token(Arc::new(known)) }
+    }
+
+    /// The holder of the token that `identity` gets in an exchange. `id` is its `jti`.
+    fn exchanged(identity: &Identity, id: &str) -> Identity {
+        let (settings, wish) = (issuer("gateway").settings, ExchangeOptions::default());
+        let claims = exchange_claims(identity, &settings, &wish, Duration::from_secs(600), id, NOW).unwrap();
+        bearer("gateway", Value::Object(claims))
+    }
+
+    /// A view that trusts the issuers `corp` and `gateway`.
+    fn trusting() -> View {
+        let mut view = View::default();
+        for name in ["corp", "gateway"] {
+            let document = Document { bytes: Arc::from(b"{}".as_slice()), revision: 1 };
+            view.registry.documents.insert((Kind::Issuer, Name::new(name).unwrap()), document);
+        }
+        view
+    }
+
+    #[test]
+    fn exchanges_do_not_extend_the_life_of_a_token() {
+        let end = json!(NOW.0 / 1000 + 60);
+        let mut identity = bearer("corp", json!({ "sub": "ann", "exp": end }));
+        for id in ["1", "2", "3"] {
+            identity = exchanged(&identity, id);
+            assert_eq!(identity.token().unwrap().token.claims.get("exp"), Some(&end), "exchange {id}");
+        }
+    }
+
+    #[test]
+    fn revoking_any_token_in_a_chain_of_exchanges_revokes_the_last() {
+        let first = bearer("corp", json!({ "sub": "ann", "jti": "first" }));
+        let last = exchanged(&exchanged(&first, "second"), "last");
+        assert!(last.credential.renewed(&trusting(), NOW).is_some());
+        for (url, id) in [("https://corp.test", "first"), ("https://gateway.test", "second")] {
+            let (mut view, never) = (trusting(), Wall(u64::MAX));
+            let revocation = Revocation { issued_before: never, kept_until: never, revoked_at: NOW, revision: 2 };
+            view.registry.revocations.insert(Revoked::Token { issuer: url.into(), id: id.into() }, revocation);
+            assert!(last.credential.renewed(&view, NOW).is_none(), "{id}");
+        }
+    }
+
+    #[test]
+    fn a_token_exchanged_for_a_consumers_token_ends_with_the_consumer() {
+        let name = Name::new("acme").unwrap();
+        let acme = |enabled| {
+            let (roles, attributes, certificates) = (BTreeSet::new(), BTreeMap::new(), BTreeSet::new());
+            Arc::new(Consumer { name: name.clone(), roles, attributes, certificates, enabled, revision: 1 })
+        };
+        let credential = bearer("corp", json!({ "sub": "ann" })).credential;
+        let token = exchanged(&Identity { caller: Caller::Consumer(acme(true)), credential }, "1").credential;
+        let mut view = trusting();
+        view.registry.consumers.insert(name.clone(), acme(true));
+        assert!(token.renewed(&view, NOW).is_some());
+        view.registry.consumers.insert(name.clone(), acme(false));
+        assert!(token.renewed(&view, NOW).is_none(), "disabled");
+        assert!(token.renewed(&trusting(), NOW).is_none(), "deleted");
     }
 }

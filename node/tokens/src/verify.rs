@@ -23,6 +23,8 @@ pub struct VerifiedToken {
     pub id: Option<Box<str>>,
     /// `iat`
     pub issued_at: Option<Wall>,
+    /// `exp`
+    pub expires: Wall,
     /// The first instant at which the token is rejected: its expiry plus the clock skew.
     pub refused_from: Wall,
     /// The consumer that the token names, if the issuer's settings specify a claim for it.
@@ -41,7 +43,7 @@ pub struct VerifiedToken {
 ///
 /// # Errors
 /// [`TokenError`] says why the token is rejected. If several issuers have the token's `iss`, this is the last one's
-/// error.
+/// error, unless one of them lacks the token's key.
 pub fn verify<'i>(
     token: &str,
     issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
@@ -64,6 +66,8 @@ fn accepted<'i>(
     for issuer in issuers.into_iter().filter(|issuer| *issuer.settings.issuer == *named) {
         match check(jws, claims, issuer, now) {
             Ok(token) => return Ok(token),
+            // This error triggers a fetch of the keys, so another issuer's error must not replace it.
+            Err(_) if refused == TokenError::UnknownKey => {}
             Err(error) => refused = error,
         }
     }
@@ -140,6 +144,7 @@ pub(crate) fn read_claims(
         subject: registered.subject.map(Into::into),
         id: registered.id.map(Into::into),
         issued_at: registered.issued_at,
+        expires: registered.expires,
         refused_from: registered.expires.plus_ms(skew),
         consumer: claims::consumer(claims, settings)?,
         roles: claims::roles(claims, settings)?,

@@ -27,7 +27,7 @@ const CACHED_BYTES_MAX: usize = 8 << 20;
 pub struct KnownToken {
     /// The token's contents.
     pub token: VerifiedToken,
-    /// SHA-256 of the token's text. It does not reveal the token.
+    /// SHA-256 of the token's text, and of its introspection response if it has one. It does not reveal the token.
     pub(crate) sha256: [u8; 32],
     /// SHA-256 of the token's issuer, subject, consumer and roles.
     named: [u8; 32],
@@ -164,9 +164,13 @@ fn known<'r>(
     let token = match tokens::verify(text, verifying.map(|issuer| &**issuer), now) {
         Ok(token) => token,
         // The token is not from any issuer with local keys.
-        Err(error @ (TokenError::Malformed | TokenError::Encrypted | TokenError::UnknownIssuer))
-            if !asked.is_empty() =>
-        {
+        Err(
+            error @ (TokenError::Malformed | TokenError::Header | TokenError::Encrypted | TokenError::UnknownIssuer),
+        ) if !asked.is_empty() => {
+            return introspected::identify(rules, text, issuers, (error, is_assertion), now);
+        }
+        // Assertions have their own, larger bound, which their parser checks.
+        Err(error @ TokenError::TooLong) if is_assertion => {
             return introspected::identify(rules, text, issuers, (error, is_assertion), now);
         }
         Err(error) => return Err(error.into()),
@@ -278,5 +282,62 @@ impl TokenCache {
 impl Default for TokenCache {
     fn default() -> Self {
         Self(RecentMap::new(CACHED_BYTES_MAX))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::pending::ResolvedCredentials;
+    use data_encoding::BASE64URL_NOPAD;
+    use resources::{
+        compile::{ClaimSource, Compiled, CompiledIntrospection, CompiledTarget, IntrospectionServer},
+        document::{SecretReference, Target},
+    };
+    use std::time::Duration;
+    use tokens::{IssuerSettings, KeySet};
+
+    fn endpoint() -> ClaimSource {
+        let url: http::Uri = "http://127.0.0.1:9/introspect".parse().unwrap();
+        let server = CompiledTarget::with_ca(&Target::of(&url).unwrap(), None).unwrap();
+        let (client_id, client_secret) = ("gateway".to_owned(), SecretReference::Sealed(Name::new("idp").unwrap()));
+        ClaimSource::Server(Arc::new(IntrospectionServer { server, url, client_id, client_secret }))
+    }
+
+    /// Whether the text is passed on to `source`, which belongs to the only issuer.
+    fn is_passed_to(source: ClaimSource, text: &str) -> bool {
+        let is_assertion = matches!(source, ClaimSource::Saml(_));
+        let settings = IssuerSettings::new(Name::new("corp").unwrap(), "https://id.test", Vec::new());
+        let issuer = Arc::new(TrustedIssuer { settings, keys: KeySet::default() });
+        let mut compiled = Compiled::default();
+        compiled.issuers.push(Arc::clone(&issuer));
+        compiled.introspections.push(Arc::new(CompiledIntrospection { issuer, source, cache: Duration::ZERO }));
+        let (view, resolved) = (View::default(), ResolvedCredentials::default());
+        let rules = Rules {
+            view: &view,
+            compiled: &compiled,
+            cache: None,
+            tokens: None,
+            resolved: Some(&resolved),
+            proofs: None,
+            is_exchange: is_assertion,
+            has_lease: true,
+        };
+        known(&rules, (text, is_assertion), compiled.issuers.iter(), Wall(0)).unwrap_err().pending.is_some()
+    }
+
+    #[test]
+    fn an_opaque_token_with_two_dots_is_introspected() {
+        assert!(is_passed_to(endpoint(), "abcd.efgh.ijkl"));
+        let parts = [r#"{"alg":"ES256","kid":7}"#, r#"{"iss":"https://other.test"}"#, "signature"];
+        let foreign = parts.map(|part| BASE64URL_NOPAD.encode(part.as_bytes())).join(".");
+        assert!(!is_passed_to(endpoint(), &foreign), "another issuer's token, with an invalid header");
+    }
+
+    #[test]
+    fn an_assertion_may_be_longer_than_a_token() {
+        let long = "A".repeat(tokens::TOKEN_BYTES_MAX + 4);
+        assert!(is_passed_to(ClaimSource::Saml("".into()), &long));
+        assert!(!is_passed_to(endpoint(), &long));
     }
 }
