@@ -96,6 +96,26 @@ async fn with_key(url: &str, options: GatewayOptions) -> (Cluster, Credential) {
     (cluster, key)
 }
 
+const HANDSHAKE: &str = "GET /open/chat HTTP/1.1\r\nhost: a\r\nconnection: upgrade\r\nupgrade: websocket\r\n\
+                         sec-websocket-version: 13\r\nsec-websocket-key: dGhlIHNhbXBsZSBub25jZQ==\r\n\r\n";
+
+#[tokio::test]
+async fn a_client_that_leaves_before_the_101_leaves_nothing_open() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    let mut client = TcpStream::connect(cluster.address()).await.unwrap();
+    // The extra byte stops the gateway from reading, so it notices the reset only when it writes the 101.
+    client.write_all(format!("{HANDSHAKE}x").as_bytes()).await.unwrap();
+    let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+    read_head(&mut upstream).await;
+    socket2::SockRef::from(&client).set_linger(Some(Duration::ZERO)).unwrap();
+    drop(client);
+    let agreed = b"HTTP/1.1 101 Switching Protocols\r\nconnection: upgrade\r\nupgrade: websocket\r\n\r\n";
+    upstream.write_all(agreed).await.unwrap();
+    let _ = soon("the end of the upstream's connection", upstream.read_to_end(&mut Vec::new())).await;
+    until("the end of the request", || cluster.gateway.status().in_flight == 0).await;
+}
+
 #[tokio::test]
 async fn messages_go_both_ways() {
     let (url, mut heads) = echo().await;
