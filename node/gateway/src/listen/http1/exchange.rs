@@ -47,13 +47,15 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
         })
     };
     drop(parts);
+    // INVARIANT: taken before the next await. The context refers to the connection, so neither would be freed if the
+    // exchange ended with it still there: `a_client_that_leaves_before_the_101_leaves_nothing_open`.
+    let upgraded = connection.upgraded.lock().take();
     answer.prepare(&mut client.out).await;
     // The request may have ended by now. The connection must not look idle before its response is sent.
     connection.write_waits(true);
     batch::join().await;
     client.meanwhile(&mut rest, |client, cx| answer.poll_send(&mut client.out, &mut client.wire, cx)).await??;
 
-    let upgraded = connection.upgraded.lock().take();
     if let Some((context, agreed)) = upgraded {
         return Ok(ExchangeOutcome::Upgraded(Box::new(Tunnel::new(context, agreed))));
     }
