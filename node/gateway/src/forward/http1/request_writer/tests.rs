@@ -133,6 +133,44 @@ fn nothing_of_a_request_is_sent_with_the_next() {
     }
 }
 
+/// A socket whose buffer is full after every write.
+struct Congested {
+    taker: Taker,
+    is_full: bool,
+}
+
+impl AsyncWrite for Congested {
+    fn poll_write(mut self: Pin<&mut Self>, cx: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
+        self.is_full = !self.is_full;
+        if self.is_full { Pin::new(&mut self.taker).poll_write(cx, bytes) } else { Poll::Pending }
+    }
+
+    fn poll_flush(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+
+    fn poll_shutdown(self: Pin<&mut Self>, _: &mut Context<'_>) -> Poll<io::Result<()>> {
+        Poll::Ready(Ok(()))
+    }
+}
+
+#[test]
+fn a_chunk_is_closed_before_the_next_begins_when_the_socket_is_full() {
+    let long = "a".repeat(0x2000);
+    let frames = [long.clone(), "hello".to_owned()].map(|text| Ok::<_, Infallible>(BodyFrame::data(Bytes::from(text))));
+    let body = http_body_util::StreamBody::new(futures::stream::iter(frames));
+    let (mut head, body) = Request::post("/").body(body).unwrap().into_parts();
+    let mut writer = RequestWriter::new(false);
+    writer.begin(&(&mut head).into(), body);
+    let mut socket = Congested { taker: Taker { room: usize::MAX, taken: Vec::new(), writes: 0 }, is_full: false };
+    let waker = noop_waker();
+    while writer.poll_send(&mut socket, &mut Context::from_waker(&waker)).is_pending() {}
+    assert_eq!(
+        String::from_utf8(socket.taker.taken).unwrap().replace(&long, "LONG"),
+        "POST / HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n2000\r\nLONG\r\n5\r\nhello\r\n0\r\n\r\n"
+    );
+}
+
 /// What hyper's server reads: the body, and its trailers.
 async fn received(bytes: Vec<u8>) -> Vec<(Bytes, Option<HeaderMap>)> {
     let found = Arc::new(Mutex::new(Vec::new()));
