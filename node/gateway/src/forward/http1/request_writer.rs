@@ -170,7 +170,7 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
     ) -> Poll<Result<(), SendError>> {
         while self.stage == WriteStage::Sending {
             // Gather everything that has arrived into one write.
-            while self.frame != UploadFraming::Over && self.piece.is_empty() && self.lead.len() < COPIED_BYTES_MAX {
+            while self.frame != UploadFraming::Over && self.has_room() {
                 match self.poll_body(cx) {
                     Poll::Ready(Ok(())) => {}
                     Poll::Ready(Err(error)) => return Poll::Ready(Err(error)),
@@ -187,6 +187,11 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
             }
         }
         Poll::Ready(if self.stage == WriteStage::Refused { Err(SendError::Upstream) } else { Ok(()) })
+    }
+
+    /// Whether more may be added to `lead`, which is written before `piece` and `tail`.
+    fn has_room(&self) -> bool {
+        self.piece.is_empty() && self.tail.is_empty() && self.lead.len() < COPIED_BYTES_MAX
     }
 
     /// Takes the next part of the body.
