@@ -5,7 +5,11 @@ use http::Request;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
 use std::{convert::Infallible, sync::Arc};
-use tokio::{net::TcpListener, sync::Mutex};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+    sync::Mutex,
+};
 
 /// Says to whom a connection belongs: to the last one who logged in on it.
 async fn start() -> String {
@@ -64,4 +68,26 @@ async fn behind_a_proxy_a_login_ends_with_its_answer() {
     let mut proxy = Client::connect(cluster.address()).await;
     assert_eq!(proxy.ask(login("NTLM", "alice")).await.body, "alice");
     assert_eq!(proxy.get("/open/x", "").await.body, "nobody");
+}
+
+#[tokio::test]
+async fn a_mirrored_login_ends_with_its_answer() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let (url, shadow) = (start().await, listener.local_addr().unwrap());
+    let cluster = Cluster::start(&format!(
+        "upstreams: {{ u: {{ targets: ['{url}'] }}, shadow: {{ targets: ['http://{shadow}'] }} }}
+routes:
+  a: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none], mirror: {{ upstream: shadow }} }}
+"
+    ))
+    .await;
+    assert_eq!(ask(cluster.address(), login("Negotiate", "alice")).await.body, "alice");
+    let (mut stream, _) = soon("the copy", listener.accept()).await.unwrap();
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(soon("its head", stream.read_u8()).await.unwrap());
+    }
+    assert!(String::from_utf8(head).unwrap().contains("authorization: Negotiate alice"));
+    stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+    assert_eq!(soon("the end of the connection", stream.read(&mut [0])).await.unwrap(), 0);
 }
