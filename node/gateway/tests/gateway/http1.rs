@@ -156,6 +156,28 @@ async fn an_upload_can_outlive_its_answer() {
 }
 
 #[tokio::test]
+async fn an_upload_that_outlives_its_answer_is_not_timed_as_a_head() {
+    const BYTES: usize = 40;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut with = settings();
+    with.caps.header_read_timeout = Duration::from_millis(500);
+    let cluster = Cluster::start_with(with, &resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    let mut client = TcpStream::connect(cluster.address()).await.unwrap();
+    let head = format!("POST /open/x HTTP/1.1\r\nhost: a\r\ncontent-length: {BYTES}\r\n\r\n");
+    client.write_all(head.as_bytes()).await.unwrap();
+    let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+    read_until(&mut upstream, "\r\n\r\n").await;
+    upstream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nearly").await.unwrap();
+    read_until(&mut client, "early").await;
+    // The upload takes four times as long as a head may.
+    for _ in 0..BYTES {
+        client.write_all(b"a").await.unwrap();
+        assert_eq!(soon("the next byte", upstream.read_u8()).await.unwrap(), b'a');
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
 async fn an_answer_has_a_date_and_one_head() {
     let upstream = Upstream::start(|_| async {
         let answer =
