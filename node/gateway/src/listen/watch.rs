@@ -91,12 +91,13 @@ impl ConnectionWatch {
         // not reset the timeout. HTTP/2 bodies are watched per stream.
         let (wait, mark) = if counts.write_waits {
             (ConnectionWait::Taking, counts.moved)
-        } else if is_busy && counts.body_waits {
+        } else if counts.body_waits {
             (ConnectionWait::Body, 0)
         } else if is_busy {
             (ConnectionWait::Nothing, 0)
         } else if counts.requests == 0 || (is_http1 && counts.is_partial) {
-            (ConnectionWait::Header, counts.requests)
+            // An upload can outlive its response. It makes progress while the upstream takes more of it.
+            (ConnectionWait::Header, counts.requests.wrapping_add(counts.body_bytes))
         } else {
             (ConnectionWait::Request, counts.requests)
         };
