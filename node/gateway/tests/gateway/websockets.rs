@@ -117,6 +117,21 @@ async fn a_client_that_leaves_before_the_101_leaves_nothing_open() {
 }
 
 #[tokio::test]
+async fn a_101_for_another_protocol_opens_no_tunnel() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    for fields in ["", "connection: upgrade\r\nupgrade: h2c\r\n"] {
+        let mut client = TcpStream::connect(cluster.address()).await.unwrap();
+        client.write_all(HANDSHAKE.as_bytes()).await.unwrap();
+        let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+        read_head(&mut upstream).await;
+        upstream.write_all(format!("HTTP/1.1 101 Switching Protocols\r\n{fields}\r\n").as_bytes()).await.unwrap();
+        let head = read_head(&mut client).await;
+        assert!(head.starts_with("HTTP/1.1 502 "), "{head}");
+    }
+}
+
+#[tokio::test]
 async fn messages_go_both_ways() {
     let (url, mut heads) = echo().await;
     let folder = tempfile::tempdir().unwrap();
