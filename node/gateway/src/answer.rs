@@ -185,6 +185,10 @@ pub(crate) fn stored(
 fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Result<Response<ResponseBody>, Rejection> {
     let unavailable = |reason| Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason);
     let (head, body) = answer.response.into_parts();
+    // An upstream that only relays a status still speaks HTTP, and would take unchecked requests from the tunnel.
+    if !head.headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket")) {
+        return Err(unavailable("websocket-not-accepted"));
+    }
     let (upstream, idle_timeout) = body.into_upgraded().ok_or(unavailable("upgrade-broke-off"))?;
     let mut response = Response::from_parts(head, ());
     headers::clean_answer(&mut response).map_err(unavailable)?;
