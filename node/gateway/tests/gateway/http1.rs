@@ -196,3 +196,48 @@ async fn an_answer_has_a_date_and_one_head() {
         ["connection", "content-length", "date", "set-cookie", "set-cookie", "x-a", "x-quorate-node", "x-request-id"]
     );
 }
+
+/// Starts an upload, and sends until the buffers are full: the upstream responds and reads none of the body. Returns the
+/// client's socket and the upstream's.
+async fn blocked_upload(cluster: &Cluster, listener: &tokio::net::TcpListener, key: &str) -> (TcpStream, TcpStream) {
+    let mut client = TcpStream::connect(cluster.address()).await.unwrap();
+    let head = format!("POST /x HTTP/1.1\r\nhost: a\r\nx-api-key: {key}\r\ncontent-length: 60000000\r\n\r\n");
+    client.write_all(head.as_bytes()).await.unwrap();
+    let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+    read_until(&mut upstream, "\r\n\r\n").await;
+    upstream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nearly").await.unwrap();
+    read_until(&mut client, "early").await;
+    let piece = vec![b'a'; 64 * 1024];
+    while let Ok(Ok(())) = tokio::time::timeout(Duration::from_millis(300), client.write_all(&piece)).await {}
+    (client, upstream)
+}
+
+/// Writes until the gateway has closed its end. Reading would let a blocked upload continue.
+async fn write_until_closed(stream: &mut TcpStream, piece: &[u8]) {
+    soon("the end of the upstream's connection", async {
+        while stream.write_all(piece).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_blocked_upload_behind_its_answer_ends_after_the_idle_timeout() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let text = resources(&format!("http://{}", listener.local_addr().unwrap()));
+    let mut cluster = Cluster::start(&text.replace("{ targets", "{ idle_timeout: 500ms, targets")).await;
+    let key = cluster.create_key("acme", None, &[]).await;
+    let (_client, mut upstream) = blocked_upload(&cluster, &listener, &key.text()).await;
+    write_until_closed(&mut upstream, b"x").await;
+}
+
+#[tokio::test]
+async fn a_blocked_upload_behind_its_answer_ends_with_its_key() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    let key = cluster.create_key("acme", None, &[]).await;
+    let (_client, mut upstream) = blocked_upload(&cluster, &listener, &key.text()).await;
+    cluster.revoke_key(key.id()).await;
+    write_until_closed(&mut upstream, b"x").await;
+}
