@@ -58,6 +58,8 @@ struct TrackedRequest {
     holders: usize,
     is_cancelled: bool,
     waker: Option<Waker>,
+    /// The task that sends the upload, if that is not the request's own.
+    upload_waker: Option<Waker>,
 }
 
 /// A request's entry in the list. The entry is removed when its last guard is dropped.
@@ -74,8 +76,15 @@ impl RequestsInFlight {
         certificate: Option<[u8; 32]>,
         connection: u64,
     ) -> RevocationGuard {
-        let place =
-            TrackedRequest { credential, certificate, connection, holders: 1, is_cancelled: false, waker: None };
+        let place = TrackedRequest {
+            credential,
+            certificate,
+            connection,
+            holders: 1,
+            is_cancelled: false,
+            waker: None,
+            upload_waker: None,
+        };
         let mut list = self.list.lock();
         let index = match list.free.pop() {
             Some(index) => index,
@@ -126,6 +135,7 @@ impl RequestsInFlight {
                 place.is_cancelled = true;
                 cancelled += 1;
                 wakers.extend(place.waker.take());
+                wakers.extend(place.upload_waker.take());
             }
         }
         list.cancelled = cancelled;
@@ -191,10 +201,19 @@ impl RevocationGuard {
 
     /// Ready when the request is cancelled because its credential is no longer valid.
     pub(crate) fn poll(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll_in(cx, |place| &mut place.waker)
+    }
+
+    /// Like [`Self::poll`], for a separate task that sends the upload. Both tasks are woken.
+    pub(crate) fn poll_for_upload(&self, cx: &mut Context<'_>) -> Poll<()> {
+        self.poll_in(cx, |place| &mut place.upload_waker)
+    }
+
+    fn poll_in(&self, cx: &mut Context<'_>, slot: impl FnOnce(&mut TrackedRequest) -> &mut Option<Waker>) -> Poll<()> {
         let mut list = self.in_flight.list.lock();
         match list.places.get_mut(self.index) {
             Some(Some(place)) if !place.is_cancelled => {
-                match &mut place.waker {
+                match slot(place) {
                     Some(waker) => waker.clone_from(cx.waker()),
                     empty => *empty = Some(cx.waker().clone()),
                 }

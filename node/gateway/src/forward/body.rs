@@ -166,6 +166,12 @@ impl UploadBody {
         }))))
     }
 
+    /// Ready when the request's credential is no longer valid. For a task that only sends this body.
+    pub(super) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<()> {
+        let guard = self.0.as_ref().and_then(|moving| moving.guard.as_ref());
+        guard.map_or(Poll::Pending, |guard| guard.poll_for_upload(cx))
+    }
+
     /// The number of bytes buffered.
     pub(super) fn buffered_bytes(&self) -> usize {
         self.0.as_ref().map_or(0, |moving| moving.buffer.bytes())

@@ -27,7 +27,10 @@ use hyper::ext::ReasonPhrase;
 use inbox::Inbox;
 use overtaken::OvertakenStream;
 use request_writer::{RequestWriter, SendError};
-use std::task::{Context, Poll, ready};
+use std::{
+    task::{Context, Poll, ready},
+    time::Duration,
+};
 use strict_http::http1::answer::{AnswerBodyReader, AnswerHead, AnswerPiece, AnswerReader, FieldLines};
 
 /// A connection to a target. It is closed when it is dropped.
@@ -102,12 +105,12 @@ impl Http1Connection {
     }
 
     /// Moves the rest of the request to its own task, if the response arrived before it was fully sent.
-    pub(super) fn release_request(self: Box<Self>) -> Box<Self> {
+    pub(super) fn release_request(self: Box<Self>, idle_timeout: Duration) -> Box<Self> {
         if self.request.is_over() {
             return self;
         }
         let Self { stream, request, .. } = *self;
-        let stream = UpstreamStream::Overtaken(OvertakenStream::new(stream, request));
+        let stream = UpstreamStream::Overtaken(OvertakenStream::new(stream, request, idle_timeout));
         Box::new(Self { stream, request: RequestWriter::new(false), ..*self })
     }
 

@@ -10,13 +10,15 @@ use crate::forward::{body::UploadBody, pool::Permit};
 use parking_lot::Mutex;
 use std::{
     io,
-    pin::Pin,
+    pin::{Pin, pin},
     sync::Arc,
     task::{Context, Poll, Waker},
+    time::Duration,
 };
 use tokio::{
     io::{AsyncRead, ReadBuf},
     task::AbortHandle,
+    time::sleep,
 };
 
 /// The reading end of such a connection.
@@ -38,12 +40,12 @@ struct OvertakenConnection {
 }
 
 impl OvertakenStream {
-    pub(super) fn new(stream: UpstreamStream, mut request: RequestWriter<UploadBody>) -> Self {
+    pub(super) fn new(stream: UpstreamStream, mut request: RequestWriter<UploadBody>, idle_timeout: Duration) -> Self {
         let connection = OvertakenConnection { stream, is_broken: false, reader: None, permit: None };
         let connection = Arc::new(Mutex::new(connection));
         let shared = Arc::clone(&connection);
         let sending = tokio::spawn(async move {
-            let sent = std::future::poll_fn(|cx| request.poll_send(&mut shared.lock().stream, cx)).await;
+            let sent = send(&shared, &mut request, idle_timeout).await;
             if let Err(SendError::Body) = sent {
                 let mut connection = shared.lock();
                 connection.is_broken = true;
@@ -72,6 +74,35 @@ impl OvertakenStream {
         self.sending = None;
         self.connection.lock().permit = Some(permit);
     }
+}
+
+/// Sends the rest of a request, unless its credential becomes invalid. Once the response is complete, its timeout no
+/// longer covers the connection, so this also gives up if the upload stands still for `idle_timeout`.
+async fn send(
+    shared: &Mutex<OvertakenConnection>,
+    request: &mut RequestWriter<UploadBody>,
+    idle_timeout: Duration,
+) -> Result<(), SendError> {
+    let mut timer = pin!(sleep(idle_timeout));
+    // Whether the response was complete when the timer was set.
+    let mut is_answered = false;
+    std::future::poll_fn(|cx| {
+        if request.body().is_some_and(|body| body.poll_cancelled(cx).is_ready()) {
+            return Poll::Ready(Err(SendError::Body));
+        }
+        if is_answered && timer.is_elapsed() {
+            return Poll::Ready(Err(SendError::Upstream));
+        }
+        // Apart from the timer, only progress wakes this task: more of the body, or room in the socket.
+        timer.set(sleep(idle_timeout));
+        if timer.as_mut().poll(cx).is_ready() {
+            cx.waker().wake_by_ref();
+        }
+        let mut connection = shared.lock();
+        is_answered = connection.permit.is_some();
+        request.poll_send(&mut connection.stream, cx)
+    })
+    .await
 }
 
 impl Drop for OvertakenStream {

@@ -152,6 +152,11 @@ impl<B: Body<Data = Bytes> + Unpin> RequestWriter<B> {
         }
     }
 
+    /// The body, while it is being sent.
+    pub(super) const fn body(&self) -> Option<&B> {
+        self.body.as_ref()
+    }
+
     /// Whether all of the request has been sent.
     pub(super) fn is_over(&self) -> bool {
         self.stage == WriteStage::Sent

@@ -18,6 +18,7 @@ use resources::compile::CompiledTarget;
 use std::{
     sync::Arc,
     task::{Context, Poll},
+    time::Duration,
 };
 use strict_http::http1::answer::FieldLines;
 
@@ -172,10 +173,10 @@ impl PooledConnection {
     }
 
     /// Called once the response has begun. Any unsent part of the request continues concurrently.
-    pub(in crate::forward) fn release_request(self) -> Self {
+    pub(in crate::forward) fn release_request(self, idle_timeout: Duration) -> Self {
         match self.version {
             ConnectionVersion::Http1(connection) => {
-                Self { version: ConnectionVersion::Http1(connection.release_request()), ..self }
+                Self { version: ConnectionVersion::Http1(connection.release_request(idle_timeout)), ..self }
             }
             ConnectionVersion::Http2(_) => self,
         }
