@@ -320,6 +320,55 @@ async fn a_request_that_breaks_off_never_looks_whole() {
     }
 }
 
+/// `RST_STREAM(NO_ERROR)` for the first stream.
+fn reset_without_error() -> Vec<u8> {
+    frame(3, 0, 1, &[0; 4])
+}
+
+#[tokio::test]
+async fn a_request_that_is_reset_without_an_error_never_looks_whole() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    let block = [vec![0x83, 0x86], field(b":path", b"/open/x"), field(b":authority", b"api.test")].concat();
+    let mut client = connect(cluster.address(), &[]).await;
+    client.write_all(&[frame(HEADERS, END_HEADERS, 1, &block), frame(DATA, 0, 1, b"hello")].concat()).await.unwrap();
+    let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+    let mut seen = Vec::new();
+    while !seen.ends_with(b"hello\r\n") {
+        seen.push(soon("the first chunk", upstream.read_u8()).await.unwrap());
+    }
+    client.write_all(&reset_without_error()).await.unwrap();
+    let mut rest = Vec::new();
+    let _ = soon("the end", upstream.read_to_end(&mut rest)).await;
+    assert_eq!(String::from_utf8(rest).unwrap(), "");
+}
+
+#[tokio::test]
+async fn an_answer_that_is_reset_without_an_error_is_whole_only_after_its_end() {
+    for (flags, is_whole) in [(0, false), (END_STREAM, true)] {
+        let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let text = resources(&format!("http://{}", listener.local_addr().unwrap()));
+        let cluster = Cluster::start(&text.replace("targets: [", "protocol: http2, targets: [")).await;
+        let mut client = Client::connect(cluster.address()).await;
+        // The upload stays open, as in a call that the upstream ends early.
+        let open_body = StreamBody::new(futures::stream::pending::<Result<Frame<bytes::Bytes>, _>>());
+        let request = Request::post("/open/x").body(AnyBody::new(open_body)).unwrap();
+        let answering = async {
+            let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+            // The client's preface, and empty settings.
+            soon("the preface", upstream.read_exact(&mut [0; 24])).await.unwrap();
+            upstream.write_all(&frame(4, 0, 0, &[])).await.unwrap();
+            until_answered(&mut upstream, 1).await;
+            // `:status: 200` is in the static table.
+            upstream.write_all(&frame(HEADERS, END_HEADERS, 1, &[0x88])).await.unwrap();
+            upstream
+        };
+        let (response, mut upstream) = tokio::join!(client.send(request), answering);
+        upstream.write_all(&[frame(DATA, flags, 1, b"hello"), reset_without_error()].concat()).await.unwrap();
+        assert_eq!(soon("the end", response.unwrap().into_body().collect()).await.is_ok(), is_whole);
+    }
+}
+
 /// Reads frames until a stream is answered, or the connection ends.
 async fn until_answered(stream: &mut TcpStream, id: u32) {
     let mut head = [0; 9];
