@@ -3,7 +3,7 @@
 
 use super::{UpstreamHead, body::UploadBody, http1::BrokenAnswer, pool::SendFailure};
 
-use crate::gathered_writer::GatheredWriter;
+use crate::{gathered_writer::GatheredWriter, listen::client_body::poll_http2};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use http::{Request, Response, Uri, Version, header, uri::Scheme};
@@ -19,7 +19,6 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use resources::compile::CompiledTarget;
 use std::{
-    pin::Pin,
     sync::Arc,
     task::{Context, Poll, ready},
 };
@@ -132,11 +131,11 @@ impl StreamSender {
 
     pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BrokenAnswer>>> {
         let Some(answer) = &mut self.answer else { return Poll::Ready(None) };
-        let next = ready!(Pin::new(answer).poll_frame(cx));
+        let next = ready!(poll_http2(answer, cx, BrokenAnswer));
         if next.is_none() {
             self.answer = None;
         }
-        Poll::Ready(next.map(|next| next.map_err(|_| BrokenAnswer)))
+        Poll::Ready(next)
     }
 
     pub(super) fn is_over(&self) -> bool {

@@ -23,6 +23,20 @@ pub(crate) enum ClientBody {
 #[error("the client's body broke off")]
 pub(crate) struct BrokenBody;
 
+/// Polls an HTTP/2 body, and fails with `broken` if it breaks off. hyper reports `RST_STREAM(NO_ERROR)` as the end of
+/// the body, but the body is complete only if `END_STREAM` or all of its declared length came first.
+pub(crate) fn poll_http2<E>(
+    body: &mut Incoming,
+    cx: &mut Context<'_>,
+    broken: E,
+) -> Poll<Option<Result<Frame<Bytes>, E>>> {
+    Poll::Ready(match ready!(Pin::new(&mut *body).poll_frame(cx)) {
+        Some(Ok(frame)) => Some(Ok(frame)),
+        None if body.is_end_stream() || body.size_hint().exact() == Some(0) => None,
+        Some(Err(_)) | None => Some(Err(broken)),
+    })
+}
+
 impl Body for ClientBody {
     type Data = Bytes;
     type Error = BrokenBody;
@@ -32,10 +46,7 @@ impl Body for ClientBody {
             Self::Whole(bytes) if bytes.is_empty() => Poll::Ready(None),
             Self::Whole(bytes) => Poll::Ready(Some(Ok(Frame::data(std::mem::take(bytes))))),
             Self::Http1(body) => body.poll_frame(cx),
-            Self::Http2(body) => {
-                let frame = ready!(Pin::new(body).poll_frame(cx));
-                Poll::Ready(frame.map(|frame| frame.map_err(|_| BrokenBody)))
-            }
+            Self::Http2(body) => poll_http2(body, cx, BrokenBody),
         }
     }
 
