@@ -241,3 +241,20 @@ async fn a_blocked_upload_behind_its_answer_ends_with_its_key() {
     cluster.revoke_key(key.id()).await;
     write_until_closed(&mut upstream, b"x").await;
 }
+
+#[tokio::test]
+async fn a_stalled_http_1_0_client_can_tell_that_its_answer_is_truncated() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut with = settings();
+    with.caps.idle_timeout = Duration::from_millis(400);
+    let cluster = Cluster::start_with(with, &resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    let mut client = TcpStream::connect(cluster.address()).await.unwrap();
+    client.write_all(b"GET /open/x HTTP/1.0\r\nhost: a\r\n\r\n").await.unwrap();
+    let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+    read_until(&mut upstream, "\r\n\r\n").await;
+    upstream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+    let piece = vec![b'a'; 256 * 1024];
+    write_until_closed(&mut upstream, &piece).await;
+    let read = soon("the end", client.read_to_end(&mut Vec::new())).await;
+    assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
+}
