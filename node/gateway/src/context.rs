@@ -26,7 +26,7 @@ use access::{
     problem::{ProblemType, Rejection},
 };
 use connections::client_network::client_network;
-use http::{HeaderValue, Method, Uri, Version, header, request::Parts};
+use http::{HeaderValue, Method, Uri, header, request::Parts};
 use machine::{At, Name, Wall, key::KeyId};
 use resources::compile::CompiledRoute;
 use smallvec::SmallVec;
@@ -131,9 +131,6 @@ impl RequestContext {
         let has_lease = shared.holds_lease(began_us);
         let snapshot = worker.snapshot();
         connection.request_began();
-        if parts.version == Version::HTTP_10 {
-            connection.mark_http_1_0();
-        }
         shared.in_flight.fetch_add(1, Ordering::Relaxed);
         let kept = if connection.is_trusted { headers::kept_request_id(&parts.headers) } else { None };
         let request_id = match kept {

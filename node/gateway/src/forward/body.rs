@@ -392,7 +392,6 @@ impl ResponseBody {
     fn fail(&mut self, error: BodyError, reason: &'static str) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
         if let Some(context) = &mut self.context {
             context.reason = reason;
-            context.connection.cut_short();
         }
         Poll::Ready(Some(Err(error)))
     }

@@ -48,9 +48,6 @@ pub(crate) struct Connection {
     pub(crate) upgraded: Mutex<Option<(Box<RequestContext>, NegotiatedUpgrade)>>,
     /// HTTP/1 only: the connection must close once nothing is in flight.
     is_leaving: AtomicBool,
-    is_http_1_0: AtomicBool,
-    /// A response broke off.
-    is_cut_short: AtomicBool,
     /// The state shared with the connection limiter. Updated only when the phase changes, not on every request.
     state: Arc<ConnectionState>,
     may_be_closed: AtomicBool,
@@ -94,8 +91,6 @@ impl Connection {
             newest: Mutex::new(None),
             upgraded: Mutex::default(),
             is_leaving: AtomicBool::new(false),
-            is_http_1_0: AtomicBool::new(false),
-            is_cut_short: AtomicBool::new(false),
             state,
             may_be_closed: AtomicBool::new(true),
             wrong: OnceLock::new(),
@@ -193,21 +188,6 @@ impl Connection {
 
     pub(super) fn is_leaving(&self) -> bool {
         self.is_leaving.load(Relaxed)
-    }
-
-    /// Records that the client speaks HTTP/1.0, where closing the connection can mark the end of a response.
-    pub(crate) fn mark_http_1_0(&self) {
-        self.is_http_1_0.store(true, Relaxed);
-    }
-
-    /// Records that a response broke off, which also ends the connection.
-    pub(crate) fn cut_short(&self) {
-        self.is_cut_short.store(true, Relaxed);
-    }
-
-    /// Whether a normal close would make a truncated response look complete.
-    pub(super) fn close_would_hide_truncation(&self) -> bool {
-        self.is_http_1_0.load(Relaxed) && self.is_cut_short.load(Relaxed)
     }
 
     /// Registers the task that drives the connection.

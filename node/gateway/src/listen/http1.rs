@@ -37,7 +37,7 @@ where
             let served = pin!(answer_all(&mut client));
             attend(connection, Protocol::Http1, served, |_| connection.leave()).await;
         }
-        if connection.close_would_hide_truncation() {
+        if client.close_would_hide_truncation {
             client.wire.abort_on_close();
         }
     }

@@ -38,6 +38,8 @@ pub(super) struct Http1Client<S> {
     pub(super) out: SendBuffer,
     /// Whether the client may still be sending data that will not be read as a request.
     pub(super) is_unread: bool,
+    /// Whether a response to HTTP/1.0 is not completely written. Such a client can take a normal close for its end.
+    pub(super) close_would_hide_truncation: bool,
 }
 
 /// The part of the current request that the client still has to send.
@@ -65,7 +67,14 @@ impl<S: AsyncRead + AsyncWrite + Unpin> Http1Client<S> {
         let caps = &connection.worker.shared.settings.caps;
         let bounds = Bounds { head_bytes_max: caps.header_bytes_max, fields_max: caps.header_count_max };
         let (connection, requests) = (Arc::clone(connection), RequestReader::new(bounds));
-        Self { wire, connection, requests, out: SendBuffer::default(), is_unread: false }
+        Self {
+            wire,
+            connection,
+            requests,
+            out: SendBuffer::default(),
+            is_unread: false,
+            close_would_hide_truncation: false,
+        }
     }
 
     /// Waits for the next request. `None` if the connection has closed or must close now.

@@ -50,11 +50,13 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
     // INVARIANT: taken before the next await. The context refers to the connection, so neither would be freed if the
     // exchange ended with it still there: `a_client_that_leaves_before_the_101_leaves_nothing_open`.
     let upgraded = connection.upgraded.lock().take();
+    client.close_would_hide_truncation = rules.is_http_1_0;
     answer.prepare(&mut client.out).await;
     // The request may have ended by now. The connection must not look idle before its response is sent.
     connection.write_waits(true);
     batch::join().await;
     client.meanwhile(&mut rest, |client, cx| answer.poll_send(&mut client.out, &mut client.wire, cx)).await??;
+    client.close_would_hide_truncation = false;
 
     if let Some((context, agreed)) = upgraded {
         return Ok(ExchangeOutcome::Upgraded(Box::new(Tunnel::new(context, agreed))));
