@@ -266,6 +266,8 @@ mod tests {
             vec![("host", "a b")],
             vec![("host", "a:port")],
             vec![("host", "a:99999")],
+            vec![("host", "a:+80")],
+            vec![("host", "[::1]:+80")],
             vec![("host", "a/b")],
             vec![("host", "a%2eb")],
             vec![("host", ".")],
