@@ -212,7 +212,7 @@ pub fn host_of(text: &str) -> Option<Cow<'_, str>> {
         let authority: Authority = text.parse().ok()?;
         let end = authority.host().len();
         let rest = text.get(end..)?;
-        let port_is_fine = rest.is_empty() || rest.strip_prefix(':').is_some_and(|port| port.parse::<u16>().is_ok());
+        let port_is_fine = rest.is_empty() || rest.strip_prefix(':').is_some_and(is_port);
         let host = text.get(..end)?;
         let is_host = host
             .bytes()
