@@ -156,6 +156,28 @@ async fn an_upload_can_outlive_its_answer() {
 }
 
 #[tokio::test]
+async fn an_upload_that_outlives_its_answer_is_not_timed_as_a_head() {
+    const BYTES: usize = 40;
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut with = settings();
+    with.caps.header_read_timeout = Duration::from_millis(500);
+    let cluster = Cluster::start_with(with, &resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    let mut client = TcpStream::connect(cluster.address()).await.unwrap();
+    let head = format!("POST /open/x HTTP/1.1\r\nhost: a\r\ncontent-length: {BYTES}\r\n\r\n");
+    client.write_all(head.as_bytes()).await.unwrap();
+    let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+    read_until(&mut upstream, "\r\n\r\n").await;
+    upstream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nearly").await.unwrap();
+    read_until(&mut client, "early").await;
+    // The upload takes four times as long as a head may.
+    for _ in 0..BYTES {
+        client.write_all(b"a").await.unwrap();
+        assert_eq!(soon("the next byte", upstream.read_u8()).await.unwrap(), b'a');
+        tokio::time::sleep(Duration::from_millis(50)).await;
+    }
+}
+
+#[tokio::test]
 async fn an_answer_has_a_date_and_one_head() {
     let upstream = Upstream::start(|_| async {
         let answer =
@@ -173,4 +195,66 @@ async fn an_answer_has_a_date_and_one_head() {
         names,
         ["connection", "content-length", "date", "set-cookie", "set-cookie", "x-a", "x-quorate-node", "x-request-id"]
     );
+}
+
+/// Starts an upload, and sends until the buffers are full: the upstream responds and reads none of the body. Returns the
+/// client's socket and the upstream's.
+async fn blocked_upload(cluster: &Cluster, listener: &tokio::net::TcpListener, key: &str) -> (TcpStream, TcpStream) {
+    let mut client = TcpStream::connect(cluster.address()).await.unwrap();
+    let head = format!("POST /x HTTP/1.1\r\nhost: a\r\nx-api-key: {key}\r\ncontent-length: 60000000\r\n\r\n");
+    client.write_all(head.as_bytes()).await.unwrap();
+    let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+    read_until(&mut upstream, "\r\n\r\n").await;
+    upstream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nearly").await.unwrap();
+    read_until(&mut client, "early").await;
+    let piece = vec![b'a'; 64 * 1024];
+    while let Ok(Ok(())) = tokio::time::timeout(Duration::from_millis(300), client.write_all(&piece)).await {}
+    (client, upstream)
+}
+
+/// Writes until the gateway has closed its end. Reading would let a blocked upload continue.
+async fn write_until_closed(stream: &mut TcpStream, piece: &[u8]) {
+    soon("the end of the upstream's connection", async {
+        while stream.write_all(piece).await.is_ok() {
+            tokio::time::sleep(Duration::from_millis(5)).await;
+        }
+    })
+    .await;
+}
+
+#[tokio::test]
+async fn a_blocked_upload_behind_its_answer_ends_after_the_idle_timeout() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let text = resources(&format!("http://{}", listener.local_addr().unwrap()));
+    let mut cluster = Cluster::start(&text.replace("{ targets", "{ idle_timeout: 500ms, targets")).await;
+    let key = cluster.create_key("acme", None, &[]).await;
+    let (_client, mut upstream) = blocked_upload(&cluster, &listener, &key.text()).await;
+    write_until_closed(&mut upstream, b"x").await;
+}
+
+#[tokio::test]
+async fn a_blocked_upload_behind_its_answer_ends_with_its_key() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    let key = cluster.create_key("acme", None, &[]).await;
+    let (_client, mut upstream) = blocked_upload(&cluster, &listener, &key.text()).await;
+    cluster.revoke_key(key.id()).await;
+    write_until_closed(&mut upstream, b"x").await;
+}
+
+#[tokio::test]
+async fn a_stalled_http_1_0_client_can_tell_that_its_answer_is_truncated() {
+    let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let mut with = settings();
+    with.caps.idle_timeout = Duration::from_millis(400);
+    let cluster = Cluster::start_with(with, &resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
+    let mut client = TcpStream::connect(cluster.address()).await.unwrap();
+    client.write_all(b"GET /open/x HTTP/1.0\r\nhost: a\r\n\r\n").await.unwrap();
+    let (mut upstream, _) = soon("a connection", listener.accept()).await.unwrap();
+    read_until(&mut upstream, "\r\n\r\n").await;
+    upstream.write_all(b"HTTP/1.1 200 OK\r\n\r\n").await.unwrap();
+    let piece = vec![b'a'; 256 * 1024];
+    write_until_closed(&mut upstream, &piece).await;
+    let read = soon("the end", client.read_to_end(&mut Vec::new())).await;
+    assert_eq!(read.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
 }
