@@ -128,6 +128,32 @@ async fn a_peer_that_may_still_be_receiving_is_not_silent() {
     }
 }
 
+/// openraft takes the entries that a response names on trust, and a learner is not trusted.
+#[tokio::test]
+async fn a_response_that_does_not_fit_its_request_ends_the_stream() {
+    let at = |term, index| LogIdForm { term, node: 1, index };
+    let first = || AppendEntriesRequest { prev_log_id: None, ..request(0, 0, 0) };
+    let cases = [
+        (Some(request(4, 4, 2)), AppendedForm::Matched(Some(at(1, 6))), true),
+        (Some(request(4, 4, 2)), AppendedForm::Conflict(at(1, 4)), true),
+        (Some(first()), AppendedForm::Matched(None), true),
+        (Some(request(4, 4, 2)), AppendedForm::Matched(Some(at(1, 7))), false),
+        (Some(request(4, 4, 2)), AppendedForm::Matched(Some(at(0, 6))), false),
+        (Some(request(4, 4, 2)), AppendedForm::Matched(None), false),
+        (Some(request(4, 4, 2)), AppendedForm::Conflict(at(1, 0)), false),
+        (Some(first()), AppendedForm::Conflict(at(1, 0)), false),
+        (None, AppendedForm::Matched(Some(at(1, 6))), false),
+    ];
+    for (case, (request, form, fits)) in cases.into_iter().enumerate() {
+        let (appends, messages) = Appends::new(stream::iter(request), Duration::from_secs(60), 2, Followers::default());
+        assert!(messages.count().await <= 1);
+        let answer: Result<Message, Status> = Ok(Message { body: codec::encode(&form).unwrap() });
+        let results: Vec<_> = appends.results(stream::iter([answer]), |end| end).collect().await;
+        assert_eq!(results.len(), 1, "case {case}");
+        assert_eq!(results[0].is_ok(), fits, "case {case}");
+    }
+}
+
 #[tokio::test]
 async fn what_fails_is_said() {
     let (_, _, end) = run(vec![request(4, 4, 1)], vec![Err(Status::unavailable("gone"))]);
