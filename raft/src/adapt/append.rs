@@ -24,7 +24,7 @@ use futures::{Stream, StreamExt, stream};
 use machine::member::NodeId;
 use openraft::{
     OptionalSend,
-    raft::{AppendEntriesRequest, StreamAppendResult},
+    raft::{AppendEntriesRequest, StreamAppendError, StreamAppendResult},
 };
 use proto::peer::Message;
 use std::{
@@ -58,6 +58,8 @@ pub(super) enum StreamFailure {
     Unanswered(usize),
     /// The requests are empty although the peer lacks entries.
     Hollow,
+    /// A response has no request, or names an entry that its request does not.
+    Unasked,
 }
 
 /// Detects repeated empty requests while there are committed entries to send.
@@ -94,6 +96,22 @@ struct AppendState<S> {
 struct SentAppend {
     asked_at: Instant,
     bytes: u32,
+    /// The entry before the request's entries.
+    previous: Option<LogId>,
+    /// The request's last entry; `previous` if it has none.
+    last: Option<LogId>,
+}
+
+impl SentAppend {
+    /// Whether `result` can be the response to this request. openraft does not check that, and may panic or stop on an
+    /// entry that it never sent.
+    fn fits(&self, result: &StreamAppendResult<TypeConfig>) -> bool {
+        match result {
+            Ok(matched) => *matched == self.last || *matched == self.previous,
+            Err(StreamAppendError::Conflict(at)) => Some(*at) == self.previous,
+            Err(StreamAppendError::HigherVote(_)) => true,
+        }
+    }
 }
 
 /// The response side of the stream. Dropping it also ends the requests.
@@ -145,7 +163,9 @@ where
             Poll::Ready(match message {
                 Ok(body) => {
                     let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
-                    lock(&shared.unanswered).push_back(SentAppend { asked_at, bytes });
+                    let previous = request.prev_log_id;
+                    let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+                    lock(&shared.unanswered).push_back(SentAppend { asked_at, bytes, previous, last });
                     Some(Message { body })
                 }
                 Err(end) => {
@@ -185,15 +205,19 @@ where
         loop {
             return match tokio::time::timeout(self.stall, answers.next()).await {
                 Ok(Some(Ok(answer))) => {
-                    let asked_at = lock(&self.shared.unanswered).pop_front().map(|request| request.asked_at);
+                    let request = lock(&self.shared.unanswered).pop_front();
                     let form: AppendedForm = match codec::decode(&answer.body) {
                         Ok(form) => form,
                         Err(error) => return Some(Err(StreamFailure::Garbled(error))),
                     };
-                    if let (Some(asked_at), false) = (asked_at, matches!(form, AppendedForm::HigherVote(_))) {
-                        self.followers.followed(self.peer, asked_at);
+                    let result: StreamAppendResult<TypeConfig> = form.into();
+                    let Some(request) = request.filter(|request| request.fits(&result)) else {
+                        return Some(Err(StreamFailure::Unasked));
+                    };
+                    if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+                        self.followers.followed(self.peer, request.asked_at);
                     }
-                    Some(Ok(form.into()))
+                    Some(Ok(result))
                 }
                 Ok(None) => self.end().map(Err),
                 Ok(Some(Err(status))) => Some(Err(StreamFailure::Failed(status))),
