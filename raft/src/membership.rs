@@ -518,6 +518,28 @@ mod tests {
     }
 
     #[test]
+    fn a_learner_that_keeps_changing_its_spec_delays_no_other_step() {
+        let spec = MemberSpec {
+            name: machine::Name::new("four").unwrap(),
+            address: "four:7400".into(),
+            gateway_address: String::new(),
+            gateway_tls_address: String::new(),
+            ops_address: String::new(),
+            zone: None,
+            version: "9".into(),
+            feature_level_max: 1,
+        };
+        let mut cluster = ClusterView { respecified: vec![(4, spec.clone())], ..three() };
+        newcomer(&mut cluster, 4, MemberStanding::Learner);
+        let update = Some(Step::Propose(4, Command::UpdateMember { id: 4, spec }));
+        assert_eq!(plan(&cluster), update);
+        cluster.wanted.insert(2, MemberStanding::Leaving);
+        assert_eq!(plan(&cluster), vote([1, 3]), "the removed voter loses its vote first");
+        cluster.reachable.remove(&3);
+        assert_eq!(plan(&cluster), update, "a removal that waits does not block the update");
+    }
+
+    #[test]
     fn a_member_that_moved_is_written_down() {
         let name = machine::Name::new("two").unwrap();
         let spec = MemberSpec {
