@@ -183,15 +183,24 @@ fn plan(cluster: &ClusterView) -> Option<Step> {
     if cluster.joint {
         return Some(Step::Settle);
     }
-    if let Some((id, spec)) = cluster.respecified.first() {
-        let command = Command::UpdateMember { id: *id, spec: spec.clone() };
-        return Some(Step::Propose(*id, command));
+    if let Some(step) = update(cluster, MemberStanding::Eligible) {
+        return Some(step);
     }
     let stays = |id: &NodeId| cluster.wanted.get(id).is_some_and(|standing| *standing != MemberStanding::Leaving);
     if let Some(newcomer) = cluster.wanted.keys().find(|id| stays(id) && !cluster.known.contains(id)) {
         return Some(Step::Follow(*newcomer));
     }
-    voters(cluster).or_else(|| forget(cluster)).or_else(|| expire(cluster))
+    match voters(cluster).or_else(|| forget(cluster)).or_else(|| expire(cluster)) {
+        // Learners come last: one that keeps reporting a new spec must not block the other steps.
+        idle @ (None | Some(Step::Hold(_))) => update(cluster, MemberStanding::Learner).or(idle),
+        step => step,
+    }
+}
+
+/// Plans to record the reported spec of a member with this standing.
+fn update(cluster: &ClusterView, standing: MemberStanding) -> Option<Step> {
+    let (id, spec) = cluster.respecified.iter().find(|(id, _)| cluster.wanted.get(id) == Some(&standing))?;
+    Some(Step::Propose(*id, Command::UpdateMember { id: *id, spec: spec.clone() }))
 }
 
 /// Plans changes to the set of voters, and the removal of leaving non-voters.
