@@ -352,6 +352,10 @@ async fn a_session_refuses_the_name_of_another_node_and_ends_at_garbage() {
         let mut advice = client.session(futures::stream::iter([report])).await.unwrap().into_inner();
         assert_eq!(advice.message().await.unwrap_err().code(), code);
     }
+    // The leader keeps a report's digest and repeats it to every node that asks for the members.
+    let report = Report { node: 1, certificate_authority_sha256: vec![0; 33].into(), ..Report::default() };
+    let mut advice = client.session(futures::stream::iter([report])).await.unwrap().into_inner();
+    assert_eq!(advice.message().await.unwrap_err().code(), Code::InvalidArgument);
     // And goes on serving others.
     assert!(matches!(Worker::of(&cluster, 1, "plan", 10).request().await, TokenResult::Admitted { .. }));
 }
