@@ -40,6 +40,9 @@ use tonic::{Request, Response, Status, Streaming};
 /// Upper limit on the timeouts that a caller may request.
 const PATIENCE_MAX: Duration = Duration::from_secs(60);
 
+/// The size of a SHA-256 digest.
+const DIGEST_BYTES: usize = 32;
+
 /// The leader's gRPC service for members. Holds the node weakly: a server that outlives the node responds that it has
 /// stopped.
 #[derive(Clone)]
@@ -288,6 +291,9 @@ impl MemberSession {
     }
 
     fn advise(&mut self, node: &Arc<Node>, report: Report) -> Result<PendingReply, Status> {
+        if report.certificate_authority_sha256.len() > DIGEST_BYTES {
+            return Err(Status::invalid_argument("the digest of the certificate's CA is too long"));
+        }
         let (member, process, sequence) = (report.node, report.process, report.sequence);
         let spec: Option<MemberSpec> = (!report.spec.is_empty()).then(|| decode(&report.spec)).transpose()?;
         let said = MemberReport {
