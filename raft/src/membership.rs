@@ -183,15 +183,24 @@ fn plan(cluster: &ClusterView) -> Option<Step> {
     if cluster.joint {
         return Some(Step::Settle);
     }
-    if let Some((id, spec)) = cluster.respecified.first() {
-        let command = Command::UpdateMember { id: *id, spec: spec.clone() };
-        return Some(Step::Propose(*id, command));
+    if let Some(step) = update(cluster, MemberStanding::Eligible) {
+        return Some(step);
     }
     let stays = |id: &NodeId| cluster.wanted.get(id).is_some_and(|standing| *standing != MemberStanding::Leaving);
     if let Some(newcomer) = cluster.wanted.keys().find(|id| stays(id) && !cluster.known.contains(id)) {
         return Some(Step::Follow(*newcomer));
     }
-    voters(cluster).or_else(|| forget(cluster)).or_else(|| expire(cluster))
+    match voters(cluster).or_else(|| forget(cluster)).or_else(|| expire(cluster)) {
+        // Learners come last: one that keeps reporting a new spec must not block the other steps.
+        idle @ (None | Some(Step::Hold(_))) => update(cluster, MemberStanding::Learner).or(idle),
+        step => step,
+    }
+}
+
+/// Plans to record the reported spec of a member with this standing.
+fn update(cluster: &ClusterView, standing: MemberStanding) -> Option<Step> {
+    let (id, spec) = cluster.respecified.iter().find(|(id, _)| cluster.wanted.get(id) == Some(&standing))?;
+    Some(Step::Propose(*id, Command::UpdateMember { id: *id, spec: spec.clone() }))
 }
 
 /// Plans changes to the set of voters, and the removal of leaving non-voters.
@@ -515,6 +524,28 @@ mod tests {
         assert_eq!(plan(&cluster), Some(step));
         cluster.learner_expiry_ms = 0;
         assert_eq!(plan(&cluster), None);
+    }
+
+    #[test]
+    fn a_learner_that_keeps_changing_its_spec_delays_no_other_step() {
+        let spec = MemberSpec {
+            name: machine::Name::new("four").unwrap(),
+            address: "four:7400".into(),
+            gateway_address: String::new(),
+            gateway_tls_address: String::new(),
+            ops_address: String::new(),
+            zone: None,
+            version: "9".into(),
+            feature_level_max: 1,
+        };
+        let mut cluster = ClusterView { respecified: vec![(4, spec.clone())], ..three() };
+        newcomer(&mut cluster, 4, MemberStanding::Learner);
+        let update = Some(Step::Propose(4, Command::UpdateMember { id: 4, spec }));
+        assert_eq!(plan(&cluster), update);
+        cluster.wanted.insert(2, MemberStanding::Leaving);
+        assert_eq!(plan(&cluster), vote([1, 3]), "the removed voter loses its vote first");
+        cluster.reachable.remove(&3);
+        assert_eq!(plan(&cluster), update, "a removal that waits does not block the update");
     }
 
     #[test]
