@@ -218,7 +218,11 @@ policies:
     }
 
     fn told(route: &str, at: u64) -> Vec<String> {
-        let file = resources::parse("f", RESOURCES).unwrap();
+        told_of(RESOURCES, route, at)
+    }
+
+    fn told_of(text: &str, route: &str, at: u64) -> Vec<String> {
+        let file = resources::parse("f", text).unwrap();
         let empty = Registry { feature_level: machine::FEATURE_LEVEL_MAX, ..Registry::default() };
         let plan = resources::plan(&empty, &file, false).unwrap_or_else(|places| panic!("{places:#?}"));
         let mut registry = empty.preview(&plan.changes, Tick(0)).unwrap();
@@ -261,5 +265,18 @@ policies:
     fn tokens_are_told_by_role() {
         let told = told("staff", 5);
         assert_eq!(told[3..], ["role reader GET ?", "role writer  ?POST"], "{told:?}");
+    }
+
+    #[test]
+    fn tokens_that_are_admitted_by_issuer_or_by_name_are_reported() {
+        let any_role = |policy: &str| {
+            let told = told_of(&format!("{RESOURCES}  more: {policy}\n"), "staff", 5);
+            told.into_iter().find(|line| line.starts_with("role - "))
+        };
+        let by_issuer =
+            r#"permit(principal, action, resource) when { principal has issuer && principal.issuer == "corp" };"#;
+        assert_eq!(any_role(by_issuer).as_deref(), Some("role - GET,POST ?"));
+        let by_name = r#"permit(principal == Subject::"corp/alice", action == Action::"GET", resource);"#;
+        assert_eq!(any_role(by_name).as_deref(), Some("role -  ?GET"));
     }
 }
