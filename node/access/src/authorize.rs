@@ -114,16 +114,18 @@ fn claims<'i>(identity: &'i Identity, policies: &RoutePolicies) -> Option<&'i Cl
     Some(token.token.claims.members())
 }
 
-/// The caller as a policy principal. A token subject has the attributes `issuer` and `subject`.
+/// The caller as a policy principal.
 fn principal(identity: &Identity) -> Principal<'_> {
     match &identity.caller {
         Caller::Consumer(consumer) => Principal { roles: identity.roles(), ..principal_of(consumer) },
-        Caller::Subject(name) => {
-            let (issuer, subject) = name.split_once('/').unwrap_or((name, ""));
-            let attributes = vec![("issuer", issuer), ("subject", subject)];
-            Principal { id: PrincipalId::Subject(name), roles: identity.roles(), attributes }
-        }
+        Caller::Subject(name) => subject_principal(name, identity.roles()),
     }
+}
+
+/// A token subject (`corp/alice`) as a policy principal. It has the attributes `issuer` and `subject`.
+pub(crate) fn subject_principal<'a>(name: &'a str, roles: Vec<&'a str>) -> Principal<'a> {
+    let (issuer, subject) = name.split_once('/').unwrap_or((name, ""));
+    Principal { id: PrincipalId::Subject(name), roles, attributes: vec![("issuer", issuer), ("subject", subject)] }
 }
 
 /// A consumer as a policy principal, independent of its credential.

@@ -10,7 +10,7 @@ use machine::{
     key::{Key, KeyId, KeyOrigin},
     resource::Kind,
 };
-use policy::{Outlook, Principal, PrincipalId};
+use policy::{Outlook, Principal};
 use resources::{
     compile::Compiled,
     document::{Authenticate, Method, Resource},
@@ -26,6 +26,8 @@ const KEYS_MAX: usize = 100;
 const CALLERS_MAX: usize = 10_000;
 /// Maximum token roles evaluated.
 const ROLES_MAX: usize = 1_000;
+/// Maximum token subjects evaluated for each role.
+const SUBJECTS_MAX: usize = 100;
 
 /// The callers that had access to a route.
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
@@ -109,7 +111,7 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
         access.callers.push(RouteCaller { consumer: consumer.name.clone(), methods, by, keys, is_deleted });
     }
     if authenticate.takes_tokens() {
-        access.tokens = tokens(&side, past);
+        access.tokens = tokens(&side, past, &mut access.notes, stop);
     }
     Some(access)
 }
@@ -134,30 +136,70 @@ fn ways(authenticate: &Authenticate, consumer: &Consumer, keys: &[&Key], is_dele
 }
 
 /// The access that token subjects who are not consumers had, by role.
-fn tokens(side: &RouteVersion, past: &PastRegistry) -> Vec<(Option<Name>, MethodsAllowed)> {
+fn tokens(
+    side: &RouteVersion,
+    past: &PastRegistry,
+    notes: &mut Vec<String>,
+    stop: impl Fn() -> bool,
+) -> Vec<(Option<Name>, MethodsAllowed)> {
+    let mut subjects = subjects(side.authenticate(), past);
+    if subjects.len() > SUBJECTS_MAX {
+        notes.push(format!("only {SUBJECTS_MAX} of the issuers and of the subjects that policies name were judged"));
+        subjects.truncate(SUBJECTS_MAX);
+    }
     let judge = |role: Option<&Name>| {
-        let id = PrincipalId::Subject("");
-        methods(side, &Principal { id, roles: role.into_iter().map(Name::as_str).collect(), attributes: Vec::new() })
+        let roles: Vec<&str> = role.into_iter().map(Name::as_str).collect();
+        let each = subjects.iter().map(|name| methods(side, &authorize::subject_principal(name, roles.clone())));
+        merged(side, &each.collect::<Vec<_>>())
     };
     let without = judge(None);
-    let roles = roles(past).into_iter().take(ROLES_MAX);
+    let roles = named(past, "Role").into_iter().filter_map(|role| Name::new(&role).ok());
+    let roles = roles.take(ROLES_MAX).take_while(|_| !stop());
     // Omit roles that make no difference.
     let by_role = roles.map(|role| (judge(Some(&role)), role)).filter(|(methods, _)| *methods != without);
     let by_role: Vec<_> = by_role.map(|(methods, role)| (Some(role), methods)).collect();
     std::iter::once((None, without.clone())).chain(by_role).filter(|(_, methods)| !methods.is_none()).collect()
 }
 
-/// The roles that policies name.
-fn roles(past: &PastRegistry) -> BTreeSet<Name> {
-    const ROLE: &str = "Role::\"";
-    let mut roles = BTreeSet::new();
-    for (name, document) in past.registry.documents_of(Kind::Policy) {
-        if let Ok(Resource::Policy(text)) = resource_set::stored(Kind::Policy, name, document) {
-            let named = text.split(ROLE).skip(1).filter_map(|rest| Name::new(rest.split('"').next()?).ok());
-            roles.extend(named);
+/// The subjects to evaluate: an unnamed one for each issuer that the route accepts (`corp/`), then the subjects of these
+/// issuers that policies name.
+fn subjects(authenticate: &Authenticate, past: &PastRegistry) -> Vec<String> {
+    let accepts = |issuer: &Name| {
+        let mut methods = authenticate.methods().iter().flat_map(Method::each);
+        methods.any(|method| matches!(method, Method::Token(only) if only.as_ref().is_none_or(|only| only == issuer)))
+    };
+    let issuers = past.registry.documents_of(Kind::Issuer).filter(|(name, _)| accepts(name));
+    let unnamed: Vec<String> = issuers.map(|(name, _)| format!("{name}/")).collect();
+    let mut subjects = named(past, "Subject");
+    subjects.retain(|subject| unnamed.iter().any(|issuer| subject.starts_with(issuer.as_str())));
+    unnamed.into_iter().chain(subjects).collect()
+}
+
+/// The access of a group of callers. A method is unconditional only if it is so for each of them.
+fn merged(side: &RouteVersion, each: &[MethodsAllowed]) -> MethodsAllowed {
+    let mut allowed = MethodsAllowed::default();
+    for method in side.methods().into_iter().map(str::to_owned) {
+        if each.iter().any(|one| one.always.contains(&method) || one.depends.contains(&method)) {
+            let is_always = each.iter().all(|one| one.always.contains(&method));
+            let list = if is_always { &mut allowed.always } else { &mut allowed.depends };
+            list.push(method);
         }
     }
-    roles
+    allowed
+}
+
+/// The ids of the entities of this type that policies name.
+fn named(past: &PastRegistry, entity_type: &str) -> BTreeSet<String> {
+    let opening = format!("{entity_type}::\"");
+    let mut ids = BTreeSet::new();
+    for (name, document) in past.registry.documents_of(Kind::Policy) {
+        if let Ok(Resource::Policy(text)) = resource_set::stored(Kind::Policy, name, document) {
+            ids.extend(
+                text.split(opening.as_str()).skip(1).filter_map(|rest| rest.split('"').next()).map(str::to_owned),
+            );
+        }
+    }
+    ids
 }
 
 fn methods(side: &RouteVersion, principal: &Principal<'_>) -> MethodsAllowed {
