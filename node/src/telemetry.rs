@@ -128,8 +128,14 @@ impl TelemetrySender {
                 () = self.stop.cancelled() => stopping = true,
             }
             if !stopping {
-                let filling =
-                    async { while batch.len() < BATCH_MAX && waiting.recv_many(&mut batch, BATCH_MAX).await > 0 {} };
+                let filling = async {
+                    while batch.len() < BATCH_MAX {
+                        let room = BATCH_MAX - batch.len();
+                        if waiting.recv_many(&mut batch, room).await == 0 {
+                            break;
+                        }
+                    }
+                };
                 tokio::select! {
                     () = filling => {}
                     () = sleep(BATCH_INTERVAL) => {}
