@@ -318,3 +318,25 @@ fn remark(place: &proto::admin::Place) -> ProviderDiagnostic {
     };
     ProviderDiagnostic { is_error: false, summary, detail: String::new(), attribute: None }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use terraform::value::object;
+
+    fn list(texts: &[&str]) -> Value {
+        Value::Array(texts.iter().map(|text| Value::from(*text)).collect())
+    }
+
+    #[test]
+    fn the_order_of_scopes_does_not_replace_a_key() {
+        let configured = object([("scopes", list(&["write", "read"]))]);
+        assert_eq!(told(configured.clone(), "scopes", list(&["read", "write"])), configured);
+        let replaced = |scopes: &[&str]| {
+            plan(key::ATTRIBUTES, &object([("scopes", list(scopes))]), configured.clone(), b"").replace
+        };
+        assert!(replaced(&["read", "write"]).is_empty());
+        assert_eq!(replaced(&["read"]), ["scopes"]);
+        assert_eq!(replaced(&["admin", "read", "write"]), ["scopes"]);
+    }
+}
