@@ -225,8 +225,8 @@ impl Provider {
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => document::apply(session, kind, planned).await,
             ResourceType::Set => set::apply(session, prior, planned).await,
-            // Only imported resources are updated in place, to record configured attributes that the cluster does not
-            // report.
+            // An update in place only records another spelling, or configured attributes of an imported resource that
+            // the cluster does not report.
             ResourceType::Key | ResourceType::Operator if !prior.is_nil() => Ok(ProviderResponse::state(planned)),
             ResourceType::Key => key::create(session, planned).await,
             ResourceType::Operator => operator::create(session, planned).await,
@@ -276,7 +276,7 @@ fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]
     let told = |attribute: &&Attribute| attribute.value_source != AttributeSource::Provider;
     let differs = |attribute: &&Attribute| {
         let before = get(prior, attribute.name);
-        *before != *get(&proposed, attribute.name) && !(private == IMPORTED && before.is_nil())
+        !is_same(before, get(&proposed, attribute.name)) && !(private == IMPORTED && before.is_nil())
     };
     let replace: Vec<_> = match prior {
         Value::Nil => Vec::new(),
@@ -288,12 +288,21 @@ fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]
     ProviderResponse { replace, ..ProviderResponse::state(state).keep(private) }
 }
 
-/// Sets an attribute to the cluster's value. If both values are empty the state is kept, because a configuration may
-/// use either null or an empty value.
+/// Sets an attribute to the cluster's value, unless the state has the same value in another spelling.
 fn told(state: Value, name: &str, value: Value) -> Value {
+    if is_same(&value, get(&state, name)) { state } else { with(state, name, value) }
+}
+
+/// Whether two values mean the same to the cluster. Null equals an empty value, and lists are compared as sets.
+fn is_same(one: &Value, other: &Value) -> bool {
     let is_empty =
         |value: &Value| value.is_nil() || value.as_str() == Some("") || value.as_array().is_some_and(Vec::is_empty);
-    if is_empty(&value) && is_empty(get(&state, name)) { state } else { with(state, name, value) }
+    match (one.as_array(), other.as_array()) {
+        (Some(one), Some(other)) => {
+            one.iter().all(|item| other.contains(item)) && other.iter().all(|item| one.contains(item))
+        }
+        _ => one == other || (is_empty(one) && is_empty(other)),
+    }
 }
 
 fn refused(state: Value, private: Vec<u8>, failure: Failure) -> ProviderResponse {
