@@ -348,4 +348,15 @@ mod tests {
         assert_eq!(replaced(&["read"]), ["scopes"]);
         assert_eq!(replaced(&["admin", "read", "write"]), ["scopes"]);
     }
+
+    #[test]
+    fn an_imported_key_is_replaced_if_it_lacks_the_configured_scopes() {
+        let imported = object([("scopes", Value::Nil), ("lasts", Value::Nil)]);
+        let replaced = |name: &str, value: Value| {
+            plan(key::ATTRIBUTES, &imported, with(imported.clone(), name, value), IMPORTED).replace
+        };
+        assert_eq!(replaced("scopes", list(&["read"])), ["scopes"]);
+        assert!(replaced("scopes", list(&[])).is_empty());
+        assert!(replaced("lasts", "90d".into()).is_empty());
+    }
 }
