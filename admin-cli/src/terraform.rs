@@ -42,6 +42,8 @@ const QUESTIONS_MAX: usize = 32;
 /// Private state that marks an imported resource. The cluster does not report every attribute that a configuration
 /// sets.
 const IMPORTED: &[u8] = b"imported";
+/// The attributes that the cluster does not report. An imported resource adopts them from the configuration.
+const UNREPORTED: [&str; 2] = ["lasts", "certificate_request_pem"];
 
 const PROVIDER: &[Attribute] = &[
     Attribute {
@@ -276,7 +278,8 @@ fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]
     let told = |attribute: &&Attribute| attribute.value_source != AttributeSource::Provider;
     let differs = |attribute: &&Attribute| {
         let before = get(prior, attribute.name);
-        !is_same(before, get(&proposed, attribute.name)) && !(private == IMPORTED && before.is_nil())
+        let is_adopted = private == IMPORTED && before.is_nil() && UNREPORTED.contains(&attribute.name);
+        !is_adopted && !is_same(before, get(&proposed, attribute.name))
     };
     let replace: Vec<_> = match prior {
         Value::Nil => Vec::new(),
