@@ -269,6 +269,13 @@ impl Keys for Node {
     async fn list(&self, request: Request<ListKeysRequest>) -> Answer<ListKeysReply> {
         let request = request.into_inner();
         self.gate("keys.list", None, &request).await?;
+        if request.consumer == "migrated" {
+            let ending = |id: &str, imported: bool| KeyInfo { expires_at_ms: 1, imported, ..key(id, "active") };
+            return Ok(Response::new(ListKeysReply {
+                keys: vec![ending("i1", true), ending("k1", false)],
+                more: false,
+            }));
+        }
         // Two pages.
         Ok(Response::new(match request.after.as_str() {
             "" => ListKeysReply { keys: vec![key("k1", "active")], more: true },

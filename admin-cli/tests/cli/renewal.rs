@@ -1,4 +1,5 @@
 //! The operator's certificate is renewed while it is used, and what the user asked for does not depend on it.
+//! Keys are renewed by `keys renew`.
 
 use super::*;
 
@@ -43,4 +44,14 @@ async fn a_renewal_that_fails_is_a_warning() {
         assert_eq!(std::fs::read_to_string(&context).unwrap(), before);
         assert_eq!(std::fs::read_dir(bench.dir.path()).unwrap().count(), 1, "nothing is left behind");
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn an_imported_key_does_not_keep_other_keys_from_being_renewed() {
+    let (bench, node) = bench().await;
+    let ran = bench.run("keys renew --ending-within 14d --expires 90d --consumer migrated").await;
+    let rotated: Vec<_> = node.calls().into_iter().filter(|call| call.method == "keys.rotate").collect();
+    assert!(rotated.len() == 1 && rotated[0].request.contains("\"k1\""), "only the issued key is rotated");
+    assert!(ran.stdout.contains("qk_k1_other"), "{}", ran.stdout);
+    assert!(ran.code == 1 && ran.stderr.contains("i1"), "{}", ran.stderr);
 }
