@@ -3,7 +3,7 @@
 
 use super::{all, rotate};
 use crate::command_line::RenewKeys;
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::{duration, moment};
@@ -29,7 +29,12 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
     let is_good = |state: &str| matches!(state, "active" | "rotating");
     let ending = found.into_iter().filter(|key| is_good(&key.state) && (1..=until).contains(&key.expires_at_ms));
     let mut renewed = 0;
+    let mut imported = Vec::new();
     for key in ending {
+        if key.imported {
+            imported.push(key.id);
+            continue;
+        }
         session.client.restart();
         let request = RotateKeyRequest {
             write: None,
@@ -57,6 +62,18 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
         };
         session.printer.item(&CommandOutput::new(data, vec![Block::Text(line)]))?;
         renewed += 1;
+    }
+    if !imported.is_empty() {
+        let message = format!(
+            "imported keys end soon and cannot be renewed: {}; other keys renewed: {renewed}",
+            imported.join(", ")
+        );
+        return Err(Failure::new(
+            Exit::Refused,
+            "imported_key",
+            message,
+            "create a new key for each, then revoke the imported one",
+        ));
     }
     let told = match renewed {
         0 => "no key ends so soon".to_owned(),
