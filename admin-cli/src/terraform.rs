@@ -42,6 +42,8 @@ const QUESTIONS_MAX: usize = 32;
 /// Private state that marks an imported resource. The cluster does not report every attribute that a configuration
 /// sets.
 const IMPORTED: &[u8] = b"imported";
+/// The attributes that the cluster does not report. An imported resource adopts them from the configuration.
+const UNREPORTED: [&str; 2] = ["lasts", "certificate_request_pem"];
 
 const PROVIDER: &[Attribute] = &[
     Attribute {
@@ -225,8 +227,8 @@ impl Provider {
         match ResourceType::of(kind)? {
             ResourceType::Document(kind) => document::apply(session, kind, planned).await,
             ResourceType::Set => set::apply(session, prior, planned).await,
-            // Only imported resources are updated in place, to record configured attributes that the cluster does not
-            // report.
+            // An update in place only records another spelling, or configured attributes of an imported resource that
+            // the cluster does not report.
             ResourceType::Key | ResourceType::Operator if !prior.is_nil() => Ok(ProviderResponse::state(planned)),
             ResourceType::Key => key::create(session, planned).await,
             ResourceType::Operator => operator::create(session, planned).await,
@@ -276,7 +278,8 @@ fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]
     let told = |attribute: &&Attribute| attribute.value_source != AttributeSource::Provider;
     let differs = |attribute: &&Attribute| {
         let before = get(prior, attribute.name);
-        *before != *get(&proposed, attribute.name) && !(private == IMPORTED && before.is_nil())
+        let is_adopted = private == IMPORTED && before.is_nil() && UNREPORTED.contains(&attribute.name);
+        !is_adopted && !is_same(before, get(&proposed, attribute.name))
     };
     let replace: Vec<_> = match prior {
         Value::Nil => Vec::new(),
@@ -288,12 +291,21 @@ fn plan(attributes: &[Attribute], prior: &Value, proposed: Value, private: &[u8]
     ProviderResponse { replace, ..ProviderResponse::state(state).keep(private) }
 }
 
-/// Sets an attribute to the cluster's value. If both values are empty the state is kept, because a configuration may
-/// use either null or an empty value.
+/// Sets an attribute to the cluster's value, unless the state has the same value in another spelling.
 fn told(state: Value, name: &str, value: Value) -> Value {
+    if is_same(&value, get(&state, name)) { state } else { with(state, name, value) }
+}
+
+/// Whether two values mean the same to the cluster. Null equals an empty value, and lists are compared as sets.
+fn is_same(one: &Value, other: &Value) -> bool {
     let is_empty =
         |value: &Value| value.is_nil() || value.as_str() == Some("") || value.as_array().is_some_and(Vec::is_empty);
-    if is_empty(&value) && is_empty(get(&state, name)) { state } else { with(state, name, value) }
+    match (one.as_array(), other.as_array()) {
+        (Some(one), Some(other)) => {
+            one.iter().all(|item| other.contains(item)) && other.iter().all(|item| one.contains(item))
+        }
+        _ => one == other || (is_empty(one) && is_empty(other)),
+    }
 }
 
 fn refused(state: Value, private: Vec<u8>, failure: Failure) -> ProviderResponse {
@@ -317,4 +329,37 @@ fn remark(place: &proto::admin::Place) -> ProviderDiagnostic {
         field => format!("{field}: {}", place.message),
     };
     ProviderDiagnostic { is_error: false, summary, detail: String::new(), attribute: None }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use terraform::value::object;
+
+    fn list(texts: &[&str]) -> Value {
+        Value::Array(texts.iter().map(|text| Value::from(*text)).collect())
+    }
+
+    #[test]
+    fn the_order_of_scopes_does_not_replace_a_key() {
+        let configured = object([("scopes", list(&["write", "read"]))]);
+        assert_eq!(told(configured.clone(), "scopes", list(&["read", "write"])), configured);
+        let replaced = |scopes: &[&str]| {
+            plan(key::ATTRIBUTES, &object([("scopes", list(scopes))]), configured.clone(), b"").replace
+        };
+        assert!(replaced(&["read", "write"]).is_empty());
+        assert_eq!(replaced(&["read"]), ["scopes"]);
+        assert_eq!(replaced(&["admin", "read", "write"]), ["scopes"]);
+    }
+
+    #[test]
+    fn an_imported_key_is_replaced_if_it_lacks_the_configured_scopes() {
+        let imported = object([("scopes", Value::Nil), ("lasts", Value::Nil)]);
+        let replaced = |name: &str, value: Value| {
+            plan(key::ATTRIBUTES, &imported, with(imported.clone(), name, value), IMPORTED).replace
+        };
+        assert_eq!(replaced("scopes", list(&["read"])), ["scopes"]);
+        assert!(replaced("scopes", list(&[])).is_empty());
+        assert!(replaced("lasts", "90d".into()).is_empty());
+    }
 }
