@@ -165,3 +165,6 @@ fn is_void(key: &Key, later: &State) -> bool {
     let Some(now) = later.registry.keys.get(&key.id) else { return true };
     now.revoked_at().is_some() || !key.secrets().all(|secret| now.secrets().any(|one| one.hash == secret.hash))
 }
+
+#[cfg(test)]
+mod tests;

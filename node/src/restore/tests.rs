@@ -1,0 +1,111 @@
+//! Which credentials of a backup are rejected after a restore with a surviving data directory.
+
+use super::*;
+use machine::{
+    At, Proposal, Registry, consumer::ConsumerSpec, member::MemberSpec, resource::Change, revocation::Revoked,
+    settings::Settings, token::TokenSpec,
+};
+
+const START: Wall = Wall(1_700_000_000_000);
+const HOUR_MS: u64 = 60 * 60 * 1000;
+
+fn name(text: &str) -> Name {
+    Name::new(text).unwrap()
+}
+
+/// The first entry of a cluster, whose first operator is `admin`.
+fn first(seed: u8) -> Initialize {
+    Initialize {
+        cluster: [seed; 16],
+        feature_level: machine::FEATURE_LEVEL_MAX,
+        settings: Settings::default(),
+        authority_sha256: [seed; 32],
+        authority_pem: "pem".to_owned(),
+        member: MemberSpec {
+            name: name("n1"),
+            address: "n1:7400".to_owned(),
+            gateway_address: "n1:8080".to_owned(),
+            gateway_tls_address: String::new(),
+            ops_address: "n1:9400".to_owned(),
+            zone: None,
+            version: "0.1.0".to_owned(),
+            feature_level_max: machine::FEATURE_LEVEL_MAX,
+        },
+        public_key: Vec::new(),
+        operator: name("admin"),
+        operator_certificate_sha256: [seed; 32],
+        operator_not_after: START.plus_ms(HOUR_MS),
+        join_token: TokenSpec {
+            public_key: [seed; 32],
+            reply_key: [seed; 32],
+            learner: false,
+            not_after: START.plus_ms(HOUR_MS),
+        },
+    }
+}
+
+/// The state after a command, which must succeed.
+fn after_by(state: &State, actor: Actor, command: Command) -> State {
+    let mut state = state.clone();
+    let request = RequestId { issued: START, random: u128::try_from(state.requests.len()).unwrap() };
+    let outcome = state.apply(1, At { wall: START, ..At::default() }, &Proposal { request, actor, command }).outcome;
+    assert!(!matches!(outcome, Outcome::Refused(_)), "{outcome:?}");
+    state
+}
+
+fn after(state: &State, command: Command) -> State {
+    after_by(state, Actor::Operator(name("admin")), command)
+}
+
+fn changed(state: &State, change: Change) -> State {
+    let validated_against = state.registry.resources_revision;
+    after(state, Command::ApplyResources { validated_against, changes: vec![change] })
+}
+
+fn with_consumer(state: &State, consumer: &str) -> State {
+    changed(state, Change::PutConsumer { name: name(consumer), spec: ConsumerSpec::default() })
+}
+
+/// A cluster with the consumer `acme`.
+fn cluster() -> State {
+    let state = after_by(&State::default(), Actor::Bootstrap, Command::Initialize(Box::new(first(1))));
+    with_consumer(&state, "acme")
+}
+
+/// Applies the same commands as `restore`.
+fn restored(backup: &State, survivor: State) -> Registry {
+    let restore = Restore { first: first(2), quotas_are_spent: true };
+    let state = after_by(backup, Actor::Bootstrap, Command::Restore(Box::new(restore)));
+    let commands = revocations(backup, &[survivor]);
+    commands.into_iter().fold(state, |state, command| after(&state, command)).registry
+}
+
+#[test]
+fn revoked_tokens_and_certificates_stay_revoked() {
+    let issuer = || Arc::<str>::from("https://id.example");
+    let revoked = [
+        (Revoked::Issuer { issuer: issuer() }, Some(Wall(START.0 - HOUR_MS)), None),
+        (Revoked::Subject { issuer: issuer(), subject: "ada".into() }, None, None),
+        (Revoked::Token { issuer: issuer(), id: "one".into() }, None, Some(START.plus_ms(HOUR_MS))),
+        (Revoked::Certificate([9; 32]), None, None),
+    ];
+    let backup = cluster();
+    let mut survivor = backup.clone();
+    for (what, issued_before, ends) in revoked {
+        survivor = after(&survivor, Command::Revoke { what, issued_before, ends });
+    }
+    let terms = |registry: &Registry| -> Vec<(Revoked, Wall, Wall)> {
+        registry.revocations.iter().map(|(what, one)| (what.clone(), one.issued_before, one.kept_until)).collect()
+    };
+    let expected = terms(&survivor.registry);
+    assert_eq!(terms(&restored(&backup, survivor)), expected);
+}
+
+#[test]
+fn a_deleted_consumer_is_restored_disabled() {
+    let backup = with_consumer(&cluster(), "gone");
+    let survivor = changed(&backup, Change::DeleteConsumer { name: name("gone") });
+    let registry = restored(&backup, survivor);
+    assert!(!registry.consumers.get(&name("gone")).unwrap().enabled);
+    assert!(registry.consumers.get(&name("acme")).unwrap().enabled);
+}
