@@ -10,6 +10,7 @@ use crate::{
 use clock::SystemClock;
 use machine::{
     Actor, Command, Name, Outcome, RequestId, State, Wall,
+    cap::CLOCK_SKEW_MAX_MS,
     command::{Initialize, Precondition, Restore},
     key::{Key, KeyId},
     secret::SealingKeyId,
@@ -132,15 +133,28 @@ fn survivor(folder: &Path, backup: &State) -> Result<(State, SealingKeys), InitE
 /// The commands that revoke or disable credentials which the backup accepts but a survivor rejects.
 fn revocations(backup: &State, survivors: &[State]) -> Vec<Command> {
     let registry = &backup.registry;
-    let disabled = |name: &Name| {
-        let consumers = survivors.iter().filter_map(|survivor| survivor.registry.consumers.get(name));
-        consumers.into_iter().any(|consumer| !consumer.enabled)
-    };
     let keys = registry
         .keys
         .iter()
         .filter(|key| key.revoked_at().is_none() && survivors.iter().any(|state| is_void(key, state)));
-    let consumers = registry.consumers.values().filter(|consumer| consumer.enabled && disabled(&consumer.name));
+    // A deleted consumer is disabled, not deleted, because the backup's resources may refer to it.
+    let consumers = registry.consumers.values().filter(|consumer| {
+        let is_gone = |state: &State| match state.registry.consumers.get(&consumer.name) {
+            Some(known) => !known.enabled,
+            None => has_seen(state, consumer.revision),
+        };
+        consumer.enabled && survivors.iter().any(is_gone)
+    });
+    let tokens_and_certificates = survivors
+        .iter()
+        .flat_map(|state| state.registry.revocations.iter())
+        .filter(|(what, one)| registry.revocations.get(*what) != Some(*one))
+        .map(|(what, one)| Command::Revoke {
+            what: what.clone(),
+            issued_before: Some(one.issued_before),
+            // Applying the command adds the clock skew again.
+            ends: Some(Wall(one.kept_until.0.saturating_sub(CLOCK_SKEW_MAX_MS))),
+        });
     let operators = registry.operators.values().filter(|operator| {
         let is_gone = |state: &State| {
             let known = state.registry.operators.get(&operator.name);
@@ -155,8 +169,14 @@ fn revocations(backup: &State, survivors: &[State]) -> Vec<Command> {
             enabled: false,
             precondition: any,
         }))
+        .chain(tokens_and_certificates)
         .chain(operators.map(|one| Command::RevokeOperator { name: one.name.clone() }))
         .collect()
+}
+
+/// Whether a survivor has applied the change with this revision. A node that stopped before the backup may not have.
+const fn has_seen(survivor: &State, revision: u64) -> bool {
+    survivor.registry.revision >= revision
 }
 
 /// Whether a later state rejects a credential that this key of the backup accepts: the key was revoked, deleted with
