@@ -2,12 +2,19 @@
 
 use super::*;
 use machine::{
-    At, Proposal, Registry, consumer::ConsumerSpec, member::MemberSpec, resource::Change, revocation::Revoked,
-    settings::Settings, token::TokenSpec,
+    At, Proposal, Registry,
+    consumer::ConsumerSpec,
+    key::{KeyState, SecretHash},
+    member::MemberSpec,
+    resource::Change,
+    revocation::Revoked,
+    settings::Settings,
+    token::TokenSpec,
 };
 
 const START: Wall = Wall(1_700_000_000_000);
 const HOUR_MS: u64 = 60 * 60 * 1000;
+const KEY: KeyId = KeyId([1; 10]);
 
 fn name(text: &str) -> Name {
     Name::new(text).unwrap()
@@ -66,6 +73,21 @@ fn with_consumer(state: &State, consumer: &str) -> State {
     changed(state, Change::PutConsumer { name: name(consumer), spec: ConsumerSpec::default() })
 }
 
+fn with_key(state: &State) -> State {
+    let (consumer, hash) = (name("acme"), SecretHash([1; 32]));
+    after(state, Command::CreateKey { id: KEY, consumer, label: None, scopes: BTreeSet::new(), hash, not_after: None })
+}
+
+fn rotated(state: &State) -> State {
+    let (hash, precondition) = (SecretHash([2; 32]), Precondition::Any);
+    after(state, Command::RotateKey { id: KEY, hash, overlap_ms: HOUR_MS, not_after: None, precondition })
+}
+
+/// The state of the key after the overlap of a rotation has ended.
+fn key_state(registry: &Registry) -> KeyState {
+    registry.keys.get(&KEY).unwrap().state(START.plus_ms(2 * HOUR_MS))
+}
+
 /// A cluster with the consumer `acme`.
 fn cluster() -> State {
     let state = after_by(&State::default(), Actor::Bootstrap, Command::Initialize(Box::new(first(1))));
@@ -108,4 +130,13 @@ fn a_deleted_consumer_is_restored_disabled() {
     let registry = restored(&backup, survivor);
     assert!(!registry.consumers.get(&name("gone")).unwrap().enabled);
     assert!(registry.consumers.get(&name("acme")).unwrap().enabled);
+}
+
+#[test]
+fn a_secret_rotated_with_an_overlap_does_not_outlive_it() {
+    let backup = with_key(&cluster());
+    let survivor = rotated(&backup);
+    assert_eq!(key_state(&restored(&backup, backup.clone())), KeyState::Active, "never rotated");
+    assert_eq!(key_state(&restored(&survivor, survivor.clone())), KeyState::Active, "rotated before the backup");
+    assert_eq!(key_state(&restored(&backup, survivor)), KeyState::Revoked);
 }
