@@ -12,7 +12,7 @@ use machine::{
     Actor, Command, Name, Outcome, RequestId, State, Wall,
     cap::CLOCK_SKEW_MAX_MS,
     command::{Initialize, Precondition, Restore},
-    key::{Key, KeyId},
+    key::{Key, KeyId, Secret},
     secret::SealingKeyId,
 };
 use pki::{
@@ -183,7 +183,10 @@ const fn has_seen(survivor: &State, revision: u64) -> bool {
 /// its consumer, or rotated to other secrets.
 fn is_void(key: &Key, later: &State) -> bool {
     let Some(now) = later.registry.keys.get(&key.id) else { return true };
-    now.revoked_at().is_some() || !key.secrets().all(|secret| now.secrets().any(|one| one.hash == secret.hash))
+    // A rotation with an overlap keeps the old hash, even after the overlap. Only its earlier expiry shows the change.
+    let end = |secret: Secret| secret.not_after.unwrap_or(Wall(u64::MAX));
+    let is_kept = |secret: Secret| now.secrets().any(|one| one.hash == secret.hash && end(one) >= end(secret));
+    now.revoked_at().is_some() || !key.secrets().all(is_kept)
 }
 
 #[cfg(test)]
