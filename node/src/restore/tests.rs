@@ -6,6 +6,7 @@ use machine::{
     consumer::ConsumerSpec,
     key::{KeyState, SecretHash},
     member::MemberSpec,
+    operator::Role,
     resource::Change,
     revocation::Revoked,
     settings::Settings,
@@ -83,6 +84,11 @@ fn rotated(state: &State) -> State {
     after(state, Command::RotateKey { id: KEY, hash, overlap_ms: HOUR_MS, not_after: None, precondition })
 }
 
+fn with_admin(state: &State, operator: &str) -> State {
+    let (name, not_after) = (name(operator), START.plus_ms(HOUR_MS));
+    after(state, Command::CreateOperator { name, role: Role::Admin, certificate_sha256: [3; 32], not_after })
+}
+
 /// The state of the key after the overlap of a rotation has ended.
 fn key_state(registry: &Registry) -> KeyState {
     registry.keys.get(&KEY).unwrap().state(START.plus_ms(2 * HOUR_MS))
@@ -139,4 +145,24 @@ fn a_secret_rotated_with_an_overlap_does_not_outlive_it() {
     assert_eq!(key_state(&restored(&backup, backup.clone())), KeyState::Active, "never rotated");
     assert_eq!(key_state(&restored(&survivor, survivor.clone())), KeyState::Active, "rotated before the backup");
     assert_eq!(key_state(&restored(&backup, survivor)), KeyState::Revoked);
+}
+
+#[test]
+fn a_survivor_older_than_the_backup_revokes_nothing_newer() {
+    let backup = rotated(&with_key(&cluster()));
+    assert_eq!(key_state(&restored(&backup, with_key(&cluster()))), KeyState::Active, "it missed the rotation");
+    let backup = with_admin(&with_consumer(&backup, "late"), "ada");
+    let registry = restored(&backup, cluster());
+    assert_eq!(key_state(&registry), KeyState::Active);
+    assert!(registry.consumers.get(&name("late")).unwrap().enabled);
+    assert!(registry.operators.get(&name("ada")).unwrap().is_in_force(START));
+}
+
+#[test]
+fn the_new_admin_is_not_revoked_for_the_old_one_of_its_name() {
+    let backup = cluster();
+    let survivor = after(&with_admin(&backup, "rescue"), Command::RevokeOperator { name: name("admin") });
+    let registry = restored(&backup, survivor);
+    assert!(registry.operator_of_certificate(&first(2).operator_certificate_sha256).is_some());
+    assert!(registry.operator_of_certificate(&first(1).operator_certificate_sha256).is_none());
 }
