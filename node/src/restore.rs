@@ -67,7 +67,7 @@ pub fn restore(
     let survivors =
         wish.surviving.iter().map(|folder| survivor(folder, &restored.state)).collect::<Result<Vec<_>, _>>()?;
     let (survivors, keys): (Vec<State>, Vec<SealingKeys>) = survivors.into_iter().unzip();
-    let revocations = revocations(&restored.state, &survivors);
+    let revocations = revocations(&restored.state, &survivors, &new.operator);
     let wanted: BTreeSet<SealingKeyId> = restored.state.registry.secrets.values().map(|secret| secret.key).collect();
     let found: Vec<Arc<SealingKey>> =
         wanted.iter().filter_map(|id| keys.iter().find_map(|of_survivor| of_survivor.get(id))).collect();
@@ -131,7 +131,8 @@ fn survivor(folder: &Path, backup: &State) -> Result<(State, SealingKeys), InitE
 }
 
 /// The commands that revoke or disable credentials which the backup accepts but a survivor rejects.
-fn revocations(backup: &State, survivors: &[State]) -> Vec<Command> {
+/// `first_operator` is left out: the restore replaces the operator of that name, with all its certificates.
+fn revocations(backup: &State, survivors: &[State], first_operator: &Name) -> Vec<Command> {
     let registry = &backup.registry;
     let keys = registry
         .keys
@@ -156,11 +157,11 @@ fn revocations(backup: &State, survivors: &[State]) -> Vec<Command> {
             ends: Some(Wall(one.kept_until.0.saturating_sub(CLOCK_SKEW_MAX_MS))),
         });
     let operators = registry.operators.values().filter(|operator| {
-        let is_gone = |state: &State| {
-            let known = state.registry.operators.get(&operator.name);
-            known.is_none_or(|known| known.revoked_at.is_some())
+        let is_gone = |state: &State| match state.registry.operators.get(&operator.name) {
+            Some(known) => known.revoked_at.is_some(),
+            None => has_seen(state, operator.revision),
         };
-        operator.revoked_at.is_none() && survivors.iter().any(is_gone)
+        operator.name != *first_operator && operator.revoked_at.is_none() && survivors.iter().any(is_gone)
     });
     let (any, key) = (Precondition::Any, |id: KeyId| Command::RevokeKey { id, precondition: Precondition::Any });
     keys.map(|one| key(one.id))
@@ -179,14 +180,15 @@ const fn has_seen(survivor: &State, revision: u64) -> bool {
     survivor.registry.revision >= revision
 }
 
-/// Whether a later state rejects a credential that this key of the backup accepts: the key was revoked, deleted with
+/// Whether a survivor rejects a credential that this key of the backup accepts: the key was revoked, deleted with
 /// its consumer, or rotated to other secrets.
-fn is_void(key: &Key, later: &State) -> bool {
-    let Some(now) = later.registry.keys.get(&key.id) else { return true };
+fn is_void(key: &Key, survivor: &State) -> bool {
+    let is_later = has_seen(survivor, key.revision);
+    let Some(now) = survivor.registry.keys.get(&key.id) else { return is_later };
     // A rotation with an overlap keeps the old hash, even after the overlap. Only its earlier expiry shows the change.
     let end = |secret: Secret| secret.not_after.unwrap_or(Wall(u64::MAX));
     let is_kept = |secret: Secret| now.secrets().any(|one| one.hash == secret.hash && end(one) >= end(secret));
-    now.revoked_at().is_some() || !key.secrets().all(is_kept)
+    now.revoked_at().is_some() || (is_later && !key.secrets().all(is_kept))
 }
 
 #[cfg(test)]

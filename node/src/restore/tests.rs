@@ -104,7 +104,7 @@ fn cluster() -> State {
 fn restored(backup: &State, survivor: State) -> Registry {
     let restore = Restore { first: first(2), quotas_are_spent: true };
     let state = after_by(backup, Actor::Bootstrap, Command::Restore(Box::new(restore)));
-    let commands = revocations(backup, &[survivor]);
+    let commands = revocations(backup, &[survivor], &name("admin"));
     commands.into_iter().fold(state, |state, command| after(&state, command)).registry
 }
 
