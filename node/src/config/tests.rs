@@ -177,3 +177,9 @@ fn a_key_of_another_certificate_is_found_without_a_node() {
     let wrong = checked().unwrap_err().to_string();
     assert!(wrong.starts_with("gateway_tls: ") && wrong.contains("a.key: is not the private key of"), "{wrong}");
 }
+
+#[test]
+fn firewall_rules_are_relative_to_the_settings_file() {
+    let written = parse(Path::new("/etc/q/node.toml"), "[gateway]\nfirewall_rules = 'rules'").unwrap();
+    assert_eq!(written.gateway.firewall_rules, Some(PathBuf::from("/etc/q/rules")));
+}
