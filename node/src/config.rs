@@ -281,7 +281,7 @@ pub fn parse(file: &Path, text: &str) -> Result<WrittenSettings, ConfigError> {
     if let Some(data_dir) = &mut written.data_dir {
         *data_dir = folder.join(&data_dir);
     }
-    if let Some(path) = &mut written.gateway.secret_files {
+    for path in written.gateway.secret_files.iter_mut().chain(&mut written.gateway.firewall_rules) {
         *path = folder.join(&path);
     }
     if let Some(AccessLog::File(path)) = &mut written.access_log {
