@@ -75,6 +75,11 @@ pub async fn run(session: &Session, audit: AuditPolicy) -> Result<(), Failure> {
         let people = report.people();
         session.printer.answer(&CommandOutput::new(report, people).with_notices(notices))?;
     }
+    gate(errors, omitted)
+}
+
+/// The command's result, given the number of listed errors and of omitted findings.
+fn gate(errors: usize, omitted: u64) -> Result<(), Failure> {
     match errors {
         0 if omitted == 0 => Ok(()),
         1 => Err(Failure::new(Exit::Refused, "rules_broken", "a rule is broken", "")),
@@ -204,6 +209,14 @@ mod tests {
             !ComplianceReport::from(AuditPolicyReply { findings_count: 3, ..reply(false) }).passed,
             "what is not told may fail"
         );
+    }
+
+    #[test]
+    fn omitted_findings_are_named_as_the_reason_for_failing() {
+        assert_eq!(gate(0, 0), Ok(()));
+        let failure = gate(0, 7).unwrap_err();
+        assert_eq!(failure.message, "too many findings: 7 more may include errors");
+        assert_eq!((failure.exit, failure.kind.as_str()), (Exit::Refused, "rules_broken"));
     }
 
     #[test]
