@@ -82,6 +82,10 @@ pub async fn run(session: &Session, audit: AuditPolicy) -> Result<(), Failure> {
 fn gate(errors: usize, omitted: u64) -> Result<(), Failure> {
     match errors {
         0 if omitted == 0 => Ok(()),
+        0 => {
+            let message = format!("too many findings: {omitted} more may include errors");
+            Err(Failure::new(Exit::Refused, "rules_broken", message, "fix the listed warnings, or use fewer rules"))
+        }
         1 => Err(Failure::new(Exit::Refused, "rules_broken", "a rule is broken", "")),
         several => {
             Err(Failure::new(Exit::Refused, "rules_broken", format!("rules are broken in {several} places"), ""))
