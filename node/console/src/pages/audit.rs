@@ -6,8 +6,10 @@ use crate::{
     html::{Html, html},
     parts::{ago, choice, code, empty, input, moment, section, still, table},
 };
+use futures::{Stream, StreamExt};
 use proto::admin::{AuditEntry, ReadAuditRequest};
 use std::{collections::VecDeque, time::Duration};
+use tonic::Status;
 
 /// Maximum entries on a page.
 const ENTRIES_MAX: usize = 200;
@@ -61,10 +63,20 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
     let mut client = visit.admin.audit(ReadAt::Here);
     let request =
         ReadAuditRequest { since_ms: wanted.since_ms, actor: wanted.actor.clone(), ..ReadAuditRequest::default() };
-    let mut stream = read(client.read(request)).await?;
+    let stream = read(client.read(request)).await?;
+    newest_of(stream, wanted, most, SEARCH_TIMEOUT).await
+}
+
+/// Searches a stream of entries, which arrive oldest first.
+async fn newest_of(
+    mut stream: impl Stream<Item = Result<AuditEntry, Status>> + Unpin,
+    wanted: &AuditFilter,
+    most: usize,
+    timeout: Duration,
+) -> Result<Vec<AuditEntry>, ApiFailure> {
     let mut found = VecDeque::new();
     let search = async {
-        while let Some(entry) = stream.message().await? {
+        while let Some(entry) = stream.next().await.transpose()? {
             let text = format!("{} {}", entry.action, entry.subject).to_lowercase();
             if wanted.about.split_whitespace().all(|word| text.contains(word)) {
                 found.push_front(entry);
@@ -74,7 +86,7 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
         Ok::<_, ApiFailure>(())
     };
     // The log can be long. On timeout, show the entries found so far.
-    if let Ok(searched) = tokio::time::timeout(SEARCH_TIMEOUT, search).await {
+    if let Ok(searched) = tokio::time::timeout(timeout, search).await {
         searched?;
     }
     Ok(found.into())
@@ -117,5 +129,20 @@ fn in_words(action: &str) -> &str {
         "cache.purge" => "purged a cache",
         "settings.put" => "changed the cluster's settings",
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::stream;
+
+    #[tokio::test]
+    async fn a_search_that_times_out_does_not_show_old_entries_as_the_newest() {
+        let entry = |number| AuditEntry { number, ..AuditEntry::default() };
+        let log = || stream::iter([1, 2, 3].map(entry)).map(Ok::<AuditEntry, Status>);
+        let (wanted, timeout) = (AuditFilter::default(), Duration::from_millis(10));
+        assert_eq!(newest_of(log(), &wanted, 2, timeout).await, Ok(vec![entry(3), entry(2)]));
+        assert!(newest_of(log().chain(stream::pending()), &wanted, 2, timeout).await.is_err());
     }
 }
