@@ -7,6 +7,7 @@ use crate::{
     parts::{ago, choice, code, empty, input, moment, section, still, table},
 };
 use futures::{Stream, StreamExt};
+use http::StatusCode;
 use proto::admin::{AuditEntry, ReadAuditRequest};
 use std::{collections::VecDeque, time::Duration};
 use tonic::Status;
@@ -42,7 +43,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         actor: visit.fields.get("actor").to_owned(),
         about: visit.fields.get("about").to_lowercase(),
     };
-    let found = newest(visit, &wanted, ENTRIES_MAX).await?;
+    let found = newest(visit, &wanted, ENTRIES_MAX).await;
     let options = SINCE.map(|(name, text, _)| (name, text));
     let form = html!(
         "<form class=\"filter\" method=\"get\" action=\"/audit\">{}{}{}<button>Search</button></form>",
@@ -50,9 +51,12 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         input("Who", "actor", visit.fields.get("actor"), "an operator's name"),
         input("What", "about", visit.fields.get("about"), "route, key, a name"),
     );
-    let content = match found.is_empty() {
-        true => empty("Nothing was changed", &format!("No entry of {text} matches.")),
-        false => entries(&found, visit.here.now_ms),
+    let content = match found {
+        Ok(found) if found.is_empty() => empty("Nothing was changed", &format!("No entry of {text} matches.")),
+        Ok(found) => entries(&found, visit.here.now_ms),
+        // Keep the form, so that the operator can narrow the search.
+        Err(late) if late.status == StatusCode::GATEWAY_TIMEOUT => late.to_html(),
+        Err(failure) => return Err(failure),
     };
     Ok(html!("{}{}", still("filter", "Find changes", &form), section("entries", "Changes, the newest first", &content))
         .into())
@@ -85,10 +89,11 @@ async fn newest_of(
         }
         Ok::<_, ApiFailure>(())
     };
-    // The log can be long. On timeout, show the entries found so far.
-    if let Ok(searched) = tokio::time::timeout(timeout, search).await {
-        searched?;
-    }
+    // A partial result would lack the newest entries, so a timeout is a failure.
+    tokio::time::timeout(timeout, search).await.map_err(|_| {
+        let hint = "Choose a shorter time or one operator, or use quoratectl audit.";
+        ApiFailure::new(StatusCode::GATEWAY_TIMEOUT, "The search of the audit log took too long", hint)
+    })??;
     Ok(found.into())
 }
 
