@@ -7,7 +7,7 @@ use machine::{
     key::{KeyState, SecretHash},
     member::MemberSpec,
     operator::Role,
-    resource::Change,
+    resource::{Change, Kind},
     revocation::Revoked,
     settings::Settings,
     token::TokenSpec,
@@ -165,4 +165,33 @@ fn the_new_admin_is_not_revoked_for_the_old_one_of_its_name() {
     let registry = restored(&backup, survivor);
     assert!(registry.operator_of_certificate(&first(2).operator_certificate_sha256).is_some());
     assert!(registry.operator_of_certificate(&first(1).operator_certificate_sha256).is_none());
+}
+
+/// Sets a secret, sealed with the key that has this number.
+fn with_secret(state: &State, secret: &str, key: u8) -> State {
+    let (sealed, precondition) = (Arc::from(vec![key]), Precondition::Any);
+    after(state, Command::SetSecret { name: name(secret), key: [key; 16], sealed, precondition })
+}
+
+/// Adds an issuer, with keys from this source.
+fn with_issuer(state: &State, issuer: &str, source: &str) -> State {
+    let bytes = Arc::<[u8]>::from(b"{}".as_slice());
+    let put = Change::PutDocument { kind: Kind::Issuer, name: name(issuer), bytes: Arc::clone(&bytes) };
+    let keys = Command::PutKeySet { issuer: name(issuer), source: source.into(), keys: bytes };
+    after_by(&changed(state, put), Actor::Node(1), keys)
+}
+
+#[test]
+fn replaced_signing_keys_neither_sign_nor_verify() {
+    let (signing, own) = (resources::SIGNING_SECRET, resources::document::OWN_KEYS);
+    let backup = with_issuer(&with_issuer(&cluster(), "gateway", own), "corp", "https://id.example");
+    let backup = with_secret(&backup, signing, 1);
+    let registry = restored(&backup, backup.clone());
+    assert!(registry.secrets.contains_key(&name(signing)) && registry.key_sets.contains_key(&name("gateway")));
+
+    let registry = restored(&backup, with_secret(&backup, signing, 2));
+    assert!(!registry.secrets.contains_key(&name(signing)));
+    assert!(!registry.key_sets.contains_key(&name("gateway")));
+    assert!(registry.document(Kind::Issuer, &name("gateway")).is_some());
+    assert!(registry.key_sets.contains_key(&name("corp")));
 }
