@@ -61,6 +61,8 @@ pub struct Prepared {
     pub signed_outside: bool,
     /// Restored secrets whose sealing key is lost. They must be set again.
     pub secrets_to_set: Vec<Name>,
+    /// Whether restored secrets are sealed with a key that the old cluster had replaced.
+    pub must_reseal: bool,
 }
 
 impl NewCluster {
@@ -98,12 +100,27 @@ impl Prepared {
                     "join_token_expires_at_ms": self.token.as_ref().map(|_| self.token_not_after_ms),
                     "already": self.token.is_none(),
                     "secrets_to_set": self.secrets_to_set.iter().map(Name::as_str).collect::<Vec<_>>(),
+                    "must_reseal": self.must_reseal,
                 })
             ),
             Output::Text => {
-                self.report_text(settings, &cluster, &config_flag(config)) + &secrets_to_set_hint(&self.secrets_to_set)
+                self.report_text(settings, &cluster, &config_flag(config))
+                    + &secrets_to_set_hint(&self.secrets_to_set)
+                    + &self.redo_hint()
             }
         }
+    }
+
+    /// Instructions for changes that a restore has undone.
+    fn redo_hint(&self) -> String {
+        let mut hint = String::new();
+        if self.must_reseal {
+            hint.push_str(
+                "\nThe secrets were resealed after the backup, and are sealed with the old key again. Reseal them, then \
+                 set each one to its current value:\n\n  quoratectl secrets reseal\n",
+            );
+        }
+        hint
     }
 
     fn report_text(&self, settings: &NodeConfig, cluster: &str, config: &str) -> String {
@@ -291,6 +308,7 @@ fn establish(
         token_not_after_ms,
         signed_outside: beginning.identity.signed_outside,
         secrets_to_set: Vec::new(),
+        must_reseal: false,
     })
 }
 
@@ -325,6 +343,7 @@ fn already(directory: &Directory, identity: &NodeIdentity) -> Result<Prepared, I
         token_not_after_ms: 0,
         signed_outside: identity.signed_outside,
         secrets_to_set: Vec::new(),
+        must_reseal: false,
     })
 }
 

@@ -9,10 +9,11 @@ use crate::{
 };
 use clock::SystemClock;
 use machine::{
-    Actor, Command, Name, Outcome, RequestId, State, Wall,
+    Actor, Command, Name, Outcome, Registry, RequestId, State, Wall,
     cap::CLOCK_SKEW_MAX_MS,
     command::{Initialize, Precondition, Restore},
     key::{Key, KeyId, Secret},
+    resource::{Change, Kind},
     secret::SealingKeyId,
 };
 use pki::{
@@ -22,6 +23,7 @@ use pki::{
     store::Store,
 };
 use raft::Recovered;
+use resources::{SIGNING_SECRET, document::OWN_KEYS};
 use std::{
     collections::BTreeSet,
     path::{Path, PathBuf},
@@ -75,6 +77,7 @@ pub fn restore(
     // The cluster recreates or reorders its own secrets if no node can unseal them.
     let secrets = restored.state.registry.secrets.iter().filter(|(name, _)| !resources::is_internal_secret(name));
     let secrets_to_set = secrets.filter(|(_, secret)| is_closed(&secret.key)).map(|(name, _)| name.clone()).collect();
+    let must_reseal = survivors.iter().any(|state| was_resealed(&restored.state.registry, &state.registry));
 
     let number = restored.state.registry.next_member;
     let prepared = begin(&directory, settings, new, number, clock, |first| {
@@ -86,11 +89,12 @@ pub fn restore(
         let restore = Restore { first, quotas_are_spent: wish.quotas_are_spent };
         apply(&mut restored, clock, Actor::Bootstrap, Command::Restore(Box::new(restore)))?;
         for revocation in revocations {
+            let revocation = rebased(revocation, &restored.state.registry);
             apply(&mut restored, clock, operator.clone(), revocation)?;
         }
         Ok(restored.become_only_member(&directory.folders(), number, &settings.cluster.advertise)?)
     })?;
-    Ok(Prepared { secrets_to_set, ..prepared })
+    Ok(Prepared { secrets_to_set, must_reseal, ..prepared })
 }
 
 fn apply(restored: &mut Recovered, clock: SystemClock, actor: Actor, command: Command) -> Result<(), InitError> {
@@ -100,6 +104,16 @@ fn apply(restored: &mut Recovered, clock: SystemClock, actor: Actor, command: Co
         Outcome::Refused(refusal) => Err(InitError::Request(format!("{action}: {refusal}"))),
         Outcome::Done { .. } | Outcome::Admitted { .. } => Ok(()),
     }
+}
+
+/// Makes an edit of the resources expect their current revision, which each earlier edit has raised.
+fn rebased(mut command: Command, registry: &Registry) -> Command {
+    if let Command::ApplyResources { validated_against, .. } | Command::DeleteSecret { validated_against, .. } =
+        &mut command
+    {
+        *validated_against = registry.resources_revision;
+    }
+    command
 }
 
 /// Fails unless the operator has confirmed the data loss.
@@ -132,6 +146,7 @@ fn survivor(folder: &Path, backup: &State) -> Result<(State, SealingKeys), InitE
 
 /// The commands that revoke or disable credentials which the backup accepts but a survivor rejects.
 /// `first_operator` is left out: the restore replaces the operator of that name, with all its certificates.
+/// Each command must be [`rebased`] before it is applied.
 fn revocations(backup: &State, survivors: &[State], first_operator: &Name) -> Vec<Command> {
     let registry = &backup.registry;
     let keys = registry
@@ -172,7 +187,40 @@ fn revocations(backup: &State, survivors: &[State], first_operator: &Name) -> Ve
         }))
         .chain(tokens_and_certificates)
         .chain(operators.map(|one| Command::RevokeOperator { name: one.name.clone() }))
+        .chain(replaced_signing_keys(registry, survivors))
         .collect()
+}
+
+/// The commands that delete the cluster's token signing keys, if a survivor has newer ones. The leader of the new
+/// cluster creates keys as soon as it finds an issuer without any.
+fn replaced_signing_keys(backup: &Registry, survivors: &[State]) -> Vec<Command> {
+    let Some((name, secret)) = backup.secrets.iter().find(|(name, _)| name.as_str() == SIGNING_SECRET) else {
+        return Vec::new();
+    };
+    let has_newer = |state: &State| state.registry.secrets.get(name).is_some_and(|now| now.revision > secret.revision);
+    if !survivors.iter().any(has_newer) {
+        return Vec::new();
+    }
+    let validated_against = backup.resources_revision;
+    let mut commands =
+        vec![Command::DeleteSecret { name: name.clone(), validated_against, precondition: Precondition::Any }];
+    for (issuer, document) in backup.documents_of(Kind::Issuer) {
+        if backup.key_sets.get(issuer).is_some_and(|keys| &*keys.source == OWN_KEYS) {
+            // Tokens are verified with the issuer's stored public keys. Only deleting the issuer removes those.
+            let changes = vec![
+                Change::DeleteDocument { kind: Kind::Issuer, name: issuer.clone() },
+                Change::PutDocument { kind: Kind::Issuer, name: issuer.clone(), bytes: Arc::clone(&document.bytes) },
+            ];
+            commands.push(Command::ApplyResources { validated_against, changes });
+        }
+    }
+    commands
+}
+
+/// Whether a survivor has replaced a sealing key that the backup uses.
+fn was_resealed(backup: &Registry, survivor: &Registry) -> bool {
+    let newest = survivor.secrets.values().max_by_key(|secret| secret.revision);
+    newest.is_some_and(|new| new.revision > backup.revision && backup.secrets.values().any(|old| old.key != new.key))
 }
 
 /// Whether a survivor has applied the change with this revision. A node that stopped before the backup may not have.

@@ -105,7 +105,7 @@ fn restored(backup: &State, survivor: State) -> Registry {
     let restore = Restore { first: first(2), quotas_are_spent: true };
     let state = after_by(backup, Actor::Bootstrap, Command::Restore(Box::new(restore)));
     let commands = revocations(backup, &[survivor], &name("admin"));
-    commands.into_iter().fold(state, |state, command| after(&state, command)).registry
+    commands.into_iter().fold(state, |state, command| after(&state, rebased(command, &state.registry))).registry
 }
 
 #[test]
@@ -194,4 +194,13 @@ fn replaced_signing_keys_neither_sign_nor_verify() {
     assert!(!registry.key_sets.contains_key(&name("gateway")));
     assert!(registry.document(Kind::Issuer, &name("gateway")).is_some());
     assert!(registry.key_sets.contains_key(&name("corp")));
+}
+
+#[test]
+fn only_a_reseal_after_the_backup_must_be_repeated() {
+    let backup = with_secret(&cluster(), "orders", 1);
+    let resealed = with_secret(&backup, "orders", 2);
+    assert!(was_resealed(&backup.registry, &resealed.registry));
+    assert!(!was_resealed(&resealed.registry, &backup.registry), "the survivor is older");
+    assert!(!was_resealed(&backup.registry, &with_secret(&backup, "orders", 1).registry), "the key is the same");
 }
