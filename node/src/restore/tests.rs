@@ -204,3 +204,22 @@ fn only_a_reseal_after_the_backup_must_be_repeated() {
     assert!(!was_resealed(&resealed.registry, &backup.registry), "the survivor is older");
     assert!(!was_resealed(&backup.registry, &with_secret(&backup, "orders", 1).registry), "the key is the same");
 }
+
+#[test]
+fn an_operator_that_first_logged_in_after_the_backup_stays_revoked() {
+    let (backup, not_after) = (cluster(), START.plus_ms(HOUR_MS));
+    let log_in = |operator: &str, seed: u8| Command::LogInOperator {
+        name: name(operator),
+        role: Role::Admin,
+        certificate_sha256: [seed; 32],
+        not_after,
+    };
+    let survivor = after_by(&backup, Actor::Node(1), log_in("eve", 4));
+    let survivor = after_by(&survivor, Actor::Node(1), log_in("ada", 5));
+    let survivor = after(&survivor, Command::RevokeOperator { name: name("eve") });
+    let twice = revocations(&backup, &[survivor.clone(), survivor.clone()], &name("admin"));
+    assert_eq!(twice.len(), 2, "created and revoked once, however many survivors know of it");
+    let registry = restored(&backup, survivor);
+    assert!(registry.operators.get(&name("eve")).unwrap().revoked_at.is_some());
+    assert!(!registry.operators.contains_key(&name("ada")), "its next login creates it");
+}
