@@ -10,9 +10,10 @@ use crate::{
 use clock::SystemClock;
 use machine::{
     Actor, Command, Name, Outcome, Registry, RequestId, State, Wall,
-    cap::CLOCK_SKEW_MAX_MS,
+    cap::{CLOCK_SKEW_MAX_MS, OPERATORS_MAX},
     command::{Initialize, Precondition, Restore},
     key::{Key, KeyId, Secret},
+    operator::Role,
     resource::{Change, Kind},
     secret::SealingKeyId,
 };
@@ -25,7 +26,7 @@ use pki::{
 use raft::Recovered;
 use resources::{SIGNING_SECRET, document::OWN_KEYS};
 use std::{
-    collections::BTreeSet,
+    collections::{BTreeMap, BTreeSet},
     path::{Path, PathBuf},
     sync::Arc,
 };
@@ -187,8 +188,34 @@ fn revocations(backup: &State, survivors: &[State], first_operator: &Name) -> Ve
         }))
         .chain(tokens_and_certificates)
         .chain(operators.map(|one| Command::RevokeOperator { name: one.name.clone() }))
+        .chain(revoked_logins(registry, survivors, first_operator))
         .chain(replaced_signing_keys(registry, survivors))
         .collect()
+}
+
+/// The commands that create and revoke the single sign-on operators which a survivor has revoked and the backup lacks.
+/// Only a revoked record keeps such an operator from logging in again.
+fn revoked_logins(backup: &Registry, survivors: &[State], first_operator: &Name) -> Vec<Command> {
+    let mut revoked = BTreeMap::new();
+    for operator in survivors.iter().flat_map(|state| state.registry.operators.values()) {
+        let is_new = operator.name != *first_operator && !backup.operators.contains_key(&operator.name);
+        if is_new && operator.logs_in && operator.revoked_at.is_some() {
+            revoked.insert(operator.name.clone(), (operator.certificate_sha256, operator.not_after));
+        }
+    }
+    // The cap on operators must not fail the restore. One place is for the first operator.
+    let room = OPERATORS_MAX.saturating_sub(backup.operators.len() + 1);
+    let mut commands = Vec::new();
+    for (name, (certificate_sha256, not_after)) in revoked.into_iter().take(room) {
+        commands.push(Command::CreateOperator {
+            name: name.clone(),
+            role: Role::Viewer,
+            certificate_sha256,
+            not_after,
+        });
+        commands.push(Command::RevokeOperator { name });
+    }
+    commands
 }
 
 /// The commands that delete the cluster's token signing keys, if a survivor has newer ones. The leader of the new
