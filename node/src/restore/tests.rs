@@ -223,3 +223,21 @@ fn an_operator_that_first_logged_in_after_the_backup_stays_revoked() {
     assert!(registry.operators.get(&name("eve")).unwrap().revoked_at.is_some());
     assert!(!registry.operators.contains_key(&name("ada")), "its next login creates it");
 }
+
+fn with_certificates(state: &State, certificates: &[&str]) -> State {
+    let certificates = certificates.iter().copied().map(str::to_owned).collect();
+    let spec = ConsumerSpec { certificates, ..ConsumerSpec::default() };
+    changed(state, Change::PutConsumer { name: name("acme"), spec })
+}
+
+#[test]
+fn a_certificate_taken_off_a_consumer_stays_off() {
+    let of_acme = |registry: Registry| -> Vec<String> {
+        registry.consumers.get(&name("acme")).unwrap().certificates.iter().cloned().collect()
+    };
+    let backup = with_certificates(&cluster(), &["cn:kept", "cn:stolen"]);
+    assert_eq!(of_acme(restored(&backup, with_certificates(&backup, &["cn:kept", "cn:new"]))), ["cn:kept"]);
+    assert_eq!(of_acme(restored(&backup, cluster())), ["cn:kept", "cn:stolen"], "the survivor is older");
+    let recreated = with_consumer(&changed(&backup, Change::DeleteConsumer { name: name("acme") }), "acme");
+    assert!(of_acme(restored(&backup, recreated)).is_empty());
+}
