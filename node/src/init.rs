@@ -63,6 +63,8 @@ pub struct Prepared {
     pub secrets_to_set: Vec<Name>,
     /// Whether restored secrets are sealed with a key that the old cluster had replaced.
     pub must_reseal: bool,
+    /// Resources and secrets that were changed after the restored backup, as `kind/name`.
+    pub lost_changes: Vec<String>,
 }
 
 impl NewCluster {
@@ -101,6 +103,7 @@ impl Prepared {
                     "already": self.token.is_none(),
                     "secrets_to_set": self.secrets_to_set.iter().map(Name::as_str).collect::<Vec<_>>(),
                     "must_reseal": self.must_reseal,
+                    "lost_changes": self.lost_changes,
                 })
             ),
             Output::Text => {
@@ -119,6 +122,14 @@ impl Prepared {
                 "\nThe secrets were resealed after the backup, and are sealed with the old key again. Reseal them, then \
                  set each one to its current value:\n\n  quoratectl secrets reseal\n",
             );
+        }
+        if !self.lost_changes.is_empty() {
+            hint.push_str(
+                "\nThese were created, changed or deleted after the backup. Access that those changes removed may be \
+                 granted again until you repeat them:\n\n  ",
+            );
+            hint.push_str(&self.lost_changes.join("\n  "));
+            hint.push('\n');
         }
         hint
     }
@@ -309,6 +320,7 @@ fn establish(
         signed_outside: beginning.identity.signed_outside,
         secrets_to_set: Vec::new(),
         must_reseal: false,
+        lost_changes: Vec::new(),
     })
 }
 
@@ -344,6 +356,7 @@ fn already(directory: &Directory, identity: &NodeIdentity) -> Result<Prepared, I
         signed_outside: identity.signed_outside,
         secrets_to_set: Vec::new(),
         must_reseal: false,
+        lost_changes: Vec::new(),
     })
 }
 

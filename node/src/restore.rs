@@ -79,6 +79,7 @@ pub fn restore(
     let secrets = restored.state.registry.secrets.iter().filter(|(name, _)| !resources::is_internal_secret(name));
     let secrets_to_set = secrets.filter(|(_, secret)| is_closed(&secret.key)).map(|(name, _)| name.clone()).collect();
     let must_reseal = survivors.iter().any(|state| was_resealed(&restored.state.registry, &state.registry));
+    let lost_changes = lost_changes(&restored.state.registry, &survivors);
 
     let number = restored.state.registry.next_member;
     let prepared = begin(&directory, settings, new, number, clock, |first| {
@@ -95,7 +96,7 @@ pub fn restore(
         }
         Ok(restored.become_only_member(&directory.folders(), number, &settings.cluster.advertise)?)
     })?;
-    Ok(Prepared { secrets_to_set, must_reseal, ..prepared })
+    Ok(Prepared { secrets_to_set, must_reseal, lost_changes, ..prepared })
 }
 
 fn apply(restored: &mut Recovered, clock: SystemClock, actor: Actor, command: Command) -> Result<(), InitError> {
@@ -188,9 +189,27 @@ fn revocations(backup: &State, survivors: &[State], first_operator: &Name) -> Ve
         }))
         .chain(tokens_and_certificates)
         .chain(operators.map(|one| Command::RevokeOperator { name: one.name.clone() }))
+        .chain(removed_certificates(registry, survivors))
         .chain(revoked_logins(registry, survivors, first_operator))
         .chain(replaced_signing_keys(registry, survivors))
         .collect()
+}
+
+/// The commands that take client certificates off the consumers from which a survivor has taken them.
+fn removed_certificates(backup: &Registry, survivors: &[State]) -> Vec<Command> {
+    let mut commands = Vec::new();
+    for consumer in backup.consumers.values().filter(|consumer| !consumer.certificates.is_empty()) {
+        let mut spec = consumer.spec();
+        let known = survivors.iter().filter_map(|state| state.registry.consumers.get(&consumer.name));
+        for later in known.filter(|known| known.revision > consumer.revision) {
+            spec.certificates.retain(|certificate| later.certificates.contains(certificate));
+        }
+        if spec.certificates != consumer.certificates {
+            let changes = vec![Change::PutConsumer { name: consumer.name.clone(), spec }];
+            commands.push(Command::ApplyResources { validated_against: backup.resources_revision, changes });
+        }
+    }
+    commands
 }
 
 /// The commands that create and revoke the single sign-on operators which a survivor has revoked and the backup lacks.
@@ -248,6 +267,30 @@ fn replaced_signing_keys(backup: &Registry, survivors: &[State]) -> Vec<Command>
 fn was_resealed(backup: &Registry, survivor: &Registry) -> bool {
     let newest = survivor.secrets.values().max_by_key(|secret| secret.revision);
     newest.is_some_and(|new| new.revision > backup.revision && backup.secrets.values().any(|old| old.key != new.key))
+}
+
+/// The resources and secrets that were changed after the backup, as `kind/name`, according to the newest survivor. They
+/// are only named: taking them over would also repeat the change that the restore may be meant to undo.
+fn lost_changes(backup: &Registry, survivors: &[State]) -> Vec<String> {
+    let newest = survivors.iter().map(|state| &state.registry).max_by_key(|registry| registry.revision);
+    let Some(later) = newest.filter(|later| later.revision > backup.revision) else { return Vec::new() };
+    let mut lost = BTreeSet::new();
+    for key in backup.documents.keys().chain(later.documents.keys()) {
+        if backup.documents.get(key).map(|one| &one.bytes) != later.documents.get(key).map(|one| &one.bytes) {
+            lost.insert(format!("{}/{}", key.0, key.1));
+        }
+    }
+    for name in backup.consumers.keys().chain(later.consumers.keys()) {
+        if backup.consumers.get(name).map(|one| one.spec()) != later.consumers.get(name).map(|one| one.spec()) {
+            lost.insert(format!("consumer/{name}"));
+        }
+    }
+    for name in backup.secrets.keys().chain(later.secrets.keys()) {
+        if !resources::is_internal_secret(name) && backup.secrets.get(name) != later.secrets.get(name) {
+            lost.insert(format!("secret/{name}"));
+        }
+    }
+    lost.into_iter().collect()
 }
 
 /// Whether a survivor has applied the change with this revision. A node that stopped before the backup may not have.

@@ -241,3 +241,14 @@ fn a_certificate_taken_off_a_consumer_stays_off() {
     let recreated = with_consumer(&changed(&backup, Change::DeleteConsumer { name: name("acme") }), "acme");
     assert!(of_acme(restored(&backup, recreated)).is_empty());
 }
+
+#[test]
+fn resources_changed_after_the_backup_are_named() {
+    let backup = with_secret(&with_issuer(&cluster(), "corp", "https://id.example"), "orders", 1);
+    let survivor = changed(&backup, Change::DeleteDocument { kind: Kind::Issuer, name: name("corp") });
+    let survivor = with_secret(&with_certificates(&survivor, &["cn:new"]), "orders", 1);
+    let lost = lost_changes(&backup.registry, &[cluster(), survivor]);
+    assert_eq!(lost, ["consumer/acme", "issuer/corp", "secret/orders"]);
+    assert!(lost_changes(&backup.registry, &[cluster()]).is_empty(), "the survivor is older");
+    assert!(lost_changes(&backup.registry, &[with_key(&backup)]).is_empty(), "only a key is new");
+}
