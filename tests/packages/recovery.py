@@ -19,7 +19,9 @@ END
 quoratectl apply -f more.yaml
 for key in kept revoked; do quoratectl keys create --consumer acme -o json >$key.json; done
 install -d -o quorate /var/backups/quorate
-quoratectl snapshot save /var/backups/quorate/quorate-20261221T060013Z-r1234.quorate
+quoratectl snapshot save /var/backups/quorate/quorate-2d385b48bd51-20261221T060013Z-r1234.quorate
+# An older file, of the cluster before an earlier restore, that sorts last by name.
+touch /var/backups/quorate/quorate-ffffffffffff-20261220T060013Z-r1200.quorate
 chown quorate /var/backups/quorate/*
 quoratectl keys revoke "$(jq -r .id revoked.json)"
 # Nothing is done to a node that runs.
