@@ -348,7 +348,10 @@ mod tests {
         let file =
             "[default]\naws_access_key_id = AK\naws_secret_access_key=a/b+c==\n\n[other]\naws_access_key_id = no\n";
         assert_eq!(read(file).as_deref(), Some("AK a/b+c== -"));
-        assert_eq!(read(&format!("{file}aws_session_token = t")).as_deref(), Some("AK a/b+c== t"));
+        let own_token = file.replace("[other]", "aws_session_token = t\n[other]");
+        assert_eq!(read(&own_token).as_deref(), Some("AK a/b+c== t"));
+        let other_token = format!("{file}aws_session_token = t");
+        assert_eq!(read(&other_token).as_deref(), Some("AK a/b+c== -"), "the token is of another profile");
         assert_eq!(read("aws_access_key_id = AK\naws_secret_access_key ="), None);
     }
 
