@@ -318,8 +318,12 @@ async fn read_file(path: &Path) -> Result<String, BackupError> {
     text.await?.map_err(failed)
 }
 
-/// Parses the first access key in an AWS credentials file.
+/// Parses the first access key in an AWS credentials file. Its secret and token must be in the same profile.
 fn read_credentials(text: &str) -> Option<Credentials> {
+    text.split("\n[").find_map(read_profile)
+}
+
+fn read_profile(text: &str) -> Option<Credentials> {
     let value = |name: &str| {
         let mut lines = text.lines().filter_map(|line| line.split_once('='));
         lines.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim()).filter(|value| !value.is_empty())
