@@ -318,8 +318,12 @@ async fn read_file(path: &Path) -> Result<String, BackupError> {
     text.await?.map_err(failed)
 }
 
-/// Parses the first access key in an AWS credentials file.
+/// Parses the first access key in an AWS credentials file. Its secret and token must be in the same profile.
 fn read_credentials(text: &str) -> Option<Credentials> {
+    text.split("\n[").find_map(read_profile)
+}
+
+fn read_profile(text: &str) -> Option<Credentials> {
     let value = |name: &str| {
         let mut lines = text.lines().filter_map(|line| line.split_once('='));
         lines.find(|(key, _)| key.trim() == name).map(|(_, value)| value.trim()).filter(|value| !value.is_empty())
@@ -348,7 +352,10 @@ mod tests {
         let file =
             "[default]\naws_access_key_id = AK\naws_secret_access_key=a/b+c==\n\n[other]\naws_access_key_id = no\n";
         assert_eq!(read(file).as_deref(), Some("AK a/b+c== -"));
-        assert_eq!(read(&format!("{file}aws_session_token = t")).as_deref(), Some("AK a/b+c== t"));
+        let own_token = file.replace("[other]", "aws_session_token = t\n[other]");
+        assert_eq!(read(&own_token).as_deref(), Some("AK a/b+c== t"));
+        let other_token = format!("{file}aws_session_token = t");
+        assert_eq!(read(&other_token).as_deref(), Some("AK a/b+c== -"), "the token is of another profile");
         assert_eq!(read("aws_access_key_id = AK\naws_secret_access_key ="), None);
     }
 

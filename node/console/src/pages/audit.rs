@@ -6,8 +6,11 @@ use crate::{
     html::{Html, html},
     parts::{ago, choice, code, empty, input, moment, section, still, table},
 };
+use futures::{Stream, StreamExt};
+use http::StatusCode;
 use proto::admin::{AuditEntry, ReadAuditRequest};
 use std::{collections::VecDeque, time::Duration};
+use tonic::Status;
 
 /// Maximum entries on a page.
 const ENTRIES_MAX: usize = 200;
@@ -40,7 +43,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         actor: visit.fields.get("actor").to_owned(),
         about: visit.fields.get("about").to_lowercase(),
     };
-    let found = newest(visit, &wanted, ENTRIES_MAX).await?;
+    let found = newest(visit, &wanted, ENTRIES_MAX).await;
     let options = SINCE.map(|(name, text, _)| (name, text));
     let form = html!(
         "<form class=\"filter\" method=\"get\" action=\"/audit\">{}{}{}<button>Search</button></form>",
@@ -48,9 +51,12 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         input("Who", "actor", visit.fields.get("actor"), "an operator's name"),
         input("What", "about", visit.fields.get("about"), "route, key, a name"),
     );
-    let content = match found.is_empty() {
-        true => empty("Nothing was changed", &format!("No entry of {text} matches.")),
-        false => entries(&found, visit.here.now_ms),
+    let content = match found {
+        Ok(found) if found.is_empty() => empty("Nothing was changed", &format!("No entry of {text} matches.")),
+        Ok(found) => entries(&found, visit.here.now_ms),
+        // Keep the form, so that the operator can narrow the search.
+        Err(late) if late.status == StatusCode::GATEWAY_TIMEOUT => late.to_html(),
+        Err(failure) => return Err(failure),
     };
     Ok(html!("{}{}", still("filter", "Find changes", &form), section("entries", "Changes, the newest first", &content))
         .into())
@@ -61,10 +67,20 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
     let mut client = visit.admin.audit(ReadAt::Here);
     let request =
         ReadAuditRequest { since_ms: wanted.since_ms, actor: wanted.actor.clone(), ..ReadAuditRequest::default() };
-    let mut stream = read(client.read(request)).await?;
+    let stream = read(client.read(request)).await?;
+    newest_of(stream, wanted, most, SEARCH_TIMEOUT).await
+}
+
+/// Searches a stream of entries, which arrive oldest first.
+async fn newest_of(
+    mut stream: impl Stream<Item = Result<AuditEntry, Status>> + Unpin,
+    wanted: &AuditFilter,
+    most: usize,
+    timeout: Duration,
+) -> Result<Vec<AuditEntry>, ApiFailure> {
     let mut found = VecDeque::new();
     let search = async {
-        while let Some(entry) = stream.message().await? {
+        while let Some(entry) = stream.next().await.transpose()? {
             let text = format!("{} {}", entry.action, entry.subject).to_lowercase();
             if wanted.about.split_whitespace().all(|word| text.contains(word)) {
                 found.push_front(entry);
@@ -73,10 +89,11 @@ pub(super) async fn newest(visit: &Visit, wanted: &AuditFilter, most: usize) -> 
         }
         Ok::<_, ApiFailure>(())
     };
-    // The log can be long. On timeout, show the entries found so far.
-    if let Ok(searched) = tokio::time::timeout(SEARCH_TIMEOUT, search).await {
-        searched?;
-    }
+    // A partial result would lack the newest entries, so a timeout is a failure.
+    tokio::time::timeout(timeout, search).await.map_err(|_| {
+        let hint = "Choose a shorter time or one operator, or use quoratectl audit.";
+        ApiFailure::new(StatusCode::GATEWAY_TIMEOUT, "The search of the audit log took too long", hint)
+    })??;
     Ok(found.into())
 }
 
@@ -117,5 +134,20 @@ fn in_words(action: &str) -> &str {
         "cache.purge" => "purged a cache",
         "settings.put" => "changed the cluster's settings",
         other => other,
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::stream;
+
+    #[tokio::test]
+    async fn a_search_that_times_out_does_not_show_old_entries_as_the_newest() {
+        let entry = |number| AuditEntry { number, ..AuditEntry::default() };
+        let log = || stream::iter([1, 2, 3].map(entry)).map(Ok::<AuditEntry, Status>);
+        let (wanted, timeout) = (AuditFilter::default(), Duration::from_millis(10));
+        assert_eq!(newest_of(log(), &wanted, 2, timeout).await, Ok(vec![entry(3), entry(2)]));
+        assert!(newest_of(log().chain(stream::pending()), &wanted, 2, timeout).await.is_err());
     }
 }
