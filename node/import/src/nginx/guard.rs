@@ -81,7 +81,11 @@ fn conditions(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft)
 
 /// Translates `allow` and `deny`. In nginx the first matching rule decides.
 fn addresses(scope: &BlockScope<'_>, route: &mut RouteDraft) {
-    let rules = scope.nearest(&["allow", "deny"]);
+    let mut rules = scope.nearest(&["allow", "deny"]);
+    // `all` matches every client, so later rules never apply.
+    if let Some(all) = rules.iter().position(|rule| rule.word(0) == "all") {
+        rules.truncate(all + 1);
+    }
     let Some(last) = rules.last() else { return };
     let words = |name: &str| -> Vec<String> {
         let all = rules.iter().filter(|rule| rule.name == name && rule.word(0) != "all");
