@@ -37,3 +37,45 @@ fn nginx_address_rules_end_at_the_first_all() {
         assert_eq!(is_closed(&nginx_location(rules)), closed, "{rules}");
     }
 }
+
+/// Imports an APISIX route that needs a key, with one plugin configured both globally and on the route.
+fn apisix_twice(plugin: &str, global: &str, own: &str) -> String {
+    let text = format!(
+        "
+global_rules:
+  - id: 1
+    plugins:
+      {plugin}: {{ {global} }}
+routes:
+  - id: a
+    uri: /a
+    upstream: {{ nodes: {{ '10.0.0.5:8080': 1 }} }}
+    plugins:
+      key-auth: {{}}
+      {plugin}: {{ {own} }}
+consumers:
+  - username: acme
+  - username: jack
+"
+    );
+    imported(ImportSource::Apisix, &text)
+}
+
+#[test]
+fn apisix_global_and_route_restrictions_both_apply() {
+    let both = apisix_twice("ip-restriction", "whitelist: [10.0.0.0/8]", "blacklist: [10.0.0.7]");
+    assert!(both.contains(r#"unless { context.client.isInRange(ip("10.0.0.0/8")) }"#), "{both}");
+    assert!(both.contains(r#"when { context.client.isInRange(ip("10.0.0.7/32")) }"#), "{both}");
+
+    let both = apisix_twice("consumer-restriction", "blacklist: [jack]", "blacklist: [acme]");
+    assert!(both.contains(r#"when { principal in [Consumer::"jack", Consumer::"acme"] }"#), "{both}");
+
+    let (narrow, wide) = ("whitelist: [acme]", "whitelist: [acme, jack]");
+    for (global, own) in [(narrow, wide), (wide, narrow)] {
+        let both = apisix_twice("consumer-restriction", global, own);
+        assert!(both.contains(r#"permit(principal in Consumer::"acme", action"#), "{both}");
+    }
+
+    assert!(is_closed(&apisix_twice("consumer-restriction", "whitelist: [acme]", "whitelist: [jack]")));
+    assert!(is_closed(&apisix_twice("ip-restriction", "whitelist: [10.0.0.0/8]", "whitelist: [192.0.2.7]")));
+}
