@@ -21,6 +21,7 @@ const LOG: &str = "the access log is one JSON line a request, on standard output
 const METRICS: &str = "metrics are read by Prometheus: docs/metrics.md";
 const TRACE: &str = "the nodes send traces: name the collector in their setting telemetry.endpoint";
 const NONE: &str = "has no counterpart";
+const TWO_LISTS: &str = "another whitelist applies too: write a policy for the callers that are on both";
 
 /// Whether a plugin decides who may call.
 pub fn protects(name: &str) -> bool {
@@ -95,8 +96,10 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         "limit-count" | "limit-req" => limit(draft, plugin, route),
         "consumer-restriction" => restrict(draft, plugin, route),
         "ip-restriction" => {
-            route.guard.allowed_networks = config.get("whitelist").texts();
-            route.guard.denied_networks = config.get("blacklist").texts();
+            route.guard.denied_networks.extend(config.get("blacklist").texts());
+            if !narrow(&mut route.guard.allowed_networks, config.get("whitelist").texts()) {
+                plugin.close(draft, route, TWO_LISTS);
+            }
         }
         "proxy-rewrite" => rewrite(draft, plugin, route),
         "response-rewrite" => {
@@ -230,10 +233,26 @@ fn restrict(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     };
     match (entities("whitelist"), entities("blacklist")) {
         (Some(allowed), Some(denied)) if !config.get("allowed_by_methods").is_there() => {
-            (route.guard.allowed, route.guard.denied) = (allowed, denied);
+            route.guard.denied.extend(denied);
+            if !narrow(&mut route.guard.allowed, allowed) {
+                plugin.close(draft, route, TWO_LISTS);
+            }
         }
         _ => plugin.close(draft, route, "say in a policy who may do what"),
     }
+}
+
+/// Keeps the narrower of two allow lists, because a global plugin and a route's plugin both apply. An empty list allows
+/// every caller. Returns false if neither list contains all entries of the other.
+fn narrow(allowed: &mut Vec<String>, other: Vec<String>) -> bool {
+    let is_within = |inner: &[String], outer: &[String]| {
+        outer.is_empty() || (!inner.is_empty() && inner.iter().all(|entry| outer.contains(entry)))
+    };
+    if is_within(&other, allowed.as_slice()) {
+        *allowed = other;
+        return true;
+    }
+    is_within(allowed.as_slice(), &other)
 }
 
 fn rewrite(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
