@@ -79,3 +79,31 @@ fn apisix_global_and_route_restrictions_both_apply() {
     assert!(is_closed(&apisix_twice("consumer-restriction", "whitelist: [acme]", "whitelist: [jack]")));
     assert!(is_closed(&apisix_twice("ip-restriction", "whitelist: [10.0.0.0/8]", "whitelist: [192.0.2.7]")));
 }
+
+#[test]
+fn nginx_try_files_keeps_the_rules_of_both_locations() {
+    let import = |server: &str, own: &str, named: &str| {
+        let text = format!(
+            "server {{ {server}
+                location /a/ {{ {own} try_files $uri @app; }}
+                location @app {{ {named} proxy_pass http://10.0.0.5:8080; }}
+            }}"
+        );
+        imported(ImportSource::Nginx, &text)
+    };
+    for (server, own, named, closed) in [
+        ("", "if ($http_x_key != k) { return 401; }", "", true),
+        ("", "internal;", "", true),
+        ("", "auth_basic staff;", "auth_basic off;", true),
+        ("", "deny 10.0.0.0/8;", "allow all;", true),
+        ("", "", "deny all;", true),
+        ("auth_basic staff;", "auth_basic off;", "", true),
+        ("", "limit_except GET { deny all; }", "limit_except POST { deny all; }", true),
+        ("auth_basic staff;", "auth_basic off;", "auth_basic off;", false),
+        ("", "", "", false),
+    ] {
+        assert_eq!(is_closed(&import(server, own, named)), closed, "{server} | {own} | {named}");
+    }
+    assert!(import("", "limit_except GET { deny all; }", "").contains("methods: [GET, HEAD]"));
+    assert!(import("", "return 403;", "").contains("status: 403"));
+}
