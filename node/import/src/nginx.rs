@@ -54,6 +54,11 @@ impl<'a> BlockScope<'a> {
         Self { levels, innermost: inner }
     }
 
+    /// The outer two blocks of this scope: `http` and the server.
+    fn server(&self) -> Self {
+        Self { levels: self.levels.iter().take(2).cloned().collect(), innermost: &[] }
+    }
+
     /// The directives with these names from the nearest block that has any.
     fn nearest(&self, names: &[&str]) -> Vec<&'a Directive> {
         for level in self.levels.iter().rev() {

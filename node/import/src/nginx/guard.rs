@@ -101,7 +101,7 @@ fn addresses(scope: &BlockScope<'_>, route: &mut RouteDraft) {
     } else if !denies_rest
         && (allowed.is_empty() || !denied.is_empty() && rules.first().is_some_and(|rule| rule.name == "deny"))
     {
-        route.guard.denied_networks = denied;
+        route.guard.denied_networks.extend(denied);
     } else if !denied.is_empty() {
         route.guard.is_closed = true;
         let message = "allow and deny in turn: say it in a policy, by context.client.isInRange";

@@ -13,7 +13,7 @@ use crate::{
     remark::{Remark, RemarkKind},
 };
 
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
 
 /// The remark for hand-written CORS headers.
 const CORS: &str = "add_header: CORS by hand is not taken over: write cors on the route";
@@ -84,17 +84,22 @@ fn read<'a>(
     // `try_files $uri @app` falls through to a named location.
     let fallback = scope.here("try_files").next().and_then(|files| files.words.last());
     let fallback = fallback.and_then(|name| named.iter().find(|location| location.word(0) == name));
+    guard::apply(draft, scope, &mut route);
     let scope = match fallback {
-        Some(fallback) if passes(scope).is_none() => {
+        Some(fallback) if passes(scope).is_none() && scope.here("return").next().is_none() => {
             let message = "files are not served: all requests go to the upstream";
             if draft.is_news(message) {
                 route.remarks.push(remark(RemarkKind::Changed, location, message));
             }
+            // A request must pass the rules of both locations. The named one inherits its rules from the server.
+            methods(scope, &mut route);
+            guard::apply(draft, &scope.server().with(fallback.inside()), &mut route);
+            let mut seen = BTreeSet::new();
+            route.remarks.retain(|remark| seen.insert(remark.clone()));
             scope.with(fallback.inside())
         }
         _ => scope.clone(),
     };
-    guard::apply(draft, &scope, &mut route);
     if server.is_local {
         route.guard.is_closed = true;
         route.remarks.push(remark(RemarkKind::Closed, location, format!("{}: {LOCAL}", route.name)));
@@ -269,7 +274,7 @@ fn rewrites(scope: &BlockScope<'_>, paths: &mut Vec<PathRule>, remarks: &mut Vec
 /// Translates `limit_except GET { deny all; }` into the route's allowed methods.
 fn methods(scope: &BlockScope<'_>, route: &mut RouteDraft) {
     let Some(limit) = scope.here("limit_except").next() else { return };
-    if limit.inside().iter().any(|one| one.name == "deny" && one.word(0) == "all") {
+    if route.methods.is_empty() && limit.inside().iter().any(|one| one.name == "deny" && one.word(0) == "all") {
         route.methods = limit.words.iter().map(|method| method.to_ascii_uppercase()).collect();
         if route.methods.iter().any(|method| method == "GET") && !route.methods.iter().any(|method| method == "HEAD") {
             route.methods.push("HEAD".to_owned());
