@@ -107,3 +107,19 @@ fn nginx_try_files_keeps_the_rules_of_both_locations() {
     assert!(import("", "limit_except GET { deny all; }", "").contains("methods: [GET, HEAD]"));
     assert!(import("", "return 403;", "").contains("status: 403"));
 }
+
+#[test]
+fn nginx_conditions_that_protect_close_the_route() {
+    for (condition, closed) in [
+        ("if ($arg_token != k) { return 403; }", true),
+        ("if ($uri ~ ^/a/admin) { return 404; }", true),
+        ("if ($request_method = DELETE) { return 405; }", true),
+        ("if ($cookie_session != k) { return 302 /login; }", true),
+        ("if ($remote_addr != 10.0.0.7) { rewrite ^ /login redirect; }", true),
+        ("if ($request_method = OPTIONS) { return 204; }", false),
+        ("if ($http_x_forwarded_proto = http) { return 301 https://$host$request_uri; }", false),
+        ("if ($http_user_agent ~ bot) { return 403; }", false),
+    ] {
+        assert_eq!(is_closed(&nginx_location(condition)), closed, "{condition}");
+    }
+}
