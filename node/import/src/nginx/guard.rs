@@ -1,27 +1,16 @@
 //! A location's access rules. nginx has no authentication that matches Quorate's, so almost every rule here closes the
 //! route.
 
-use super::{BlockScope, is_redirect, remark, syntax::Directive};
+use super::{BlockScope, answer, is_redirect, remark, syntax::Directive};
 use crate::{
     draft::{Draft, RouteDraft},
     remark::RemarkKind,
 };
 
-/// Variables that the client controls. Rejecting requests based on them protects nothing.
-const CHOSEN: [&str; 12] = [
-    "$http_user_agent",
-    "$http_referer",
-    "$request_method",
-    "$scheme",
-    "$host",
-    "$http_host",
-    "$arg",
-    "$query_string",
-    "$request_uri",
-    "$uri",
-    "$http_upgrade",
-    "$invalid_referer",
-];
+/// Variables that a client can change and still get the same resource. Rejecting requests based on them protects
+/// nothing. The method, path and query are not among them: they select the resource, and the query may hold a secret.
+const CHOSEN: [&str; 7] =
+    ["$http_user_agent", "$http_referer", "$scheme", "$host", "$http_host", "$http_upgrade", "$invalid_referer"];
 
 /// Translates the directives that protect a location.
 pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
@@ -64,8 +53,8 @@ fn conditions(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft)
     let levels = [scope.levels.get(1), scope.levels.last().filter(|_| scope.levels.len() > 2)];
     for condition in levels.into_iter().flatten().flat_map(|level| level.iter().copied()).filter(|one| one.name == "if")
     {
-        let refuses = condition.inside().iter().any(|one| one.name == "return" && !is_redirect(one));
         let subject = condition.word(0).trim_start_matches(['(', '!']);
+        let refuses = condition.inside().iter().any(|one| may_refuse(one, subject));
         if refuses && !CHOSEN.iter().any(|chosen| subject.starts_with(chosen)) {
             route.guard.is_closed = true;
             let message = "if: it refused some requests, and conditions have no counterpart: write policies";
@@ -76,6 +65,17 @@ fn conditions(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft)
         if draft.is_news(&message) {
             route.remarks.push(remark(RemarkKind::Missing, condition, message));
         }
+    }
+}
+
+/// Whether a directive inside an `if` on `subject` may reject a request. A temporary redirect may lead to a login page.
+fn may_refuse(directive: &Directive, subject: &str) -> bool {
+    match directive.name.as_str() {
+        "return" if is_redirect(directive) => !matches!(directive.word(0), "301" | "308"),
+        // A successful response that depends on the method answers a CORS preflight request.
+        "return" => subject != "$request_method" || !directive.word(0).starts_with('2'),
+        "rewrite" => answer::redirects(directive) && directive.word(2) != "permanent",
+        _ => false,
     }
 }
 
