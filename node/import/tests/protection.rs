@@ -123,3 +123,20 @@ fn nginx_conditions_that_protect_close_the_route() {
         assert_eq!(is_closed(&nginx_location(condition)), closed, "{condition}");
     }
 }
+
+#[test]
+fn nginx_modules_scripts_and_inherited_internal_close_the_route() {
+    for (directive, closed) in [
+        ("auth_ldap staff;", true),
+        ("auth_pam staff;", true),
+        ("auth_digest staff;", true),
+        ("auth_gss on;", true),
+        ("auth_jwt_enabled on;", true),
+        ("rewrite_by_lua_file check.lua;", true),
+        ("auth_gss off;", false),
+    ] {
+        assert_eq!(is_closed(&nginx_location(directive)), closed, "{directive}");
+    }
+    let nested = "server { location / { internal; location /a/ { proxy_pass http://10.0.0.5:8080; } } }";
+    assert!(is_closed(&imported(ImportSource::Nginx, nested)));
+}
