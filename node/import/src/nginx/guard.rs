@@ -12,6 +12,22 @@ use crate::{
 const CHOSEN: [&str; 7] =
     ["$http_user_agent", "$http_referer", "$scheme", "$host", "$http_host", "$http_upgrade", "$invalid_referer"];
 
+/// Directives that switch authentication on, in nginx itself and in common modules.
+const AUTHENTICATION: [&str; 9] = [
+    "auth_basic",
+    "auth_request",
+    "auth_jwt",
+    "auth_jwt_enabled",
+    "auth_oidc",
+    "auth_ldap",
+    "auth_pam",
+    "auth_digest",
+    "auth_gss",
+];
+
+/// Prefixes of directives whose scripts run before the upstream is called, and can reject the request.
+const SCRIPTS: [&str; 3] = ["access_by_", "rewrite_by_lua", "server_rewrite_by_lua"];
+
 /// Translates the directives that protect a location.
 pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
     conditions(draft, scope, route);
@@ -19,10 +35,10 @@ pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) 
         route.guard.is_closed = true;
         route.remarks.push(remark(RemarkKind::Closed, directive, format!("{}: {message}", directive.name)));
     };
-    if let Some(internal) = scope.here("internal").next() {
+    if let Some(internal) = scope.nearest_one("internal") {
         close(internal, "only nginx itself came here, and no client");
     }
-    for name in ["auth_basic", "auth_request", "auth_jwt", "auth_oidc"] {
+    for name in AUTHENTICATION {
         let Some(directive) = scope.nearest_one(name).filter(|one| one.word(0) != "off") else { continue };
         let message = match name {
             "auth_basic" => {
@@ -31,7 +47,10 @@ pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) 
             "auth_request" => {
                 "asking another server who may has no counterpart: callers show keys, tokens or client certificates"
             }
-            _ => "name the issuer of the tokens under issuers, and authenticate: [token] here (docs/tokens.md)",
+            "auth_jwt" | "auth_jwt_enabled" | "auth_oidc" => {
+                "name the issuer of the tokens under issuers, and authenticate: [token] here (docs/tokens.md)"
+            }
+            _ => "this way to identify callers has no counterpart: keys, tokens and client certificates have",
         };
         close(directive, message);
     }
@@ -40,7 +59,7 @@ pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) 
         close(verify, message);
     }
     for level in scope.levels.iter().rev() {
-        if let Some(script) = level.iter().find(|one| one.name.starts_with("access_by_")) {
+        if let Some(script) = level.iter().find(|one| SCRIPTS.iter().any(|prefix| one.name.starts_with(prefix))) {
             close(script, "a script decided who may: write policies");
             break;
         }
