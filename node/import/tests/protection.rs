@@ -140,3 +140,39 @@ fn nginx_modules_scripts_and_inherited_internal_close_the_route() {
     let nested = "server { location / { internal; location /a/ { proxy_pass http://10.0.0.5:8080; } } }";
     assert!(is_closed(&imported(ImportSource::Nginx, nested)));
 }
+
+/// Imports a Traefik router with these fields. `options` are the file's TLS options, and `middleware` defines `m`.
+fn traefik_router(fields: &str, options: &str, middleware: &str) -> String {
+    let text = format!(
+        "
+http:
+  routers:
+    a: {{ rule: 'Path(`/a`)', service: s, {fields} }}
+  middlewares:
+    m: {{ {middleware} }}
+  services:
+    s: {{ loadBalancer: {{ servers: [{{ url: 'http://10.0.0.5:8080' }}] }} }}
+tls:
+  options: {{ {options} }}
+"
+    );
+    imported(ImportSource::Traefik, &text)
+}
+
+#[test]
+fn traefik_routers_behind_client_certificates_or_parents_are_closed() {
+    let by_default = "default: { clientAuth: { caFiles: [ca.pem] } }";
+    for (fields, options, closed) in [
+        ("tls: { options: o }", "o: { clientAuth: { clientAuthType: RequireAndVerifyClientCert } }", true),
+        ("tls: { options: elsewhere }", "", true),
+        ("tls: {}", by_default, true),
+        ("entryPoints: [websecure]", by_default, true),
+        ("parentRefs: [login]", "", true),
+        ("entryPoints: [web]", by_default, false),
+        ("tls: { options: o@file }", "o: { minVersion: VersionTLS13 }", false),
+        ("tls: { options: o }", "o: { clientAuth: { clientAuthType: VerifyClientCertIfGiven } }", false),
+        ("tls: {}", "", false),
+    ] {
+        assert_eq!(is_closed(&traefik_router(fields, options, "")), closed, "{fields} | {options}");
+    }
+}
