@@ -63,7 +63,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let mut routers: Vec<_> = http.get("routers").entries().collect();
     routers.sort_by_key(|(_, router)| !router.get("tls").is_set());
     for (name, router) in routers {
-        read_router(draft, http, name, router);
+        read_router(draft, root, name, router);
     }
     Ok(())
 }
@@ -78,13 +78,17 @@ fn toml_tree(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
     Ok(tree::from_json(table))
 }
 
-fn read_router(draft: &mut Draft, http: Lookup<'_>, name: &str, router: Lookup<'_>) {
+fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>) {
+    let http = root.get("http");
+    let protection = outer_protection(root, router);
     let text = router.get("rule").text().unwrap_or_default();
     let leave_out = |draft: &mut Draft, reason: &str| {
         let remark =
             draft.remark(RemarkKind::Missing, router.line(), format!("router {name}: left out, because {reason}"));
         draft.leave_out(Section::Routes, name, vec![remark]);
-        if router.get("middlewares").texts().iter().any(|one| middleware::protects(http, one, 0)) {
+        if protection.is_some()
+            || router.get("middlewares").texts().iter().any(|one| middleware::protects(http, one, 0))
+        {
             // Only the hosts can be extracted from the rule.
             let hosts = rule::hosts(&text);
             draft.lose(LostRoute { name: name.to_owned(), line: router.line(), hosts, patterns: Vec::new() });
@@ -113,6 +117,9 @@ fn read_router(draft: &mut Draft, http: Lookup<'_>, name: &str, router: Lookup<'
         );
         remarks.push(draft.remark(RemarkKind::Exposed, entry_points.line(), message));
     }
+    if let Some(reason) = protection {
+        remarks.push(draft.remark(RemarkKind::Closed, router.line(), format!("router {name}: {reason}")));
+    }
     for alternative in alternatives {
         let mut route = RouteDraft {
             name: name.to_owned(),
@@ -123,6 +130,7 @@ fn read_router(draft: &mut Draft, http: Lookup<'_>, name: &str, router: Lookup<'
             remarks: std::mem::take(&mut remarks),
             ..RouteDraft::default()
         };
+        route.guard.is_closed = protection.is_some();
         for note in alternative.notes {
             route.remarks.push(draft.remark(RemarkKind::Changed, router.get("rule").line(), note));
         }
@@ -132,6 +140,33 @@ fn read_router(draft: &mut Draft, http: Lookup<'_>, name: &str, router: Lookup<'
         }
         draft.put_route(route);
     }
+}
+
+/// The reason to close a router that is protected before its middlewares run: by parent routers or TLS options.
+fn outer_protection(root: Lookup<'_>, router: Lookup<'_>) -> Option<&'static str> {
+    if !router.get("parentRefs").items().is_empty() {
+        return Some("requests passed its parent routers first, which may have refused them");
+    }
+    // An entry point can switch TLS on for its routers, so only those with the usual plain names are exempt.
+    let entry_points = router.either(&["entryPoints", "entrypoints"]).texts();
+    let is_plain = !entry_points.is_empty() && entry_points.iter().all(|name| matches!(name.as_str(), "web" | "http"));
+    if is_plain && !router.get("tls").is_set() {
+        return None;
+    }
+    let name = router.get("tls").get("options").text().unwrap_or_else(|| "default".to_owned());
+    let options = root.get("tls").get("options").get(local_name(&name));
+    if !options.is_set() && local_name(&name) != "default" {
+        return Some("its TLS options are not in this file, and may have required client certificates");
+    }
+    let client_auth = options.get("clientAuth");
+    let is_optional = matches!(
+        client_auth.get("clientAuthType").text().as_deref(),
+        Some("NoClientCert" | "RequestClientCert" | "VerifyClientCertIfGiven")
+    );
+    (client_auth.is_there() && !is_optional).then_some(
+        "its TLS options require client certificates: write authenticate: [client_certificate] here, and what each \
+         certificate carries into certificates of a consumer",
+    )
 }
 
 /// Strips the provider suffix: `name@file` refers to `name` in this file.
