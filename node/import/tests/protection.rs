@@ -176,3 +176,47 @@ fn traefik_routers_behind_client_certificates_or_parents_are_closed() {
         assert_eq!(is_closed(&traefik_router(fields, options, "")), closed, "{fields} | {options}");
     }
 }
+
+/// Imports a Kong route with these plugins.
+fn kong_route(plugins: &str) -> String {
+    let text = format!(
+        "
+_format_version: '3.0'
+services:
+  - name: s
+    url: http://10.0.0.5:8080
+    routes: [{{ name: a, paths: [/a/] }}]
+    plugins: [{plugins}]
+"
+    );
+    imported(ImportSource::Kong, &text)
+}
+
+#[test]
+fn required_token_claims_close_the_route() {
+    for (claims, closed) in [
+        ("scopes_required: [admin]", true),
+        ("groups_required: [admin]", true),
+        ("roles_required: [admin]", true),
+        ("scopes_required: []", false),
+    ] {
+        let config = format!("issuer: 'https://id.example', audience: [shop], {claims}");
+        let plugin = format!("{{ name: openid-connect, config: {{ {config} }} }}");
+        assert_eq!(is_closed(&kong_route(&plugin)), closed, "{claims}");
+    }
+    for (claims, closed) in
+        [("required_scopes: [admin]", true), ("claim_schema: { type: object }", true), ("bearer_only: true", false)]
+    {
+        let text = format!(
+            "
+routes:
+  - id: a
+    uri: /a
+    upstream: {{ nodes: {{ '10.0.0.5:8080': 1 }} }}
+    plugins:
+      openid-connect: {{ discovery: 'https://id.example', client_id: shop, {claims} }}
+"
+        );
+        assert_eq!(is_closed(&imported(ImportSource::Apisix, &text)), closed, "{claims}");
+    }
+}
