@@ -7,6 +7,10 @@ use crate::{
 };
 use serde_json::json;
 
+/// Fields with which the `openid-connect` plugins of Kong and APISIX reject valid tokens because of their claims.
+const REQUIRED_CLAIMS: [&str; 5] =
+    ["scopes_required", "groups_required", "roles_required", "required_scopes", "claim_schema"];
+
 /// One configured instance of a plugin.
 #[derive(Debug)]
 pub struct PluginUse<'a> {
@@ -30,8 +34,8 @@ impl<'a> PluginUse<'a> {
         }
     }
 
-    /// Makes the route accept an issuer's tokens. Closes the route if an HTTPS issuer or the audiences are missing.
-    /// `issuer` is the issuer's URL or its discovery URL.
+    /// Makes the route accept an issuer's tokens. Closes the route if an HTTPS issuer or the audiences are missing, or
+    /// if the plugin requires certain claims. `issuer` is the issuer's URL or its discovery URL.
     pub fn accept_issuer_tokens(
         &self,
         draft: &mut Draft,
@@ -50,6 +54,12 @@ impl<'a> PluginUse<'a> {
         route.guard.methods.push(format!("token:{name}"));
         let text = "tokens are taken, logins by browsers are not: let the application log users in";
         self.remark_once(draft, route, RemarkKind::Changed, text);
+        for field in REQUIRED_CLAIMS {
+            let required = self.config.get(field);
+            if required.is_map() || !required.items().is_empty() {
+                self.close(draft, route, &format!("{field}: say in a policy which tokens may call"));
+            }
+        }
     }
 
     /// Closes the route because the plugin has no equivalent.
