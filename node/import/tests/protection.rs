@@ -220,3 +220,13 @@ routes:
         assert_eq!(is_closed(&imported(ImportSource::Apisix, &text)), closed, "{claims}");
     }
 }
+
+#[test]
+fn restrictions_without_a_readable_list_close_the_route() {
+    // decK takes the configuration that `_config` names from `_plugin_configs`.
+    assert!(is_closed(&kong_route("{ name: ip-restriction, _config: office }")));
+    assert!(is_closed(&kong_route("{ name: key-auth }, { name: acl, _config: partners }")));
+    assert!(!is_closed(&kong_route("{ name: key-auth }, { name: acl, config: { deny: [guests] } }")));
+    // Traefik ignores the case of field names.
+    assert!(is_closed(&traefik_router("middlewares: [m]", "", "ipAllowList: { sourcerange: [10.0.0.0/8] }")));
+}
