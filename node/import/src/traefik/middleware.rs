@@ -97,7 +97,17 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteD
         }
         "headers" => headers(draft, name, config, route),
         "rateLimit" => rate_limit(draft, name, config, route),
-        "ipAllowList" | "ipWhiteList" => route.guard.allowed_networks = config.get("sourceRange").texts(),
+        "ipAllowList" | "ipWhiteList" => {
+            route.guard.allowed_networks = config.get("sourceRange").texts();
+            if route.guard.allowed_networks.is_empty() {
+                close(
+                    draft,
+                    route,
+                    line,
+                    format!("middleware {name}: it has no sourceRange: say in a policy who may call"),
+                );
+            }
+        }
         "buffering" => {
             let size = config.get("maxRequestBodyBytes").number().filter(|size| *size > 0);
             route.body_bytes_max = size.map(|size| format!("{size}B"));

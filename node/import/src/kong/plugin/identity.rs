@@ -29,6 +29,9 @@ const KNOWN: [&str; 18] = [
     "ip-restriction",
 ];
 
+/// Kong requires one of the two lists. A plugin without them gets them from elsewhere, such as `_plugin_configs`.
+const NO_LIST: &str = "its config has no allow or deny list: say in a policy who may call";
+
 /// Whether this module handles a plugin.
 pub fn is_known(name: &str) -> bool {
     KNOWN.contains(&name)
@@ -45,6 +48,9 @@ pub fn apply(draft: &mut Draft, plugins: &[&PluginUse<'_>], route: &mut RouteDra
             "ip-restriction" => {
                 route.guard.allowed_networks = config.either(&["allow", "whitelist"]).texts();
                 route.guard.denied_networks = config.either(&["deny", "blacklist"]).texts();
+                if route.guard.allowed_networks.is_empty() && route.guard.denied_networks.is_empty() {
+                    plugin.close(draft, route, NO_LIST);
+                }
             }
             _ => {
                 identifying += 1;
@@ -115,4 +121,7 @@ fn access_list(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft
     };
     route.guard.allowed = roles(&["allow", "whitelist"]);
     route.guard.denied = roles(&["deny", "blacklist"]);
+    if route.guard.allowed.is_empty() && route.guard.denied.is_empty() {
+        plugin.close(draft, route, NO_LIST);
+    }
 }
