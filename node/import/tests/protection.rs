@@ -133,6 +133,7 @@ fn nginx_modules_scripts_and_inherited_internal_close_the_route() {
         ("auth_gss on;", true),
         ("auth_jwt_enabled on;", true),
         ("rewrite_by_lua_file check.lua;", true),
+        ("js_access main.check;", true),
         ("auth_gss off;", false),
     ] {
         assert_eq!(is_closed(&nginx_location(directive)), closed, "{directive}");
