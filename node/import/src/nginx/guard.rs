@@ -26,7 +26,7 @@ const AUTHENTICATION: [&str; 9] = [
 ];
 
 /// Prefixes of directives whose scripts run before the upstream is called, and can reject the request.
-const SCRIPTS: [&str; 3] = ["access_by_", "rewrite_by_lua", "server_rewrite_by_lua"];
+const SCRIPTS: [&str; 4] = ["js_access", "access_by_", "rewrite_by_lua", "server_rewrite_by_lua"];
 
 /// Translates the directives that protect a location.
 pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
