@@ -231,3 +231,13 @@ fn restrictions_without_a_readable_list_close_the_route() {
     // Traefik ignores the case of field names.
     assert!(is_closed(&traefik_router("middlewares: [m]", "", "ipAllowList: { sourcerange: [10.0.0.0/8] }")));
 }
+
+#[test]
+fn traefik_protection_is_found_in_any_letter_case() {
+    let login = "forwardAuth: { address: 'http://sso' }";
+    assert!(is_closed(&traefik_router("Middlewares: [m]", "", login)));
+    assert!(is_closed(&traefik_router("middlewares: [m]", "", "chain: { Middlewares: [auth@docker] }")));
+    assert!(is_closed(&traefik_router("parentrefs: [login]", "", "")));
+    assert!(is_closed(&traefik_router("TLS: { Options: o }", "o: { clientauth: { caFiles: [ca.pem] } }", "")));
+    assert!(!is_closed(&traefik_router("Middlewares: [m]", "", "compress: {}")));
+}
