@@ -55,6 +55,12 @@ impl<'a> Lookup<'a> {
         entry.map(|entry| Self { node: Some(&entry.value), line: entry.key_position.line }).unwrap_or_default()
     }
 
+    /// A field of a map, whatever the case of its name.
+    pub fn any_case(self, key: &str) -> Self {
+        let entry = self.map().iter().find(|entry| entry.key.eq_ignore_ascii_case(key));
+        entry.map(|entry| self.get(&entry.key)).unwrap_or_default()
+    }
+
     /// The first of these fields that is present. For renamed fields.
     pub fn either(self, keys: &[&str]) -> Self {
         keys.iter().map(|key| self.get(key)).find(|value| value.is_there()).unwrap_or_default()

@@ -17,19 +17,9 @@ use resources::{
     tree::{self, YamlNode},
 };
 
-/// Router fields that are either imported or irrelevant to a gateway.
-const ROUTER_FIELDS: [&str; 10] = [
-    "rule",
-    "service",
-    "middlewares",
-    "entryPoints",
-    "entrypoints",
-    "priority",
-    "tls",
-    "ruleSyntax",
-    "observability",
-    "parentRefs",
-];
+/// Router fields that are either imported or irrelevant to a gateway. Traefik ignores the case of their names.
+const ROUTER_FIELDS: [&str; 9] =
+    ["rule", "service", "middlewares", "entryPoints", "priority", "tls", "ruleSyntax", "observability", "parentRefs"];
 
 /// Common names of public entry points.
 const WEB: [&str; 7] = ["web", "websecure", "http", "https", "web-secure", "web_secure", "public"];
@@ -61,7 +51,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     }
     // Of two routers with the same rule, prefer the one with TLS.
     let mut routers: Vec<_> = http.get("routers").entries().collect();
-    routers.sort_by_key(|(_, router)| !router.get("tls").is_set());
+    routers.sort_by_key(|(_, router)| !router.any_case("tls").is_set());
     for (name, router) in routers {
         read_router(draft, root, name, router);
     }
@@ -81,21 +71,21 @@ fn toml_tree(file: &str, text: &str) -> Result<YamlNode, Diagnostic> {
 fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'_>) {
     let http = root.get("http");
     let protection = outer_protection(root, router);
-    let text = router.get("rule").text().unwrap_or_default();
+    let text = router.any_case("rule").text().unwrap_or_default();
     let leave_out = |draft: &mut Draft, reason: &str| {
         let remark =
             draft.remark(RemarkKind::Missing, router.line(), format!("router {name}: left out, because {reason}"));
         draft.leave_out(Section::Routes, name, vec![remark]);
         if protection.is_some()
-            || router.get("middlewares").texts().iter().any(|one| middleware::protects(http, one, 0))
+            || router.any_case("middlewares").texts().iter().any(|one| middleware::protects(http, one, 0))
         {
             // Only the hosts can be extracted from the rule.
             let hosts = rule::hosts(&text);
             draft.lose(LostRoute { name: name.to_owned(), line: router.line(), hosts, patterns: Vec::new() });
         }
     };
-    let middlewares = router.get("middlewares").texts();
-    if !router.get("tls").is_set() && middlewares.iter().any(|name| middleware::redirects(http, name)) {
+    let middlewares = router.any_case("middlewares").texts();
+    if !router.any_case("tls").is_set() && middlewares.iter().any(|name| middleware::redirects(http, name)) {
         return leave_out(draft, answer::HTTPS_REDIRECT_REMARK);
     }
     let alternatives = match rule::read(&text) {
@@ -103,11 +93,12 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
         Err(reason) => return leave_out(draft, &reason),
     };
     let mut remarks = Vec::new();
-    for (field, value) in router.entries().filter(|(field, _)| !ROUTER_FIELDS.contains(field)) {
+    let is_known = |field: &str| ROUTER_FIELDS.iter().any(|known| known.eq_ignore_ascii_case(field));
+    for (field, value) in router.entries().filter(|(field, _)| !is_known(field)) {
         let message = format!("router {name}: the field {field} has no counterpart");
         remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
     }
-    let entry_points = router.either(&["entryPoints", "entrypoints"]);
+    let entry_points = router.any_case("entryPoints");
     let names = entry_points.texts();
     if !names.is_empty() && !names.iter().any(|name| WEB.contains(&name.to_ascii_lowercase().as_str())) {
         let message = format!(
@@ -132,9 +123,9 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
         };
         route.guard.is_closed = protection.is_some();
         for note in alternative.notes {
-            route.remarks.push(draft.remark(RemarkKind::Changed, router.get("rule").line(), note));
+            route.remarks.push(draft.remark(RemarkKind::Changed, router.any_case("rule").line(), note));
         }
-        service::apply(draft, http, router.get("service"), &mut route);
+        service::apply(draft, http, router.any_case("service"), &mut route);
         for middleware in &middlewares {
             middleware::apply(draft, http, middleware, &mut route, 0);
         }
@@ -144,23 +135,23 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
 
 /// The reason to close a router that is protected before its middlewares run: by parent routers or TLS options.
 fn outer_protection(root: Lookup<'_>, router: Lookup<'_>) -> Option<&'static str> {
-    if !router.get("parentRefs").items().is_empty() {
+    if !router.any_case("parentRefs").items().is_empty() {
         return Some("requests passed its parent routers first, which may have refused them");
     }
     // An entry point can switch TLS on for its routers, so only those with the usual plain names are exempt.
-    let entry_points = router.either(&["entryPoints", "entrypoints"]).texts();
+    let entry_points = router.any_case("entryPoints").texts();
     let is_plain = !entry_points.is_empty() && entry_points.iter().all(|name| matches!(name.as_str(), "web" | "http"));
-    if is_plain && !router.get("tls").is_set() {
+    if is_plain && !router.any_case("tls").is_set() {
         return None;
     }
-    let name = router.get("tls").get("options").text().unwrap_or_else(|| "default".to_owned());
-    let options = root.get("tls").get("options").get(local_name(&name));
+    let name = router.any_case("tls").any_case("options").text().unwrap_or_else(|| "default".to_owned());
+    let options = root.any_case("tls").any_case("options").get(local_name(&name));
     if !options.is_set() && local_name(&name) != "default" {
         return Some("its TLS options are not in this file, and may have required client certificates");
     }
-    let client_auth = options.get("clientAuth");
+    let client_auth = options.any_case("clientAuth");
     let is_optional = matches!(
-        client_auth.get("clientAuthType").text().as_deref(),
+        client_auth.any_case("clientAuthType").text().as_deref(),
         Some("NoClientCert" | "RequestClientCert" | "VerifyClientCertIfGiven")
     );
     (client_auth.is_there() && !is_optional).then_some(

@@ -33,18 +33,18 @@ const TEXTS: [(&str, &str); 4] = [
 
 /// Whether a middleware redirects plain HTTP requests to another scheme.
 pub fn redirects(http: Lookup<'_>, name: &str) -> bool {
-    let node = http.get("middlewares").get(local_name(name));
-    let inner = node.get("chain").get("middlewares").texts();
+    let node = http.any_case("middlewares").get(local_name(name));
+    let inner = node.get("chain").any_case("middlewares").texts();
     // Nested chains are rare and not searched. Their routers are imported like any other.
     let inside =
-        inner.iter().any(|name| http.get("middlewares").get(local_name(name)).get("redirectScheme").is_there());
+        inner.iter().any(|name| http.any_case("middlewares").get(local_name(name)).get("redirectScheme").is_there());
     node.get("redirectScheme").is_there() || inside
 }
 
 /// Whether a middleware decides who may call.
 pub fn protects(http: Lookup<'_>, name: &str, depth: usize) -> bool {
-    let node = http.get("middlewares").get(local_name(name));
-    let inner = node.get("chain").get("middlewares").texts();
+    let node = http.any_case("middlewares").get(local_name(name));
+    let inner = node.get("chain").any_case("middlewares").texts();
     let kinds = ["basicAuth", "digestAuth", "forwardAuth", "ipAllowList", "ipWhiteList", "plugin"];
     kinds.iter().any(|kind| node.get(kind).is_there())
         || depth < DEPTH_MAX && inner.iter().any(|name| protects(http, name, depth + 1))
@@ -56,7 +56,7 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteD
     if route.answer.is_some() {
         return;
     }
-    let node = http.get("middlewares").get(local_name(name));
+    let node = http.any_case("middlewares").get(local_name(name));
     let Some((kind, config)) = node.entries().next().filter(|_| depth < DEPTH_MAX) else {
         let message = format!("middleware {name}: it is not in this file, and may have refused requests");
         close(draft, route, route.line, message);
@@ -65,7 +65,7 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteD
     let line = node.line();
     match kind {
         "chain" => {
-            for inner in config.get("middlewares").texts() {
+            for inner in config.any_case("middlewares").texts() {
                 apply(draft, http, &inner, route, depth + 1);
             }
         }
