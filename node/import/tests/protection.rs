@@ -241,3 +241,29 @@ fn traefik_protection_is_found_in_any_letter_case() {
     assert!(is_closed(&traefik_router("TLS: { Options: o }", "o: { clientauth: { caFiles: [ca.pem] } }", "")));
     assert!(!is_closed(&traefik_router("Middlewares: [m]", "", "compress: {}")));
 }
+
+/// An APISIX configuration with an open route for all paths, and a route for `/a` with these fields.
+fn apisix_with(fields: &str) -> String {
+    format!(
+        "
+upstreams: [{{ id: u, nodes: {{ '10.0.0.5:8080': 1 }} }}]
+services: [{{ id: plain }}]
+plugin_configs: [{{ id: keys, plugins: {{ key-auth: {{}} }} }}]
+routes:
+  - {{ id: rest, uri: '/*', upstream_id: u }}
+  - {{ id: a, uri: /a, upstream_id: u, {fields} }}
+"
+    )
+}
+
+#[test]
+fn apisix_references_to_what_is_not_in_the_file_close_the_route() {
+    for (fields, closed) in [
+        ("service_id: elsewhere", true),
+        ("plugin_config_id: 7", true),
+        ("service_id: plain", false),
+        ("plugin_config_id: keys", false),
+    ] {
+        assert_eq!(is_closed(&imported(ImportSource::Apisix, &apisix_with(fields))), closed, "{fields}");
+    }
+}
