@@ -123,6 +123,11 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
         let message = format!("route {}: the field {field} has no counterpart", route.name);
         route.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
     }
+    if let Some(field) = unresolved_reference(apisix, node) {
+        route.guard.is_closed = true;
+        let message = format!("route {}: its {field} is not in this file, and may have refused requests", route.name);
+        route.remarks.push(draft.remark(RemarkKind::Closed, node.get(field).line(), message));
+    }
     route.paths = paths(node);
     let named = |owner: Lookup<'_>| owner.get("upstream_id").text().and_then(|id| apisix.upstreams.get(&id)).copied();
     let upstream = [node, service].into_iter().find_map(|owner| {
@@ -163,6 +168,14 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
         route.remarks.push(draft.remark(RemarkKind::Closed, route.line, message));
     }
     draft.put_route(route);
+}
+
+/// The field of a route that names a service or plugin configuration that is not in the file, if any.
+fn unresolved_reference(apisix: &Apisix<'_>, node: Lookup<'_>) -> Option<&'static str> {
+    [("service_id", &apisix.services), ("plugin_config_id", &apisix.plugin_configs)]
+        .into_iter()
+        .find(|(field, known)| node.get(field).text().is_some_and(|id| !known.contains_key(&id)))
+        .map(|(field, _)| field)
 }
 
 /// The reason to leave a route out, if any. Its requests then go to whichever route matches without the condition.
