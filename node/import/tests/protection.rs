@@ -267,3 +267,61 @@ fn apisix_references_to_what_is_not_in_the_file_close_the_route() {
         assert_eq!(is_closed(&imported(ImportSource::Apisix, &apisix_with(fields))), closed, "{fields}");
     }
 }
+
+/// Whether the report has an entry under "No longer protected".
+fn is_exposed(source: ImportSource, text: &str) -> bool {
+    let remarks = import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().remarks;
+    remarks.iter().any(|remark| remark.kind == import::RemarkKind::Exposed)
+}
+
+/// An nginx server with an open location for all paths, followed by these locations.
+fn nginx_with(locations: &str) -> String {
+    format!("server {{ location / {{ proxy_pass http://10.0.0.5:8080; }} {locations} }}")
+}
+
+#[test]
+fn omitted_routes_that_may_have_refused_requests_are_reported() {
+    for (fields, exposed) in [
+        ("plugin_config_id: keys", true),
+        ("service_id: elsewhere", true),
+        ("plugins: { company-login: {} }", true),
+        ("plugins: { fault-injection: { abort: { http_status: 403 } } }", true),
+        ("plugins: { gzip: {} }", false),
+    ] {
+        let text = apisix_with(&format!("filter_func: f, {fields}"));
+        assert_eq!(is_exposed(ImportSource::Apisix, &text), exposed, "{fields}");
+    }
+    for (plugin, exposed) in [("company-login", true), ("request-termination", true), ("prometheus", false)] {
+        let text = format!(
+            "
+_format_version: '3.0'
+services:
+  - name: s
+    url: http://10.0.0.5:8080
+    routes:
+      - {{ name: rest, paths: [/] }}
+      - {{ name: a, paths: [/a/], snis: [a.example], plugins: [{{ name: {plugin} }}] }}
+"
+        );
+        assert_eq!(is_exposed(ImportSource::Kong, &text), exposed, "{plugin}");
+    }
+    for (middleware, exposed) in [("auth@docker", true), ("gzip", false)] {
+        let text = format!(
+            "
+http:
+  routers:
+    rest: {{ rule: 'PathPrefix(`/`)', service: s }}
+    a: {{ rule: 'Header(`X-A`, `1`)', service: s, middlewares: ['{middleware}'] }}
+  middlewares:
+    gzip: {{ compress: {{}} }}
+  services:
+    s: {{ loadBalancer: {{ servers: [{{ url: 'http://10.0.0.5:8080' }}] }} }}
+"
+        );
+        assert_eq!(is_exposed(ImportSource::Traefik, &text), exposed, "{middleware}");
+    }
+    for (status, exposed) in [(403, true), (444, true), (204, false)] {
+        let text = nginx_with(&format!("location ~ secret$ {{ return {status}; }}"));
+        assert_eq!(is_exposed(ImportSource::Nginx, &text), exposed, "{status}");
+    }
+}
