@@ -105,12 +105,16 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
     let mut route =
         RouteDraft { name, line: node.line(), methods: node.get("methods").texts(), ..RouteDraft::default() };
     let service = node.get("service_id").text().and_then(|id| apisix.services.get(&id)).copied().unwrap_or_default();
+    let shared = node.get("plugin_config_id").text().and_then(|id| apisix.plugin_configs.get(&id)).copied();
     if let Some(reason) = unmatched_condition(node) {
         let remark =
             draft.remark(RemarkKind::Missing, route.line, format!("route {}: left out, because {reason}", route.name));
         draft.leave_out(Section::Routes, &route.name, vec![remark]);
-        let plugins = service.get("plugins").entries().chain(node.get("plugins").entries());
-        if plugins.into_iter().any(|(name, _)| plugin::protects(name)) {
+        let owners = [service, shared.unwrap_or_default(), node];
+        let mut plugins = owners.into_iter().flat_map(|owner| owner.get("plugins").entries());
+        if unresolved_reference(apisix, node).is_some()
+            || plugins.any(|(name, config)| plugin::protects(draft, name, config))
+        {
             let patterns = paths(node).into_iter().map(|rule| rule.pattern).collect();
             let hosts = node.either(&["hosts", "host"]).texts();
             draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns });
@@ -147,7 +151,6 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
         None => {}
     }
     // For each plugin name, the most specific definition wins.
-    let shared = node.get("plugin_config_id").text().and_then(|id| apisix.plugin_configs.get(&id)).copied();
     let mut plugins: BTreeMap<&str, PluginUse<'_>> = BTreeMap::new();
     for owner in [Some(service), shared, Some(node)].into_iter().flatten() {
         let owner_name = owner.either(&["name", "id"]).text().unwrap_or_else(|| route.name.clone());

@@ -80,7 +80,7 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) {
         let message = format!("route {}: {reason}", new.name);
         let remark = draft.remark(RemarkKind::Missing, new.line, message);
         draft.leave_out(Section::Routes, &new.name, vec![remark]);
-        if config.plugins_for(route).iter().any(|plugin| plugin::protects(&plugin.name)) {
+        if config.plugins_for(route).iter().any(|plugin| plugin::protects(draft, plugin)) {
             let rules = paths(draft, config, node, "", &mut new);
             let patterns = rules.into_iter().map(|rule| rule.pattern).collect();
             draft.lose(LostRoute { name: new.name, line: new.line, hosts: node.get("hosts").texts(), patterns });

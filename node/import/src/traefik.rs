@@ -77,7 +77,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
             draft.remark(RemarkKind::Missing, router.line(), format!("router {name}: left out, because {reason}"));
         draft.leave_out(Section::Routes, name, vec![remark]);
         if protection.is_some()
-            || router.any_case("middlewares").texts().iter().any(|one| middleware::protects(http, one, 0))
+            || router.any_case("middlewares").texts().iter().any(|one| middleware::protects(draft, http, one))
         {
             // Only the hosts can be extracted from the rule.
             let hosts = rule::hosts(&text);

@@ -23,9 +23,10 @@ const TRACE: &str = "the nodes send traces: name the collector in their setting 
 const NONE: &str = "has no counterpart";
 const TWO_LISTS: &str = "another whitelist applies too: write a policy for the callers that are on both";
 
-/// Whether a plugin decides who may call.
-pub fn protects(name: &str) -> bool {
-    identifies(name) || ["ip-restriction", "consumer-restriction"].contains(&name)
+/// Whether a plugin may refuse requests, other than by a rate limit.
+pub fn protects(draft: &Draft, name: &str, config: Lookup<'_>) -> bool {
+    let plugin = PluginUse::new(name, config, config.line(), name);
+    draft.would_protect(|draft, route| apply_all(draft, &[&plugin], route))
 }
 
 fn identifies(name: &str) -> bool {

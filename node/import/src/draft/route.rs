@@ -68,13 +68,20 @@ impl HeaderEdits {
 }
 
 impl Draft {
+    /// Whether `apply` protects a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
+    pub fn would_protect(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> bool {
+        let mut route = RouteDraft { paths: path::below("/", None), ..RouteDraft::default() };
+        apply(&mut Self::new(self.source, &self.file), &mut route);
+        route.is_protected()
+    }
+
     /// Adds a route, or records why it is omitted.
     pub fn put_route(&mut self, mut route: RouteDraft) {
         if let Some(reason) = route.guard.inexpressible_reason() {
             route.guard.is_closed = true;
             self.say(&mut route, RemarkKind::Closed, reason);
         }
-        if route.has_lost_paths && route.guard != Guard::default() {
+        if route.has_lost_paths && route.is_protected() {
             let (name, hosts) = (route.name.clone(), route.hosts.clone());
             self.lose(LostRoute { name, line: route.line, hosts, patterns: Vec::new() });
         }
@@ -126,7 +133,7 @@ impl Draft {
     /// Removes paths that an earlier route already claims. Validation would reject the overlap.
     fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) {
         let hosts = if route.hosts.is_empty() { vec![String::new()] } else { route.hosts.clone() };
-        let is_open = route.guard.methods.is_empty() && !route.guard.is_closed;
+        let is_open = !route.is_protected();
         let mut lost: Vec<(String, String, bool)> = Vec::new();
         route.paths.retain(|rule| {
             let shape = path::shape(&rule.pattern);
@@ -168,6 +175,11 @@ impl Draft {
 }
 
 impl RouteDraft {
+    /// Whether the route refuses some or all requests.
+    fn is_protected(&self) -> bool {
+        self.guard != Guard::default() || matches!(self.answer, Some(ResponseDraft::Fixed { status: 400.., .. }))
+    }
+
     fn fields(&self, patterns: &[String], rewrite: Option<String>) -> Map<String, Value> {
         let mut fields = Map::new();
         let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));

@@ -40,9 +40,11 @@ const HARMLESS: [(&str, RemarkKind, &str); 19] = [
 const LOG: &str = "the access log is one JSON line a request, on standard output or in a file: ship that";
 const TRACE: &str = "the nodes send traces: name the collector in their setting telemetry.endpoint";
 
-/// Whether a plugin decides who may call.
-pub fn protects(name: &str) -> bool {
-    identity::is_known(name)
+/// Whether a plugin may refuse requests, other than by a rate limit.
+pub fn protects(draft: &Draft, plugin: &PluginUse<'_>) -> bool {
+    identity::is_known(&plugin.name)
+        || plugin.name == "request-termination"
+        || draft.would_protect(|draft, route| apply(draft, plugin, route))
 }
 
 /// Whether a plugin responds instead of the service.

@@ -105,7 +105,8 @@ fn read<'a>(
         route.remarks.push(remark(RemarkKind::Closed, location, format!("{}: {LOCAL}", route.name)));
     }
     methods(&scope, &mut route);
-    let is_guarded = route.guard != Guard::default();
+    let refuses = scope.here("return").next().is_some_and(|answer| answer.word(0).starts_with(['4', '5']));
+    let is_guarded = refuses || route.guard != Guard::default();
     let address = upstream(draft, shared, &scope, location, &mut route);
     let Some(mut paths) = paths(&kind, text, location, address.as_ref(), &mut route.remarks, is_guarded) else {
         // Without a path there is no route to close.

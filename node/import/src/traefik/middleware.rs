@@ -41,13 +41,9 @@ pub fn redirects(http: Lookup<'_>, name: &str) -> bool {
     node.get("redirectScheme").is_there() || inside
 }
 
-/// Whether a middleware decides who may call.
-pub fn protects(http: Lookup<'_>, name: &str, depth: usize) -> bool {
-    let node = http.any_case("middlewares").get(local_name(name));
-    let inner = node.get("chain").any_case("middlewares").texts();
-    let kinds = ["basicAuth", "digestAuth", "forwardAuth", "ipAllowList", "ipWhiteList", "plugin"];
-    kinds.iter().any(|kind| node.get(kind).is_there())
-        || depth < DEPTH_MAX && inner.iter().any(|name| protects(http, name, depth + 1))
+/// Whether a middleware may refuse requests, other than by a rate limit.
+pub fn protects(draft: &Draft, http: Lookup<'_>, name: &str) -> bool {
+    draft.would_protect(|draft, route| apply(draft, http, name, route, 0))
 }
 
 /// Applies a middleware to a route.
