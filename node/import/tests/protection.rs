@@ -325,3 +325,49 @@ http:
         assert_eq!(is_exposed(ImportSource::Nginx, &text), exposed, "{status}");
     }
 }
+
+fn key_count(source: ImportSource, text: &str) -> usize {
+    import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().key_count
+}
+
+#[test]
+fn kong_consumers_that_a_plugin_restricts_get_no_keys() {
+    for (own, rest, keys) in [
+        ("{ name: request-termination }", "", 1),
+        ("{ name: ip-restriction, config: { allow: [10.0.0.0/8] } }", "", 1),
+        ("", "plugins: [{ name: request-termination, consumer: { id: c1 } }]", 1),
+        ("", "routes: [{ name: a, plugins: [{ name: request-termination, consumer: jack }] }]", 1),
+        ("", "plugins: [{ name: request-termination, consumer_group: g }]", 1),
+        ("", "consumer_groups: [{ name: g, plugins: [{ name: request-termination }] }]", 1),
+        ("{ name: request-termination, enabled: false }", "", 2),
+        ("{ name: rate-limiting, config: { minute: 5 } }", "", 2),
+    ] {
+        let text = format!(
+            "
+_format_version: '3.0'
+consumers:
+  - {{ username: acme, keyauth_credentials: [{{ key: one }}] }}
+  - {{ username: jack, id: c1, groups: [{{ name: g }}], keyauth_credentials: [{{ key: two }}], plugins: [{own}] }}
+{rest}
+"
+        );
+        assert_eq!(key_count(ImportSource::Kong, &text), keys, "{own} | {rest}");
+    }
+}
+
+#[test]
+fn apisix_consumers_that_a_plugin_restricts_get_no_keys() {
+    let (office, harmless) = ("ip-restriction: { whitelist: [10.0.0.0/8] }", "gzip: {}");
+    let disabled = "ip-restriction: { whitelist: [10.0.0.0/8], _meta: { disable: true } }";
+    for (own, group, keys) in [(office, harmless, 1), (harmless, office, 1), (disabled, harmless, 2)] {
+        let text = format!(
+            "
+consumer_groups: [{{ id: g, plugins: {{ {group} }} }}]
+consumers:
+  - {{ username: acme, plugins: {{ key-auth: {{ key: one }} }} }}
+  - {{ username: jack, group_id: g, plugins: {{ key-auth: {{ key: two }}, {own} }} }}
+"
+        );
+        assert_eq!(key_count(ImportSource::Apisix, &text), keys, "{own} | {group}");
+    }
+}
