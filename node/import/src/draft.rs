@@ -197,6 +197,19 @@ impl Draft {
         true
     }
 
+    /// Takes back the keys of the consumer that was read last, because a plugin restricted it. A policy could not
+    /// replace the plugin, since routes with `policies: off` evaluate none.
+    pub fn withhold_keys(&mut self, consumer: &str, line: u32) -> Remark {
+        while self.keys.last().is_some_and(|key| key.consumer == consumer) {
+            self.keys.pop();
+        }
+        let message = format!(
+            "consumer {consumer}: its keys are left out, because a plugin for it or its group may have refused its \
+             requests: say in a policy what it may do, then give it a key"
+        );
+        self.remark(RemarkKind::Closed, line, message)
+    }
+
     /// The role for a group. Two groups never share a role.
     pub fn role(&mut self, group: &str) -> String {
         if let Some(role) = self.roles.get(group) {

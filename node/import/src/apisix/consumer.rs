@@ -1,12 +1,17 @@
 //! Imports APISIX consumers and the SHA-256 hashes of their keys.
 
+use super::{is_enabled, plugin::protects};
 use crate::{
     draft::{Draft, Section},
     lookup::Lookup,
     remark::{Remark, RemarkKind},
 };
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
+
+/// Plugins that hold a credential when they are configured on a consumer.
+const CREDENTIALS: [&str; 7] =
+    ["key-auth", "jwt-auth", "basic-auth", "hmac-auth", "ldap-auth", "wolf-rbac", "jwe-decrypt"];
 
 /// Reads all consumers.
 pub fn read(draft: &mut Draft, root: Lookup<'_>) {
@@ -17,6 +22,18 @@ pub fn read(draft: &mut Draft, root: Lookup<'_>) {
             node.get("id").text().and_then(|id| id.split_once("/credentials/").map(|(name, _)| name.to_owned()))
         {
             credentials.entry(owner).or_default().push(node.get("plugins"));
+        }
+    }
+    let mut restricted_groups = BTreeSet::new();
+    for group in root.get("consumer_groups").maps() {
+        let Some(id) = group.get("id").text() else { continue };
+        for (name, plugin) in group.get("plugins").entries().filter(is_enabled) {
+            let message =
+                format!("consumer group {id}: plugin {name}: what a route does is the same for all its callers");
+            draft.remarks.push(draft.remark(RemarkKind::Missing, plugin.line(), message));
+        }
+        if is_restricted(draft, group) {
+            restricted_groups.insert(id);
         }
     }
     for node in root.get("consumers").maps() {
@@ -31,8 +48,17 @@ pub fn read(draft: &mut Draft, root: Lookup<'_>) {
         for plugins in credentials.get(&wanted).into_iter().flatten() {
             read_credentials(draft, &name, *plugins, &mut remarks);
         }
+        if is_restricted(draft, node) || node.get("group_id").text().is_some_and(|id| restricted_groups.contains(&id)) {
+            remarks.push(draft.withhold_keys(&name, node.line()));
+        }
         draft.put(Section::Consumers, name, Value::Object(fields), remarks);
     }
+}
+
+/// Whether a consumer or a group has a plugin that may refuse its requests.
+fn is_restricted(draft: &Draft, owner: Lookup<'_>) -> bool {
+    let mut plugins = owner.get("plugins").entries().filter(is_enabled);
+    plugins.any(|(name, config)| !CREDENTIALS.contains(&name) && protects(draft, name, config))
 }
 
 fn read_credentials(draft: &mut Draft, consumer: &str, plugins: Lookup<'_>, remarks: &mut Vec<Remark>) {

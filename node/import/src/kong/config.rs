@@ -202,7 +202,7 @@ fn plugin<'a>(draft: &mut Draft, node: Lookup<'a>, owner: &str) -> Option<Plugin
 }
 
 /// The name or id by which an entity refers to another one.
-fn reference(node: Lookup<'_>) -> Option<String> {
+pub fn reference(node: Lookup<'_>) -> Option<String> {
     node.text().or_else(|| node.either(&["id", "name", "username"]).text())
 }
 

@@ -1,12 +1,14 @@
 //! Imports Kong consumers, their groups as roles, and the SHA-256 hashes of their keys.
 
-use super::config::Config;
+use super::config::{Config, reference};
 use crate::{
     draft::{Draft, Section},
     lookup::Lookup,
+    plugin::PluginUse,
     remark::RemarkKind,
 };
 use serde_json::{Map, Value, json};
+use std::collections::BTreeSet;
 
 /// Credential types that are not imported, each with advice on what to do instead.
 const OTHER_CREDENTIALS: [(&str, &str); 5] = [
@@ -19,12 +21,52 @@ const OTHER_CREDENTIALS: [(&str, &str); 5] = [
 
 /// Reads all consumers.
 pub fn read(draft: &mut Draft, config: &Config<'_>) {
+    let restricted = restricted(draft, config);
     for node in config.root.get("consumers").maps() {
-        read_consumer(draft, config, node);
+        read_consumer(draft, config, node, &restricted);
     }
 }
 
-fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>) {
+/// The names and ids by which other entities may refer to a consumer or a group.
+fn names(node: Lookup<'_>) -> Vec<String> {
+    ["name", "username", "custom_id", "id"].into_iter().filter_map(|key| node.get(key).text()).collect()
+}
+
+/// The names or ids of the consumers whose requests a plugin for them or their group may refuse.
+fn restricted(draft: &Draft, config: &Config<'_>) -> BTreeSet<String> {
+    let root = config.root;
+    let refuses = |node: &Lookup<'_>| {
+        let plugin = PluginUse::new(&node.get("name").text().unwrap_or_default(), node.get("config"), node.line(), "");
+        node.get("enabled").truth() != Some(false) && super::plugin::protects(draft, &plugin)
+    };
+    let (mut consumers, mut groups) = (BTreeSet::<String>::new(), BTreeSet::<String>::new());
+    let services = config.services.iter().map(|service| service.node);
+    let owners = services.chain(config.routes.iter().map(|route| route.node)).chain([root]);
+    for plugin in owners.flat_map(|owner| owner.get("plugins").maps()).filter(refuses) {
+        consumers.extend(reference(plugin.get("consumer")));
+        groups.extend(reference(plugin.get("consumer_group")));
+    }
+    for group in root.get("consumer_groups").maps() {
+        if group.get("plugins").maps().iter().any(refuses) || names(group).iter().any(|name| groups.contains(name)) {
+            groups.extend(names(group));
+            consumers.extend(group.get("consumers").items().into_iter().filter_map(reference));
+        }
+    }
+    let is_restricted = |group: Lookup<'_>| reference(group).is_some_and(|name| groups.contains(&name));
+    for member in root.get("consumer_group_consumers").maps() {
+        if is_restricted(member.get("consumer_group")) {
+            consumers.extend(reference(member.get("consumer")));
+        }
+    }
+    for node in root.get("consumers").maps() {
+        if node.get("plugins").maps().iter().any(refuses) || node.get("groups").items().into_iter().any(is_restricted) {
+            consumers.extend(names(node));
+        }
+    }
+    consumers
+}
+
+fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>, restricted: &BTreeSet<String>) {
     let Some(wanted) = node.either(&["username", "custom_id", "id"]).text() else { return };
     let name = draft.new_consumer(&wanted);
     let mut remarks = Vec::new();
@@ -75,6 +117,9 @@ fn read_consumer(draft: &mut Draft, config: &Config<'_>, node: Lookup<'_>) {
     if !config.owned("keyauth_enc_credentials", node).is_empty() {
         let message = format!("keys of {name} are encrypted: create new ones");
         remarks.push(draft.remark(RemarkKind::Missing, node.line(), message));
+    }
+    if names(node).iter().any(|name| restricted.contains(name)) {
+        remarks.push(draft.withhold_keys(&name, node.line()));
     }
     draft.put(Section::Consumers, name, Value::Object(fields), remarks);
 }
