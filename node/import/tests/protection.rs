@@ -371,3 +371,17 @@ consumers:
         assert_eq!(key_count(ImportSource::Apisix, &text), keys, "{own} | {group}");
     }
 }
+
+#[test]
+fn a_path_that_is_taken_on_one_host_stays_protected_on_the_others() {
+    let text = "
+upstreams: [{ id: u, nodes: { '10.0.0.5:8080': 1 } }]
+routes:
+  - { id: rest, uri: '/*', upstream_id: u }
+  - { id: first, uri: /a, host: one.example, upstream_id: u, plugins: { key-auth: {} } }
+  - { id: a, uris: [/a, /b], hosts: [one.example, two.example], upstream_id: u, plugins: { basic-auth: {} } }
+";
+    let resources = imported(ImportSource::Apisix, text);
+    assert!(resources.contains("  a-2:\n    hosts: [two.example]\n    paths: [/a]\n"), "{resources}");
+    assert!(resources.contains(r#"forbid(principal, action, resource == Route::"a-2");"#), "{resources}");
+}
