@@ -86,7 +86,11 @@ impl Draft {
             self.lose(LostRoute { name, line: route.line, hosts, patterns: Vec::new() });
         }
         let name = self.name(Section::Routes, &route.name);
-        self.without_overlaps(&mut route, &name);
+        let remainders = self.without_overlaps(&mut route, &name);
+        // Each remainder has fewer hosts than the route, so the recursion ends.
+        for (hosts, paths) in remainders {
+            self.put_route(RouteDraft { hosts, paths, has_lost_paths: false, remarks: Vec::new(), ..route.clone() });
+        }
         if route.paths.is_empty() {
             self.leave_out(Section::Routes, &name, route.remarks);
             return;
@@ -130,8 +134,10 @@ impl Draft {
         }
     }
 
-    /// Removes paths that an earlier route already claims. Validation would reject the overlap.
-    fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) {
+    /// Removes paths that an earlier route already claims. Validation would reject the overlap. Returns the removed
+    /// paths that are still free on some of the route's hosts, keyed by those hosts.
+    fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) -> BTreeMap<Vec<String>, Vec<PathRule>> {
+        let mut remainders: BTreeMap<Vec<String>, Vec<PathRule>> = BTreeMap::new();
         let hosts = if route.hosts.is_empty() { vec![String::new()] } else { route.hosts.clone() };
         let is_open = !route.is_protected();
         let mut lost: Vec<(String, String, bool)> = Vec::new();
@@ -142,10 +148,21 @@ impl Draft {
                 let both_any = other.methods.is_empty() && route.methods.is_empty();
                 both_any || other.methods.iter().any(|method| route.methods.contains(method))
             };
-            let mut others = hosts.iter().filter_map(|host| self.taken.get(&key(host))).flatten();
-            if let Some(other) = others.find(same_methods) {
+            let mut free = Vec::new();
+            let mut others: Vec<&PathClaim> = Vec::new();
+            for host in &hosts {
+                match self.taken.get(&key(host)).into_iter().flatten().find(same_methods) {
+                    Some(other) => others.push(other),
+                    None => free.push(host.clone()),
+                }
+            }
+            // An open route is the one to report.
+            if let Some(other) = others.into_iter().min_by_key(|other| !other.is_open) {
                 if other.route != name {
                     lost.push((rule.pattern.clone(), other.route.clone(), other.is_open && !is_open));
+                }
+                if !free.is_empty() {
+                    remainders.entry(free).or_default().push(rule.clone());
                 }
                 return false;
             }
@@ -162,6 +179,7 @@ impl Draft {
             );
             self.say(route, kind, &message);
         }
+        remainders
     }
 
     /// Adds a remark about the whole route.
