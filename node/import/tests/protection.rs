@@ -385,3 +385,22 @@ routes:
     assert!(resources.contains("  a-2:\n    hosts: [two.example]\n    paths: [/a]\n"), "{resources}");
     assert!(resources.contains(r#"forbid(principal, action, resource == Route::"a-2");"#), "{resources}");
 }
+
+#[test]
+fn nginx_expressions_that_no_longer_protect_all_their_paths_are_reported() {
+    for (protected, open, exposed) in [
+        ("~* ^/admin/", "/shop/", true),
+        ("~ ^/admin/", "/admin/reports/", true),
+        ("~ ^/[^/]+/admin/", "/shop/", true),
+        ("~ ^/admin/", "~ ^/admin/reports/", true),
+        ("~ ^/admin/", "^~ /admin/reports/", false),
+        ("~ ^/admin/", "= /admin/health", false),
+        ("~ ^/admin/", "/shop/", false),
+        ("/admin/", "/admin/reports/", false),
+    ] {
+        let text = nginx_with(&format!(
+            "location {protected} {{ deny all; }} location {open} {{ proxy_pass http://10.0.0.5:8080; }}"
+        ));
+        assert_eq!(is_exposed(ImportSource::Nginx, &text), exposed, "{protected} | {open}");
+    }
+}
