@@ -105,6 +105,29 @@ pub fn covers(outer: &str, inner: &str) -> bool {
     inner.next().is_none()
 }
 
+/// Whether some path matches both patterns, and the gateway prefers `pattern` for it.
+pub fn wins_over(pattern: &str, other: &str) -> bool {
+    let rank = |pattern: &str| {
+        let kind = |segment: &str| u8::from(segment.starts_with('{')) + u8::from(segment.starts_with("{*"));
+        (pattern.contains("{*"), pattern.split('/').map(kind).collect::<Vec<_>>())
+    };
+    overlap(pattern, other) && rank(pattern) < rank(other)
+}
+
+/// Whether some path matches both patterns.
+fn overlap(one: &str, other: &str) -> bool {
+    let takes = |parameter: &str, segment: &str| parameter.starts_with('{') && !segment.is_empty();
+    for (left, right) in one.split('/').zip(other.split('/')) {
+        if left.starts_with("{*") || right.starts_with("{*") {
+            return true;
+        }
+        if left != right && !takes(left, right) && !takes(right, left) {
+            return false;
+        }
+    }
+    one.split('/').count() == other.split('/').count()
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -39,12 +39,20 @@ enum LocationKind {
     Expression,
 }
 
+/// The route that a location became.
+struct LocationRoute {
+    patterns: Vec<String>,
+    is_guarded: bool,
+    is_open: bool,
+}
+
 /// Reads a server's locations, including nested ones.
 pub fn read_all(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, mut server: NginxServer) {
     let mut waiting: Vec<(BlockScope<'_>, &Directive)> =
         scope.locations().map(|location| (scope.with(location.inside()), location)).collect();
     waiting.reverse();
     let named: Vec<&Directive> = scope.locations().filter(|location| location.word(0).starts_with('@')).collect();
+    let mut routes = Vec::new();
     while let Some((scope, location)) = waiting.pop() {
         let inner: Vec<_> = scope.locations().map(|inner| (scope.with(inner.inside()), inner)).collect();
         waiting.extend(inner.into_iter().rev());
@@ -52,10 +60,38 @@ pub fn read_all(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope
             continue;
         }
         super::directives::remark_unknown(draft, location.inside());
-        read(draft, shared, &scope, location, &mut server, &named);
+        routes.extend(read(draft, shared, &scope, location, &mut server, &named).map(|route| (location, route)));
     }
+    remark_overtaken(draft, &routes);
     if !server.remarks.is_empty() {
         draft.leave_out(Section::Routes, &server.label, server.remarks);
+    }
+}
+
+/// Reports protected expressions that lose requests to a more specific open route. In nginx an expression wins over
+/// later expressions, and over all prefixes without `^~`.
+fn remark_overtaken(draft: &mut Draft, routes: &[(&Directive, LocationRoute)]) {
+    for (index, (location, route)) in routes.iter().enumerate() {
+        if !route.is_guarded || !location.word(0).starts_with('~') {
+            continue;
+        }
+        let overtakes = routes.iter().enumerate().find(|(other_index, (other, open))| {
+            let lost_in_nginx = match other.word(0) {
+                "=" | "^~" => false,
+                "~" | "~*" => *other_index > index,
+                _ => true,
+            };
+            let wins = |pattern: &String| route.patterns.iter().any(|own| path::wins_over(pattern, own));
+            lost_in_nginx && open.is_open && open.patterns.iter().any(wins)
+        });
+        if let Some((_, (other, _))) = overtakes {
+            let message = format!(
+                "location {}: it was protected, and the open location {} now takes some of its requests",
+                location.word(1),
+                other.words.join(" ")
+            );
+            draft.remarks.push(remark(RemarkKind::Exposed, location, message));
+        }
     }
 }
 
@@ -66,7 +102,7 @@ fn read<'a>(
     location: &Directive,
     server: &mut NginxServer,
     named: &[&'a Directive],
-) {
+) -> Option<LocationRoute> {
     let (kind, text) = match (location.word(0), location.word(1)) {
         ("=", path) => (LocationKind::Exact, path),
         ("^~", path) => (LocationKind::Prefix, path),
@@ -112,14 +148,14 @@ fn read<'a>(
         // Without a path there is no route to close.
         route.remarks.retain(|remark| remark.kind != RemarkKind::Closed);
         draft.leave_out(Section::Routes, &route.name, route.remarks);
-        return;
+        return None;
     };
     redirects(draft, &scope, &mut paths, &mut route);
     if paths.is_empty() {
         // Redirect routes have taken all of this location's paths.
         route.remarks.retain(|remark| remark.kind != RemarkKind::Closed);
         server.remarks = route.remarks;
-        return;
+        return None;
     }
     rewrites(&scope, &mut paths, &mut route.remarks);
     route.paths = paths;
@@ -136,7 +172,10 @@ fn read<'a>(
     let read = scope.nearest_one("proxy_read_timeout").and_then(|one| target::duration(one.word(0)));
     route.response_timeout = read.filter(|read| read.to_string() != target::READ_TIMEOUT).map(|read| read.to_string());
     route.body_bytes_max = scope.nearest_one("client_max_body_size").and_then(|one| size(one.word(0)));
+    let patterns = route.paths.iter().map(|rule| rule.pattern.clone()).collect();
+    let is_open = !is_guarded && !route.guard.is_closed;
     draft.put_route(route);
+    Some(LocationRoute { patterns, is_guarded, is_open })
 }
 
 /// Derives a route name: `orders` for `/orders/`. Includes the server's name if there are several servers.
@@ -232,7 +271,11 @@ fn paths(
         let message = format!("location {text}: an expression becomes whole segments, which take more paths");
         remarks.push(remark(RemarkKind::Changed, location, message));
     }
-    if location.word(0) == "~*" {
+    if location.word(0) == "~*" && is_guarded {
+        let message =
+            format!("location {text}: it was protected in any letter case, and other spellings go to other routes");
+        remarks.push(remark(RemarkKind::Exposed, location, message));
+    } else if location.word(0) == "~*" {
         let message = format!("location {text}: paths are compared with upper and lower case");
         remarks.push(remark(RemarkKind::Changed, location, message));
     }
