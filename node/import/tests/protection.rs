@@ -404,3 +404,25 @@ fn nginx_expressions_that_no_longer_protect_all_their_paths_are_reported() {
         assert_eq!(is_exposed(ImportSource::Nginx, &text), exposed, "{protected} | {open}");
     }
 }
+
+#[test]
+fn a_path_that_is_taken_for_one_method_stays_protected_for_the_others() {
+    let text = "
+upstreams: [{ id: u, nodes: { '10.0.0.5:8080': 1 } }]
+routes:
+  - { id: rest, uri: '/*', upstream_id: u }
+  - { id: first, uri: /a, methods: [GET], upstream_id: u, plugins: { key-auth: {} } }
+  - id: a
+    uris: [/a, /b]
+    methods: [GET, POST]
+    upstream_id: u
+    plugins: { key-auth: {}, cors: { allow_origins: 'https://a.example', allow_methods: 'GET,POST' } }
+";
+    let resources = imported(ImportSource::Apisix, text);
+    assert!(resources.contains("  a-2:\n    paths: [/a]\n    methods: [POST]\n"), "{resources}");
+    // Validation rejects CORS methods that the route does not take.
+    assert!(resources.contains(r#"origins: ["https://a.example"], methods: [POST]"#), "{resources}");
+
+    let resources = imported(ImportSource::Apisix, &text.replace("key-auth", "basic-auth"));
+    assert!(resources.contains(r#"forbid(principal, action, resource == Route::"a-2");"#), "{resources}");
+}
