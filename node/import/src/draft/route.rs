@@ -10,6 +10,9 @@ use crate::{
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 
+/// Paths, keyed by the hosts and the methods for which they are still free.
+type Remainders = BTreeMap<(Vec<String>, Vec<String>), Vec<PathRule>>;
+
 /// A route as the source gateway defines it.
 #[derive(Clone, Debug, Default)]
 pub struct RouteDraft {
@@ -87,9 +90,11 @@ impl Draft {
         }
         let name = self.name(Section::Routes, &route.name);
         let remainders = self.without_overlaps(&mut route, &name);
-        // Each remainder has fewer hosts than the route, so the recursion ends.
-        for (hosts, paths) in remainders {
-            self.put_route(RouteDraft { hosts, paths, has_lost_paths: false, remarks: Vec::new(), ..route.clone() });
+        // Each remainder has fewer hosts or fewer methods than the route, so the recursion ends.
+        for ((hosts, methods), paths) in remainders {
+            let cors = route.cors.clone().and_then(|cors| cors_for_methods(cors, &methods));
+            let remarks = Vec::new();
+            self.put_route(RouteDraft { hosts, methods, paths, cors, has_lost_paths: false, remarks, ..route.clone() });
         }
         if route.paths.is_empty() {
             self.leave_out(Section::Routes, &name, route.remarks);
@@ -135,9 +140,9 @@ impl Draft {
     }
 
     /// Removes paths that an earlier route already claims. Validation would reject the overlap. Returns the removed
-    /// paths that are still free on some of the route's hosts, keyed by those hosts.
-    fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) -> BTreeMap<Vec<String>, Vec<PathRule>> {
-        let mut remainders: BTreeMap<Vec<String>, Vec<PathRule>> = BTreeMap::new();
+    /// paths that are still free for some of the route's hosts or methods.
+    fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) -> Remainders {
+        let mut remainders = Remainders::new();
         let hosts = if route.hosts.is_empty() { vec![String::new()] } else { route.hosts.clone() };
         let is_open = !route.is_protected();
         let mut lost: Vec<(String, String, bool)> = Vec::new();
@@ -148,21 +153,27 @@ impl Draft {
                 let both_any = other.methods.is_empty() && route.methods.is_empty();
                 both_any || other.methods.iter().any(|method| route.methods.contains(method))
             };
-            let mut free = Vec::new();
+            // Hosts, keyed by the methods that are free on them.
+            let mut free: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
             let mut others: Vec<&PathClaim> = Vec::new();
             for host in &hosts {
-                match self.taken.get(&key(host)).into_iter().flatten().find(same_methods) {
-                    Some(other) => others.push(other),
-                    None => free.push(host.clone()),
+                let claims: Vec<&PathClaim> =
+                    self.taken.get(&key(host)).into_iter().flatten().filter(same_methods).collect();
+                let mut methods = route.methods.clone();
+                methods.retain(|method| !claims.iter().any(|other| other.methods.contains(method)));
+                if claims.is_empty() || !methods.is_empty() {
+                    free.entry(methods).or_default().push(host.clone());
                 }
+                others.extend(claims);
             }
             // An open route is the one to report.
             if let Some(other) = others.into_iter().min_by_key(|other| !other.is_open) {
                 if other.route != name {
                     lost.push((rule.pattern.clone(), other.route.clone(), other.is_open && !is_open));
                 }
-                if !free.is_empty() {
-                    remainders.entry(free).or_default().push(rule.clone());
+                for (methods, free_hosts) in free {
+                    let free_hosts = if route.hosts.is_empty() { Vec::new() } else { free_hosts };
+                    remainders.entry((free_hosts, methods)).or_default().push(rule.clone());
                 }
                 return false;
             }
@@ -190,6 +201,19 @@ impl Draft {
         }
         route.remarks.push(remark);
     }
+}
+
+/// Narrows the field `cors` to a route's methods, as validation requires. `None` if it allows none of them.
+fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
+    if !methods.is_empty()
+        && let Some(allowed) = cors.get_mut("methods").and_then(Value::as_array_mut)
+    {
+        allowed.retain(|one| methods.iter().any(|method| one.as_str() == Some(method.as_str())));
+        if allowed.is_empty() {
+            return None;
+        }
+    }
+    Some(cors)
 }
 
 impl RouteDraft {
