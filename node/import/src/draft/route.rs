@@ -10,6 +10,9 @@ use crate::{
 use serde_json::{Map, Value, json};
 use std::{collections::BTreeMap, sync::Arc};
 
+/// Paths, keyed by the hosts and the methods for which they are still free.
+type Remainders = BTreeMap<(Vec<String>, Vec<String>), Vec<PathRule>>;
+
 /// A route as the source gateway defines it.
 #[derive(Clone, Debug, Default)]
 pub struct RouteDraft {
@@ -68,18 +71,31 @@ impl HeaderEdits {
 }
 
 impl Draft {
+    /// Whether `apply` protects a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
+    pub fn would_protect(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> bool {
+        let mut route = RouteDraft { paths: path::below("/", None), ..RouteDraft::default() };
+        apply(&mut Self::new(self.source, &self.file), &mut route);
+        route.is_protected()
+    }
+
     /// Adds a route, or records why it is omitted.
     pub fn put_route(&mut self, mut route: RouteDraft) {
         if let Some(reason) = route.guard.inexpressible_reason() {
             route.guard.is_closed = true;
             self.say(&mut route, RemarkKind::Closed, reason);
         }
-        if route.has_lost_paths && route.guard != Guard::default() {
+        if route.has_lost_paths && route.is_protected() {
             let (name, hosts) = (route.name.clone(), route.hosts.clone());
             self.lose(LostRoute { name, line: route.line, hosts, patterns: Vec::new() });
         }
         let name = self.name(Section::Routes, &route.name);
-        self.without_overlaps(&mut route, &name);
+        let remainders = self.without_overlaps(&mut route, &name);
+        // Each remainder has fewer hosts or fewer methods than the route, so the recursion ends.
+        for ((hosts, methods), paths) in remainders {
+            let cors = route.cors.clone().and_then(|cors| cors_for_methods(cors, &methods));
+            let remarks = Vec::new();
+            self.put_route(RouteDraft { hosts, methods, paths, cors, has_lost_paths: false, remarks, ..route.clone() });
+        }
         if route.paths.is_empty() {
             self.leave_out(Section::Routes, &name, route.remarks);
             return;
@@ -123,10 +139,12 @@ impl Draft {
         }
     }
 
-    /// Removes paths that an earlier route already claims. Validation would reject the overlap.
-    fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) {
+    /// Removes paths that an earlier route already claims. Validation would reject the overlap. Returns the removed
+    /// paths that are still free for some of the route's hosts or methods.
+    fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) -> Remainders {
+        let mut remainders = Remainders::new();
         let hosts = if route.hosts.is_empty() { vec![String::new()] } else { route.hosts.clone() };
-        let is_open = route.guard.methods.is_empty() && !route.guard.is_closed;
+        let is_open = !route.is_protected();
         let mut lost: Vec<(String, String, bool)> = Vec::new();
         route.paths.retain(|rule| {
             let shape = path::shape(&rule.pattern);
@@ -135,10 +153,27 @@ impl Draft {
                 let both_any = other.methods.is_empty() && route.methods.is_empty();
                 both_any || other.methods.iter().any(|method| route.methods.contains(method))
             };
-            let mut others = hosts.iter().filter_map(|host| self.taken.get(&key(host))).flatten();
-            if let Some(other) = others.find(same_methods) {
+            // Hosts, keyed by the methods that are free on them.
+            let mut free: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();
+            let mut others: Vec<&PathClaim> = Vec::new();
+            for host in &hosts {
+                let claims: Vec<&PathClaim> =
+                    self.taken.get(&key(host)).into_iter().flatten().filter(same_methods).collect();
+                let mut methods = route.methods.clone();
+                methods.retain(|method| !claims.iter().any(|other| other.methods.contains(method)));
+                if claims.is_empty() || !methods.is_empty() {
+                    free.entry(methods).or_default().push(host.clone());
+                }
+                others.extend(claims);
+            }
+            // An open route is the one to report.
+            if let Some(other) = others.into_iter().min_by_key(|other| !other.is_open) {
                 if other.route != name {
                     lost.push((rule.pattern.clone(), other.route.clone(), other.is_open && !is_open));
+                }
+                for (methods, free_hosts) in free {
+                    let free_hosts = if route.hosts.is_empty() { Vec::new() } else { free_hosts };
+                    remainders.entry((free_hosts, methods)).or_default().push(rule.clone());
                 }
                 return false;
             }
@@ -155,6 +190,7 @@ impl Draft {
             );
             self.say(route, kind, &message);
         }
+        remainders
     }
 
     /// Adds a remark about the whole route.
@@ -167,7 +203,25 @@ impl Draft {
     }
 }
 
+/// Narrows the field `cors` to a route's methods, as validation requires. `None` if it allows none of them.
+fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
+    if !methods.is_empty()
+        && let Some(allowed) = cors.get_mut("methods").and_then(Value::as_array_mut)
+    {
+        allowed.retain(|one| methods.iter().any(|method| one.as_str() == Some(method.as_str())));
+        if allowed.is_empty() {
+            return None;
+        }
+    }
+    Some(cors)
+}
+
 impl RouteDraft {
+    /// Whether the route refuses some or all requests.
+    fn is_protected(&self) -> bool {
+        self.guard != Guard::default() || matches!(self.answer, Some(ResponseDraft::Fixed { status: 400.., .. }))
+    }
+
     fn fields(&self, patterns: &[String], rewrite: Option<String>) -> Map<String, Value> {
         let mut fields = Map::new();
         let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));

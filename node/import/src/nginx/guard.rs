@@ -1,27 +1,32 @@
 //! A location's access rules. nginx has no authentication that matches Quorate's, so almost every rule here closes the
 //! route.
 
-use super::{BlockScope, is_redirect, remark, syntax::Directive};
+use super::{BlockScope, answer, is_redirect, remark, syntax::Directive};
 use crate::{
     draft::{Draft, RouteDraft},
     remark::RemarkKind,
 };
 
-/// Variables that the client controls. Rejecting requests based on them protects nothing.
-const CHOSEN: [&str; 12] = [
-    "$http_user_agent",
-    "$http_referer",
-    "$request_method",
-    "$scheme",
-    "$host",
-    "$http_host",
-    "$arg",
-    "$query_string",
-    "$request_uri",
-    "$uri",
-    "$http_upgrade",
-    "$invalid_referer",
+/// Variables that a client can change and still get the same resource. Rejecting requests based on them protects
+/// nothing. The method, path and query are not among them: they select the resource, and the query may hold a secret.
+const CHOSEN: [&str; 7] =
+    ["$http_user_agent", "$http_referer", "$scheme", "$host", "$http_host", "$http_upgrade", "$invalid_referer"];
+
+/// Directives that switch authentication on, in nginx itself and in common modules.
+const AUTHENTICATION: [&str; 9] = [
+    "auth_basic",
+    "auth_request",
+    "auth_jwt",
+    "auth_jwt_enabled",
+    "auth_oidc",
+    "auth_ldap",
+    "auth_pam",
+    "auth_digest",
+    "auth_gss",
 ];
+
+/// Prefixes of directives whose scripts run before the upstream is called, and can reject the request.
+const SCRIPTS: [&str; 4] = ["js_access", "access_by_", "rewrite_by_lua", "server_rewrite_by_lua"];
 
 /// Translates the directives that protect a location.
 pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) {
@@ -30,10 +35,10 @@ pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) 
         route.guard.is_closed = true;
         route.remarks.push(remark(RemarkKind::Closed, directive, format!("{}: {message}", directive.name)));
     };
-    if let Some(internal) = scope.here("internal").next() {
+    if let Some(internal) = scope.nearest_one("internal") {
         close(internal, "only nginx itself came here, and no client");
     }
-    for name in ["auth_basic", "auth_request", "auth_jwt", "auth_oidc"] {
+    for name in AUTHENTICATION {
         let Some(directive) = scope.nearest_one(name).filter(|one| one.word(0) != "off") else { continue };
         let message = match name {
             "auth_basic" => {
@@ -42,7 +47,10 @@ pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) 
             "auth_request" => {
                 "asking another server who may has no counterpart: callers show keys, tokens or client certificates"
             }
-            _ => "name the issuer of the tokens under issuers, and authenticate: [token] here (docs/tokens.md)",
+            "auth_jwt" | "auth_jwt_enabled" | "auth_oidc" => {
+                "name the issuer of the tokens under issuers, and authenticate: [token] here (docs/tokens.md)"
+            }
+            _ => "this way to identify callers has no counterpart: keys, tokens and client certificates have",
         };
         close(directive, message);
     }
@@ -51,7 +59,7 @@ pub fn apply(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft) 
         close(verify, message);
     }
     for level in scope.levels.iter().rev() {
-        if let Some(script) = level.iter().find(|one| one.name.starts_with("access_by_")) {
+        if let Some(script) = level.iter().find(|one| SCRIPTS.iter().any(|prefix| one.name.starts_with(prefix))) {
             close(script, "a script decided who may: write policies");
             break;
         }
@@ -64,8 +72,8 @@ fn conditions(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft)
     let levels = [scope.levels.get(1), scope.levels.last().filter(|_| scope.levels.len() > 2)];
     for condition in levels.into_iter().flatten().flat_map(|level| level.iter().copied()).filter(|one| one.name == "if")
     {
-        let refuses = condition.inside().iter().any(|one| one.name == "return" && !is_redirect(one));
         let subject = condition.word(0).trim_start_matches(['(', '!']);
+        let refuses = condition.inside().iter().any(|one| may_refuse(one, subject));
         if refuses && !CHOSEN.iter().any(|chosen| subject.starts_with(chosen)) {
             route.guard.is_closed = true;
             let message = "if: it refused some requests, and conditions have no counterpart: write policies";
@@ -79,9 +87,24 @@ fn conditions(draft: &mut Draft, scope: &BlockScope<'_>, route: &mut RouteDraft)
     }
 }
 
+/// Whether a directive inside an `if` on `subject` may reject a request. A temporary redirect may lead to a login page.
+fn may_refuse(directive: &Directive, subject: &str) -> bool {
+    match directive.name.as_str() {
+        "return" if is_redirect(directive) => !matches!(directive.word(0), "301" | "308"),
+        // A successful response that depends on the method answers a CORS preflight request.
+        "return" => subject != "$request_method" || !directive.word(0).starts_with('2'),
+        "rewrite" => answer::redirects(directive) && directive.word(2) != "permanent",
+        _ => false,
+    }
+}
+
 /// Translates `allow` and `deny`. In nginx the first matching rule decides.
 fn addresses(scope: &BlockScope<'_>, route: &mut RouteDraft) {
-    let rules = scope.nearest(&["allow", "deny"]);
+    let mut rules = scope.nearest(&["allow", "deny"]);
+    // `all` matches every client, so later rules never apply.
+    if let Some(all) = rules.iter().position(|rule| rule.word(0) == "all") {
+        rules.truncate(all + 1);
+    }
     let Some(last) = rules.last() else { return };
     let words = |name: &str| -> Vec<String> {
         let all = rules.iter().filter(|rule| rule.name == name && rule.word(0) != "all");
@@ -97,7 +120,7 @@ fn addresses(scope: &BlockScope<'_>, route: &mut RouteDraft) {
     } else if !denies_rest
         && (allowed.is_empty() || !denied.is_empty() && rules.first().is_some_and(|rule| rule.name == "deny"))
     {
-        route.guard.denied_networks = denied;
+        route.guard.denied_networks.extend(denied);
     } else if !denied.is_empty() {
         route.guard.is_closed = true;
         let message = "allow and deny in turn: say it in a policy, by context.client.isInRange";

@@ -33,21 +33,17 @@ const TEXTS: [(&str, &str); 4] = [
 
 /// Whether a middleware redirects plain HTTP requests to another scheme.
 pub fn redirects(http: Lookup<'_>, name: &str) -> bool {
-    let node = http.get("middlewares").get(local_name(name));
-    let inner = node.get("chain").get("middlewares").texts();
+    let node = http.any_case("middlewares").get(local_name(name));
+    let inner = node.get("chain").any_case("middlewares").texts();
     // Nested chains are rare and not searched. Their routers are imported like any other.
     let inside =
-        inner.iter().any(|name| http.get("middlewares").get(local_name(name)).get("redirectScheme").is_there());
+        inner.iter().any(|name| http.any_case("middlewares").get(local_name(name)).get("redirectScheme").is_there());
     node.get("redirectScheme").is_there() || inside
 }
 
-/// Whether a middleware decides who may call.
-pub fn protects(http: Lookup<'_>, name: &str, depth: usize) -> bool {
-    let node = http.get("middlewares").get(local_name(name));
-    let inner = node.get("chain").get("middlewares").texts();
-    let kinds = ["basicAuth", "digestAuth", "forwardAuth", "ipAllowList", "ipWhiteList", "plugin"];
-    kinds.iter().any(|kind| node.get(kind).is_there())
-        || depth < DEPTH_MAX && inner.iter().any(|name| protects(http, name, depth + 1))
+/// Whether a middleware may refuse requests, other than by a rate limit.
+pub fn protects(draft: &Draft, http: Lookup<'_>, name: &str) -> bool {
+    draft.would_protect(|draft, route| apply(draft, http, name, route, 0))
 }
 
 /// Applies a middleware to a route.
@@ -56,7 +52,7 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteD
     if route.answer.is_some() {
         return;
     }
-    let node = http.get("middlewares").get(local_name(name));
+    let node = http.any_case("middlewares").get(local_name(name));
     let Some((kind, config)) = node.entries().next().filter(|_| depth < DEPTH_MAX) else {
         let message = format!("middleware {name}: it is not in this file, and may have refused requests");
         close(draft, route, route.line, message);
@@ -65,7 +61,7 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteD
     let line = node.line();
     match kind {
         "chain" => {
-            for inner in config.get("middlewares").texts() {
+            for inner in config.any_case("middlewares").texts() {
                 apply(draft, http, &inner, route, depth + 1);
             }
         }
@@ -97,7 +93,17 @@ pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteD
         }
         "headers" => headers(draft, name, config, route),
         "rateLimit" => rate_limit(draft, name, config, route),
-        "ipAllowList" | "ipWhiteList" => route.guard.allowed_networks = config.get("sourceRange").texts(),
+        "ipAllowList" | "ipWhiteList" => {
+            route.guard.allowed_networks = config.get("sourceRange").texts();
+            if route.guard.allowed_networks.is_empty() {
+                close(
+                    draft,
+                    route,
+                    line,
+                    format!("middleware {name}: it has no sourceRange: say in a policy who may call"),
+                );
+            }
+        }
         "buffering" => {
             let size = config.get("maxRequestBodyBytes").number().filter(|size| *size > 0);
             route.body_bytes_max = size.map(|size| format!("{size}B"));

@@ -1,0 +1,428 @@
+//! A route whose protection has no equivalent is imported closed. Each configuration here has a route named `a`.
+
+#![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
+
+use import::ImportSource;
+
+fn imported(source: ImportSource, text: &str) -> String {
+    let resources = import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().resources;
+    let (_, routes) = resources.split_once("\nroutes:\n").unwrap();
+    assert!(routes.lines().any(|line| line == "  a:"), "{resources}");
+    resources
+}
+
+fn is_closed(resources: &str) -> bool {
+    resources.contains(r#"forbid(principal, action, resource == Route::"a");"#)
+}
+
+/// Imports a proxying nginx location that has these directives.
+fn nginx_location(directives: &str) -> String {
+    let text = format!("server {{ location /a/ {{ {directives} proxy_pass http://10.0.0.5:8080; }} }}");
+    imported(ImportSource::Nginx, &text)
+}
+
+#[test]
+fn nginx_address_rules_end_at_the_first_all() {
+    for (rules, closed) in [
+        ("deny all; allow 10.0.0.0/8;", true),
+        ("deny all; allow all;", true),
+        ("allow 10.0.0.0/8; deny all; allow all;", true),
+        ("allow 10.0.0.0/8; deny all; allow 192.0.2.7;", true),
+        ("allow 10.0.0.1; deny 10.0.0.0/8; allow all;", true),
+        ("deny 10.0.0.0/8; allow all;", true),
+        ("allow all; deny all;", false),
+        ("allow all; deny 10.0.0.0/8;", false),
+        ("allow 10.0.0.0/8;", false),
+    ] {
+        assert_eq!(is_closed(&nginx_location(rules)), closed, "{rules}");
+    }
+}
+
+/// Imports an APISIX route that needs a key, with one plugin configured both globally and on the route.
+fn apisix_twice(plugin: &str, global: &str, own: &str) -> String {
+    let text = format!(
+        "
+global_rules:
+  - id: 1
+    plugins:
+      {plugin}: {{ {global} }}
+routes:
+  - id: a
+    uri: /a
+    upstream: {{ nodes: {{ '10.0.0.5:8080': 1 }} }}
+    plugins:
+      key-auth: {{}}
+      {plugin}: {{ {own} }}
+consumers:
+  - username: acme
+  - username: jack
+"
+    );
+    imported(ImportSource::Apisix, &text)
+}
+
+#[test]
+fn apisix_global_and_route_restrictions_both_apply() {
+    let both = apisix_twice("ip-restriction", "whitelist: [10.0.0.0/8]", "blacklist: [10.0.0.7]");
+    assert!(both.contains(r#"unless { context.client.isInRange(ip("10.0.0.0/8")) }"#), "{both}");
+    assert!(both.contains(r#"when { context.client.isInRange(ip("10.0.0.7/32")) }"#), "{both}");
+
+    let both = apisix_twice("consumer-restriction", "blacklist: [jack]", "blacklist: [acme]");
+    assert!(both.contains(r#"when { principal in [Consumer::"jack", Consumer::"acme"] }"#), "{both}");
+
+    let (narrow, wide) = ("whitelist: [acme]", "whitelist: [acme, jack]");
+    for (global, own) in [(narrow, wide), (wide, narrow)] {
+        let both = apisix_twice("consumer-restriction", global, own);
+        assert!(both.contains(r#"permit(principal in Consumer::"acme", action"#), "{both}");
+    }
+
+    assert!(is_closed(&apisix_twice("consumer-restriction", "whitelist: [acme]", "whitelist: [jack]")));
+    assert!(is_closed(&apisix_twice("ip-restriction", "whitelist: [10.0.0.0/8]", "whitelist: [192.0.2.7]")));
+}
+
+#[test]
+fn nginx_try_files_keeps_the_rules_of_both_locations() {
+    let import = |server: &str, own: &str, named: &str| {
+        let text = format!(
+            "server {{ {server}
+                location /a/ {{ {own} try_files $uri @app; }}
+                location @app {{ {named} proxy_pass http://10.0.0.5:8080; }}
+            }}"
+        );
+        imported(ImportSource::Nginx, &text)
+    };
+    for (server, own, named, closed) in [
+        ("", "if ($http_x_key != k) { return 401; }", "", true),
+        ("", "internal;", "", true),
+        ("", "auth_basic staff;", "auth_basic off;", true),
+        ("", "deny 10.0.0.0/8;", "allow all;", true),
+        ("", "", "deny all;", true),
+        ("auth_basic staff;", "auth_basic off;", "", true),
+        ("", "limit_except GET { deny all; }", "limit_except POST { deny all; }", true),
+        ("auth_basic staff;", "auth_basic off;", "auth_basic off;", false),
+        ("", "", "", false),
+    ] {
+        assert_eq!(is_closed(&import(server, own, named)), closed, "{server} | {own} | {named}");
+    }
+    assert!(import("", "limit_except GET { deny all; }", "").contains("methods: [GET, HEAD]"));
+    assert!(import("", "return 403;", "").contains("status: 403"));
+}
+
+#[test]
+fn nginx_conditions_that_protect_close_the_route() {
+    for (condition, closed) in [
+        ("if ($arg_token != k) { return 403; }", true),
+        ("if ($uri ~ ^/a/admin) { return 404; }", true),
+        ("if ($request_method = DELETE) { return 405; }", true),
+        ("if ($cookie_session != k) { return 302 /login; }", true),
+        ("if ($remote_addr != 10.0.0.7) { rewrite ^ /login redirect; }", true),
+        ("if ($request_method = OPTIONS) { return 204; }", false),
+        ("if ($http_x_forwarded_proto = http) { return 301 https://$host$request_uri; }", false),
+        ("if ($http_user_agent ~ bot) { return 403; }", false),
+    ] {
+        assert_eq!(is_closed(&nginx_location(condition)), closed, "{condition}");
+    }
+}
+
+#[test]
+fn nginx_modules_scripts_and_inherited_internal_close_the_route() {
+    for (directive, closed) in [
+        ("auth_ldap staff;", true),
+        ("auth_pam staff;", true),
+        ("auth_digest staff;", true),
+        ("auth_gss on;", true),
+        ("auth_jwt_enabled on;", true),
+        ("rewrite_by_lua_file check.lua;", true),
+        ("js_access main.check;", true),
+        ("auth_gss off;", false),
+    ] {
+        assert_eq!(is_closed(&nginx_location(directive)), closed, "{directive}");
+    }
+    let nested = "server { location / { internal; location /a/ { proxy_pass http://10.0.0.5:8080; } } }";
+    assert!(is_closed(&imported(ImportSource::Nginx, nested)));
+}
+
+/// Imports a Traefik router with these fields. `options` are the file's TLS options, and `middleware` defines `m`.
+fn traefik_router(fields: &str, options: &str, middleware: &str) -> String {
+    let text = format!(
+        "
+http:
+  routers:
+    a: {{ rule: 'Path(`/a`)', service: s, {fields} }}
+  middlewares:
+    m: {{ {middleware} }}
+  services:
+    s: {{ loadBalancer: {{ servers: [{{ url: 'http://10.0.0.5:8080' }}] }} }}
+tls:
+  options: {{ {options} }}
+"
+    );
+    imported(ImportSource::Traefik, &text)
+}
+
+#[test]
+fn traefik_routers_behind_client_certificates_or_parents_are_closed() {
+    let by_default = "default: { clientAuth: { caFiles: [ca.pem] } }";
+    for (fields, options, closed) in [
+        ("tls: { options: o }", "o: { clientAuth: { clientAuthType: RequireAndVerifyClientCert } }", true),
+        ("tls: { options: elsewhere }", "", true),
+        ("tls: {}", by_default, true),
+        ("entryPoints: [websecure]", by_default, true),
+        ("parentRefs: [login]", "", true),
+        ("entryPoints: [web]", by_default, false),
+        ("tls: { options: o@file }", "o: { minVersion: VersionTLS13 }", false),
+        ("tls: { options: o }", "o: { clientAuth: { clientAuthType: VerifyClientCertIfGiven } }", false),
+        ("tls: {}", "", false),
+    ] {
+        assert_eq!(is_closed(&traefik_router(fields, options, "")), closed, "{fields} | {options}");
+    }
+}
+
+/// Imports a Kong route with these plugins.
+fn kong_route(plugins: &str) -> String {
+    let text = format!(
+        "
+_format_version: '3.0'
+services:
+  - name: s
+    url: http://10.0.0.5:8080
+    routes: [{{ name: a, paths: [/a/] }}]
+    plugins: [{plugins}]
+"
+    );
+    imported(ImportSource::Kong, &text)
+}
+
+#[test]
+fn required_token_claims_close_the_route() {
+    for (claims, closed) in [
+        ("scopes_required: [admin]", true),
+        ("groups_required: [admin]", true),
+        ("roles_required: [admin]", true),
+        ("scopes_required: []", false),
+    ] {
+        let config = format!("issuer: 'https://id.example', audience: [shop], {claims}");
+        let plugin = format!("{{ name: openid-connect, config: {{ {config} }} }}");
+        assert_eq!(is_closed(&kong_route(&plugin)), closed, "{claims}");
+    }
+    for (claims, closed) in
+        [("required_scopes: [admin]", true), ("claim_schema: { type: object }", true), ("bearer_only: true", false)]
+    {
+        let text = format!(
+            "
+routes:
+  - id: a
+    uri: /a
+    upstream: {{ nodes: {{ '10.0.0.5:8080': 1 }} }}
+    plugins:
+      openid-connect: {{ discovery: 'https://id.example', client_id: shop, {claims} }}
+"
+        );
+        assert_eq!(is_closed(&imported(ImportSource::Apisix, &text)), closed, "{claims}");
+    }
+}
+
+#[test]
+fn restrictions_without_a_readable_list_close_the_route() {
+    // decK takes the configuration that `_config` names from `_plugin_configs`.
+    assert!(is_closed(&kong_route("{ name: ip-restriction, _config: office }")));
+    assert!(is_closed(&kong_route("{ name: key-auth }, { name: acl, _config: partners }")));
+    assert!(!is_closed(&kong_route("{ name: key-auth }, { name: acl, config: { deny: [guests] } }")));
+    // Traefik ignores the case of field names.
+    assert!(is_closed(&traefik_router("middlewares: [m]", "", "ipAllowList: { sourcerange: [10.0.0.0/8] }")));
+}
+
+#[test]
+fn traefik_protection_is_found_in_any_letter_case() {
+    let login = "forwardAuth: { address: 'http://sso' }";
+    assert!(is_closed(&traefik_router("Middlewares: [m]", "", login)));
+    assert!(is_closed(&traefik_router("middlewares: [m]", "", "chain: { Middlewares: [auth@docker] }")));
+    assert!(is_closed(&traefik_router("parentrefs: [login]", "", "")));
+    assert!(is_closed(&traefik_router("TLS: { Options: o }", "o: { clientauth: { caFiles: [ca.pem] } }", "")));
+    assert!(!is_closed(&traefik_router("Middlewares: [m]", "", "compress: {}")));
+}
+
+/// An APISIX configuration with an open route for all paths, and a route for `/a` with these fields.
+fn apisix_with(fields: &str) -> String {
+    format!(
+        "
+upstreams: [{{ id: u, nodes: {{ '10.0.0.5:8080': 1 }} }}]
+services: [{{ id: plain }}]
+plugin_configs: [{{ id: keys, plugins: {{ key-auth: {{}} }} }}]
+routes:
+  - {{ id: rest, uri: '/*', upstream_id: u }}
+  - {{ id: a, uri: /a, upstream_id: u, {fields} }}
+"
+    )
+}
+
+#[test]
+fn apisix_references_to_what_is_not_in_the_file_close_the_route() {
+    for (fields, closed) in [
+        ("service_id: elsewhere", true),
+        ("plugin_config_id: 7", true),
+        ("service_id: plain", false),
+        ("plugin_config_id: keys", false),
+    ] {
+        assert_eq!(is_closed(&imported(ImportSource::Apisix, &apisix_with(fields))), closed, "{fields}");
+    }
+}
+
+/// Whether the report has an entry under "No longer protected".
+fn is_exposed(source: ImportSource, text: &str) -> bool {
+    let remarks = import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().remarks;
+    remarks.iter().any(|remark| remark.kind == import::RemarkKind::Exposed)
+}
+
+/// An nginx server with an open location for all paths, followed by these locations.
+fn nginx_with(locations: &str) -> String {
+    format!("server {{ location / {{ proxy_pass http://10.0.0.5:8080; }} {locations} }}")
+}
+
+#[test]
+fn omitted_routes_that_may_have_refused_requests_are_reported() {
+    for (fields, exposed) in [
+        ("plugin_config_id: keys", true),
+        ("service_id: elsewhere", true),
+        ("plugins: { company-login: {} }", true),
+        ("plugins: { fault-injection: { abort: { http_status: 403 } } }", true),
+        ("plugins: { gzip: {} }", false),
+    ] {
+        let text = apisix_with(&format!("filter_func: f, {fields}"));
+        assert_eq!(is_exposed(ImportSource::Apisix, &text), exposed, "{fields}");
+    }
+    for (plugin, exposed) in [("company-login", true), ("request-termination", true), ("prometheus", false)] {
+        let text = format!(
+            "
+_format_version: '3.0'
+services:
+  - name: s
+    url: http://10.0.0.5:8080
+    routes:
+      - {{ name: rest, paths: [/] }}
+      - {{ name: a, paths: [/a/], snis: [a.example], plugins: [{{ name: {plugin} }}] }}
+"
+        );
+        assert_eq!(is_exposed(ImportSource::Kong, &text), exposed, "{plugin}");
+    }
+    for (middleware, exposed) in [("auth@docker", true), ("gzip", false)] {
+        let text = format!(
+            "
+http:
+  routers:
+    rest: {{ rule: 'PathPrefix(`/`)', service: s }}
+    a: {{ rule: 'Header(`X-A`, `1`)', service: s, middlewares: ['{middleware}'] }}
+  middlewares:
+    gzip: {{ compress: {{}} }}
+  services:
+    s: {{ loadBalancer: {{ servers: [{{ url: 'http://10.0.0.5:8080' }}] }} }}
+"
+        );
+        assert_eq!(is_exposed(ImportSource::Traefik, &text), exposed, "{middleware}");
+    }
+    for (status, exposed) in [(403, true), (444, true), (204, false)] {
+        let text = nginx_with(&format!("location ~ secret$ {{ return {status}; }}"));
+        assert_eq!(is_exposed(ImportSource::Nginx, &text), exposed, "{status}");
+    }
+}
+
+fn key_count(source: ImportSource, text: &str) -> usize {
+    import::translate(source, "input.yaml", text, &|_: &str| Ok(Vec::new())).unwrap().key_count
+}
+
+#[test]
+fn kong_consumers_that_a_plugin_restricts_get_no_keys() {
+    for (own, rest, keys) in [
+        ("{ name: request-termination }", "", 1),
+        ("{ name: ip-restriction, config: { allow: [10.0.0.0/8] } }", "", 1),
+        ("", "plugins: [{ name: request-termination, consumer: { id: c1 } }]", 1),
+        ("", "routes: [{ name: a, plugins: [{ name: request-termination, consumer: jack }] }]", 1),
+        ("", "plugins: [{ name: request-termination, consumer_group: g }]", 1),
+        ("", "consumer_groups: [{ name: g, plugins: [{ name: request-termination }] }]", 1),
+        ("{ name: request-termination, enabled: false }", "", 2),
+        ("{ name: rate-limiting, config: { minute: 5 } }", "", 2),
+    ] {
+        let text = format!(
+            "
+_format_version: '3.0'
+consumers:
+  - {{ username: acme, keyauth_credentials: [{{ key: one }}] }}
+  - {{ username: jack, id: c1, groups: [{{ name: g }}], keyauth_credentials: [{{ key: two }}], plugins: [{own}] }}
+{rest}
+"
+        );
+        assert_eq!(key_count(ImportSource::Kong, &text), keys, "{own} | {rest}");
+    }
+}
+
+#[test]
+fn apisix_consumers_that_a_plugin_restricts_get_no_keys() {
+    let (office, harmless) = ("ip-restriction: { whitelist: [10.0.0.0/8] }", "gzip: {}");
+    let disabled = "ip-restriction: { whitelist: [10.0.0.0/8], _meta: { disable: true } }";
+    for (own, group, keys) in [(office, harmless, 1), (harmless, office, 1), (disabled, harmless, 2)] {
+        let text = format!(
+            "
+consumer_groups: [{{ id: g, plugins: {{ {group} }} }}]
+consumers:
+  - {{ username: acme, plugins: {{ key-auth: {{ key: one }} }} }}
+  - {{ username: jack, group_id: g, plugins: {{ key-auth: {{ key: two }}, {own} }} }}
+"
+        );
+        assert_eq!(key_count(ImportSource::Apisix, &text), keys, "{own} | {group}");
+    }
+}
+
+#[test]
+fn a_path_that_is_taken_on_one_host_stays_protected_on_the_others() {
+    let text = "
+upstreams: [{ id: u, nodes: { '10.0.0.5:8080': 1 } }]
+routes:
+  - { id: rest, uri: '/*', upstream_id: u }
+  - { id: first, uri: /a, host: one.example, upstream_id: u, plugins: { key-auth: {} } }
+  - { id: a, uris: [/a, /b], hosts: [one.example, two.example], upstream_id: u, plugins: { basic-auth: {} } }
+";
+    let resources = imported(ImportSource::Apisix, text);
+    assert!(resources.contains("  a-2:\n    hosts: [two.example]\n    paths: [/a]\n"), "{resources}");
+    assert!(resources.contains(r#"forbid(principal, action, resource == Route::"a-2");"#), "{resources}");
+}
+
+#[test]
+fn nginx_expressions_that_no_longer_protect_all_their_paths_are_reported() {
+    for (protected, open, exposed) in [
+        ("~* ^/admin/", "/shop/", true),
+        ("~ ^/admin/", "/admin/reports/", true),
+        ("~ ^/[^/]+/admin/", "/shop/", true),
+        ("~ ^/admin/", "~ ^/admin/reports/", true),
+        ("~ ^/admin/", "^~ /admin/reports/", false),
+        ("~ ^/admin/", "= /admin/health", false),
+        ("~ ^/admin/", "/shop/", false),
+        ("/admin/", "/admin/reports/", false),
+    ] {
+        let text = nginx_with(&format!(
+            "location {protected} {{ deny all; }} location {open} {{ proxy_pass http://10.0.0.5:8080; }}"
+        ));
+        assert_eq!(is_exposed(ImportSource::Nginx, &text), exposed, "{protected} | {open}");
+    }
+}
+
+#[test]
+fn a_path_that_is_taken_for_one_method_stays_protected_for_the_others() {
+    let text = "
+upstreams: [{ id: u, nodes: { '10.0.0.5:8080': 1 } }]
+routes:
+  - { id: rest, uri: '/*', upstream_id: u }
+  - { id: first, uri: /a, methods: [GET], upstream_id: u, plugins: { key-auth: {} } }
+  - id: a
+    uris: [/a, /b]
+    methods: [GET, POST]
+    upstream_id: u
+    plugins: { key-auth: {}, cors: { allow_origins: 'https://a.example', allow_methods: 'GET,POST' } }
+";
+    let resources = imported(ImportSource::Apisix, text);
+    assert!(resources.contains("  a-2:\n    paths: [/a]\n    methods: [POST]\n"), "{resources}");
+    // Validation rejects CORS methods that the route does not take.
+    assert!(resources.contains(r#"origins: ["https://a.example"], methods: [POST]"#), "{resources}");
+
+    let resources = imported(ImportSource::Apisix, &text.replace("key-auth", "basic-auth"));
+    assert!(resources.contains(r#"forbid(principal, action, resource == Route::"a-2");"#), "{resources}");
+}
