@@ -65,3 +65,15 @@ async fn behind_a_proxy_a_login_ends_with_its_answer() {
     assert_eq!(proxy.ask(login("NTLM", "alice")).await.body, "alice");
     assert_eq!(proxy.get("/open/x", "").await.body, "nobody");
 }
+
+#[tokio::test]
+async fn a_logged_in_connection_shares_no_cached_response() {
+    let text = resources(&start().await).replace("authenticate: [none]", "authenticate: [none], cache: { ttl: 30s }");
+    let cluster = Cluster::start(&text).await;
+    let (mut alice, mut bob) = (Client::connect(cluster.address()).await, Client::connect(cluster.address()).await);
+    assert_eq!(alice.ask(login("NTLM", "alice")).await.body, "alice");
+    // These requests have no header that identifies the user.
+    assert_eq!(alice.get("/open/profile", "").await.body, "alice");
+    assert_ne!(bob.get("/open/profile", "").await.body, "alice");
+    assert_eq!(alice.get("/open/profile", "").await.body, "alice");
+}
