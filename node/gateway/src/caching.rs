@@ -276,7 +276,8 @@ pub(crate) async fn find(
     };
     let restore =
         |headers: &mut HeaderMap, conditions: Option<HeaderMap>| headers.extend(conditions.unwrap_or_default());
-    if is_conditional || wishes.no_store {
+    // After a login, the upstream identifies the caller by the connection, which is not part of the key.
+    if is_conditional || wishes.no_store || context.connection.pinned.has_login() {
         let fetch =
             CacheFetch { question: ask(headers), conditions: None, stale: None, fetching: None, may_store: false };
         restore(headers, conditions);
@@ -418,7 +419,9 @@ impl CacheFetch {
 
     /// Stores the upstream's response, or renews the cached one from it. The response head must already be cleaned for
     /// the client.
-    pub(crate) fn settle(self: Box<Self>, context: &mut RequestContext, answer: UpstreamResponse) -> CacheOutcome {
+    pub(crate) fn settle(mut self: Box<Self>, context: &mut RequestContext, answer: UpstreamResponse) -> CacheOutcome {
+        // Over HTTP/2, another request may have logged in since the lookup.
+        self.may_store &= !context.connection.pinned.has_login();
         let worker = Arc::clone(&context.connection.worker);
         let now_ms = worker.shared.clock.time().wall.0;
         if answer.response.status().is_server_error()

@@ -85,6 +85,10 @@ pub(crate) fn write_head(
         lines.as_mut().map_or(OwnFields::Map(&mut parts.headers), OwnFields::Lines).add(CDN_LOOP, name);
     }
     let logs_in = seen.authorization && forward::authenticates_connection(&parts.headers);
+    // A trusted proxy's login ends with its response, so it does not apply to later requests.
+    if logs_in && !context.connection.is_trusted {
+        context.connection.pinned.note_login();
+    }
     Ok(Outgoing { wants_websocket, lines: lines.unwrap_or_default(), logs_in, mirrored })
 }
 

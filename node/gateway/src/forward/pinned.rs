@@ -28,10 +28,22 @@ pub(crate) fn authenticates_connection(headers: &HeaderMap) -> bool {
 pub(crate) struct PinnedConnections {
     /// Whether any connection was pinned. Checked on every request and almost never true, so it avoids the lock.
     some: AtomicBool,
+    /// Whether the client has sent a login. An upstream can then identify it without any header.
+    has_login: AtomicBool,
     idle: Mutex<Vec<PooledConnection>>,
 }
 
 impl PinnedConnections {
+    /// Records a login. Must be called before the login is sent to the upstream.
+    pub(crate) fn note_login(&self) {
+        self.has_login.store(true, Ordering::Relaxed);
+    }
+
+    /// Whether requests of this client connection may be sent on an authenticated upstream connection.
+    pub(crate) fn has_login(&self) -> bool {
+        self.has_login.load(Ordering::Relaxed)
+    }
+
     pub(super) fn take(&self, pool: &Arc<UpstreamPool>) -> Option<PooledConnection> {
         if !self.some.load(Ordering::Relaxed) {
             return None;
