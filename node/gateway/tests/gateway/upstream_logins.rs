@@ -4,8 +4,13 @@ use crate::harness::*;
 use http::Request;
 use hyper::{server::conn::http1, service::service_fn};
 use hyper_util::rt::TokioIo;
-use std::{convert::Infallible, sync::Arc};
-use tokio::{net::TcpListener, sync::Mutex};
+use std::{convert::Infallible, sync::Arc, time::Duration};
+use tokio::{
+    io::{AsyncReadExt, AsyncWriteExt},
+    net::TcpListener,
+    sync::Mutex,
+    time::timeout,
+};
 
 /// Says to whom a connection belongs: to the last one who logged in on it.
 async fn start() -> String {
@@ -76,4 +81,35 @@ async fn a_logged_in_connection_shares_no_cached_response() {
     assert_eq!(alice.get("/open/profile", "").await.body, "alice");
     assert_ne!(bob.get("/open/profile", "").await.body, "alice");
     assert_eq!(alice.get("/open/profile", "").await.body, "alice");
+}
+
+#[tokio::test]
+async fn a_mirrored_login_ends_with_its_response() {
+    let (upstream, mirror) = (Upstream::echo().await, TcpListener::bind("127.0.0.1:0").await.unwrap());
+    let text = resources(&upstream.url())
+        .replace(
+            "upstreams: {",
+            &format!("upstreams: {{ v: {{ targets: ['http://{}'] }},", mirror.local_addr().unwrap()),
+        )
+        .replace("authenticate: [none]", "authenticate: [none], mirror: { upstream: v, percent: 100 }");
+    let mut with = settings();
+    with.workers = 1;
+    let cluster = Cluster::start_with(with, &text).await;
+    assert_eq!(ask(cluster.address(), login("Negotiate", "alice")).await.status, 200);
+    let (mut logged_in, _) = soon("the copy", mirror.accept()).await.unwrap();
+    let mut head = Vec::new();
+    while !head.ends_with(b"\r\n\r\n") {
+        head.push(soon("the head", logged_in.read_u8()).await.unwrap());
+    }
+    logged_in.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
+    // The connection either closes, or carries the copy of another client's request.
+    let next = async {
+        loop {
+            ask(cluster.address(), get("/open/x", "")).await;
+            if let Ok(read) = timeout(Duration::from_millis(50), logged_in.read_u8()).await {
+                break read;
+            }
+        }
+    };
+    assert!(soon("the end of the connection", next).await.is_err(), "the connection was reused");
 }
