@@ -2,7 +2,7 @@
 //! connection is free or the upstream is at its concurrency limit.
 
 use super::{
-    UpstreamBody, UpstreamResponse,
+    UpstreamBody, UpstreamResponse, authenticates_connection,
     body::UploadBody,
     connect::{self, ConnectOptions},
     pool::{PoolCheckout, PoolRequest, SendFailure, UpstreamPool},
@@ -36,7 +36,8 @@ pub(crate) async fn ask(
         None => None,
     };
     let now_us = worker.shared.clock.boot_us();
-    let may_share = pool.can_share() && upstream.proxy_protocol.is_none();
+    let identifies_client = upstream.proxy_protocol.is_some() || authenticates_connection(request.headers());
+    let may_share = pool.can_share() && !identifies_client;
     let mut pooled = match pool.take(now_us, PoolRequest { may_share, ..PoolRequest::default() }) {
         PoolCheckout::Idle(pooled) => pooled,
         PoolCheckout::Connect(permit) => {
@@ -52,8 +53,8 @@ pub(crate) async fn ask(
     if !upstream.keeps_host || !request.headers().contains_key(header::HOST) {
         request.headers_mut().insert(header::HOST, target.authority.clone());
     }
-    if upstream.proxy_protocol.is_some() {
-        // The connection is tied to a client address, but this request belongs to no client connection.
+    if identifies_client {
+        // The connection is tied to a client's address or login, but this request belongs to no client connection.
         pooled.close_after_answer();
     }
     let watch = worker.deadlines.watch(upstream.response_timeout);
