@@ -14,6 +14,7 @@ mod connections;
 mod cors;
 mod costs;
 mod explained;
+mod firewalled;
 mod floods;
 mod forwarding;
 mod harness;
