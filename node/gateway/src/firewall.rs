@@ -119,7 +119,8 @@ impl RouteFirewall {
     }
 }
 
-/// Searches a request. Returns the body to forward.
+/// Searches a request. Returns the body to forward. `is_grpc` says whether it is a gRPC call to an upstream that can
+/// serve one.
 ///
 /// # Errors
 /// If the rules deny the request or it cannot be searched, unless the route is in report mode.
@@ -127,6 +128,7 @@ pub(crate) async fn inspect(
     context: &mut RequestContext,
     firewall: &Result<Arc<RouteFirewall>, Rejection>,
     host: &HeaderValue,
+    is_grpc: bool,
     request: RequestBody<'_>,
 ) -> Result<UploadBody, Rejection> {
     context.stage = Stage::Firewall;
@@ -135,7 +137,7 @@ pub(crate) async fn inspect(
     let RequestBody { parts, incoming, read, bytes_max, guard } = request;
     let mut body = read.unwrap_or_else(|| upload(context, incoming.take(), bytes_max, guard));
     // Skip gRPC bodies: messages stream for as long as the call lasts, in a format that no rule parses.
-    let read = match context.is_grpc {
+    let read = match is_grpc {
         true => Ok(Bytes::new()),
         false => read_whole(context, &mut body, firewall.bytes_max, guard).await?,
     };
@@ -143,7 +145,7 @@ pub(crate) async fn inspect(
         Err(fault) => Some(fault),
         Ok(bytes) => {
             let mut headers = parts.headers.clone();
-            if context.is_grpc {
+            if is_grpc {
                 headers.remove(header::CONTENT_TYPE);
             }
             let sent = SentRequest {

@@ -23,7 +23,7 @@ use http::{HeaderMap, HeaderValue, Method, Uri, header, request::Parts};
 use http_body::Body as _;
 use resources::{
     compile::CompiledRoute,
-    document::{Balance, Per},
+    document::{Balance, Per, UpstreamProtocol},
     subject::{self, SubjectInputs},
 };
 use std::sync::Arc;
@@ -226,7 +226,10 @@ impl RoutedRequest<'_> {
         let (bytes_max, guard) = (self.bytes_max, self.guard.as_ref());
         if let Some(firewall) = &self.state.firewall {
             let request = RequestBody { parts, incoming, read, bytes_max, guard };
-            read = Some(firewall::inspect(context, firewall, &self.authority, request).await?);
+            // Any client can send gRPC's content type. An HTTP/1 upstream reads such a body like any other.
+            let is_grpc =
+                context.is_grpc && self.pool.is_some_and(|pool| pool.upstream().protocol != UpstreamProtocol::Http1);
+            read = Some(firewall::inspect(context, firewall, &self.authority, is_grpc, request).await?);
         }
         if let Some(validation) = &self.route.validation {
             let request = RequestBody { parts, incoming, read, bytes_max, guard };
