@@ -85,3 +85,27 @@ async fn an_answer_that_is_no_json_after_all_breaks_off() {
     .await;
     assert!(!reply.contains("4111") && !reply.ends_with("0\r\n\r\n"), "{reply}");
 }
+
+#[tokio::test]
+async fn a_trace_has_no_masked_value_and_no_encoded_secret_in_its_path() {
+    let upstream = Upstream::echo().await;
+    let (queue, mut traces) = tokio::sync::mpsc::channel(8);
+    let mut with = settings();
+    with.traces = Some(gateway::TraceOptions { ratio: 1.0, follows_client: false, queue });
+    let text =
+        resources(&upstream.url()).replace("authenticate: [none]", "authenticate: [none], mask: [{ find: [email] }]");
+    let mut cluster = Cluster::start_with(with, &text).await;
+    let key = cluster.create_key("acme", None, &[]).await.text();
+    let secret = key.rsplit('_').next().unwrap();
+    // The second path is rejected for its backslash, before its escapes are normalized.
+    for (path, hidden) in [
+        ("/open/ann@example.com".to_owned(), "ann@example.com"),
+        (format!("/open/%5C/{}", key.replace('_', "%5F")), secret),
+    ] {
+        ask(cluster.address(), get(&path, "")).await;
+        let trace = soon("a trace", traces.recv()).await.unwrap();
+        let (_, traced) = trace.spans[0].attributes.iter().find(|(name, _)| *name == "url.path").unwrap();
+        let traced = format!("{traced:?}");
+        assert!(traced.contains("/open/") && !traced.contains(hidden), "{traced}");
+    }
+}
