@@ -4,7 +4,7 @@
 mod log;
 mod meter;
 
-pub(crate) use log::{LogBuffer, LogWriter};
+pub(crate) use log::{LogBuffer, LogWriter, scrubbed_path};
 pub(crate) use meter::{CacheMeter, LimitMeter, RouteMeter, StageMeters, UpstreamMeter};
 
 use super::{context::RequestContext, traces};

@@ -303,7 +303,7 @@ fn of_request(
     let mut all = vec![
         ("http.request.method", text(method)),
         ("url.scheme", text(if connection.tls.is_some() { "https" } else { "http" })),
-        ("url.path", text(&credential::without_secrets(context.path()))),
+        ("url.path", text(&crate::record::scrubbed_path(context))),
         ("client.address", text(&context.client.to_string())),
         ("network.protocol.version", text(version(notes.version))),
         ("quorate.request_id", text(context.request_id())),

@@ -253,7 +253,7 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     word(line, r#","route":"#, route.map(|route| route.name.as_str()));
     // A method is an HTTP token, so it needs no escaping.
     word(line, r#","method":"#, Some(context.method.as_str()));
-    let path = path(context);
+    let path = scrubbed_path(context);
     let cut = (0..=PATH_BYTES_MAX.min(path.len())).rev().find(|end| path.is_char_boundary(*end)).unwrap_or(0);
     text(line, r#","path":"#, path.get(..cut).unwrap_or_default());
     count(line, r#","status":"#, u64::from(context.status));
@@ -296,9 +296,9 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     line.extend_from_slice(b"}\n");
 }
 
-/// The path for the log, without any key secret that a client put into it and without values that the route's masks
-/// match.
-fn path(context: &RequestContext) -> Cow<'_, str> {
+/// The path for the log and for traces, without any key secret that a client put into it and without values that the
+/// route's masks match.
+pub(crate) fn scrubbed_path(context: &RequestContext) -> Cow<'_, str> {
     let path = context.path();
     if context.stage == Stage::Route && path.contains('%') {
         // The request may have been rejected before its percent-escapes were normalized.
