@@ -119,3 +119,20 @@ async fn an_upstream_that_does_not_answer_leaves_the_node_to_others() {
     assert_eq!(ask(cluster.address(), get("/other", "")).await.status, 200);
     busy.iter().for_each(tokio::task::JoinHandle::abort);
 }
+
+#[tokio::test]
+async fn a_token_exchange_counts_once_against_its_client() {
+    let text = "issuers:
+  gateway: { issuer: 'https://gateway.example', audiences: [api], jwks_url: cluster, consumer: client_id }
+routes:
+  token: { paths: [/token], methods: [POST], exchange: { issuer: gateway }, authenticate: [api_key], policies: off }
+";
+    let mut with = settings();
+    with.caps.requests_per_address_max = 1;
+    let cluster = Cluster::start_with(with, text).await;
+    let form = "grant_type=urn:ietf:params:oauth:grant-type:token-exchange\
+        &subject_token_type=urn:quorate:token-type:api-key&subject_token=unknown";
+    let request = http::Request::post("/token").header("content-type", "application/x-www-form-urlencoded");
+    // Counted twice, the request would exceed its client's cap and get 503.
+    assert_eq!(ask(cluster.address(), request.body(full(form)).unwrap()).await.status, 401);
+}
