@@ -31,7 +31,8 @@ pub(crate) fn screen<'r>(
     if let Some(fault) = connection.fault() {
         return Err(target::malformed(fault));
     }
-    if context.resolved == 0 {
+    // Only on the first pass: `shed` counts the request against its client, and the context releases it once.
+    if context.resolved == 0 && context.exchange.is_none() {
         overload::shed(context)?;
     }
     let target = target::read(parts, seen, shared.settings.caps.head_limits())?;
