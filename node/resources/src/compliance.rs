@@ -112,3 +112,21 @@ fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
 fn labels(attributes: &BTreeMap<Name, String>) -> Value {
     attributes.iter().map(|(name, value)| (name.to_string(), Value::from(value.as_str()))).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_hosts_are_on_this_machine() {
+        let plain = |url: &str| is_plain(&Target::read(url).unwrap());
+        for url in
+            ["http://localhost", "http://LOCALHOST:8080", "http://127.0.0.2:1", "http://[::1]:1", "https://a.example"]
+        {
+            assert!(!plain(url), "{url}");
+        }
+        for url in ["http://localhost.example.com", "http://localhost2", "http://127.example.com", "http://10.0.0.1"] {
+            assert!(plain(url), "{url}");
+        }
+    }
+}
