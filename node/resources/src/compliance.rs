@@ -11,7 +11,7 @@ use machine::{
 };
 pub use policy::{AuditedResource, ComplianceRules, PolicyTextError};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -87,9 +87,9 @@ fn upstream(upstream: &Upstream) -> Value {
 
 /// Whether requests leave the machine without TLS.
 fn is_plain(target: &Target) -> bool {
-    let text = target.to_string();
-    let is_here = |host: &str| ["localhost", "127.", "[::1]"].iter().any(|here| host.starts_with(here));
-    text.strip_prefix("http://").is_some_and(|host| !is_here(host))
+    let address = target.host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_here = target.host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+    !target.tls && !is_here
 }
 
 fn of_key(key: &Key, now: Wall) -> Value {
