@@ -221,3 +221,8 @@ proptest! {
         prop_assert!(said >= age + after_ms / 1000);
     }
 }
+
+#[test]
+fn a_response_to_an_unsatisfiable_range_is_not_stored() {
+    assert_eq!(store(&NO_RULES, 416, &[("cache-control", "public, max-age=60")]).err(), Some("status"));
+}
