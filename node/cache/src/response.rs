@@ -271,7 +271,10 @@ fn refusal(
     if media.get(..17).is_some_and(|media| media.eq_ignore_ascii_case(b"text/event-stream")) {
         return Some("stream");
     }
-    if status.is_informational() || matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED) {
+    // These depend on the request's range or conditions, which are not part of the key.
+    let is_of_request =
+        matches!(status, StatusCode::PARTIAL_CONTENT | StatusCode::NOT_MODIFIED | StatusCode::RANGE_NOT_SATISFIABLE);
+    if status.is_informational() || is_of_request {
         return Some("status");
     }
     let says_nothing = lifetime.fresh_ms == 0 && !directives.no_cache && !directives.public;
