@@ -209,6 +209,13 @@ mod tests {
     }
 
     #[test]
+    fn a_full_stop_after_a_word_is_not_a_decimal_point() {
+        assert_eq!(found(ValueKind::Card, "card no.4111111111111111"), ["4111111111111111"]);
+        assert_eq!(found(ValueKind::Iban, "statement.DE89370400440532013000.pdf"), ["DE89370400440532013000"]);
+        assert_eq!(found(ValueKind::Iban, "2026.DE89370400440532013000"), ["DE89370400440532013000"]);
+    }
+
+    #[test]
     fn card_numbers_have_their_check_digit() {
         for card in ["4111111111111111", "5500 0000 0000 0004", "3400-0000-0000-009", "6011000000000004"] {
             assert_eq!(found(ValueKind::Card, &format!("card: {card}.")), [card]);
