@@ -158,7 +158,8 @@ fn has_luhn_check(digits: &[u8]) -> bool {
 fn is_edge(bytes: &[u8], at: usize) -> bool {
     let before = at.checked_sub(1).and_then(|before| bytes.get(before));
     let is_word = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
-    let is_fraction = before == Some(&b'.') && is_word(at.checked_sub(2).and_then(|before| bytes.get(before)));
+    let is_digit = |at: usize| bytes.get(at).is_some_and(u8::is_ascii_digit);
+    let is_fraction = before == Some(&b'.') && is_digit(at) && at.checked_sub(2).is_some_and(is_digit);
     !(is_fraction || (is_word(before) && is_word(bytes.get(at))))
 }
 
