@@ -265,4 +265,30 @@ mod tests {
             assert!(!is_json(&essence) || !is_utf_8, "{media}");
         }
     }
+
+    /// The reason for which a `POST /x` with a body and these headers is rejected before its body is read.
+    fn rejected(operation: &serde_json::Value, headers: &[(&str, &str)]) -> Option<&'static str> {
+        let document = serde_json::json!({ "openapi": "3.1.0", "paths": { "/x": { "post": operation } } });
+        let api = ApiRules::compile(&document).unwrap();
+        let mut request = http::Request::post("/x");
+        for (name, value) in headers {
+            request = request.header(*name, value.as_bytes());
+        }
+        let (parts, ()) = request.body(()).unwrap().into_parts();
+        described(&api, None, "/x", &parts, true).err().map(|fault| fault.reason)
+    }
+
+    #[test]
+    fn an_ambiguous_content_type_does_not_match_a_wildcard() {
+        let content = serde_json::json!({ "application/json": { "schema": { "type": "object" } }, "*/*": {} });
+        let operation = serde_json::json!({ "requestBody": { "content": content } });
+        let json = ("content-type", "application/json");
+        assert_eq!(rejected(&operation, &[json, json]), Some("media-type"));
+        for media in ["application/json, application/json", "application/json x", "application/json; a=\u{e9}"] {
+            assert_eq!(rejected(&operation, &[("content-type", media)]), Some("media-type"), "{media}");
+        }
+        assert_eq!(rejected(&operation, &[("content-type", "text/plain; a=\"b, c\"")]), None);
+        assert_eq!(rejected(&operation, &[json]), None);
+        assert_eq!(rejected(&operation, &[]), None);
+    }
 }

@@ -108,3 +108,19 @@ fn what_is_not_supported_is_listed() {
     );
     assert_eq!(rules.response_rules(), 1);
 }
+
+#[test]
+fn a_body_with_two_content_types_is_an_error() {
+    let rules = compile("SecRule REQBODY_ERROR \"!@eq 0\" \"id:10,phase:2,deny,t:none\"\n").unwrap();
+    let request = SearchedRequest {
+        method: b"POST",
+        target: b"/",
+        protocol: b"HTTP/1.1",
+        headers: &[(b"content-type", b"text/plain"), (b"content-type", b"application/x-www-form-urlencoded")],
+        body: b"q=1",
+        address: [192, 0, 2, 1].into(),
+    };
+    let budget = SearchBudget { cost_max: u64::MAX, is_over: &|| false };
+    let verdict = rules.inspect(&FirewallProfile::new(&rules, 1, FirewallMode::Block, &[]), &request, &budget);
+    assert_eq!(verdict.outcome, SearchOutcome::Denied);
+}
