@@ -151,6 +151,8 @@ impl Variables {
         }
         let read = match processor {
             _ if body.is_empty() => Ok(()),
+            // The upstream may choose another parser than the firewall.
+            _ if content_types(request.headers).nth(1).is_some() => Err("two content types"),
             None => Ok(()),
             Some(BodyProcessor::Form) => {
                 // Stop at the argument limit: the request is then rejected for having too many arguments.
@@ -233,9 +235,8 @@ impl Variables {
     }
 
     fn parts<'a>(&mut self, request: &SearchedRequest<'a>, texts: &mut Texts<'a>) -> Result<(), &'static str> {
-        let mut types = request.headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case(b"content-type"));
-        let (Some((_, content_type)), None) = (types.next(), types.next()) else { return Err("two content types") };
-        let boundary = body::boundary(content_type).ok_or("the content type has no boundary")?;
+        let boundary =
+            content_types(request.headers).next().and_then(body::boundary).ok_or("the content type has no boundary")?;
         let mut files_bytes = 0;
         let all = body::read_multipart(request.body, boundary)?;
         let strict = texts.add(if all.is_strict { &b"0"[..] } else { b"1" });
@@ -261,6 +262,11 @@ impl Variables {
         self.set(Collection::FilesCombinedSize, size);
         Ok(())
     }
+}
+
+/// The values of all `Content-Type` headers.
+fn content_types<'h>(headers: &'h [(&'h [u8], &'h [u8])]) -> impl Iterator<Item = &'h [u8]> {
+    headers.iter().filter(|(name, _)| name.eq_ignore_ascii_case(b"content-type")).map(|(_, value)| *value)
 }
 
 /// Strips the scheme and authority: `http://host/a?b` becomes `/a?b`.

@@ -155,6 +155,10 @@ fn described(
             check_json(&parts.headers)?;
             Ok(Some(Arc::clone(schema)))
         }
+        BodyRule::Unchecked if has_ambiguous_type(&parts.headers) => {
+            let told = "Content-Type must be one media type, in ASCII";
+            Err(Rejection::new(ProblemType::UnsupportedMediaType, "media-type").telling(told))
+        }
         BodyRule::Unchecked => Ok(None),
         BodyRule::None => {
             Err(Rejection::new(ProblemType::InvalidBody, "unwanted-body").telling("there must be no body"))
@@ -223,6 +227,14 @@ fn check_json(headers: &HeaderMap) -> Result<(), Rejection> {
         (media, true) if is_json(&media) => Ok(()),
         _ => refuse("not-json", "the body must be application/json, in UTF-8"),
     }
+}
+
+/// Whether `Content-Type` is repeated, a list or not ASCII. Such a type matches a range like `*/*`, while the upstream
+/// may read it as JSON.
+fn has_ambiguous_type(headers: &HeaderMap) -> bool {
+    let is_one = |text: &str| !read_media_type(text).0.contains([',', ' ', '\t']);
+    let mut types = headers.get_all(header::CONTENT_TYPE).iter();
+    types.next().is_some_and(|value| !value.to_str().is_ok_and(is_one)) || types.next().is_some()
 }
 
 /// The media type of a body in lower case, and whether its charset is UTF-8 or unspecified. The type is empty if
