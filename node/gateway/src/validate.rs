@@ -303,4 +303,15 @@ mod tests {
         assert_eq!(rejected(&operation, &[json]), None);
         assert_eq!(rejected(&operation, &[]), None);
     }
+
+    #[test]
+    fn a_header_that_connection_names_is_missing() {
+        let operation = serde_json::json!({
+            "parameters": [{ "name": "X-Tenant", "in": "header", "required": true, "schema": { "type": "string" } }],
+            "requestBody": { "content": { "*/*": {} } },
+        });
+        let tenant = ("x-tenant", "a");
+        assert_eq!(rejected(&operation, &[tenant, ("connection", "close")]), None);
+        assert_eq!(rejected(&operation, &[tenant, ("connection", "close, X-Tenant")]), Some("parameter"));
+    }
 }
