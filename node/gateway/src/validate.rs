@@ -13,7 +13,7 @@ pub(crate) use held::{HeldBodies, HeldBytes};
 
 use crate::{
     context::RequestContext,
-    forward::{UploadBody, WholeBody},
+    forward::{UploadBody, WholeBody, headers::named_by_connection},
     in_flight::{RevocationGuard, unless_cancelled},
     listen::client_body::ClientBody,
     traces::TracedStage,
@@ -143,7 +143,12 @@ fn described(
             return Err(Rejection::new(ProblemType::NoRoute, "not-in-api").telling("the API has no such path"));
         }
     };
-    let fields = |name: &str| parts.headers.get_all(name).iter().map(HeaderValue::as_bytes);
+    // The upstream does not get the headers that `Connection` names, so they count as missing.
+    let dropped = named_by_connection(&parts.headers);
+    let fields = |name: &str| {
+        let is_forwarded = !dropped.iter().any(|one| one.as_str() == name);
+        parts.headers.get_all(name).iter().filter(move |_| is_forwarded).map(HeaderValue::as_bytes)
+    };
     request
         .check_parameters(parts.uri.query().unwrap_or_default(), fields)
         .map_err(|violations| rejection(ProblemType::InvalidParameter, "parameter", &violations))?;

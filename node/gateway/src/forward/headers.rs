@@ -62,7 +62,7 @@ fn is_hop_by_hop(name: &[u8]) -> bool {
 }
 
 /// The headers that `Connection` lists, except those that are always dropped or always kept.
-fn named_by_connection(headers: &HeaderMap) -> Names {
+pub(crate) fn named_by_connection(headers: &HeaderMap) -> Names {
     let mut names = Names::new();
     for value in headers.get_all(header::CONNECTION) {
         for option in value.as_bytes().split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
