@@ -379,3 +379,29 @@ async fn a_write_through_any_route_ends_what_was_stored() {
     assert_eq!(write("DELETE", "/a", "").await, 200);
     assert_eq!((number(at, "/a", "", &[]).await, number(at, "/b", "", &[]).await), (8, 6));
 }
+
+#[tokio::test]
+async fn a_write_outdates_a_fetch_that_no_request_waits_for() {
+    let (asked, permits) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
+    let (counter, gate) = (Arc::clone(&asked), Arc::clone(&permits));
+    let upstream = Upstream::start(move |request: Request<Incoming>| {
+        let (count, gate) = (counter.fetch_add(1, SeqCst) + 1, Arc::clone(&gate));
+        async move {
+            if count == 1 {
+                gate.acquire().await.unwrap().forget();
+            }
+            answer(count, &request)
+        }
+    })
+    .await;
+    let text = resources(&upstream.url()).replace("authenticate: [none]", "authenticate: [none], cache: { ttl: 1h }");
+    let cluster = Cluster::start(&text).await;
+    let at = cluster.address();
+    // A request for a range is not coalesced. The upstream ignores the range and responds with 200.
+    let early = tokio::spawn(async move { number(at, "/open/a", "", &[("range", "bytes=0-3")]).await });
+    until("the first request", || asked.load(SeqCst) == 1).await;
+    assert_eq!(ask(at, Request::post("/open/a").body(full("")).unwrap()).await.status, 200);
+    permits.add_permits(1);
+    assert_eq!(soon("a response", early).await.unwrap(), 1);
+    assert_eq!(number(at, "/open/a", "", &[]).await, 3);
+}
