@@ -143,7 +143,7 @@ pub(crate) struct CacheFetch {
     conditions: Option<HeaderMap>,
     /// The cached response being revalidated.
     stale: Option<Arc<CachedResponse>>,
-    /// `None` if no other request can wait for this fetch.
+    /// `None` if the response is not to be stored.
     fetching: Option<FetchGuard>,
     may_store: bool,
 }
@@ -203,9 +203,14 @@ impl NodeCache {
         find(own).or_else(|| if own == shared { None } else { find(shared) })
     }
 
-    fn insert(&self, key: CacheKey, route: &str, response: CachedResponse) {
-        let dropped = self.store.write().insert(key, route, Arc::new(response));
+    fn insert(&self, key: CacheKey, route: &str, response: CachedResponse, fetching: Option<&FetchGuard>) {
+        let response = Arc::new(response);
+        let mut store = self.store.write();
+        // Checked under the lock: a write either has outdated the fetch by now, or removes the response afterwards.
+        let is_outdated = fetching.is_some_and(FetchGuard::is_outdated);
+        let dropped = if is_outdated { vec![response] } else { store.insert(key, route, response) };
         // Free the memory outside the lock.
+        drop(store);
         drop(dropped);
     }
 
@@ -369,6 +374,7 @@ pub(crate) async fn find(
         None
     };
     let may_store = *method == Method::GET;
+    let fetching = fetching.or_else(|| may_store.then(|| cache.fetch_alone(own, revision)));
     Ok(CacheDecision::Fetch(Box::new(CacheFetch { question, conditions, stale, fetching, may_store })))
 }
 
@@ -486,7 +492,7 @@ impl CacheFetch {
             let (response, is_storable) = stale.renewed(&question.rules, fetched);
             let is_stored = is_storable && !is_outdated;
             if is_stored {
-                cache.insert(question.place(&response), question.route.as_str(), response.clone());
+                cache.insert(question.place(&response), question.route.as_str(), response.clone(), fetching.as_ref());
             }
             if let Some(fetching) = fetching {
                 fetching.tell(if is_stored { FetchProgress::Stored } else { FetchProgress::NotStored });
@@ -525,7 +531,7 @@ impl CacheFetch {
         if incoming.is_end_stream() {
             let response = response.with_body(Bytes::new());
             if !is_outdated {
-                cache.insert(question.place(&response), question.route.as_str(), response.clone());
+                cache.insert(question.place(&response), question.route.as_str(), response.clone(), fetching.as_ref());
             }
             if let Some(fetching) = fetching {
                 fetching.tell(FetchProgress::Stored);
@@ -569,7 +575,7 @@ async fn store(
     let body = source.read(too_long).await;
     let is_outdated = fetching.as_ref().is_some_and(FetchGuard::is_outdated);
     if let Some(body) = body.filter(|_| !is_outdated) {
-        shared.cache.insert(key, question.route.as_str(), response.with_body(body));
+        shared.cache.insert(key, question.route.as_str(), response.with_body(body), fetching.as_ref());
         if let Some(fetching) = &fetching {
             fetching.tell(FetchProgress::Stored);
         }

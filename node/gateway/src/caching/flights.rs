@@ -8,7 +8,7 @@ use std::{
     collections::BTreeMap,
     sync::{
         Arc,
-        atomic::{AtomicBool, Ordering},
+        atomic::{AtomicBool, AtomicU64, Ordering},
     },
     time::Duration,
 };
@@ -30,9 +30,15 @@ pub(super) enum FetchProgress {
     Failed(ProblemType, &'static str),
 }
 
-/// This node's fetches in flight that other requests may wait for.
+/// This node's fetches in flight whose responses may be stored.
 #[derive(Default)]
-pub(super) struct Flights(Mutex<BTreeMap<CacheKey, Flight>>);
+pub(super) struct Flights {
+    all: Mutex<BTreeMap<FlightKey, Flight>>,
+    next_alone: AtomicU64,
+}
+
+/// A cache key, and a unique number if no request may wait for the fetch.
+type FlightKey = (CacheKey, Option<u64>);
 
 struct Flight {
     progress: watch::Receiver<FetchProgress>,
@@ -45,7 +51,7 @@ struct Flight {
 /// Held by the fetching request. Dropping it releases the waiters.
 pub(super) struct FetchGuard {
     flights: Arc<super::NodeCache>,
-    key: CacheKey,
+    key: FlightKey,
     progress: watch::Sender<FetchProgress>,
     is_outdated: Arc<AtomicBool>,
 }
@@ -60,23 +66,35 @@ impl super::NodeCache {
     /// Lets a request fetch, or wait for a fetch in flight. `revision` is the cluster revision that it saw, and `since`
     /// is the oldest revision whose responses it may use.
     pub(super) fn turn(self: &Arc<Self>, key: CacheKey, revision: u64, since: u64) -> FlightRole {
-        let mut flights = self.flights.0.lock();
-        if let Some(flight) = flights.get(&key)
+        let mut flights = self.flights.all.lock();
+        if let Some(flight) = flights.get(&(key, None))
             && flight.revision >= since
             && !flight.is_outdated.load(Ordering::Relaxed)
         {
             return FlightRole::Wait(flight.progress.clone());
         }
+        FlightRole::Fetch(self.begin(&mut flights, (key, None), revision))
+    }
+
+    /// Registers a fetch that no request waits for, so that a write can outdate it.
+    pub(super) fn fetch_alone(self: &Arc<Self>, key: CacheKey, revision: u64) -> FetchGuard {
+        let number = self.flights.next_alone.fetch_add(1, Ordering::Relaxed);
+        let mut flights = self.flights.all.lock();
+        self.begin(&mut flights, (key, Some(number)), revision)
+    }
+
+    fn begin(self: &Arc<Self>, flights: &mut BTreeMap<FlightKey, Flight>, key: FlightKey, revision: u64) -> FetchGuard {
         let (progress, receiver) = watch::channel(FetchProgress::Asking);
         let is_outdated = Arc::<AtomicBool>::default();
         flights.insert(key, Flight { progress: receiver, revision, is_outdated: Arc::clone(&is_outdated) });
-        FlightRole::Fetch(FetchGuard { flights: Arc::clone(self), key, progress, is_outdated })
+        FetchGuard { flights: Arc::clone(self), key, progress, is_outdated }
     }
 
     /// Marks a target's fetches in flight as outdated, so that their responses are not stored: the target changed after
     /// they began.
     pub(super) fn outdate(&self, target: TargetDigest) {
-        for flight in self.flights.0.lock().range(CacheKey::all_of(target)).map(|(_, flight)| flight) {
+        let (first, last) = CacheKey::all_of(target).into_inner();
+        for flight in self.flights.all.lock().range((first, None)..=(last, Some(u64::MAX))).map(|(_, flight)| flight) {
             flight.is_outdated.store(true, Ordering::Relaxed);
         }
     }
@@ -95,7 +113,7 @@ impl FetchGuard {
 
 impl Drop for FetchGuard {
     fn drop(&mut self) {
-        let mut flights = self.flights.flights.0.lock();
+        let mut flights = self.flights.flights.all.lock();
         if flights.get(&self.key).is_some_and(|flight| Arc::ptr_eq(&flight.is_outdated, &self.is_outdated)) {
             flights.remove(&self.key);
         }
