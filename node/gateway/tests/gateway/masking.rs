@@ -109,3 +109,20 @@ async fn a_trace_has_no_masked_value_and_no_encoded_secret_in_its_path() {
         assert!(traced.contains("/open/") && !traced.contains(hidden), "{traced}");
     }
 }
+
+#[tokio::test]
+async fn percent_encoded_values_are_masked_in_the_recorded_path() {
+    let upstream = Upstream::echo().await;
+    let (queue, mut traces) = tokio::sync::mpsc::channel(8);
+    let mut with = settings();
+    with.traces = Some(gateway::TraceOptions { ratio: 1.0, follows_client: false, queue });
+    let text = resources(&upstream.url())
+        .replace("authenticate: [none]", "authenticate: [none], mask: [{ find: [email, card] }]");
+    let cluster = Cluster::start_with(with, &text).await;
+    for path in ["/open/ann%40example.com", "/open/4111%201111%201111%201111"] {
+        ask(cluster.address(), get(path, "")).await;
+        let trace = soon("a trace", traces.recv()).await.unwrap();
+        let (_, traced) = trace.spans[0].attributes.iter().find(|(name, _)| *name == "url.path").unwrap();
+        assert!(format!("{traced:?}").contains("\"/open/***\""), "{traced:?}");
+    }
+}
