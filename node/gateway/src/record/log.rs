@@ -309,8 +309,11 @@ pub(crate) fn scrubbed_path(context: &RequestContext) -> Cow<'_, str> {
     }
     let path = credential::without_secrets(path);
     // All masks apply: readers of the log are exempt from none.
-    let masks = context.route().and_then(|route| route.masks.as_ref());
-    masks.and_then(|masks| masks.logged(&path)).map_or(path, Cow::Owned)
+    let Some(masks) = context.route().and_then(|route| route.masks.as_ref()) else { return path };
+    // A normalized path keeps escapes such as `%40` and `%20`, which would hide a value from the masks.
+    let decoded = path.contains('%').then(|| percent_decode_str(&path).decode_utf8_lossy().into_owned());
+    let masked = decoded.and_then(|decoded| masks.logged(&decoded)).or_else(|| masks.logged(&path));
+    masked.map_or(path, Cow::Owned)
 }
 
 /// Appends the limit that rejected the request or came closest, and the shadow limits that would have rejected it.
