@@ -197,3 +197,23 @@ async fn the_health_service_of_grpc_is_asked() {
     serving.store(1, Ordering::SeqCst);
     until("it is back", || !is_away()).await;
 }
+
+#[tokio::test]
+async fn the_firewall_exempts_only_bodies_with_grpc_framing() {
+    let mut files = firewall::RuleFiles::default();
+    files.insert("rules/a.conf", "SecRule ARGS \"@rx attack\" \"id:10,phase:2,deny,t:none\"\n".to_owned());
+    let mut with = settings();
+    with.firewall = Some(Arc::new(firewall::FirewallRules::compile(&files).unwrap()));
+    let upstream = Http2Upstream::start(echo).await;
+    let text = upstream
+        .resources()
+        .replace("authenticate: [none]", "authenticate: [none], firewall: { paranoia: 1, mode: block }");
+    let cluster = Cluster::start_with(with, &text).await;
+    let mut client = grpc_client(&cluster).await;
+    let post = |body: &'static str| {
+        Request::post("/open/x").header("content-type", "application/grpc+json").body(full(body)).unwrap()
+    };
+    assert_eq!(client.ask(post("\0\0\0\0\x02{}")).await.json()["body_length"], 7);
+    let reply = client.ask(post(r#"{"q":"attack"}"#)).await;
+    assert!(reply.headers.get("grpc-status").is_some_and(|status| status != "0"), "{reply:?}");
+}
