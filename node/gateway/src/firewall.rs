@@ -136,6 +136,10 @@ pub(crate) async fn inspect(
     let firewall = firewall.as_ref().map_err(Rejection::clone)?;
     let RequestBody { parts, incoming, read, bytes_max, guard } = request;
     let mut body = read.unwrap_or_else(|| upload(context, incoming.take(), bytes_max, guard));
+    if is_grpc && !firewall.reports {
+        // An upstream that is no gRPC server could read an uninspected body as JSON or XML.
+        body.require_grpc_framing();
+    }
     // Skip gRPC bodies: messages stream for as long as the call lasts, in a format that no rule parses.
     let read = match is_grpc {
         true => Ok(Bytes::new()),

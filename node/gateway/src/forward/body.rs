@@ -89,6 +89,8 @@ struct StreamingUpload {
     waits: bool,
     /// Memory reserved for the body, if it was buffered for inspection.
     held: Option<HeldBytes>,
+    /// Whether the next byte to be passed on must be the first of a gRPC message.
+    expects_grpc: bool,
 }
 
 /// The result of trying to buffer a whole body.
@@ -143,6 +145,7 @@ impl UploadBody {
             guard,
             waits: false,
             held: None,
+            expects_grpc: false,
         })))
     }
 
@@ -163,6 +166,7 @@ impl UploadBody {
             guard: None,
             waits: false,
             held: None,
+            expects_grpc: moving.expects_grpc,
         }))))
     }
 
@@ -216,6 +220,14 @@ impl UploadBody {
         read
     }
 
+    /// Makes the body break off before its first byte, unless that is the flag of a gRPC message: 0 or 1. The check
+    /// happens during forwarding, because a client may wait for the upstream before it sends a message.
+    pub(crate) fn require_grpc_framing(&mut self) {
+        if let Some(moving) = &mut self.0 {
+            moving.expects_grpc = true;
+        }
+    }
+
     /// Replaces a body that was read completely.
     pub(crate) fn replace(&mut self, bytes: Bytes) {
         let Some(moving) = &mut self.0 else { return };
@@ -246,6 +258,16 @@ impl HttpBody for UploadBody {
             None if moving.upload.is_received() => Poll::Ready(None),
             None => moving.poll_next(cx),
         };
+        if moving.expects_grpc
+            && let Poll::Ready(Some(Ok(frame))) = &polled
+            && let Some(first) = frame.data_ref().and_then(|data| data.first())
+        {
+            if *first > 1 {
+                moving.upload.state.store(BROKEN, Ordering::Relaxed);
+                return Poll::Ready(Some(Err(BodyError::Client)));
+            }
+            moving.expects_grpc = false;
+        }
         if moving.upload.is_received() && moving.buffer.is_empty() {
             moving.upload.state.store(DONE, Ordering::Relaxed);
         }
