@@ -117,4 +117,11 @@ mod tests {
             assert!(read(text.as_bytes()).is_err(), "{text}");
         }
     }
+
+    #[test]
+    fn the_start_of_a_comment_is_not_its_end() {
+        for text in ["<r><!--><?--><a>attack</a><!--?>--></r>", "<r><!---><?--><a>attack</a><!--?>--></r>"] {
+            assert_eq!(String::from_utf8_lossy(&read(text.as_bytes()).unwrap().text), "attack", "{text}");
+        }
+    }
 }
