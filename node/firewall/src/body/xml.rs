@@ -36,8 +36,10 @@ pub(crate) fn read(body: &[u8]) -> Result<Markup<'_>, &'static str> {
             let after = until(b"]]>")?;
             markup.text.extend_from_slice(data.get(..data.len() - after.len() - 3).unwrap_or_default());
             rest = after;
-        } else if rest.starts_with(b"<!--") {
-            rest = until(b"-->")?;
+        } else if let Some(comment) = rest.strip_prefix(b"<!--") {
+            // Search after the opening dashes: `<!-->` only begins a comment.
+            let end = memchr::memmem::find(comment, b"-->").ok_or(MALFORMED)?;
+            rest = comment.get(end + 3..).unwrap_or_default();
         } else if rest.starts_with(b"<?") {
             rest = until(b"?>")?;
         } else if rest.starts_with(b"<!") {
