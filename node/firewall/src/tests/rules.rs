@@ -124,3 +124,33 @@ fn a_body_with_two_content_types_is_an_error() {
     let verdict = rules.inspect(&FirewallProfile::new(&rules, 1, FirewallMode::Block, &[]), &request, &budget);
     assert_eq!(verdict.outcome, SearchOutcome::Denied);
 }
+
+/// The rules that match a form with one part, whose content is `evil`: 10 for that content as an argument, 11 for the
+/// file name `a b.php`, and 200002 for a body error.
+fn rules_matching_part(parameters: &str) -> Vec<u32> {
+    let rules = compile(
+        "SecRule ARGS:q \"@streq evil\" \"id:10,phase:2,deny,t:none\"\n\
+         SecRule FILES \"@streq a b.php\" \"id:11,phase:2,deny,t:none\"\n",
+    )
+    .unwrap();
+    let body = format!("--B\r\nContent-Disposition: form-data; name=q; {parameters}\r\n\r\nevil\r\n--B--\r\n");
+    let request = SearchedRequest {
+        method: b"POST",
+        target: b"/",
+        protocol: b"HTTP/1.1",
+        headers: &[(b"content-type", b"multipart/form-data; boundary=B")],
+        body: body.as_bytes(),
+        address: [192, 0, 2, 1].into(),
+    };
+    let budget = SearchBudget { cost_max: u64::MAX, is_over: &|| false };
+    let verdict = rules.inspect(&FirewallProfile::new(&rules, 1, FirewallMode::Block, &[]), &request, &budget);
+    verdict.hits.iter().map(|hit| hit.rule).collect()
+}
+
+#[test]
+fn a_part_that_some_parsers_read_as_a_field_is_an_argument() {
+    for parameters in ["filename=\"\"", "filename=", "filename*=utf-8''a.txt"] {
+        assert_eq!(rules_matching_part(parameters), [10], "{parameters}");
+    }
+    assert!(rules_matching_part("filename=a.txt").is_empty());
+}
