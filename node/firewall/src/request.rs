@@ -242,20 +242,22 @@ impl Variables {
         let strict = texts.add(if all.is_strict { &b"0"[..] } else { b"1" });
         self.set(Collection::MultipartStrictError, strict);
         for part in all.parts {
+            let may_be_field = part.may_be_field();
             let name = texts.add(part.name.clone());
             for header in part.headers {
                 let header = texts.add(header);
                 self.push(Collection::PartHeaders, Some(name), header);
             }
-            match part.file_name {
-                Some(file) => {
-                    files_bytes += part.content.len();
-                    let file = texts.add(file);
-                    self.push(Collection::Files, Some(name), file);
-                    self.push(Collection::FileFields, Some(name), name);
-                }
-                None if !self.argument(part.name.into(), part.content.into(), true, texts) => break,
-                None => {}
+            if part.file_name.is_some() || part.extended_file_name.is_some() {
+                files_bytes += part.content.len();
+                self.push(Collection::FileFields, Some(name), name);
+            }
+            for file in [part.file_name, part.extended_file_name].into_iter().flatten() {
+                let file = texts.add(file);
+                self.push(Collection::Files, Some(name), file);
+            }
+            if may_be_field && !self.argument(part.name.into(), part.content.into(), true, texts) {
+                break;
             }
         }
         let size = texts.add(files_bytes.to_string().into_bytes());

@@ -10,11 +10,21 @@ const HEADERS_MAX: usize = 16;
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct FormPart<'a> {
     pub(crate) name: Vec<u8>,
-    /// `None` unless the part is a file.
+    /// The parameter `filename`.
     pub(crate) file_name: Option<Vec<u8>>,
+    /// The parameter `filename*`, which some parsers prefer and others ignore.
+    pub(crate) extended_file_name: Option<Vec<u8>>,
     /// The part's complete header lines.
     pub(crate) headers: Vec<&'a [u8]>,
     pub(crate) content: &'a [u8],
+}
+
+impl FormPart<'_> {
+    /// Whether an upstream may read the part as a field. Go does if the file name is empty, and PHP does if there is
+    /// only `filename*`.
+    pub(crate) fn may_be_field(&self) -> bool {
+        self.file_name.as_ref().is_none_or(Vec::is_empty) || self.extended_file_name.as_ref().is_some_and(Vec::is_empty)
+    }
 }
 
 /// Extracts the boundary from a content type. `None` if it is missing, repeated or invalid.
@@ -133,9 +143,8 @@ fn disposition(value: &[u8], part: &mut FormPart<'_>) -> Result<bool, &'static s
         rest = after.trim_ascii_start();
         let slot = match key.as_slice() {
             b"name" => &mut name,
-            b"filename" => &mut part.file_name,
-            // Some parsers prefer `filename*` to `filename`, so it is inspected as a file name too.
-            b"filename*" if part.file_name.is_none() => &mut part.file_name,
+            b"filename" if part.extended_file_name.is_none() => &mut part.file_name,
+            b"filename*" if part.file_name.is_none() => &mut part.extended_file_name,
             _ => return Err(MALFORMED),
         };
         if slot.replace(value).is_some() {
