@@ -154,3 +154,18 @@ fn a_part_that_some_parsers_read_as_a_field_is_an_argument() {
     }
     assert!(rules_matching_part("filename=a.txt").is_empty());
 }
+
+#[test]
+fn both_file_names_of_a_part_are_inspected() {
+    for (parameters, expected) in [
+        ("filename=a.txt; filename*=utf-8''a.txt", &[][..]),
+        ("filename=\"a b.php\"; filename*=utf-8''a.txt", &[11]),
+        ("filename=a.txt; filename*=UTF-8'en'a%20b%2Ephp", &[11]),
+        ("filename*=utf-8''a%20b.php; filename=a.txt", &[11]),
+        ("filename=a.txt; filename*=utf-8''", &[10]),
+        ("filename=a.txt; filename*=utf-16''a%00", &[200_002]),
+        ("filename*=utf-8''a; filename*=utf-8''b", &[200_002]),
+    ] {
+        assert_eq!(rules_matching_part(parameters), expected, "{parameters}");
+    }
+}
