@@ -1,6 +1,8 @@
 //! Multipart forms (RFC 7578). Ambiguous input is an error, because one parser could see a file where another sees a
 //! field.
 
+use crate::transform::path_decoded;
+
 /// Maximum parts per body.
 const PARTS_MAX: usize = 1_000;
 /// Maximum header lines per part.
@@ -12,7 +14,7 @@ pub(crate) struct FormPart<'a> {
     pub(crate) name: Vec<u8>,
     /// The parameter `filename`.
     pub(crate) file_name: Option<Vec<u8>>,
-    /// The parameter `filename*`, which some parsers prefer and others ignore.
+    /// The parameter `filename*`, decoded, which some parsers prefer and others ignore.
     pub(crate) extended_file_name: Option<Vec<u8>>,
     /// The part's complete header lines.
     pub(crate) headers: Vec<&'a [u8]>,
@@ -143,8 +145,8 @@ fn disposition(value: &[u8], part: &mut FormPart<'_>) -> Result<bool, &'static s
         rest = after.trim_ascii_start();
         let slot = match key.as_slice() {
             b"name" => &mut name,
-            b"filename" if part.extended_file_name.is_none() => &mut part.file_name,
-            b"filename*" if part.file_name.is_none() => &mut part.extended_file_name,
+            b"filename" => &mut part.file_name,
+            b"filename*" => &mut part.extended_file_name,
             _ => return Err(MALFORMED),
         };
         if slot.replace(value).is_some() {
@@ -152,7 +154,18 @@ fn disposition(value: &[u8], part: &mut FormPart<'_>) -> Result<bool, &'static s
         }
     }
     part.name = name.unwrap_or_default();
+    if let Some(value) = &mut part.extended_file_name {
+        *value = extended_value(value).ok_or(MALFORMED)?;
+    }
     if rest.is_empty() { Ok(true) } else { Err(MALFORMED) }
+}
+
+/// Decodes `utf-8'en'a%20b` (RFC 8187). `None` if it has another form, or a character set that rules cannot read.
+fn extended_value(value: &[u8]) -> Option<Vec<u8>> {
+    let mut pieces = value.splitn(3, |byte| *byte == b'\'');
+    let (charset, _language, text) = (pieces.next()?, pieces.next()?, pieces.next()?);
+    let is_known = matches!(charset.to_ascii_lowercase().as_slice(), b"utf-8" | b"us-ascii" | b"iso-8859-1");
+    is_known.then(|| path_decoded(text).into_owned())
 }
 
 /// Parses a quoted or unquoted value. Returns the value and the remainder.
