@@ -121,6 +121,24 @@ mod tests {
     }
 
     #[test]
+    fn an_encoding_that_rules_cannot_read_is_an_error() {
+        for (declared, is_read) in [
+            ("encoding=\"UTF-7\"", false),
+            ("encoding = 'utf-16'", false),
+            ("encoding='IBM037'", false),
+            ("encoding='utf-8' encoding='utf-7'", false),
+            ("encoding=utf-7", false),
+            ("encoding=\"UTF-8\" standalone=\"yes\"", true),
+            ("encoding = 'ISO-8859-15'", true),
+            ("encoding='windows-1252'", true),
+        ] {
+            let text = format!("\u{feff}<?xml version=\"1.0\" {declared}?><a>+ADw-script+AD4-</a>");
+            assert_eq!(read(text.as_bytes()).is_ok(), is_read, "{declared}");
+        }
+        assert!(read(b"<?xml-stylesheet href='encoding.xsl'?><a encoding='base64'/>").is_ok());
+    }
+
+    #[test]
     fn the_start_of_a_comment_is_not_its_end() {
         for text in ["<r><!--><?--><a>attack</a><!--?>--></r>", "<r><!---><?--><a>attack</a><!--?>--></r>"] {
             assert_eq!(String::from_utf8_lossy(&read(text.as_bytes()).unwrap().text), "attack", "{text}");
