@@ -19,7 +19,7 @@ const MALFORMED: &str = "the body is no XML";
 /// Parses a document.
 ///
 /// # Errors
-/// If an element or value is unterminated, or there is no element.
+/// If an element or value is unterminated, there is no element, or rules cannot read the declared encoding.
 pub(crate) fn read(body: &[u8]) -> Result<Markup<'_>, &'static str> {
     let mut markup = Markup::default();
     let mut open: Vec<&[u8]> = Vec::new();
@@ -41,7 +41,11 @@ pub(crate) fn read(body: &[u8]) -> Result<Markup<'_>, &'static str> {
             let end = memchr::memmem::find(comment, b"-->").ok_or(MALFORMED)?;
             rest = comment.get(end + 3..).unwrap_or_default();
         } else if rest.starts_with(b"<?") {
-            rest = until(b"?>")?;
+            let after = until(b"?>")?;
+            if declares_unreadable_encoding(rest.get(..rest.len() - after.len()).unwrap_or_default()) {
+                return Err("the encoding of the body is not accepted");
+            }
+            rest = after;
         } else if rest.starts_with(b"<!") {
             // Attacks on XML parsers rely on entities that the document defines.
             return Err("a document type is not accepted");
@@ -66,6 +70,21 @@ pub(crate) fn read(body: &[u8]) -> Result<Markup<'_>, &'static str> {
     }
     markup.text.extend_from_slice(&entities_decoded(rest));
     if elements == 0 || !open.is_empty() { Err(MALFORMED) } else { Ok(markup) }
+}
+
+/// Whether a processing instruction is an XML declaration whose encoding could hide ASCII text from the rules.
+fn declares_unreadable_encoding(instruction: &[u8]) -> bool {
+    const KEY: &[u8] = b"encoding";
+    let Some(fields) = instruction.strip_prefix(b"<?xml") else { return false };
+    let is_readable = |at: usize| {
+        let value = fields.get(at + KEY.len()..)?.trim_ascii_start().strip_prefix(b"=")?;
+        let (&quote, value) = value.trim_ascii_start().split_first()?;
+        let name = value.get(..memchr::memchr(quote, value)?)?.to_ascii_lowercase();
+        let is_unicode_or_ascii = matches!(name.as_slice(), b"utf-8" | b"utf8" | b"us-ascii" | b"ascii");
+        Some(is_unicode_or_ascii || name.starts_with(b"iso-8859-") || name.starts_with(b"windows-125"))
+    };
+    fields.first().is_some_and(u8::is_ascii_whitespace)
+        && memchr::memmem::find_iter(fields, KEY).any(|at| is_readable(at) != Some(true))
 }
 
 /// Parses a start tag. Returns its name, whether it is self-closing, and the remainder.
