@@ -13,7 +13,7 @@ pub(crate) use held::{HeldBodies, HeldBytes};
 
 use crate::{
     context::RequestContext,
-    forward::{UploadBody, WholeBody},
+    forward::{UploadBody, WholeBody, headers::named_by_connection},
     in_flight::{RevocationGuard, unless_cancelled},
     listen::client_body::ClientBody,
     traces::TracedStage,
@@ -143,7 +143,12 @@ fn described(
             return Err(Rejection::new(ProblemType::NoRoute, "not-in-api").telling("the API has no such path"));
         }
     };
-    let fields = |name: &str| parts.headers.get_all(name).iter().map(HeaderValue::as_bytes);
+    // The upstream does not get the headers that `Connection` names, so they count as missing.
+    let dropped = named_by_connection(&parts.headers);
+    let fields = |name: &str| {
+        let is_forwarded = !dropped.iter().any(|one| one.as_str() == name);
+        parts.headers.get_all(name).iter().filter(move |_| is_forwarded).map(HeaderValue::as_bytes)
+    };
     request
         .check_parameters(parts.uri.query().unwrap_or_default(), fields)
         .map_err(|violations| rejection(ProblemType::InvalidParameter, "parameter", &violations))?;
@@ -154,6 +159,10 @@ fn described(
         BodyRule::Json(schema) => {
             check_json(&parts.headers)?;
             Ok(Some(Arc::clone(schema)))
+        }
+        BodyRule::Unchecked if has_ambiguous_type(&parts.headers) => {
+            let told = "Content-Type must be one media type, in ASCII";
+            Err(Rejection::new(ProblemType::UnsupportedMediaType, "media-type").telling(told))
         }
         BodyRule::Unchecked => Ok(None),
         BodyRule::None => {
@@ -225,6 +234,14 @@ fn check_json(headers: &HeaderMap) -> Result<(), Rejection> {
     }
 }
 
+/// Whether `Content-Type` is repeated, a list or not ASCII. Such a type matches a range like `*/*`, while the upstream
+/// may read it as JSON.
+fn has_ambiguous_type(headers: &HeaderMap) -> bool {
+    let is_one = |text: &str| !read_media_type(text).0.contains([',', ' ', '\t']);
+    let mut types = headers.get_all(header::CONTENT_TYPE).iter();
+    types.next().is_some_and(|value| !value.to_str().is_ok_and(is_one)) || types.next().is_some()
+}
+
 /// The media type of a body in lower case, and whether its charset is UTF-8 or unspecified. The type is empty if
 /// `Content-Type` is missing or repeated.
 pub(crate) fn media_type(headers: &HeaderMap) -> (String, bool) {
@@ -264,5 +281,42 @@ mod tests {
             let (essence, is_utf_8) = read_media_type(media);
             assert!(!is_json(&essence) || !is_utf_8, "{media}");
         }
+    }
+
+    /// The reason for which a `POST /x` with a body and these headers is rejected before its body is read.
+    fn rejected(operation: &serde_json::Value, headers: &[(&str, &str)]) -> Option<&'static str> {
+        let document = serde_json::json!({ "openapi": "3.1.0", "paths": { "/x": { "post": operation } } });
+        let api = ApiRules::compile(&document).unwrap();
+        let mut request = http::Request::post("/x");
+        for (name, value) in headers {
+            request = request.header(*name, value.as_bytes());
+        }
+        let (parts, ()) = request.body(()).unwrap().into_parts();
+        described(&api, None, "/x", &parts, true).err().map(|fault| fault.reason)
+    }
+
+    #[test]
+    fn an_ambiguous_content_type_does_not_match_a_wildcard() {
+        let content = serde_json::json!({ "application/json": { "schema": { "type": "object" } }, "*/*": {} });
+        let operation = serde_json::json!({ "requestBody": { "content": content } });
+        let json = ("content-type", "application/json");
+        assert_eq!(rejected(&operation, &[json, json]), Some("media-type"));
+        for media in ["application/json, application/json", "application/json x", "application/json; a=\u{e9}"] {
+            assert_eq!(rejected(&operation, &[("content-type", media)]), Some("media-type"), "{media}");
+        }
+        assert_eq!(rejected(&operation, &[("content-type", "text/plain; a=\"b, c\"")]), None);
+        assert_eq!(rejected(&operation, &[json]), None);
+        assert_eq!(rejected(&operation, &[]), None);
+    }
+
+    #[test]
+    fn a_header_that_connection_names_is_missing() {
+        let operation = serde_json::json!({
+            "parameters": [{ "name": "X-Tenant", "in": "header", "required": true, "schema": { "type": "string" } }],
+            "requestBody": { "content": { "*/*": {} } },
+        });
+        let tenant = ("x-tenant", "a");
+        assert_eq!(rejected(&operation, &[tenant, ("connection", "close")]), None);
+        assert_eq!(rejected(&operation, &[tenant, ("connection", "close, X-Tenant")]), Some("parameter"));
     }
 }

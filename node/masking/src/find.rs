@@ -158,7 +158,8 @@ fn has_luhn_check(digits: &[u8]) -> bool {
 fn is_edge(bytes: &[u8], at: usize) -> bool {
     let before = at.checked_sub(1).and_then(|before| bytes.get(before));
     let is_word = |byte: Option<&u8>| byte.is_some_and(u8::is_ascii_alphanumeric);
-    let is_fraction = before == Some(&b'.') && is_word(at.checked_sub(2).and_then(|before| bytes.get(before)));
+    let is_digit = |at: usize| bytes.get(at).is_some_and(u8::is_ascii_digit);
+    let is_fraction = before == Some(&b'.') && is_digit(at) && at.checked_sub(2).is_some_and(is_digit);
     !(is_fraction || (is_word(before) && is_word(bytes.get(at))))
 }
 
@@ -206,6 +207,13 @@ mod tests {
             assert_eq!(found(ValueKind::Iban, &iban.replacen('3', "4", 1)), [""; 0], "{iban}");
         }
         assert_eq!(found(ValueKind::Iban, "xDE89370400440532013000 DE893704004405320130001"), [""; 0]);
+    }
+
+    #[test]
+    fn a_full_stop_after_a_word_is_not_a_decimal_point() {
+        assert_eq!(found(ValueKind::Card, "card no.4111111111111111"), ["4111111111111111"]);
+        assert_eq!(found(ValueKind::Iban, "statement.DE89370400440532013000.pdf"), ["DE89370400440532013000"]);
+        assert_eq!(found(ValueKind::Iban, "2026.DE89370400440532013000"), ["DE89370400440532013000"]);
     }
 
     #[test]

@@ -11,7 +11,7 @@ use machine::{
 };
 pub use policy::{AuditedResource, ComplianceRules, PolicyTextError};
 use serde_json::{Map, Value, json};
-use std::collections::BTreeMap;
+use std::{collections::BTreeMap, net::IpAddr};
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 
@@ -87,9 +87,9 @@ fn upstream(upstream: &Upstream) -> Value {
 
 /// Whether requests leave the machine without TLS.
 fn is_plain(target: &Target) -> bool {
-    let text = target.to_string();
-    let is_here = |host: &str| ["localhost", "127.", "[::1]"].iter().any(|here| host.starts_with(here));
-    text.strip_prefix("http://").is_some_and(|host| !is_here(host))
+    let address = target.host.trim_matches(['[', ']']).parse::<IpAddr>();
+    let is_here = target.host == "localhost" || address.is_ok_and(|address| address.is_loopback());
+    !target.tls && !is_here
 }
 
 fn of_key(key: &Key, now: Wall) -> Value {
@@ -111,4 +111,22 @@ fn texts<T: ToString>(items: impl IntoIterator<Item = T>) -> Vec<String> {
 
 fn labels(attributes: &BTreeMap<Name, String>) -> Value {
     attributes.iter().map(|(name, value)| (name.to_string(), Value::from(value.as_str()))).collect()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_loopback_hosts_are_on_this_machine() {
+        let plain = |url: &str| is_plain(&Target::read(url).unwrap());
+        for url in
+            ["http://localhost", "http://LOCALHOST:8080", "http://127.0.0.2:1", "http://[::1]:1", "https://a.example"]
+        {
+            assert!(!plain(url), "{url}");
+        }
+        for url in ["http://localhost.example.com", "http://localhost2", "http://127.example.com", "http://10.0.0.1"] {
+            assert!(plain(url), "{url}");
+        }
+    }
 }

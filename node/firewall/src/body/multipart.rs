@@ -1,6 +1,8 @@
 //! Multipart forms (RFC 7578). Ambiguous input is an error, because one parser could see a file where another sees a
 //! field.
 
+use crate::transform::path_decoded;
+
 /// Maximum parts per body.
 const PARTS_MAX: usize = 1_000;
 /// Maximum header lines per part.
@@ -10,11 +12,21 @@ const HEADERS_MAX: usize = 16;
 #[derive(Debug, Default, PartialEq)]
 pub(crate) struct FormPart<'a> {
     pub(crate) name: Vec<u8>,
-    /// `None` unless the part is a file.
+    /// The parameter `filename`.
     pub(crate) file_name: Option<Vec<u8>>,
+    /// The parameter `filename*`, decoded, which some parsers prefer and others ignore.
+    pub(crate) extended_file_name: Option<Vec<u8>>,
     /// The part's complete header lines.
     pub(crate) headers: Vec<&'a [u8]>,
     pub(crate) content: &'a [u8],
+}
+
+impl FormPart<'_> {
+    /// Whether an upstream may read the part as a field. Go does if the file name is empty, and PHP does if there is
+    /// only `filename*`.
+    pub(crate) fn may_be_field(&self) -> bool {
+        self.file_name.as_ref().is_none_or(Vec::is_empty) || self.extended_file_name.as_ref().is_some_and(Vec::is_empty)
+    }
 }
 
 /// Extracts the boundary from a content type. `None` if it is missing, repeated or invalid.
@@ -134,8 +146,7 @@ fn disposition(value: &[u8], part: &mut FormPart<'_>) -> Result<bool, &'static s
         let slot = match key.as_slice() {
             b"name" => &mut name,
             b"filename" => &mut part.file_name,
-            // Some parsers prefer `filename*` to `filename`, so it is inspected as a file name too.
-            b"filename*" if part.file_name.is_none() => &mut part.file_name,
+            b"filename*" => &mut part.extended_file_name,
             _ => return Err(MALFORMED),
         };
         if slot.replace(value).is_some() {
@@ -143,7 +154,18 @@ fn disposition(value: &[u8], part: &mut FormPart<'_>) -> Result<bool, &'static s
         }
     }
     part.name = name.unwrap_or_default();
+    if let Some(value) = &mut part.extended_file_name {
+        *value = extended_value(value).ok_or(MALFORMED)?;
+    }
     if rest.is_empty() { Ok(true) } else { Err(MALFORMED) }
+}
+
+/// Decodes `utf-8'en'a%20b` (RFC 8187). `None` if it has another form, or a character set that rules cannot read.
+fn extended_value(value: &[u8]) -> Option<Vec<u8>> {
+    let mut pieces = value.splitn(3, |byte| *byte == b'\'');
+    let (charset, _language, text) = (pieces.next()?, pieces.next()?, pieces.next()?);
+    let is_known = matches!(charset.to_ascii_lowercase().as_slice(), b"utf-8" | b"us-ascii" | b"iso-8859-1");
+    is_known.then(|| path_decoded(text).into_owned())
 }
 
 /// Parses a quoted or unquoted value. Returns the value and the remainder.

@@ -253,7 +253,7 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     word(line, r#","route":"#, route.map(|route| route.name.as_str()));
     // A method is an HTTP token, so it needs no escaping.
     word(line, r#","method":"#, Some(context.method.as_str()));
-    let path = path(context);
+    let path = scrubbed_path(context);
     let cut = (0..=PATH_BYTES_MAX.min(path.len())).rev().find(|end| path.is_char_boundary(*end)).unwrap_or(0);
     text(line, r#","path":"#, path.get(..cut).unwrap_or_default());
     count(line, r#","status":"#, u64::from(context.status));
@@ -296,9 +296,9 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
     line.extend_from_slice(b"}\n");
 }
 
-/// The path for the log, without any key secret that a client put into it and without values that the route's masks
-/// match.
-fn path(context: &RequestContext) -> Cow<'_, str> {
+/// The path for the log and for traces, without any key secret that a client put into it and without values that the
+/// route's masks match.
+pub(crate) fn scrubbed_path(context: &RequestContext) -> Cow<'_, str> {
     let path = context.path();
     if context.stage == Stage::Route && path.contains('%') {
         // The request may have been rejected before its percent-escapes were normalized.
@@ -309,8 +309,11 @@ fn path(context: &RequestContext) -> Cow<'_, str> {
     }
     let path = credential::without_secrets(path);
     // All masks apply: readers of the log are exempt from none.
-    let masks = context.route().and_then(|route| route.masks.as_ref());
-    masks.and_then(|masks| masks.logged(&path)).map_or(path, Cow::Owned)
+    let Some(masks) = context.route().and_then(|route| route.masks.as_ref()) else { return path };
+    // A normalized path keeps escapes such as `%40` and `%20`, which would hide a value from the masks.
+    let decoded = path.contains('%').then(|| percent_decode_str(&path).decode_utf8_lossy().into_owned());
+    let masked = decoded.and_then(|decoded| masks.logged(&decoded)).or_else(|| masks.logged(&path));
+    masked.map_or(path, Cow::Owned)
 }
 
 /// Appends the limit that rejected the request or came closest, and the shadow limits that would have rejected it.

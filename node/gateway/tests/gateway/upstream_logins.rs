@@ -91,3 +91,15 @@ routes:
     stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n").await.unwrap();
     assert_eq!(soon("the end of the connection", stream.read(&mut [0])).await.unwrap(), 0);
 }
+
+#[tokio::test]
+async fn a_logged_in_connection_shares_no_cached_response() {
+    let text = resources(&start().await).replace("authenticate: [none]", "authenticate: [none], cache: { ttl: 30s }");
+    let cluster = Cluster::start(&text).await;
+    let (mut alice, mut bob) = (Client::connect(cluster.address()).await, Client::connect(cluster.address()).await);
+    assert_eq!(alice.ask(login("NTLM", "alice")).await.body, "alice");
+    // These requests have no header that identifies the user.
+    assert_eq!(alice.get("/open/profile", "").await.body, "alice");
+    assert_ne!(bob.get("/open/profile", "").await.body, "alice");
+    assert_eq!(alice.get("/open/profile", "").await.body, "alice");
+}
