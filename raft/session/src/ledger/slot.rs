@@ -428,15 +428,10 @@ impl Holding {
 
     fn take(&self, cost: u64) -> bool {
         let Ok(cost) = i64::try_from(cost) else { return false };
-        if self.remaining.load(Ordering::Relaxed) < cost {
-            return false;
-        }
-        if self.remaining.fetch_sub(cost, Ordering::AcqRel) >= cost {
-            return true;
-        }
-        // Another worker was faster. Put the tokens back; if the holding was closed meanwhile, it stays below zero.
-        self.remaining.fetch_add(cost, Ordering::AcqRel);
-        false
+        // INVARIANT: a take that fails writes nothing. If it subtracted and then added back, a close in between would
+        // count the addition as returned tokens: `a_take_that_loses_a_race_returns_nothing_to_a_closed_holding`.
+        let rest = |remaining: i64| (remaining >= cost).then(|| remaining.saturating_sub(cost));
+        self.remaining.fetch_update(Ordering::AcqRel, Ordering::Relaxed, rest).is_ok()
     }
 
     /// Takes tokens for a call whose cost is not known yet: [`Holding::settle`] must follow.
