@@ -77,7 +77,8 @@ impl ClusterClock {
         let wall = self.now(now_us).wall.0;
         self.move_anchor(now_us, wall > median);
         if median > wall.saturating_add(JUMP_MS) {
-            self.wall_us = median.saturating_mul(1_000);
+            // Shift by the difference, because the anchor may lie in the past.
+            self.wall_us = self.wall_us.saturating_add(median.saturating_sub(wall).saturating_mul(1_000));
         }
     }
 
