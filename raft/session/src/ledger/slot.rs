@@ -341,6 +341,9 @@ impl Slot {
     }
 
     fn take(&self, cost: u64, now_us: u64, arrived_us: u64) -> Option<TakenTokens> {
+        if self.owed.load(Ordering::Relaxed) > 0 {
+            self.pay(now_us, arrived_us);
+        }
         let holdings = self.holdings.load();
         let lasts = |holding: &Holding| holding.received_us <= arrived_us && now_us < holding.deadline_us;
         if let Some(place) = holdings.iter().position(|holding| lasts(holding) && holding.take(cost)) {

@@ -68,6 +68,16 @@ fn what_a_call_did_not_use_is_there_again_at_once() {
 }
 
 #[test]
+fn a_request_with_a_fixed_cost_pays_debt_first() {
+    let (_ledger, slot) = holding(10);
+    let (long, short) = (reserved(&slot, 6, 10).unwrap(), reserved(&slot, 4, 10).unwrap());
+    assert_eq!(short.settle(9, 20), 5);
+    long.settle(0, 30);
+    assert!(slot.take_one(2, 40).is_none(), "five of the six returned tokens are owed");
+    assert!(slot.take_one(1, 40).is_some());
+}
+
+#[test]
 fn a_call_that_outlives_its_allowance_keeps_its_tokens_and_returns_the_rest_at_its_end() {
     let (mut ledger, slot) = holding(10);
     let call = reserved(&slot, 6, 10).unwrap();
