@@ -107,8 +107,9 @@ impl ValueScanner {
         }
     }
 
-    /// Whether another parser may read a different value at one of the paths: a value was too long to buffer, or it
-    /// replaced a different one. Numbers do not replace each other after [`Self::taking_largest`].
+    /// Whether another parser may read a different value at one of the paths: a value was too long to buffer, it
+    /// replaced a different one, or a name differs from that of the path only in case. Numbers do not replace each
+    /// other after [`Self::taking_largest`].
     #[must_use]
     pub const fn is_ambiguous(&self) -> bool {
         self.is_ambiguous
@@ -235,8 +236,10 @@ impl ValueScanner {
             for place in &mut self.places {
                 place.matched = place.matched.min(depth.saturating_sub(1));
                 let next = place.path.names().get(place.matched);
-                if place.matched + 1 == depth && next.is_some() && next.map(String::as_str) == name.as_deref() {
-                    place.matched = depth;
+                match next.zip(name.as_deref()).filter(|_| place.matched + 1 == depth) {
+                    Some((next, name)) if next == name => place.matched = depth,
+                    Some((next, name)) => self.is_ambiguous |= folded(next).eq(folded(name)),
+                    None => {}
                 }
             }
             self.held = held;
@@ -293,6 +296,11 @@ const fn is_scalar(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || matches!(byte, b'-' | b'+' | b'.')
 }
 
+/// A member name without regard to case, as Go's `encoding/json` matches it. That includes `ſ` for `s`.
+fn folded(name: &str) -> impl Iterator<Item = char> {
+    name.chars().flat_map(char::to_uppercase).flat_map(char::to_lowercase)
+}
+
 fn unescaped(raw: &[u8]) -> Option<String> {
     if !raw.contains(&b'\\') {
         return String::from_utf8(raw.to_vec()).ok();
@@ -346,6 +354,18 @@ mod tests {
         let mut scanner = ValueScanner::new([&at]).taking_largest();
         scanner.push(br#"{"max":5,"max":900,"max":7}"#);
         assert_eq!(scanner.number(&at), Some(Decimal::whole(900)));
+    }
+
+    #[test]
+    fn a_name_in_another_case_is_ambiguous() {
+        let is_ambiguous = |text: &str| {
+            let mut scanner = ValueScanner::new([&path("max_tokens")]);
+            scanner.push(text.as_bytes());
+            scanner.is_ambiguous()
+        };
+        assert!(is_ambiguous(r#"{"max_tokens":1,"MAX_TOKENS":900}"#));
+        assert!(is_ambiguous(r#"{"max_to\u212aen\u017f":900}"#));
+        assert!(!is_ambiguous(r#"{"max_tokens":1,"other":{"MAX_TOKENS":900}}"#));
     }
 
     fn json() -> impl Strategy<Value = serde_json::Value> {
