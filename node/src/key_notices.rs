@@ -205,7 +205,7 @@ impl KeyNotices {
     fn succeeded(&mut self) {
         counter!("quorate_key_notices_total", "result" => "sent").increment(1);
         if std::mem::take(&mut self.failures) > 0 {
-            tracing::info!(url = %self.url, "notices of keys that end are taken again");
+            tracing::info!(host = self.url.host(), "notices of keys that end are taken again");
         }
     }
 
@@ -213,7 +213,8 @@ impl KeyNotices {
     fn failed(&mut self, error: &str) -> Duration {
         counter!("quorate_key_notices_total", "result" => "failed").increment(1);
         if self.failures == 0 {
-            tracing::warn!(url = %self.url, %error, "a notice of keys that end could not be sent: it is tried again");
+            // Only the host: the path of a webhook is often its secret.
+            tracing::warn!(host = self.url.host(), %error, "a notice of keys that end could not be sent: it is tried again");
         }
         self.failures = self.failures.saturating_add(1);
         RETRY.saturating_mul(1 << self.failures.saturating_sub(1).min(12)).min(RETRY_MAX)
