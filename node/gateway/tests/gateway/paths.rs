@@ -169,6 +169,32 @@ policies:
 }
 
 #[tokio::test]
+async fn another_reading_needs_a_credential_that_its_route_accepts() {
+    let upstream = Upstream::echo().await;
+    let route = |name: &str, authenticate: &str| {
+        format!(
+            "  {name}: {{ paths: ['/{name}/{{*rest}}'], upstream: u, authenticate: {authenticate}, policies: off, \
+             paths_may_hold: [encoded-slash] }}\n"
+        )
+    };
+    let text = [
+        format!("upstreams: {{ u: {{ targets: ['{}'] }} }}\n", upstream.url()),
+        "consumers: { acme: { roles: [reader] } }\nroutes:\n".to_owned(),
+        "  all: { paths: ['/{*rest}'], upstream: u, policies: off, paths_may_hold: [encoded-slash] }\n".to_owned(),
+        route("admin", "[client_certificate]"),
+        route("till", "[basic]"),
+        route("both", "{ all: [client_certificate, api_key] }"),
+        route("either", "[client_certificate, api_key]"),
+        route("open", "[none]"),
+    ];
+    let mut cluster = Cluster::start(&text.concat()).await;
+    let key = cluster.create_key("acme", None, &[]).await.text().to_string();
+    for (name, status) in [("admin", 403), ("till", 403), ("both", 403), ("either", 200), ("open", 200), ("a", 200)] {
+        assert_eq!(over_http1(&cluster, &key, &format!("/{name}%2Fx")).await.0, status, "{name}");
+    }
+}
+
+#[tokio::test]
 async fn nothing_but_the_method_says_the_method() {
     let (cluster, _upstream, key) = scene().await;
     let names = ["x-http-method-override", "X-HTTP-Method", "x-method-override", "x_http_method_override"];
