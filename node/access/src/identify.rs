@@ -20,7 +20,7 @@ use http::{HeaderMap, HeaderName};
 use machine::{
     Name, View, Wall,
     consumer::Consumer,
-    key::{Key, KeyId, Secret},
+    key::{Key, KeyId, KeyOrigin, Secret},
 };
 use resources::{compile::CompiledRoute, document::Method};
 use std::{fmt, sync::Arc};
@@ -69,6 +69,8 @@ pub enum CredentialRef {
 /// The interface common to all verified credentials. An authentication method implements it in its own file, and needs
 /// a variant of [`CredentialRef`] only if policies or limits read the credential's contents.
 pub trait ProvenCredential: fmt::Debug + Send + Sync {
+    /// The authentication method that verified the credential.
+    fn method(&self) -> Method;
     /// When the credential expires, as currently known.
     fn not_after(&self) -> Option<Wall>;
     /// Whether the credential is still valid for its caller in a newer view. If not, its in-flight requests are
@@ -311,6 +313,22 @@ impl CredentialRef {
         match self {
             Self::All(credentials) => credentials,
             one => std::slice::from_ref(one),
+        }
+    }
+
+    /// Whether `method` identifies callers by this kind of credential. Combined credentials must be in the method's
+    /// order, because the first one identifies the caller.
+    pub(crate) fn is_accepted_by(&self, method: &Method) -> bool {
+        match (self, method) {
+            (Self::Key { key, .. }, Method::ApiKey) => key.origin != KeyOrigin::Password,
+            (Self::Key { key, .. }, Method::Basic) => key.origin == KeyOrigin::Password,
+            (Self::Token(known), Method::Token(only)) => only.as_ref().is_none_or(|only| *only == known.token.issuer),
+            (Self::Other(credential), method) => credential.method() == *method,
+            (Self::All(credentials), Method::All(methods)) => {
+                credentials.len() == methods.len()
+                    && credentials.iter().zip(methods).all(|(credential, method)| credential.is_accepted_by(method))
+            }
+            _ => false,
         }
     }
 

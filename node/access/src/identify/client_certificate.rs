@@ -4,6 +4,7 @@
 use super::{Caller, CredentialRef, Identity, ProvenCredential, Unidentified, reason};
 use crate::decide::Rules;
 use machine::{Name, View, Wall};
+use resources::document::Method;
 use sha2::{Digest, Sha256};
 use std::{iter, sync::Arc};
 use x509_parser::prelude::{FromDer, GeneralName, X509Certificate};
@@ -94,6 +95,10 @@ struct ListedCertificate {
 }
 
 impl ProvenCredential for ListedCertificate {
+    fn method(&self) -> Method {
+        Method::ClientCertificate
+    }
+
     fn not_after(&self) -> Option<Wall> {
         Some(self.certificate.not_after)
     }
