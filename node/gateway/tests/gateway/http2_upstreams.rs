@@ -181,6 +181,22 @@ async fn a_refused_call_is_told_in_the_words_of_grpc() {
 }
 
 #[tokio::test]
+async fn short_deadlines_of_a_caller_do_not_eject_a_target() {
+    let upstream = Http2Upstream::start(|_| std::future::pending()).await;
+    let cluster = Cluster::start(&upstream.resources()).await;
+    let mut client = grpc_client(&cluster).await;
+    for _ in 0..8 {
+        let request = Request::post("/open/x")
+            .header("content-type", "application/grpc")
+            .header("grpc-timeout", "1n")
+            .body(full("\0\0\0\0\0"))
+            .unwrap();
+        assert_eq!(client.ask(request).await.headers["grpc-status"], "4");
+        assert_eq!(cluster.gateway.targets()[0].away, None);
+    }
+}
+
+#[tokio::test]
 async fn the_health_service_of_grpc_is_asked() {
     let serving = Arc::new(AtomicUsize::new(2));
     let said = Arc::clone(&serving);
