@@ -83,6 +83,8 @@ pub(crate) struct UpstreamRequest<'r> {
     pub(crate) affinity: u64,
     /// How long the upstream may take to begin its response.
     pub(crate) response_timeout: Duration,
+    /// Whether the caller's own deadline has shortened `response_timeout`.
+    pub(crate) is_timeout_shortened: bool,
     /// The copy to send to a mirror upstream.
     pub(crate) mirrored: Option<Box<MirroredRequest>>,
 }
@@ -122,7 +124,7 @@ pub(crate) async fn forward(
     pool: &Arc<UpstreamPool>,
     request: &mut UpstreamRequest<'_>,
 ) -> Result<UpstreamResponse, Rejection> {
-    let UpstreamRequest { has_host, logs_in, affinity, response_timeout, .. } = *request;
+    let UpstreamRequest { has_host, logs_in, affinity, response_timeout, is_timeout_shortened, .. } = *request;
     let UpstreamRequest { head, body, mirrored, .. } = request;
     let worker = Arc::clone(&context.connection.worker);
     let may_be_link_local = worker.shared.settings.link_local_upstreams;
@@ -238,10 +240,15 @@ pub(crate) async fn forward(
             Err(SendFailure::NotSent(unsent)) => *body = unsent,
             Err(SendFailure::TimedOut) => {
                 pooled.give_up();
-                if let Some(place) = place.take() {
-                    place.answered(&worker.shared);
+                if is_timeout_shortened {
+                    // A caller can choose a deadline that no upstream meets, so this says nothing about the target.
+                    pool.meter.unanswered();
+                } else {
+                    if let Some(place) = place.take() {
+                        place.answered(&worker.shared);
+                    }
+                    no_answer(&worker, pool, pooled.target(), "no-answer-in-time");
                 }
-                no_answer(&worker, pool, pooled.target(), "no-answer-in-time");
                 return Err(Rejection::new(ProblemType::UpstreamTimeout, "no-answer-in-time"));
             }
             Err(SendFailure::Malformed(reason)) => {

@@ -129,6 +129,7 @@ impl Outgoing {
             body,
             affinity,
             response_timeout: deadline.map_or(most, |deadline| deadline.min(most)),
+            is_timeout_shortened: deadline.is_some_and(|deadline| deadline < most),
             mirrored: self.mirrored,
         }
     }
