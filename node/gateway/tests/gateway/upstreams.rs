@@ -112,6 +112,30 @@ async fn a_target_that_is_back_is_found_by_the_node_and_not_by_a_request() {
 }
 
 #[tokio::test]
+async fn removing_a_failing_health_check_brings_the_target_back() {
+    let (sick, _) = moody(Arc::new(500.into())).await;
+    let unchecked = resources(&sick.url());
+    let checked = unchecked.replace("targets: [", "health: { path: /healthz, interval: 100ms }, targets: [");
+    let mut cluster = Cluster::start(&checked).await;
+    until("the check fails", || cluster.gateway.targets()[0].away.is_some()).await;
+    cluster.apply(&unchecked).await;
+    assert_eq!(cluster.gateway.targets()[0].away, None);
+}
+
+#[tokio::test]
+async fn an_added_health_check_covers_a_target_that_has_recovered_before() {
+    let url = dead().await;
+    let unchecked = resources(&url);
+    let mut cluster = Cluster::start(&unchecked).await;
+    assert_eq!(ask(cluster.address(), get("/open/x", "")).await.problem(), "503 upstream-unavailable");
+    let back = TcpListener::bind(url.trim_start_matches("http://")).await.unwrap();
+    until("it is back", || cluster.gateway.targets()[0].away.is_none()).await;
+    drop(back);
+    cluster.apply(&unchecked.replace("targets: [", "health: { path: /healthz, interval: 100ms }, targets: [")).await;
+    until("the check fails", || cluster.gateway.targets()[0].away.is_some()).await;
+}
+
+#[tokio::test]
 async fn a_target_that_dies_costs_no_idempotent_request() {
     // It takes every request and answers none, as a process does that is killed.
     let dying = rude(|_, mut stream| async move {
