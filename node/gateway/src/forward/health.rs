@@ -120,7 +120,8 @@ pub struct TargetStatus {
 }
 
 impl NodeTargets {
-    /// Builds the targets of these upstreams. A target keeps its health state when its upstream's document is edited.
+    /// Builds the targets of these upstreams. A target keeps its health state when its upstream's document is edited,
+    /// unless a health check is added or removed.
     pub(crate) fn of(upstreams: &[Arc<CompiledUpstream>], before: &Self, discovery: &Discovery) -> Self {
         let known = |name: &str| {
             before.0.binary_search_by(|of| of.upstream.name.as_str().cmp(name)).ok().and_then(|at| before.0.get(at))
@@ -187,16 +188,15 @@ impl NodeTargets {
 impl UpstreamTargets {
     fn new(document: Arc<CompiledUpstream>, complete: Option<CompiledUpstream>, before: Option<&Self>) -> Self {
         let upstream = complete.map_or_else(|| Arc::clone(&document), Arc::new);
+        // Targets start over when a health check is added or removed. A recovered target has no check scheduled, and
+        // nothing would undo the verdict of a removed check, which may still be running.
+        let alike = before.filter(|before| before.upstream.health.is_some() == upstream.health.is_some());
         let known = |text: &str| {
-            let mut all = before.into_iter().flat_map(Self::each);
+            let mut all = alike.into_iter().flat_map(Self::each);
             all.find(|(target, _)| *target.text == *text).map(|(_, health)| Arc::clone(health))
         };
         let targets = upstream.targets.iter().map(|target| known(&target.text).unwrap_or_default());
         let targets: Vec<_> = targets.collect();
-        if upstream.health.is_none() {
-            // The upstream may have had a health check before.
-            targets.iter().for_each(|health| health.fails_checks.store(false, Relaxed));
-        }
         // Keep the credential: its value is resolved only when documents or secrets change.
         let credential = match before.filter(|before| Arc::ptr_eq(&before.document, &document)) {
             Some(before) => before.credential.clone(),
