@@ -157,3 +157,19 @@ async fn the_limit_follows_what_the_upstream_can_do() {
     ended.store(true, Ordering::Relaxed);
     soon("the clients", async { while clients.join_next().await.transpose().unwrap().is_some() {} }).await;
 }
+
+#[tokio::test]
+async fn waiting_for_a_slot_does_not_use_up_the_response_timeout() {
+    let upstream = Upstream::start(|_| async {
+        tokio::time::sleep(Duration::from_millis(400)).await;
+        Response::new(full("done"))
+    })
+    .await;
+    let settings = "requests_max: 1, connect_timeout: 30s, response_timeout: 2s, targets: [";
+    let cluster = Cluster::start(&resources(&upstream.url()).replace("targets: [", settings)).await;
+    // The last request waits 2.8 s for its slot.
+    let requests = (0..8).map(|_| ask(cluster.address(), get("/open/x", "")));
+    for reply in futures::future::join_all(requests).await {
+        assert_eq!(reply.status, 200);
+    }
+}
