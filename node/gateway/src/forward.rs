@@ -164,6 +164,10 @@ pub(crate) async fn forward(
         Some(throttle) => Some(Box::pin(throttle.enter(throttle::rank(context), &worker.shared)).await?),
         None => None,
     };
+    if place.is_some() {
+        // Time spent in the queue or on connecting does not count against the response timeout.
+        watch.rearm(response_timeout);
+    }
 
     if let Some(mirrored) = mirrored.take() {
         mirrored.send(context, head.method, head.uri, body);
@@ -196,7 +200,9 @@ pub(crate) async fn forward(
                     let options = ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client };
                     Box::pin(connect::connect(permit, upstream.connect_timeout, options))
                 };
-                match connecting.await {
+                let connected = connecting.await;
+                watch.rearm(response_timeout);
+                match connected {
                     Ok(pooled) => {
                         pool.connected.increment(u64::from(!pooled.is_reused()));
                         pooled
