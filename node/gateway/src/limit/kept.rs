@@ -257,3 +257,42 @@ pub(super) fn now(worker: &Worker, rule: Option<Rule>) -> Now {
     let wall = if matches!(rule, Some(Rule::Rate(_))) { Wall::default() } else { worker.shared.clock.time().wall };
     Now { us: worker.shared.clock.boot_us(), wall }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use machine::limit::{Quota, Rate, Window};
+
+    fn limits(rule: Rule, before: &NodeLimits) -> NodeLimits {
+        let limit = CompiledLimit {
+            name: Name::new("flood").unwrap(),
+            revision: 1,
+            rule,
+            per: Vec::new(),
+            scope: Scope::Node,
+            is_enforced: true,
+            subjects_max: None,
+            unit: None,
+        };
+        NodeLimits::of(&[Arc::new(limit)], before)
+    }
+
+    fn admits(limits: &NodeLimits) -> bool {
+        let limit = limits.0.values().next().unwrap();
+        limit.locals.as_ref().unwrap().reserve(limit.compiled.rule, b"a", 1, Now::default(), true).is_ok()
+    }
+
+    #[test]
+    fn requests_under_a_replaced_rule_do_not_refill_a_node_bucket() {
+        let daily = Rule::Quota(Quota { amount: 1, window: Window::Day });
+        let hourly = Rule::Quota(Quota { amount: 1, window: Window::Hour });
+        let rate = Rule::Rate(Rate { tokens: 1, period_us: 1_000_000, burst: 1 });
+        for (old, new) in [(rate, daily), (daily, rate), (hourly, daily)] {
+            let old = limits(old, &NodeLimits::default());
+            let new = limits(new, &old);
+            assert!(admits(&new));
+            admits(&old);
+            assert!(!admits(&new) && !admits(&old));
+        }
+    }
+}
