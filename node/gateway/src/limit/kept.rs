@@ -147,6 +147,8 @@ impl NodeLimits {
             }
             let counts_the_same = |of: &CompiledLimit| {
                 (&of.per, of.scope, of.subjects_max) == (&limit.per, limit.scope, limit.subjects_max)
+                    // Slow requests still use the old rule. Shared buckets would refill at each switch between the two.
+                    && (limit.scope != Scope::Node || keeps_level(of.rule, limit.rule))
             };
             let known = known.filter(|known| counts_the_same(&known.compiled));
             let (locals, subjects) = match known {
@@ -237,6 +239,15 @@ impl RouteLimits {
     /// The index of the enforced limit for which the node holds too few tokens.
     pub(super) fn dry(&self, parts: &[SlotCharge], now_us: u64) -> usize {
         self.shared.get(blocking_part(parts, now_us)).copied().unwrap_or(0)
+    }
+}
+
+/// Whether a node bucket keeps its level when its rule changes from `old` to `new`. Otherwise it starts full.
+fn keeps_level(old: Rule, new: Rule) -> bool {
+    match (old, new) {
+        (Rule::Rate(_), Rule::Rate(_)) => true,
+        (Rule::Quota(old), Rule::Quota(new)) => old.window == new.window,
+        _ => false,
     }
 }
 
