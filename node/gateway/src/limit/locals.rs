@@ -161,6 +161,18 @@ mod tests {
     }
 
     #[test]
+    fn unknown_subjects_do_not_sweep_a_large_shard_on_every_request() {
+        let buckets = LocalBuckets::new(1_600);
+        for number in 0..1_600 {
+            take(&buckets, &number.to_string(), 0).unwrap();
+        }
+        assert!(take(&buckets, "new", 999_999).unwrap().is_overflow);
+        // All buckets have refilled now, so another sweep would make room.
+        assert!(take(&buckets, "new", 1_000_000).unwrap().is_overflow);
+        assert!(!take(&buckets, "new", 1_200_000).unwrap().is_overflow);
+    }
+
+    #[test]
     fn what_is_put_back_goes_where_it_came_from() {
         let buckets = LocalBuckets::new(1);
         for (subject, is_overflow) in [("a", false), ("b", true)] {
