@@ -13,16 +13,26 @@ use std::{
 
 /// The number of shards, each with its own lock, so that workers rarely contend.
 const SHARDS: usize = 16;
+/// After a sweep, requests do not sweep that shard again for this long per remaining bucket: 0.6 s with 100,000
+/// subjects. A flood of new subjects thus spends a small, fixed share of the time on sweeps.
+const SWEEP_PAUSE_US: u64 = 100;
 
 /// The buckets of one limit on this node.
 pub(crate) struct LocalBuckets {
     subjects_max: usize,
     subjects: AtomicUsize,
     hasher: RandomState,
-    shards: [Mutex<HashMap<Box<[u8]>, LocalBucket>>; SHARDS],
+    shards: [Mutex<BucketShard>; SHARDS],
     /// The bucket shared by subjects beyond `subjects_max`.
     overflow: Mutex<Option<LocalBucket>>,
     next_sweep: AtomicUsize,
+}
+
+#[derive(Default)]
+struct BucketShard {
+    buckets: HashMap<Box<[u8]>, LocalBucket>,
+    /// The earliest time at which a request may sweep this shard to make room.
+    sweep_from_us: u64,
 }
 
 /// A successful reservation, with the remaining tokens.
@@ -70,10 +80,10 @@ impl LocalBuckets {
             reserved.map(|()| Reserved { is_overflow, left }).map_err(|retry_us| UsedUp { retry_us, left })
         };
         let mut shard = self.shard(subject).lock();
-        if let Some(bucket) = shard.get_mut(subject) {
+        if let Some(bucket) = shard.buckets.get_mut(subject) {
             return take(bucket, false);
         }
-        if self.subjects.load(Ordering::Relaxed) >= self.subjects_max {
+        if self.subjects.load(Ordering::Relaxed) >= self.subjects_max && now.us >= shard.sweep_from_us {
             self.sweep_shard(&mut shard, now);
         }
         if self.subjects.load(Ordering::Relaxed) >= self.subjects_max {
@@ -82,7 +92,7 @@ impl LocalBuckets {
             return take(overflow.get_or_insert_with(|| LocalBucket::full(rule, now)), true);
         }
         self.subjects.fetch_add(1, Ordering::Relaxed);
-        take(shard.entry(subject.into()).or_insert_with(|| LocalBucket::full(rule, now)), false)
+        take(shard.buckets.entry(subject.into()).or_insert_with(|| LocalBucket::full(rule, now)), false)
     }
 
     /// Settles a reservation of `cost` tokens, of which `spent` were used: see [`LocalBucket::settle`].
@@ -91,7 +101,7 @@ impl LocalBuckets {
             if let Some(bucket) = self.overflow.lock().as_mut() {
                 bucket.settle(cost, spent, now);
             }
-        } else if let Some(bucket) = self.shard(subject).lock().get_mut(subject) {
+        } else if let Some(bucket) = self.shard(subject).lock().buckets.get_mut(subject) {
             bucket.settle(cost, spent, now);
         }
     }
@@ -99,7 +109,7 @@ impl LocalBuckets {
     /// The remaining tokens of a subject.
     pub(crate) fn left(&self, rule: Rule, subject: &[u8], now: Now) -> RemainingTokens {
         let mut shard = self.shard(subject).lock();
-        shard.get_mut(subject).map_or_else(|| LocalBucket::full(rule, now).left(now), |bucket| bucket.left(now))
+        shard.buckets.get_mut(subject).map_or_else(|| LocalBucket::full(rule, now).left(now), |bucket| bucket.left(now))
     }
 
     /// Drops the buckets that have refilled from the next shard. 16 calls cover all shards.
@@ -110,18 +120,20 @@ impl LocalBuckets {
         }
     }
 
-    fn sweep_shard(&self, shard: &mut HashMap<Box<[u8]>, LocalBucket>, now: Now) {
-        let before = shard.len();
-        shard.retain(|_, bucket| !bucket.is_absent(now));
-        self.subjects.fetch_sub(before - shard.len(), Ordering::Relaxed);
-        if shard.capacity() / 4 > shard.len() {
-            shard.shrink_to(shard.len() * 2);
+    fn sweep_shard(&self, shard: &mut BucketShard, now: Now) {
+        let buckets = &mut shard.buckets;
+        let before = buckets.len();
+        buckets.retain(|_, bucket| !bucket.is_absent(now));
+        self.subjects.fetch_sub(before - buckets.len(), Ordering::Relaxed);
+        if buckets.capacity() / 4 > buckets.len() {
+            buckets.shrink_to(buckets.len() * 2);
         }
+        shard.sweep_from_us = now.us.saturating_add(SWEEP_PAUSE_US.saturating_mul(buckets.len() as u64));
     }
 
     #[expect(clippy::cast_possible_truncation, reason = "which of the bits are taken does not matter")]
     #[expect(clippy::indexing_slicing, reason = "a remainder is below what it was divided by")]
-    fn shard(&self, subject: &[u8]) -> &Mutex<HashMap<Box<[u8]>, LocalBucket>> {
+    fn shard(&self, subject: &[u8]) -> &Mutex<BucketShard> {
         &self.shards[self.hasher.hash_one(subject) as usize % SHARDS]
     }
 }
