@@ -15,6 +15,8 @@ mod node;
 mod pki;
 #[path = "cli/renewal.rs"]
 mod renewal;
+#[path = "cli/resource_file.rs"]
+mod resource_file;
 
 use node::{Act, EXPORT, NOW_MS, Node, problem};
 use pki::{Authority, fingerprint, know, known};

@@ -71,6 +71,8 @@ struct Inner {
     key: String,
     /// Who signs that it may vote, and who else may.
     vouched: Mutex<Option<(KeyPair, Vec<String>)>>,
+    /// The text that `export` answers.
+    export: Mutex<String>,
 }
 
 /// A refusal with problem details.
@@ -97,6 +99,7 @@ impl Node {
         let inner = Arc::new(Inner {
             key,
             vouched: Mutex::default(),
+            export: Mutex::new(EXPORT.to_owned()),
             authority: Arc::clone(authority),
             script: Mutex::new(script.into_iter().collect()),
             calls: Mutex::default(),
@@ -125,6 +128,11 @@ impl Node {
     pub fn vouched_by(&self, signer: KeyPair, others: &[String]) {
         let voters = others.iter().chain([&self.inner.key]).cloned().collect();
         *self.inner.vouched.lock().unwrap() = Some((signer, voters));
+    }
+
+    /// From now on `export` answers this text.
+    pub fn set_export(&self, text: String) {
+        *self.inner.export.lock().unwrap() = text;
     }
 
     /// The fingerprint of its key.
@@ -500,7 +508,8 @@ impl Resources for Node {
 
     async fn export(&self, request: Request<ExportRequest>) -> Answer<ExportReply> {
         self.gate("resources.export", None, &request.into_inner()).await?;
-        Ok(Response::new(ExportReply { text: EXPORT.into(), revision: 11 }))
+        let text = self.inner.export.lock().unwrap().clone();
+        Ok(Response::new(ExportReply { text, revision: 11 }))
     }
 
     async fn list(&self, request: Request<ListResourcesRequest>) -> Answer<ListResourcesReply> {
