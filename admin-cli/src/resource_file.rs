@@ -5,7 +5,7 @@ mod attached;
 mod folder;
 
 use crate::command_line::{Apply, Diff, ResourceFiles, Validate};
-use crate::exit::Failure;
+use crate::exit::{Exit, Failure};
 use crate::file;
 use crate::render::{Block, CommandOutput, Format, place_text};
 use crate::resources::resources;
@@ -104,15 +104,28 @@ pub async fn diff(session: &Session, diff: Diff) -> Result<CommandOutput, Failur
 }
 
 /// Prints all resources. Table and YAML output print the cluster's text with its revision; JSON output converts that
-/// text.
+/// text. JSON has no comments, so it is refused if the text says that resources are left out.
 pub async fn export(session: &Session) -> Result<(), Failure> {
     let reply = session.client.read(async |channel| resources(channel).export(ExportRequest {}).await).await?;
+    // The text begins with one comment for each resource that the node cannot read.
+    let left_out: Vec<&str> = reply.text.lines().map_while(|line| line.strip_prefix("# ")).collect();
     if session.printer.format() != Format::Json {
+        for note in &left_out {
+            session.printer.notice(&format!("warning: {note}: applying this export with --prune deletes it"));
+        }
         let revision = reply.revision;
         return session.printer.raw(&format!(
             "# The resources at revision {revision}. Applied with --if-revision {revision}, this file is refused if they have changed \
              since.\n{}",
             reply.text
+        ));
+    }
+    if let Some(first) = left_out.first() {
+        return Err(Failure::new(
+            Exit::Refused,
+            "incomplete_export",
+            format!("the export would be incomplete: {first}"),
+            "ask a node of the newer release with --endpoint, or export as YAML, which lists all that is left out",
         ));
     }
     // Strict booleans, because `off` is not a boolean in a resource file.
