@@ -480,10 +480,11 @@ impl Resources for Node {
             diff: diff.into(),
             keys: 0,
         };
-        let changes = vec![
+        let mut changes = vec![
             change("create", "upstream", "+targets: [\"http://10.0.0.5\"]\n"),
             change("update", "route", "-paths: [/a]\n+paths: [/b]\n"),
         ];
+        changes.extend(request.prune.then(|| change("delete", "limit", "-rate: 5/s\n")));
         let file = request.files.first().cloned().unwrap_or_default();
         let warnings = vec![Place {
             file: file.name,
