@@ -49,9 +49,13 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
         return shown(compare(session, files, apply.prune).await?);
     }
     let mut deletions_agreed = if session.yes { u64::MAX } else { 0 };
+    // The user agrees to the deletions at this revision. At a later one, the same files can delete other resources.
+    let mut shown_revision = None;
     if apply.prune && session.asks() {
+        let planned = plan(session, &files, true).await?;
+        shown_revision = planned.result.map(|result| result.revision);
         let gone: Vec<ResourceChange> =
-            plan(session, &files, true).await?.changes.into_iter().filter(|change| change.action == "delete").collect();
+            planned.changes.into_iter().filter(|change| change.action == "delete").collect();
         if !gone.is_empty() {
             session.confirm(&question(&gone))?;
             deletions_agreed = u64::try_from(gone.len()).unwrap_or(u64::MAX);
@@ -61,7 +65,8 @@ pub async fn apply(session: &Session, apply: Apply) -> Result<CommandOutput, Fai
     let request = ApplyRequest { files, prune: apply.prune, deletions_agreed, ..ApplyRequest::default() };
     let reply = session
         .client
-        .write(&check, async |channel, write| {
+        .write(&check, async |channel, mut write| {
+            write.if_revision = write.if_revision.or(shown_revision);
             let request = ApplyRequest { write: Some(write), ..request.clone() };
             resources(channel).apply(request).await
         })
