@@ -159,6 +159,27 @@ fn an_issuer_that_signs_identity_tokens_is_not_deleted() {
 }
 
 #[test]
+fn an_empty_list_that_would_mean_everything_is_rejected() {
+    let wrong_fields = |option: &str| {
+        let text = format!("routes: {{r: {{paths: [/], upstream: u, {option}}}}}");
+        let places = resources::parse("f", &text).err().unwrap_or_default();
+        places.into_iter().map(|place| place.field).collect::<Vec<_>>().join(" ")
+    };
+    for (option, field) in [
+        ("firewall: {exclude: [{rules: [942100], targets: []}]}", "routes.r.firewall.exclude[0].targets"),
+        ("firewall: {exclude: [{rules: [], targets: ['ARGS:a']}]}", "routes.r.firewall.exclude[0].rules"),
+        ("firewall: {exclude: [{tags: [], targets: ['ARGS:a']}]}", "routes.r.firewall.exclude[0].tags"),
+        ("cors: {origins: ['https://a.test'], methods: []}", "routes.r.cors.methods"),
+        ("cors: {origins: ['https://a.test'], headers: []}", "routes.r.cors.headers"),
+        // These empty lists select nothing, as written.
+        ("firewall: {exclude: [{rules: [942100], tags: []}]}", ""),
+        ("cors: {origins: ['https://a.test'], expose: []}", ""),
+    ] {
+        assert_eq!(wrong_fields(option), field, "{option}");
+    }
+}
+
+#[test]
 fn one_resource_is_shown_as_it_is_stored() {
     let mut registry = Registry::default();
     let text = "upstreams: {u: {targets: ['HTTP://A:80/'], response_timeout: 1000ms}}\nconsumers: {c: {env: prod, roles: [b, a]}}\n\
