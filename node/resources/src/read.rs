@@ -202,6 +202,17 @@ impl<'a> DocumentReader<'a> {
         (list.len() == items.len()).then_some(list)
     }
 
+    /// Reports an empty list in a field whose absence means "all". Both are stored in the same way, so the list would
+    /// mean the opposite of what it says.
+    fn reject_empty(&mut self, fields: &Fields<'_>, path: &Path<'_>, key: &str, all: &str) {
+        if let Some(node) = fields.get(key)
+            && matches!(&node.value, Value::List(items) if items.is_empty())
+        {
+            let message = format!("the list is empty: name at least one, or leave out the field for {all}");
+            self.wrong(node.position, &Path::Key(path, key), message);
+        }
+    }
+
     /// Reports duplicates in a list. `describe` names an item in the message.
     fn reject_duplicates<T: PartialEq>(
         &mut self,

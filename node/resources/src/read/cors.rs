@@ -48,6 +48,8 @@ impl DocumentReader<'_> {
                 })
             })
         });
+        self.reject_empty(&fields, path, "methods", "all methods of the route");
+        self.reject_empty(&fields, path, "headers", "all headers");
         Some(Cors {
             origins: origins?,
             methods: methods.unwrap_or_default(),

@@ -65,6 +65,11 @@ impl DocumentReader<'_> {
             .unwrap_or_default()
         };
         let exclusion = FirewallExclusion { rules: names("rules"), tags: names("tags"), targets: names("targets") };
+        self.reject_empty(&fields, path, "targets", "all values");
+        if exclusion.rules.is_empty() && exclusion.tags.is_empty() {
+            self.reject_empty(&fields, path, "rules", "all rules");
+            self.reject_empty(&fields, path, "tags", "all rules");
+        }
         if self.places.len() == before
             && let Err(message) = exclusion.compiled()
         {
