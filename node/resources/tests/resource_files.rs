@@ -180,6 +180,14 @@ fn an_empty_list_that_would_mean_everything_is_rejected() {
 }
 
 #[test]
+fn names_that_look_like_numbers_are_kept_as_written() {
+    let file = resources::parse("f", "consumers:\n  007: {}\n  1.10: {}\n  12e3: {}\n  200: {}\n  True: {}\n").unwrap();
+    let mut names: Vec<&str> = file.resources.keys().map(|(_, name)| name.as_str()).collect();
+    names.sort_unstable();
+    assert_eq!(names, ["007", "1.10", "12e3", "200", "True"]);
+}
+
+#[test]
 fn one_resource_is_shown_as_it_is_stored() {
     let mut registry = Registry::default();
     let text = "upstreams: {u: {targets: ['HTTP://A:80/'], response_timeout: 1000ms}}\nconsumers: {c: {env: prod, roles: [b, a]}}\n\
