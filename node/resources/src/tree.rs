@@ -2,7 +2,7 @@
 //! here. [`super::read`] interprets the nodes.
 
 use super::Diagnostic;
-use serde::de::{Deserialize, Deserializer, Error as _, MapAccess, SeqAccess, Visitor};
+use serde::de::{Deserialize, Deserializer, MapAccess, SeqAccess, Visitor};
 use serde_saphyr::{Location, Spanned};
 use std::fmt;
 
@@ -216,6 +216,7 @@ fn message(error: &serde_saphyr::Error) -> String {
         }
         Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => "is nested too deeply".to_owned(),
         Error::Budget { .. } => "is more than one file may hold".to_owned(),
+        Error::NullIntoString { .. } => "a key must be text".to_owned(),
         other => {
             // The parser ends its messages with ` at line L, column C`, which the diagnostic already shows.
             let text = other.to_string();
@@ -283,16 +284,11 @@ impl<'de> Visitor<'de> for ValueVisitor {
     }
     fn visit_map<A: MapAccess<'de>>(self, mut entries: A) -> Result<Value, A::Error> {
         let mut map = Vec::new();
-        while let Some(key) = entries.next_key::<Spanned<Value>>()? {
-            let text = match key.value {
-                Value::Text(text) | Value::Number(text) => text,
-                Value::Integer(number) => number.to_string(),
-                Value::Bool(truth) => truth.to_string(),
-                Value::Null | Value::List(_) | Value::Map(_) => return Err(A::Error::custom("a key must be text")),
-            };
+        // Keys are read as strings. Read as numbers, `007` would become `7` and `1.10` would become `1.1`.
+        while let Some(key) = entries.next_key::<Spanned<String>>()? {
             let value = entries.next_value::<Spanned<Value>>()?;
             map.push(TreeEntry {
-                key: text,
+                key: key.value,
                 key_position: position(key.referenced),
                 value: YamlNode { position: position(value.referenced), value: value.value },
             });
