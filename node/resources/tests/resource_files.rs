@@ -188,6 +188,17 @@ fn names_that_look_like_numbers_are_kept_as_written() {
 }
 
 #[test]
+fn a_header_that_is_set_twice_in_different_case_is_rejected() {
+    for option in [
+        "respond: {headers: {Set-Cookie: a=1, set-cookie: b=2}}",
+        "upstream: u, headers: {response: {set: {Set-Cookie: a=1, set-cookie: b=2}}}",
+    ] {
+        let places = resources::parse("f", &format!("routes: {{r: {{paths: [/], {option}}}}}")).unwrap_err();
+        assert_eq!(places[0].message, "the header \"set-cookie\" is named twice", "{option}");
+    }
+}
+
+#[test]
 fn one_resource_is_shown_as_it_is_stored() {
     let mut registry = Registry::default();
     let text = "upstreams: {u: {targets: ['HTTP://A:80/'], response_timeout: 1000ms}}\nconsumers: {c: {env: prod, roles: [b, a]}}\n\
