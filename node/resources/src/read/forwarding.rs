@@ -229,6 +229,12 @@ impl DocumentReader<'_> {
             }
         }
         headers.sort_by(|(one, _), (other, _)| one.as_str().cmp(other.as_str()));
+        // Keys that differ only in case name one header, and the stored document has room for only one value.
+        for ((name, _), (next, _)) in headers.iter().zip(headers.iter().skip(1)) {
+            if name == next {
+                self.wrong(node.position, path, format!("the header {name:?} is named twice"));
+            }
+        }
         Some(headers)
     }
 }
