@@ -347,6 +347,17 @@ fn the_last_admin_stays() {
 }
 
 #[test]
+fn an_operator_is_not_revoked_at_a_stale_revision() {
+    let created = ctl().json(["operators", "create", "revised", "--role", "viewer", "--out", "/dev/null"]);
+    let revision = number(&created, "revision");
+    let revoke = |revision: u64| {
+        ctl().run_json(["operators", "revoke", "revised", "--if-revision", revision.to_string().as_str()])
+    };
+    revoke(revision - 1).refused(5);
+    revoke(revision).done();
+}
+
+#[test]
 fn the_audit_log_says_who_changed_what() {
     let corner = Corner::make("audited");
     let disabled = ctl().json(["consumers", "disable", &corner.name]);
