@@ -5,6 +5,7 @@ use super::{Admin, caller, cluster::now, name, write::Write};
 use machine::{
     Command, Name, ProposalRejection, RENEWAL_LEVEL, Registry, Wall,
     operator::{Operator, Role},
+    outcome::ObjectKind,
 };
 use pki::{
     OPERATOR_LIFE, OPERATOR_LIFE_MAX, OperatorLife, PEM_BYTES_MAX,
@@ -90,7 +91,17 @@ impl Operators for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let write = Write::new(request.write)?;
-        let command = Command::RevokeOperator { name: name(&request.name)? };
+        let name = name(&request.name)?;
+        if let Some(expected) = write.if_revision {
+            let view = self.read().await?;
+            // A revoked operator is not checked, so that a retry after a lost response succeeds.
+            let operator = view.registry.operators.get(&name).filter(|operator| operator.revoked_at.is_none());
+            if let Some(actual) = operator.map(|operator| operator.revision).filter(|actual| *actual != expected) {
+                let conflict = ProposalRejection::Conflict { object: ObjectKind::Operator, expected, actual };
+                return Err(Problem::from(conflict).into());
+            }
+        }
+        let command = Command::RevokeOperator { name };
         Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 
