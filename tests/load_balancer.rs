@@ -104,6 +104,22 @@ fn refused_uploads_through_nginx_do_not_affect_other_clients() {
     }
 }
 
+/// nginx counts a 503 as a failure of the node, even if it concerns one route alone.
+#[test]
+fn a_route_that_responds_with_503_through_nginx_does_not_affect_other_routes() {
+    let upstream = Upstream::echo();
+    let cluster = Cluster::start(3);
+    let Some(balancer) = Balancer::nginx(&cluster.nodes) else { return };
+    cluster.apply_example(&upstream.url());
+    cluster.ctl().apply("routes: { down: { paths: [/down], authenticate: [none], respond: { status: 503 } } }");
+    let client = Client::new(&balancer.address);
+    for _ in 0..4 {
+        let answer = client.send(get("/down"));
+        assert_eq!(answer.status, 503, "{answer}");
+    }
+    client.send(get("/open/x")).ok();
+}
+
 /// HAProxy forwards TCP and says by the PROXY protocol, in both versions, whose connection it is.
 #[test]
 fn haproxy_says_whose_connections_it_forwards() {
