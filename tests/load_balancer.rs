@@ -120,6 +120,25 @@ fn a_route_that_responds_with_503_through_nginx_does_not_affect_other_routes() {
     client.send(get("/open/x")).ok();
 }
 
+/// The nodes trust the balancer, so it must not pass on what a client claims in the headers of proxies.
+#[test]
+fn balancers_drop_proxy_headers_that_clients_send() {
+    let upstream = Upstream::echo();
+    let cluster = Cluster::start_with(3, &[("QUORATE_GATEWAY_TRUSTED_PROXIES", "127.0.0.1/32")]);
+    cluster.apply_example(&upstream.url());
+    let names = ["X-Forwarded-Host", "X-Forwarded-Prefix", "Forwarded", "X-Real-IP", "Remote-User", "Client-Cert"];
+    for balancer in [Balancer::haproxy(&cluster.nodes), Balancer::nginx(&cluster.nodes)].into_iter().flatten() {
+        let client = Client::new(&balancer.address);
+        eventually("the balancer has found the nodes", || {
+            let forged = names.iter().fold(get("/open/x"), |call, name| call.header(name, "forged"));
+            let answer = client.try_send(forged)?;
+            if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
+        });
+        let headers = upstream.seen().pop().expect("a request").headers;
+        assert!(headers.values().all(|value| value != "forged"), "{headers:?}");
+    }
+}
+
 /// HAProxy forwards TCP and says by the PROXY protocol, in both versions, whose connection it is.
 #[test]
 fn haproxy_says_whose_connections_it_forwards() {
