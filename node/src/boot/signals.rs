@@ -162,3 +162,18 @@ fn reload_own(identity: &NodeIdentity, trust: &Trust, clock: SystemClock) -> Res
         })
     })
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// The default action ends the process, and systemd does not restart a service that SIGHUP has ended.
+    #[tokio::test]
+    async fn sighup_is_caught_before_the_gateway_starts() {
+        let _signals = Signals::receive(false).unwrap();
+        let status = std::fs::read_to_string("/proc/self/status").unwrap();
+        let caught = status.lines().find_map(|line| line.strip_prefix("SigCgt:")).unwrap();
+        // SIGHUP is the lowest bit of the mask.
+        assert_eq!(u64::from_str_radix(caught.trim(), 16).unwrap() & 1, 1, "{caught}");
+    }
+}
