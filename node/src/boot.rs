@@ -219,6 +219,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
             let trust = prepared.trust.clone();
             let identity = prepared.identity.clone();
             let files = signals::Reloaded {
+                hangup: signals.hangup.take(),
                 certificates: prepared.certificates,
                 firewall_rules: settings.gateway.firewall_rules.clone(),
             };

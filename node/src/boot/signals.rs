@@ -25,10 +25,12 @@ pub(super) enum ShutdownReason {
     Failed(String),
 }
 
-/// The signals that stop a node. Their handlers are installed at startup, so that none is missed.
+/// The signals that a node handles. Their handlers are installed at startup, so that none is missed or ends the process.
 pub(super) struct Signals {
     terminate: Signal,
     interrupt: Signal,
+    /// Moves into [`Reloaded`] when the gateway starts. A SIGHUP that arrives earlier is handled then.
+    pub(super) hangup: Option<Signal>,
     stop_with_stdin: bool,
 }
 
@@ -37,6 +39,7 @@ impl Signals {
         Ok(Self {
             terminate: signal(SignalKind::terminate())?,
             interrupt: signal(SignalKind::interrupt())?,
+            hangup: Some(signal(SignalKind::hangup())?),
             stop_with_stdin,
         })
     }
@@ -81,8 +84,9 @@ async fn removal(raft: &raft::Handle) {
     }
 }
 
-/// The files that SIGHUP reloads.
+/// SIGHUP, and the files that it reloads.
 pub(super) struct Reloaded {
+    pub(super) hangup: Option<Signal>,
     pub(super) certificates: Option<CertificateStore>,
     /// The folder of the firewall rules.
     pub(super) firewall_rules: Option<PathBuf>,
@@ -97,13 +101,7 @@ pub(super) async fn reload_on_hangup(
     console: Option<ConsoleTls>,
     clock: SystemClock,
 ) {
-    let mut hangup = match signal(SignalKind::hangup()) {
-        Ok(hangup) => hangup,
-        Err(error) => {
-            tracing::error!(%error, "SIGHUP will not be noticed");
-            return;
-        }
-    };
+    let Some(mut hangup) = files.hangup.take() else { return };
     while hangup.recv().await.is_some() {
         systemd::reloading();
         match reload_own(&identity, &trust, clock) {
