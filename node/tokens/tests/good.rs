@@ -120,6 +120,21 @@ fn an_unknown_key_is_reported_if_an_issuer_stands_twice() {
 }
 
 #[test]
+fn a_rotated_key_is_reported_as_unknown_if_token_or_key_has_no_kid() {
+    let mut unnamed = SIGNER.jwk("p256");
+    unnamed.as_object_mut().unwrap().remove("kid");
+    let rotated = Signer::new();
+    for (key, algorithm, header) in [
+        (SIGNER.jwk("p256"), Algorithm::Es256, r#"{"alg":"ES256"}"#),
+        (SIGNER.jwk("p256"), Algorithm::Es384, r#"{"alg":"ES384"}"#),
+        (unnamed, Algorithm::Es256, r#"{"alg":"ES256","kid":"next"}"#),
+    ] {
+        let token = rotated.sign_text(algorithm, header, &claims().to_string());
+        assert_eq!(judge(&corp(&json!({ "keys": [key] })), &token).err(), Some(TokenError::UnknownKey), "{header}");
+    }
+}
+
+#[test]
 fn only_keys_that_can_verify_are_kept() {
     let key = |id: &str, changes: Value| {
         let mut key = SIGNER.jwk(id);

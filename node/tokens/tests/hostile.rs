@@ -181,6 +181,11 @@ fn cases(world: &World) -> Vec<Case> {
         "unknown-signing-key",
         world.theirs.sign_text(Algorithm::Es256, &remote("x5u"), &claims(&json!({})).to_string()),
     );
+    add(
+        "signed by a stranger, without a `kid`",
+        "unknown-signing-key",
+        world.theirs.sign_text(Algorithm::Es256, r#"{"alg":"ES256"}"#, &claims(&json!({})).to_string()),
+    );
     add("`kid` of no known key", "unknown-signing-key", world.header(r#"{"alg":"ES256","kid":"p257"}"#));
     add("`kid` that is a path", "unknown-signing-key", world.header(r#"{"alg":"ES256","kid":"../../../dev/null"}"#));
     add("`kid` that is SQL", "unknown-signing-key", world.header(r#"{"alg":"ES256","kid":"' OR '1'='1"}"#));
