@@ -68,8 +68,10 @@ pub enum TokenError {
     /// The token's lifetime is longer than revocations are kept.
     #[error("the token lives longer than 400 days, so it could not be revoked: have the issuer issue shorter ones")]
     LivesTooLong,
-    /// No key of the issuer has the token's `kid`.
-    #[error("the issuer has published no key with the token's `kid`, or its keys have not been fetched yet")]
+    /// No key of the issuer verifies the token, and none has its `kid`.
+    #[error(
+        "the issuer has published no key with the token's `kid` (without a `kid`: none that verifies it), or its keys have not been fetched yet"
+    )]
     UnknownKey,
     /// The key with the token's `kid` is not for its algorithm.
     #[error("the key that the token names is not for the token's algorithm")]

@@ -128,9 +128,6 @@ impl KeySet {
         algorithm: Algorithm,
     ) -> Result<impl Iterator<Item = &ParsedPublicKey>, TokenError> {
         let is_named = move |key: &&VerifyingKey| id.is_none() || key.id.is_none() || key.id.as_deref() == id;
-        if !self.keys.iter().any(|key| is_named(&key)) {
-            return Err(TokenError::UnknownKey);
-        }
         let mut fitting = self
             .keys
             .iter()
@@ -139,8 +136,14 @@ impl KeySet {
             .take(KEYS_TRIED_MAX)
             .peekable();
         if fitting.peek().is_none() {
-            return Err(TokenError::KeyAlgorithm);
+            return Err(self.error_for(id, TokenError::KeyAlgorithm));
         }
         Ok(fitting)
+    }
+
+    /// The error for a token that no key verifies: `if_known` if a key has the token's `kid`. Otherwise the issuer may
+    /// have signed it with a new key, and only [`TokenError::UnknownKey`] triggers a fetch.
+    pub(crate) fn error_for(&self, id: Option<&str>, if_known: TokenError) -> TokenError {
+        if self.key_ids().any(|known| Some(known) == id) { if_known } else { TokenError::UnknownKey }
     }
 }

@@ -126,7 +126,7 @@ fn check(jws: &Jws<'_>, claims: &Members<'_>, issuer: &TrustedIssuer, now: Wall)
     token.check_bound(settings)?;
     let mut keys = issuer.keys.candidates(jws.key_id.as_deref(), jws.algorithm)?;
     let is_signed = keys.any(|key| key.verify_sig(jws.message, &jws.signature).is_ok());
-    if is_signed { Ok(token) } else { Err(TokenError::Signature) }
+    if is_signed { Ok(token) } else { Err(issuer.keys.error_for(jws.key_id.as_deref(), TokenError::Signature)) }
 }
 
 /// Checks the claims and extracts the token's fields. Leaves `claims` empty.
