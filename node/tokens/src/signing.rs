@@ -229,6 +229,19 @@ mod tests {
     }
 
     #[test]
+    fn an_access_token_that_is_too_long_to_verify_is_not_signed() {
+        let keys = SigningKeys::due(None, "a", START).unwrap().unwrap();
+        let sign = |kind: &str, bytes: usize| {
+            let mut claims = Claims::new();
+            claims.insert("scope".to_owned(), json!("x".repeat(bytes)));
+            keys.sign(kind, &claims, START)
+        };
+        assert!(sign("at+jwt", 12_000).unwrap().len() <= crate::TOKEN_BYTES_MAX);
+        assert!(sign("at+jwt", 12_200).is_err());
+        assert!(sign("caller+jwt", 12_200).is_ok(), "only upstreams verify these");
+    }
+
+    #[test]
     fn another_sealing_key_ends_what_a_lost_node_may_know() {
         let first = SigningKeys::due(None, "a", START).unwrap().unwrap();
         let token = token(&first, START);
