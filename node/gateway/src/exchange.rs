@@ -28,7 +28,7 @@ use resources::{
 };
 use serde_json::json;
 use std::{sync::Arc, time::Duration};
-use tokens::{SigningKeys, TrustedIssuer};
+use tokens::{SigningError, SigningKeys, TrustedIssuer};
 use tokio::time::timeout;
 use zeroize::Zeroizing;
 
@@ -141,7 +141,14 @@ fn give(
     let lifetime = exchange.lifetime.map_or(LIFETIME, units::Span::duration);
     let claims = exchange_claims(identity, &issuer.settings, wish, lifetime, id, now)?;
     let token = keys.sign("at+jwt", &claims, now.0);
-    let token = token.map_err(|_| Rejection::new(ProblemType::IdentityUnavailable, "token-not-signed"))?;
+    let token = token.map_err(|error| match error {
+        SigningError::TooLong => {
+            Rejection::new(ProblemType::BadRequest, "exchange-too-long").telling(format!("invalid_request: {error}"))
+        }
+        SigningError::Malformed | SigningError::Crypto => {
+            Rejection::new(ProblemType::IdentityUnavailable, "token-not-signed")
+        }
+    })?;
     let expires_in = claims.get("exp").and_then(serde_json::Value::as_u64).unwrap_or(0).saturating_sub(now.0 / 1000);
     let mut body = json!({
         "access_token": token, "issued_token_type": ACCESS_TOKEN, "token_type": "Bearer", "expires_in": expires_in,

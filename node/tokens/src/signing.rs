@@ -1,7 +1,7 @@
 //! The keys with which the cluster signs its own tokens (ES256), and their rotation. Keys overlap: a new key is
 //! published an hour before it signs, and an old one stays published until all tokens that it signed have expired.
 
-use crate::{KeySet, claims::Claims};
+use crate::{KeySet, TOKEN_BYTES_MAX, claims::Claims};
 use aws_lc_rs::{
     digest::{SHA256, digest},
     rand::SystemRandom,
@@ -61,6 +61,9 @@ pub enum SigningError {
     /// The crypto library failed.
     #[error("a token could not be signed")]
     Crypto,
+    /// The access token would be too long for a gateway to accept.
+    #[error("the token would be longer than {TOKEN_BYTES_MAX} bytes")]
+    TooLong,
 }
 
 impl SigningKeys {
@@ -123,7 +126,7 @@ impl SigningKeys {
     /// Signs claims as a token of this kind: `at+jwt` is an access token (RFC 9068).
     ///
     /// # Errors
-    /// [`SigningError::Crypto`].
+    /// [`SigningError::TooLong`] for an access token, or [`SigningError::Crypto`].
     pub fn sign(&self, kind: &str, claims: &Claims, now_ms: u64) -> Result<String, SigningError> {
         let signing = self.keys.iter().rev().find(|key| key.stored.from_ms <= now_ms).or(self.keys.first());
         let key = signing.ok_or(SigningError::Crypto)?;
@@ -131,7 +134,11 @@ impl SigningKeys {
         let claims = serde_json::to_string(claims).map_err(|_| SigningError::Crypto)?;
         let message = format!("{}.{}", URL_SAFE_NO_PAD.encode(header), URL_SAFE_NO_PAD.encode(claims));
         let signature = key.pair.sign(&SystemRandom::new(), message.as_bytes()).map_err(|_| SigningError::Crypto)?;
-        Ok(format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature)))
+        let token = format!("{message}.{}", URL_SAFE_NO_PAD.encode(signature));
+        if kind == "at+jwt" && token.len() > TOKEN_BYTES_MAX {
+            return Err(SigningError::TooLong);
+        }
+        Ok(token)
     }
 }
 
@@ -236,7 +243,7 @@ mod tests {
             claims.insert("scope".to_owned(), json!("x".repeat(bytes)));
             keys.sign(kind, &claims, START)
         };
-        assert!(sign("at+jwt", 12_000).unwrap().len() <= crate::TOKEN_BYTES_MAX);
+        assert!(sign("at+jwt", 12_000).unwrap().len() <= TOKEN_BYTES_MAX);
         assert!(sign("at+jwt", 12_200).is_err());
         assert!(sign("caller+jwt", 12_200).is_ok(), "only upstreams verify these");
     }
