@@ -460,3 +460,22 @@ async fn a_revoked_operator_stops_following_the_audit_log() {
         (Code::Unauthenticated, "the access of operator viewer has been revoked")
     );
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn the_private_key_of_a_deleted_certificate_can_be_deleted() {
+    use proto::admin::{DeleteSecretRequest, WriteOptions, secrets_client::SecretsClient};
+    let port = Port::open().await;
+    let mut client = SecretsClient::new(port.channel(Kind::Operator(Role::Admin)).await);
+    for (random, secret, is_deleted) in [(1_u8, "cluster.certificate.gone", true), (2, "cluster.signing-keys", false)] {
+        let (sealed, precondition) = (vec![0_u8; 64].into(), machine::command::Precondition::Any);
+        port.write(Command::SetSecret { name: name(secret), key: [0; 16], sealed, precondition }).await;
+        let write = WriteOptions {
+            request_random: vec![random; 16],
+            request_issued_ms: SystemClock.utc_ms(),
+            no_wait: true,
+            ..WriteOptions::default()
+        };
+        let reply = client.delete(DeleteSecretRequest { write: Some(write), name: secret.to_owned() }).await;
+        assert_eq!(reply.is_ok(), is_deleted, "{secret}: {reply:?}");
+    }
+}
