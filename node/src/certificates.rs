@@ -137,8 +137,15 @@ impl CertificateOrders {
                 // The next leader will order it.
                 () = self.leadership_lost() => continue,
             };
-            self.note_outcome(&due, done).await;
+            if self.exists(&due.name) {
+                self.note_outcome(&due, done).await;
+            }
         }
+    }
+
+    /// Whether the certificate's document exists. It may be deleted during an order.
+    fn exists(&self, name: &Name) -> bool {
+        self.registrar.raft().view().registry.document(Kind::Certificate, name).is_some()
     }
 
     fn leads(&self) -> bool {
@@ -294,6 +301,10 @@ impl CertificateOrders {
                 "the certificate has {} bytes with its chain, and {SECRET_BYTES_MAX} can be kept: order it for fewer domains",
                 value.len()
             ));
+        }
+        // The private key must not outlive its certificate.
+        if !self.exists(name) {
+            return Err("it was deleted during the order".to_owned());
         }
         let secret = secret::of_certificate(name).ok_or("its name is too long")?;
         self.seal(secret, &value).await

@@ -58,9 +58,12 @@ impl Secrets for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let mut write = Write::new(request.write)?;
-        let name = own(name(&request.name)?)?;
+        let name = name(&request.name)?;
         for attempt in 0..ATTEMPTS_MAX {
             let view = self.read().await?;
+            if !resources::is_of_deleted_certificate(&view.registry, &name) {
+                own(name.clone())?;
+            }
             let used_by = self.secrets_in_use(&caller, &view).await?.into_iter().filter(|(secret, _)| *secret == name);
             let fields: Vec<String> = used_by.map(|(_, field)| field).take(SHOWN_MAX).collect();
             if !fields.is_empty() {

@@ -43,6 +43,14 @@ pub fn is_internal_secret(secret: &Name) -> bool {
     name == SIGNING_SECRET || [CERTIFICATE_SECRETS, acme::ACCOUNT_SECRETS].iter().any(|own| name.starts_with(own))
 }
 
+/// Whether a secret belongs to an ordered certificate that does not exist. Such a secret is left behind if the
+/// certificate is deleted while the leader is storing it.
+#[must_use]
+pub fn is_of_deleted_certificate(registry: &Registry, secret: &Name) -> bool {
+    let certificate = secret.as_str().strip_prefix(CERTIFICATE_SECRETS).and_then(|name| Name::new(name).ok());
+    certificate.is_some_and(|name| registry.document(Kind::Certificate, &name).is_none())
+}
+
 /// Name prefix of the secrets that hold ordered certificates: [`machine::secret::of_certificate`].
 const CERTIFICATE_SECRETS: &str = "cluster.certificate.";
 
