@@ -104,6 +104,41 @@ fn refused_uploads_through_nginx_do_not_affect_other_clients() {
     }
 }
 
+/// nginx counts a 503 as a failure of the node, even if it concerns one route alone.
+#[test]
+fn a_route_that_responds_with_503_through_nginx_does_not_affect_other_routes() {
+    let upstream = Upstream::echo();
+    let cluster = Cluster::start(3);
+    let Some(balancer) = Balancer::nginx(&cluster.nodes) else { return };
+    cluster.apply_example(&upstream.url());
+    cluster.ctl().apply("routes: { down: { paths: [/down], authenticate: [none], respond: { status: 503 } } }");
+    let client = Client::new(&balancer.address);
+    for _ in 0..4 {
+        let answer = client.send(get("/down"));
+        assert_eq!(answer.status, 503, "{answer}");
+    }
+    client.send(get("/open/x")).ok();
+}
+
+/// The nodes trust the balancer, so it must not pass on what a client claims in the headers of proxies.
+#[test]
+fn balancers_drop_proxy_headers_that_clients_send() {
+    let upstream = Upstream::echo();
+    let cluster = Cluster::start_with(3, &[("QUORATE_GATEWAY_TRUSTED_PROXIES", "127.0.0.1/32")]);
+    cluster.apply_example(&upstream.url());
+    let names = ["X-Forwarded-Host", "X-Forwarded-Prefix", "Forwarded", "X-Real-IP", "Remote-User", "Client-Cert"];
+    for balancer in [Balancer::haproxy(&cluster.nodes), Balancer::nginx(&cluster.nodes)].into_iter().flatten() {
+        let client = Client::new(&balancer.address);
+        eventually("the balancer has found the nodes", || {
+            let forged = names.iter().fold(get("/open/x"), |call, name| call.header(name, "forged"));
+            let answer = client.try_send(forged)?;
+            if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
+        });
+        let headers = upstream.seen().pop().expect("a request").headers;
+        assert!(headers.values().all(|value| value != "forged"), "{headers:?}");
+    }
+}
+
 /// HAProxy forwards TCP and says by the PROXY protocol, in both versions, whose connection it is.
 #[test]
 fn haproxy_says_whose_connections_it_forwards() {
