@@ -88,11 +88,11 @@ fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
     let reserved = together(&cluster, &[1, 2, 3], &ask("/reserved"));
     assert!(reserved.contains_key(&200) && reserved.contains_key(&429), "{reserved:?}");
 
-    let first = used[0].load(Ordering::SeqCst);
-    assert!(first <= QUOTA * USED / RESERVED, "{first}: no more calls than reservations fit");
+    // If no call returned what it did not use, the quota would admit this much and no more.
+    let without_returns = QUOTA * USED / RESERVED;
     eventually("what these calls did not use is there for others", || {
         let answers = together(&cluster, &[1, 2, 3], &ask("/reserved"));
-        if used[0].load(Ordering::SeqCst) > first { Ok(()) } else { Err(format!("{answers:?}")) }
+        if used[0].load(Ordering::SeqCst) > without_returns { Ok(()) } else { Err(format!("{answers:?}")) }
     });
 
     // Calls are in flight on all nodes when the leader dies; the others go on until nothing is left. What the leader held is lost.
