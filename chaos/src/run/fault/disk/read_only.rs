@@ -21,8 +21,13 @@ impl Harm for ReadOnly {
     const ABOUT: &'static str = "the disk of a node becomes read-only";
     const MAY_END: bool = true;
 
-    fn harm(&self, _: &mut Cluster, disk: &mut Disk, _: &mut Random) -> anyhow::Result<String> {
-        abort(disk)
+    fn harm(&self, cluster: &mut Cluster, disk: &mut Disk, _: &mut Random) -> anyhow::Result<String> {
+        // No sync may be in progress. If ext4 aborts during one, `fdatasync` can report success for a write that is
+        // lost, and a disk that lies is outside the guarantees.
+        cluster.pause(disk.place, true)?;
+        let aborted = abort(disk);
+        cluster.pause(disk.place, false)?;
+        aborted
     }
 
     fn mend(&self, disk: &mut Disk) -> anyhow::Result<()> {
