@@ -9,7 +9,7 @@ use machine::{
     Wall,
     cap::{REVOKED_TEXT_BYTES_MAX, TOKEN_LIFE_MAX_MS},
 };
-use memchr::{memchr, memmem};
+use memchr::memchr2_iter;
 use serde_json::{Map, Value};
 use std::{fmt, sync::OnceLock};
 
@@ -120,7 +120,10 @@ impl TokenClaims {
     pub fn get(&self, name: &str) -> Option<&Value> {
         // The claim is usually absent, which a substring search shows without parsing. Only an escape could hide the
         // name.
-        let may_be_there = memmem::find(&self.text, name.as_bytes()).is_some() || memchr(b'\\', &self.text).is_some();
+        let first = name.bytes().next().unwrap_or(b'"');
+        let may_be_there = memchr2_iter(first, b'\\', &self.text)
+            .filter_map(|at| self.text.get(at..))
+            .any(|rest| rest.starts_with(name.as_bytes()) || rest.starts_with(b"\\"));
         may_be_there.then(|| self.members().get(name)).flatten()
     }
 }

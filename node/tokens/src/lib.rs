@@ -35,7 +35,7 @@ pub use introspection::{claimed_issuer, introspected};
 pub use issuer::{IssuerSettings, TokenProfile, TrustedIssuer};
 pub use key_set::{Import, InvalidKeySet, KeySet, Skipped};
 pub use signing::{SIGNED_LIFE_MAX, SigningError, SigningKeys};
-pub use verify::{VerifiedToken, assume, verify};
+pub use verify::{HashedToken, VerifiedToken, assume, verify};
 
 /// Maximum bytes of a token. Large tokens list hundreds of groups, and a larger one would hardly fit in a request head.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1024;

@@ -1,12 +1,14 @@
 //! Verifies a token and extracts its identity. The checks run in order of cost: format, claims, and last the signature.
 
 use crate::{
-    ClaimPath, Confirmation, IssuerSettings, TOKEN_BYTES_MAX, TokenError, TokenProfile, TrustedIssuer,
+    Algorithm, ClaimPath, Confirmation, IssuerSettings, TOKEN_BYTES_MAX, TokenError, TokenProfile, TrustedIssuer,
     claims::{self, Claims, TokenClaims},
     json::{self, Members},
     jws::{EmbeddedKey, Jws},
 };
+use aws_lc_rs::digest::{Context, Digest, SHA256};
 use machine::{Name, Wall, revocation::RevocableToken};
+use memchr::memrchr;
 use serde_json::{Value, json};
 use std::sync::Arc;
 
@@ -49,13 +51,56 @@ pub fn verify<'i>(
     issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
     now: Wall,
 ) -> Result<VerifiedToken, TokenError> {
-    let jws = Jws::parse(token, TOKEN_BYTES_MAX, EmbeddedKey::Refused)?;
-    let token = accepted(&jws, &jws.claims()?, issuers, now)?;
-    Ok(VerifiedToken { claims: TokenClaims::new(jws.payload), ..token })
+    HashedToken::new(token).verify(issuers, now)
+}
+
+/// An unverified token and its SHA-256, by which a cache finds it. Most algorithms sign the SHA-256 of the text up to the
+/// last dot, so one pass over the text serves both the lookup and the signature check.
+pub struct HashedToken<'t> {
+    text: &'t str,
+    /// The state of the hash at the last dot.
+    message: Context,
+    sha256: [u8; 32],
+}
+
+impl<'t> HashedToken<'t> {
+    /// Hashes any text.
+    #[must_use]
+    pub fn new(text: &'t str) -> Self {
+        let (signed, rest) = text.as_bytes().split_at(memrchr(b'.', text.as_bytes()).unwrap_or(0));
+        let mut whole = Context::new(&SHA256);
+        whole.update(signed);
+        let message = whole.clone();
+        whole.update(rest);
+        let mut sha256 = [0; 32];
+        sha256.copy_from_slice(whole.finish().as_ref());
+        Self { text, message, sha256 }
+    }
+
+    /// The SHA-256 of the whole text.
+    #[must_use]
+    pub const fn sha256(&self) -> [u8; 32] {
+        self.sha256
+    }
+
+    /// Verifies the token against the trusted issuers.
+    ///
+    /// # Errors
+    /// As [`verify`].
+    pub fn verify<'i>(
+        self,
+        issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
+        now: Wall,
+    ) -> Result<VerifiedToken, TokenError> {
+        let jws = Jws::parse(self.text, TOKEN_BYTES_MAX, EmbeddedKey::Refused)?;
+        let token = accepted(&jws, &self.message.finish(), &jws.claims()?, issuers, now)?;
+        Ok(VerifiedToken { claims: TokenClaims::new(jws.payload), ..token })
+    }
 }
 
 fn accepted<'i>(
     jws: &Jws<'_>,
+    message_sha256: &Digest,
     claims: &Members<'_>,
     issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
     now: Wall,
@@ -64,7 +109,7 @@ fn accepted<'i>(
     let named = claims::text(claims, "iss")?.ok_or(TokenError::ClaimMissing("iss"))?;
     let mut refused = TokenError::UnknownIssuer;
     for issuer in issuers.into_iter().filter(|issuer| *issuer.settings.issuer == *named) {
-        match check(jws, claims, issuer, now) {
+        match check(jws, message_sha256, claims, issuer, now) {
             Ok(token) => return Ok(token),
             // This error triggers a fetch of the keys, so another issuer's error must not replace it.
             Err(_) if refused == TokenError::UnknownKey => {}
@@ -107,7 +152,13 @@ pub fn assume(mut claims: Claims, issuer: &TrustedIssuer, now: Wall) -> Result<V
 }
 
 /// Verifies a token against one issuer. Leaves `claims` empty: the caller moves the text in once the token is accepted.
-fn check(jws: &Jws<'_>, claims: &Members<'_>, issuer: &TrustedIssuer, now: Wall) -> Result<VerifiedToken, TokenError> {
+fn check(
+    jws: &Jws<'_>,
+    message_sha256: &Digest,
+    claims: &Members<'_>,
+    issuer: &TrustedIssuer,
+    now: Wall,
+) -> Result<VerifiedToken, TokenError> {
     let settings = &issuer.settings;
     // A token for another purpose, such as a logout token or a DPoP proof, may have the right issuer and audience.
     let typ = jws.media_type.as_deref();
@@ -125,7 +176,12 @@ fn check(jws: &Jws<'_>, claims: &Members<'_>, issuer: &TrustedIssuer, now: Wall)
     let token = read_claims(claims, issuer, now)?;
     token.check_bound(settings)?;
     let mut keys = issuer.keys.candidates(jws.key_id.as_deref(), jws.algorithm)?;
-    let is_signed = keys.any(|key| key.verify_sig(jws.message, &jws.signature).is_ok());
+    let is_signed = keys.any(|key| match jws.algorithm {
+        Algorithm::Rs256 | Algorithm::Ps256 | Algorithm::Es256 => {
+            key.verify_digest_sig(message_sha256, &jws.signature).is_ok()
+        }
+        _ => key.verify_sig(jws.message, &jws.signature).is_ok(),
+    });
     if is_signed { Ok(token) } else { Err(issuer.keys.error_for(jws.key_id.as_deref(), TokenError::Signature)) }
 }
 

@@ -107,6 +107,15 @@ fn one_issuer_may_stand_twice_with_other_audiences() {
     assert_eq!(verified.issuer.as_str(), "billing");
 }
 
+/// A cache that finds tokens by this hash must not take one with another signature for a verified one.
+#[test]
+fn the_hash_of_a_token_covers_its_whole_text() {
+    for text in [SIGNER.sign(Algorithm::Es256, &claims()).as_str(), "opaque", "a.", ""] {
+        let whole = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, text.as_bytes());
+        assert_eq!(tokens::HashedToken::new(text).sha256(), whole.as_ref(), "{text}");
+    }
+}
+
 /// Only this error makes the leader fetch the keys.
 #[test]
 fn an_unknown_key_is_reported_if_an_issuer_stands_twice() {

@@ -16,7 +16,7 @@ use std::{
     str,
     sync::{Arc, OnceLock},
 };
-use tokens::{Confirmation, TokenError, TrustedIssuer, VerifiedToken, certificate, dpop};
+use tokens::{Confirmation, HashedToken, TokenError, TrustedIssuer, VerifiedToken, certificate, dpop};
 
 /// Bytes of token text in each half of a [`TokenCache`]. A parsed token takes about three times as much memory as its
 /// text.
@@ -153,7 +153,8 @@ fn known<'r>(
     issuers: impl Iterator<Item = &'r Arc<TrustedIssuer>> + Clone,
     now: Wall,
 ) -> Result<Arc<KnownToken>, Unidentified> {
-    let sha256: [u8; 32] = Sha256::digest(text).into();
+    let hashed = HashedToken::new(text);
+    let sha256 = hashed.sha256();
     if let Some(known) = rules.tokens.and_then(|cache| cache.lock().recall(&sha256, issuers.clone())) {
         return Ok(known);
     }
@@ -161,7 +162,7 @@ fn known<'r>(
     // Issuers that use introspection have no keys.
     let is_asked = |issuer: &Arc<TrustedIssuer>| asked.iter().any(|one| Arc::ptr_eq(&one.issuer, issuer));
     let verifying = issuers.clone().filter(|issuer| !is_asked(issuer));
-    let token = match tokens::verify(text, verifying.map(|issuer| &**issuer), now) {
+    let token = match hashed.verify(verifying.map(|issuer| &**issuer), now) {
         Ok(token) => token,
         // The token is not from any issuer with local keys.
         Err(
@@ -263,7 +264,7 @@ impl TokenCache {
     /// Creates a cache that holds one unsigned token, for explaining hypothetical requests.
     pub(crate) fn assuming(text: &str, issuer: &Arc<TrustedIssuer>, token: VerifiedToken) -> Self {
         let mut cache = Self::default();
-        let sha256 = Sha256::digest(text).into();
+        let sha256 = HashedToken::new(text).sha256();
         let known = Arc::new(KnownToken::new(token, sha256));
         cache.0.insert(sha256, CachedToken { issuer: Arc::clone(issuer), known }, text.len());
         cache
