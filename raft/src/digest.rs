@@ -1,5 +1,6 @@
 //! Digests of the replicated state at selected log indexes. Two nodes that have applied the same index have the same
-//! digest. Apply retains a copy of the state after each entry with a [`Command::Nothing`], and at the interval set by
+//! digest. Apply retains a copy of the state after each entry with a [`Command::Nothing`] or
+//! [`Command::RevokeCanary`] (a proof of life), and at the interval set by
 //! [`crate::Maintenance::digest_entries`]. A copy costs a few pointers. The digest is computed by the caller that asks
 //! for it.
 
@@ -21,7 +22,7 @@ pub(crate) struct Marks {
     kept: Mutex<VecDeque<(u64, Mark)>>,
     /// The applied index at the last query, and its digest once that index has been queried twice.
     standing: Mutex<(u64, Option<Digest>)>,
-    /// The state after the last entry with a no-op command.
+    /// The state after the last proof of life.
     proof: Mutex<Option<(u64, Mark)>>,
 }
 
@@ -37,7 +38,7 @@ impl Marks {
         Self { every, kept: Mutex::default(), standing: Mutex::default(), proof: Mutex::default() }
     }
 
-    /// Retains the state after this entry, if the entry contains a no-op command.
+    /// Retains the state after this entry, if the entry is a proof of life.
     pub(crate) fn note_proof(&self, index: u64, entry: &Entry, state: &State) {
         let is_proof = |command: &Command| matches!(command, Command::Nothing | Command::RevokeCanary { .. });
         if entry.proposals.iter().any(|proposal| is_proof(&proposal.command)) {
@@ -45,7 +46,7 @@ impl Marks {
         }
     }
 
-    /// The digest after the last entry with a no-op command; `None` if that entry is not at `index`. The first call
+    /// The digest after the last proof of life; `None` if that entry is not at `index`. The first call
     /// reads the whole state, so do not call this on a latency-sensitive thread.
     pub(crate) fn proof(&self, index: u64) -> io::Result<Option<Digest>> {
         let mark = lock(&self.proof).clone().filter(|(at, _)| *at == index).map(|(_, mark)| mark);

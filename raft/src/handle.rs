@@ -362,7 +362,8 @@ impl Handle {
     }
 
     /// The digest of the replicated state after the log entry at `index`, if that is the last entry with a
-    /// [`Command::Nothing`]. It is the same on every node. The first call blocks while it reads the whole state.
+    /// [`Command::Nothing`] or [`Command::RevokeCanary`]. It is the same on every node. The first call blocks while it
+    /// reads the whole state.
     ///
     /// # Errors
     /// A record cannot be encoded, which should never happen.
