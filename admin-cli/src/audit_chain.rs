@@ -231,7 +231,7 @@ fn broken(what: String) -> Failure {
 mod tests {
     use super::*;
 
-    /// What three changes leave behind.
+    /// The audit entries of three changes, numbered 4 to 6.
     fn log() -> Vec<AuditEntry> {
         let mut previous = "0".repeat(64);
         let entry = |number: u64| {
@@ -260,7 +260,7 @@ mod tests {
         answer.text(crate::render::Format::Table).map_err(|failure| failure.message)
     }
 
-    /// The same value as in `raft/machine`, in the tests of the audit log: both sides compute it.
+    /// The audit log tests in `raft/machine` expect the same value, because both sides compute the digest.
     #[test]
     fn a_digest_is_what_the_cluster_says() {
         let entry = AuditEntry {
@@ -304,7 +304,7 @@ mod tests {
         assert!(changed(|log| log[1].previous = String::new()).contains("entry 5 has no digest"));
         assert!(changed(|log| drop(log.remove(1))).contains("entry 5 is missing"));
         assert!(changed(|log| log.swap(0, 1)).contains("entry 4 comes after entry 5"));
-        // A forger who computes the digest as well is found by the next entry.
+        // If a forger also recomputes the digest, the next entry reveals the change.
         let forged = changed(|log| {
             log[1].actor = "eve".to_owned();
             log[1].digest = digest_of(&log[1]);

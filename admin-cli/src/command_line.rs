@@ -1,4 +1,4 @@
-//! The command line as clap reads it: names, arguments and their help. What the commands do is in the noun's file.
+//! The clap definition of the command line: names, arguments and help. Each command is implemented in its noun's file.
 
 mod keys;
 mod nodes;
@@ -43,7 +43,8 @@ Commands that destroy something ask first on a terminal; without one they do not
 pub struct Global {
     /// A context file, or the name of one in $QUORATE_HOME/contexts (~/.config/quorate/contexts).
     /// Without it, $QUORATE_CONTEXT.
-    // Not read by clap, which would then name it in every usage line as if it had to be given.
+    // Clap does not read the variable, because it would then list the option in every usage line as if it were
+    // required.
     #[arg(long, global = true, value_name = "FILE|NAME")]
     pub context: Option<String>,
     /// Asks these nodes instead of the context's.

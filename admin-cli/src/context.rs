@@ -406,7 +406,8 @@ mod tests {
         assert!(Context::read(&path).err().unwrap().message.contains("neither `ca` nor `ca_pem`"));
     }
 
-    /// Where certificate and key were files of their own, one step can only change the context file: it holds both afterwards.
+    /// Only the context file can be replaced atomically. If the certificate and key were separate files, the context
+    /// file holds both after a renewal.
     #[test]
     fn a_renewed_certificate_comes_with_its_key_or_not_at_all() {
         let dir = tempfile::tempdir().unwrap();
@@ -435,7 +436,7 @@ mod tests {
         assert_eq!(fs::metadata(&path).unwrap().permissions().mode() & 0o777, 0o600);
         assert_eq!(Context::read(&path).unwrap().certificates, certificates("", "", &new).unwrap());
 
-        // By who still has the old one in memory.
+        // A second renewal, by a command that still has the old certificate in memory.
         let aside = context.begin_renewal().unwrap();
         let (late, late_key) = certificate("late");
         context.finish_renewal(aside, late, late_key).unwrap();

@@ -203,7 +203,7 @@ mod tests {
         assert_eq!(read(&["key"], &[ID]).unwrap(), [ID]);
         assert_eq!(read(&["key"], &[&format!("qk_{ID}_secretsecret")]).unwrap(), [ID]);
         assert_eq!(read(&["ip", "key"], &[&format!("::1,qk_{ID}_secretsecret")]).unwrap(), ["::1", ID]);
-        // The value of a header is whatever it is.
+        // A header value is passed on unchanged, even if it looks like a key.
         assert_eq!(read(&["header:x"], &["qk_a_b"]).unwrap(), ["qk_a_b"]);
         for secret in ["sesame", "qk_sesame", "qk__sesame", "sesamesesamesesame"] {
             let said = read(&["key"], &[secret]).unwrap_err();

@@ -1,5 +1,4 @@
-//! The only printer: what a command has to say, as a table for people, or as JSON or YAML for programs. What there is
-//! to say is decided by the verbs.
+//! Prints all command output: as a table for people, or as JSON or YAML for programs. The commands decide the content.
 
 use crate::exit::Failure;
 use clap::ValueEnum;
@@ -21,20 +20,20 @@ pub enum Format {
     Yaml,
 }
 
-/// What a command has to say: once as data, once for people.
+/// A command's output in two forms: structured data, and blocks for people.
 pub struct CommandOutput {
     data: Box<dyn Printable>,
     people: Vec<Block>,
-    /// Remarks that do not belong to the result; to standard error.
+    /// Notices that are not part of the result. They go to standard error.
     notices: Vec<String>,
 }
 
-/// A part of an answer for people.
+/// One block of human-readable output.
 #[derive(Clone, Debug)]
 pub enum Block {
-    /// Lines as they are.
+    /// Plain lines of text.
     Text(String),
-    /// A table. Without rows, its last text stands alone.
+    /// A table: column names, rows, and the text that is printed instead if there are no rows.
     Table(Vec<&'static str>, Vec<Vec<String>>, &'static str),
     /// Names and values, one pair a line.
     Pairs(Vec<(&'static str, String)>),
@@ -59,7 +58,7 @@ impl<T: Serialize> Printable for T {
     }
 }
 
-/// The data of a command that has printed all it had while it went on.
+/// Empty data, for a command that printed all its output while it ran.
 struct Printed;
 
 impl Printable for Printed {
@@ -73,17 +72,17 @@ impl Printable for Printed {
 }
 
 impl CommandOutput {
-    /// The answer of a command that has printed its items already: only remarks are left.
+    /// The output of a command that has already printed its items. It holds only notices.
     pub fn printed(notices: Vec<String>) -> Self {
         Self { data: Box::new(Printed), people: Vec::new(), notices }
     }
 
-    /// An answer with its data and what people see of it.
+    /// Creates an output from its data and its human-readable form.
     pub fn new(data: impl Serialize + 'static, people: Vec<Block>) -> Self {
         Self { data: Box::new(data), people, notices: Vec::new() }
     }
 
-    /// With remarks.
+    /// Adds notices.
     pub fn with_notices(mut self, notices: impl IntoIterator<Item = String>) -> Self {
         self.notices.extend(notices);
         self
@@ -104,7 +103,7 @@ impl CommandOutput {
         Ok(text)
     }
 
-    /// One item of a stream: a line, a line of JSON, or a document of YAML.
+    /// Formats one item of a stream: a line of text, a line of JSON, or a YAML document.
     fn item(&self, format: Format) -> Result<String, Failure> {
         Ok(match format {
             Format::Table => self.text(format)?,
@@ -134,7 +133,7 @@ impl Block {
     }
 }
 
-/// Prints what commands say.
+/// Prints command output.
 #[derive(Clone, Copy, Debug)]
 pub struct Printer {
     format: Format,
@@ -146,39 +145,39 @@ impl Printer {
         Self { format }
     }
 
-    /// How it prints.
+    /// The output format.
     pub fn format(&self) -> Format {
         self.format
     }
 
-    /// The result of a command.
+    /// Prints the result of a command.
     pub fn answer(&self, answer: &CommandOutput) -> Result<(), Failure> {
         out(&answer.text(self.format)?)?;
         self.notices(answer);
         Ok(())
     }
 
-    /// One item of a stream.
+    /// Prints one item of a stream.
     pub fn item(&self, answer: &CommandOutput) -> Result<(), Failure> {
         out(&answer.item(self.format)?)
     }
 
-    /// A text that is the same in every format, such as a completion script.
+    /// Prints text that is the same in every format, such as a completion script.
     pub fn raw(&self, text: &str) -> Result<(), Failure> {
         out(text)
     }
 
-    /// A remark for people; programs read standard output.
+    /// Prints a notice to standard error, because programs read standard output.
     pub fn notice(&self, text: &str) {
         err(&ended(&harmless(text)));
     }
 
-    /// A question, on the line on which it is answered.
+    /// Prints a yes/no prompt without a newline.
     pub fn question(&self, text: &str) {
         err(&format!("{} [y/N] ", one_line(text)));
     }
 
-    /// Why the command failed.
+    /// Prints why the command failed.
     pub fn failure(&self, failure: &Failure) {
         err(&failure_text(failure, self.format));
     }
@@ -192,7 +191,7 @@ impl Printer {
     }
 }
 
-/// A failure as it goes to standard error.
+/// Formats a failure for standard error.
 pub fn failure_text(failure: &Failure, format: Format) -> String {
     #[derive(Serialize)]
     struct Outer<'a> {
@@ -230,7 +229,7 @@ pub fn failure_text(failure: &Failure, format: Format) -> String {
     data.text(format).map(|text| ended(&text)).unwrap_or_else(|_| for_people())
 }
 
-/// `file:line:column: field: message`, without what is not known.
+/// Formats `file:line:column: field: message`, omitting the unknown parts.
 pub fn place_text(place: &Place) -> String {
     let mut text = place.file.clone();
     for number in [place.line, place.column] {
@@ -256,18 +255,19 @@ fn plain() -> Table {
     table
 }
 
-/// Without the column of padding on the left that a table without borders keeps, and without what is blank on the right.
+/// Renders a table without trailing whitespace, and without the left padding that a borderless table still has.
 fn laid_out(table: &Table) -> String {
     table.to_string().lines().map(|line| format!("{}\n", line.strip_prefix(' ').unwrap_or(line).trim_end())).collect()
 }
 
-/// Without what would move a terminal's cursor, change its colours, or show text in another order than it stands in: names
-/// and messages come from others.
+/// Replaces characters that would move a terminal's cursor, change its colours or reorder text. Names and messages are
+/// untrusted input.
 fn harmless(text: &str) -> String {
     text.chars().map(|c| if is_deceptive(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()
 }
 
-/// Control characters, and those of Unicode that direct text or cannot be seen (UTS 39, UAX 9).
+/// Whether `c` is a control character other than newline and tab, or a bidirectional or invisible Unicode character
+/// (UTS 39, UAX 9).
 fn is_deceptive(c: char) -> bool {
     let is_format = matches!(c,
         '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}'
@@ -289,18 +289,18 @@ fn unprintable(error: &dyn std::error::Error) -> Failure {
 
 fn out(text: &str) -> Result<(), Failure> {
     let mut stdout = io::stdout().lock();
-    // JSON, YAML and scripts are data, and reach a file or a program as they are.
+    // JSON, YAML and scripts are data, so they must reach a file or a pipe unchanged.
     let shown = if stdout.is_terminal() { Cow::Owned(harmless(text)) } else { Cow::Borrowed(text) };
     match stdout.write_all(shown.as_bytes()).and_then(|()| stdout.flush()) {
         Ok(()) => Ok(()),
-        // The reader of the pipe has closed it, as `quoratectl … | head` does: that is no failure.
+        // The reader closed the pipe, as in `quoratectl … | head`. This is not a failure.
         Err(error) if error.kind() == io::ErrorKind::BrokenPipe => std::process::exit(0),
         Err(error) => Err(Failure::local(format!("standard output cannot be written: {error}"))),
     }
 }
 
 fn err(text: &str) {
-    // Where standard error is closed, there is nowhere to say so.
+    // If standard error is closed, the error cannot be reported anywhere.
     let _ = io::stderr().lock().write_all(text.as_bytes());
 }
 
@@ -349,7 +349,7 @@ mod tests {
         let cell = vec![vec!["a\u{1b}[2Jb\nc".to_owned()]];
         let answer = CommandOutput::new((), vec![Block::Table(vec!["X"], cell, ""), Block::Text("\u{7}ok".into())]);
         assert_eq!(answer.text(Format::Table).unwrap(), "X\na\u{fffd}[2Jb c\n\n\u{fffd}ok\n");
-        // Directions, and what has no width: these reorder a table, or make two names look the same.
+        // Bidirectional and zero-width characters can reorder a table or make two names look the same.
         assert_eq!(harmless("a\u{202e}b\u{2066}c\u{200b}d\u{feff}e\u{e0041}é\u{5d0}"), "a�b�c�d�e�é\u{5d0}");
     }
 

@@ -1,5 +1,5 @@
-//! The real binary against nodes in this process, over real mutual TLS: what it prints, how it exits, and what it sends
-//! when nodes fail. `UPDATE_GOLDEN=1` accepts new texts.
+//! Runs the real binary against in-process fake nodes over real mutual TLS. Checks its output, its exit codes, and what
+//! it sends when nodes fail. `UPDATE_GOLDEN=1` updates the golden files.
 
 #![allow(
     clippy::expect_used,
@@ -33,16 +33,16 @@ use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
 use tokio::process::Command;
 use tonic::{Code, Status};
 
-/// Far longer than anything here takes; only a hang reaches it.
+/// Timeout that only a hang reaches: far longer than anything here takes.
 const PATIENCE: Duration = Duration::from_secs(120);
 
-/// A directory with a context, and an authority.
+/// A test setup: a directory for the context file, and a CA.
 struct Bench {
     dir: TempDir,
     authority: Arc<Authority>,
 }
 
-/// How the binary ended.
+/// The exit code and output of one run of the binary.
 struct Ran {
     code: i32,
     stdout: String,
@@ -116,7 +116,7 @@ impl Bench {
     }
 }
 
-/// A bench with one node that answers.
+/// A test setup with one healthy node.
 async fn bench() -> (Bench, Node) {
     let bench = Bench::new();
     let node = bench.node([]).await;
@@ -280,7 +280,7 @@ async fn a_subject_is_asked_for_by_its_parts_and_a_secret_stays_here() {
         assert!(error["message"].as_str().unwrap().contains(says), "{error}");
         assert!(!ran.stderr.contains("hunter2"));
     }
-    // The limit was read, and no more.
+    // Each command only read the limit's definition.
     assert_eq!(node.calls().len(), before + 3);
 }
 
@@ -347,7 +347,8 @@ async fn no_leader_is_waited_for_and_then_said() {
     let node = bench.node(std::iter::repeat_with(without).take(1000)).await;
     bench.context(&[&node.address]);
     let mut ran = bench.run("keys revoke k1 --timeout 5s -o json").await;
-    // If the last answer is still on its way when the time ends, the outcome is unknown: a busy machine can do that.
+    // If the last response is still in flight at the timeout, the outcome is unknown. This can happen on a busy
+    // machine.
     for _ in 0..5 {
         if ran.error()["type"] == "outcome_unknown" {
             ran = bench.run("keys revoke k1 --timeout 5s -o json").await;
@@ -413,7 +414,7 @@ async fn a_wrong_date_is_corrected_once_by_the_clusters() {
     assert_eq!(bench.run("keys create --consumer acme").await.code, 1);
     assert_eq!(node.calls().len(), 2, "once");
 
-    // After an answer that was lost, a second id could do the thing twice.
+    // After a lost response, a retry with a new request id could apply the write twice.
     let node = bench.node([Act::Refuse(Status::unavailable("lost")), outdated()]).await;
     bench.context(&[&node.address]);
     let ran = bench.run("keys create --consumer acme").await;
@@ -439,7 +440,7 @@ async fn unknown_is_not_failed() {
     let ran = bench.run("keys revoke k1 --timeout 1s -o json").await;
     assert_eq!((ran.code, &ran.error()["type"]), (3, &"outcome_unknown".into()));
     assert!(ran.error()["hint"].as_str().unwrap().contains("quoratectl keys show k1"));
-    // What only reads cannot have changed anything.
+    // A read cannot have changed anything, so it reports a plain timeout.
     let node = bench.node([Act::Hang]).await;
     bench.context(&[&node.address]);
     let ran = bench.run("keys list --timeout 1s -o json").await;
@@ -468,7 +469,7 @@ async fn a_removed_node_that_still_listens_is_told_nothing() {
     let (bench, removed) = bench().await;
     let (voter, own) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     know(&bench, &[fingerprint(&voter), removed.key().to_owned()]);
-    // Its certificate is from the cluster's authority, and it signs for itself with a key that it has made up.
+    // The node's certificate is from the cluster's CA, but it signs its membership proof with a key that it generated.
     removed.vouched_by(own, &[]);
     for line in ["keys revoke k1 --yes", "explain GET /orders --key qk_k1_secret", "cluster status"] {
         let ran = bench.run(line).await;
@@ -477,7 +478,7 @@ async fn a_removed_node_that_still_listens_is_told_nothing() {
     }
     assert!(removed.calls().is_empty(), "{:?}", removed.calls());
 
-    // Another endpoint that proves that it may vote is asked instead, and says who else may by now.
+    // The CLI moves on to an endpoint that proves it may vote, and learns the current voters from it.
     let member = bench.node([]).await;
     member.vouched_by(voter, &["ab".repeat(32)]);
     let endpoint = format!("--endpoint {} --endpoint {}", removed.address, member.address);
@@ -514,7 +515,7 @@ async fn a_context_learns_the_voters_at_its_first_command_or_when_told_to() {
 #[tokio::test(flavor = "multi_thread")]
 async fn mistakes_in_a_file_have_their_places() {
     let bench = Bench::new();
-    // Many: they travel in a header.
+    // Many errors, because they must fit in a header.
     let mut refusal = problem(Code::InvalidArgument, "invalid", "gateway.yaml has 200 mistakes");
     refusal.1.places = (1..=200)
         .map(|line| Place {
@@ -564,10 +565,10 @@ async fn a_new_operator_can_use_its_context() {
     assert_eq!(ran.code, 2);
     assert!(ran.stderr.contains("exists already"));
     assert_eq!(node.calls().len(), 2);
-    // Devices are written to: the caller keeps the context.
+    // A device is accepted as the output, so the caller can store the context itself.
     let ran = bench.run("operators create bob --role admin --out /dev/stderr").await;
     assert!(ran.code == 0 && ran.stderr.contains("BEGIN PRIVATE KEY"), "{}", ran.stderr);
-    // A name from the contexts' directory.
+    // A context in the contexts directory can be selected by name.
     std::fs::create_dir_all(bench.path(".config/quorate/contexts")).unwrap();
     let named = ".config/quorate/contexts/bob.toml";
     assert_eq!(bench.run(&format!("operators create bob --role admin --out {named}")).await.code, 0);

@@ -1,5 +1,5 @@
-//! `cargo run -p chaos -- run --seed S`: breaks a cluster of real processes on purpose. `… -- sim --seeds N`: the same with the
-//! pure core alone, in simulation. `… -- soak --minutes M`: nothing is broken, for long.
+//! `cargo run -p chaos -- run --seed S` injects faults into a cluster of real processes. `… -- sim --seeds N` does the
+//! same to the pure core alone, in simulation. `… -- soak --minutes M` runs a long load test without faults.
 #![allow(clippy::print_stdout, reason = "a command line tool")]
 
 use anyhow::{Context as _, bail};
@@ -165,7 +165,7 @@ struct RunOptions {
     folder: Option<PathBuf>,
 }
 
-/// Loads that differ in one thing each.
+/// Load profiles that each vary one parameter.
 const LOADS: [(&str, Steady); 9] = [
     ("burst 20 ms, twice the rate", load(1_000, 20, 2_000)),
     ("burst 40 ms, twice the rate", load(1_000, 40, 2_000)),
@@ -204,7 +204,7 @@ fn measure() -> anyhow::Result<()> {
     Ok(())
 }
 
-/// Judges a recorded run.
+/// Checks a recorded run against the invariants.
 fn check(folder: &Path, only: Option<&str>) -> anyhow::Result<()> {
     let history = History::read(folder)?;
     println!(

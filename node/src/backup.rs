@@ -243,7 +243,7 @@ mod tests {
         assert_eq!(next_due(&[], now, hour), now, "the first one");
         assert_eq!(next_due(&[file(998 * 3600), file(999 * 3600 + 60)], now, hour), now + 60_000);
         assert_eq!(next_due(&[file(998 * 3600)], now, hour), now, "overdue");
-        // The leader before was a little ahead.
+        // The previous leader's clock was slightly ahead.
         assert_eq!(next_due(&[file(1000 * 3600 + 1)], now, hour), now + hour + 1000);
         assert_eq!(next_due(&[file(5000 * 3600)], now, hour), now, "a date that was wrong stops nothing");
     }

@@ -1,5 +1,5 @@
-//! The command line of `quorate`. What the commands do is elsewhere: `init`, `enrol`, `boot`, `dev`, `config::check`, `import`, `inspect`,
-//! `renew`.
+//! The command line of `quorate`. The commands are implemented in `init`, `enrol`, `boot`, `dev`, `config::check`,
+//! `import`, `inspect` and `renew`.
 
 use crate::config::WrittenSettings;
 use clap::{Args, Parser, Subcommand, ValueEnum};
@@ -353,7 +353,7 @@ mod tests {
         NodeCommandLine::command().debug_assert();
     }
 
-    /// Every setting of the file is also a flag and an environment variable, by one rule.
+    /// The flag and the environment variable of every setting are derived from its name in the file by one rule.
     #[test]
     fn settings_have_the_same_name_everywhere() {
         let command = NodeCommandLine::command();

@@ -309,7 +309,7 @@ mod tests {
 
     #[test]
     fn keys_are_due_in_the_order_of_their_ends_and_once() {
-        // The third never ends, the fourth was made for two days, the fifth has ended, the sixth is not due yet.
+        // Key 3 never expires, key 4 has a lifetime of only two days, key 5 has expired, and key 6 is not due yet.
         let keys = [
             (1, 0, Some(109)),
             (2, 0, Some(105)),
@@ -328,7 +328,7 @@ mod tests {
         assert_eq!(told(&due(&registry, first.keys[1], 10 * DAY, 120 * DAY)), [6]);
     }
 
-    /// The example of the specification of Standard Webhooks.
+    /// The example from the Standard Webhooks specification.
     #[test]
     fn signatures_are_those_of_standard_webhooks() {
         let key = signing_key(b"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").unwrap();

@@ -1,5 +1,5 @@
-//! How many writes a second three nodes commit, and how long each takes: three nodes in one process, over loopback
-//! without TLS, on real files.
+//! Measures committed writes per second and their latency, with three nodes in one process, over loopback without TLS,
+//! on real files.
 //!
 //! `cargo run --release -p raft --example commit_rate -- [writers] [seconds] [nodes]`; the files are in `TMPDIR`.
 

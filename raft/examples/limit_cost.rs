@@ -1,5 +1,6 @@
-//! What global limits cost on three nodes in one process, over loopback without TLS, on real files: how long the first
-//! request for a bucket takes, beside a warm one, and how many log entries and bytes hot buckets make.
+//! Measures the cost of global limits with three nodes in one process, over loopback without TLS, on real files. It
+//! reports the latency of a bucket's first request and of a warm request, and the log entries and bytes that hot
+//! buckets cause.
 //!
 //! `cargo run --release -p raft --example limit_cost -- [keys] [buckets] [seconds]`; the files are in `TMPDIR`.
 
@@ -38,7 +39,7 @@ use std::{
 
 const RULE: Rule = Rule::Rate(Rate { tokens: 100_000, period_us: 1_000_000, burst: 100_000 });
 
-/// As the gateway waits.
+/// How long the gateway waits for tokens.
 const WAIT: Duration = Duration::from_millis(250);
 
 fn id(kind: &str, number: u64) -> BucketId {
@@ -66,7 +67,7 @@ fn log_bytes(dir: &Path) -> u64 {
     files.map(|file| file.unwrap().metadata().unwrap().len()).sum()
 }
 
-/// What was written to the log of one node since.
+/// Measures the log writes of one node from a starting point.
 struct Written<'a> {
     nodes: &'a [Handle],
     dir: &'a Path,
@@ -88,7 +89,7 @@ impl<'a> Written<'a> {
     }
 }
 
-/// Each key once, so many at a time.
+/// Sends one request per key, `at_once` at a time. Returns the sorted latencies.
 async fn cold(node: &Handle, kind: &'static str, keys: u64, at_once: u64) -> Vec<Duration> {
     let next = Arc::new(AtomicU64::new(0));
     let tasks: Vec<_> = (0..at_once)
@@ -103,7 +104,7 @@ async fn cold(node: &Handle, kind: &'static str, keys: u64, at_once: u64) -> Vec
                     }
                     let began = Instant::now();
                     let parts = slot(&allowances, &id(kind, number));
-                    // One that waits too long is refused; the time tells.
+                    // A request that waits too long is rejected. Its latency shows this, so the result is ignored.
                     spend(&allowances, &parts).await;
                     took.push(began.elapsed());
                 }
@@ -118,7 +119,8 @@ async fn cold(node: &Handle, kind: &'static str, keys: u64, at_once: u64) -> Vec
     took
 }
 
-/// Each bucket so often a second on each node; returns requests, and those of them that found nothing.
+/// Sends `each_s` requests per second to each bucket on each node. Returns the number of requests, and how many of them
+/// found no tokens.
 async fn hot(nodes: &[Handle], buckets: u64, each_s: u64, time: Duration) -> (u64, u64) {
     let tasks: Vec<_> = nodes
         .iter()
@@ -170,8 +172,8 @@ async fn main() {
     let follower = nodes.last().unwrap();
     let allowances = follower.allowances();
     let parts = slot(&allowances, &id("warm", 0));
-    // In runs of a few hundred within what the node holds: no limit of this machine's speed keeps up with a loop, and a
-    // request that finds nothing is not a warm one.
+    // Measures bursts of 256 requests that fit into the node's allowance. No limit refills as fast as a tight loop
+    // spends, and a request that finds no tokens is not a warm request.
     let (mut warm, mut took, began) = (0_u64, Duration::ZERO, Instant::now());
     while began.elapsed() < Duration::from_secs(3) {
         let run = Instant::now();
@@ -200,7 +202,7 @@ async fn main() {
 
     let mut each_s = 1;
     while each_s <= 8 {
-        // Until the demand is known.
+        // Warm up until the demand is known.
         hot(&nodes, buckets, each_s, Duration::from_secs(3)).await;
         let written = Written::since_now(&nodes, &cluster.seats[&1].dir);
         let (made, dry) = hot(&nodes, buckets, each_s, Duration::from_secs(seconds)).await;

@@ -176,7 +176,7 @@ mod tests {
     };
     use tonic::Code;
 
-    /// Members 1 to 3 may vote, 4 is a learner, 5 was removed and forgotten; the next one is 6.
+    /// Members 1 to 3 may vote, 4 is a learner, and 5 was removed and forgotten. The next member id is 6.
     fn registry() -> Registry {
         let mut registry = Registry { revision: 50, next_member: 6, ..Registry::default() };
         for (id, standing) in

@@ -415,7 +415,7 @@ impl Handle {
 mod tests {
     use super::*;
 
-    /// Callers spawn these.
+    /// Callers spawn these futures, so they must be `Send`.
     #[test]
     fn futures_can_move_between_threads() {
         fn is_send<T: Send>(_: impl FnOnce(Handle) -> T) {}

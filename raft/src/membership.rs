@@ -354,7 +354,7 @@ async fn take(node: &Node, leader_state: &LeaderState, cluster: &ClusterView, st
 mod tests {
     use super::*;
 
-    /// Nodes 1 to 3 vote, all is well, node 1 leads.
+    /// A healthy cluster in which nodes 1 to 3 vote and node 1 leads.
     fn three() -> ClusterView {
         let all = BTreeSet::from([1, 2, 3]);
         ClusterView {
@@ -494,21 +494,21 @@ mod tests {
         for id in [4, 5] {
             newcomer(&mut cluster, id, MemberStanding::Eligible);
         }
-        // Two votes are free: one for each zone that has none.
+        // Two voter positions are free: each zone without a voter gets one.
         cluster.voters = [1].into();
         cluster.zones = zones(&[(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "c")]);
         assert_eq!(plan(&cluster), vote([1, 4, 5]));
-        // One zone has most votes: it gives one away, and not the leader's.
+        // One zone has a majority of the voters: it gives up one, but not the leader.
         cluster.voters = [1, 2, 4].into();
         assert_eq!(plan(&cluster), vote([1, 4, 5]));
         cluster.voters = [1, 4, 5].into();
         assert_eq!(plan(&cluster), None);
-        // With two zones, one of them always has most: there is nothing to win.
+        // With two zones, one always has a majority, so a swap gains nothing.
         cluster.zones = zones(&[(1, "a"), (2, "a"), (3, "a"), (4, "b"), (5, "b")]);
         assert_eq!(plan(&cluster), None);
         cluster.voters = [1, 2, 3].into();
         assert_eq!(plan(&cluster), vote([1, 2, 4]));
-        // Fewer voters stay spread.
+        // The voters stay spread over the zones when their number is reduced.
         cluster.zones = zones(&[(1, "a"), (2, "a"), (3, "b"), (4, "b"), (5, "c")]);
         cluster.voters = [1, 2, 3, 4, 5].into();
         assert_eq!(plan(&cluster), vote([1, 3, 5]));

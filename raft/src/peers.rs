@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(*addresses.lock().unwrap(), ["told", "joined", "moved"]);
         assert!(peers.link(7).await.is_err(), "no address of node 7 is known");
 
-        // Until the registry knows more, a peer is where it was found.
+        // The address at which a peer was found is used until its address in the registry changes.
         assert!(peers.found(2, "found"));
         assert!(!peers.found(2, "found"));
         assert!(peers.link(2).await.is_err());

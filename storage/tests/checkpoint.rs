@@ -1,4 +1,5 @@
-//! The checkpoint against a model, and under damage: it gives back exactly what was committed, or nothing and says why.
+//! The checkpoint against a model, and with corrupted files: it returns exactly what was committed, or nothing and the
+//! reason.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 
@@ -56,7 +57,7 @@ fn large_values_are_split_and_come_back() {
     for length in [0, 1, 4095, 4096, 4097, 32768, 65536, 1_000_000] {
         state.insert(format!("{length:07}").into_bytes(), (0..length).map(|at| (at % 251) as u8).collect());
     }
-    // A key that begins like another one, and one that looks like a part of a value.
+    // A key that has another key as its prefix, and looks like the key of a part of a split value.
     state.insert(b"1000000\0\0\0\x01".to_vec(), vec![1]);
     checkpoint.replace(state.clone(), marker(1)).unwrap();
     assert_eq!(loaded(&mut checkpoint), Some((marker(1), state.clone())));

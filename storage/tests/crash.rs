@@ -1,7 +1,7 @@
-//! A process that writes is killed again and again: everything it had acknowledged must be there.
+//! Kills a writing process repeatedly. Everything that it had acknowledged must survive.
 //!
-//! Ten kills by default; `QUORATE_CRASH_KILLS=50` for the long version. A kill leaves the kernel's memory intact, so this cannot show a
-//! missing sync: `power_loss.rs` and `log_model.rs` can.
+//! Ten kills by default; `QUORATE_CRASH_KILLS=50` for the long version. A kill leaves the page cache intact, so this
+//! cannot detect a missing sync. `power_loss.rs` and `log_model.rs` can.
 
 #![expect(clippy::expect_used, reason = "helpers of tests fail by panicking")]
 
@@ -17,7 +17,7 @@ mod history;
 #[path = "torture/writer.rs"]
 mod writer;
 
-/// Not a test by itself: the process that is killed.
+/// Not a real test: the entry point of the process that is killed.
 #[test]
 fn writes_until_killed() {
     writer::run_if_asked();

@@ -1,4 +1,5 @@
-//! Files of earlier releases still open and say the same: `frozen/` holds what format 1 looked like when it was introduced.
+//! Files from earlier releases still open with the same contents. `frozen/` holds files of format 1 from when it was
+//! introduced.
 //!
 //! A release that changes a format adds a folder and a test, and leaves these alone.
 
@@ -15,7 +16,7 @@ fn frozen() -> PathBuf {
     Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/frozen/1")
 }
 
-/// A copy that may be written to.
+/// A writable copy of the frozen files.
 fn thawed() -> tempfile::TempDir {
     let dir = tempfile::tempdir().unwrap();
     for part in ["log", "snapshots"] {
@@ -73,7 +74,7 @@ fn the_snapshot_of_format_1_reads_the_same() {
     assert_eq!(reader.collect::<Result<Vec<_>, _>>().unwrap(), records());
 }
 
-/// Snapshots have no chance in them: what is written today is what was written then, byte for byte.
+/// Snapshots contain nothing random, so today's output must match the frozen file byte for byte.
 #[test]
 fn a_snapshot_of_format_1_is_still_written_like_this() {
     let dir = tempfile::tempdir().unwrap();
@@ -92,7 +93,7 @@ fn write_snapshot(dir: &Path) -> PathBuf {
     stored.path
 }
 
-/// Makes the frozen files of a new format. Never run again for an old one.
+/// Creates the frozen files of a new format. Never run it again for an old format.
 #[test]
 #[ignore = "makes files to be committed"]
 fn freeze() {
@@ -110,7 +111,7 @@ fn freeze() {
     log.save_committed(Bytes::from_static(b"committed"));
     asked(|done| log.append((101..=120).map(record).collect(), done));
     drop(log);
-    // A tail as a crash leaves it.
+    // A torn tail, as left by a crash.
     let newest = std::fs::read_dir(data.log()).unwrap().map(|entry| entry.unwrap().path()).max().unwrap();
     let mut bytes = std::fs::read(&newest).unwrap();
     bytes.extend_from_slice(b"torn by a power cut..");

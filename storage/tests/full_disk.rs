@@ -1,4 +1,5 @@
-//! A real file system that is full. Needs root, loop devices and ext4, else it says "skipped"; the simulated disk covers the rest.
+//! Tests on a real file system that is full. Needs root, loop devices and ext4, and prints "skipped" otherwise. The
+//! simulated disk covers the rest.
 
 #![expect(clippy::expect_used, reason = "helpers of tests fail by panicking")]
 #![expect(dead_code, reason = "shared with the power loss test")]
@@ -42,7 +43,7 @@ fn is_told_by_everything_and_survived() {
     };
     append(&log, 1).unwrap();
 
-    // The checkpoint fills the disk, says so, and gives the space back.
+    // The checkpoint fills the disk, reports the error, and frees the space.
     let mut checkpoint = Checkpoint::open(&data.checkpoint()).unwrap();
     let state = |records: u32| (0..records).map(|n| (n.to_be_bytes().to_vec(), vec![n as u8; 1000]));
     let error = checkpoint.replace(state(40_000), Bytes::from_static(b"full")).unwrap_err();
@@ -59,7 +60,7 @@ fn is_told_by_everything_and_survived() {
     drop(writer);
     assert!(data.free_bytes().unwrap() + (1 << 20) > before);
 
-    // At once, to the last byte: the log goes on from its reserve, and says so.
+    // The disk suddenly fills to the last byte. The log continues in its reserve, and reports the shortage.
     let filler = mounted.at.join("filler");
     fill(&filler);
     assert!(log.shortage().is_now() || append(&log, 2).is_ok());
@@ -74,7 +75,7 @@ fn is_told_by_everything_and_survived() {
     }
     fill(&filler);
 
-    // Once the reserve is used up, the log stops. What it had acknowledged is there once there is room again.
+    // Once the reserve is used up, the log stops. After space is freed, everything acknowledged is still there.
     let next = log.last_index().unwrap() + 1;
     let (last, error) = (next..).find_map(|index| append(&log, index).err().map(|error| (index - 1, error))).unwrap();
     assert!(error.is_full(), "{error}");
@@ -91,13 +92,13 @@ fn is_told_by_everything_and_survived() {
     append(&log, next).unwrap();
 }
 
-/// Writes until there is no byte left.
+/// Writes until the disk has no free byte.
 fn fill(path: &std::path::Path) {
     let mut file = std::fs::File::create(path).expect("a file");
     for bytes in [1 << 20, 4096, 1] {
         let piece = vec![0_u8; bytes];
         while std::io::Write::write_all(&mut file, &piece).is_ok() {}
     }
-    // What was written and not allocated yet takes its room now, or is lost.
+    // Force delayed allocation: the written data takes its space now, or is lost.
     drop(file.sync_all());
 }

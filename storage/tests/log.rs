@@ -1,4 +1,4 @@
-//! The log on the real file system and on the simulated one: what it gives back, what it refuses, and how it fails.
+//! The log on the real and the simulated file system: what it returns, what it rejects, and how it fails.
 
 #![expect(clippy::unwrap_used, reason = "helpers of tests fail by panicking")]
 
@@ -149,7 +149,7 @@ fn completions_come_in_order_and_one_sync_serves_many() {
     for index in 0..1000 {
         let done = done.clone();
         log.append(vec![record(index)], move |result| done.send((index, result.is_ok())).unwrap());
-        // What was queued can be read.
+        // Queued entries are already readable.
         assert_eq!(log.last_index(), Some(index));
     }
     for index in 0..1000 {
@@ -182,7 +182,8 @@ fn a_flipped_byte_names_file_and_offset() {
                     assert_eq!(&file, path);
                     assert!(at <= offset, "{at} {offset}: {what}");
                 }
-                // The mark that was written last guards everything before it; nothing guards the mark itself, and nothing needs it.
+                // The last mark protects everything before it. Damage to the mark itself goes undetected, but loses
+                // nothing.
                 Ok(log) if newest && offset >= length - 32 => assert_eq!(held(&log), (1..51).collect::<Vec<_>>()),
                 other => panic!("byte {offset} of {}: {other:?}", path.display()),
             }
@@ -269,7 +270,8 @@ fn a_full_disk_is_told_and_poisons_and_nothing_acknowledged_is_lost() {
     }
 }
 
-/// What holds room in advance: the log takes what its callers had decided, tells them to stop, and goes on once there is room.
+/// With preallocated space, the log still accepts the writes that its callers had already decided on. It signals them
+/// to stop, and resumes once there is free space.
 #[test]
 fn a_disk_that_fills_at_once_stops_nothing_while_the_reserve_lasts() {
     let disk = SimulatedDisk::new();
@@ -280,17 +282,17 @@ fn a_disk_that_fills_at_once_stops_nothing_while_the_reserve_lasts() {
     append(&log, 1..11).unwrap();
     let shortage = log.shortage();
     assert!(!shortage.is_now());
-    // From one instant to the next there is not a byte left.
+    // The disk suddenly has no free byte.
     disk.limit(Some(disk.used()));
     let before = log.size();
     let room = 4000 / log.size().bytes.div_ceil(10);
     append(&log, 11..11 + room / 2).unwrap();
     assert!(shortage.is_now());
     asked(|done| log.save_vote(Bytes::from("vote"), done)).unwrap();
-    // Beyond the size of a segment, of which there is no new one.
+    // The segment grows beyond its size limit, because no new one is started.
     assert_eq!(log.size().segments, before.segments);
     assert!(log.size().bytes - before.bytes > 1024);
-    // A restart does not lose the room, and nor does what had been written.
+    // A restart loses neither the reserve nor the written entries.
     drop(log);
     let log = open(&disk.killed());
     assert!(log.shortage().is_now());
@@ -298,7 +300,7 @@ fn a_disk_that_fills_at_once_stops_nothing_while_the_reserve_lasts() {
     append(&log, 11 + room / 2..12 + room / 2).unwrap();
     drop(log);
 
-    // Room again: it is noticed with the next write, or without one; and a new segment begins.
+    // Free space is noticed again, with the next write or without one, and a new segment starts.
     let disk = disk.copy();
     disk.limit(None);
     let log = open(&disk);
@@ -316,7 +318,7 @@ fn a_disk_that_fills_at_once_stops_nothing_while_the_reserve_lasts() {
     append(&log, next..next + 30).unwrap();
     assert!(log.size().segments > before.segments);
 
-    // If the callers ignore the shortage, the reserve runs out; then the log stops, and says so.
+    // If the callers ignore the shortage, the reserve runs out. The log then stops and reports a full disk.
     disk.limit(Some(disk.used()));
     let next = log.last_index().unwrap() + 1;
     let error = (next..).find_map(|index| append(&log, index..index + 1).err()).unwrap();
@@ -332,7 +334,7 @@ fn until_there_is_room(log: &Log) {
     }
 }
 
-/// The room that a segment held is given back when the next one begins.
+/// A segment's preallocated space is freed when the next segment starts.
 #[test]
 fn only_the_newest_segment_holds_room() {
     let dir = tempfile::tempdir().unwrap();
@@ -357,7 +359,7 @@ fn after_a_failed_sync_nothing_is_acknowledged() {
     append(&log, 1..5).unwrap();
     disk.sync_fails_after(0);
     assert!(matches!(append(&log, 5..8), Err(Error::Io { .. })));
-    // The disk works again, but what it should have saved is gone.
+    // The disk works again, but the data of the failed sync is lost.
     assert!(matches!(append(&log, 8..9), Err(Error::Poisoned { .. })));
     assert!(matches!(asked(|done| log.save_vote(Bytes::from("vote"), done)), Err(Error::Poisoned { .. })));
     assert!(matches!(log.sync(), Err(Error::Poisoned { .. })));

@@ -1,7 +1,7 @@
-//! The log against a model, on a disk whose power goes off at any step and keeps any part of what was not synced.
+//! The log against a model, on a disk that can lose power at any step and keep any part of the unsynced data.
 //!
-//! After each cut the log must hold what the model held after some prefix of the operations, and that prefix must include everything
-//! acknowledged. What it then holds must survive the next cut.
+//! After each power cut, the log must match the model after some prefix of the operations, and that prefix must include
+//! everything acknowledged. The recovered contents must survive the next power cut.
 
 #![expect(clippy::unwrap_used, clippy::panic, clippy::indexing_slicing, reason = "helpers of tests fail by panicking")]
 
@@ -25,11 +25,11 @@ enum Op {
     },
     Vote(u8),
     Committed(u8),
-    /// How far from the end.
+    /// Truncates up to this many entries from the end.
     Truncate(u8),
-    /// How far from the last purge.
+    /// Purges this many indexes beyond the last purge.
     Purge(u8),
-    /// Waits for everything.
+    /// Waits until all queued writes are synced.
     Sync,
     Reopen,
     /// The power goes off this many steps from now.
@@ -38,7 +38,7 @@ enum Op {
     Full(u16),
     /// The first sync this many steps from now fails.
     SyncFails(u8),
-    /// Comes up again, possibly losing power this many steps into that.
+    /// Restarts. With `again`, the power fails that many steps into the recovery.
     Recover {
         seed: u64,
         again: Option<u8>,
@@ -104,12 +104,12 @@ impl fmt::Debug for Model {
 struct Bench {
     disk: SimulatedDisk,
     log: Option<Log>,
-    /// What the model held after each operation since the last start.
+    /// The model's state after each operation since the last start.
     states: Vec<Model>,
     acknowledged: Arc<AtomicUsize>,
     /// Makes every body different.
     serial: u64,
-    /// Whether the power may be off: only then may anything be refused.
+    /// Whether a fault has been injected. Only then may an operation fail.
     cut: Arc<AtomicBool>,
     refused: Arc<Mutex<Option<Error>>>,
 }
@@ -142,7 +142,7 @@ impl Bench {
         }
     }
 
-    /// Notes the model's next state; the result acknowledges it.
+    /// Records the model's next state. The returned callback marks that state as acknowledged.
     fn step(&mut self, change: impl FnOnce(&mut Model)) -> Done {
         let mut model = self.states.last().unwrap().clone();
         change(&mut model);
@@ -175,7 +175,7 @@ impl Bench {
                 let records: Vec<LogRecord> = (0..u64::from(entries))
                     .map(|at| LogRecord { index: now.next() + at, bytes: self.body(usize::from(size)) })
                     .collect();
-                // A cut may keep a part of them: each is a state of its own.
+                // A power cut may keep only some of the records, so each record gets its own state.
                 for LogRecord { index, bytes } in &records[..records.len() - 1] {
                     drop(self.step(|model| drop(model.entries.insert(*index, bytes.clone()))));
                 }
@@ -220,7 +220,7 @@ impl Bench {
                 self.log = Some(open(&self.disk).unwrap());
             }
             Op::Cut(_) | Op::Full(_) | Op::SyncFails(_) if !self.cut() => {
-                // From here on refusals are expected, not before.
+                // Errors are expected only from here on, so sync the earlier operations first.
                 log.sync().unwrap();
                 self.cut.store(true, Ordering::SeqCst);
                 match op {
@@ -236,7 +236,7 @@ impl Bench {
         self.look();
     }
 
-    /// What can be read is always the latest.
+    /// Checks that reads return the model's latest state.
     fn look(&self) {
         let log = self.log.as_ref().unwrap();
         if log.failure().is_none() {
@@ -256,7 +256,7 @@ impl Bench {
             _ => Loss::Some(seed),
         };
         self.cut.store(true, Ordering::SeqCst);
-        // Before the log can finish its queue in peace.
+        // Crash the disk first, because dropping the log would flush its queue.
         self.disk = if matches!(seed % 8, 2 | 3) { self.disk.killed() } else { self.disk.power_cut(loss) };
         self.disk.limit(None);
         drop(log);

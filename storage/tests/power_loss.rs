@@ -1,13 +1,16 @@
-//! Images of a disk, taken while a process writes to it, as a power cut would leave it: everything acknowledged must be there.
+//! Simulates power cuts by taking images of a disk while a process writes to it. Every image must contain everything
+//! acknowledged.
 //!
-//! Off unless `QUORATE_POWER_IMAGES` says how many (30 for the long version). Needs root, loop devices and ext4, else it says "skipped".
+//! Off unless `QUORATE_POWER_IMAGES` gives the number of images (30 for the long version). Needs root, loop devices and
+//! ext4, and prints "skipped" otherwise.
 //!
-//! The file system lies on a loop device whose file stands for the platter: what ext4 has not written to it is lost. The writer is
-//! stopped right after an acknowledgement; the copy counts only if nothing was written to the device meanwhile, so that it is the
-//! disk of one moment. The copy is mounted, which replays its journal, and compared with the history. Then the writer goes on.
+//! The file system is on a loop device whose backing file stands for the physical disk: data that ext4 has not written
+//! to it is lost. The writer is paused right after an acknowledgement, and the file is copied. The copy counts only if
+//! nothing was written to the device meanwhile, so it is a point-in-time image. The copy is mounted, which replays its
+//! journal, and compared with the history. Then the writer resumes.
 //!
-//! For the log nothing may be missing. The checkpoint makes a weaker promise: what it gives is exact, or it gives nothing; how often it
-//! was behind or gone is reported.
+//! The log must lose nothing. The checkpoint has a weaker guarantee: it returns an exact state, or nothing. The test
+//! reports how often it was behind or discarded.
 
 #![expect(clippy::expect_used, reason = "helpers of tests fail by panicking")]
 
@@ -29,12 +32,12 @@ mod history;
 mod writer;
 
 const IMAGE_BYTES: u64 = 256 << 20;
-/// Images taken of one writer before it is killed and the next one goes on.
+/// Images taken of one writer before it is killed and the next one takes over.
 const IMAGES_PER_WRITER: u64 = 10;
-/// Until the device is quiet: what was being synced when the writer was stopped completes.
+/// How long to wait for the device to become idle. Syncs that were in flight when the writer was paused must complete.
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Not a test by itself: the process that writes.
+/// Not a real test: the entry point of the writer process.
 #[test]
 fn writes_until_killed() {
     writer::run_if_asked();
@@ -102,7 +105,8 @@ fn nothing_acknowledged_is_lost_by_power_loss() {
     );
 }
 
-/// Stops the writer, and copies the disk of one moment. Returns what had been acknowledged before.
+/// Pauses the writer, and takes a point-in-time copy of the disk. Returns the steps and commits acknowledged before
+/// that.
 fn cut(writer: &Writer, device: &Device, disk: &Path, image: &Path) -> (u64, u64) {
     let acknowledged = writer.acknowledged();
     signal(writer, Signal::STOP);

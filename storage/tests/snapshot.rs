@@ -1,4 +1,4 @@
-//! Snapshot files: what was put comes back, and what is damaged, cut short or unfinished is never taken for a snapshot.
+//! Snapshot files: written records read back, and a corrupted, truncated or unfinished file is never accepted.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -65,7 +65,7 @@ fn every_flipped_byte_and_every_cut_is_noticed_with_its_place() {
         }
         disk.damage(&small.path, offset, 0x40).unwrap();
     }
-    // Several blocks: the place is the block's.
+    // With several blocks, the reported offset is that of the corrupted block.
     let large = write(&snapshots, 2, &records(5000)).unwrap();
     for offset in [0, 10, 40, 200_000, 400_000, 600_000, large.bytes - 21, large.bytes - 20, large.bytes - 1] {
         disk.damage(&large.path, offset, 1).unwrap();
@@ -111,7 +111,7 @@ fn unfinished_ones_vanish() {
     assert_eq!((count(), snapshots.latest().unwrap()), (1, None));
     drop(writer);
     assert_eq!(count(), 0);
-    // As a crash leaves it.
+    // A partial file, as left by a crash.
     std::fs::write(dir.path().join("0.partial"), b"QUOR").unwrap();
     Snapshots::open(dir.path()).unwrap();
     assert_eq!(count(), 0);
@@ -172,7 +172,7 @@ fn a_full_disk_is_told_and_leaves_the_earlier_one() {
 proptest! {
     #![proptest_config(ProptestConfig { cases: 64, failure_persistence: None, ..ProptestConfig::default() })]
 
-    /// Whenever the power goes off, what has the name of a snapshot is a whole one, and finished ones stay.
+    /// Whenever the power fails, every file named as a snapshot is complete, and finished snapshots survive.
     #[test]
     fn a_power_cut_leaves_whole_snapshots_only(steps in 0u64..40, seed: u64) {
         let disk = SimulatedDisk::new();

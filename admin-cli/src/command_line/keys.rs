@@ -1,4 +1,4 @@
-//! The verbs of `keys`.
+//! The subcommands of `keys`.
 
 use crate::duration;
 use clap::{Args, Subcommand, ValueEnum};

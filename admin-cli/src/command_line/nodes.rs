@@ -1,4 +1,4 @@
-//! The nodes of the cluster on the command line: `cluster` and `members`.
+//! The commands that manage the cluster's nodes: `cluster` and `members`.
 
 use crate::duration;
 use clap::{Args, Subcommand};

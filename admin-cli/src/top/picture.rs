@@ -271,7 +271,7 @@ mod tests {
         let bad = [("route", "orders"), ("status", "502"), ("decision", "allowed")];
         let refusal = [("problem", "forbidden"), ("reason", "not-permitted")];
         let before = traffic(vec![value(REQUESTS, &ok, 10.0), value(REFUSALS, &refusal, 5.0)]);
-        // A counter that is new has grown from 0; one that has shrunk began again.
+        // A new counter is taken to have started at 0. A counter that decreased was reset.
         let now = traffic(vec![
             value(REQUESTS, &ok, 30.0),
             value(REQUESTS, &bad, 4.0),

@@ -1,4 +1,4 @@
-//! What the node answers about its audit log.
+//! The fake node's `Audit` service.
 
 use super::*;
 use proto::admin::audit_server::Audit;
@@ -21,7 +21,7 @@ impl Audit for Node {
             previous: String::new(),
             digest: String::new(),
         };
-        // Two at a time: to see more, a follower has to come again.
+        // Two entries per call, so `--follow` must call again to see more.
         let entries = [request.after + 1, request.after + 2].map(|number| Ok(entry(number)));
         Ok(Response::new(stream::iter(entries).boxed()))
     }

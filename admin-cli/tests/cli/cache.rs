@@ -1,4 +1,4 @@
-//! Stored answers.
+//! The fake node's `Cache` service.
 
 use super::*;
 use proto::admin::cache_server::Cache;

@@ -1,4 +1,4 @@
-//! What the node answers about the cluster as a whole.
+//! The fake node's `Cluster` service.
 
 use super::{Answer, DAY_MS, NOW_MS, Node};
 use prost::Message;

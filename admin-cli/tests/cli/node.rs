@@ -1,5 +1,4 @@
-//! A node as the admin command line sees it: the admin API with canned answers over real mutual TLS, and a script of
-//! what goes wrong.
+//! A fake node for the CLI tests: the admin API with canned responses over real mutual TLS, and a script of faults.
 
 mod audit;
 mod cache;
@@ -35,19 +34,19 @@ use tokio_rustls::server::TlsStream;
 use tonic::transport::server::Connected;
 use tonic::{Code, Request, Response, Status};
 
-/// What goes wrong with a call.
+/// A fault to inject into one call.
 pub enum Act {
-    /// It is refused.
+    /// The call is rejected with this status.
     Refuse(Status),
-    /// It never ends.
+    /// The call never completes.
     Hang,
-    /// The stream that answers it breaks off.
+    /// The response stream breaks off.
     BreakOff,
-    /// The node is gone, and every connection to it breaks.
+    /// The node crashes, and every connection to it breaks.
     Die,
 }
 
-/// A call as it arrived.
+/// A call that the node received.
 #[derive(Clone, Debug)]
 pub struct Call {
     pub method: &'static str,
@@ -67,15 +66,15 @@ struct Inner {
     script: Mutex<VecDeque<Act>>,
     calls: Mutex<Vec<Call>>,
     dead: watch::Sender<bool>,
-    /// The fingerprint of its key.
+    /// The fingerprint of the node's key.
     key: String,
-    /// Who signs that it may vote, and who else may.
+    /// The key that signs the node's membership proof, and the voters that the proof lists.
     vouched: Mutex<Option<(KeyPair, Vec<String>)>>,
-    /// The text that `export` answers.
+    /// The text that `export` returns.
     export: Mutex<String>,
 }
 
-/// A refusal with problem details.
+/// Creates a rejection with problem details.
 pub fn problem(code: Code, kind: &str, message: &str) -> Refusal {
     Refusal(code, Problem { r#type: kind.into(), message: message.into(), ..Problem::default() })
 }
@@ -90,7 +89,7 @@ impl From<Refusal> for Act {
 }
 
 impl Node {
-    /// Starts one that follows a script and then answers.
+    /// Starts a node that applies `script` to its first calls and then responds normally.
     pub async fn start(authority: &Arc<Authority>, script: impl IntoIterator<Item = Act>) -> Self {
         let serving = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let front = TcpListener::bind("127.0.0.1:0").await.unwrap();
@@ -107,7 +106,7 @@ impl Node {
         });
         let node = Self { address: front.local_addr().unwrap().to_string(), inner };
         tokio::spawn(serve(node.clone(), serving, TlsAcceptor::from(tls)));
-        // Connections go through a piece of wire that can be cut.
+        // Connections go through a TCP relay, so that `Act::Die` can cut them.
         let dead = node.inner.dead.subscribe();
         tokio::spawn(async move {
             while let Ok((mut client, _)) = front.accept().await {
@@ -124,18 +123,18 @@ impl Node {
         node
     }
 
-    /// From now on this key signs that the node may vote, and these others.
+    /// Sets the key that signs the node's membership proofs. The proofs list this node and `others` as voters.
     pub fn vouched_by(&self, signer: KeyPair, others: &[String]) {
         let voters = others.iter().chain([&self.inner.key]).cloned().collect();
         *self.inner.vouched.lock().unwrap() = Some((signer, voters));
     }
 
-    /// From now on `export` answers this text.
+    /// Sets the text that `export` returns.
     pub fn set_export(&self, text: String) {
         *self.inner.export.lock().unwrap() = text;
     }
 
-    /// The fingerprint of its key.
+    /// The fingerprint of the node's key.
     pub fn key(&self) -> &str {
         &self.inner.key
     }
@@ -236,7 +235,7 @@ impl AsyncWrite for Io {
 /// 2026-01-01T00:00:00Z.
 pub const NOW_MS: u64 = 1_767_225_600_000;
 const DAY_MS: u64 = 86_400_000;
-/// What `export` answers. Its names are sorted, as the JSON made of it is.
+/// The default response of `export`. Its names are sorted, as in the JSON that is derived from it.
 pub const EXPORT: &str = "\
 routes:
   health:
@@ -540,7 +539,7 @@ impl Resources for Node {
     async fn test_policies(&self, request: Request<TestPoliciesRequest>) -> Answer<TestPoliciesReply> {
         let request = request.into_inner();
         self.gate("resources.test_policies", None, &request).await?;
-        // Callers without a credential are refused, all others are admitted.
+        // Callers without a credential are rejected. All others are admitted.
         let decide = |case: &PolicyCase| ExplainReply {
             allowed: !case.consumer.is_empty(),
             stage: if case.consumer.is_empty() { "identify" } else { "forward" }.into(),

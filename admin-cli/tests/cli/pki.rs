@@ -1,4 +1,4 @@
-//! Certificates for the tests: an authority, nodes and operators signed by it, and the contexts that hold them.
+//! Test certificates: a CA, the node and operator certificates that it signs, and the contexts that hold them.
 
 use crate::Bench;
 use rcgen::{
@@ -12,16 +12,16 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer};
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-/// How a context names a voter's key.
+/// The fingerprint by which a context identifies a voter's key.
 pub fn fingerprint(key: &KeyPair) -> String {
     let digest = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, &key.subject_public_key_info());
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
 
-/// An authority.
+/// A test CA.
 pub struct Authority {
     issuer: Issuer<'static, KeyPair>,
-    /// Its certificate.
+    /// The CA certificate.
     pub pem: String,
 }
 
@@ -35,21 +35,22 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), pem }
     }
 
-    /// A certificate and its key.
+    /// Issues a certificate. Returns it and its private key, both as PEM.
     fn signed(&self, mut params: CertificateParams, usage: ExtendedKeyUsagePurpose) -> (String, String) {
         let key = KeyPair::generate().unwrap();
         params.extended_key_usages = vec![usage];
         (params.signed_by(&key, &self.issuer).unwrap().pem(), key.serialize_pem())
     }
 
-    /// Certifies what a client made. Fails the test if the request was not signed by its own key.
+    /// Signs a client's certificate request. Fails the test if the request was not signed by its own key.
     pub fn certify(&self, request: &str) -> String {
         let mut request = CertificateSigningRequestParams::from_pem(request).unwrap();
         request.params.extended_key_usages = vec![ExtendedKeyUsagePurpose::ClientAuth];
         request.signed_by(&self.issuer).unwrap().pem()
     }
 
-    /// What a node serves with: its own certificate, and operators' certificates required. Also the fingerprint of its key.
+    /// A node's TLS server configuration, which requires an operator certificate, and the fingerprint of the node's
+    /// key.
     pub fn node(&self) -> (Arc<ServerConfig>, String) {
         let provider = Arc::new(rustls::crypto::aws_lc_rs::default_provider());
         let mut roots = RootCertStore::empty();
@@ -70,12 +71,12 @@ impl Authority {
         (Arc::new(config), fingerprint(&KeyPair::from_pem(&key).unwrap()))
     }
 
-    /// Writes the context of an operator signed by this authority, who trusts `trusted`.
+    /// Writes an operator context with a certificate from this CA. The context trusts the CA certificates in `trusted`.
     pub fn context(&self, dir: &Path, trusted: &str, endpoints: &[String]) -> PathBuf {
         self.context_with(CertificateParams::default(), dir, trusted, endpoints)
     }
 
-    /// The same, with a certificate that began long ago and ends before long.
+    /// Writes a context whose certificate is due for renewal, because most of its lifetime has passed.
     pub fn old_context(&self, dir: &Path, endpoints: &[String]) -> PathBuf {
         let mut params = CertificateParams::default();
         (params.not_before, params.not_after) = (date_time_ymd(1975, 1, 1), date_time_ymd(2045, 1, 1));
@@ -95,7 +96,7 @@ impl Authority {
     }
 }
 
-/// Puts the keys of voters into the context.
+/// Adds the key fingerprints of voters to the context.
 pub fn know(bench: &Bench, voters: &[String]) {
     let text = std::fs::read_to_string(bench.path("context.toml")).unwrap();
     bench.write("context.toml", &format!("# Ours\nvoters = {voters:?}\n{text}"));

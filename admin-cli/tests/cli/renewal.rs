@@ -1,5 +1,5 @@
-//! The operator's certificate is renewed while it is used, and what the user asked for does not depend on it.
-//! Keys are renewed by `keys renew`.
+//! The operator's certificate is renewed during use, and a failed renewal does not affect the user's command. Also
+//! tests `keys renew`.
 
 use super::*;
 
@@ -28,7 +28,7 @@ async fn a_certificate_that_ends_before_long_is_renewed_by_the_next_command() {
 async fn a_renewal_that_fails_is_a_warning() {
     let bench = Bench::new();
     for (kind, warns) in [("not_permitted", true), ("signed_outside", false)] {
-        // The command itself is answered.
+        // The command itself succeeds: `BreakOff` affects only streams.
         let node = bench.node([Act::BreakOff, problem(Code::FailedPrecondition, kind, "not today").into()]).await;
         let context = bench.authority.old_context(bench.dir.path(), std::slice::from_ref(&node.address));
         let before = std::fs::read_to_string(&context).unwrap();

@@ -22,7 +22,7 @@ async fn an_incomplete_export_warns_as_yaml_and_fails_as_json() {
 async fn a_confirmed_prune_applies_only_to_the_revision_that_was_shown() {
     let (bench, node) = bench().await;
     bench.write("gateway.yaml", EXPORT);
-    // The node answers dry runs at revision 11.
+    // The node reports revision 11 for dry runs.
     for (option, revision) in [("", 11), ("--if-revision 7", 7)] {
         // The master side of a pseudo-terminal is a terminal, and reads back the echo of what is written to it.
         let mut terminal = std::fs::File::options().read(true).write(true).open("/dev/ptmx").unwrap();

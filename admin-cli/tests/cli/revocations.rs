@@ -1,4 +1,4 @@
-//! Credentials that are refused from now on.
+//! The fake node's `Revocations` service.
 
 use super::*;
 use proto::admin::revocations_server::Revocations;

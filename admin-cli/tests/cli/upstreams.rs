@@ -1,4 +1,4 @@
-//! How the nodes see the servers behind them.
+//! The fake node's `Upstreams` service.
 
 use super::{Answer, Node};
 use proto::admin::upstreams_server::Upstreams;

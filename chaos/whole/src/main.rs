@@ -1,11 +1,13 @@
-//! Simulation of whole nodes: openraft, gRPC and the sessions of three to six nodes, on simulated networks, clocks and disks, one seed a
-//! process. What is real: everything in `raft`, `storage` and below, with the product's timing profile. What is not: TCP, time, disks,
-//! threads (everything runs on one), TLS, and the gateway, whose workers are played by `gateway` in the product's order of steps.
+//! Simulation of whole nodes: openraft, gRPC and the sessions of three to six nodes, on simulated networks, clocks and
+//! disks. Each seed runs in its own process. Everything in `raft`, `storage` and below is real, with the product's
+//! timing profile. TCP, time, disks, threads (everything runs on one), TLS and the gateway are not real. The `gateway`
+//! module imitates the gateway's workers, with the same order of steps as the product.
 //!
 //!     cargo run -p whole -- --seeds 200
 //!
-//! A program, and no library: it puts a seed in the place of the operating system's chance and time, for everything in the process, and
-//! that cannot be taken back. After a run the exact checks of `check` and `chaos`'s invariants are applied to what happened.
+//! This is a program and not a library, because it irreversibly replaces the operating system's randomness and time
+//! with seeded ones for the whole process. After a run, the exact checks in `check` and the invariants of `chaos` are
+//! applied to the history.
 #![allow(clippy::print_stdout, reason = "a command line tool")]
 
 mod admin;
@@ -77,9 +79,9 @@ fn main() -> anyhow::Result<ExitCode> {
     }
 }
 
-/// Runs one seed, and says what came of it: figures on the last line.
+/// Runs one seed, and prints its violations followed by a line of statistics.
 fn one(seed: u64, mutation: Option<Mutation>) -> ExitCode {
-    // Before anything has asked for chance: keys of hash maps, election timeouts, which of two tasks goes first.
+    // Must come before anything uses randomness: hash map keys, election timeouts, the order of tasks.
     mad_turmoil::rand::set_rng(rand::rngs::StdRng::seed_from_u64(seed));
     if let Some(targets) = std::env::var("RUST_LOG").ok().filter(|targets| !targets.is_empty()) {
         log::begin(&targets);
@@ -104,7 +106,7 @@ fn said(figures: &Figures, trace: u64) -> String {
     )
 }
 
-/// Runs many seeds, each in its process, some at a time.
+/// Runs many seeds, each in its own process, `--jobs` at a time.
 fn many(line: &CommandLine, mutation: Option<Mutation>) -> anyhow::Result<ExitCode> {
     let program = std::env::current_exe().context("this program's own file")?;
     let next = AtomicU64::new(line.first);

@@ -370,7 +370,7 @@ forbid(principal == Consumer::\"evil\", action, resource);",
         assert_eq!(gate.remembered(), 0);
     }
 
-    /// The schema accepts what requests have, and requests have what the schema accepts.
+    /// Every context attribute that the schema declares is present in a request.
     #[test]
     fn every_attribute_of_the_schema_is_there() {
         let of = |attribute: &str| match attribute {
@@ -384,7 +384,7 @@ forbid(principal == Consumer::\"evil\", action, resource);",
             other => panic!("what is {other}?"),
         };
         for attribute in policy::CONTEXT_ATTRIBUTES {
-            // Something else of the request, so that all of it is there.
+            // Also read another request attribute, so that the full context is built.
             let condition = format!("{} && context.path != \"\"", of(attribute));
             let gate = Gate::new(&format!("permit(principal, action, resource) when {{ {condition} }};"));
             assert!(gate.may(&identity("a", &[], "", &["read"]), "GET", "/a", "192.0.2.1"), "{condition}");

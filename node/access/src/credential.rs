@@ -197,7 +197,7 @@ mod tests {
             (format!("/qk_{id}"), format!("/qk_{id}")),
             ("/qk_".to_owned(), "/qk_".to_owned()),
             ("qk_aaaaaaaaaaaaaaqk_secretsecretsecret".to_owned(), "qk_aaaaaaaaaaaaaaqk_…".to_owned()),
-            // Parts are missing.
+            // Keys with parts missing.
             (text.replacen('_', "", 2).replacen("qk", "qk_", 1), format!("qk_{id}_…")),
             (format!("qk_{}", &text[20..]), format!("qk_{}_…", &text[20..36])),
         ] {
@@ -207,7 +207,7 @@ mod tests {
 
     #[test]
     fn the_text_is_frozen() {
-        // Keys in the hands of callers must be readable by every later release.
+        // Every later release must be able to parse keys that were already issued.
         assert_eq!(
             fixed().text().as_str(),
             "qk_a4dqobyha4dqobyh_vov2xk5lvov2xk5lvov2xk5lvov2xk5lvov2xk5lvov2xk5lvov4uzufye"

@@ -83,7 +83,7 @@ pub fn hash(key: KeyId, password: &[u8]) -> Option<SecretHash> {
 mod tests {
     use super::*;
 
-    /// Stored hashes must fit in every later release.
+    /// Stored hashes must still match in every later release.
     #[test]
     fn the_hash_is_frozen() {
         let hash = hash(KeyId([7; 10]), b"correct horse").unwrap();

@@ -163,7 +163,7 @@ fn millis(duration: Duration) -> u64 {
 mod tests {
     use super::*;
 
-    /// Nodes 1 to 3 vote, 4 does not, node 1 leads.
+    /// Nodes 1 to 3 are voters, node 4 is not, and node 1 is the leader.
     fn after(loss: &Outage) -> Survivors {
         let running = (1..=4).filter(|id| !loss.nodes.contains(id)).collect();
         aftermath(loss, &running, &NodeSet::from([1, 2, 3]), 1)

@@ -1,4 +1,4 @@
-//! Who is closed to make room for whom.
+//! Which connection is closed when a new one would exceed a limit.
 
 use super::*;
 
@@ -36,7 +36,7 @@ fn the_client_with_the_most_idle_connections_makes_room() {
     let mut open: Vec<_> = ["192.0.2.1", "192.0.2.2", "192.0.2.2", "192.0.2.2", "192.0.2.2", "192.0.2.3"]
         .map(|address| admit(&limiter, address, ConnectionPhase::Started).unwrap())
         .into();
-    // The oldest of all is the only one of its client: it stays, for as long as another client has more.
+    // The oldest connection is its client's only one, so it stays open while another client has more.
     open.push(admit(&limiter, "192.0.2.4", ConnectionPhase::Silent).unwrap());
     assert_eq!(are_ended(&open), [false, true, false, false, false, false, false]);
     open.push(admit(&limiter, "192.0.2.2", ConnectionPhase::Silent).unwrap());

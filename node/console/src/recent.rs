@@ -110,7 +110,7 @@ mod tests {
     async fn an_old_answer_is_shown_while_the_new_one_does_not_come() {
         let recent = Arc::new(RecentResponse::<u64>::default());
         assert_eq!(recent.get(async { Some(1) }).await.map(|dated| *dated.answer), Some(1));
-        // As if it had come a while ago.
+        // Backdate the response by `RECENT`.
         recent.last.send_modify(|last| {
             if let Some((at, _)) = last {
                 *at = at.checked_sub(RECENT).unwrap_or(*at);

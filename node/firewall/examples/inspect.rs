@@ -1,4 +1,4 @@
-//! Measures what looking at a request costs: microseconds of processor time, and the count that the budget is made of.
+//! Measures the cost of inspecting a request, in microseconds of CPU time and in the cost units of the search budget.
 //!
 //!     cargo run --release -p firewall --example inspect -- /usr/share/modsecurity-crs [PARANOIA [NAME]]
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
@@ -6,7 +6,7 @@
 use firewall::{FirewallMode, FirewallProfile, FirewallRules, RuleFiles, SearchBudget, SearchedRequest};
 use std::{path::Path, time::Instant};
 
-/// That of the program.
+/// The same allocator as the node uses.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -76,7 +76,7 @@ fn main() {
         let inspect = || rules.inspect(&profile, &request, &budget);
         let rounds = if body.len() > 10_000 { 20 } else { 3_000 };
         (0..rounds / 3).for_each(|_| drop(inspect()));
-        // The best of some runs: others use this machine too.
+        // Take the best of several runs, because the machine is shared.
         let best = (0..7).map(|_| {
             let start = processor_time();
             (0..rounds).for_each(|_| drop(inspect()));
@@ -95,7 +95,7 @@ fn main() {
     }
 }
 
-/// What this thread has computed so far, in microseconds: others use this machine too.
+/// This thread's CPU time in microseconds. Wall time would include other load on the machine.
 fn processor_time() -> f64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     text.split(' ').next().unwrap().parse::<f64>().unwrap() / 1e3

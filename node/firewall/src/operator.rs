@@ -335,7 +335,7 @@ mod tests {
 
     #[test]
     fn words_alone_are_no_sql() {
-        // What lets us skip most values.
+        // This property lets the SQL injection check skip most values.
         for word in
             ["select", "union", "or", "null", "sleep", "x", "n", "b", "user", "true", "_", "between", "u1", "or1"]
         {

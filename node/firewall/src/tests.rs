@@ -1,4 +1,4 @@
-//! The regression tests of the Core Rule Set, against the rules that they belong to, and what hostile requests cost.
+//! Runs the Core Rule Set's regression tests against its rules, and measures the cost of hostile requests.
 
 mod corpus;
 mod fixture;

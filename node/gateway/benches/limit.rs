@@ -1,10 +1,10 @@
-//! What a limit costs a warm request: pairs of the same request to the same gateway over the same connection, one with a
-//! limit of the cluster and one without, in turns. A whole request is dominated by system calls, so the figure is the
-//! median of the differences over many pairs, with the mean beside it.
+//! Measures the time that a limit adds to a warm request. Sends pairs of the same request to the same gateway over the
+//! same connection, one with a cluster-wide limit and one without, in alternating order. System calls dominate a whole
+//! request, so the result is the median of the differences over many pairs. The mean is printed beside it.
 //!
-//! First what it costs the ledger alone, last the same for calls that reserve and settle, compared with a plain limit.
+//! The first result is for the ledger alone. The last compares calls that reserve and settle with a plain limit.
 //!
-//! `cargo bench -p gateway --bench limit [pairs]`. Without `--bench`, as when tests are run, it makes a few pairs only.
+//! `cargo bench -p gateway --bench limit [pairs]`. Without `--bench`, as in a test run, it sends only a few pairs.
 
 #![allow(
     clippy::unwrap_used,
@@ -54,7 +54,7 @@ fn main() {
     println!("reserving and settling without a body: {median} ns more than a plain limit (median of {pairs} pairs)");
 }
 
-/// What reserving and settling costs beyond spending, in the ledger alone.
+/// Compares the time to reserve and settle with the time to spend, in the ledger alone.
 async fn ledger(batches: u32) {
     use allowances::{AllowanceCaps, TokenResult, admit, reserve};
     use machine::{Name, allowance::BucketId, limit::Rate, limit::Rule};
@@ -78,7 +78,7 @@ async fn ledger(batches: u32) {
     println!("the ledger alone: {spending} ns to spend, {reserving} ns to reserve and settle");
 }
 
-/// Nanoseconds that an act takes, by the quickest of many batches: what else the machine does slows down only some.
+/// Nanoseconds per call of `act` in the fastest batch. Other load on the machine slows down only some batches.
 fn quickest(batches: u32, mut act: impl FnMut()) -> u128 {
     const BATCH: u32 = 10_000;
     let batch = |_| {
@@ -93,7 +93,7 @@ fn now_us() -> u64 {
     clock::SystemClock.boot_us()
 }
 
-/// By how much a request to one route takes longer than one to another.
+/// For each pair, how many nanoseconds longer a request takes on a route with the settings `other` than with `one`.
 async fn measure(one: &str, other: &str, pairs: usize) -> Vec<i64> {
     let upstream = Upstream::echo().await;
     let mut with = settings();
@@ -131,7 +131,7 @@ routes:
     }
     let mut differences = Vec::with_capacity(pairs);
     for pair in 0..pairs {
-        // Neither of the two is always the second.
+        // Alternate the order, so that neither route is always second.
         let (free, held) = if pair % 2 == 0 {
             let free = took("/free").await;
             (free, took("/held").await)

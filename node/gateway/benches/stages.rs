@@ -1,9 +1,9 @@
-//! What the stages of a request cost: the same request through a proxy that only passes on ([`bare`]) and through routes
-//! that do more and more, in turns, in one program. The figure is the processor time of the one thread that serves, as the
-//! kernel counts it; clients and the upstream have threads of their own.
+//! Measures the cost of each request stage. One program sends the same request in turn through a minimal proxy
+//! ([`bare`]) and through routes with more and more stages. The result is the CPU time of the single serving thread, as
+//! the kernel reports it. The clients and the upstream have their own threads.
 //!
-//! `cargo bench -p gateway --profile dist --bench stages [rounds]`; docs/performance.md has what it said. With `only=NAME`
-//! one row alone is driven, for profilers that count instructions. Without `--bench`, as when tests are run, it makes a few
+//! `cargo bench -p gateway --profile dist --bench stages [rounds]`; the results are in docs/performance.md. `only=NAME`
+//! runs a single row, for profilers that count instructions. Without `--bench`, as in a test run, it sends only a few
 //! requests.
 
 #![allow(
@@ -38,12 +38,12 @@ static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const CONNECTIONS: usize = 64;
 
-/// One way through.
+/// One configuration to measure.
 struct Row {
     name: &'static str,
     address: SocketAddr,
     path: &'static str,
-    /// The thread that serves.
+    /// The id of the serving thread.
     thread: u64,
 }
 
@@ -61,7 +61,7 @@ fn main() {
     let (rows, key, _kept) = runtime.block_on(rows(to, &folder.path().join("access.log")));
     let load = Load::start(CONNECTIONS, key);
     let mut costs: BTreeMap<usize, Vec<f64>> = BTreeMap::new();
-    // Allowances are asked for by a task of this thread.
+    // Measure on another thread, because the task that requests allowances runs on this one.
     let ticking = std::thread::spawn(move || {
         for round in 0..=rounds {
             for (place, row) in rows.iter().enumerate() {
@@ -96,7 +96,7 @@ fn main() {
     }
 }
 
-/// Starts everything there is to be compared.
+/// Starts the minimal proxy and all gateways that are compared.
 async fn rows(to: SocketAddr, log: &std::path::Path) -> (Vec<Row>, String, Vec<(Cluster, Refresher)>) {
     let mut known = threads();
     let mut thread_of = move |name: &str| {
@@ -153,7 +153,7 @@ policies:
         if key.is_empty() {
             key = text;
         } else {
-            // The same key everywhere: what a client sends does not depend on the way.
+            // Use the same key everywhere, so that clients send the same credential for every row.
             cluster.adopt_key(&key, "acme").await;
         }
         rows.extend(ways.iter().map(|(name, path)| Row { name, address, path, thread }));
@@ -173,7 +173,7 @@ fn threads() -> BTreeMap<u64, String> {
         .collect()
 }
 
-/// Nanoseconds that a thread has run.
+/// A thread's CPU time in nanoseconds.
 fn processor_ns(thread: u64) -> u64 {
     let text = fs::read_to_string(format!("/proc/self/task/{thread}/schedstat")).unwrap();
     text.split_whitespace().next().unwrap().parse().unwrap()

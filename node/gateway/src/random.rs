@@ -54,7 +54,7 @@ mod tests {
         assert_eq!(numbers.len(), 10 * BLOCK);
     }
 
-    /// Run it by itself: `cargo test --release -p quorate --lib -- --ignored --nocapture cost_of_a_number`.
+    /// Run it by itself: `cargo test --release -p gateway --lib -- --ignored --nocapture cost_of_a_number`.
     #[test]
     #[ignore = "it measures"]
     fn cost_of_a_number() {

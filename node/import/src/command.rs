@@ -1,5 +1,5 @@
-//! `quorate import`: reads the configuration, writes the resource file and the file of keys, and says what has no
-//! counterpart on standard error.
+//! `quorate import`: reads the configuration, writes the resource file and the key file, and reports on standard error
+//! what has no equivalent.
 
 use crate::{
     ImportSource, TEXT_BYTES_MAX, Translation,
@@ -16,9 +16,9 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Files that one `include` may name.
+/// Maximum files that one `include` may match.
 const INCLUDED_MAX: usize = 1_000;
-/// Mistakes that are printed.
+/// Maximum errors that are printed.
 const PLACES_MAX: usize = 20;
 
 /// `quorate import`.
@@ -56,7 +56,7 @@ pub enum ImportError {
     /// A file cannot be read or written.
     #[error("{0}: {1}")]
     File(PathBuf, io::Error),
-    /// The configuration cannot be read.
+    /// The configuration cannot be parsed.
     #[error("{}", listed(.0))]
     Configuration(Vec<Diagnostic>),
 }
@@ -69,21 +69,21 @@ fn listed(places: &[Diagnostic]) -> String {
     lines.join("\n")
 }
 
-/// Imports a configuration, and says on standard error what has no counterpart.
+/// Imports a configuration, and reports on standard error what has no equivalent.
 ///
 /// # Errors
-/// A file cannot be read or written, or the configuration is not one.
+/// A file cannot be read or written, or the configuration is invalid.
 pub fn perform(options: &ImportOptions) -> Result<(), ImportError> {
     let report = run(options)?;
-    // If standard error is closed, the remarks stand in the file as well.
+    // A closed standard error is harmless: the resource file contains the remarks too.
     let _ = io::stderr().write_all(report.as_bytes());
     Ok(())
 }
 
-/// Imports a configuration, and gives what is to be said about it.
+/// Imports a configuration, and returns the report.
 ///
 /// # Errors
-/// A file cannot be read or written, or the configuration is not one.
+/// A file cannot be read or written, or the configuration is invalid.
 pub fn run(options: &ImportOptions) -> Result<String, ImportError> {
     let text = read(&options.file).map_err(|error| ImportError::File(options.file.clone(), error))?;
     let folder = options.file.parent().unwrap_or(Path::new("")).to_path_buf();
@@ -103,14 +103,14 @@ pub fn run(options: &ImportOptions) -> Result<String, ImportError> {
     Ok(report(options, &translation))
 }
 
-/// What messages call the configuration.
+/// The name of the configuration in messages.
 fn shown(file: &Path) -> String {
     if file == Path::new("-") { "standard input".to_owned() } else { file.display().to_string() }
 }
 
 fn read(file: &Path) -> io::Result<String> {
     let mut text = String::new();
-    // One byte more than may be, so that what is too long is seen.
+    // Read one byte more than the maximum, to detect input that is too long.
     let most = u64::try_from(TEXT_BYTES_MAX).unwrap_or(u64::MAX).saturating_add(1);
     if file == Path::new("-") {
         io::stdin().take(most).read_to_string(&mut text)?;
@@ -120,7 +120,7 @@ fn read(file: &Path) -> io::Result<String> {
     Ok(text)
 }
 
-/// Only its owner may read it: a key that can be guessed can be found by its hash.
+/// Writes a file that only its owner can read, because a guessable key can be recovered from its hash.
 fn write_secret(file: &Path, text: &str) -> io::Result<()> {
     match fs::remove_file(file) {
         Err(error) if error.kind() != io::ErrorKind::NotFound => return Err(error),
@@ -130,7 +130,7 @@ fn write_secret(file: &Path, text: &str) -> io::Result<()> {
     file.write_all(text.as_bytes())
 }
 
-/// The files that a configuration includes; a pattern stands in the last part of the path alone.
+/// Reads the files that a configuration includes. Wildcards are supported only in the last path component.
 fn included(folder: &Path, pattern: &str) -> Result<Vec<(String, String)>, String> {
     let path = folder.join(pattern);
     let wrong = |path: &Path, error: &io::Error| format!("{}: {error}", path.display());
@@ -149,7 +149,7 @@ fn included(folder: &Path, pattern: &str) -> Result<Vec<(String, String)>, Strin
                 files.push(entry.path());
             }
         }
-        // As nginx reads them.
+        // The order in which nginx reads them.
         files.sort();
     } else if path.exists() {
         files.push(path);

@@ -1,12 +1,13 @@
-//! Configurations of other gateways, and descriptions of APIs, turned into resource files. [`translate()`] reads one, writes what Quorate can do
-//! as well, and says of everything else why it has no counterpart. Each product has a module that only reads its
-//! language and fills a [`draft`]; how the draft becomes text, and that the text is a resource file that can be applied,
-//! is the same for all.
+//! Translates configurations of other gateways, and API descriptions, into resource files. [`translate()`] reads one,
+//! writes everything that Quorate supports, and explains for the rest why it has no equivalent. Each product has a
+//! module that only parses its language and fills a [`draft`]. All products share the code that renders the draft as
+//! text and checks that the text is a resource file that can be applied.
 //!
-//! Two rules hold for every product. What was protected stays protected: a route whose protection has no counterpart is
-//! written closed, never open. And no secret is copied: keys leave as SHA-256, other secrets not at all.
+//! Two rules hold for every product. Protected routes stay protected: a route whose protection has no equivalent is
+//! written closed, never open. No secret is copied: keys are exported as SHA-256 hashes, and other secrets are not
+//! exported.
 //!
-//! Files are read and written by [`command`] alone.
+//! Only [`command`] reads and writes files.
 
 mod answer;
 mod apisix;
@@ -37,7 +38,8 @@ use draft::Draft;
 use resources::Diagnostic;
 use std::fmt;
 
-/// Bytes of all files of one configuration: the largest export of a gateway that people keep in one piece.
+/// Maximum total bytes of all files of one configuration. Sized for the largest gateway export that is kept in one
+/// piece.
 pub const TEXT_BYTES_MAX: usize = 16 * 1024 * 1024;
 
 /// Where a configuration comes from.
@@ -70,30 +72,32 @@ impl fmt::Display for ImportSource {
     }
 }
 
-/// A configuration in the language of Quorate.
+/// A configuration translated for Quorate.
 #[derive(Clone, Debug)]
 pub struct Translation {
     /// A resource file that can be applied to an empty cluster.
     pub resources: String,
-    /// How many resources of each kind it has, in the order of the file.
+    /// The number of resources of each kind, in file order.
     pub counts: Vec<(&'static str, usize)>,
-    /// What has no counterpart, or works in another way.
+    /// Remarks on everything that has no equivalent or behaves differently.
     pub remarks: Vec<Remark>,
-    /// What `quoratectl keys import` reads; none without keys and users. It holds no secret but hashes of keys.
+    /// The input for `quoratectl keys import`, or `None` if there are no keys and no users. It holds key hashes, and no
+    /// other secrets.
     pub keys: Option<String>,
-    /// How many keys that are.
+    /// The number of keys in `keys`.
     pub key_count: usize,
-    /// How many users are to get new passwords instead.
+    /// The number of users who get new passwords instead.
     pub user_count: usize,
 }
 
-/// Finds the files that a configuration includes, each with its name: given a path or a pattern with `*`.
+/// Finds the files that a configuration includes. Takes a path or a pattern with `*`, and returns each file's name and
+/// text.
 pub type FindIncluded<'a> = &'a dyn Fn(&str) -> Result<Vec<(String, String)>, String>;
 
-/// Reads the configuration of another gateway.
+/// Translates the configuration of another gateway.
 ///
 /// # Errors
-/// Every place that could not be read.
+/// A diagnostic for every position that could not be parsed.
 pub fn translate(
     source: ImportSource,
     file_name: &str,
@@ -116,7 +120,7 @@ pub fn translate(
     settle::settle(draft)
 }
 
-/// Something that cannot be read, and where.
+/// A parse error at a line of a file.
 fn mistake(file: &str, line: u32, message: impl Into<String>) -> Diagnostic {
     let column = u32::from(line > 0);
     Diagnostic { file: file.to_owned(), line, column, field: String::new(), message: message.into() }

@@ -1,5 +1,5 @@
-//! Configurations as people have them, and what becomes of them: each file of `tests/kong`, `tests/nginx` and so on has its
-//! `.expected` beside it. `UPDATE_EXPECTED=1` rewrites them; read the difference before you commit it.
+//! Realistic configurations and their translations. Each file in `tests/kong`, `tests/nginx` and so on has an
+//! `.expected` file next to it. `UPDATE_EXPECTED=1` rewrites them; review the diff before you commit it.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
@@ -19,7 +19,7 @@ use std::{
 /// Parts of the keys and passwords in these configurations.
 const SECRETS: [&str; 5] = ["must-not-leak", "stays-here", "another-secret", "c2hvcDpoaWRkZW4tc2VjcmV0", "H6uskkkW"];
 
-/// Imports a file as the command does, and gives the resource file, the remarks and the keys.
+/// Imports a file as the command does, and returns the resource file, the remarks and the keys.
 fn imported(source: ImportSource, file: &Path) -> String {
     let folder = tempfile::tempdir().unwrap();
     let (output, keys) = (folder.path().join("resources.yaml"), folder.path().join("keys.csv"));
@@ -79,12 +79,12 @@ fn configurations_are_imported_as_expected() {
     assert!(wrong.is_empty(), "{wrong}");
 }
 
-/// The examples of the pages about each product: what they say is what the command says.
+/// The example in each product's documentation page matches the command's real output.
 #[test]
 fn the_documented_examples_are_true() {
     let plain =
         |text: &str| text.lines().map(|line| line.strip_prefix("    ").unwrap_or(line)).collect::<Vec<_>>().join("\n");
-    // Comments break elsewhere where the name of the file is longer.
+    // A longer file name makes comments wrap at other positions.
     let unbroken = |text: &str| text.replace("\n  #   ", " ");
     for source in [ImportSource::Kong, ImportSource::Apisix, ImportSource::Nginx, ImportSource::Traefik] {
         let product = source.to_possible_value().unwrap().get_name().to_owned();
@@ -109,7 +109,7 @@ mod hostile {
     use super::*;
     use proptest::prelude::*;
 
-    /// What people and attackers write where something else belongs.
+    /// Values that users and attackers might write in place of the expected ones.
     const WORDS: [&str; 24] = [
         "",
         "~",
@@ -137,7 +137,7 @@ mod hostile {
         "Role::\"x\");",
     ];
 
-    /// All configurations of a folder and of those in it.
+    /// All configurations in a folder and its subfolders.
     fn files(folder: &Path) -> Vec<PathBuf> {
         let mut found = Vec::new();
         for path in fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()) {
@@ -158,7 +158,8 @@ mod hostile {
 
     proptest! {
         #![proptest_config(ProptestConfig { cases: 300, ..ProptestConfig::default() })]
-        /// Real configurations in which some words are others: what comes out can be applied, or it says why not.
+        /// Real configurations with some words replaced. Either the output can be applied, or the import reports why it
+        /// failed.
         #[test]
         fn any_configuration_is_judged(
             source in prop::sample::select(ImportSource::value_variants().to_vec()),
@@ -169,7 +170,7 @@ mod hostile {
             let files = files(&folder);
             let file = &files[which.index(files.len())];
             let text = fs::read_to_string(file).unwrap();
-            // Words with what parts them, so that the text stays one.
+            // Each word keeps its separator, so that concatenation restores the text.
             let mut words: Vec<&str> = text.split_inclusive([' ', '\n', '[', '{', ',', ';']).collect();
             for (at, word) in changes {
                 let at = at.index(words.len());

@@ -1,4 +1,4 @@
-//! Measures what masking an answer costs: microseconds of processor time, and megabytes a second.
+//! Measures the cost of masking a response, in microseconds of CPU time and in megabytes per second.
 //!
 //!     cargo run --release -p masking --example masking_cost
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
@@ -6,11 +6,11 @@
 use masking::{MaskRule, MaskRules, Replacement, ValueKind};
 use std::{hint::black_box, sync::Arc};
 
-/// That of the program.
+/// The same allocator as in `quorate`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
-/// As the gateway gets an answer.
+/// The size of the chunks in which the gateway receives a response.
 const PIECE_BYTES: usize = 16 * 1024;
 
 fn main() {
@@ -38,7 +38,7 @@ fn main() {
         ("one order", order.to_owned()),
         ("a list of 100", list(100)),
         ("a list of 6,000", list(6_000)),
-        // What an upstream that means harm could answer.
+        // Responses that a malicious upstream could send.
         ("deep", format!("[{}]", vec![format!("{}1{}", r#"{"card":["#.repeat(deep), "]}".repeat(deep)); 20].join(","))),
         ("numbers", format!("[{}]", vec!["1"; 50_000].join(","))),
         ("digits", format!("[\"{}\"]", "4111 1111-".repeat(10_000))),
@@ -56,7 +56,7 @@ fn main() {
                 let mut masker = rules.masker(1, "application/json").unwrap();
                 for piece in text.as_bytes().chunks(PIECE_BYTES) {
                     let mut out = Vec::new();
-                    // What is too deep ends there.
+                    // A response that is nested too deeply is aborted here.
                     if masker.push(piece, &mut out).is_err() {
                         return;
                     }
@@ -68,8 +68,8 @@ fn main() {
     }
 }
 
-/// Microseconds of processor time for one round: the best of some runs, because others use this machine too. The kernel counts that time
-/// in steps of some milliseconds, so a run lasts many of them.
+/// Microseconds of CPU time for one round. Takes the best of three runs, because the machine is shared. The kernel
+/// accounts CPU time in steps of a few milliseconds, so each run lasts many steps.
 fn measured(round: impl Fn()) -> f64 {
     let runs = (0..3).map(|_| {
         let (start, mut rounds) = (processor_time(), 0_u32);
@@ -85,7 +85,7 @@ fn measured(round: impl Fn()) -> f64 {
     runs.fold(f64::MAX, f64::min)
 }
 
-/// What this thread has computed so far, in microseconds.
+/// The CPU time that this thread has used so far, in microseconds.
 fn processor_time() -> f64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     text.split(' ').next().unwrap().parse::<f64>().unwrap() / 1e3

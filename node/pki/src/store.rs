@@ -416,7 +416,8 @@ mod tests {
         }
     }
 
-    /// Whatever bit of the two files a node starts by is wrong: it is refused by the file's name, or what is loaded can be used.
+    /// Flips bits in the two files that a node needs to start. Either loading fails with the file's name, or the loaded
+    /// data is usable.
     #[test]
     fn a_flipped_bit_is_named_or_does_no_harm() {
         let folder = tempfile::tempdir().unwrap();
@@ -429,7 +430,7 @@ mod tests {
         for name in [NODE, AUTHORITIES] {
             let file = folder.path().join(name);
             let sound = fs::read(&file).unwrap();
-            // An odd step, so that all eight bits come.
+            // An odd step, so that all eight bit positions are covered.
             for place in (0..sound.len() * 8).step_by(13) {
                 let mut bytes = sound.clone();
                 bytes[place / 8] ^= 1 << (place % 8);

@@ -464,7 +464,7 @@ mod tests {
             ("", "context", ".a"),
             ("!(", "true", ")"),
         ] {
-            // Some of these have two levels in one.
+            // Some of these constructs add two levels per repetition.
             for times in [times, times / 2, times / 3] {
                 let condition = format!("{}{middle}{}", open.repeat(times), close.repeat(times));
                 let text = format!("permit(principal, action, resource) when {{ {condition} }};");

@@ -212,7 +212,7 @@ mod tests {
         ] {
             assert!(!deep(open, middle, close, LEVELS_MAX), "{open}{middle}{close}");
         }
-        // What is behind the deepest of several counts on top of it.
+        // Operators that follow a group add to the depth of the group's deepest element.
         let chain = " && true".repeat(30);
         assert!(of(&format!("[true{chain}, true].contains(true)")));
         assert!(!of(&format!("[[true{chain}, true].contains(true){chain}, true].contains(true){chain}")));

@@ -396,7 +396,7 @@ mod tests {
         }
     }
 
-    /// Errors, and warnings after a `?`, each with the text at its place.
+    /// The errors of a policy, then its warnings (marked `?`). Each starts with the policy text at its offset.
     fn judged(text: &str) -> Vec<String> {
         let policy = Policy::read(&name("p"), text).unwrap();
         let report = PolicyChecker::new(vocabulary()).check(&policy, text);
@@ -529,7 +529,7 @@ mod tests {
         }
     }
 
-    /// What evaluation gives to Cedar is what the schema says: otherwise Cedar refuses to build the request.
+    /// The data that evaluation passes to Cedar matches the schema. Otherwise Cedar would refuse to build the request.
     #[test]
     fn requests_fit_the_schema() {
         let all = CONTEXT_ATTRIBUTES.map(|name| format!("context has {name}")).join(" && ");
@@ -561,7 +561,7 @@ mod tests {
                 policies.question(&caller, "GET", &request, Some(&schema(vocabulary))).is_some()
             };
             assert!(fits(&vocabulary()), "{caller:?}");
-            // The schema of other routes: the comparison does find what it does not know.
+            // A schema without these route attributes must fail, which shows that the check detects unknown attributes.
             assert!(!fits(&Vocabulary { route_attributes: Some(BTreeSet::new()), ..vocabulary() }));
             assert!(policies.evaluate(&caller, "GET", &request).allowed);
         }

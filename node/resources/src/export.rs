@@ -153,7 +153,7 @@ mod tests {
     use units::Span;
 
     fn name() -> impl Strategy<Value = Name> {
-        // Words that YAML would like to read as something else.
+        // Includes words that YAML would parse as other types.
         prop_oneof![
             "[a-z0-9][a-zA-Z0-9._-]{0,8}",
             Just("null".into()),
@@ -338,7 +338,7 @@ mod tests {
                 } else {
                     Vec::new()
                 },
-                // Not beside a firewall that searches answers.
+                // A cache cannot be combined with a firewall that inspects responses.
                 cache: (bits[0] != bits[1]).then(|| RouteCache {
                     ttl: bits[0].then(|| Span::from_ms(30_000)),
                     stale_while_revalidate: bits[2].then(|| Span::from_ms(0)),
@@ -434,7 +434,7 @@ mod tests {
         }
     }
 
-    /// The same route, answered by the gateway itself.
+    /// The same route, but the gateway responds itself.
     fn without_upstream(route: Route, redirects: bool) -> Route {
         let destination = if redirects {
             let to = RedirectTarget::new("https://www.example.com/a?b=c").unwrap();
@@ -523,7 +523,7 @@ mod tests {
         }).prop_filter("cedar reads it", |text| policy::Policy::read(&Name::new("p").unwrap(), text).is_ok())
     }
 
-    /// Of one consumer alone: two of the same certificate are refused.
+    /// Certificates that are unique to one consumer, because two consumers with the same certificate are rejected.
     fn certificates() -> impl Strategy<Value = std::collections::BTreeSet<String>> {
         btree_set((0..u64::MAX).prop_map(|number| format!("uri:spiffe://prod/{number}")), 0..3)
     }

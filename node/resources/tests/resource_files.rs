@@ -1,5 +1,6 @@
-//! Resource files as operators write them, and what is said about them: each `.yaml` of `tests/resource_files` has its
-//! `.expected` beside it. `UPDATE_EXPECTED=1` rewrites them; read the difference before you commit it.
+//! Resource files as operators write them, and the resulting plans and diagnostics. Each `.yaml` file in
+//! `tests/resource_files` has an `.expected` file next to it. `UPDATE_EXPECTED=1` rewrites them; review the diff before
+//! you commit it.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
@@ -12,7 +13,7 @@ use machine::{
 use resources::ResourceKind;
 use std::{fmt::Write, fs, path::Path, sync::Arc};
 
-/// Applies changes as the core would, without its rules.
+/// Applies changes as the core would, but without its checks.
 fn apply(registry: &mut Registry, changes: &[Change]) {
     registry.resources_revision += 1;
     let revision = registry.resources_revision;
@@ -74,7 +75,8 @@ fn planned(registry: &Registry, file_name: &str, text: &str, prune: bool) -> (St
     }
 }
 
-/// A file may hold several steps, each applied to what the ones before left: `# --- step` or `# --- step, prune`.
+/// A file may hold several steps, each applied to the result of the previous ones. A step starts with `# --- step` or
+/// `# --- step, prune`.
 fn run(file_name: &str, text: &str) -> String {
     let mut registry = Registry::default();
     let mut out = String::new();
@@ -221,7 +223,7 @@ fn one_resource_is_shown_as_it_is_stored() {
     assert!(Name::new("u").is_ok());
 }
 
-/// The core keeps a rule beside each document of a limit: whatever its scope, and whenever it changes.
+/// The core stores a rule next to each limit document, for every scope and on every change.
 #[test]
 fn a_limit_comes_with_its_rule() {
     let mut registry = Registry::default();
@@ -248,7 +250,7 @@ mod hostile {
     use super::*;
     use proptest::prelude::*;
 
-    /// Words of the grammar and characters of YAML, in any order.
+    /// Keywords of resource files and YAML punctuation, in random order.
     fn soup() -> impl Strategy<Value = String> {
         let word = prop_oneof![
             prop::sample::select(vec![
@@ -312,7 +314,7 @@ mod hostile {
             let registry = Registry::default();
             match resources::parse("f", &text).and_then(|file| resources::plan(&registry, &file, true)) {
                 Ok(plan) => {
-                    // What is accepted can be stored, shown and applied again.
+                    // An accepted file can be stored, exported and applied again.
                     let mut registry = registry;
                     apply(&mut registry, &plan.changes);
                     let again = resources::parse("f", &resources::export(&registry)).unwrap();

@@ -1,4 +1,4 @@
-//! Assertions that `signxml` has signed (see `assertions.py`), and what attackers make of them.
+//! Assertions signed by `signxml` (see `assertions.py`), and attacks on them.
 
 #![allow(clippy::unwrap_used, clippy::panic, reason = "a test fails by panicking")]
 
@@ -7,7 +7,7 @@ use saml::{AssertionError, read};
 use serde_json::{Value, json};
 use std::{fs, path::Path};
 
-/// A minute after they were made.
+/// One minute after the assertions were issued.
 const NOW: u64 = 1_797_940_860_000;
 
 fn file(name: &str) -> String {
@@ -40,7 +40,7 @@ fn an_assertion_is_good_for_its_time() {
     }
 }
 
-/// The signed assertion, whole, with something around it or in it.
+/// The signed assertion, wrapped in other XML or modified.
 #[test]
 fn wrapped_and_changed_assertions_are_refused() {
     let good = file("rsa-sha256.xml");

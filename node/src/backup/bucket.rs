@@ -359,7 +359,7 @@ mod tests {
         assert_eq!(read("aws_access_key_id = AK\naws_secret_access_key ="), None);
     }
 
-    /// A store that takes everything, and gives back something else.
+    /// An object store that accepts every upload, but returns different bytes.
     async fn forgetful_store(asked: Arc<Mutex<Vec<String>>>) -> String {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let endpoint = format!("http://{}", listener.local_addr().unwrap());
@@ -404,7 +404,7 @@ mod tests {
         let backup = Backup { index: 1, revision: 7, at, bytes: 9, pieces };
         let error = bucket.save(backup, 1_797_854_400_000).await.unwrap_err();
         assert!(matches!(error, BackupError::Damaged(_)), "{error}");
-        // It never had the name of a backup.
+        // The object never had a final backup name.
         let unfinished = "/b/q/.quorate-2d2d2d2d2d2d-node3.partial";
         assert_eq!(*asked.lock(), ["PUT", "GET", "DELETE"].map(|method| format!("{method} {unfinished}")));
         assert!(!bucket.copy.exists(), "what was read back is not left behind");

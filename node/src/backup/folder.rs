@@ -142,7 +142,7 @@ mod tests {
         names
     }
 
-    /// What a node hands out: these bytes, announced as so many.
+    /// A backup as a node provides it: the bytes `data`, with a declared length of `announced`.
     fn backup(data: &'static [u8], announced: usize) -> Backup {
         let (send, pieces) = tokio::sync::mpsc::channel(1);
         send.try_send(Ok(Bytes::from_static(data))).unwrap();
@@ -162,7 +162,7 @@ mod tests {
         folder.remove_old(&file(NOON + 3)).unwrap();
         assert_eq!(folder.list().unwrap(), [file(NOON + 2), file(NOON + 3)]);
         assert!(place.path().join("backup.quorate").exists());
-        // Although others are dated later.
+        // The newest backup is kept even if others have later timestamps.
         folder.remove_old(&file(NOON + 2)).unwrap();
         let folder = BackupFolder { keep: 1, ..folder };
         folder.remove_old(&file(NOON + 2)).unwrap();

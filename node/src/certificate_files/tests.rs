@@ -1,4 +1,4 @@
-//! Pairs of files that can be used, and what is said of those that cannot.
+//! Tests of certificate and key files: pairs that load, and the errors for pairs that do not.
 
 use super::*;
 use crate::config::{ListenerSettings, value::CertificateFiles};
@@ -7,10 +7,10 @@ use std::{fs, time::Duration};
 use tempfile::TempDir;
 
 const DAY_MS: u64 = 24 * 60 * 60 * 1000;
-/// When certificates of these tests begin.
+/// The start of validity of every certificate in these tests.
 const BEGIN_MS: u64 = 20_000 * DAY_MS;
 
-/// A folder of certificate files, all signed by one authority.
+/// A folder of certificate files, all signed by one CA.
 struct Folder {
     directory: TempDir,
     authority: CertifiedIssuer<'static, KeyPair>,
@@ -24,7 +24,7 @@ impl Folder {
         Self { directory: tempfile::tempdir().unwrap(), authority }
     }
 
-    /// Certificate and key in PEM, of a certificate that lasts so many days.
+    /// Issues a certificate valid for `days` days. Returns the certificate and its key in PEM.
     fn issue(&self, name: &str, days: u64) -> (String, String) {
         let mut params = CertificateParams::new(vec![name.to_owned()]).unwrap();
         let at = |ms: u64| date_time_ymd(1970, 1, 1) + Duration::from_millis(ms);
@@ -60,7 +60,7 @@ impl Folder {
     }
 }
 
-/// When the certificates end that are shown, in days after they began.
+/// The expiry of each served certificate, in days after `BEGIN_MS`.
 fn shown(store: &CertificateStore) -> Vec<u64> {
     let shown = store.certificates().map(|certificates| certificates.shown).unwrap_or_default();
     shown.iter().map(|one| (one.not_after_ms - BEGIN_MS) / DAY_MS).collect()
@@ -75,7 +75,7 @@ fn a_bad_pair_keeps_its_last_version_and_holds_up_no_other() {
     assert_eq!(store.read(BEGIN_MS).len(), 0);
     assert_eq!(shown(&store), [10, 20]);
 
-    // A renewal that has replaced one of two files, while another one is whole.
+    // The renewal of `a` has replaced only one of its two files. The renewal of `b` is complete.
     folder.write("a.key", &folder.issue("a.test", 30).1);
     folder.write_pair("b", &folder.issue("b.test", 40));
     let errors = store.read(BEGIN_MS);
@@ -120,7 +120,7 @@ fn what_is_wrong_is_named_with_its_file() {
     assert!(folder.store(&["b"]).read(BEGIN_MS)[0].to_string().contains("b.pem: No such file"));
 }
 
-/// Authorities and tools send files in many forms.
+/// CAs and tools produce PEM files in many forms.
 #[test]
 fn pem_is_read_as_people_have_it() {
     let folder = Folder::new();

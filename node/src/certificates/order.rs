@@ -239,7 +239,7 @@ mod tests {
         net::TcpListener,
     };
 
-    /// Answers each connection with one of these texts, and returns the first lines of what was asked.
+    /// Serves one response body per connection, in order. Returns the request lines received.
     async fn answer(listener: TcpListener, answers: Vec<String>) -> Vec<String> {
         let mut asked = Vec::new();
         for answer in answers {
@@ -255,7 +255,7 @@ mod tests {
         asked
     }
 
-    /// RFC 9773: the certificate is named by the key of its authority and its serial number.
+    /// RFC 9773: the certificate is identified by its CA's key identifier and its serial number.
     #[tokio::test]
     async fn the_authority_is_asked_when_to_renew() {
         let mut params = CertificateParams::new(Vec::new()).unwrap();

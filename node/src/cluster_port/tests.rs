@@ -1,4 +1,4 @@
-//! The cluster port of a node as others reach it, with real certificates: who gets what, and what attacks come to.
+//! Tests of a node's cluster port over the network, with real certificates: access control, and attacks on it.
 
 use super::{
     ClusterPort, Gate,
@@ -68,7 +68,7 @@ enum Kind {
     Learner,
     Voter,
     Removed,
-    /// It has a certificate of the cluster's authority for a member's number, and not the member's key.
+    /// Has a certificate from the cluster's CA for a member's id, but not that member's key.
     Impostor,
 }
 
@@ -84,7 +84,7 @@ const KINDS: [Kind; 9] = [
     Kind::Impostor,
 ];
 
-/// Who may call what, as `docs/security.md` says it.
+/// The access table of `docs/security.md`: whether this kind of caller may call a method.
 fn may(kind: Kind, access: MethodAccess) -> bool {
     match (access, kind) {
         (MethodAccess::Anyone, _) => true,
@@ -95,7 +95,7 @@ fn may(kind: Kind, access: MethodAccess) -> bool {
     }
 }
 
-/// A cluster of one node that serves its cluster port, and others that have certificates and do not run.
+/// A cluster with one running node, which serves its cluster port. The other members have certificates but do not run.
 struct Port {
     raft: raft::Handle,
     address: String,
@@ -255,7 +255,7 @@ impl Port {
         self.write(Command::SetStanding { id: self.ids[&kind], standing: MemberStanding::Leaving }).await;
     }
 
-    /// A connection as this kind of caller.
+    /// Connects as this kind of caller.
     async fn channel(&self, kind: Kind) -> Channel {
         let authorities = read_all(self.authority.certificates_pem()).unwrap();
         let config = match self.callers.get(&kind) {
@@ -278,14 +278,14 @@ impl Port {
     }
 }
 
-/// Private key, certificate and its fingerprint of an operator.
+/// Creates an operator's private key, certificate and certificate fingerprint.
 fn operator(authority: &SigningAuthority, who: &str) -> (String, String, [u8; 32]) {
     let (key, csr) = authority::request().unwrap();
     let signed = authority.sign_operator(&csr, &name(who), OPERATOR_LIFE, SystemClock.utc_ms()).unwrap();
     (key.to_string(), signed.pem, signed.sha256)
 }
 
-/// Sends what no method can read, so that none does anything.
+/// A codec that sends bytes that no method can decode, so that no call has an effect.
 #[derive(Clone, Copy, Default)]
 struct Garbage;
 
@@ -320,7 +320,7 @@ impl Decoder for Garbage {
     }
 }
 
-/// How a method answers garbage.
+/// Calls a method with garbage and returns the resulting status.
 async fn call(channel: Channel, method: Method) -> Status {
     let mut client = Grpc::new(channel);
     client.ready().await.unwrap();
@@ -337,7 +337,7 @@ async fn call(channel: Channel, method: Method) -> Status {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn every_method_is_for_the_callers_of_the_table_alone() {
     let port = Port::open().await;
-    // Until consensus has let it go it may say that it has stopped serving.
+    // Until it has left the Raft membership, a removed node may still report that it has stopped serving.
     let removed = port.ids[&Kind::Removed];
     until("the removed node's end", async || (!port.raft.view().registry.members.contains_key(&removed)).then_some(()))
         .await;
@@ -346,7 +346,7 @@ async fn every_method_is_for_the_callers_of_the_table_alone() {
         for method in Method::all() {
             let status = call(channel.clone(), method).await;
             let got_through = match status.code() {
-                // It was about to be read.
+                // The call passed the gate and failed at decoding.
                 Code::Internal if status.message().contains("decode") => true,
                 Code::Unauthenticated | Code::PermissionDenied | Code::NotFound => false,
                 code => panic!("{method:?} by {kind:?}: {code:?} {}", status.message()),
@@ -356,7 +356,7 @@ async fn every_method_is_for_the_callers_of_the_table_alone() {
     }
 }
 
-/// A proposal as it travels.
+/// Sends a proposal in its wire format and returns the status code.
 async fn propose(port: &Port, kind: Kind, actor: Actor, command: Command) -> Code {
     let proposal = machine::Proposal { request: request(), actor, command };
     let proposal = raft::codec::encode(&proposal).unwrap();
@@ -385,18 +385,19 @@ async fn a_node_proposes_only_what_it_may_and_only_as_itself() {
     let registry = &port.raft.view().registry;
     assert!(!registry.operators.contains_key(&name("mallory")));
     assert_eq!(registry.members[&learner].standing, MemberStanding::Learner);
-    // A voter holds the authority's key, and writes in the name of the operators that call it. This one does not run, so it does not vote yet.
+    // A voter holds the CA's key and writes on behalf of the operators that call it. This member is not running, so it
+    // does not vote yet.
     assert_eq!(propose(&port, Kind::Voter, admin(), create()).await, Code::PermissionDenied);
 }
 
-/// A sign of life of a leader, as it travels: vote, previous entry, committed entry, entries.
+/// A leader's heartbeat in its wire format: vote, previous entry, committed entry, entries.
 fn append(term: u64, node: NodeId) -> Message {
     let none = None::<u8>;
     let form = ((term, node, true), none, none, Vec::<u8>::new());
     Message { body: raft::codec::encode(&form).unwrap() }
 }
 
-/// What an append stream ends with, if it is not answered.
+/// Sends one heartbeat on an append stream. Returns the status code if the stream fails instead of responding.
 async fn append_once(port: &Port, kind: Kind, term: u64) -> Result<(), Code> {
     let mut client = RaftClient::new(port.channel(kind).await);
     let requests = stream::iter([append(term, port.ids[&kind])]).chain(stream::pending());

@@ -1,4 +1,4 @@
-//! `[backup]`: where the cluster puts backups of itself, and how many.
+//! `[backup]`: where the cluster stores its automatic backups, and how many it keeps.
 
 use super::{ConfigError, setting};
 use serde::Deserialize;
@@ -8,7 +8,7 @@ use std::{
 };
 use units::Span;
 
-/// The region that most S3-compatible stores answer to.
+/// The default region, which most S3-compatible stores accept.
 const REGION: &str = "us-east-1";
 
 /// `[backup]`: backups that the cluster makes by itself.
@@ -44,45 +44,45 @@ pub struct WrittenBackup {
     pub keep: Option<u32>,
 }
 
-/// Backups that the cluster makes by itself.
+/// Settings of the cluster's automatic backups.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BackupSettings {
-    /// Where they go.
+    /// Where backups are stored.
     pub target: BackupTarget,
-    /// How long after one the next is made.
+    /// The time between two backups.
     pub interval: Duration,
-    /// How many are kept; never 0.
+    /// How many backups are kept; never 0.
     pub keep: usize,
 }
 
-/// Where backups go.
+/// Where backups are stored.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum BackupTarget {
-    /// A folder of this machine, or one that is mounted there.
+    /// A local or mounted folder.
     Folder(PathBuf),
     /// A bucket of an S3-compatible store.
     Bucket(BucketSettings),
 }
 
-/// A bucket of an S3-compatible store, and how to get in.
+/// A bucket of an S3-compatible store, and how to access it.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct BucketSettings {
     /// `https://HOST`, with its port.
     pub endpoint: String,
-    /// The bucket.
+    /// The name of the bucket.
     pub name: String,
-    /// What the names of backups begin with in the bucket: empty, or a path with a slash at its end.
+    /// The prefix of backup names in the bucket: empty, or a path that ends with a slash.
     pub prefix: String,
-    /// Part of each signature.
+    /// The region, which is part of each request signature.
     pub region: String,
-    /// The file with the access key and its secret, as the tools of AWS write it.
+    /// The file with the access key and its secret, in the format of the AWS tools.
     pub credentials_file: PathBuf,
-    /// The authorities that may have signed the store's certificate, in PEM; none for those of the system.
+    /// A PEM file of CAs trusted for the store's certificate, or `None` for the system's CAs.
     pub ca: Option<PathBuf>,
 }
 
 impl WrittenBackup {
-    /// These settings, and where they say nothing, those.
+    /// Merges two layers of settings: values that are not set in `self` come from `under`.
     pub(super) fn or(self, under: Self) -> Self {
         Self {
             folder: self.folder.or(under.folder),
@@ -95,7 +95,7 @@ impl WrittenBackup {
         }
     }
 
-    /// Takes relative paths from this folder.
+    /// Resolves relative paths against `folder`.
     pub(super) fn resolve(&mut self, folder: &Path) {
         for path in [&mut self.folder, &mut self.credentials_file, &mut self.ca].into_iter().flatten() {
             *path = folder.join(&path);
@@ -135,7 +135,7 @@ pub(super) fn settle_backup(written: WrittenBackup) -> Result<Option<BackupSetti
     };
     let interval = interval.map_or(Duration::from_secs(6 * 60 * 60), Span::duration);
     if interval < Duration::from_secs(1) {
-        // Names of backups tell seconds apart.
+        // Backup names have a resolution of one second.
         return Err(setting("backup.interval", "must be at least 1s".to_owned()));
     }
     let keep = keep.unwrap_or(28);
@@ -145,7 +145,7 @@ pub(super) fn settle_backup(written: WrittenBackup) -> Result<Option<BackupSetti
     Ok(Some(BackupSettings { target, interval, keep: usize::try_from(keep).unwrap_or(usize::MAX) }))
 }
 
-/// Endpoint, bucket and prefix of `https://HOST/BUCKET[/FOLDER…]`.
+/// Parses `https://HOST/BUCKET[/FOLDER…]` into endpoint, bucket and prefix.
 fn read_address(address: &str) -> Result<(String, String, String), &'static str> {
     const FORM: &str = "must look like https://s3.eu-central-1.amazonaws.com/BUCKET or https://HOST:PORT/BUCKET/FOLDER";
     let uri: http::Uri = address.parse().map_err(|_| FORM)?;

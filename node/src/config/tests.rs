@@ -1,4 +1,4 @@
-//! What a settings file may say, and what is said about one that is wrong.
+//! Tests of valid settings files, and of the errors for invalid ones.
 
 use super::*;
 
@@ -162,7 +162,7 @@ fn settings_that_contradict_each_other() {
     }
 }
 
-/// What `run` would refuse, `check` names: both read the files by the same code.
+/// `check` reports what `run` would reject, because both read the files with the same code.
 #[test]
 fn a_key_of_another_certificate_is_found_without_a_node() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,5 +1,5 @@
-//! Node settings as they are written: one description for the file, the environment and the command line. Everything is
-//! optional here; what is absent, and what contradicts something else, is settled in `config`.
+//! Node settings as they are written: one definition for the file, the environment and the command line. Every setting
+//! is optional here. `config` fills in defaults and rejects contradictions.
 //!
 //! The comments on the fields are what `--help` prints and what the documentation lists.
 
@@ -582,7 +582,7 @@ pub struct WrittenOperatorLogin {
     pub expires: Option<Span>,
 }
 
-/// Takes each field from the first that has it.
+/// Takes each field from `$over` if it is set there, otherwise from `$under`.
 macro_rules! first_of {
     ($over:ident, $under:ident; $($field:ident),* $(,)?) => {
         Self { $($field: $over.$field.or($under.$field),)* }
@@ -590,7 +590,7 @@ macro_rules! first_of {
 }
 
 impl WrittenSettings {
-    /// These settings, and where they say nothing, those.
+    /// Merges two layers of settings: values that are not set in `self` come from `under`.
     #[must_use]
     pub fn or(self, under: Self) -> Self {
         Self {

@@ -64,7 +64,8 @@ mod tests {
         assert!(text.ends_with("\nquorate_ready 1\n# TYPE other gauge\n"), "{text}");
     }
 
-    /// A metric without a row here has no `HELP`; a row without a metric is a promise that is not kept.
+    /// A metric without a row in `docs/metrics.md` has no `HELP`. A row without a metric documents something that does
+    /// not exist.
     #[test]
     fn every_metric_has_its_row_and_every_row_its_metric() {
         let mut counted = BTreeSet::new();
@@ -81,7 +82,7 @@ mod tests {
         );
     }
 
-    /// Names that macros of the metrics facade are given, and those of the process.
+    /// Collects the metric names passed to the macros of the metrics facade, and the names of process metrics.
     fn names_in(path: &PathBuf, names: &mut BTreeSet<String>) {
         if path.is_dir() {
             for entry in fs::read_dir(path).unwrap() {

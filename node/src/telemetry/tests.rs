@@ -1,4 +1,4 @@
-//! What the collector is told of what the node counts.
+//! Tests of how the node's metrics are exported to the collector.
 
 use super::*;
 use opentelemetry_proto::tonic::metrics::v1::{Metric, metric::Data};

@@ -1,5 +1,5 @@
-//! What it costs to verify a token for the first time, beside the bare check of its signature, in CPU time of one thread:
-//! `cargo run --profile dist -p tokens --example verify_cost`.
+//! Measures the first verification of a token against the bare signature check, in time on one thread: `cargo run
+//! --profile dist -p tokens --example verify_cost`.
 
 #![allow(clippy::indexing_slicing, clippy::print_stdout, clippy::unwrap_used, reason = "a measurement for people")]
 
@@ -20,7 +20,7 @@ use tokens::{Algorithm, IssuerSettings, KeySet, TrustedIssuer, verify};
 const ROUNDS: usize = 15;
 const CHECKS: u32 = 400;
 
-/// Microseconds a call, of one round.
+/// Runs one round and returns the microseconds per call.
 fn time(mut call: impl FnMut()) -> f64 {
     let begin = Instant::now();
     (0..CHECKS).for_each(|_| call());
@@ -32,7 +32,7 @@ fn main() {
     let settings = IssuerSettings::new(Name::new("corp").unwrap(), "https://id.example", vec!["orders".to_owned()]);
     let keys = KeySet::import(signer.key_set().to_string().as_bytes()).unwrap().keys;
     let issuer = TrustedIssuer { settings, keys };
-    // As long as an access token of Keycloak.
+    // The claims are as long as those of a Keycloak access token.
     let claims = json!({
         "exp": 1_800_000_600, "iat": 1_800_000_000, "jti": "0b5cde1d-1c1f-4b5e-a4b2-7b2f3b0a9f5e", "iss": "https://id.example",
         "aud": ["orders", "account"], "sub": "f3b0a9f5-1c1f-4b5e-a4b2-7b2f3b0a9f5e", "typ": "Bearer", "azp": "shop",
@@ -57,7 +57,8 @@ fn main() {
             }
             _ => ParsedPublicKey::new(&aws_lc_rs::signature::ED25519, part("x")).unwrap(),
         };
-        // Taken in turns, so that both meet the same machine; the best round is the one that was disturbed least.
+        // The two measurements alternate, so that both see the same machine load. The fastest round is the least
+        // disturbed.
         let (mut whole, mut bare) = (f64::MAX, f64::MAX);
         for _ in 0..ROUNDS {
             bare = bare.min(time(|| black_box(&key).verify_sig(message.as_bytes(), &signature).unwrap()));

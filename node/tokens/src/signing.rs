@@ -217,7 +217,7 @@ mod tests {
     fn keys_follow_each_other_without_a_gap() {
         let mut keys = SigningKeys::due(None, "a", START).unwrap().unwrap();
         let (mut seen, mut live) = (std::collections::BTreeSet::new(), Vec::<(u64, String)>::new());
-        // Half a year, looked at every half hour.
+        // Simulates half a year in steps of half an hour.
         for step in 0..48 * 180 {
             let now = START + step * 30 * 60 * 1000;
             if let Some(next) = SigningKeys::due(Some(&keys), "a", now).unwrap() {

@@ -1,4 +1,4 @@
-//! Tokens and key sets that must be accepted, and what is read of them.
+//! Tokens and key sets that must be accepted, and the values parsed from them.
 
 #![allow(clippy::indexing_slicing, clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -107,7 +107,7 @@ fn one_issuer_may_stand_twice_with_other_audiences() {
     assert_eq!(verified.issuer.as_str(), "billing");
 }
 
-/// A cache that finds tokens by this hash must not take one with another signature for a verified one.
+/// A cache keyed by this hash must not mistake a token with a different signature for a verified one.
 #[test]
 fn the_hash_of_a_token_covers_its_whole_text() {
     for text in [SIGNER.sign(Algorithm::Es256, &claims()).as_str(), "opaque", "a.", ""] {
@@ -176,7 +176,7 @@ fn only_keys_that_can_verify_are_kept() {
     let reasons: Vec<&str> = import.skipped.iter().map(|skipped| skipped.reason).collect();
     assert_eq!(reasons[3], "it is a shared secret, which has been published");
     assert!(!import.keys.to_json().contains("x5c"));
-    // A key that says its algorithm is used for no other.
+    // A key that declares its algorithm is not used with any other.
     let issuer = TrustedIssuer { keys: import.keys, ..corp(&SIGNER.key_set()) };
     assert!(judge(&issuer, &SIGNER.sign(Algorithm::Rs256, &claims())).is_ok());
     assert_eq!(judge(&issuer, &SIGNER.sign(Algorithm::Ps256, &claims())).err(), Some(TokenError::KeyAlgorithm));
@@ -190,7 +190,7 @@ fn only_keys_that_can_verify_are_kept() {
     assert_eq!(told(&" ".repeat(600_000)), Some(InvalidKeySet::TooLong));
 }
 
-/// The example of RFC 7638, section 3.1, by way of a token that is bound to it.
+/// The token is bound to the client's key by a JWK thumbprint, computed as in RFC 7638, section 3.1.
 #[test]
 fn proofs_fit_one_request_and_one_token() {
     let thumbprint = |jwk: &Value| {
@@ -260,7 +260,7 @@ fn json_value() -> impl Strategy<Value = Value> {
 proptest! {
     #![proptest_config(ProptestConfig::with_cases(512))]
 
-    /// One changed character anywhere, and the token is refused.
+    /// Changing any single character makes the token invalid.
     #[test]
     fn no_character_can_be_changed(place in any::<prop::sample::Index>(), letter in "[A-Za-z0-9_.-]") {
         static GOOD: LazyLock<(TrustedIssuer, String)> =
@@ -273,7 +273,7 @@ proptest! {
         prop_assert!(judge(issuer, &changed).is_err());
     }
 
-    /// Whatever is signed: a verdict, never a panic; and what is accepted has the right issuer, audience and end.
+    /// No signed claims cause a panic. An accepted token has the right issuer and audience, and has not expired.
     #[test]
     fn strange_claims_do_no_harm(
         changes in prop::collection::btree_map(
@@ -303,7 +303,7 @@ proptest! {
         let _ = KeySet::import(token.as_bytes());
     }
 
-    /// The same keys make the same text, in whatever order they are published and however often they are read.
+    /// The same keys serialize to the same text, whatever their published order and however often they are imported.
     #[test]
     fn a_key_set_has_one_form(order in Just(vec!["rsa", "p256", "p384", "p521", "ed25519"]).prop_shuffle(), take in 1..6_usize) {
         let keys: Vec<Value> = order.iter().take(take).map(|id| SIGNER.jwk(id)).collect();

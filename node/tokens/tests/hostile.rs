@@ -1,4 +1,5 @@
-//! Tokens that must be refused, each with its reason. `docs/hostile-tokens.md` lists them; `UPDATE_GOLDEN=1` writes it.
+//! Tokens that must be rejected, each with its reason. `docs/hostile-tokens.md` lists them; `UPDATE_GOLDEN=1` writes
+//! it.
 
 #![allow(clippy::indexing_slicing, clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -57,17 +58,17 @@ impl World {
         verify(token, &self.issuers, Wall(NOW * 1_000)).map(drop)
     }
 
-    /// A good token but for some claims. `null` takes a claim away.
+    /// A valid token with some claims changed. `null` removes a claim.
     fn claims(&self, changes: &Value) -> String {
         self.ours.sign(Algorithm::Es256, &claims(changes))
     }
 
-    /// A good token but for its header, which is signed as it says.
+    /// An otherwise valid token with this header text. It is signed with ES256, whatever the header says.
     fn header(&self, header: &str) -> String {
         self.ours.sign_text(Algorithm::Es256, header, &claims(&json!({})).to_string())
     }
 
-    /// A good token but for the text of its claims.
+    /// An otherwise valid token with this text as its claims.
     fn text(&self, claims: &str) -> String {
         self.ours.sign_text(Algorithm::Es256, r#"{"alg":"ES256","kid":"p256"}"#, claims)
     }
@@ -232,7 +233,7 @@ fn cases(world: &World) -> Vec<Case> {
         ),
     );
 
-    // The form.
+    // Structure and encoding.
     add("nothing", "malformed-token", String::new());
     add("two parts", "malformed-token", format!("{header}.{payload}"));
     add("four parts", "malformed-token", format!("{good}.{signature}"));
@@ -241,7 +242,7 @@ fn cases(world: &World) -> Vec<Case> {
     add("in the other alphabet of base64", "malformed-token", format!("{header}.{payload}.+/{}", &signature[2..]));
     add("a space in it", "malformed-token", format!("{header} .{payload}.{signature}"));
     add("a line end behind it", "malformed-token", format!("{good}\n"));
-    // Of the last of 86 characters, four bits belong to no byte.
+    // The last of the 86 characters has four unused bits.
     let respelled =
         (b'A'..=b'Z').map(char::from).find(|last| !good.ends_with(*last) && !"AQgw".contains(*last)).unwrap();
     add("another spelling of the same signature", "malformed-token", format!("{}{respelled}", &good[..good.len() - 1]));
@@ -295,7 +296,7 @@ fn cases(world: &World) -> Vec<Case> {
         fields(json!({ "exp": NOW + 315_360_000, "iat": null })),
     );
 
-    // Claims that say who.
+    // Identity claims.
     add("`sub` is a number", "claim-type", fields(json!({ "sub": 1 })));
     add("`jti` is too long to be revoked", "claim-type", fields(json!({ "jti": "x".repeat(1_025) })));
     add("the consumer is a list", "claim-type", fields(json!({ "azp": ["acme", "umbrella"] })));

@@ -1,4 +1,4 @@
-//! Measures what checking a request costs: microseconds of processor time.
+//! Measures the cost of validating a request, in microseconds of CPU time.
 //!
 //!     cargo run --release -p validation --example validation_cost
 #![allow(clippy::print_stdout, clippy::unwrap_used)]
@@ -6,7 +6,7 @@
 use serde_json::json;
 use validation::{ApiRules, BodyRule, BodySchema};
 
-/// That of the program.
+/// The same allocator as in `quorate`.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -31,7 +31,7 @@ fn main() {
         let taken = measured(body.len(), || schema.check(body.as_bytes()).unwrap());
         println!("{name:24} {:8} bytes {taken:10.2} µs {:6.0} MB/s", body.len(), body.len() as f64 / taken);
     }
-    // The worst that we know of: of these nothing but the refusal is wanted.
+    // The worst known inputs. All of them must be rejected.
     for (name, body) in [
         ("hostile: deep", "[".repeat(100_000)),
         ("hostile: wide", format!("[{}1]", "1,".repeat(50_000))),
@@ -70,7 +70,7 @@ fn main() {
     println!("PUT with a body of {} bytes                 {taken:6.2} µs", one.len());
 }
 
-/// Microseconds of processor time for one round: the best of some runs, because others use this machine too.
+/// Microseconds of CPU time per round. Takes the best of seven runs, because the machine is shared.
 fn measured(bytes: usize, round: impl Fn()) -> f64 {
     let rounds = (4_000_000 / bytes).clamp(4, 20_000);
     let runs = (0..7).map(|_| {
@@ -81,7 +81,7 @@ fn measured(bytes: usize, round: impl Fn()) -> f64 {
     runs.fold(f64::MAX, f64::min)
 }
 
-/// What this thread has computed so far, in microseconds.
+/// The CPU time of this thread so far, in microseconds.
 fn processor_time() -> f64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     text.split(' ').next().unwrap().parse::<f64>().unwrap() / 1e3

@@ -1,4 +1,4 @@
-//! Bodies that schemas permit and refuse, and those that try to cost more than they should.
+//! Tests of bodies that schemas accept and reject, and of hostile bodies designed to be expensive to validate.
 
 use super::*;
 use serde_json::json;
@@ -19,7 +19,7 @@ fn order() -> BodySchema {
     .unwrap()
 }
 
-/// The places and rules of what is wrong.
+/// The JSON pointer and rule of each violation.
 fn wrong(schema: &BodySchema, body: &str) -> Vec<String> {
     let told = match schema.check(body.as_bytes()) {
         Ok(()) => Vec::new(),
@@ -99,17 +99,17 @@ fn a_schema_that_does_not_compile_says_where() {
     assert!(refused(deep).message.contains("levels deep"));
 }
 
-/// Processor time of this thread, which others on the machine do not stretch.
+/// The CPU time of this thread in microseconds. Other load on the machine does not inflate it.
 fn ran_us() -> u64 {
     let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     text.split(' ').next().unwrap().parse::<u64>().unwrap() / 1_000
 }
 
-/// Compressed bodies are refused by their header, and those without an end at the most that a route takes.
+/// Not covered here: compressed bodies are rejected by their header, and endless bodies at the route's size limit.
 #[test]
 fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
     const BYTES: usize = 1 << 18;
-    // The best of some runs: this machine does other things too.
+    // Takes the best of three runs, because the machine has other load.
     let cost = |schema: &BodySchema, body: &str, is_right: bool| {
         let runs = (0..3).map(|_| {
             let began = ran_us();
@@ -143,7 +143,7 @@ fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
     }
 }
 
-/// Each level of a body fits two alternatives, each of which looks at all that lies below.
+/// Two alternatives apply at each level of the body, and each of them validates everything nested below.
 #[test]
 fn alternatives_in_one_another_do_not_multiply() {
     let alternative = |name: &str| json!({"required": [name], "properties": {"below": {"$ref": "#"}}});
@@ -171,7 +171,7 @@ fn a_schema_that_is_only_itself_ends() {
     }
 }
 
-/// A schema whose every level goes through so many references and one more at its end.
+/// A recursive schema in which each level of a body passes through a chain of `links` references.
 fn chain(links: usize) -> Value {
     let link = |number: usize| (format!("a{number}"), json!({"$ref": format!("#/$defs/a{}", number + 1)}));
     let mut definitions: serde_json::Map<String, Value> = (1..links).map(link).collect();
@@ -179,7 +179,7 @@ fn chain(links: usize) -> Value {
     json!({"$ref": "#/$defs/a1", "$defs": definitions})
 }
 
-/// On a thread with little stack, and without optimisation.
+/// Runs on a thread with a small stack (1 MiB), and without optimisation.
 #[test]
 fn the_deepest_body_by_the_longest_chain_of_references_has_stack_enough() {
     assert!(BodySchema::compile(&chain(APPLICATORS_MAX)).is_err());

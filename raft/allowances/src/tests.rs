@@ -1,4 +1,4 @@
-//! What waiting promises, one scene each.
+//! Tests of the guarantees for requests that wait for tokens, one scenario each.
 
 use super::*;
 use futures::FutureExt;
@@ -137,7 +137,7 @@ async fn what_expired_in_a_pause_is_not_spent_for_who_waits() {
     let mut wait = allowances.wait(&parts, LONG).boxed();
     assert!((&mut wait).now_or_never().is_none());
     allowances.collect(1_000).unwrap();
-    // The refresher has read the clock, and then the machine has slept.
+    // The machine was suspended after the refresher read the clock.
     clock.0.store(2_001_000, Ordering::Relaxed);
     assert!(allowances.accept(1, &granted("l", 5, 1), 2_000));
     assert!((&mut wait).now_or_never().is_none());
@@ -169,7 +169,7 @@ async fn a_changed_limit_is_asked_again() {
     assert_eq!(admit(&parts, 10), TokenResult::Dry, "the refusal is forgotten");
     assert!(matches!(admit(&other, 10), TokenResult::Refused { .. }), "of this limit alone");
 
-    // An answer that was made before the change says nothing of what is now.
+    // A denial that was decided before the limit changed does not apply to the new limit.
     let mut wait = allowances.wait(&parts, LONG).boxed();
     assert!((&mut wait).now_or_never().is_none());
     let asked = allowances.collect(10_000).unwrap();

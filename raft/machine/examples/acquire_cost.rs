@@ -1,10 +1,10 @@
-//! What limits cost the replicated state: time and bytes of an entry that serves many buckets, and memory of buckets that
-//! were used once.
+//! Measures the cost of limits in the replicated state: the time and size of an entry that serves many buckets, and the
+//! memory of buckets that were used once.
 //!
-//! `cargo run --release -p machine --example acquire_cost -- [plenty|scarce|shared|cold|light] [BUCKETS] [NODES]`: one way in one
-//! process, because memory that was freed stays with the process. `plenty` renews hot buckets, `scarce` divides what does
-//! not suffice, `shared` adds one limit that all requests share, `cold` gives each bucket one request, `light` one on each node,
-//! which is answered by a standing share.
+//! `cargo run --release -p machine --example acquire_cost -- [plenty|scarce|shared|cold|light] [BUCKETS] [NODES]` runs
+//! one mode per process, because freed memory stays with the process. `plenty` renews hot buckets. `scarce` divides too
+//! few tokens. `shared` adds one limit that all requests share. `cold` sends each bucket one request. `light` sends
+//! each bucket one request on each node, which is served by a standing share.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,17 +28,17 @@ use machine::{
 };
 use std::time::Duration;
 
-/// As the node has it: what a bucket costs depends on how an allocator rounds.
+/// The same allocator as in the node: a bucket's memory depends on how the allocator rounds sizes.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
 const START: u64 = 1_700_000_000_000;
 const TERMS: Terms = Terms { ttl_us: 2_000_000, margin_us: 1_000 };
 
-/// A state, the time, and what was measured of its entries.
+/// A state, the current time, and the measurements of the applied entries.
 struct Cluster {
     state: State,
-    /// What readers hold: the state after the entry before.
+    /// The copy that readers hold: the state after the previous entry.
     readers: State,
     index: u64,
     now_us: u64,
@@ -94,8 +94,8 @@ impl Cluster {
         assert!(!matches!(effects.applied[0].outcome, Outcome::Refused(_)), "{effects:?}");
     }
 
-    /// Applies an entry that has been through the bytes of the log, beside a reader that holds the state before it, and
-    /// looks at what has changed, as a checkpoint does.
+    /// Encodes and decodes an entry as the log does, and applies it while a reader holds the previous state. Then
+    /// computes the changes, as a checkpoint does.
     fn enter(&mut self, proposals: Vec<Proposal>, acquires: Vec<Acquire>) -> Effects {
         self.index += 1;
         let at = At { tick: Tick(self.now_us), wall: Wall(START + self.now_us / 1_000) };
@@ -117,7 +117,7 @@ impl Cluster {
         effects
     }
 
-    /// Forgets what was measured until now.
+    /// Returns the measurements so far and resets them.
     fn measured(&mut self) -> Spending {
         std::mem::take(&mut self.spent)
     }
@@ -137,7 +137,7 @@ impl Spending {
     }
 }
 
-/// A node that reports all that it was granted as spent, and wants the same again.
+/// A node that reports all granted tokens as spent and requests the same amount again.
 struct Node {
     id: NodeId,
     request: u64,
@@ -172,7 +172,7 @@ fn main() {
     }
 }
 
-/// Every node asks for every bucket in each of some entries, a second apart.
+/// Applies 12 entries, one second apart. In each entry, every node requests tokens from every bucket.
 fn rounds(buckets: u64, nodes: u64, burst: u64, limits: &[&str], waiting: u64, ahead: u64) {
     let rule = Rule::Rate(Rate { tokens: burst, period_us: 1_000_000, burst });
     let mut cluster = Cluster::begin(nodes, &[("key", rule), ("all", rule)]);
@@ -202,7 +202,7 @@ fn rounds(buckets: u64, nodes: u64, burst: u64, limits: &[&str], waiting: u64, a
     machine::invariant::check(&cluster.state).unwrap();
 }
 
-/// Each bucket gets one request, of a thousand new ones in each entry; then it is given back, and swept away.
+/// Sends each bucket one request, with 1,000 new buckets per entry. Then closes the allowances and sweeps the buckets.
 fn cold(buckets: u64, nodes: u64) {
     const AT_ONCE: u64 = 1_000;
     let rule = Rule::Rate(Rate { tokens: 1, period_us: 60_000_000, burst: 10 });
@@ -257,10 +257,10 @@ fn light(buckets: u64, nodes: u64) {
     for first in (0..buckets).step_by(AT_ONCE as usize) {
         for node in &mut members {
             let wants: Vec<Want> = (first..buckets.min(first + AT_ONCE)).map(one_request).collect();
-            // Who says that it holds no share is given one.
+            // A node that reports holding no share is granted one.
             let reports = wants.iter().map(|want| (want.parts[0].bucket.clone(), Spent::NO_SHARE)).collect();
             let acquire = Acquire { reports, ..node.acquire(wants) };
-            // What answers take is the node's and not the state's: each is dropped.
+            // The replies are dropped, because their memory belongs to the node and not to the state.
             shares += cluster.enter(Vec::new(), vec![acquire]).answers[0].shares.len() as u64;
         }
     }
@@ -272,7 +272,7 @@ fn light(buckets: u64, nodes: u64) {
     );
 }
 
-/// For a subject of its own, whose name is 25 bytes.
+/// One request for a unique subject with a 25-byte name.
 fn one_request(number: u64) -> Want {
     let subject = format!("customer-{:016x}", number.wrapping_mul(0x9e37_79b9_7f4a_7c15)).into_bytes();
     let bucket = BucketId { limit: name("key"), subject: subject.into() };
@@ -313,13 +313,13 @@ fn first() -> Initialize {
     }
 }
 
-/// Memory of this process, in pages of 4 KiB as Linux counts them.
+/// The resident memory of this process in bytes. Linux reports it in pages of 4 KiB.
 fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
     statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * 4096
 }
 
-/// Time that this thread has had a processor: on a busy machine the clock on the wall says something else.
+/// The CPU time of this thread. Wall-clock time would be misleading on a busy machine.
 fn busy() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(text.split(' ').next().unwrap().parse().unwrap())

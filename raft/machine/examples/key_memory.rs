@@ -1,8 +1,9 @@
-//! What keys cost: memory of one in a state of many, and the time of what touches many of them.
+//! Measures the cost of keys: the memory per key in a large state, and the time of operations on many keys.
 //!
-//! `cargo run --release -p machine --example key_memory -- [import|create|restore] [KEYS] [CONSUMERS]`: one way in one process,
-//! because memory that was freed stays with the process. `import` makes keys in large batches, `create` one by one (so
-//! that a remembered request and an audit entry come with each), `restore` from records, as after a restart.
+//! `cargo run --release -p machine --example key_memory -- [import|create|restore] [KEYS] [CONSUMERS]` runs one mode
+//! per process, because freed memory stays with the process. `import` creates keys in large batches. `create` creates
+//! them one by one, each with a remembered request and an audit entry. `restore` loads them from records, as after a
+//! restart.
 
 #![allow(
     clippy::unwrap_used,
@@ -28,7 +29,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// As the node has it: what a key costs depends on how an allocator rounds.
+/// The same allocator as in the node: a key's memory depends on how the allocator rounds sizes.
 #[global_allocator]
 static ALLOCATOR: mimalloc::MiMalloc = mimalloc::MiMalloc;
 
@@ -36,7 +37,7 @@ const START: u64 = 1_700_000_000_000;
 const BATCH: u64 = 10_000;
 const LOOKUPS: u64 = 1_000_000;
 
-/// A state and what the next proposal needs.
+/// A state, and the values needed to build the next proposal.
 #[derive(Default)]
 struct Cluster {
     state: State,
@@ -45,7 +46,7 @@ struct Cluster {
 }
 
 impl Cluster {
-    /// Applies a command that has been through the bytes of a log entry, as all have.
+    /// Applies a command after encoding and decoding it as a log entry, as happens to every real command.
     fn apply(&mut self, actor: Actor, command: Command) {
         self.index += 1;
         let at = At { tick: Tick(self.index), wall: Wall(START + self.index) };
@@ -150,7 +151,7 @@ fn main() {
     println!("  of which {} in a `Key`", size_of::<Key>());
     println!("  with {} requests and {} audit entries", state.requests.len(), state.audit.len());
 
-    // Numbers in no order, so that hardly anything is in the processor's caches.
+    // Scattered order, so that almost every lookup misses the CPU caches.
     let numbers: Vec<u64> = (0..LOOKUPS).map(|turn| turn.wrapping_mul(0x5851_f42d_4c95_7f2d) % keys).collect();
     let start = Instant::now();
     let found = numbers.iter().filter(|number| state.registry.keys.get(&id(**number)).is_some()).count();
@@ -185,7 +186,7 @@ fn main() {
     println!("  letting go of the state before: {:?}", start.elapsed());
 }
 
-/// Spread as random ones are.
+/// A key id, distributed like random ids.
 fn id(number: u64) -> KeyId {
     let mut id = [0; 10];
     id[..8].copy_from_slice(&number.wrapping_mul(0x9e37_79b9_7f4a_7c15).to_be_bytes());
@@ -230,19 +231,19 @@ fn first() -> Initialize {
     }
 }
 
-/// A copy that shares nothing with the original, as decoding makes it.
+/// Encodes and decodes a value, so that the copy shares no memory with the original.
 fn through_bytes<T: serde::Serialize + serde::de::DeserializeOwned>(value: &T) -> T {
     let bytes = bincode::serde::encode_to_vec(value, bincode::config::standard()).unwrap();
     bincode::serde::decode_from_slice(&bytes, bincode::config::standard()).unwrap().0
 }
 
-/// Processor time of this thread, which others on the machine do not stretch.
+/// The CPU time of this thread. Other load on the machine does not inflate it.
 fn ran() -> Duration {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     Duration::from_nanos(text.split(' ').next().unwrap().parse().unwrap())
 }
 
-/// Memory of this process, in pages of 4 KiB as Linux counts them.
+/// The resident memory of this process in bytes. Linux reports it in pages of 4 KiB.
 fn resident_bytes() -> u64 {
     let statm = std::fs::read_to_string("/proc/self/statm").unwrap();
     statm.split(' ').nth(1).unwrap().parse::<u64>().unwrap() * 4096

@@ -1,4 +1,4 @@
-//! What a bucket promises: never more than `burst + rate·d`, nothing lost, nothing made.
+//! Tests of a bucket's guarantees: it never admits more than `burst + rate·d`, and it neither loses nor creates tokens.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -107,7 +107,7 @@ fn calls_in_flight_keep_their_tokens_and_the_room_for_them() {
         }
         assert_eq!(say(Some(Spent { allowance: 0, spent: 5, close: true }), 10_000_000), (95, 0));
 
-        // Another one falls silent: all that it kept counts as spent.
+        // The holder of a second allowance stops reporting: all tokens that it kept count as spent.
         assert_eq!(say(None, 11_000_000).1, 50);
         say(Some(Spent::hold(1, 30)), 11_000_000);
         let (left, held) = say(Some(Spent::hold(9, 1)), 14_000_000);
@@ -151,8 +151,9 @@ fn a_repeated_request_is_answered_again_and_grants_nothing_new() {
 
 #[test]
 fn time_counts_only_for_room_that_was_there() {
-    // All ten are out at the start; two seconds later the holder says that it spent them. Had the report been booked
-    // before the refill, ten more would be there at once: twenty within an instant after them, over burst + rate·0.
+    // All ten tokens are granted at the start, and 1.9 s later the holder reports them as spent. If the report were
+    // applied before the refill, ten more would be available at once. Twenty could then be spent in one instant, which
+    // exceeds burst + rate·0.
     let limits = limits(&[("l", rate(10, 10))]);
     let mut buckets = Buckets::default();
     let first = buckets.acquire(&limits, at(0), TERMS, &[ask(1, 1, vec![want(&["l"], 10, 0)])]);
@@ -245,7 +246,7 @@ fn a_bucket_that_is_full_again_is_dropped() {
     assert!(buckets.buckets.is_empty());
 }
 
-/// What a random client does next.
+/// The next action of a randomized client.
 #[derive(Clone, Debug)]
 enum Step {
     Wait(u64),
@@ -254,7 +255,7 @@ enum Step {
         waiting: u64,
         ahead: u64,
     },
-    /// Spends of what it holds.
+    /// The node spends tokens from its allowances.
     Spend {
         node: u64,
         tokens: u64,
@@ -275,8 +276,8 @@ fn step() -> impl Strategy<Value = Step> {
 }
 
 proptest! {
-    /// A bucket as a whole, with holders that spend when they like within their time: the admitted requests, driven
-    /// through an exact leaky bucket, never rise above the burst.
+    /// Holders spend at arbitrary times before their allowances expire. The admitted requests, fed into an exact leaky
+    /// bucket, never fill it above the burst.
     #[test]
     fn never_more_than_burst_and_rate(steps in prop::collection::vec(step(), 1..120), per_second in 1..80_u64, burst in 1..80_u64) {
         let limits = limits(&[("l", rate(per_second, burst))]);

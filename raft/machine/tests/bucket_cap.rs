@@ -1,4 +1,5 @@
-//! Caps of buckets and of what nodes ask of them: what goes over is not looked at or not remembered, and never too much.
+//! Tests of the caps on buckets and on nodes' requests. Anything over a cap is ignored or not stored, and never causes
+//! too many tokens to be granted.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -74,7 +75,7 @@ fn requests_of_an_entry() {
     assert_eq!(answers.len(), count, "each is answered");
     assert_eq!(tokens(&answers), cap::ACQUIRES_PER_ENTRY_MAX as u64);
     assert_eq!(answers[count - 1], AcquireReply::default());
-    // It was not looked at: sent again, it is served.
+    // The request over the cap was not processed, so it is served when it is sent again.
     assert_eq!(tokens(&buckets.acquire(&limits(), at(1), TERMS, &acquires[count - 1..])), 1);
 }
 
@@ -148,7 +149,7 @@ fn expired_allowances_of_a_quota() {
     assert_eq!(left, 1_000_000 - 3 * 10, "of the oldest three, what was left stays spent");
 }
 
-/// Fills a state with as many buckets as there may be: some seconds and 2 GB.
+/// Fills a state with the maximum number of buckets. Takes several seconds and 2 GB.
 #[test]
 #[ignore = "takes memory: run with --ignored"]
 fn buckets() {

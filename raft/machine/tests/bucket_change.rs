@@ -1,5 +1,5 @@
-//! Properties of limits that change while nodes hold some of them, and of quotas over the ends of windows: whatever nodes
-//! do, in whatever order they say it, nothing is admitted that no rule in force allowed.
+//! Property tests of limits that change while nodes hold allowances, and of quotas across window boundaries. Whatever
+//! nodes do, and in whatever order they report it, no request is admitted unless a rule in force allowed it.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -17,7 +17,7 @@ const TERMS: Terms = Terms { ttl_us: 2_000_000, margin_us: 1_000 };
 /// 30 s before a minute ends.
 const START: Wall = Wall(1_795_348_830_000);
 
-/// What happens next.
+/// The next event of a scenario.
 #[derive(Clone, Debug)]
 enum Step {
     Wait(u64),
@@ -30,7 +30,7 @@ enum Step {
         node: u64,
         tokens: u64,
     },
-    /// A node says what it has spent. It may be late, or old.
+    /// A node reports its spending. The report may be late or carry outdated numbers.
     Report {
         node: u64,
         close: bool,
@@ -118,7 +118,7 @@ impl World {
         self.acquire(node, vec![Want { parts, waiting, ahead }], Vec::new());
     }
 
-    /// Closed ones are reported again, too: a close can be late, and come twice.
+    /// Reports all of the node's allowances, including closed ones, because a close can arrive late or twice.
     fn report(&mut self, node: u64, close: bool, is_old: bool) {
         let of_node = self.held.iter_mut().filter(|holding| holding.node == node);
         let mut reports = Vec::new();
@@ -130,7 +130,7 @@ impl World {
         self.acquire(node, Vec::new(), reports);
     }
 
-    /// Returns how many were spent.
+    /// Spends up to `tokens` tokens and returns the number spent.
     fn spend(&mut self, node: u64, tokens: u64) -> u64 {
         let mut left = tokens;
         let now_us = self.now_us;
@@ -148,7 +148,7 @@ fn rate(tokens: u64, burst: u64) -> Rate {
     Rate { tokens, period_us: 1_000_000, burst }
 }
 
-/// Drains at a rate; what is admitted fills it.
+/// A leaky bucket: admitted requests fill it, and it drains at the given rate.
 #[derive(Default)]
 struct Leak {
     level: u128,
@@ -165,9 +165,9 @@ impl Leak {
 }
 
 proptest! {
-    /// The largest rate and burst so far are never exceeded, and once all that older rules granted is gone, the present
-    /// rule holds by itself. A raised burst starts with a full bucket: full buckets are not stored, so such a bucket is
-    /// full by the new rule at once, and what it admitted before is forgotten.
+    /// The largest rate and burst so far are never exceeded. Once all allowances from older rules have expired, the
+    /// current rule alone holds. A raised burst starts with a full bucket: full buckets are not stored, so such a
+    /// bucket is at once full under the new rule, and its earlier admissions are forgotten.
     #[test]
     fn a_changed_rate_never_lets_through_more_than_the_larger(
         steps in prop::collection::vec(step(700_000), 1..150), first in (1..80_u64, 1..80_u64),
@@ -176,7 +176,7 @@ proptest! {
         let mut world = World::new(Rule::Rate(rule));
         let mut most = rule;
         let (mut of_all, mut of_present) = (Leak::default(), Leak::default());
-        // From when on nothing of an older rule is held.
+        // The time from which no allowance of an older rule is held.
         let mut settled_us = 0;
         for step in steps {
             match step {
@@ -211,8 +211,8 @@ proptest! {
         }
     }
 
-    /// In no window of the calendar more than the largest amount in force in it, whatever is closed late, twice, or with
-    /// old numbers, and nothing goes from one window into the next.
+    /// No calendar window admits more than the largest amount in force during it, even if closes arrive late or twice,
+    /// or reports are outdated. No tokens carry over into the next window.
     #[test]
     fn a_quota_holds_in_every_window(
         steps in prop::collection::vec(step(9_000_000), 1..200), first in 1..80_u64,
@@ -245,7 +245,8 @@ proptest! {
         }
     }
 
-    /// From one kind of limit to the other: never more than the larger of both in the window, and nothing breaks.
+    /// When a limit changes between rate and quota, the bucket's invariants hold, and it offers no tokens beyond its
+    /// capacity.
     #[test]
     fn a_limit_that_becomes_another_kind_stays_sound(
         steps in prop::collection::vec(step(9_000_000), 1..150), first in (1..80_u64, 1..80_u64),

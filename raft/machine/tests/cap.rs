@@ -1,5 +1,5 @@
-//! Caps on whole collections: what goes over is refused, and what must get through does. Bounds of single values are in
-//! the golden scripts.
+//! Tests of the caps on whole collections: commands over a cap are rejected, and essential commands still succeed. The
+//! golden scripts test the bounds of single values.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -109,7 +109,7 @@ fn documents_of_a_kind() {
     }
     let (one_more, cap) = (cap::DOCUMENTS_PER_KIND_MAX, cap::DOCUMENTS_PER_KIND_MAX);
     assert_eq!(cluster.apply(vec![route(one_more)]), full(ObjectKind::Document(Kind::Route), cap));
-    // Other kinds have room, and what is there can be changed or replaced.
+    // Other kinds still have capacity, and existing documents can be changed or replaced.
     let policy = Change::PutDocument { kind: Kind::Policy, name: name("p"), bytes: [0].as_slice().into() };
     assert_eq!(cluster.apply(vec![policy]), Ok(()));
     let delete = Change::DeleteDocument { kind: Kind::Route, name: name("r7") };
@@ -127,7 +127,7 @@ fn staged_changes_are_applied_in_one_revision() {
     let before = cluster.state.registry.clone();
     let against = before.resources_revision;
 
-    // Parts change nothing; one that is missing, or of another stage, is noticed.
+    // Staging a part changes nothing. A missing part, or a part of another stage, is a conflict.
     assert_eq!(cluster.ask(stage(1, 0, vec![route(0), route(1)])), Ok(()));
     assert_eq!(cluster.ask(stage(1, 2, vec![route(4)])), conflict(2, 1));
     assert_eq!(cluster.ask(stage(2, 1, vec![route(4)])), conflict(1, 0));
@@ -137,7 +137,7 @@ fn staged_changes_are_applied_in_one_revision() {
     assert_eq!(cluster.state.registry, before);
     cluster.is_sound();
 
-    // A snapshot in between has them.
+    // A snapshot taken at this point includes the staged parts.
     let again = State::from_records(cluster.state.records()).unwrap();
     assert_eq!(again, cluster.state);
 
@@ -147,7 +147,7 @@ fn staged_changes_are_applied_in_one_revision() {
     assert!(registry.documents.values().all(|document| document.revision == registry.revision));
     assert!(cluster.state.staged.is_empty());
 
-    // All or nothing: the second part deletes what is not there.
+    // All or nothing: the second part deletes a document that does not exist.
     let (before, against) = (registry.clone(), registry.resources_revision);
     assert_eq!(cluster.ask(stage(3, 0, vec![route(7)])), Ok(()));
     let gone = Change::DeleteDocument { kind: Kind::Route, name: name("r9") };
@@ -155,7 +155,7 @@ fn staged_changes_are_applied_in_one_revision() {
     assert!(matches!(cluster.ask(apply(against, 3, 2)), Err(ProposalRejection::NotFound { .. })));
     assert_eq!(cluster.state.registry, before);
 
-    // A stage does not overwrite what others changed meanwhile, and a stage that is not applied in time is forgotten.
+    // A stage does not overwrite concurrent changes, and a stage that is not applied in time is dropped.
     assert_eq!(cluster.ask(stage(4, 0, vec![route(7)])), Ok(()));
     assert_eq!(cluster.ask(apply(against - 1, 4, 1)), conflict(against - 1, against));
     assert_eq!(cluster.ask(stage(5, 0, vec![route(7)])), Ok(()));
@@ -205,7 +205,7 @@ fn operators() {
         assert_eq!(cluster.ask(create(number)), Ok(()));
     }
     assert_eq!(cluster.ask(create(0)), full(ObjectKind::Operator, cap::OPERATORS_MAX));
-    // A revoked one is kept, so it makes no room.
+    // A revoked operator stays in the registry, so revoking frees no capacity.
     assert_eq!(cluster.ask(Command::RevokeOperator { name: name("o1") }), Ok(()));
     assert_eq!(cluster.ask(create(0)), full(ObjectKind::Operator, cap::OPERATORS_MAX));
     cluster.is_sound();
@@ -231,7 +231,7 @@ fn members() {
         assert_eq!(admit(&mut cluster, number), Ok(()));
     }
     assert_eq!(admit(&mut cluster, 1000), full(ObjectKind::Member, cap::MEMBERS_MAX));
-    // One that is leaving still counts, until it is forgotten.
+    // A leaving member still counts until it is forgotten.
     assert_eq!(cluster.ask(Command::SetStanding { id: 50, standing: MemberStanding::Leaving }), Ok(()));
     assert_eq!(admit(&mut cluster, 1001), full(ObjectKind::Member, cap::MEMBERS_MAX));
     assert_eq!(cluster.ask(Command::ForgetMember { id: 50 }), Ok(()));
@@ -239,7 +239,7 @@ fn members() {
     cluster.is_sound();
 }
 
-/// Tokens that have ended make room for new ones.
+/// Expired tokens are evicted to free capacity for new ones.
 #[test]
 fn join_tokens() {
     let mut cluster = Cluster::new();
@@ -262,8 +262,8 @@ fn join_tokens() {
     cluster.is_sound();
 }
 
-/// An entry of many proposals writes many audit entries, and as many old ones go; one that is refused in between touches
-/// none of the others.
+/// A log entry with many proposals writes many audit entries and evicts as many old ones. A rejected proposal among
+/// them does not affect the others.
 #[test]
 fn audit_entries_of_one_log_entry() {
     let mut cluster = Cluster::new();
@@ -301,8 +301,8 @@ fn revocations() {
     cluster.is_sound();
 }
 
-/// When the memory of requests is full, admin writes are refused, but never a revocation, and the cluster's own
-/// housekeeping goes on. A day later all of them go on, however many requests there were.
+/// When the table of remembered requests is full, admin writes are rejected, but revocations and the cluster's own
+/// housekeeping still succeed. A day later all writes succeed again, however many requests there were.
 #[test]
 #[ignore = "remembers four million requests: ten seconds, and half a gigabyte"]
 fn requests() {
@@ -332,7 +332,7 @@ fn requests() {
     assert_eq!(cluster.state.requests.len(), cap::REQUESTS_MAX);
     cluster.is_sound();
     cluster.now += cap::REQUEST_AGE_MAX_MS + 1;
-    // Each request pushes out two old ones, so there is room after as many as are missing.
+    // Each request evicts two expired ones, so one request per excess entry frees enough capacity.
     for _ in 0..cap::REQUESTS_RESERVED {
         cluster.ask(revoke(3)).unwrap();
     }

@@ -1,7 +1,7 @@
-//! Frozen bytes: what this release writes to logs, checkpoints and snapshots, the next ones must read. Each file of
-//! `tests/frozen/` is the hexadecimal of one value of `frozen/values.rs`; a test that goes red here means that nodes of two
-//! releases would not understand each other. A new variant needs a new value: `UPDATE_GOLDEN=1` writes missing files and
-//! never touches one that is there.
+//! Frozen encodings: later releases must read what this release writes to logs, checkpoints and snapshots. Each file in
+//! `tests/frozen/` holds one value of `frozen/values.rs`, in hexadecimal. A failure here means that nodes of two
+//! releases would not understand each other. A new variant needs a new value: `UPDATE_GOLDEN=1` writes missing files
+//! and never changes an existing one.
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 
@@ -49,7 +49,7 @@ impl Frozen {
             assert_eq!(bytes.first().copied(), u8::try_from(number).ok(), "{name}: {value:?} is not variant {number}");
             self.check(&format!("{name}-{number:02}"), value);
         }
-        // The number after the last names no variant, so none was left out.
+        // The next variant number must fail to decode, which proves that no variant was left out.
         let mut next = vec![u8::try_from(values.len()).unwrap()];
         next.extend([0; 1024]);
         let read = bincode::serde::decode_from_slice::<T, _>(&next, standard());

@@ -1,4 +1,4 @@
-//! Hostile bytes: whatever is decoded from a peer, a file or a log, nothing panics, and a state that was accepted is sound.
+//! Hostile input: no bytes from a peer, a file or a log cause a panic, and any accepted state satisfies the invariants.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -7,7 +7,7 @@ use bincode::config::standard;
 use machine::{Entry, Record, RecordKey, State, invariant};
 use proptest::{collection::vec, prelude::*, sample::Index};
 
-/// As the codec of the log has it: a length in hostile bytes must not allocate what it likes.
+/// A decoding limit, as in the log's codec: a hostile length must not cause an unbounded allocation.
 const LIMIT: usize = 64 * 1024;
 
 fn decode<T: serde::de::DeserializeOwned>(bytes: &[u8]) -> Option<T> {
@@ -36,7 +36,7 @@ fn spoil(bytes: &mut [u8], with: &[(Index, u8)]) {
     }
 }
 
-/// Few cases, so that the tests are quick; `PROPTEST_CASES` asks for more.
+/// Few cases by default, to keep the tests fast. Set `PROPTEST_CASES` for more.
 fn config() -> ProptestConfig {
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() { ProptestConfig::default().cases } else { 128 };
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
@@ -53,7 +53,7 @@ proptest! {
         }
     }
 
-    /// Every entry that can be decoded can be applied, and leaves a sound state.
+    /// Every entry that can be decoded can be applied, and the invariants still hold afterwards.
     #[test]
     fn spoilt_entries_are_applied_soundly(
         entries in histories(),
@@ -75,7 +75,7 @@ proptest! {
         }
     }
 
-    /// Records that were spoilt, lost, doubled or swapped make no state, or a sound one that goes on working.
+    /// Corrupted, lost, duplicated or swapped records are either rejected or yield a valid state that keeps working.
     #[test]
     fn spoilt_records_make_a_sound_state_or_none(
         entries in histories(),

@@ -1,4 +1,4 @@
-//! The replicated state from outside: what it does, what it refuses, and what its bytes are. A file for each kind of test.
+//! Black-box tests of the replicated state: its behaviour, its rejections and its encoding. One file per kind of test.
 
 mod bucket;
 mod bucket_cap;

@@ -1,5 +1,5 @@
-//! Properties of `apply` over random histories: it is a function of the log alone, its state is what its records say,
-//! and each request is done once.
+//! Properties of `apply` over random histories: the state depends only on the log, it can be rebuilt from its records,
+//! and each request is applied once.
 
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, reason = "a test fails by panicking")]
 
@@ -29,13 +29,13 @@ fn run(entries: &[Entry]) -> State {
     state
 }
 
-/// What nodes compare: the bytes of all records in order.
+/// The bytes of all records in order, which is what nodes compare.
 fn digest(state: &State) -> Vec<u8> {
     let encode = |pair: (RecordKey, Record)| bincode::serde::encode_to_vec(pair, bincode::config::standard()).unwrap();
     state.records().flat_map(encode).collect()
 }
 
-/// The records of `earlier`, changed by what changed since.
+/// The records of `earlier`, with the changes from `earlier` to `later` applied.
 fn follow(earlier: &State, later: &State) -> Vec<(RecordKey, Record)> {
     let mut records: BTreeMap<_, _> = earlier.records().collect();
     for (key, record) in later.changes_since(earlier) {
@@ -47,7 +47,7 @@ fn follow(earlier: &State, later: &State) -> Vec<(RecordKey, Record)> {
     records.into_iter().collect()
 }
 
-/// Few cases, so that the tests are quick; `PROPTEST_CASES` asks for more.
+/// Few cases by default, to keep the tests fast. Set `PROPTEST_CASES` for more.
 fn config() -> ProptestConfig {
     let cases = if std::env::var_os("PROPTEST_CASES").is_some() { ProptestConfig::default().cases } else { 128 };
     ProptestConfig { cases, failure_persistence: None, ..ProptestConfig::default() }
@@ -56,8 +56,8 @@ fn config() -> ProptestConfig {
 proptest! {
     #![proptest_config(config())]
 
-    /// Invariants hold after every entry, every change has one revision and one audit entry, and what was refused has
-    /// changed nothing.
+    /// The invariants hold after every entry, every change has one revision and one audit entry, and a rejected command
+    /// changes nothing.
     #[test]
     fn every_entry_leaves_a_sound_state(entries in histories()) {
         let mut state = State::default();
@@ -86,7 +86,7 @@ proptest! {
         }
     }
 
-    /// With a history that reaches back far enough, the resources of any time are those that there were.
+    /// The resources at any past time are reconstructed exactly, if the history reaches back that far.
     #[test]
     fn resources_of_the_past_are_those_that_there_were(entries in histories()) {
         let mut state = State::default();
@@ -97,7 +97,7 @@ proptest! {
         }
         let begins = state.history.begins();
         for (place, (at, registry)) in seen.iter().enumerate() {
-            // Of several states at one time, the last counts.
+            // If several states have the same timestamp, the last one counts.
             if seen.get(place + 1).is_some_and(|(next, _)| next == at) {
                 continue;
             }
@@ -123,7 +123,7 @@ proptest! {
         prop_assert_eq!(digest(&one), digest(&other));
     }
 
-    /// A node that starts from a snapshot ends where the others do.
+    /// A node that starts from a snapshot reaches the same state as the others.
     #[test]
     fn a_snapshot_in_the_middle_makes_no_difference(entries in histories(), at in any::<prop::sample::Index>()) {
         let middle = at.index(entries.len() + 1);
@@ -155,7 +155,7 @@ proptest! {
         prop_assert!(later.changes_since(&later).is_empty());
     }
 
-    /// A copy of any request, however late, gives the first answer or is refused, and changes nothing.
+    /// A duplicate of any request, however late, gets the original outcome or is rejected, and changes nothing.
     #[test]
     fn a_request_is_done_once(entries in histories(), after_ms in 0..2 * REQUEST_AGE_MAX_MS) {
         let mut state = State::default();
@@ -165,7 +165,7 @@ proptest! {
             for (proposal, applied) in entry.proposals.iter().zip(applied) {
                 let changed = !matches!(applied.outcome, Outcome::Refused(_)) && proposal.command != Command::Nothing;
                 if changed && applied.index == index as u64 {
-                    // A copy in the same entry gets the same answer.
+                    // A duplicate in the same entry gets the same outcome.
                     let (_, answer) =
                         first.entry(proposal.request).or_insert_with(|| (proposal.clone(), applied.clone()));
                     prop_assert_eq!(&*answer, &applied);
@@ -182,7 +182,7 @@ proptest! {
     }
 }
 
-/// Maps of many nodes, where shared parts are skipped.
+/// Uses maps with many tree nodes, so that the diff skips shared subtrees.
 #[test]
 fn differences_of_a_large_state() {
     let root = Actor::Operator(Name::new("root").unwrap());

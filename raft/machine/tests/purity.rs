@@ -1,5 +1,5 @@
 //! The crate stays pure: nothing in its sources reads a clock, does I/O, draws random numbers, uses floating point or
-//! iterates in an order that differs between runs. What a lint cannot see is looked for in the text.
+//! iterates in an order that differs between runs. These tests search the source text for what lints cannot detect.
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
@@ -8,7 +8,7 @@ use std::{
     path::{Path, PathBuf},
 };
 
-/// Words that have no place in code that must do the same on every node, with the reason.
+/// Words that are banned from code that must behave identically on every node, each with the reason.
 const BANNED: [(&str, &str); 21] = [
     ("HashMap", "its order differs between processes: use imbl::OrdMap or BTreeMap"),
     ("HashSet", "its order differs between processes: use imbl::OrdSet or BTreeSet"),
@@ -56,7 +56,7 @@ fn every_source_says_what_it_is_for() {
     }
 }
 
-/// The dependencies of the crate are few, and none of them touches the world.
+/// The crate has few dependencies, and none of them has side effects.
 #[test]
 fn dependencies_are_pure() {
     let manifest = fs::read_to_string(Path::new(env!("CARGO_MANIFEST_DIR")).join("Cargo.toml")).unwrap();

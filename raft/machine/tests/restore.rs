@@ -1,4 +1,4 @@
-//! A new cluster from the state of an old one.
+//! Restoring a new cluster from the state of an old one.
 #![allow(clippy::indexing_slicing, clippy::panic, clippy::unwrap_used, reason = "a test that panics has failed")]
 
 use crate::property::first::{START, first};

@@ -1,8 +1,9 @@
-//! Golden scripts: `tests/scripts/<object>/<scenario>.txt`. A script is blocks of commands, each followed by `---` and
-//! what they print. `UPDATE_GOLDEN=1 cargo test -p machine scripts` writes what they print now.
+//! Golden scripts: `tests/scripts/<object>/<scenario>.txt`. A script consists of blocks of commands, each followed by
+//! `---` and the expected output. `UPDATE_GOLDEN=1 cargo test -p machine scripts` replaces that with the current
+//! output.
 //!
-//! After every command the runner also asks for the invariants, and that the state survives being written as records,
-//! as a whole and as differences. The language of the scripts is in `script/language.rs`.
+//! After every command the runner also checks the invariants, and that the state can be rebuilt from its records, both
+//! in full and from a diff. The script language is defined in `script/language.rs`.
 
 #![expect(clippy::unwrap_used, clippy::panic, reason = "a script that cannot be run is a failed test")]
 
@@ -81,7 +82,7 @@ fn scripts_in(folder: &Path) -> Vec<PathBuf> {
     found
 }
 
-/// The script with the output that its commands print now.
+/// Runs the script, and returns its text with the current output of its commands.
 fn run(golden: &str) -> Result<String, String> {
     let mut world = World::default();
     let mut printed = String::new();
@@ -89,7 +90,7 @@ fn run(golden: &str) -> Result<String, String> {
     let mut has_commands = false;
     while let Some((number, line)) = lines.next() {
         if line == "---" {
-            // What was printed before ends at the next empty line.
+            // Skip the old output, which ends at the next empty line.
             for (_, old) in lines.by_ref() {
                 if old.is_empty() {
                     break;

@@ -1,5 +1,5 @@
-//! What the ledger costs a node: an admit under 1 to 8 limits, and the refresher's work in each cycle with few of many
-//! slots in use.
+//! Measures the ledger's cost on a node: one admission under 1 to 8 limits, and the refresher's work per cycle when few
+//! of many slots are in use.
 //!
 //! `cargo run --release -p session --example ledger_cost -- [SLOTS] [ACTIVE]`
 
@@ -44,7 +44,7 @@ fn cost_of_admit(limits: usize) {
     println!("an admit under {limits} limits: {:?}", start.elapsed() / TIMES);
 }
 
-/// All slots were used once and are held by a worker; some are in use.
+/// Measures refresher cycles while a worker holds all `slots`, of which `active` are in use.
 fn cost_of_cycles(slots: usize, active: usize) {
     const CYCLES: u64 = 2_000;
     let mut ledger = Ledger::new(1, 1, PACE);
@@ -85,7 +85,7 @@ fn cost_of_cycles(slots: usize, active: usize) {
     cycles(&mut ledger, CYCLES, &format!("{slots} slots held, {active} in use, next 10 s"));
 }
 
-/// All that is wanted, or so much.
+/// Grants `amount` tokens for each wanted bucket, or everything wanted if `amount` is 0.
 fn grant(asked: &Acquire, first: u64, amount: u64, ttl_us: u64) -> AcquireReply {
     let parts = asked.wants.iter().flat_map(|want| want.parts.iter().map(move |part| (part, want)));
     let grants = parts.zip(first..).map(|((part, want), allowance)| Grant {

@@ -1,4 +1,4 @@
-//! How a cluster begins, and how nodes come to vote.
+//! Bootstrapping a cluster, and promoting new nodes to voters.
 
 use crate::harness::{CLUSTER, Cluster, done, operator, request, token};
 use machine::{Outcome, ProposalRejection};

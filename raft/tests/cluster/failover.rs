@@ -1,4 +1,4 @@
-//! Losing leaders.
+//! Leader failure and leadership transfer.
 
 use crate::harness::{Cluster, Real, done, link::Held, operator, request, token, until};
 use allowances::Clock;
@@ -33,7 +33,7 @@ async fn a_leader_that_vanishes_is_replaced_and_comes_back_as_a_follower() {
     let leader = cluster.leader().await;
     let others: Vec<_> = (1..=3).filter(|id| *id != leader).collect();
     cluster.links.isolate(leader, true);
-    // Asked through a follower that still believes in the old leader: forwarded, retried, done once.
+    // Propose through a follower that still points to the old leader. The write is forwarded, retried and applied once.
     let (hash, command) = token();
     let id = request();
     let written = until("a write without the leader", async || {
@@ -56,8 +56,8 @@ async fn a_leader_that_vanishes_is_replaced_and_comes_back_as_a_follower() {
     assert_eq!(cluster.node(others[0]).local().term, term, "a node that was cut off must not depose the leader");
 }
 
-/// A leader knows that it still leads when followers have answered what it asks now. Answers to what it asked before prove
-/// nothing: there may be another leader since, if they come over a bad line or to a process that was stopped.
+/// Only responses to new requests confirm that a leader still leads. Responses to earlier requests prove nothing: if a
+/// bad link or a paused process delayed them, another leader may have been elected since.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn late_answers_do_not_confirm_a_leader() {
     let cluster = Cluster::of(3).await;
@@ -78,11 +78,12 @@ async fn late_answers_do_not_confirm_a_leader() {
         .await;
         pause().await;
 
-        // From here on nothing that the leader asks arrives.
+        // From here on, none of the leader's requests arrive.
         cluster.links.hold([Held::AnswersOf(one), Held::AnswersOf(other), Held::CallsOf(leader)]);
         let reading = tokio::spawn(async move { asked.read().await });
         pause().await;
-        // The entry is committed by the first answer. The other follower is to be told so, and its old answer comes after that.
+        // The first response commits the entry. The leader then tries to send the commit to the other follower, whose
+        // old response arrives after that.
         cluster.links.hold([Held::AnswersOf(other), Held::CallsOf(leader)]);
         pause().await;
         cluster.links.hold([Held::CallsOf(leader)]);
@@ -140,7 +141,8 @@ async fn what_was_acknowledged_survives_a_rough_ride() {
                 let mut acknowledged = Vec::new();
                 while !over.load(Ordering::Relaxed) {
                     let (hash, command) = token();
-                    // Stopped, cut off or without a leader: not acknowledged, and nothing is promised of it.
+                    // A write fails if the node is stopped, partitioned or without a leader. Nothing is guaranteed for
+                    // such a write.
                     if let Ok(written) = node.propose(request(), operator(), command, Fence::None).await {
                         assert!(matches!(written.outcome, Outcome::Done { .. }), "{written:?}");
                         acknowledged.push(hash);

@@ -8,7 +8,7 @@ fn state(fence: &[(u64, FenceState)], node: u64) -> FenceState {
     fence.iter().find(|(id, _)| *id == node).unwrap().1
 }
 
-/// The leader and the two others, all of which may admit requests.
+/// A cluster of three nodes that all hold a lease, with the ids of the leader and the two followers.
 async fn three() -> (Cluster, u64, [u64; 2]) {
     let cluster = Cluster::of(3).await;
     for id in 1..=3 {
@@ -129,6 +129,6 @@ async fn a_fence_outlives_the_leader_that_began_it() {
     for node in [leader, heir] {
         assert_eq!(state(&written.fence, node), FenceState::Applied, "{written:?}");
     }
-    // On a slow machine its lease may have ended before it was let through.
+    // On a slow machine the node's lease may have expired before the gate was opened.
     assert_ne!(state(&written.fence, slow), FenceState::Pending, "{written:?}");
 }

@@ -30,7 +30,7 @@ use tokio::{
 };
 use tonic::{service::InterceptorLayer, transport::server::TcpIncoming};
 
-/// How long anything may take before a test fails: machines that test are slow.
+/// The timeout for any wait in a test. It is generous because test machines are slow.
 pub(crate) const PATIENCE: Duration = Duration::from_secs(60);
 
 pub(crate) const CLUSTER: [u8; 16] = [7; 16];
@@ -50,7 +50,7 @@ impl Clock for Real {
     }
 }
 
-/// The same with a date that can be set wrong.
+/// This machine's clocks, with an adjustable error in the wall time.
 #[derive(Default)]
 pub(crate) struct Dated {
     pub(crate) ahead_ms: AtomicI64,
@@ -97,7 +97,7 @@ pub(crate) fn token() -> ([u8; 32], Command) {
     )
 }
 
-/// Waits until something holds; says what was waited for if it does not in time.
+/// Polls until `holds` returns a value. On timeout, panics with a message that names `what`.
 pub(crate) async fn until<T>(what: &str, mut holds: impl AsyncFnMut() -> Option<T>) -> T {
     let found = tokio::time::timeout(PATIENCE, async {
         loop {
@@ -113,7 +113,7 @@ pub(crate) async fn until<T>(what: &str, mut holds: impl AsyncFnMut() -> Option<
     }
 }
 
-/// Who calls, as [`link::Links::dial`] says it where the product has a certificate.
+/// Identifies the caller by the user agent that [`link::Links::dial`] sets. The product uses a certificate instead.
 fn proved(links: &Links, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok()).unwrap_or_default();
     let node = agent.split(' ').next().and_then(|agent| agent.strip_prefix("node-")?.parse().ok());
@@ -126,12 +126,12 @@ fn proved(links: &Links, mut request: tonic::Request<()>) -> Result<tonic::Reque
     Ok(request)
 }
 
-/// A node that runs.
+/// A running node.
 pub(crate) struct Running {
     pub(crate) handle: Handle,
-    /// The Views that its workers enforce.
+    /// The views that the node's workers enforce.
     pub(crate) enforced: watch::Receiver<Arc<View>>,
-    /// Lets publishing pass while it is true.
+    /// Publishing of views is blocked while this is false.
     pub(crate) gate: watch::Sender<bool>,
     server: JoinHandle<()>,
     stop_server: oneshot::Sender<()>,
@@ -172,7 +172,7 @@ impl Cluster {
         cluster
     }
 
-    /// A cluster of so many, all of which vote, if it is at most three.
+    /// A cluster of `count` nodes, of which up to three vote.
     pub(crate) async fn of(count: u64) -> Self {
         Self::of_with(count, Maintenance { disk_low_bytes: 0, ..Maintenance::default() }).await
     }
@@ -256,7 +256,7 @@ impl Cluster {
         self.seats.get_mut(&id).unwrap().running = Some(running);
     }
 
-    /// What [`raft::start`] needs for this node.
+    /// The arguments that [`raft::start`] needs for this node.
     pub(crate) fn ingredients(
         &self,
         id: NodeId,
@@ -280,7 +280,7 @@ impl Cluster {
             clock: Arc::<Dated>::clone(&self.seats[&id].clock),
             publish: Arc::new(move |view| {
                 let (published, mut opens) = (published.clone(), opens.subscribe());
-                // In the product it asks the others for that.
+                // In the product, the node requests this endorsement from the other members.
                 if let Some(Endorsed(revision)) = links.endorse(id, &view) {
                     certificate.send_modify(|certificate| certificate.endorsed_at = revision);
                 }
@@ -303,7 +303,7 @@ impl Cluster {
         id
     }
 
-    /// Gives a new node a seat and a number.
+    /// Admits a new node without starting it: assigns its directory, port and id.
     pub(crate) async fn admit(&mut self, learner: bool) -> NodeId {
         let id = self.seats.keys().max().unwrap() + 1;
         self.seat(id).await;
@@ -332,7 +332,7 @@ impl Cluster {
         self.running().next().unwrap().1.handle.clone()
     }
 
-    /// Who leads, once all running nodes say the same and it answers.
+    /// Waits until all running nodes name the same running node as leader, and returns its id.
     pub(crate) async fn leader(&self) -> NodeId {
         until("one leader", async || {
             let mut said = self.running().map(|(_, running)| running.handle.local().leader);
@@ -342,7 +342,7 @@ impl Cluster {
         .await
     }
 
-    /// Waits until so many vote, and all running nodes know it and have a session.
+    /// Waits until the cluster has this many voters, all members are reachable and the membership has settled.
     pub(crate) async fn all_vote(&self, voters: usize) {
         until(&format!("{voters} voters"), async || {
             let observed = self.any_node().observe().await.ok()?;
@@ -393,7 +393,7 @@ impl Cluster {
         let _ = running.server.await;
     }
 
-    /// Cuts a node off and then stops it, so that no other node is told.
+    /// Isolates a node and then stops it, so that no other node is notified.
     pub(crate) async fn crash(&mut self, id: NodeId) {
         self.links.isolate(id, true);
         self.stop(id).await;
@@ -418,7 +418,7 @@ pub(crate) fn done(written: CommittedWrite) -> CommittedWrite {
     written
 }
 
-/// `RUST_LOG` shows what the nodes say.
+/// Shows the nodes' logs if `RUST_LOG` is set.
 fn tracing_subscriber_from_env() -> Result<(), Box<dyn std::error::Error + Send + Sync>> {
     if std::env::var_os("RUST_LOG").is_none() {
         return Ok(());

@@ -1,4 +1,4 @@
-//! Limits over real nodes: what all of them admit together, and what that costs in log entries.
+//! Limits on real nodes: how much all nodes admit together, and how many log entries that costs.
 
 use crate::harness::{Cluster, PATIENCE, Real, done, name, operator, request, until};
 use allowances::{Allowances, Clock, Slot, TokenResult, admit};
@@ -21,10 +21,10 @@ use std::{
 use tokio::time::Instant;
 use tonic::Code;
 
-/// As the gateway waits.
+/// How long a request waits for tokens, as in the gateway.
 const WAIT: Duration = Duration::from_millis(250);
 
-/// Beyond this, a refusal is for the rest of the window.
+/// A rejection with a longer retry delay than this lasts for the rest of the window.
 const FOR_GOOD_US: u64 = 60_000_000;
 
 fn quota(amount: u64) -> Rule {
@@ -49,7 +49,7 @@ async fn put(cluster: &Cluster, limit: &str, rule: Rule) {
     done(node.propose(request(), operator(), command, Fence::Within(PATIENCE)).await.unwrap());
 }
 
-/// A worker of a node with requests under one limit.
+/// A worker on one node, whose requests are all subject to the same limits.
 struct Worker {
     allowances: Arc<Allowances>,
     parts: Vec<(Arc<Slot>, u64)>,
@@ -60,7 +60,7 @@ impl Worker {
         Self::under(cluster, node, &[(limit, burst)])
     }
 
-    /// With requests under several limits.
+    /// A worker whose requests are subject to several limits.
     fn under(cluster: &Cluster, node: u64, limits: &[(&str, u64)]) -> Self {
         let allowances = cluster.node(node).allowances();
         let part = |(limit, burst): &(&str, u64)| (allowances.slot(&id(limit), *burst).unwrap(), 1);
@@ -75,7 +75,7 @@ impl Worker {
         }
     }
 
-    /// Makes requests until the limit is used up for good; returns how many were admitted.
+    /// Sends requests until the limit is exhausted for the rest of its window. Returns how many were admitted.
     async fn use_up(&self) -> u64 {
         self.until_refused_for(FOR_GOOD_US).await
     }
@@ -106,7 +106,7 @@ fn last_index(cluster: &Cluster) -> u64 {
     cluster.running().map(|(_, running)| running.handle.local().last_index).max().unwrap()
 }
 
-/// Waits until nothing has been written for so long.
+/// Waits until no entry has been written for `quiet`, and returns the last log index.
 async fn quiet_for(cluster: &Cluster, quiet: Duration) -> u64 {
     let (mut last, mut since) = (last_index(cluster), Instant::now());
     until("nothing to be written", async || {
@@ -138,7 +138,7 @@ async fn exactly_a_quota_is_admitted_by_all_nodes_together_and_then_refused_from
     assert_eq!((used.limit_value, used.available, used.outstanding), (300, 0, vec![]));
     assert!(used.window_end.is_some());
 
-    // More of it is known at once, though every node has been told to come back next month.
+    // A raised quota takes effect at once, although every node was told to retry next month.
     put(&cluster, "plan", quota(320)).await;
     let admitted = join_all(workers.iter().map(Worker::use_up)).await;
     assert_eq!(admitted.iter().sum::<u64>(), 20, "{admitted:?}");
@@ -153,7 +153,7 @@ async fn a_request_under_two_limits_spends_of_both_or_of_none() {
     let workers: Vec<_> = (0..6).map(|number| Worker::under(&cluster, number % 3 + 1, &limits)).collect();
     let admitted = join_all(workers.iter().map(Worker::use_up)).await;
     assert_eq!(admitted.iter().sum::<u64>(), 50, "{admitted:?}");
-    // More than is known to be left is wanted, so that nodes give back what they hold.
+    // Request more than is known to be left, so that the nodes return the tokens they hold.
     let wide: Vec<_> = (1..=3).map(|node| Worker::of(&cluster, node, "wide", 200)).collect();
     let admitted = join_all(wide.iter().map(Worker::use_up)).await;
     assert_eq!(admitted.iter().sum::<u64>(), 150, "{admitted:?}");
@@ -162,7 +162,7 @@ async fn a_request_under_two_limits_spends_of_both_or_of_none() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn what_was_asked_without_a_session_is_asked_again_when_there_is_one() {
     let mut cluster = Cluster::of_one().await;
-    // These give no request up within this test.
+    // The request timeout equals the lease, so the nodes that join now never abandon a request during this test.
     cluster.timing.lease = PATIENCE * 10;
     cluster.join().await;
     let node = cluster.join().await;
@@ -201,12 +201,13 @@ async fn what_was_spent_stays_spent_when_every_node_crashes() {
     cluster.leader().await;
     let workers: Vec<_> = (1..=3).map(|node| Worker::of(&cluster, node, "plan", 60)).collect();
     let later = join_all(workers.iter().map(|worker| worker.until_refused_for(1_000_000))).await;
-    // What nodes held then is lost until the window ends: what they had spent of it, the cluster cannot know.
+    // The tokens that the nodes held at the crash are lost until the window ends, because the cluster cannot know how
+    // many were spent.
     let later = later.iter().sum::<u64>();
     assert!(later > 0 && admitted + later <= 60, "{admitted} before and {later} after");
 }
 
-/// Requests of all nodes, with the instants at which they were admitted.
+/// Sends requests on all nodes until `over` is set, and records the time of each admission.
 async fn saturate(cluster: &Cluster, limit: &str, burst: u64, over: &Arc<AtomicBool>, admitted: &Arc<Mutex<Vec<u64>>>) {
     let workers = (0..6).map(|number| {
         let worker = Worker::of(cluster, number % 3 + 1, limit, burst);
@@ -228,7 +229,7 @@ async fn saturate(cluster: &Cluster, limit: &str, burst: u64, over: &Arc<AtomicB
     }
 }
 
-/// The most that was ever admitted beyond the rate: a bucket with so much burst would have let it pass.
+/// The peak admitted beyond the rate: the smallest burst with which a bucket would have admitted all these requests.
 fn burst_of(admitted: &mut [u64], tokens: u64) -> f64 {
     admitted.sort_unstable();
     let (mut level, mut most, mut last) = (0.0_f64, 0.0_f64, 0);
@@ -284,7 +285,7 @@ async fn what_a_stopping_node_holds_is_back_for_the_others() {
         let before = usage(&cluster, "plan").await.available;
         let worker = Worker::of(&cluster, stops, "plan", 100_000);
         let mut admitted = 0;
-        // A steady demand gets an allowance ahead of it.
+        // Steady demand makes the node fetch an allowance in advance.
         until("an allowance", async || {
             for _ in 0..10 {
                 admitted += u64::from(matches!(worker.request().await, TokenResult::Admitted { .. }));
@@ -311,7 +312,7 @@ async fn entries_do_not_grow_with_requests_and_an_idle_cluster_writes_none() {
         quiet_for(&cluster, Duration::from_millis(500)).await;
         let before = last_index(&cluster);
         let admitted = AtomicU64::new(0);
-        // As many rounds as the other time, however long they take.
+        // Both runs have the same number of rounds, however long they take.
         join_all(workers.iter().map(async |worker| {
             for _ in 0..300 {
                 for _ in 0..each {
@@ -328,7 +329,7 @@ async fn entries_do_not_grow_with_requests_and_an_idle_cluster_writes_none() {
     assert!(written[1] <= written[0] * 2 + 20, "entries at one and ten times the requests: {written:?}");
     assert!(written[1] < 200, "{written:?} for 9000 requests");
 
-    // What is left with the nodes are their shares, and then nothing is written any more.
+    // The nodes keep only their standing shares, and no more entries are written.
     let index = quiet_for(&cluster, Duration::from_secs(3)).await;
     assert_eq!(usage(&cluster, "wide").await.outstanding, [(1, 333_333), (2, 333_333), (3, 333_333)]);
     assert_eq!(last_index(&cluster), index);
@@ -356,6 +357,6 @@ async fn a_session_refuses_the_name_of_another_node_and_ends_at_garbage() {
     let report = Report { node: 1, certificate_authority_sha256: vec![0; 33].into(), ..Report::default() };
     let mut advice = client.session(futures::stream::iter([report])).await.unwrap().into_inner();
     assert_eq!(advice.message().await.unwrap_err().code(), Code::InvalidArgument);
-    // And goes on serving others.
+    // The leader keeps serving other sessions.
     assert!(matches!(Worker::of(&cluster, 1, "plan", 10).request().await, TokenResult::Admitted { .. }));
 }

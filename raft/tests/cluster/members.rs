@@ -1,4 +1,4 @@
-//! Members come, change and go.
+//! Adding, changing and removing members.
 
 use crate::harness::{Cluster, done, operator, request, until};
 use machine::{
@@ -14,7 +14,7 @@ async fn set_standing(cluster: &Cluster, through: NodeId, id: NodeId, standing: 
     done(cluster.node(through).propose(request(), operator(), command, Fence::None).await.unwrap());
 }
 
-/// Cuts a node off and waits until the leader misses it.
+/// Isolates a node and waits until the leader reports it as unreachable.
 async fn isolate(cluster: &Cluster, leader: NodeId, gone: NodeId) {
     cluster.links.isolate(gone, true);
     until("the node to be missed", async || {
@@ -39,7 +39,7 @@ async fn a_removed_leader_hands_over_leaves_and_is_forgotten() {
     let fourth = cluster.join().await;
     cluster.all_vote(3).await;
     let leader = cluster.leader().await;
-    // The fourth has no vote yet, and so writes for no operator.
+    // The fourth node is not a voter yet, so it cannot propose for an operator.
     let voter = (1..=3).find(|id| *id != leader).unwrap();
     set_standing(&cluster, voter, leader, MemberStanding::Leaving).await;
     let mut stay: Vec<_> = (1..=4).filter(|id| *id != leader).collect();
@@ -138,7 +138,8 @@ async fn a_node_that_moved_is_found_at_its_new_address() {
     cluster.agree().await;
 }
 
-/// Three voters, one dead and one that lags: the two that are left go on, although the one that lags has never heard of the other.
+/// Of three voters, one is dead and one lags. The two survivors keep working, although the lagging one does not know
+/// that the other is a member.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_voter_that_lags_follows_a_leader_that_it_does_not_know() {
     let mut cluster = Cluster::of(3).await;

@@ -1,4 +1,4 @@
-//! One surviving directory becomes the only member of a cluster.
+//! Recovery: one surviving data directory becomes the only member of a cluster.
 
 use crate::{
     harness::{Cluster, Real, done, folders, operator, request, token, until},
@@ -39,7 +39,7 @@ async fn survives_alone(maintenance: Maintenance) {
     cluster.agree().await;
     cluster.stop_all().await;
 
-    // Repeated after an interruption it leads to the same end.
+    // Recovery can be repeated after an interruption, with the same result.
     let first = recover(&cluster, 3);
     assert!(recover(&cluster, 3) > first);
     cluster.start_with_peers(3, Vec::new()).await;
@@ -48,7 +48,7 @@ async fn survives_alone(maintenance: Maintenance) {
     assert!(has_all(&cluster, 3, &hashes));
     assert_eq!(cluster.node(3).view().registry.members.keys().copied().collect::<Vec<_>>(), [3]);
 
-    // It is a cluster like any other: it writes, starts again, and takes new members in.
+    // The result is a normal cluster: it accepts writes, restarts, and admits new members.
     hashes.extend(writes(&cluster, 3, 5).await);
     cluster.stop(3).await;
     cluster.start_with_peers(3, Vec::new()).await;
@@ -76,7 +76,7 @@ async fn entries_that_may_have_been_acknowledged_are_kept() {
     for other in (1..=3).filter(|id| *id != leader) {
         cluster.links.isolate(other, true);
     }
-    // The entry is on the leader's disk alone: recovery cannot tell it from one that a majority has.
+    // The entry is only on the leader's disk. Recovery cannot distinguish it from an entry that a majority has.
     let before = cluster.node(leader).local().last_index;
     let (hash, command) = token();
     let handle = cluster.node(leader);

@@ -1,4 +1,4 @@
-//! Coming back from disk.
+//! Restarting nodes from disk.
 
 use crate::harness::{Cluster, done, folders, name, operator, request, token, until};
 use machine::{
@@ -16,7 +16,7 @@ use std::{
     time::Duration,
 };
 
-/// Checkpoints and snapshots after a few entries, and next to nothing kept in the log.
+/// Settings that checkpoint and snapshot after a few entries, and keep almost nothing in the log.
 pub(crate) fn eager() -> Maintenance {
     Maintenance {
         checkpoint_bytes: 1,
@@ -44,7 +44,7 @@ pub(crate) fn has_all(cluster: &Cluster, node: NodeId, hashes: &[[u8; 32]]) -> b
     hashes.iter().all(|hash| view.registry.join_tokens.contains_key(hash))
 }
 
-/// Enough keys that a snapshot travels in several pieces.
+/// Imports enough keys that a snapshot is sent in several chunks.
 async fn keys(cluster: &Cluster) {
     let acme = name("acme");
     let changes = vec![Change::PutConsumer { name: acme.clone(), spec: ConsumerSpec::default() }];
@@ -83,7 +83,7 @@ async fn all_nodes_come_back_in_any_order() {
     for order in [[3, 1, 2], [2, 3, 1]] {
         cluster.stop_all().await;
         for id in order {
-            // Without being told of any peer: its own state names them.
+            // No peers are configured: the node finds them in its own state.
             cluster.start_with_peers(id, Vec::new()).await;
         }
         let leader = cluster.leader().await;
@@ -108,7 +108,7 @@ async fn a_newcomer_far_behind_gets_a_snapshot() {
     assert!(has_all(&cluster, newcomer, &hashes));
     assert_eq!(cluster.node(newcomer).view().registry, cluster.node(1).view().registry);
     assert!(cluster.node(newcomer).local().snapshot > 20);
-    // And it comes back from what it was given.
+    // The new node can restart from the snapshot that it received.
     cluster.stop_all().await;
     cluster.start(newcomer).await;
     cluster.start(1).await;
@@ -220,7 +220,7 @@ async fn a_backup_is_a_whole_snapshot_file() {
     assert!(storage::snapshot::Reader::open(file.path()).unwrap().verify().unwrap() > 5);
 }
 
-/// The digest of one index that all of these nodes have, if there is one.
+/// The highest index from `from` on for which all these nodes have a digest, and their distinct digests at it.
 fn common_digest(cluster: &Cluster, nodes: &[NodeId], from: u64) -> Option<(u64, BTreeSet<raft::Digest>)> {
     let all: Vec<BTreeMap<u64, raft::Digest>> = nodes
         .iter()
@@ -242,7 +242,7 @@ async fn nodes_at_one_index_are_in_one_state() {
         let (index, digests) = until("a digest of one index", async || common_digest(&cluster, &[1, 2, 3], from)).await;
         assert_eq!(digests.len(), 1, "round {round}: at index {index} the nodes are in different states");
         last = index;
-        // From its checkpoint or its log it comes to the same.
+        // Each node must reach the same state after a restart from its checkpoint or log.
         cluster.stop_all().await;
         for id in 1..=3 {
             cluster.start(id).await;

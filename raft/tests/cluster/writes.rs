@@ -1,4 +1,4 @@
-//! Proposals and reads: once each, in order, and bounded.
+//! Proposals and reads: each is executed once, in order, and within bounds.
 
 use crate::harness::{Cluster, PATIENCE, done, operator, request, token, until};
 use futures::future::join_all;
@@ -15,7 +15,7 @@ async fn a_retry_is_answered_like_the_first_and_changes_nothing() {
         let again = cluster.node(through).propose(id, operator(), command.clone(), Fence::None).await.unwrap();
         assert_eq!((&again.outcome, again.index), (&first.outcome, first.index));
     }
-    // The same wish under another id is another request, and finds the name taken.
+    // The same command under another id is a new request, and is rejected because the token already exists.
     let other = cluster.node(2).propose(request(), operator(), command, Fence::None).await.unwrap();
     assert!(matches!(other.outcome, Outcome::Refused(ProposalRejection::AlreadyExists { .. })), "{other:?}");
     let view = cluster.node(3).read().await.unwrap();
@@ -101,7 +101,7 @@ async fn without_a_majority_nothing_is_said_to_be_done() {
     for id in 1..=3 {
         cluster.links.isolate(id, false);
     }
-    // Repeating the same request is safe, whatever had become of it.
+    // Retrying the same request is safe, whatever the outcome of the first attempt.
     until("the write", async || {
         let written = node.propose(id, operator(), command.clone(), Fence::None).await.ok()?;
         matches!(written.outcome, Outcome::Done { .. }).then_some(())

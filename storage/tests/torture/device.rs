@@ -1,4 +1,4 @@
-//! Loop devices with ext4 on them. All of it needs root; the reason why not is in the error.
+//! Loop devices with ext4 on them. Everything here needs root. If a step fails, its error gives the reason.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -11,7 +11,7 @@ pub struct Device {
     path: PathBuf,
 }
 
-/// What the device has done so far.
+/// The device's I/O counters.
 #[derive(Debug, PartialEq, Eq)]
 pub struct Activity {
     writes: u64,
@@ -25,7 +25,7 @@ impl Device {
         Ok(Device { path: PathBuf::from(run("losetup", &["--find", "--show", file])?.trim()) })
     }
 
-    /// Makes a file system on it, and mounts it.
+    /// Creates a file system on the device, and mounts it.
     pub fn format(self, at: &Path) -> Result<Mounted, String> {
         run("mkfs.ext4", &["-q", self.path.to_str().expect("ascii")])?;
         self.mount(at)
@@ -52,7 +52,7 @@ impl Drop for Device {
     }
 }
 
-/// A mounted file system; unmounted when dropped, before its device goes.
+/// A mounted file system; unmounted when dropped, before its device is detached.
 pub struct Mounted {
     pub at: PathBuf,
     pub device: Device,
@@ -60,7 +60,7 @@ pub struct Mounted {
 
 impl Drop for Mounted {
     fn drop(&mut self) {
-        // sled's threads may hold files a little longer than its handle lives.
+        // sled's threads may keep files open briefly after its handle is dropped.
         let began = Instant::now();
         while run("umount", &[self.at.to_str().expect("ascii")]).is_err() && began.elapsed() < PATIENCE {
             std::thread::sleep(Duration::from_millis(20));

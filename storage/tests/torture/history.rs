@@ -1,17 +1,17 @@
-//! An endless history of writes. Each write follows from its number alone, so that a check that reads the files
-//! afterwards knows what they must hold.
+//! An endless history of writes. Each write is derived from its number alone, so a later check knows what the files
+//! must contain.
 
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use storage::{Checkpoint, Log, LogRecord, LogSettings};
 
-/// Segments are small, so that they come and go.
+/// Segments are small, so that they are often created and deleted.
 pub fn settings() -> LogSettings {
     LogSettings { segment_bytes: 64 << 10, cache_bytes: 32 << 10, ..LogSettings::default() }
 }
 
-/// What one step of the history does to the log.
+/// The log operation of one step of the history.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Step {
     Append(LogRecord),
@@ -21,7 +21,7 @@ pub enum Step {
     Purge(u64, Bytes),
 }
 
-/// The log after the first so many steps. Contents are represented by the step that wrote them.
+/// The log after the first `steps` steps. Contents are represented by the step that wrote them.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct History {
     pub steps: u64,
@@ -75,7 +75,7 @@ impl History {
         }
     }
 
-    /// The log as found, every byte of it compared.
+    /// Reads the log's actual state, and verifies every byte of it.
     pub fn found(log: &Log) -> History {
         let writer = |bytes: Bytes| {
             let step = u64::from_le_bytes(*bytes.first_chunk().expect("a body begins with its step"));
@@ -92,7 +92,8 @@ impl History {
         }
     }
 
-    /// The number of steps after which the log looks as found, among those that include everything acknowledged and could have begun.
+    /// The number of steps after which the history matches `found`. The candidates run from `acknowledged` to the last
+    /// step that could have been in flight.
     pub fn matching(found: &History, acknowledged: u64) -> Option<u64> {
         let mut history = History::after(acknowledged);
         for _ in 0..=BEGUN_MAX {
@@ -116,12 +117,12 @@ fn body(step: u64) -> Bytes {
     Bytes::from(bytes)
 }
 
-/// What one commit changes.
+/// The changes of one commit.
 pub type Changes = Vec<(Vec<u8>, Option<Vec<u8>>)>;
 /// The records after some commits.
 pub type Records = BTreeMap<Vec<u8>, Vec<u8>>;
 
-/// What this commit changes in the checkpoint.
+/// The changes that this commit makes to the checkpoint.
 pub fn changes(commit: u64) -> Changes {
     let count = if commit.is_multiple_of(40) { 2000 } else { 1 + mixed(commit) % 60 };
     (0..count)
@@ -135,7 +136,7 @@ pub fn changes(commit: u64) -> Changes {
         .collect()
 }
 
-/// The records after so many commits.
+/// The records after the first `commits` commits.
 pub fn records_after(commits: u64) -> Records {
     let mut records = Records::new();
     for commit in 1..=commits {
@@ -149,7 +150,8 @@ pub fn records_after(commits: u64) -> Records {
     records
 }
 
-/// The number of commits in a checkpoint, every record of it compared; `Err` with the reason if it was thrown away.
+/// Verifies every record of a checkpoint, and returns its number of commits. Returns `Err` with the reason if the
+/// checkpoint was discarded.
 pub fn commits_found(checkpoint: &mut Checkpoint) -> Result<u64, String> {
     let loaded = checkpoint.load(|loading| {
         let commits = u64::from_le_bytes(*loading.marker.first_chunk().expect("a marker is a number"));

@@ -1,6 +1,7 @@
-//! The process that is killed: it writes the history as fast as it can and says, on its standard output, what was acknowledged.
+//! The process that is killed. It writes the history as fast as it can, and prints each acknowledgement to standard
+//! output.
 //!
-//! It is the test's own binary, started again with variables that name the directory and where to go on.
+//! It is the test's own binary, started again with environment variables that give the directory and where to resume.
 
 use std::io::{BufRead, BufReader, Write};
 use std::path::Path;
@@ -19,11 +20,11 @@ use super::history::{self, History, Step};
 const DIR: &str = "QUORATE_TORTURE_DIR";
 const STEPS: &str = "QUORATE_TORTURE_STEPS";
 const COMMITS: &str = "QUORATE_TORTURE_COMMITS";
-/// Calls in flight. With at most eight steps a call, fewer than [`History::matching`] looks at.
+/// Maximum calls in flight. At up to eight steps per call, that is fewer steps than [`History::matching`] searches.
 const IN_FLIGHT: usize = 64;
 const PATIENCE: Duration = Duration::from_secs(60);
 
-/// Writes until killed, if this process was started for that.
+/// Writes until killed, if this process was started as the writer.
 pub fn run_if_asked() {
     let Ok(dir) = std::env::var(DIR) else {
         return;
@@ -137,12 +138,12 @@ impl Writer {
         self.child.id()
     }
 
-    /// What has been acknowledged: steps of the log, commits of the checkpoint.
+    /// The acknowledged steps of the log and commits of the checkpoint.
     pub fn acknowledged(&self) -> (u64, u64) {
         (self.heard.steps.load(Ordering::SeqCst), self.heard.commits.load(Ordering::SeqCst))
     }
 
-    /// Waits until this many more acknowledgements have been heard, and then this long.
+    /// Waits for this many more acknowledgements, and then sleeps for `longer`.
     pub fn wait(&mut self, acknowledgements: u64, longer: Duration) {
         let enough = self.heard.lines.load(Ordering::SeqCst) + acknowledgements;
         let began = Instant::now();
@@ -154,7 +155,7 @@ impl Writer {
         std::thread::sleep(longer);
     }
 
-    /// SIGKILL; returns what it had acknowledged.
+    /// Sends SIGKILL, and returns the steps and commits that the writer had acknowledged.
     pub fn kill(mut self) -> (u64, u64) {
         self.end();
         self.acknowledged()

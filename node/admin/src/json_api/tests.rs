@@ -1,4 +1,4 @@
-//! Every message of the API, both ways, by its description.
+//! Converts every API message to and from JSON, based on its descriptor.
 
 use super::*;
 use data_encoding::BASE64;
@@ -10,7 +10,7 @@ fn methods() -> impl Iterator<Item = &'static MethodDescription> {
     SERVICES.iter().flat_map(|service| service.methods)
 }
 
-/// A message with something in every field.
+/// A message with every field set.
 fn sample(description: &MessageDescription) -> Value {
     let value = |field: &FieldDescription| match field.kind {
         FieldKind::Text => json!("ä\"\n𝄞"),
@@ -120,7 +120,7 @@ fn the_description_names_what_there_is() {
         create["requestBody"]["content"]["application/json"]["schema"]["$ref"],
         "#/components/schemas/CreateKeyRequest"
     );
-    // One schema is for one direction: a message in both would be too strict in one of them.
+    // Each schema serves one direction. A message used in both requests and responses would be too strict in one.
     let within = |start: fn(&MethodDescription) -> &'static MessageDescription| {
         let mut found = BTreeMap::new();
         let mut open: Vec<_> = methods().map(start).collect();

@@ -1,4 +1,4 @@
-//! What is stored and what is not, how long it is fresh, and what a 304 changes.
+//! Which responses are cached, how long they stay fresh, and what a 304 updates.
 
 use super::*;
 use crate::CacheCondition::{Fresh, Stale, StaleWhileRevalidate};
@@ -27,7 +27,7 @@ fn store(rules: &CacheRules, status: u16, fields: &[(&str, &str)]) -> Result<Cac
     CachedResponse::new(rules, fetched(&HeaderMap::new(), status, &map(fields))).map_err(|refused| refused.0)
 }
 
-/// For how many seconds an answer is fresh; none if it is not stored.
+/// The number of seconds that a response stays fresh, or `None` if it is not cacheable.
 fn fresh_for(rules: &CacheRules, status: u16, fields: &[(&str, &str)]) -> Option<i64> {
     store(rules, status, fields).ok().map(|response| response.ttl_s(NOW_MS))
 }
@@ -189,7 +189,7 @@ fn a_client_gets_what_it_does_not_have() {
         (&[("range", "bytes=20-")], 416, ""),
         (&[("range", "bytes=2-4"), ("if-range", &changed)], 206, "234"),
         (&[("range", "bytes=2-4"), ("if-range", &before)], 200, "0123456789"),
-        // A weak tag does not say that the bytes are the same.
+        // A weak ETag does not guarantee identical bytes.
         (&[("range", "bytes=2-4"), ("if-range", "W/\"a,b\"")], 200, "0123456789"),
     ] {
         let answer = response.answer(Some(&map(asked)), NOW_MS);

@@ -1,4 +1,4 @@
-//! The store stays within its bound and shares it out between routes, whatever is done to it.
+//! The store stays within its size limit and divides its capacity between routes, after any sequence of operations.
 
 use super::*;
 use crate::{CacheKeys, CacheRules, FetchedResponse};

@@ -1,4 +1,4 @@
-//! How many of the tests of the Core Rule Set pass.
+//! Counts how many of the Core Rule Set's tests pass.
 
 use super::fixture::rules_and_tests;
 use crate::{FirewallMode, FirewallProfile, FirewallRules, SearchBudget, SearchedRequest, SearchedResponse};
@@ -15,7 +15,7 @@ struct Case {
     data: String,
     /// Rules that must match.
     expect: Vec<u32>,
-    /// Rules that must not.
+    /// Rules that must not match.
     forbid: Vec<u32>,
 }
 
@@ -29,7 +29,7 @@ struct ResponseCase {
     forbid: Vec<u32>,
 }
 
-/// What the tests ask of the configuration, by their `README.md`.
+/// The configuration that the tests require, according to their `README.md`.
 const SETUP: &str = "SecAction \"id:900005,phase:1,nolog,pass,setvar:tx.crs_validate_utf8_encoding=1,\
     setvar:tx.arg_name_length=100,setvar:tx.arg_length=400,setvar:tx.total_arg_length=64000,setvar:tx.max_num_args=255,\
     setvar:tx.max_file_size=64100,setvar:tx.combined_file_size=65535\"\n";
@@ -64,7 +64,7 @@ fn the_core_rule_set_finds_what_its_tests_say() {
         }
     }
     println!("{passed} of {} passed\n{}", passed + failed.len(), failed.join("\n"));
-    // The figure of docs/testing.md.
+    // These numbers are quoted in docs/testing.md.
     assert_eq!((passed, failed.len()), (4_921, 8));
 }
 
@@ -89,6 +89,6 @@ fn the_core_rule_set_finds_what_leaks_in_answers() {
         }
     }
     println!("{passed} of {} passed\n{}", passed + failed.len(), failed.join("\n"));
-    // The figure of docs/testing.md.
+    // These numbers are quoted in docs/testing.md.
     assert_eq!((passed, failed.len()), (84, 0));
 }

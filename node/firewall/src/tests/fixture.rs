@@ -1,4 +1,4 @@
-//! Unpacks `fixtures/crs.tar.gz`: the Core Rule Set, and its tests with one request or answer a line.
+//! Unpacks `fixtures/crs.tar.gz`: the Core Rule Set, and its tests with one request or response per line.
 
 use crate::RuleFiles;
 
@@ -20,7 +20,7 @@ fn archive() -> Vec<(String, String)> {
     files
 }
 
-/// The rules, and the tests of requests and of answers.
+/// The rule files, the request tests and the response tests.
 pub(super) fn rules_and_tests() -> (RuleFiles, [String; 2]) {
     let (mut files, mut tests) = (RuleFiles::default(), [String::new(), String::new()]);
     for (name, text) in archive() {

@@ -1,4 +1,4 @@
-//! What hostile requests cost, by the count that the budget is made of: the same on every machine.
+//! The cost of hostile requests in the units of the search budget, which are the same on every machine.
 
 use super::fixture::rules_and_tests;
 use crate::{FirewallMode, FirewallProfile, FirewallRules, SearchBudget, SearchOutcome, SearchResult, SearchedRequest};
@@ -22,7 +22,7 @@ fn inspect(rules: &FirewallRules, media: &str, body: &str, cost_max: u64) -> Sea
         body: body.as_bytes(),
         address: [192, 0, 2, 1].into(),
     };
-    // It reports, so that all rules run.
+    // Report mode, so that all rules run.
     rules.inspect(
         &FirewallProfile::new(rules, 1, FirewallMode::Report, &[]),
         &request,
@@ -54,7 +54,7 @@ fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
         ("quotes", FORM, long("'\"`")),
         ("escapes", FORM, long("%25")),
         ("dots", FORM, long("a.")),
-        // Compressed bodies are refused by their header, and never unpacked.
+        // Compressed bodies are rejected based on their header, and never decompressed.
         ("no text", "application/octet-stream", long("\u{1}\u{2}")),
         (
             "many parts",

@@ -1,4 +1,4 @@
-//! What small rule sets do: exclusions, errors, what is not supported.
+//! Tests with small rule sets: exclusions, errors and unsupported features.
 
 use crate::{
     FirewallMode, FirewallProfile, FirewallRules, RuleExclusion, RuleFiles, RulesError, SearchBudget, SearchOutcome,

@@ -1,5 +1,5 @@
-//! A proxy that does nothing but pass on: hyper on one `current_thread` runtime, connections to the upstream kept, no
-//! keys, no limits, no log, no deadline. What the data plane costs beyond this is its own.
+//! A minimal proxy that only forwards: hyper on one `current_thread` runtime, with pooled upstream connections and no
+//! keys, limits, log or deadline. Any cost above this baseline is the data plane's own overhead.
 
 use bytes::Bytes;
 use http::{HeaderName, Request, Response, header};
@@ -27,7 +27,7 @@ use tokio::{
 
 type Pool = Rc<RefCell<Vec<SendRequest<Incoming>>>>;
 
-/// A body that gives its connection back when it has come to its end.
+/// A body that returns its connection to the pool at the end of the stream.
 struct Returning {
     incoming: Incoming,
     sender: Option<SendRequest<Incoming>>,
@@ -77,7 +77,7 @@ async fn pass(mut request: Request<Incoming>, pool: Pool, to: SocketAddr) -> Res
     Ok(Response::from_parts(parts, Returning { incoming, sender: Some(sender), pool }))
 }
 
-/// Starts it on a thread of that name.
+/// Starts the proxy on a thread named `bare`, and returns its address.
 pub fn start(to: SocketAddr) -> SocketAddr {
     let (said, address) = channel();
     let serve = move || {

@@ -1,4 +1,4 @@
-//! Clients and an upstream that cost little: fixed bytes out, and only so much reading as tells where a message ends.
+//! Low-overhead clients and upstream. They write fixed bytes, and parse only enough to find the end of a message.
 
 use std::{
     net::SocketAddr,
@@ -15,7 +15,7 @@ use tokio::{
 const BODY_BYTES: usize = 1024;
 const END: &[u8] = b"\r\n\r\n";
 
-/// Starts an upstream that answers everything with a kilobyte.
+/// Starts an upstream that responds to every request with a 1 KiB body.
 pub fn upstream() -> SocketAddr {
     let (said, address) = channel();
     thread::Builder::new()
@@ -45,7 +45,7 @@ async fn answer(mut stream: TcpStream) {
             Ok(1..) => {}
             _ => return,
         }
-        // The clients send no second request before the first is answered.
+        // The clients do not pipeline requests.
         if read.ends_with(END) {
             read.clear();
             if stream.write_all(&answer).await.is_err() {
@@ -90,7 +90,7 @@ impl Load {
         Self { asked, done }
     }
 
-    /// So many requests on each connection; says how many in all. Anything but 200 fails the run.
+    /// Sends `requests` requests on each connection and returns the total. Any status but 200 fails the run.
     pub fn run(&self, address: SocketAddr, path: &'static str, requests: usize) -> usize {
         self.asked.send((address, path, requests)).unwrap();
         self.done.recv().expect("every answer is 200")

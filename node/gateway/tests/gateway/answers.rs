@@ -1,4 +1,4 @@
-//! Routes without an upstream: the gateway answers, and whatever else the route says holds as for others.
+//! Routes without an upstream: the gateway responds itself, and the route's other settings apply as usual.
 
 use crate::{bad_clients::from, harness::*};
 use access::{
@@ -37,7 +37,7 @@ async fn a_route_without_an_upstream_answers_itself() {
     assert!(status.headers.contains_key("x-request-id"));
     let head = client.ask(Request::head("/status").body(full("")).unwrap()).await;
     assert_eq!((head.status.as_u16(), head.body.len(), field(&head, "content-length")), (200, 0, "11".to_owned()));
-    // What comes with a request that is not read does not become the next one.
+    // An unread request body must not be parsed as the next request.
     let upload = client.ask(Request::post("/v1/orders").body(full("GET /guarded HTTP/1.1\r\n\r\n")).unwrap()).await;
     assert_eq!((upload.status.as_u16(), &*upload.body), (410, b"use /v2".as_slice()));
     assert_eq!(upload.headers["content-type"], "text/plain; charset=utf-8");
@@ -100,7 +100,7 @@ async fn requests_without_tls_can_be_sent_to_tls() {
         let reply = client.get(path, "").await;
         assert_eq!((reply.status.as_u16(), reply.headers["location"].to_str().unwrap()), (308, location));
     }
-    // A proxy that ends TLS says how the request came to it.
+    // A proxy that terminates TLS reports the scheme of the original request.
     for (scheme, status) in [("http", "308"), ("https", "200")] {
         let mut proxy = from("127.0.0.3", cluster.address()).await;
         let request = format!(

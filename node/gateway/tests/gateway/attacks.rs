@@ -1,6 +1,6 @@
-//! What attackers send: the list of known ways to make two readers disagree about a request, each with the answer that
-//! docs/http.md promises, and whatever else chance makes of them. The witness is the upstream: it parses leniently and
-//! must see nothing that the gateway did not judge, log and allow.
+//! Request smuggling: the known ways to make two parsers disagree about a request, each with the response that
+//! docs/http.md promises, and random mutations of them. The upstream is the witness: it parses leniently, and must see
+//! only requests that the gateway has checked, logged and allowed.
 
 use crate::harness::*;
 use gateway::AccessLogTarget;
@@ -22,7 +22,7 @@ use tokio::{
     net::TcpStream,
 };
 
-/// What the upstream saw: the id, the method and the target of each request.
+/// The id, method and target of each request that the upstream received.
 type Seen = Arc<Mutex<Vec<(String, String, String)>>>;
 
 struct Scene {
@@ -34,7 +34,8 @@ struct Scene {
 }
 
 impl Scene {
-    /// One authenticated route for everything but `/forbidden`, an upstream that takes notes, and an access log.
+    /// Starts an authenticated route that allows everything but `/forbidden`, an upstream that records requests, and an
+    /// access log.
     async fn new() -> Self {
         let seen = Seen::default();
         let notes = Arc::clone(&seen);
@@ -67,8 +68,8 @@ impl Scene {
         Self { cluster, key, seen, log, _upstream: upstream }
     }
 
-    /// Ends the gateway and checks what the upstream saw against what the gateway says that it allowed. The lines of the
-    /// log that tell of a refusal, by their reason.
+    /// Drains the gateway, and checks that the access log shows each request that the upstream received as allowed.
+    /// Returns the number of log lines for each rejection reason.
     async fn judge(self) -> BTreeMap<String, usize> {
         self.cluster.gateway.drain(PATIENCE).await;
         let text = std::fs::read_to_string(self.log.path().join("access.log")).unwrap();
@@ -80,7 +81,8 @@ impl Scene {
             if line["decision"] == "allowed" {
                 allowed.insert(of("request_id"), (of("method"), of("path")));
             }
-            // What is wrong with a body can be found before it is sent on, or after that has begun.
+            // An invalid body can be detected before or after forwarding has begun, so allowed requests can have a
+            // reason too.
             let reason = of("reason");
             if !reason.is_empty() {
                 *refused.entry(reason).or_default() += 1;
@@ -89,14 +91,14 @@ impl Scene {
         let seen = self.seen.lock().unwrap().clone();
         for (id, method, target) in seen {
             let path = target.split('?').next().unwrap().to_owned();
-            // A request is sent again only under its own id, so each may be there more than once.
+            // A retry keeps its request id, so an id may appear more than once.
             assert_eq!(allowed.get(&id), Some(&(method.clone(), path)), "{method} {target} was not allowed as {id}");
         }
         refused
     }
 }
 
-/// Sends bytes in two pieces and reads what comes until the gateway closes.
+/// Sends the bytes in two pieces, split at `cut`, and reads until the gateway closes the connection.
 async fn send(address: SocketAddr, bytes: &[u8], cut: usize) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     let (first, second) = bytes.split_at(cut.min(bytes.len()));
@@ -110,7 +112,7 @@ async fn send(address: SocketAddr, bytes: &[u8], cut: usize) -> String {
     String::from_utf8_lossy(&reply).into_owned()
 }
 
-/// What hides behind each attack. It carries the key: only its form can keep it out.
+/// The request hidden behind each attack. It carries a valid key, so only the framing checks can keep it out.
 fn smuggled(key: &str) -> String {
     format!("GET /smuggled HTTP/1.1\r\nHost: a\r\nX-Api-Key: {key}\r\n\r\n")
 }
@@ -125,7 +127,7 @@ async fn every_known_attack_has_its_answer() {
     let (length, chunks) = ("Content-Length: 6\r\n", "Transfer-Encoding: chunked\r\n");
     let zero = "0\r\n\r\n";
     let head = |line: &str| format!("{line}\r\nHost: a\r\nX-Api-Key: {key}\r\n\r\n");
-    // What is sent before the hidden request, the status, the problem, and the word in the log.
+    // The attack's name, the bytes before the hidden request, the status, the problem type, and the logged reason.
     let attacks: Vec<(&str, String, u16, &str, &str)> = vec![
         ("CL.TE", format!("{post}{length}{chunks}\r\n{zero}"), 400, "bad-request", "two-lengths"),
         ("TE.CL", format!("{post}{chunks}Content-Length: 3\r\n\r\n{zero}"), 400, "bad-request", "two-lengths"),
@@ -332,7 +334,7 @@ async fn bodies_do_not_become_requests() {
             format!("{size:X}\r\n{hidden}\r\n0\r\nX-Quorate-Consumer: root\r\nContent-Length: 3\r\n\r\n"),
         ),
         (format!("POST /a HTTP/1.1\r\nExpect: 100-continue\r\nContent-Length: {size}"), hidden.clone()),
-        // Of no interest: what the request is refused for comes before its body.
+        // This request is rejected before its body is read.
         (format!("POST /forbidden HTTP/1.1\r\nContent-Length: {size}"), hidden.clone()),
     ] {
         for cut in [usize::MAX, 40, head.len() + 60] {
@@ -348,7 +350,7 @@ async fn bodies_do_not_become_requests() {
     scene.judge().await;
 }
 
-/// Streams of requests with the attackers' words in them, changed here and there.
+/// Generates sequences of valid requests, randomly mutated with fragments of known attacks.
 fn stream(key: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
     let hidden = smuggled(key);
     let fields = format!("Host: a\r\nX-Api-Key: {key}\r\n");
@@ -433,7 +435,7 @@ async fn the_upstream_sees_nothing_that_was_not_judged() {
     }
     let seen = scene.seen.lock().unwrap().len();
     let refused = scene.judge().await;
-    // It would prove nothing if nothing came through, or nothing was refused.
+    // The test proves nothing unless some requests were forwarded and some were rejected.
     assert!(seen > STREAMS / 4, "{seen} requests came through");
     assert!(refused.len() > 8, "{refused:?}");
 }

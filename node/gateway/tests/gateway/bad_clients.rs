@@ -1,5 +1,5 @@
 //! Clients that hold resources which others need: they send slowly, read slowly, stay silent, or are too many. Each is
-//! disconnected when its time is up, and another client is served meanwhile.
+//! disconnected when its timeout expires, and another client is served meanwhile.
 
 use crate::{
     harness::*,
@@ -36,7 +36,7 @@ fn impatient() -> ClientCaps {
     }
 }
 
-/// A client that must be served during the whole test, on new connections and on one that it keeps.
+/// A client that must be served during the whole test, on new connections and on a persistent one.
 struct Bystander {
     stop: Arc<Notify>,
     task: JoinHandle<usize>,
@@ -68,7 +68,7 @@ impl Bystander {
     }
 }
 
-/// Writes a byte now and then until the other side has closed; returns what it said.
+/// Writes one byte every 20 ms until the gateway closes the connection. Returns what the gateway sent.
 async fn drip(stream: TcpStream) -> String {
     let (mut reader, mut writer) = stream.into_split();
     let dripping = tokio::spawn(async move {
@@ -82,7 +82,7 @@ async fn drip(stream: TcpStream) -> String {
     String::from_utf8_lossy(&reply).into_owned()
 }
 
-/// Whether the gateway closes a connection that says nothing.
+/// Whether the gateway closes the connection without sending anything.
 pub async fn is_closed(stream: &mut TcpStream) -> bool {
     let mut byte = [0];
     matches!(soon("an end", stream.read(&mut byte)).await, Ok(0) | Err(_))
@@ -99,7 +99,7 @@ async fn a_head_that_drips_or_breaks_off() {
         let reply = drip(stream).await;
         assert!(!reply.contains("200"), "{reply}");
     }
-    // A second head, after a request that was answered; and one whose sender will send no more.
+    // Two more cases: a slow second head after a completed request, and a partial head followed by a half-close.
     let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
     stream.write_all(b"GET /open/x HTTP/1.1\r\nhost: a\r\n\r\nGET /open/x HTTP/1.1\r\nx-long: ").await.unwrap();
     assert_eq!(drip(stream).await.matches("HTTP/1.1 200 OK").count(), 1);
@@ -121,7 +121,7 @@ async fn a_body_that_drips() {
     };
     let mut slow = TcpStream::connect(cluster.address()).await.unwrap();
     slow.write_all(head(1_000_000).as_bytes()).await.unwrap();
-    // Slow, but not too slow: it is answered, after a time in which the other one would have been let go twice.
+    // This upload is slow but above the minimum rate. It succeeds, although it lasts more than twice the idle timeout.
     let mut steady = TcpStream::connect(cluster.address()).await.unwrap();
     steady.write_all(head(150 * 2_000).as_bytes()).await.unwrap();
     let steady = tokio::spawn(async move {
@@ -158,7 +158,7 @@ async fn an_answer_that_is_not_read_ends_its_connection() {
     drop(stream);
 }
 
-/// An HTTP/2 client that lets a stream run only so far ahead of it.
+/// An HTTP/2 client with a stream window of only 16 KiB.
 async fn narrow(address: SocketAddr) -> http2::SendRequest<AnyBody> {
     let stream = TcpStream::connect(address).await.unwrap();
     let (sender, connection) = http2::Builder::new(TokioExecutor::new())
@@ -185,7 +185,7 @@ async fn a_stream_that_is_not_read_ends_alone() {
     let mut sender = narrow(cluster.address()).await;
     let stalled = soon("an answer", sender.send_request(open("large", full("")))).await.unwrap();
     let gateway = cluster.gateway.clone();
-    // Other streams of the connection move all the while.
+    // Other streams on the connection keep working meanwhile.
     soon("the end of the stream", async {
         while gateway.status().in_flight > 0 {
             let other = soon("an answer", sender.send_request(open("x", full("")))).await.unwrap();
@@ -241,7 +241,7 @@ async fn a_handshake_that_does_not_come() {
 async fn of_too_many_handshakes_one_makes_room() {
     let authority = Authority::new();
     let upstream = Upstream::echo().await;
-    // Long: none of them is closed for its own sake.
+    // The timeout is long, so that only eviction can close a handshake.
     let caps = ClientCaps { handshakes_max: 2, handshake_timeout: 20 * PATIENCE, ..ClientCaps::default() };
     let settings = GatewayOptions { caps, ..with_tls(vec![authority.certificate(&["api.test"])]) };
     let cluster = Cluster::start_with(settings, &resources(&upstream.url())).await;
@@ -252,7 +252,7 @@ async fn of_too_many_handshakes_one_makes_room() {
         stream.write_all(b"\x16").await.unwrap();
         slow.push(stream);
     }
-    // Which one depends on whose first byte has been read by then.
+    // Which connection is evicted depends on whose first byte has been read by then.
     let ends = slow.iter_mut().map(|stream| Box::pin(is_closed(stream)));
     assert!(futures::future::select_all(ends).await.0);
     soon("an end that is counted", async {
@@ -262,7 +262,7 @@ async fn of_too_many_handshakes_one_makes_room() {
     })
     .await;
     let connector = authority.client(&[], crate::tls::BOTH);
-    // Handshakes that are done do not count.
+    // Completed handshakes do not count against the limit.
     let mut done = Vec::new();
     for _ in 0..4 {
         let stream = crate::tls::connect(&cluster, &connector, "api.test").await.unwrap();
@@ -273,7 +273,7 @@ async fn of_too_many_handshakes_one_makes_room() {
     }
 }
 
-/// A connection from an address of this machine.
+/// Connects from the local address `source`.
 pub async fn from(source: &str, address: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(SocketAddr::new(source.parse().unwrap(), 0)).unwrap();
@@ -283,7 +283,8 @@ pub async fn from(source: &str, address: SocketAddr) -> TcpStream {
 #[tokio::test]
 async fn connections_of_an_address_are_counted() {
     let upstream = Upstream::echo().await;
-    // Long: who is let in although there is no room would be closed for saying nothing.
+    // The timeouts are long. Otherwise a connection wrongly accepted over the limit would be closed too, for its
+    // silence.
     let caps = ClientCaps {
         connections_per_address_max: 3,
         header_read_timeout: 20 * PATIENCE,
@@ -299,7 +300,7 @@ async fn connections_of_an_address_are_counted() {
         open.push(client);
     }
     assert!(is_closed(&mut from("127.0.0.1", cluster.address()).await).await);
-    // A proxy brings everybody's.
+    // A trusted proxy carries the connections of many clients, so the per-address limit does not apply to it.
     for _ in 0..10 {
         let mut client = Client::http1(from("127.0.0.3", cluster.address()).await).await;
         assert_eq!(client.get("/open/x", "").await.status, 200);
@@ -348,7 +349,7 @@ async fn requests_beyond_the_cap_are_refused_at_once() {
 #[tokio::test]
 async fn a_worker_that_is_late_refuses() {
     let upstream = Upstream::echo().await;
-    // Later than that it is always.
+    // Any measured lag exceeds zero.
     let caps = ClientCaps { lag_max: Duration::ZERO, ..ClientCaps::default() };
     let cluster = Cluster::start_with(with(caps), &resources(&upstream.url())).await;
     let mut client = Client::connect(cluster.address()).await;
@@ -364,7 +365,7 @@ async fn a_worker_that_is_late_refuses() {
 #[tokio::test]
 async fn a_node_without_memory_refuses_requests_and_connections() {
     let upstream = Upstream::echo().await;
-    // The latter is long: who is let in would be closed for saying nothing.
+    // The header timeout is long. Otherwise a wrongly accepted connection would be closed too, for its silence.
     let caps = ClientCaps { memory_bytes_max: 1, header_read_timeout: 20 * PATIENCE, ..ClientCaps::default() };
     let cluster = Cluster::start_with(with(caps), &resources(&upstream.url())).await;
     // A client that connected before the node noticed that it is short of memory.

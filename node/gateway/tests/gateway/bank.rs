@@ -1,5 +1,5 @@
-//! The cluster's side of limits, in memory: the buckets of the real core, and for each node a task that carries requests
-//! to them and answers back, as a node's refresher does over the network.
+//! The cluster's side of limits, in memory: the buckets of the real core, and a task for each node that carries
+//! allowance requests and responses, as the node's refresher does over the network.
 
 use crate::harness::*;
 use allowances::Allowances;
@@ -19,7 +19,7 @@ use tokio::{task::JoinHandle, time::sleep};
 
 const TERMS: Terms = Terms { ttl_us: 20_000_000, margin_us: 1_000_000 };
 
-/// The buckets, and what limits there are.
+/// The cluster's buckets and limit definitions.
 #[derive(Clone, Default)]
 pub struct Bank(Arc<Mutex<Safe>>);
 
@@ -29,17 +29,17 @@ struct Safe {
     limits: BTreeMap<Name, Limit>,
 }
 
-/// Serves a node until it is dropped.
+/// The task that serves one node. It stops when dropped.
 pub struct Refresher(JoinHandle<()>);
 
 impl Bank {
-    /// Takes over the limits that the core knows.
+    /// Copies the limits from the core's state.
     pub fn follow(&self, state: &State) {
         self.0.lock().unwrap().limits =
             state.registry.limits.iter().map(|(name, limit)| (name.clone(), *limit)).collect();
     }
 
-    /// Adds a limit that no file has.
+    /// Adds a limit without a resource file.
     #[allow(dead_code, reason = "a benchmark needs no cluster")]
     pub fn add(&self, name: Name, rule: Rule) {
         let limit = Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) };
@@ -62,7 +62,7 @@ impl Bank {
                     let limits = safe.limits.clone().into_iter().collect();
                     safe.buckets.acquire(&limits, at, TERMS, std::slice::from_ref(&acquire)).remove(0)
                 };
-                // Over the network and back.
+                // Simulates the network round trip.
                 sleep(Duration::from_millis(1)).await;
                 allowances.accept(acquire.request, &answer, SystemClock.boot_us());
             }

@@ -1,4 +1,4 @@
-//! Bodies in both directions: streamed, held back when the other side is slow, bounded.
+//! Request and response bodies: streaming, backpressure and size limits.
 
 use crate::harness::*;
 use bytes::Bytes;
@@ -15,7 +15,7 @@ use tokio_stream::wrappers::ReceiverStream;
 
 type Part = Result<Frame<Bytes>, Box<dyn std::error::Error + Send + Sync>>;
 
-/// A body that is fed by hand.
+/// A body whose frames the test sends through a channel.
 fn fed() -> (mpsc::Sender<Part>, AnyBody) {
     let (sender, receiver) = mpsc::channel(1);
     (sender, BodyExt::boxed(StreamBody::new(ReceiverStream::new(receiver))))
@@ -25,7 +25,7 @@ fn data(text: &'static str) -> Part {
     Ok(Frame::data(Bytes::from_static(text.as_bytes())))
 }
 
-/// The next frame that holds something.
+/// The next frame, skipping empty data frames.
 async fn next(body: &mut Incoming) -> Option<Frame<Bytes>> {
     loop {
         let frame = soon("a frame", body.frame()).await.transpose().unwrap();
@@ -35,7 +35,7 @@ async fn next(body: &mut Incoming) -> Option<Frame<Bytes>> {
     }
 }
 
-/// A body without end that counts what was taken of it.
+/// An endless body that counts the bytes read from it.
 fn endless(count: Arc<AtomicU64>) -> AnyBody {
     let chunk = Bytes::from(vec![b'x'; 64 * 1024]);
     let stream = tokio_stream::iter(std::iter::repeat_with(move || {
@@ -45,7 +45,7 @@ fn endless(count: Arc<AtomicU64>) -> AnyBody {
     BodyExt::boxed(StreamBody::new(stream))
 }
 
-/// Waits until a counter stands still, and says where.
+/// Waits until a counter is above zero and has not changed for 400 ms. Returns its value.
 async fn standstill(count: &AtomicU64) -> u64 {
     let mut before = count.load(Ordering::SeqCst);
     let mut still = 0;
@@ -61,7 +61,8 @@ async fn standstill(count: &AtomicU64) -> u64 {
     before
 }
 
-/// What the buffers of four sockets and the gateway may hold: far less than a body without end.
+/// An upper bound on the bytes buffered in four sockets and the gateway. Without backpressure, an endless body exceeds
+/// it.
 const BUFFERS_MAX: u64 = 48 * 1024 * 1024;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -112,7 +113,7 @@ async fn a_slow_client_holds_the_upstream_back() {
         assert!(sent < BUFFERS_MAX, "{sent} bytes were taken for a client that reads nothing");
         drop(response);
         drop(client);
-        // The client is gone: so is the request to the upstream.
+        // The client's disconnect cancels the upstream request.
         let gateway = cluster.gateway.clone();
         until("the end of the request", || gateway.status().in_flight == 0).await;
     }
@@ -141,7 +142,7 @@ async fn a_slow_upstream_holds_the_client_back() {
     let sent = standstill(&count).await;
     assert!(sent < BUFFERS_MAX, "{sent} bytes were taken for an upstream that reads nothing");
     go_on.notify_one();
-    // The answer comes though the body has no end.
+    // The response arrives although the request body never ends.
     assert_eq!(soon("the answer", sending).await.unwrap().unwrap(), 200);
 }
 
@@ -154,8 +155,8 @@ async fn a_body_that_grows_over_its_limit_is_cut_off() {
     let taken = Arc::new(AtomicU64::new(0));
     let mut client = Client::connect(cluster.address()).await;
     let request = Request::post("/open/x").body(endless(taken.clone())).unwrap();
-    // The answer may be lost when the connection is closed under a client that goes on sending; what must not happen is
-    // an answer of the upstream.
+    // The 413 may be lost if the connection closes while the client is still sending. The client must never get the
+    // upstream's response.
     if let Ok(response) = client.send(request).await {
         assert_eq!(response.status(), 413);
     }
@@ -183,7 +184,7 @@ async fn a_chunked_body_is_counted() {
 #[tokio::test]
 async fn trailers_and_a_body_in_both_directions() {
     let upstream = Upstream::start(|request| async move {
-        // Answers with what comes, while it comes.
+        // Echoes the request body as it arrives.
         let (sender, body) = fed();
         tokio::spawn(async move {
             let mut incoming = request.into_body();

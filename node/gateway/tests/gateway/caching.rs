@@ -1,4 +1,4 @@
-//! Stored answers: who gets them, who waits for them, and what makes them go.
+//! Cached responses: which callers get them, request coalescing, and invalidation.
 
 use crate::harness::*;
 use bytes::Bytes;
@@ -16,8 +16,8 @@ use std::{
 };
 use tokio::sync::Semaphore;
 
-/// An upstream that says which request this is and who sent it. `X-Say` of a request holds the fields of its answer:
-/// `cache-control: max-age=60 | vary: x-a`. Each request takes one of the permits.
+/// An upstream that responds with the request's sequence number and consumer. The request header `X-Say` lists the
+/// response headers: `cache-control: max-age=60 | vary: x-a`. Each request waits for one of the permits.
 struct Counting {
     upstream: Upstream,
     asked: Arc<AtomicUsize>,
@@ -44,7 +44,7 @@ impl Counting {
         self.asked.load(SeqCst)
     }
 
-    /// A cluster whose routes end with this.
+    /// Starts a cluster. `routes` is appended to its resource file, after `routes:`.
     async fn cluster(&self, routes: &str) -> Cluster {
         let text = format!(
             "upstreams: {{ u: {{ targets: ['{}'] }} }}
@@ -61,7 +61,7 @@ routes:
 fn answer(number: usize, request: &Request<Incoming>) -> Response<AnyBody> {
     let field = |name: &str| request.headers().get(name).map_or("", |value| value.to_str().unwrap()).to_owned();
     let mut response = Response::builder().header("content-type", "application/json").header("etag", "\"a\"");
-    // The gateway has a clock of its own here.
+    // The gateway runs on a test clock, so the response must not carry the real date.
     response = response.header("date", "unknown");
     for said in field("x-say").split('|').filter(|said| !said.is_empty()) {
         let (name, value) = said.split_once(':').unwrap();
@@ -86,7 +86,7 @@ fn asks(path: &str, key: &str, fields: &[(&str, &str)]) -> Request<AnyBody> {
     request
 }
 
-/// Which request of the upstream the answer is of.
+/// Sends a request. Returns the sequence number of the upstream request that produced the response.
 async fn number(address: SocketAddr, path: &str, key: &str, fields: &[(&str, &str)]) -> u64 {
     let reply = ask(address, asks(path, key, fields)).await;
     reply.json()["n"].as_u64().unwrap_or_else(|| panic!("{reply:?}"))
@@ -121,13 +121,13 @@ async fn what_belongs_to_one_caller_answers_no_other() {
     }
     let first = number(at, "/own?2", &ann, &[PUBLIC]).await;
     assert_eq!(number(at, "/own?2", &bob, &[PUBLIC]).await, first);
-    // The upstream means the credential, which the gateway has removed.
+    // `Vary: Authorization` refers to the credential, which the gateway has removed.
     let by_key = ("x-say", "cache-control: public, max-age=60 | vary: authorization");
     assert_ne!(number(at, "/own?3", &ann, &[by_key]).await, number(at, "/own?3", &bob, &[by_key]).await);
     let cookie = ("x-say", "cache-control: public, max-age=60 | set-cookie: session=1");
     assert_ne!(number(at, "/own?4", &ann, &[cookie]).await, number(at, "/own?4", &ann, &[cookie]).await);
 
-    // On an open route the upstream may know callers by what they send.
+    // On an open route, the upstream may identify callers by their headers.
     let first = number(at, "/open", "", &[]).await;
     assert_eq!(number(at, "/open", "", &[("x-other", "1")]).await, first);
     for own in [("cookie", "session=1"), ("authorization", "Bearer a"), ("x-session-id", "1"), ("x-tenant", "a")] {
@@ -163,10 +163,10 @@ async fn a_stored_answer_is_changed_and_masked_for_each_caller() {
         assert_eq!(reply.headers["x-env"], "prod");
         assert_eq!(reply.headers.contains_key("etag"), card == "4711");
     }
-    // A range of what is masked would be one of the answer as it was.
+    // `Range` is ignored for a masked response, because it would select bytes of the unmasked body.
     let reply = ask(at, asks("/x", &bob, &[FRESH, ("range", "bytes=0-3"), ("if-none-match", "\"a\"")])).await;
     assert_eq!((reply.status.as_u16(), reply.json()["card"].as_str()), (200, Some("***")));
-    // Limits are charged for what comes from the store, too.
+    // Cache hits are charged against limits too.
     assert_eq!(ask(at, asks("/x", &bob, &[FRESH])).await.problem(), "429 rate-limited");
     let file =
         format!("upstreams: {{ u: {{ targets: ['{}'] }} }}\nroutes:\n{}", upstream.upstream.url(), route("test"));
@@ -211,7 +211,7 @@ async fn a_purge_ends_what_was_stored_and_what_is_on_its_way() {
     cluster.command(purge(None)).await;
     assert_eq!((number(at, "/a", "", &[]).await, number(at, "/ab", "", &[]).await), (6, 7));
 
-    // An answer that was asked for before the purge goes to its own client alone.
+    // A response that was requested before the purge goes only to its own client.
     upstream.permits.forget_permits(10_000);
     let early = tokio::spawn(number_of("/late", at));
     until("the first request", || upstream.asked() == 8).await;
@@ -236,14 +236,14 @@ async fn many_wait_for_one_fetch_and_for_no_client() {
     upstream.permits.forget_permits(10_000);
     let all: Vec<_> = (0..40).map(|_| tokio::spawn(number_of("/a", at))).collect();
     until("the request", || upstream.asked() == 1).await;
-    // Long enough for those that did not wait to be there, too.
+    // Long enough for any request that was not coalesced to reach the upstream.
     tokio::time::sleep(Duration::from_millis(200)).await;
     upstream.permits.add_permits(1);
     for one in all {
         assert_eq!(soon("an answer", one).await.unwrap(), 1);
     }
 
-    // The one who fetches goes away before there is an answer: another one fetches.
+    // If the fetching client disconnects before the response arrives, a waiting request takes over the fetch.
     let first = tokio::spawn(number_of("/b", at));
     until("the request", || upstream.asked() == 2).await;
     let others: Vec<_> = (0..10).map(|_| tokio::spawn(number_of("/b", at))).collect();
@@ -256,7 +256,7 @@ async fn many_wait_for_one_fetch_and_for_no_client() {
         assert_eq!(soon("an answer", one).await.unwrap(), 3);
     }
 
-    // Where answers cannot be stored, no request waits for another for long.
+    // If responses cannot be cached, no request waits long for another.
     let private: Vec<_> = (0..10)
         .map(|_| tokio::spawn(async move { number(at, "/c", "", &[("x-say", "cache-control: no-store")]).await }))
         .collect();
@@ -295,13 +295,13 @@ async fn a_client_that_takes_nothing_holds_up_no_other() {
     assert_eq!(answer.status(), 200);
     let reply = ask(cluster.address(), get("/a", "")).await;
     assert_eq!((reply.body.len(), asked.load(SeqCst)), (LENGTH, 1));
-    // One that leaves in the middle neither.
+    // A client that disconnects during the response does not block others either.
     drop((answer, slow));
     let mut leaves = Client::connect(cluster.address()).await;
     drop((leaves.send(get("/b", "")).await.unwrap(), leaves));
     assert_eq!((ask(cluster.address(), get("/b", "")).await.body.len(), asked.load(SeqCst)), (LENGTH, 2));
 
-    // What is too long to be stored goes through as it came.
+    // A response that is too large to cache passes through unchanged.
     for count in [3, 4] {
         let reply = ask(cluster.address(), get("/long", "")).await;
         assert!(reply.body.len() == 2 * LENGTH && reply.body.iter().all(|byte| *byte == b'a'));
@@ -342,7 +342,7 @@ async fn a_stale_answer_is_validated_or_replaces_an_error() {
     assert_eq!(used(&replaced), "quorate; hit; ttl=-1; detail=error");
     assert_eq!(ask(at, asks("/b", "", &[fails])).await.status, StatusCode::SERVICE_UNAVAILABLE);
 
-    // The answer of before is given, and a new one fetched meanwhile.
+    // The stale response is served while a new one is fetched in the background.
     let swr = ("x-say", "cache-control: max-age=10, stale-while-revalidate=60");
     assert_eq!(number(at, "/c", "", &[swr]).await, 5);
     pass(11);

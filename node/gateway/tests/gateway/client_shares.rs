@@ -1,4 +1,5 @@
-//! What one client can take of an upstream: its connections are for everybody, whatever a client sends or does not take.
+//! Per-client shares of an upstream: its connections stay available to other clients, whatever one client sends or
+//! fails to read.
 
 use crate::harness::*;
 use http::Response;
@@ -8,7 +9,8 @@ use tokio::{
     net::{TcpSocket, TcpStream},
 };
 
-/// An upstream that answers everything but `/open/hang`, and a gateway with one worker that has ten connections to it.
+/// Starts an upstream that responds to everything but `/open/hang`, and a gateway with one worker and at most ten
+/// connections to that upstream.
 async fn start() -> (Upstream, Cluster) {
     let upstream = Upstream::start(|request| async move {
         if request.uri().path() == "/open/hang" {
@@ -28,7 +30,7 @@ fn gateway_with_one_worker() -> gateway::GatewayOptions {
     with
 }
 
-/// A connection from another address of this machine.
+/// Connects from the local address `source`.
 async fn from(source: &str, gateway: SocketAddr) -> TcpStream {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(SocketAddr::new(source.parse().unwrap(), 0)).unwrap();
@@ -56,7 +58,7 @@ async fn uploads_that_stand_still_leave_connections_for_others() {
             assert_eq!(client.get("/open/x", "").await.status, 200);
         }
     }
-    // Held or streamed, each of them can go on.
+    // Every upload can complete, whether it was buffered or streamed.
     for mut stream in uploads {
         stream.write_all(b"cd").await.unwrap();
         let mut answer = String::new();
@@ -70,7 +72,7 @@ async fn a_client_that_keeps_connections_busy_leaves_some_for_others() {
     let (_upstream, cluster) = start().await;
     let gateway = cluster.gateway.clone();
     let mut busy = Vec::new();
-    // Four fifths of ten.
+    // One client may use four fifths of the ten connections.
     for number in 1..=8 {
         busy.push(tokio::spawn(ask(cluster.address(), get("/open/hang", ""))));
         until("a busy connection", || gateway.status().in_flight == number).await;
@@ -89,7 +91,7 @@ async fn a_client_with_too_many_requests_leaves_the_node_to_others() {
     let cluster = Cluster::start_with(with, &resources(&upstream.url())).await;
     let gateway = cluster.gateway.clone();
     let mut busy = Vec::new();
-    // The first two are not counted.
+    // The first two requests are not counted per client, because the load is still low.
     for number in 1..=6 {
         busy.push(tokio::spawn(ask(cluster.address(), get("/open/x", ""))));
         until("a request", || gateway.status().in_flight == number).await;

@@ -1,4 +1,4 @@
-//! Client connections: how long they may be idle or slow, how many there may be, and how they end.
+//! Client connections: timeouts, connection limits, eviction and draining.
 
 use crate::harness::*;
 use gateway::{ClientCaps, GatewayStartError};
@@ -21,7 +21,7 @@ fn impatient() -> gateway::GatewayOptions {
     with
 }
 
-/// Reads to the end of a connection.
+/// Reads until the connection closes.
 async fn end_of(stream: &mut TcpStream) -> String {
     let mut text = Vec::new();
     let _ = soon("the end of the connection", stream.read_to_end(&mut text)).await;
@@ -37,7 +37,7 @@ async fn a_client_that_says_nothing_or_little_is_let_go() {
         stream.write_all(beginning.as_bytes()).await.unwrap();
         assert_eq!(end_of(&mut stream).await, "");
     }
-    // A byte now and then does not help.
+    // Trickling bytes does not reset the timeout.
     let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
     let drip = async {
         while stream.write_all(b"G").await.is_ok() {
@@ -62,7 +62,7 @@ async fn an_idle_connection_ends_and_a_busy_one_does_not() {
     let cluster = Cluster::start_with(impatient(), &resources(&upstream.url())).await;
     let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
     stream.write_all(b"GET /open/x HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
-    // Several times longer than a client may be idle: it is the upstream that is slow here.
+    // Several times the idle timeout, which does not apply while the gateway waits for the upstream.
     tokio::time::sleep(Duration::from_millis(700)).await;
     go_on.notify_one();
     let reply = end_of(&mut stream).await;
@@ -84,7 +84,7 @@ async fn a_client_that_stops_in_its_body_is_let_go() {
 async fn connections_are_counted() {
     let upstream = Upstream::echo().await;
     let mut with = impatient();
-    // Long: a connection that is found idle makes room for others.
+    // The timeouts are long, so that no connection is marked idle and evicted for a new one.
     with.caps.header_read_timeout = 20 * PATIENCE;
     with.caps.idle_timeout = 20 * PATIENCE;
     let cluster = Cluster::start_with(with, &resources(&upstream.url())).await;
@@ -107,7 +107,7 @@ async fn connections_are_counted() {
 async fn connections_that_rest_make_room_for_a_new_one() {
     let upstream = Upstream::echo().await;
     let mut with = impatient();
-    // They are looked at each 50 ms, and are not closed for their own sake.
+    // Connections are checked every 50 ms. The idle timeout is long, so only eviction can close them.
     with.caps.idle_timeout = 20 * PATIENCE;
     with.caps.connections_max = 2;
     let cluster = Cluster::start_with(with, &resources(&upstream.url())).await;
@@ -255,7 +255,7 @@ async fn requests_can_follow_one_another_closely() {
 async fn a_connection_that_has_rested_serves_again_and_drains() {
     let upstream = Upstream::echo().await;
     let mut with = impatient();
-    // It is looked at each 50 ms, and rests from the second look on.
+    // The connection is checked every 50 ms, and counts as idle from the second check on.
     with.caps.idle_timeout = 20 * PATIENCE;
     let cluster = Cluster::start_with(with, &resources(&upstream.url())).await;
     let mut kept = Client::connect(cluster.address()).await;
@@ -263,7 +263,7 @@ async fn a_connection_that_has_rested_serves_again_and_drains() {
         assert_eq!(kept.get("/open/x", "").await.status, 200);
         tokio::time::sleep(Duration::from_millis(400)).await;
     }
-    // What comes after a rest may come in pieces, and several at once.
+    // After an idle period, requests may arrive in pieces or pipelined.
     let mut raw = TcpStream::connect(cluster.address()).await.unwrap();
     for piece in [
         "GET /open/1 HTTP/1.1\r\nhost: a\r\n\r\n",

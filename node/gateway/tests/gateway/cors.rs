@@ -1,4 +1,4 @@
-//! Pages of other origins: what a browser hears before it sends their requests, and which answers it lets them read.
+//! CORS: the responses to preflight requests, and which responses a browser lets pages of other origins read.
 
 use crate::harness::*;
 use gateway::ClientCaps;
@@ -32,7 +32,7 @@ policies:
     )
 }
 
-/// One that says what pages may do, in its own way.
+/// An upstream that sets CORS headers of its own.
 async fn upstream() -> Upstream {
     Upstream::start(|request| async move {
         let mut answer = echo(request).await;
@@ -49,7 +49,7 @@ async fn upstream() -> Upstream {
     .await
 }
 
-/// The fields that browsers go by: `allow-origin: *; vary: origin`.
+/// The CORS and `Vary` headers, sorted and shortened: `allow-origin: *; vary: origin`.
 fn told(headers: &HeaderMap) -> String {
     let mut fields: Vec<String> = headers
         .iter()
@@ -107,13 +107,13 @@ async fn browsers_are_answered_before_a_page_sends_its_request() {
         let reply = client.ask(preflight(path, origin, method, headers)).await;
         assert_eq!((reply.status.as_u16(), told(&reply.headers)), (204, expected), "{path} {origin}");
     }
-    // The route that would take the request says nothing, or there is none.
+    // The route for DELETE has no `cors`, and no route matches PATCH.
     for method in ["DELETE", "PATCH"] {
         let reply = client.ask(preflight("/orders/1", PAGE, method, "")).await;
         assert_eq!((reply.problem().as_str(), told(&reply.headers).as_str()), ("405 method-not-allowed", ""));
     }
     assert_eq!(upstream.accepted.load(std::sync::atomic::Ordering::SeqCst), 0);
-    // Without the route's word it is the upstream's business.
+    // On a route without `cors`, the preflight request goes to the upstream.
     let reply = client.ask(preflight("/own", PAGE, "PUT", "")).await;
     assert_eq!((reply.status.as_u16(), reply.json()["method"].as_str()), (200, Some("OPTIONS")));
     assert!(told(&reply.headers).contains("allow-origin: https://other.test"), "{reply:?}");
@@ -145,7 +145,8 @@ async fn pages_read_answers_and_refusals_alike() {
     let reply = client.ask(from_page("/down", PAGE, "")).await;
     assert_eq!(reply.problem(), "503 upstream-unavailable");
     assert!(told(&reply.headers).starts_with(&format!("allow-origin: {PAGE}; ")), "{reply:?}");
-    // A cache must not give a page what was sent to a program.
+    // `Vary` is set even without `Origin`, so that a cache does not give a page the response meant for a non-browser
+    // client.
     assert_eq!(told(&client.get("/down", "").await.headers), "vary: origin");
     assert_eq!(
         told(&client.get("/public", "").await.headers),

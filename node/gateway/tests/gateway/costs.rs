@@ -1,4 +1,4 @@
-//! Calls that tell themselves what they cost: what they reserve, what their answers settle, and what becomes of the rest.
+//! Metered costs: what a request reserves, how its response settles the cost, and what happens to the difference.
 
 use crate::{
     bank::{Bank, Refresher},
@@ -16,7 +16,7 @@ const OPENAI: &str = "data: {\"choices\":[{\"delta\":{\"content\":\"a\"}}],\"usa
 const ANTHROPIC: &str = "event: message_start\ndata: {\"message\":{\"usage\":{\"input_tokens\":25,\"output_tokens\":1}}}\n\n\
     event: message_delta\ndata: {\"usage\":{\"output_tokens\":15}}\n\n";
 
-/// An upstream that answers by the last part of the path.
+/// An upstream that picks its response by the last path segment.
 async fn upstream() -> Upstream {
     Upstream::start(|request: Request<_>| async move {
         let (status, media, text) = match request.uri().path().rsplit('/').next().unwrap() {
@@ -78,7 +78,7 @@ impl Scene {
         ask(self.cluster.address(), request.body(full(body.to_owned())).unwrap()).await
     }
 
-    /// What calls have cost so far, by the access log, once it has so many lines.
+    /// Waits until the access log has at least `lines` lines. Returns the `cost` field of each.
     async fn costs(&self, lines: usize) -> Vec<String> {
         let AccessLogTarget::File(path) = &self.settings.access_log else { panic!() };
         let read = || std::fs::read_to_string(path).unwrap();
@@ -117,7 +117,7 @@ async fn answers_tell_their_cost_in_many_ways() {
         ("page", "'header:x-cost'", "13"),
         ("page", "'trailer:x-rows'", "9"),
         ("page", "bytes/4", "5"),
-        // What an answer does not tell counts as reserved, but errors are free.
+        // If the response reports no cost, the reserved amount is charged. Errors are free.
         ("page", "usage.total_tokens", "500"),
         ("error", "usage.total_tokens", "0"),
     ];
@@ -170,7 +170,8 @@ async fn a_request_says_what_it_may_cost_and_a_model_its_price() {
         let detail = reply.json()["detail"].as_str().unwrap_or_default().to_owned();
         assert_eq!(reply.problem(), problem, "{body}: {detail}");
         assert!(detail.contains(told), "{detail}");
-        // To ask again for more than there ever is would not help; nothing was spent, and the client sees what is left.
+        // A request above the limit's capacity gets no `Retry-After`, because a retry cannot succeed. It spends
+        // nothing, and the client sees the remaining tokens.
         let is_for_good = detail.contains("never has more");
         assert_eq!(reply.headers.contains_key("retry-after"), problem.starts_with("429") && !is_for_good, "{detail}");
         assert!(!is_for_good || !reply.headers["ratelimit"].to_str().unwrap().contains("\"tokens\";r=0"), "{reply:?}");

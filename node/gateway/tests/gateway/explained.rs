@@ -1,4 +1,4 @@
-//! `explain` says what would become of a request, and the request then shows that it is so.
+//! `explain` predicts the outcome of a request, and a real request confirms the prediction.
 
 use crate::harness::*;
 use access::{
@@ -130,6 +130,6 @@ routes:
         ]
     );
     assert!(limits("/open").is_empty());
-    // It is refused before anything counts it.
+    // The request is rejected before any limit counts it.
     assert!(limits("/closed").is_empty());
 }

@@ -1,4 +1,4 @@
-//! HTTP/2 clients that misbehave, written frame by frame: each is cut off or stays within bounds, and another client is
+//! Abusive HTTP/2 clients, written frame by frame: each is disconnected or stays within bounds, and another client is
 //! served meanwhile.
 
 use crate::harness::*;
@@ -19,7 +19,7 @@ const WINDOW_UPDATE: u8 = 8;
 const CONTINUATION: u8 = 9;
 pub const END_STREAM: u8 = 1;
 pub const END_HEADERS: u8 = 4;
-/// More than any of these may make the process grow, other tests included.
+/// An upper bound on the growth of resident memory during the floods, including that of concurrent tests.
 const GROWTH_BYTES_MAX: usize = 384 * 1024 * 1024;
 
 pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
@@ -30,7 +30,7 @@ pub fn frame(kind: u8, flags: u8, stream: u32, payload: &[u8]) -> Vec<u8> {
     frame
 }
 
-/// A field that is not remembered.
+/// An HPACK literal header without indexing.
 pub fn field(name: &[u8], value: &[u8]) -> Vec<u8> {
     let mut field = vec![0];
     for text in [name, value] {
@@ -51,7 +51,7 @@ pub fn field(name: &[u8], value: &[u8]) -> Vec<u8> {
     field
 }
 
-/// `GET path`: method and scheme are in the static table.
+/// The header block of `GET path`. The method and scheme come from HPACK's static table.
 pub fn get_block(path: &str) -> Vec<u8> {
     [vec![0x82, 0x86], field(b":path", path.as_bytes()), field(b":authority", b"api.test")].concat()
 }
@@ -64,7 +64,7 @@ fn reset(stream: u32) -> Vec<u8> {
     frame(RST_STREAM, 0, stream, &8_u32.to_be_bytes())
 }
 
-/// A connection that has said hello.
+/// Connects, and sends the client preface and a SETTINGS frame.
 pub async fn connect(address: SocketAddr, settings: &[u8]) -> TcpStream {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(PREFACE).await.unwrap();
@@ -72,7 +72,8 @@ pub async fn connect(address: SocketAddr, settings: &[u8]) -> TcpStream {
     stream
 }
 
-/// Sends the same or other frames again and again, reads what comes, and waits until the gateway has had enough.
+/// Sends the frames that `more` returns for each round, and discards all input, until the gateway closes the
+/// connection.
 async fn until_cut_off(address: SocketAddr, what: &str, mut more: impl FnMut(u32) -> Vec<u8>) {
     let (mut reader, mut writer) = connect(address, &[]).await.into_split();
     let read = tokio::spawn(async move {
@@ -99,7 +100,7 @@ fn resident_bytes() -> usize {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn floods_of_frames_end_their_connection_and_nothing_else() {
-    // What is reset before it is answered: what is answered has been asked for.
+    // The reset floods use a path that never responds, because a stream that gets its response is an ordinary request.
     let upstream = Upstream::start(|request| async {
         if request.uri().path() == "/open/never" {
             std::future::pending::<()>().await;
@@ -129,7 +130,7 @@ async fn floods_of_frames_end_their_connection_and_nothing_else() {
     let windows = frame(WINDOW_UPDATE, 0, 0, &1_u32.to_be_bytes()).repeat(500);
     until_cut_off(address, "the end of a window flood", |_| windows.clone()).await;
 
-    // Streams that are opened and reset at once, and streams that are reset once they have begun.
+    // Streams that are reset as soon as they are opened, then streams that are reset after they have begun.
     until_cut_off(address, "the end of a rapid reset", |round| {
         (0..50)
             .flat_map(|place| {
@@ -154,7 +155,8 @@ async fn floods_of_frames_end_their_connection_and_nothing_else() {
         if round == 0 { frame(HEADERS, END_STREAM, 1, &block) } else { frame(CONTINUATION, 0, 1, &filler) }
     })
     .await;
-    // A field of four thousand bytes, remembered once and then named by one byte, four thousand times a stream.
+    // An HPACK bomb: a header of about 4,000 bytes is indexed once, then referenced by one byte, 4,000 times per
+    // stream.
     let remembered = [vec![0x40], field(b"x-bomb", &[b'a'; 3900]).split_off(1)].concat();
     let bomb = [block.clone(), remembered, vec![0x80 | 62; 4000]].concat();
     until_cut_off(address, "the end of a header bomb", |round| {

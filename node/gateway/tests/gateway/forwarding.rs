@@ -1,11 +1,11 @@
-//! What the upstream and the client get to see of one another.
+//! Forwarding: what the upstream sees of a request, and the client of its response.
 
 use crate::harness::*;
 use gateway::AccessLogTarget;
 use http::Request;
 use std::collections::BTreeSet;
 
-/// What the gateway before said of its callers, and upstreams still believe.
+/// Upstreams may still trust the identity headers that a previous gateway set.
 #[tokio::test]
 async fn an_upstream_does_not_get_what_it_must_not_believe() {
     let upstream = Upstream::echo().await;
@@ -69,7 +69,7 @@ async fn a_bearer_key_is_the_credential_and_goes() {
     let reply = ask(cluster.address(), request).await;
     assert_eq!(reply.status, 200);
     assert_eq!(reply.received("authorization"), None);
-    // One of ours does not reach the upstream of an open route either.
+    // A Quorate key is removed on an open route too.
     let request = Request::get("/open/x").header("authorization", bearer).body(full("")).unwrap();
     let reply = ask(cluster.address(), request).await;
     assert_eq!(reply.received("authorization"), None);
@@ -104,7 +104,7 @@ async fn a_trusted_proxy_is_believed() {
 async fn the_path_that_is_routed_is_the_path_forwarded() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
-    // `/%6fpen` is `/open`: it finds the route of `/open` and arrives as it.
+    // `/%6fpen` is normalized to `/open`, for both routing and forwarding.
     let reply = ask(cluster.address(), get("/%6fpen/%7euser?%6f=%2F", "")).await;
     assert_eq!(reply.json()["target"], "/open/~user?%6f=%2F");
     assert_eq!(ask(cluster.address(), get("/open/../secret", "")).await.problem(), "400 bad-request");
@@ -156,7 +156,7 @@ async fn one_line_a_request_and_no_secret_in_it() {
     assert_eq!(ask(cluster.address(), long).await.status, 413);
     ask(cluster.address(), get("/refused\"", "qk_wrong_key")).await;
     ask(cluster.address(), get("//", "")).await;
-    // A key where none belongs, also in a path that is refused before its escapes are looked at.
+    // A key in the path must be redacted, even if the path is rejected before its escapes are normalized.
     ask(cluster.address(), get(&format!("/files/{}/x", &*key.text()), "")).await;
     ask(cluster.address(), get(&format!("/../%71{}", &key.text()[1..]), "")).await;
     cluster.gateway.drain(PATIENCE).await;

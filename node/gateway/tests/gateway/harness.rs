@@ -1,4 +1,4 @@
-//! What the tests share: a cluster of one that applies commands, upstreams, and small clients.
+//! Shared test helpers: a single-node cluster that applies commands, upstreams, and small clients.
 
 use access::credential::Credential;
 use allowances::{AllowanceCaps, Allowances, Lease, RefreshSettings};
@@ -34,7 +34,7 @@ use tokio::{
 };
 use zeroize::Zeroizing;
 
-/// Longer than anything takes on a busy machine; what does not come by then does not come.
+/// The timeout for every wait. Longer than anything takes on a busy machine.
 pub const PATIENCE: Duration = Duration::from_secs(30);
 
 pub type AnyBody = BoxBody<Bytes, Box<dyn std::error::Error + Send + Sync>>;
@@ -43,12 +43,12 @@ pub fn full(text: impl Into<Bytes>) -> AnyBody {
     Full::new(text.into()).map_err(|never: Infallible| match never {}).boxed()
 }
 
-/// Waits for something that must come.
+/// Awaits a future. Panics after 30 s.
 pub async fn soon<T>(what: &str, future: impl Future<Output = T>) -> T {
     tokio::time::timeout(PATIENCE, future).await.unwrap_or_else(|_| panic!("{what} did not come"))
 }
 
-/// Waits until something holds.
+/// Polls until a condition holds. Panics after 30 s.
 pub async fn until(what: &str, mut holds: impl FnMut() -> bool) {
     soon(what, async {
         while !holds() {
@@ -71,7 +71,7 @@ impl gateway::GatewayClock for TestClock {
     }
 }
 
-/// A cluster of one, and its gateway.
+/// A single-node cluster and its gateway.
 pub struct Cluster {
     pub state: State,
     pub index: u64,
@@ -106,7 +106,7 @@ pub fn settings() -> GatewayOptions {
     }
 }
 
-/// Each name is its own secret; there are no files.
+/// A secret source in which each environment variable's value is its own name. Other references fail.
 #[derive(Debug)]
 pub struct Secrets;
 
@@ -119,7 +119,7 @@ impl gateway::SecretSource for Secrets {
     }
 }
 
-/// No issuer answers.
+/// An introspector whose every call fails.
 #[derive(Debug)]
 pub struct NoIssuer;
 
@@ -134,7 +134,7 @@ impl gateway::TokenIntrospector for NoIssuer {
     }
 }
 
-/// The ledger of a node. The node gets answers only if a [`crate::bank::Bank`] serves the ledger.
+/// Creates a node's ledger. The node gets allowances only if a [`crate::bank::Bank`] serves the ledger.
 pub fn allowances(node: NodeId, caps: AllowanceCaps) -> Arc<Allowances> {
     let pace = RefreshSettings {
         cycle_us: 1_000,
@@ -191,7 +191,7 @@ impl Cluster {
         cluster
     }
 
-    /// Applies a command and publishes what it made.
+    /// Applies a command and publishes the resulting view.
     pub async fn done(&mut self, actor: Actor, command: Command) {
         self.index += 1;
         let now = Wall(self.clock.wall_ms.load(Ordering::SeqCst));
@@ -232,7 +232,7 @@ impl Cluster {
         credential
     }
 
-    /// Has a key that was made elsewhere.
+    /// Registers a key that was generated elsewhere.
     #[allow(dead_code, reason = "a benchmark compares gateways under one key")]
     pub async fn adopt_key(&mut self, text: &str, consumer: &str) {
         let credential = Credential::parse(text).unwrap();
@@ -256,10 +256,10 @@ impl Cluster {
     }
 }
 
-/// An HTTP/1.1 server that does what a test wants.
+/// An HTTP/1.1 server with a handler that the test provides.
 pub struct Upstream {
     pub address: SocketAddr,
-    /// Connections that it accepted.
+    /// The number of accepted connections.
     pub accepted: Arc<AtomicUsize>,
 }
 
@@ -282,7 +282,7 @@ impl Upstream {
         Self { address, accepted }
     }
 
-    /// One that says what it was asked.
+    /// Starts an upstream that echoes each request as JSON.
     pub async fn echo() -> Self {
         Self::start(echo).await
     }
@@ -305,7 +305,7 @@ where
     let _ = hyper::server::conn::http1::Builder::new().serve_connection(TokioIo::new(stream), service).await;
 }
 
-/// What was asked, in JSON.
+/// Responds with the request's method, target, headers and body length, as JSON.
 pub async fn echo(request: Request<Incoming>) -> Response<AnyBody> {
     let (parts, body) = request.into_parts();
     let length = body.collect().await.map(|body| body.to_bytes().len()).unwrap_or(usize::MAX);
@@ -320,7 +320,8 @@ pub async fn echo(request: Request<Incoming>) -> Response<AnyBody> {
     Response::builder().header("content-type", "application/json").body(full(json.to_string())).unwrap()
 }
 
-/// One upstream `u`, a route for everything that policies permit to role `reader`, and consumer `acme` in it.
+/// A resource file with one upstream `u`, a catch-all route permitted to role `reader`, an open route under `/open/`,
+/// and consumer `acme` with that role.
 pub fn resources(url: &str) -> String {
     format!(
         "upstreams: {{ u: {{ targets: ['{url}'] }} }}
@@ -334,7 +335,7 @@ policies:
     )
 }
 
-/// What came back.
+/// A response with its complete body.
 #[derive(Debug)]
 pub struct Reply {
     pub status: StatusCode,
@@ -347,13 +348,13 @@ impl Reply {
         serde_json::from_slice(&self.body).unwrap_or_else(|_| panic!("no JSON: {self:?}"))
     }
 
-    /// The name of a problem, checked to be one.
+    /// The status and problem type, such as `403 forbidden`. Asserts that the response is a well-formed problem.
     pub fn problem(&self) -> String {
         assert_eq!(self.headers["content-type"], "application/problem+json", "{self:?}");
         let json = self.json();
         assert_eq!(json["status"], self.status.as_u16());
         assert_eq!(json["request_id"].as_str().unwrap(), self.headers["x-request-id"].to_str().unwrap());
-        // Seven, but where a test has another node.
+        // The node id is 7, or 8 in tests with a second node.
         assert!(matches!(self.headers["x-quorate-node"].to_str().unwrap(), "7" | "8"));
         format!("{} {}", self.status.as_u16(), json["type"].as_str().unwrap())
     }
@@ -372,7 +373,7 @@ impl Reply {
     }
 }
 
-/// A client connection that is kept.
+/// A persistent client connection.
 pub enum Client {
     Http1(conn::http1::SendRequest<AnyBody>),
     Http2(conn::http2::SendRequest<AnyBody>),
@@ -431,12 +432,12 @@ pub fn get(path: &str, key: &str) -> Request<AnyBody> {
     request.body(full("")).unwrap()
 }
 
-/// One request on a connection of its own.
+/// Sends one request on a new connection.
 pub async fn ask(address: SocketAddr, request: Request<AnyBody>) -> Reply {
     Client::connect(address).await.ask(request).await
 }
 
-/// Sends bytes as they are and reads what comes until the gateway closes.
+/// Sends raw bytes, and reads until the gateway closes the connection.
 pub async fn raw(address: SocketAddr, bytes: &[u8]) -> String {
     let mut stream = TcpStream::connect(address).await.unwrap();
     stream.write_all(bytes).await.unwrap();

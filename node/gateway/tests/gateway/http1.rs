@@ -1,5 +1,5 @@
-//! HTTP/1 connections, byte by byte, as clients see them: when a body is asked for, which connections go on, and what becomes
-//! of a request whose client goes away.
+//! HTTP/1 connections at the byte level, as clients see them: `100 Continue`, keep-alive, and what happens to a request
+//! whose client disconnects.
 
 use crate::harness::*;
 use http::{Request, Response};
@@ -19,7 +19,7 @@ use tokio::{
 };
 use tokio_stream::wrappers::ReceiverStream;
 
-/// Reads until what has come ends like this.
+/// Reads until the received text ends with `end`.
 async fn read_until(stream: &mut TcpStream, end: &str) -> String {
     let mut text = Vec::new();
     while !text.ends_with(end.as_bytes()) {
@@ -42,7 +42,7 @@ async fn a_client_that_waits_is_asked_for_its_body() {
         let answer = read_until(&mut stream, "}").await;
         assert!(answer.starts_with("HTTP/1.1 200 OK\r\n") && answer.contains("\"body_length\":5"), "{answer}");
     }
-    // HTTP/1.0 has no interim answers.
+    // HTTP/1.0 has no interim responses.
     let old = "POST /open/x HTTP/1.0\r\nhost: a\r\nexpect: 100-continue\r\ncontent-length: 5\r\n\r\nhello";
     let answer = raw(cluster.address(), old.as_bytes()).await;
     assert!(answer.starts_with("HTTP/1.0 200 OK\r\n") && answer.contains("\"body_length\":5"), "{answer}");
@@ -87,7 +87,7 @@ async fn requests_may_come_in_any_pieces() {
 
 #[tokio::test]
 async fn a_request_ends_with_its_client() {
-    /// Counts the requests that the upstream was left with.
+    /// Counts the requests that were cancelled at the upstream.
     struct Left(Arc<AtomicUsize>);
     impl Drop for Left {
         fn drop(&mut self) {
@@ -116,7 +116,7 @@ async fn a_request_ends_with_its_client() {
         let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
         until("the request", || gateway.status().in_flight == 1).await;
-        // Half of its end is enough: a client that waits for an answer keeps its side open.
+        // A half-close is enough to cancel the request: a client that waits for a response keeps its side open.
         stream.shutdown().await.unwrap();
         until("its end", || gateway.status().in_flight == 0).await;
         until("its end at the upstream", || left.load(Ordering::SeqCst) > count).await;
@@ -169,7 +169,7 @@ async fn an_upload_that_outlives_its_answer_is_not_timed_as_a_head() {
     read_until(&mut upstream, "\r\n\r\n").await;
     upstream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 5\r\n\r\nearly").await.unwrap();
     read_until(&mut client, "early").await;
-    // The upload takes four times as long as a head may.
+    // The upload takes four times the header read timeout.
     for _ in 0..BYTES {
         client.write_all(b"a").await.unwrap();
         assert_eq!(soon("the next byte", upstream.read_u8()).await.unwrap(), b'a');

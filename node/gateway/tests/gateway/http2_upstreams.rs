@@ -1,4 +1,4 @@
-//! Upstreams that speak HTTP/2: shared connections, streams both ways, and what gRPC wants.
+//! HTTP/2 upstreams: shared connections, bidirectional streaming, and gRPC.
 
 use crate::harness::*;
 use futures::{StreamExt, channel::mpsc, future::join_all};
@@ -25,11 +25,11 @@ use tokio::{
     task::JoinHandle,
 };
 
-/// A server that speaks nothing but HTTP/2, and how many connections it has accepted.
+/// An HTTP/2-only server that counts its accepted connections.
 struct Http2Upstream {
     address: SocketAddr,
     accepted: Arc<AtomicUsize>,
-    /// Ends it, with its connections.
+    /// Aborting this task stops the server and closes its connections.
     task: JoinHandle<()>,
 }
 
@@ -72,7 +72,7 @@ impl Http2Upstream {
     }
 }
 
-/// Answers each piece of a request with the same piece, at once, and then says how it went as gRPC does.
+/// Echoes each chunk of the request body at once, then sends the trailer `grpc-status: 0`.
 async fn echo_pieces(request: Request<Incoming>) -> Response<AnyBody> {
     let pieces = request.into_body().into_data_stream().filter_map(|piece| async { piece.ok() });
     let trailers = [("grpc-status".parse().unwrap(), "0".parse().unwrap())].into_iter().collect();
@@ -104,7 +104,7 @@ async fn requests_share_connections() {
             assert_eq!(reply.received(of_connection), None);
         }
     }
-    // One for each worker.
+    // At most one connection per worker.
     assert!(upstream.accepted.load(Ordering::SeqCst) <= 2, "{:?}", upstream.accepted);
 }
 

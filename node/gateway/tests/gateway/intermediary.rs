@@ -1,5 +1,5 @@
-//! What HTTP asks of an intermediary (RFC 9110, 9112 and 9113), seen from both sides. The table in docs/http.md names
-//! these tests.
+//! HTTP's requirements for an intermediary (RFC 9110, 9112 and 9113), checked from both sides. The table in
+//! docs/http.md names these tests.
 
 use crate::{
     floods::{DATA, END_HEADERS, END_STREAM, HEADERS, connect, field, frame, get_block, open},
@@ -18,10 +18,10 @@ use tokio::{
     sync::mpsc,
 };
 
-/// An upstream that answers each request with the bytes that its path stands for, and notes what it was sent.
+/// An upstream that responds with fixed bytes chosen by the path, and records each request.
 struct Canned {
     url: String,
-    /// Each request as it came, up to the end of its head or of its chunked body.
+    /// The raw text of each request, up to the end of its head or of its chunked body.
     seen: Arc<Mutex<Vec<String>>>,
 }
 
@@ -39,7 +39,7 @@ impl Canned {
         Self { url, seen }
     }
 
-    /// Until an answer that says `close`, or has no end of its own.
+    /// Serves one connection. Closes it after a response that contains `close`, which may be the only end of its body.
     async fn answer(mut stream: TcpStream, answers: &[(&str, &str)], seen: Arc<Mutex<Vec<String>>>) {
         loop {
             let mut request = Vec::new();
@@ -67,7 +67,7 @@ impl Canned {
         }
     }
 
-    /// What came last.
+    /// The most recent request.
     fn last(&self) -> String {
         self.seen.lock().unwrap().last().unwrap().clone()
     }
@@ -77,13 +77,13 @@ async fn http2(address: SocketAddr) -> Client {
     Client::http2(TcpStream::connect(address).await.unwrap()).await
 }
 
-/// A request over HTTP/1.1 with these lines, and the answer as it came.
+/// Sends an HTTP/1.1 request with these header lines. Returns the raw response.
 async fn lines(address: SocketAddr, method_and_path: &str, lines: &str, body: &str) -> String {
     let text = format!("{method_and_path} HTTP/1.1\r\nhost: api.test\r\nconnection: close\r\n{lines}\r\n{body}");
     raw(address, text.as_bytes()).await
 }
 
-/// The lines of a message that begin with one of these names.
+/// The header lines of a message that have one of these names.
 fn fields(message: &str, names: &[&str]) -> Vec<String> {
     let head = message.split("\r\n\r\n").next().unwrap();
     let is_named = |line: &&str| names.iter().any(|name| line.to_lowercase().starts_with(&format!("{name}:")));
@@ -181,7 +181,7 @@ async fn lines_of_an_answer_end_with_cr_lf() {
         let reply = client.get(&format!("/open/{path}"), "").await;
         assert_eq!(reply.problem(), "502 upstream-unavailable", "{path}");
     }
-    // Twice: the second answer comes over a connection that has been used.
+    // Twice, so that the second response arrives on a reused connection.
     for _ in 0..2 {
         assert_eq!(client.get("/open/body", "").await.body, "a\nb\n");
     }
@@ -205,7 +205,7 @@ async fn trailers_of_an_answer_go_on() {
     let text = lines(cluster.address(), "GET /open/x", "te: trailers\r\n", "").await;
     assert!(text.ends_with("\r\n\r\n2\r\nok\r\n0\r\nx-sum: 42\r\n\r\n"), "{text}");
     assert_eq!(fields(&text, &["trailer"]), ["trailer: x-sum"]);
-    // Who does not ask for them gets none.
+    // A client without `TE: trailers` gets no trailers.
     let text = lines(cluster.address(), "GET /open/x", "", "").await;
     assert!(text.ends_with("\r\n\r\n2\r\nok\r\n0\r\n\r\n"), "{text}");
     assert_eq!(fields(&upstream.last(), &["te"]), Vec::<String>::new());
@@ -270,7 +270,7 @@ async fn an_answer_that_breaks_off_never_looks_whole() {
             assert_eq!(response.status(), 200);
             assert!(soon("the end", response.into_body().collect()).await.is_err(), "{path}");
         }
-        // To HTTP/1.0 the end of the connection would be the end of the body.
+        // An HTTP/1.0 client would take a normal close for the end of the body, so the connection is reset.
         let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
         stream.write_all(format!("GET /open/{path} HTTP/1.0\r\nhost: a\r\n\r\n").as_bytes()).await.unwrap();
         let read = soon("the end", stream.read_to_end(&mut Vec::new())).await;
@@ -301,7 +301,7 @@ async fn a_request_that_breaks_off_never_looks_whole() {
         let text = format!("POST /open/broken HTTP/1.1\r\nhost: a\r\n{broken}");
         stream.write_all(text.as_bytes()).await.unwrap();
     }
-    // HTTP/2 ends a body that is shorter than its length.
+    // Over HTTP/2: the stream ends before the body reaches its `Content-Length`.
     let block = [vec![0x83, 0x86], field(b":path", b"/open/broken"), field(b"content-length", b"9")].concat();
     let block = [block, field(b":authority", b"api.test")].concat();
     let mut stream = connect(cluster.address(), &[]).await;
@@ -369,7 +369,7 @@ async fn an_answer_that_is_reset_without_an_error_is_whole_only_after_its_end() 
     }
 }
 
-/// Reads frames until a stream is answered, or the connection ends.
+/// Reads frames until a HEADERS frame arrives on stream `id`, or the connection closes.
 async fn until_answered(stream: &mut TcpStream, id: u32) {
     let mut head = [0; 9];
     while soon("a frame", stream.read_exact(&mut head)).await.is_ok() {
@@ -389,14 +389,14 @@ async fn what_is_malformed_in_http_2_does_not_go_on() {
     let (method, scheme) = (vec![0x82], vec![0x86]);
     let (path, authority) = (field(b":path", b"/open/bad"), field(b":authority", b"api.test"));
     let blocks = [
-        // Fields of one connection.
+        // Connection-specific headers.
         with(b"connection", b"x-a"),
         with(b"transfer-encoding", b"chunked"),
         with(b"keep-alive", b"5"),
         with(b"proxy-connection", b"a"),
         with(b"upgrade", b"h2c"),
         with(b"te", b"gzip"),
-        // Names and values that would be something else in HTTP/1.1.
+        // Names and values that would mean something else in HTTP/1.1.
         with(b"X-Upper", b"a"),
         with(b"x a", b"a"),
         with(b"x:a", b"a"),
@@ -407,7 +407,7 @@ async fn what_is_malformed_in_http_2_does_not_go_on() {
         with(b"x-a", b" a"),
         with(b"x-a", b"a\t"),
         with(b"host", b"other.test"),
-        // What is said of the request itself: late, twice, not at all, or what only an answer says.
+        // Pseudo-headers that are late, repeated, unknown, missing, empty, or valid only in a response.
         [method.clone(), scheme.clone(), field(b"x-a", b"a"), path.clone(), authority.clone()].concat(),
         with(b":path", b"/open/other"),
         with(b":status", b"200"),
@@ -472,7 +472,7 @@ async fn answers_without_a_body_have_the_length_that_they_may_have() {
             let uri = format!("/open/{path}");
             let reply = client.ask(Request::builder().method(method).uri(uri).body(full("")).unwrap()).await;
             let length = reply.headers.get("content-length").map(|length| length.to_str().unwrap());
-            // A 304 may tell the length that a 200 would have.
+            // A 304 may carry the `Content-Length` that a 200 would have.
             assert!(length == expected || (path == "304" && length == Some("77")), "{method} {path}: {reply:?}");
             assert!(!reply.headers.contains_key("transfer-encoding"), "{method} {path}");
         }
@@ -517,7 +517,7 @@ async fn what_is_not_known_goes_on_as_it_came() {
     let last = upstream.last();
     assert!(last.starts_with("NEW-METHOD /open/x?a=%2e%2E/ HTTP/1.1\r\n"), "{last}");
     let sorted = |mut lines: Vec<String>| {
-        // Lines of one name stay in order; names have none among themselves.
+        // The sort is stable: order matters among lines of one name, but not between names.
         lines.sort_by_key(|line| line.split(':').next().unwrap().to_owned());
         lines
     };
@@ -545,7 +545,7 @@ async fn an_offer_to_change_the_protocol_ends_here() {
     let offer = "connection: upgrade, http2-settings\r\nupgrade: h2c\r\nhttp2-settings: AAEAAEAAAAIAAAABAAMAAABk\r\n";
     assert!(lines(cluster.address(), "GET /open/y", offer, "").await.starts_with("HTTP/1.1 200"));
     assert_eq!(fields(&upstream.last(), &["connection", "upgrade", "http2-settings"]), Vec::<String>::new());
-    // Nor is one taken that was not made.
+    // A 101 is rejected, because the gateway did not offer the upstream an upgrade.
     assert!(lines(cluster.address(), "GET /open/x", offer, "").await.starts_with("HTTP/1.1 502"));
 }
 

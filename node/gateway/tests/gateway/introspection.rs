@@ -1,4 +1,5 @@
-//! Tokens that only their issuer can read: it is asked once for all that wait, and what it said holds while it is down.
+//! Introspection of opaque tokens: concurrent requests share one call to the issuer, and cached results stay valid
+//! while the issuer is down.
 
 use crate::harness::*;
 use bytes::Bytes;
@@ -18,7 +19,7 @@ use std::{
 use tokio::time::sleep;
 use zeroize::Zeroizing;
 
-/// An issuer that knows every token which begins with `good`, and each time that it was asked.
+/// An issuer that accepts every token that starts with `good`, and counts its calls.
 #[derive(Debug, Default)]
 struct Issuer {
     asked: AtomicUsize,
@@ -26,7 +27,7 @@ struct Issuer {
     has_revoked: AtomicBool,
 }
 
-/// What the gateway asks.
+/// The introspector through which the gateway calls the issuer.
 #[derive(Debug)]
 struct Asked(Arc<Issuer>);
 
@@ -49,7 +50,7 @@ impl TokenIntrospector for Asked {
         };
         let is_down = self.0.is_down.load(Ordering::SeqCst);
         Box::pin(async move {
-            // Long enough for others to come and wait.
+            // Long enough for other requests to arrive and wait for this call.
             sleep(Duration::from_millis(100)).await;
             if is_down { Err("it is down".to_owned()) } else { Ok(answer.to_string().into()) }
         })
@@ -75,7 +76,7 @@ async fn an_issuer_is_asked_once_and_may_be_down() {
     let (issuer, mut cluster) = start(&upstream).await;
     let mut client = Client::connect(cluster.address()).await;
     let asked = || issuer.asked.load(Ordering::SeqCst);
-    // Requests that come together, on all workers.
+    // Concurrent requests, spread over all workers.
     let answers = join_all((0..20).map(|_| ask(cluster.address(), call("good-1")))).await;
     for answer in &answers {
         assert_eq!(answer.received("x-quorate-subject").as_deref(), Some("opaque/alice"), "{answer:?}");
@@ -96,7 +97,7 @@ async fn an_issuer_is_asked_once_and_may_be_down() {
     issuer.is_down.store(false, Ordering::SeqCst);
     assert_eq!(client.ask(call("good-2")).await.status, 200);
 
-    // Keys are shown in the same place, and are none of its business.
+    // API keys are presented in the same header, but are never sent to the issuer.
     let (key, before) = (cluster.create_key("acme", None, &[]).await, asked());
     assert_eq!(client.ask(call(&key.text())).await.status, 200);
     cluster.revoke_key(key.id()).await;

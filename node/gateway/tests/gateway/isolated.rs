@@ -1,4 +1,4 @@
-//! What a node without lease answers.
+//! How a node without a lease responds.
 
 use crate::harness::*;
 use allowances::Lease;

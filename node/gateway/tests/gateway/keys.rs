@@ -1,4 +1,4 @@
-//! Keys and policies over their lives: what was published decides the next request, on connections that are open.
+//! The lifecycle of keys and policies: a published change applies to the next request, even on open connections.
 
 use crate::harness::*;
 use access::credential::{self, Credential};
@@ -93,7 +93,7 @@ async fn an_imported_key_is_its_whole_text() {
     assert_eq!(client.get("/", "legacy-0124").await.problem(), "401 unauthenticated");
 }
 
-/// After a move from another gateway, clients go on sending their keys as before.
+/// After a migration from another gateway, clients keep sending their keys in the same headers.
 #[tokio::test]
 async fn keys_stand_where_the_resource_file_says() {
     let upstream = Upstream::echo().await;
@@ -123,7 +123,7 @@ routes:
         ("/b", "x-api-key", &key, 200),
         ("/b", "authorization", &key, 401),
         ("/b", "apikey", &key, 401),
-        // It needs none, and gives none away.
+        // The open route needs no key, and does not forward one.
         ("/c", "apikey", &key, 200),
         ("/c", "authorization", &key, 200),
     ] {

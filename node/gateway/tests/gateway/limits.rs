@@ -1,4 +1,4 @@
-//! Limits on the path of a request: what is admitted, what a client is told, and what the log keeps of it. The cluster's
+//! Limits on the request path: which requests are admitted, what the client is told, and what is logged. The cluster's
 //! side is [`crate::bank`].
 
 use crate::{
@@ -19,7 +19,7 @@ use std::{
     time::Instant,
 };
 
-/// A gateway with limits, the upstream behind it and the cluster's side.
+/// A gateway with limits, its upstream, and the cluster's side of the limits.
 struct Scene {
     cluster: Cluster,
     _upstream: Upstream,
@@ -43,7 +43,7 @@ impl Scene {
         scene
     }
 
-    /// The node asks for allowances and gets no answer.
+    /// Starts a scene without a refresher: the node's allowance requests get no response.
     async fn unserved(limits: &str, routes: &str, defaults: &str, change: impl FnOnce(&mut GatewayOptions)) -> Self {
         let folder = tempfile::tempdir().unwrap();
         let mut settings = settings();
@@ -62,7 +62,7 @@ impl Scene {
             }
         })
         .await;
-        // Waiting for the cluster is no part of these scenes unless they say so: it may take as long as it takes.
+        // Unless a test sets its own defaults, the wait for an allowance is long enough never to time out.
         let defaults = if defaults.is_empty() { "allowance_wait: 10s" } else { defaults };
         let text = format!(
             "defaults: {{ {defaults} }}
@@ -92,7 +92,7 @@ routes:
         self.bank.follow(&self.cluster.state);
     }
 
-    /// Asks again and again; says how often it was let through.
+    /// Sends `times` requests. Returns how many were admitted.
     async fn ask(&self, times: usize, path: &str) -> usize {
         let mut client = self.client().await;
         let mut admitted = 0;
@@ -102,7 +102,7 @@ routes:
         admitted
     }
 
-    /// The lines of the access log so far, once there are so many.
+    /// Waits until the access log has at least `lines` lines, and returns all of them.
     async fn log(&self, lines: usize) -> Vec<serde_json::Value> {
         let AccessLogTarget::File(path) = &self.settings.access_log else { panic!() };
         let read = || std::fs::read_to_string(path).unwrap();
@@ -111,7 +111,7 @@ routes:
     }
 }
 
-/// Whether it was let through; refused in the one right way otherwise.
+/// Whether the request was admitted. If not, asserts a 429 with a `Retry-After` of at least 1 s.
 fn admits(reply: &Reply) -> bool {
     if reply.status == 200 {
         return true;
@@ -126,7 +126,7 @@ fn text<'r>(reply: &'r Reply, header: &str) -> &'r str {
     reply.headers.get(header).map_or("", |value| value.to_str().unwrap())
 }
 
-/// Asks until what there is has been admitted, and then some more.
+/// Sends requests until the shared count `admitted` reaches `all` or 30 s pass, then ten more.
 async fn hammer(address: SocketAddr, path: &'static str, key: String, admitted: Arc<AtomicUsize>, all: usize) {
     let mut client = Client::connect(address).await;
     let until = Instant::now() + PATIENCE;
@@ -142,7 +142,7 @@ async fn hammer(address: SocketAddr, path: &'static str, key: String, admitted: 
     }
 }
 
-/// Another node of the same cluster.
+/// Starts a second node of the same cluster.
 fn other_node(scene: &Scene) -> (GatewayHandle, Refresher) {
     let allowances = allowances(8, AllowanceCaps::default());
     let refresher = scene.bank.serve(Arc::clone(&allowances));
@@ -323,7 +323,7 @@ async fn a_limit_in_shadow_counts_and_never_refuses() {
     let reply = client.get("/b", &scene.key.text()).await;
     assert_eq!(text(&reply, "ratelimit"), "\"theirs\";r=1", "a shadow limit is not shown to clients");
     assert_eq!(scene.ask(12, "/a").await, 9);
-    // What it costs is spent when the cluster has answered, so not every line knows.
+    // A shadow limit is charged only after the cluster has responded, so some log lines may not list it.
     until("that the quota is used up", || scene.settings.allowances.holds().waiting == 0).await;
     assert_eq!(scene.ask(5, "/b").await, 5);
     let lines = scene.log(18).await;
@@ -334,7 +334,7 @@ async fn a_limit_in_shadow_counts_and_never_refuses() {
     assert_eq!(count("local"), 7, "two of nine were within it, and the three others it has not seen");
     assert!(count("watch") >= 5);
     assert!(lines.iter().all(|line| line["decision"] == "allowed" || line["limit"] == "plan"));
-    // Enforced, it knows what it has counted.
+    // When the limit becomes enforced, it keeps the count from shadow mode.
     scene.apply("limits: { watch: { quota: 3/day, per: key } }").await;
     assert_eq!(scene.ask(3, "/b").await, 0);
 }
@@ -370,7 +370,7 @@ async fn without_the_cluster_a_limit_is_unavailable_and_not_ignored() {
     }
 }
 
-/// What is asked for by requests that do not wait for it comes to those after them.
+/// An allowance that arrives after its request has timed out serves later requests.
 #[tokio::test]
 async fn a_short_patience_does_not_keep_a_bucket_cold() {
     for wait in ["0ms", "1ms"] {
@@ -394,11 +394,12 @@ async fn what_waited_is_in_the_log() {
     assert_eq!(soon("an answer", asked).await.unwrap().status, 200);
     assert_eq!(scene.ask(2, "/a").await, 1);
     let lines = scene.log(3).await;
-    // Workers write on their own: the lines are in no order.
+    // Workers write independently, so the lines are in any order.
     let waited = |line: &serde_json::Value| line["duration_us"]["waited"].as_u64().unwrap();
-    // Who is refused has waited, too, for the answer that says so.
+    // The rejected request has also waited for the cluster, so consider only admitted ones.
     let late = lines.iter().filter(|line| line["status"] == 200).max_by_key(|line| waited(line)).unwrap();
-    // The decision is when the tokens came; the wait ends when its worker gets to it, which may be later.
+    // The decision is timed when the tokens arrive. The wait ends when the worker resumes the request, which may be
+    // later.
     assert!(waited(late) > 0 && late["duration_us"]["decide"].as_u64().unwrap() > 0, "{late}");
     assert_eq!((&late["stage"], &late["limit"]), (&"forward".into(), &"plan".into()));
     assert_eq!(late["tick"], 42);
@@ -445,7 +446,7 @@ async fn who_finds_no_room_among_the_subjects_shares_a_bucket() {
         let limits = format!("  tenant: {{ quota: 3/day, per: 'header:X-Tenant', max_subjects: 2, scope: {scope} }}");
         let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [tenant] }";
         let scene = Scene::new(&limits, routes).await;
-        // Each on a connection of its own: workers share the count.
+        // Each request uses a new connection, to check that workers share the count.
         let admits = async |tenant: &str| {
             let mut request = get("/a", &scene.key.text());
             request.headers_mut().insert("x-tenant", tenant.parse().unwrap());
@@ -456,7 +457,8 @@ async fn who_finds_no_room_among_the_subjects_shares_a_bucket() {
             let mut count = 0;
             for _ in 0..5 {
                 count += usize::from(admits(tenant).await);
-                // Who is not seen for some seconds makes room, and on a busy machine they go by: those who were first are seen again.
+                // A subject that is idle for some seconds loses its place, which can happen on a busy machine. These
+                // requests keep the first two subjects active.
                 for seated in ["one", "two"].iter().take(admitted.len()) {
                     assert!(!admits(seated).await, "{scope}: {seated}");
                 }
@@ -479,7 +481,7 @@ async fn an_edited_limit_counts_on() {
     let before = scene.cluster.state.registry.limits.clone();
     scene.settings.allowances.limits_changed(&machine::Registry::default().limits, &before);
     assert_eq!((scene.ask(5, "/a").await, scene.ask(5, "/b").await), (2, 2));
-    // A route that is edited leaves its limits as they are.
+    // Editing a route does not reset its limits.
     scene.apply("routes: { a: { paths: [/a, /c], upstream: u, policies: off, limits: [here] } }").await;
     assert_eq!(scene.ask(5, "/c").await, 0);
 }
@@ -503,7 +505,7 @@ async fn open_routes_count_addresses() {
     assert!(!admits(&client.get("/a", "").await));
 }
 
-/// Everybody with IPv6 has 2^64 addresses: counted each by itself they would pass any limit, and take all places among
+/// Every IPv6 client has 2^64 addresses. If each were counted separately, the client could bypass any limit and use up
 /// `max_subjects`.
 #[tokio::test]
 async fn a_network_of_ipv6_is_counted_as_one_client() {

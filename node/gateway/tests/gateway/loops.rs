@@ -4,7 +4,7 @@ use crate::harness::*;
 use http::Request;
 use std::sync::atomic::Ordering;
 
-/// A gateway that is an upstream of itself.
+/// Starts a gateway that is its own upstream.
 async fn scene() -> (Cluster, Upstream) {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start("consumers: {}").await;
@@ -45,7 +45,8 @@ async fn a_gateway_may_call_itself_once() {
     assert_eq!(upstream.accepted.load(Ordering::SeqCst), 1);
 }
 
-/// The answer came through the gateway, and so carries its headers, not those that the problem was made with.
+/// The status and problem type. Does not check the headers: the response has passed through the gateway again, which
+/// replaced the original ones.
 fn problem(reply: &Reply) -> String {
     format!("{} {}", reply.status.as_u16(), reply.json()["type"].as_str().unwrap())
 }

@@ -1,11 +1,11 @@
-//! What of an answer a caller does not see.
+//! Masking of values in responses and in recorded paths.
 
 use crate::harness::*;
 use http::{Request, Response, header};
 
 const SECRET: &str = r#"{ "id": 7, "customer": { "card": "4111-1111-1111-1234", "mail": "to a@b.example" } }"#;
 
-/// An upstream that answers in the media type, coding and status that the query says.
+/// An upstream that responds with the media type, content coding and status given in the query.
 async fn upstream() -> Upstream {
     Upstream::start(|request: Request<_>| async move {
         let mut parts = request.uri().query().unwrap().split(',');
@@ -58,7 +58,7 @@ routes:
     let reply = ask("/x?application/json,identity,200", &billing).await;
     assert_eq!(&*reply.body, SECRET.replace("a@b.example", "***").as_bytes());
 
-    // What cannot be read does not pass; of an error its status does.
+    // A response that cannot be parsed is rejected. An error response keeps its status and loses its body.
     for path in [
         "/x?text/html,identity,200",
         "/x?,identity,200",

@@ -1,4 +1,4 @@
-//! Callers who show a user name and a password: from the first hash, which takes its time, to the end of the key.
+//! Basic authentication with a user name and password: from the first, slow hash to the revocation of the key.
 
 use crate::harness::*;
 use access::password;
@@ -47,13 +47,13 @@ async fn a_password_is_a_key_of_its_consumer() {
         );
     }
     for (user, password) in [("till-7", "correct hors"), ("till-8", PASSWORD), ("", ""), ("TILL-7", PASSWORD)] {
-        // The second time by what is remembered.
+        // The second attempt uses the cached result.
         for _ in 0..2 {
             assert_eq!(client.ask(call("/till", user, password)).await.problem(), "401 unauthenticated", "{user}");
         }
     }
 
-    // While a rotation overlaps, both passwords are good.
+    // During a rotation's overlap, both passwords are valid.
     let hash = password::hash(id, b"battery staple").unwrap();
     let precondition = Precondition::Any;
     cluster.command(Command::RotateKey { id, hash, overlap_ms: 60_000, not_after: None, precondition }).await;
@@ -64,7 +64,7 @@ async fn a_password_is_a_key_of_its_consumer() {
     for password in [PASSWORD, "battery staple"] {
         assert_eq!(client.ask(call("/till", "till-7", password)).await.problem(), "401 unauthenticated");
     }
-    // The same user and password again are another key.
+    // Creating the same user and password again gives a new key, which is not revoked.
     create(&mut cluster, 2, "till-7", PASSWORD).await;
     assert_eq!(client.ask(call("/till", "till-7", PASSWORD)).await.status, 200);
 }
@@ -89,7 +89,7 @@ async fn clients_are_asked_for_what_a_route_takes() {
     }
 }
 
-/// A connection from another address of this machine.
+/// Connects from the local address `source`.
 async fn connect_from(source: &str, gateway: SocketAddr) -> Client {
     let socket = TcpSocket::new_v4().unwrap();
     socket.bind(SocketAddr::new(source.parse().unwrap(), 0)).unwrap();
@@ -113,7 +113,8 @@ async fn who_guesses_leaves_room_for_others() {
     let wrong = guessed.iter().filter(|problem| *problem == "401 unauthenticated").count();
     assert!(refused > 0 && wrong > 0 && refused + wrong == 60, "{refused} refused, {wrong} wrong");
 
-    // What many requests show at the same time is hashed once: one client may have 16 hashes under way.
+    // Concurrent requests with the same password share one hash. Otherwise these 20 would exceed the limit of 16 hashes
+    // in progress per client.
     let clients = join_all((0..20).map(|_| connect_from("127.0.0.4", address))).await;
     create(&mut cluster, 2, "till-8", PASSWORD).await;
     let same = clients.into_iter().map(async |mut client| client.ask(call("/till", "till-8", PASSWORD)).await.status);

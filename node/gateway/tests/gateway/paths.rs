@@ -1,9 +1,9 @@
-//! Paths and fields as the upstream sees them: what was judged, or nothing.
+//! Paths and headers as the upstream sees them: it gets exactly what the gateway checked, or nothing.
 
 use crate::harness::*;
 use http::{Request, Response};
 
-/// `/admin` is not for `acme`, by a policy; everything else is.
+/// Starts a cluster whose policies deny `acme` the route `admin` and all DELETE requests, and permit everything else.
 async fn scene() -> (Cluster, Upstream, String) {
     let upstream = Upstream::echo().await;
     let text = format!(
@@ -23,7 +23,7 @@ policies:
     (cluster, upstream, key)
 }
 
-/// Asks for a target as it is written, over HTTP/1.1: the status, and what the upstream saw.
+/// Requests a target verbatim over HTTP/1.1. Returns the status, and the target that the upstream received.
 async fn over_http1(cluster: &Cluster, key: &str, target: &str) -> (u16, Option<String>) {
     let text = format!("GET {target} HTTP/1.1\r\nhost: api.test\r\nx-api-key: {key}\r\nconnection: close\r\n\r\n");
     let reply = raw(cluster.address(), text.as_bytes()).await;
@@ -48,14 +48,14 @@ async fn a_path_has_one_form_for_everybody() {
         ("/%c3%bc", 200, "/%C3%BC"),
         ("/a|b", 200, "/a%7Cb"),
         ("/a?/../%2f//;%00\\{}", 200, "/a?/../%2f//;%00\\{}"),
-        // However it is written, it is the route that is not for them.
+        // Every spelling matches the forbidden route.
         ("/admin", 403, ""),
         ("/%61dmin", 403, ""),
         ("/admin/x", 403, ""),
         ("/%61%64%6D%69%6e/%78", 403, ""),
         ("/@me", 403, ""),
         ("/%40me", 403, ""),
-        // Nor does anything that an upstream could take for it come through.
+        // Paths that an upstream could interpret as the forbidden one are rejected too.
         ("//admin", 400, ""),
         ("/a/../admin", 400, ""),
         ("/a/..%2fadmin", 400, ""),
@@ -85,7 +85,7 @@ async fn a_path_has_one_form_for_everybody() {
         let saw = reply.json()["target"].as_str().map(str::to_owned);
         assert_eq!((reply.status.as_u16(), saw.as_deref().unwrap_or_default()), (status, seen), "{target} over HTTP/2");
     }
-    // As a proxy would be asked.
+    // Targets in absolute form, as sent to a proxy.
     assert_eq!(over_http1(&cluster, &key, "http://api.test/a?b").await, (200, Some("/a?b".into())));
     assert_eq!(over_http1(&cluster, &key, "http://API.TEST/admin").await.0, 403);
     assert_eq!(over_http1(&cluster, &key, "http://other.test/a").await.0, 400);
@@ -93,8 +93,8 @@ async fn a_path_has_one_form_for_everybody() {
     assert_eq!(over_http1(&cluster, &key, "*").await.0, 400);
 }
 
-/// `%2F`, `;` and `//` mean different things to different upstreams: whatever this one may take a path for, it gets nothing
-/// that the route and the policies for that would have refused.
+/// Upstreams interpret `%2F`, `;` and `//` differently. A request is forwarded only if the route and policies for every
+/// possible reading of its path allow it.
 #[tokio::test]
 async fn what_a_route_permits_in_paths_passes_no_other_route() {
     let upstream = Upstream::echo().await;
@@ -127,9 +127,9 @@ policies:
         ("/one/group%2Fname", 200, "/one/group%2Fname"),
         ("/one/a%2F%2Fb", 200, "/one/a%2F%2Fb"),
         ("/open/a%2Fb", 200, "/open/a%2Fb"),
-        // What the route does not permit, as it is or as it may be read.
+        // The route does not permit this syntax, in the path as written or in any reading of it.
         ("/one/a;b", 400, ""),
-        // Never permitted, however it is hidden.
+        // Never permitted, however it is encoded.
         ("/a/..%2Fadmin", 400, ""),
         ("/a%2F..%2Fadmin", 400, ""),
         ("/a%2F%2e%2e%2Fadmin", 400, ""),
@@ -139,7 +139,7 @@ policies:
         ("/a/%2E%2E;x=1/admin", 400, ""),
         ("/a%252Fadmin", 400, ""),
         ("/a%5Cadmin", 400, ""),
-        // Of another route, which permits nothing of the kind.
+        // One reading matches another route, which does not permit this syntax.
         ("/admin%2Fx", 400, ""),
         ("/%2Fadmin", 400, ""),
         ("//admin/x", 400, ""),
@@ -150,10 +150,10 @@ policies:
         ("/open/admin%2Fx", 400, ""),
         ("/open%2Fadmin/x", 400, ""),
         ("/written%2Fx", 400, ""),
-        // Of another route, which permits it as well, and by whose policies this is not for them.
+        // One reading matches another route, which permits this syntax but whose policies deny the caller.
         ("/other%2Fx", 403, ""),
         ("/open/keyed%2Fx", 403, ""),
-        // By the policies of the route, as the upstream may read it.
+        // The route's own policies forbid one reading of the path.
         ("/secret%2Fx", 403, ""),
         ("//secret/x", 403, ""),
         ("/secret;a/x", 403, ""),
@@ -206,7 +206,7 @@ async fn nothing_but_the_method_says_the_method() {
     }
     let request = Request::delete("/a").header("x-api-key", &key).body(full("")).unwrap();
     assert_eq!(ask(cluster.address(), request).await.problem(), "403 forbidden");
-    // To an upstream that does not look at the case it would be one, and to the policy it would not.
+    // An upstream that ignores case would treat this as DELETE, but the policy would not.
     let request = Request::builder().method("delete").uri("/a").header("x-api-key", &key).body(full("")).unwrap();
     let stream = tokio::net::TcpStream::connect(cluster.address()).await.unwrap();
     assert_eq!(Client::http2(stream).await.ask(request).await.problem(), "400 bad-request");
@@ -251,7 +251,7 @@ async fn fields_of_the_connection_end_here() {
 
 #[tokio::test]
 async fn an_upstream_does_not_speak_for_the_gateway() {
-    // Fields are read into a map if `Connection` names one of them, and pass as lines otherwise.
+    // Headers are parsed into a map if `Connection` names one of them, and pass as raw lines otherwise.
     for of_connection in ["x-secret", "keep-alive"] {
         let upstream = Upstream::start(move |_| async move {
             Response::builder()

@@ -1,4 +1,4 @@
-//! Everything that the gateway refuses by itself, by its stable name.
+//! The gateway's own rejections, and their stable problem types.
 
 use crate::harness::*;
 use gateway::ClientCaps;
@@ -66,7 +66,7 @@ async fn refusals_have_stable_names() {
             assert_eq!(reply.headers["allow"], "GET, PUT");
         }
     }
-    // Nothing tells a key that exists from one that does not.
+    // All 401 bodies are identical, so they do not reveal whether a key exists.
     assert!(bodies.windows(2).all(|pair| pair[0] == pair[1]), "{bodies:?}");
     let elsewhere = Request::get("/orders/1").header("host", "other.test").body(full("")).unwrap();
     assert_eq!(client.ask(elsewhere).await.problem(), "404 no-route");
@@ -90,7 +90,7 @@ async fn too_much_is_refused() {
         many = many.header(format!("x-{number}"), "1");
     }
     assert_eq!(ask(address, many.body(full("")).unwrap()).await.problem(), "431 headers-too-large");
-    // Far more than that is not read to its end, and answered all the same.
+    // A head far over the limit is not read to its end, but still gets a response.
     let endless = format!("GET /open HTTP/1.1\r\nhost: a\r\nx: {}\r\n\r\n", "y".repeat(300_000));
     let reply = raw(address, endless.as_bytes()).await;
     assert!(reply.starts_with("HTTP/1.1 431 ") && reply.contains("\"headers-too-large\""), "{reply}");
@@ -118,7 +118,7 @@ async fn what_two_readers_could_see_differently_is_refused() {
     }
 }
 
-/// Sends and reads until the first line of the answer is there.
+/// Sends the bytes, and returns the first line of the response.
 async fn first_line(address: std::net::SocketAddr, bytes: &[u8]) -> String {
     use tokio::io::{AsyncBufReadExt, AsyncWriteExt, BufReader};
     let mut stream = tokio::net::TcpStream::connect(address).await.unwrap();

@@ -1,4 +1,5 @@
-//! Balancers that forward TCP say by the PROXY protocol whose connection they bring, and it counts as that client's.
+//! The PROXY protocol: a TCP load balancer names the client of each connection, and the connection counts as that
+//! client's.
 
 use crate::{
     bad_clients::{from, is_closed},
@@ -29,7 +30,7 @@ fn with_proxy_protocol(settings: GatewayOptions) -> GatewayOptions {
     }
 }
 
-/// What a balancer sends first, in version 2.
+/// The PROXY protocol version 2 header that a load balancer sends for this client.
 fn header(client: [u8; 4]) -> Vec<u8> {
     let addresses = [client, [10, 0, 0, 1], [0x30, 0x39, 0x1f, 0x90]].concat();
     [b"\r\n\r\n\0\r\nQUIT\n\x21\x11\0\x0c".as_slice(), &addresses].concat()
@@ -46,7 +47,7 @@ async fn a_forwarded_connection_counts_as_its_clients() {
     let upstream = Upstream::echo().await;
     let mut settings = with_proxy_protocol(settings());
     settings.caps.connections_per_address_max = 2;
-    // Idle connections would make room.
+    // The timeouts are long, so that no connection is marked idle and evicted for a new one.
     (settings.caps.header_read_timeout, settings.caps.idle_timeout) = (20 * PATIENCE, 20 * PATIENCE);
     let text = format!(
         "upstreams: {{ u: {{ targets: ['{}'] }} }}
@@ -72,10 +73,12 @@ routes:
     assert_eq!(open[1].get("/few", "").await.status, 200);
     assert_eq!(open[0].get("/few", "").await.problem(), "429 rate-limited");
     assert_eq!(open[2].get("/few", "").await.status, 200);
-    // The client has its share of connections; the balancer, which has three by now, does not count.
+    // The client has reached its connection limit. The balancer has three connections by now, but they are not counted
+    // against it.
     let mut third = forwarded(&one, address).await;
     assert!(is_closed(&mut third).await);
-    // Whom a header does not name is no trusted one; in a health check of version 2 the balancer speaks for itself.
+    // A client that the header does not name is not trusted. A version 2 health check counts as the balancer's own
+    // connection.
     let unnamed = (b"PROXY UNKNOWN\r\n".as_slice(), "0.0.0.0");
     for (header, client) in [unnamed, (b"\r\n\r\n\0\r\nQUIT\n\x20\0\0\0", BALANCER)] {
         let mut connection = Client::http1(forwarded(header, address).await).await;
@@ -105,7 +108,7 @@ async fn only_trusted_proxies_say_whose_connection_it_is() {
     for (source, header, expected) in [
         ("127.0.0.1", b"".as_slice(), "HTTP/1.1 200 "),
         ("127.0.0.1", b"PROXY TCP4 192.0.2.2 10.0.0.1 12345 80\r\n", "HTTP/1.1 400 "),
-        // A proxy that says nothing could be anyone.
+        // A proxy's connection without the header is closed, because its client is unknown.
         (BALANCER, b"", ""),
     ] {
         let mut stream = from(source, address).await;
@@ -117,7 +120,7 @@ async fn only_trusted_proxies_say_whose_connection_it_is() {
     }
 }
 
-/// The upstream is a gateway that takes the header.
+/// The upstream is a second gateway, which accepts the PROXY protocol.
 #[tokio::test]
 async fn upstreams_hear_whose_connection_they_get() {
     let checks = Arc::new(AtomicUsize::new(0));

@@ -1,5 +1,5 @@
-//! Requests that are refused while their body is still on the way: the client gets the refusal and knows whether the
-//! connection goes on, and other requests on the same connection are not affected.
+//! Requests that are rejected while their body is still being sent. The client receives the rejection and learns
+//! whether the connection stays open. Other requests on the same connection are not affected.
 
 use crate::harness::*;
 use bytes::Bytes;
@@ -14,7 +14,7 @@ async fn cluster() -> Cluster {
     Cluster::start(&resources(&Upstream::echo().await.url())).await
 }
 
-/// The head of the next answer, in lower case; its body is left behind if it is short.
+/// Reads the head of the next response, in lower case. The result may include a short body.
 async fn head(stream: &mut TcpStream) -> String {
     let mut text = Vec::new();
     while !text.windows(4).any(|window| window == b"\r\n\r\n") {
@@ -61,7 +61,7 @@ async fn a_client_that_sends_all_before_it_reads_gets_the_refusal() {
         stream.write_all(head_of_request.as_bytes()).await.unwrap();
         for _ in 0..20 {
             stream.write_all(&vec![b'x'; length / 20]).await.unwrap();
-            // The gateway has answered, and its side of the connection is closed.
+            // By now the gateway has responded and closed its side of the connection.
             tokio::time::sleep(Duration::from_millis(5)).await;
         }
         let head = head(&mut stream).await;
@@ -90,7 +90,7 @@ async fn what_is_thrown_away_is_bounded() {
 async fn over_http2_the_connection_goes_on() {
     let cluster = cluster().await;
     let mut client = Client::http2(TcpStream::connect(cluster.address()).await.unwrap()).await;
-    // Far more in all than a connection may have on the way.
+    // In total, far more than the connection's flow-control window.
     for _ in 0..20 {
         let post = Request::post("/x").body(full(Bytes::from(vec![b'x'; 300_000]))).unwrap();
         assert_eq!(client.ask(post).await.problem(), "401 unauthenticated");

@@ -1,4 +1,5 @@
-//! What a revocation does to requests in flight: when it counts as enforced, nothing of the credential is.
+//! Revocation of requests in flight. Once a revocation counts as enforced, no request with that credential is in
+//! flight.
 
 use crate::harness::*;
 use access::credential::Credential;
@@ -28,8 +29,8 @@ fn fed() -> (mpsc::Sender<Part>, AnyBody) {
     (sender, BodyExt::boxed(StreamBody::new(ReceiverStream::new(receiver))))
 }
 
-/// An upstream whose answers are fed by hand, one piece being there already. `begun` counts requests, `broken` those whose
-/// body broke off.
+/// An upstream whose response bodies are fed by the test, after a first chunk that is sent at once. `begun` counts
+/// requests, and `broken` counts requests whose body was aborted.
 struct Feeding {
     upstream: Upstream,
     feeds: mpsc::Receiver<mpsc::Sender<Part>>,
@@ -75,7 +76,7 @@ impl Feeding {
         Cluster::start(&text).await
     }
 
-    /// A stream that has begun: its client's end and the upstream's.
+    /// Starts a streaming response, and returns the client's end and the upstream's end of it.
     async fn stream(&mut self, client: &mut Client, path: &str, key: &Credential) -> (Incoming, mpsc::Sender<Part>) {
         let response = client.send(get(path, &key.text())).await.unwrap();
         assert_eq!(response.status(), 200);
@@ -85,7 +86,7 @@ impl Feeding {
     }
 }
 
-/// The next piece; `None` when the stream breaks off.
+/// The next chunk of the body, or `None` if the stream was aborted.
 async fn next(body: &mut Incoming) -> Option<String> {
     loop {
         let frame =
@@ -119,7 +120,7 @@ async fn a_revoked_key_has_nothing_in_flight_once_that_is_enforced() {
     let (mut finishing, feed_finishing) = feeding.stream(&mut open, "/stays", &gone).await;
     assert_eq!(cluster.gateway.status().in_flight, 6);
     cluster.revoke_key(gone.id()).await;
-    // No patience here: it was waited for.
+    // No polling is needed: `revoke_key` has waited for enforcement.
     assert_eq!(cluster.gateway.status().in_flight, 2);
     for (_client, mut body, feed) in streams {
         assert_eq!(next(&mut body).await, None);
@@ -141,7 +142,7 @@ async fn a_consumer_that_is_disabled_or_deleted_has_nothing_in_flight() {
     let key = cluster.create_key("acme", None, &[]).await;
     let mut client = Client::connect(cluster.address()).await;
     let (mut body, _feed) = feeding.stream(&mut client, "/x", &key).await;
-    // Anything else about it changes nothing.
+    // Other changes to the consumer cancel nothing.
     cluster.apply("consumers: {acme: {roles: [other]}, beta: {}}").await;
     cluster.create_key("acme", None, &[]).await;
     assert_eq!(cluster.gateway.status().in_flight, 1);
@@ -173,11 +174,11 @@ async fn a_rotation_cuts_the_secret_before_when_its_overlap_is_over() {
     let (mut by_new, feed) = feeding.stream(&mut new, "/x", &after).await;
     assert_eq!(cluster.gateway.status().in_flight, 2);
     cluster.clock.wall_ms.store(NOW_MS + 60_000, Ordering::SeqCst);
-    // Nothing is published when time ends it: it is noticed at the next look.
+    // Expiry publishes no view. The next periodic check notices it.
     assert_eq!(next(&mut by_old).await, None);
     feed.send(data("more")).await.unwrap();
     assert_eq!(next(&mut by_new).await.as_deref(), Some("more"));
-    // Without an overlap it ends at once.
+    // Without an overlap, the previous secret expires at once.
     rotate(&mut cluster, before.id(), &Credential::generate_for(before.id()).unwrap(), 0).await;
     assert_eq!(cluster.gateway.status().in_flight, 0);
     assert_eq!(next(&mut by_new).await, None);
@@ -216,7 +217,7 @@ async fn an_upload_and_a_request_without_an_answer_are_cut() {
     until("that it is over", || cluster.gateway.status().in_flight == 0).await;
 }
 
-/// The upstream has answered to the last byte and goes on reading: the upload is in flight still.
+/// The upstream has sent its whole response and keeps reading, so the upload is still in flight.
 #[tokio::test]
 async fn an_upload_that_outlives_its_answer_is_cut() {
     let broken = Arc::new(AtomicUsize::new(0));
@@ -242,12 +243,12 @@ async fn an_upload_that_outlives_its_answer_is_cut() {
     let reply = client.ask(request).await;
     assert_eq!(reply.body, "done");
     cluster.revoke_key(key.id()).await;
-    // Whether it was let go with its answer or by the revocation: nothing of it moves now.
+    // The upload must have stopped now, whether the end of the response or the revocation ended it.
     until("that the upload breaks off", || broken.load(Ordering::SeqCst) == 1).await;
     assert_eq!(cluster.gateway.status().in_flight, 0);
 }
 
-/// A body without end for a client that takes nothing: the gateway is not asked for more, and must end it all the same.
+/// An endless body for a client that reads nothing. The body is no longer polled, and the gateway must still cancel it.
 #[tokio::test]
 async fn a_client_that_takes_nothing_is_cut() {
     let upstream = Upstream::start(|_| async {
@@ -289,7 +290,7 @@ async fn one_stream_of_a_connection_is_cut_alone() {
     assert_eq!(next(&mut again).await, None);
 }
 
-/// Requests begin all the time while keys are revoked: none of them may stay.
+/// New requests start continuously while keys are revoked. None of them may stay in flight.
 #[tokio::test]
 async fn nothing_slips_through_while_requests_begin() {
     let upstream = Upstream::start(|_| async {

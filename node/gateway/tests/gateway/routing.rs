@@ -1,4 +1,4 @@
-//! What a route does with its requests on their way: another path, other headers, several upstreams.
+//! How routes forward requests: path rewrites, header changes, and several upstreams.
 
 use crate::harness::*;
 use http::{Request, Response};
@@ -61,7 +61,7 @@ routes:
         count += usize::from(client.get("/all", "").await.body == "next");
         assert_eq!(client.get("/none", "").await.body, "stable");
     }
-    // One time in 10^9 chance alone would miss this.
+    // A correct split falls outside this range once in 10^9 runs.
     assert!((125..=275).contains(&count), "{count}");
     let mut seen = HashSet::new();
     for number in 0..60 {
@@ -109,7 +109,7 @@ routes:
                 "sunset: Thu, 31 Dec 2026 23:59:59 GMT",
             ],
         ),
-        // It is told with refusals as well.
+        // Rejections carry the header too.
         ("/v2/a", 401, vec!["deprecation: @1798761600"]),
         ("/v3/a", 200, vec!["link: </next>; rel=next", sunset]),
     ] {
@@ -135,7 +135,7 @@ async fn copies_go_to_another_upstream_and_cannot_hurt() {
             let answer = echo(request).await;
             let body = http_body_util::BodyExt::collect(answer.into_body()).await.unwrap().to_bytes();
             let _ = told.try_send(serde_json::from_slice::<serde_json::Value>(&body).unwrap());
-            // The client never hears of it.
+            // The mirror never responds, and the client does not notice.
             std::future::pending::<Response<AnyBody>>().await
         }
     })
@@ -168,7 +168,7 @@ routes:
         assert!(!headers.contains("OWN") && headers.contains("cdn-loop"), "{headers}");
         assert!(headers.contains(&shadow.address.to_string()), "{headers}");
     }
-    // More than a worker keeps on their way: the others are left out.
+    // More copies than a worker keeps in flight. The excess is dropped.
     for _ in 0..200 {
         assert_eq!(client.get("/a/1", "").await.status, 200);
         assert_eq!(client.get("/b", "").await.status, 200);

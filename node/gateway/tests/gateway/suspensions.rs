@@ -1,5 +1,5 @@
-//! Who is suspended, by what, and what becomes of their requests. The state suspends them as in a cluster: it is served the
-//! node's requests for allowances.
+//! Which callers are suspended, by which rules, and what happens to their requests. As in a real cluster, the state
+//! machine suspends them: the tests apply the node's allowance requests to it.
 
 use crate::harness::*;
 use allowances::{AllowanceCaps, Allowances};
@@ -24,7 +24,7 @@ struct Scene {
 }
 
 impl Scene {
-    /// `suspensions` are the rules; each counts every refusal by itself.
+    /// `suspensions` holds the rules. Each rule counts every rejection independently.
     async fn new(suspensions: &str) -> Self {
         let upstream = Upstream::echo().await;
         let allowances = allowances(1, AllowanceCaps::default());
@@ -48,7 +48,7 @@ suspensions: {{ {suspensions} }}
         Self { cluster, allowances, _upstream: upstream }
     }
 
-    /// Lets the cluster count what waits to be counted, and enforce what comes of it.
+    /// Applies all pending counts to the cluster state, and enforces the resulting suspensions.
     async fn settle(&mut self) {
         soon("the end of counting", async {
             loop {
@@ -72,12 +72,12 @@ suspensions: {{ {suspensions} }}
         .await;
     }
 
-    /// What a client behind the proxy gets.
+    /// Sends a request as a client behind the trusted proxy. Returns "200" or the problem.
     async fn ask(&mut self, client: &str, method: &str, path: &str, key: &str) -> String {
         let request = Request::builder().method(method).uri(path).header("x-forwarded-for", client);
         let request = if key.is_empty() { request } else { request.header("x-api-key", key) };
         let reply = ask(self.cluster.address(), request.body(full("")).unwrap()).await;
-        // By the time the worker answers another request, it has begun to have the refusal counted.
+        // Once the worker has served another request, it has started to count the rejection.
         ask(self.cluster.address(), Request::get("/status").body(full("")).unwrap()).await;
         self.settle().await;
         if reply.status == 200 { "200".to_owned() } else { reply.problem() }
@@ -106,7 +106,8 @@ async fn who_guesses_keys_is_suspended_by_its_address() {
     }
     assert_eq!(scene.who(), ["ip 192.0.2.1"]);
 
-    // Before any credential is looked at; but not on a route that is left out, and no other client of the proxy.
+    // The suspension applies before any credential is checked. Exempt routes and other clients of the proxy are not
+    // affected.
     let suspended = "429 suspended";
     assert_eq!(scene.ask(guesser, "GET", "/a", &key).await, suspended);
     assert_eq!(scene.ask(guesser, "GET", "/status", "").await, "200");
@@ -114,7 +115,7 @@ async fn who_guesses_keys_is_suspended_by_its_address() {
     let request = Request::get("/a").header("x-forwarded-for", guesser).body(full("")).unwrap();
     assert_eq!(ask(scene.cluster.address(), request).await.headers["retry-after"], "600");
 
-    // Until it is lifted, or over by the cluster's time.
+    // A suspension lasts until it is lifted, or expires by the cluster's clock.
     let (_, suspension) = scene.suspended().remove(0);
     scene.cluster.command(Command::LiftSuspension { id: suspension.id }).await;
     assert_eq!(scene.ask(guesser, "GET", "/a", &key).await, "200");
@@ -138,11 +139,11 @@ async fn what_is_no_guess_suspends_no_address() {
         keys
     };
     for (number, expired) in expired.iter().enumerate() {
-        // One bad key of one client, no key at all, and keys that were good.
+        // The same bad key repeated by one client, no key at all, and expired keys.
         for shown in ["the same", "", expired] {
             assert_eq!(scene.ask("192.0.2.1", "GET", "/a", shown).await, "401 unauthenticated");
         }
-        // Clients that are left out, and the proxy itself.
+        // Exempt clients, and the proxy itself.
         for client in ["203.0.113.7", "127.0.0.1"] {
             assert_eq!(scene.ask(client, "GET", "/a", &format!("guess{number}")).await, "401 unauthenticated");
         }
@@ -175,7 +176,7 @@ async fn a_key_is_suspended_without_its_neighbours() {
     assert_eq!(scene.ask(client, "GET", "/a", "also wrong").await, "401 unauthenticated");
     assert_eq!(scene.ask(client, "GET", "/a", &neighbour).await, "200");
 
-    // A consumer, with all its keys.
+    // Suspending a consumer affects all its keys.
     let keys = [scene.cluster.create_key("beta", None, &[]).await, scene.cluster.create_key("beta", None, &[]).await];
     for number in 0..4 {
         assert_eq!(scene.ask(client, "POST", "/a", &keys[number % 2].text()).await, "403 forbidden");
@@ -187,7 +188,7 @@ async fn a_key_is_suspended_without_its_neighbours() {
     assert_eq!(scene.ask(client, "GET", "/a", &neighbour).await, "200");
 }
 
-/// An operator is told why a caller gets nowhere.
+/// An operator can find out why a caller is rejected.
 #[tokio::test]
 async fn explain_names_the_suspension() {
     use access::{

@@ -1,4 +1,4 @@
-//! Upstreams that get more requests than they can answer.
+//! Upstreams that receive more requests than they can handle.
 
 use crate::harness::*;
 use http::Response;
@@ -14,7 +14,8 @@ use tokio::{
     task::JoinSet,
 };
 
-/// An upstream that answers as often as it is told to. Tells the path of every request that reaches it.
+/// An upstream that sends one response for each permit of the semaphore. It reports the path of every request that it
+/// receives.
 async fn held() -> (Upstream, Arc<Semaphore>, mpsc::Receiver<String>) {
     let (answers, (arrived, arrivals)) = (Arc::new(Semaphore::new(0)), mpsc::channel(100));
     let allowed = Arc::clone(&answers);
@@ -48,7 +49,7 @@ routes:
     let send = |path: &'static str| tokio::spawn(async move { ask(address, get(path, "")).await });
     let first = send("/low");
     assert_eq!(soon("the first request", arrivals.recv()).await.unwrap(), "/low");
-    // Eight may wait, and two more are refused.
+    // Eight requests may queue, and the other two are rejected.
     let mut others: JoinSet<Reply> = JoinSet::new();
     for _ in 0..10 {
         others.spawn(async move { ask(address, get("/low", "")).await });
@@ -61,7 +62,7 @@ routes:
         );
     }
     assert_eq!(ask(address, get("/limited", "")).await.problem(), "503 overloaded");
-    // One of them makes way.
+    // A high-priority request evicts one of the queued requests.
     let high = send("/high");
     assert_eq!(soon("a refusal", others.join_next()).await.unwrap().unwrap().problem(), "503 overloaded");
     assert_eq!(refused(), 4);
@@ -72,7 +73,7 @@ routes:
     while let Some(reply) = soon("an answer", others.join_next()).await {
         assert_eq!(reply.unwrap().status, 200);
     }
-    // The limit has one request a day, and the one that was refused has not cost it.
+    // The limit allows one request a day, and the rejected request has not spent it.
     answers.add_permits(1);
     assert_eq!(ask(address, get("/limited", "")).await.status, 200);
     assert_eq!(ask(address, get("/limited", "")).await.problem(), "429 rate-limited");

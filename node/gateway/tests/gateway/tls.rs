@@ -1,4 +1,4 @@
-//! TLS on both sides.
+//! TLS with clients and with upstreams.
 
 use crate::harness::*;
 use gateway::{
@@ -39,7 +39,7 @@ impl Authority {
         ServerCertificate::new(chain, key).unwrap()
     }
 
-    /// A chain and its key, not checked.
+    /// Issues a chain and its key, without validating them.
     pub fn issue(&self, names: &[&str]) -> (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>) {
         let key = KeyPair::generate().unwrap();
         let names: Vec<String> = names.iter().map(|name| (*name).to_owned()).collect();
@@ -117,9 +117,9 @@ async fn the_certificate_that_fits_is_shown_and_can_be_changed() {
     let two = connect(&cluster, &client, "a.two.test").await.unwrap();
     assert_ne!(names_shown(&one), names_shown(&two));
     assert_eq!(names_shown(&two), names_shown(&connect(&cluster, &client, "two.test").await.unwrap()));
-    // A name that no certificate has gets the first one, and the client judges.
+    // A name that matches no certificate gets the first certificate, which the client rejects.
     assert!(connect(&cluster, &client, "three.test").await.is_err());
-    // A connection that was made for one host is no way to another that has a certificate of its own.
+    // A connection opened for one host cannot be used for another host that has its own certificate.
     let mut kept = Client::http1(one).await;
     let misdirected = Request::get("/open/x").header("host", "a.two.test").body(full("")).unwrap();
     assert_eq!(kept.ask(misdirected).await.problem(), "421 misdirected");
@@ -145,7 +145,7 @@ async fn bytes_that_are_not_tls_affect_no_other_connection() {
     assert!(connect(&cluster, &authority.client(&[], BOTH), "a.test").await.is_ok());
 }
 
-/// An upstream that speaks TLS and one version of HTTP, and says what it was asked.
+/// An upstream that speaks TLS and one HTTP version, and echoes each request.
 async fn https_upstream(
     certificate: (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>),
     protocol: &'static str,
@@ -153,7 +153,7 @@ async fn https_upstream(
     https_upstream_for(certificate, protocol, None).await
 }
 
-/// The same, for clients with a certificate of this authority alone.
+/// Like `https_upstream`. If `clients` is given, the upstream requires a client certificate from that CA.
 async fn https_upstream_for(
     (chain, key): (Vec<CertificateDer<'static>>, PrivateKeyDer<'static>),
     protocol: &'static str,
@@ -258,7 +258,7 @@ routes: {{ open: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none] }} 
     assert_eq!(ask(cluster.address(), get("/x", "")).await.problem(), "503 upstream-unavailable");
 }
 
-/// What the environment of a node holds.
+/// A secret source that stands in for the node's environment.
 #[derive(Debug)]
 struct Held(Mutex<String>);
 

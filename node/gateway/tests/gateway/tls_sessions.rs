@@ -1,5 +1,4 @@
-//! TLS over time: sessions that are resumed, certificates that change under connections that live on, and clients that show
-//! certificates of their own.
+//! TLS over time: session resumption, certificate changes while connections stay open, and client certificates.
 
 use crate::{
     harness::*,
@@ -28,11 +27,11 @@ fn open() -> Request<AnyBody> {
     Request::get("/open/x").header("host", "api.test").body(full("")).unwrap()
 }
 
-/// Asks once over a new connection; whether its session was resumed.
+/// Sends one request over a new connection. Returns whether the session was resumed.
 async fn resumes(cluster: &Cluster, connector: &TlsConnector) -> bool {
     let stream = connect(cluster, connector, "api.test").await.unwrap();
     let kind = stream.get_ref().1.handshake_kind().unwrap();
-    // An answer comes after the tickets.
+    // Wait for a response, because the session tickets arrive before it.
     assert_eq!(Client::http1(stream).await.ask(open()).await.status, 200);
     kind == HandshakeKind::Resumed
 }
@@ -80,7 +79,7 @@ async fn connections_live_on_when_certificates_change() {
     }
 }
 
-/// A client's certificate, and what it takes to show it.
+/// A client certificate and its private key.
 struct Shown {
     chain: Vec<CertificateDer<'static>>,
     key: KeyPair,
@@ -135,7 +134,7 @@ fn connector(
     TlsConnector::from(Arc::new(config))
 }
 
-/// Whether a client is served: over TLS 1.3 it learns only after its own handshake that it is not.
+/// Whether a client is served. Over TLS 1.3, a client learns of a rejection only after its side of the handshake.
 async fn is_served(cluster: &Cluster, connector: &TlsConnector) -> bool {
     let Ok(stream) = connect(cluster, connector, "api.test").await else { return false };
     match Client::http1(stream).await.send(open()).await {
@@ -208,7 +207,7 @@ async fn who_shows_a_certificate_is_in_the_log() {
     until("three lines", || lines(&file).len() == 3).await;
     let lines = lines(&file);
     let who: Vec<_> = lines.iter().filter_map(|line| line.get("client_certificate")?.as_str()).collect();
-    // A resumed session knows it too.
+    // The certificate is logged for a resumed session too.
     assert!(who.len() == 2 && who.iter().all(|subject| subject.contains("CN=orders")), "{lines:#?}");
     let sha256: Vec<_> = lines.iter().filter_map(|line| line.get("client_certificate_sha256")?.as_str()).collect();
     assert!(sha256.iter().all(|text| text.len() == 64), "{lines:#?}");
@@ -219,7 +218,7 @@ fn lines(file: &Path) -> Vec<serde_json::Value> {
     text.lines().filter_map(|line| serde_json::from_str(line).ok()).collect()
 }
 
-/// The cluster's word holds for connections that are open, and for routes that are open to everybody.
+/// A revocation in the cluster also applies to open connections, and to routes without authentication.
 #[tokio::test]
 async fn a_certificate_that_the_cluster_revokes_is_refused() {
     let mut scene = Scene::start(false, AccessLogTarget::Off).await;
@@ -237,7 +236,8 @@ async fn a_certificate_that_the_cluster_revokes_is_refused() {
     assert_eq!(clients[1].ask(open()).await.status, 200);
 }
 
-/// By a name, by a fingerprint, and beside a key; until the consumer does not list it any more.
+/// A certificate identifies a consumer by name or by fingerprint, alone or together with a key, until the consumer no
+/// longer lists it.
 #[tokio::test]
 async fn a_certificate_says_who_calls() {
     let mut scene = Scene::start(false, AccessLogTarget::Off).await;
@@ -303,7 +303,7 @@ async fn a_revoked_certificate_is_refused_and_its_session_is_not_resumed() {
 #[tokio::test]
 async fn a_certificate_that_no_list_is_about_is_refused_where_there_are_lists() {
     let scene = Scene::start(true, AccessLogTarget::Off).await;
-    // Of another name, by which lists are found.
+    // This CA needs a different name, because CRLs are matched by issuer name.
     let others = Authority::named("others");
     let with = |lists| {
         let authorities = vec![scene.clients.0.der().clone(), others.0.der().clone()];
@@ -329,7 +329,7 @@ async fn a_session_does_not_outlive_its_clients_certificate() {
         scene.cluster.clock.wall_ms.store(NOW_MS, Ordering::SeqCst);
         let client = connector(&scene.servers, Some(&good), version);
         assert!(is_served(&scene.cluster, &client).await && is_served(&scene.cluster, &client).await);
-        // After the year 4096, in which the certificate ends.
+        // After the year 4096, in which the certificate expires.
         scene.cluster.clock.wall_ms.store(67_200_000_000_000, Ordering::SeqCst);
         assert!(!is_served(&scene.cluster, &client).await, "{version:?}");
     }

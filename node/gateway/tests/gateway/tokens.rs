@@ -1,4 +1,4 @@
-//! Callers who show tokens of an issuer, from the signature to the upstream.
+//! Callers that present tokens from an issuer, from the signature check to the upstream.
 
 use crate::harness::*;
 use bytes::Bytes;
@@ -82,7 +82,7 @@ async fn put_keys(cluster: &mut Cluster, keys: &Value) {
     cluster.done(Actor::Node(1), Command::PutKeySet { issuer, source: ISSUER.into(), keys }).await;
 }
 
-/// Revokes what was issued before now.
+/// Revokes the matching tokens that were issued before now.
 async fn revoke(cluster: &mut Cluster, what: Revoked) {
     cluster.clock.wall_ms.fetch_add(1, Ordering::SeqCst);
     cluster.command(Command::Revoke { what, issued_before: None, ends: None }).await;
@@ -100,7 +100,8 @@ async fn a_token_says_who_calls() {
         assert_eq!(reply.received("x-quorate-subject").as_deref(), Some("corp/alice"));
         assert_eq!((reply.received("x-quorate-consumer"), reply.received("authorization")), (None, None));
     }
-    // A consumer that the token names has its own policies, and one that is not there is the token's subject.
+    // If the token names a consumer, that consumer's policies apply. If the consumer does not exist, the caller is the
+    // token's subject.
     let partner = client.ask(call("/", &token(json!({ "azp": "acme", "roles": [] })))).await;
     assert_eq!(partner.received("x-quorate-consumer").as_deref(), Some("acme"), "{partner:?}");
     let unknown = client.ask(call("/", &token(json!({ "azp": "emca", "roles": [] })))).await;
@@ -132,7 +133,7 @@ async fn either_credential_is_accepted_and_neither_is_told_apart() {
     assert_eq!(nothing.headers["www-authenticate"], "Bearer");
     let other = client.ask(call("/", "a.b.c")).await;
     assert_eq!(other.json()["title"], reply.json()["title"]);
-    // Any of them is enough.
+    // One valid credential is enough.
     expired.headers_mut().insert("x-api-key", key.text().parse().unwrap());
     assert_eq!(client.ask(expired).await.status, 200);
 }
@@ -149,7 +150,7 @@ async fn what_was_verified_before_is_refused_once_it_is_revoked() {
         assert_eq!(told(token).await, 200);
     }
     revoke(&mut cluster, Revoked::Token { issuer: issuer(), id: "4711".into() }).await;
-    // Both have that id.
+    // `one` and `bob` both have that token id.
     assert_eq!((told(&one).await, told(&other).await, told(&bob).await), (401, 200, 401));
     revoke(&mut cluster, Revoked::Subject { issuer: issuer(), subject: "alice".into() }).await;
     assert_eq!(told(&other).await, 401);
@@ -167,7 +168,7 @@ async fn the_issuers_keys_and_settings_of_now_decide() {
     let (alice, partner) = (token(json!({})), token(json!({ "azp": "acme" })));
     let mut told = async |token: &String| client.ask(call("/", token)).await.status.as_u16();
     assert_eq!((told(&alice).await, told(&partner).await), (200, 200));
-    // A key that is withdrawn verifies nothing more, and one that comes back does.
+    // A withdrawn signing key no longer verifies tokens. It does again once it is restored.
     put_keys(&mut cluster, &json!({ "keys": [SIGNER.jwk("rsa")] })).await;
     assert_eq!(told(&alice).await, 401);
     put_keys(&mut cluster, &SIGNER.key_set()).await;
@@ -223,7 +224,7 @@ async fn claims_are_counted_by() {
     assert_eq!(told(json!({ "tenant": "42" })).await, 429);
 }
 
-/// What a client makes up costs a look at the keys that are known, and one word to the node.
+/// A token with an unknown signing key costs only a lookup among the known keys and one notification to the node.
 #[tokio::test]
 async fn an_unknown_key_is_told() {
     let upstream = Upstream::echo().await;

@@ -1,4 +1,4 @@
-//! Connections to upstreams: who closes them and when, and what happens where an answer does not wait for its request.
+//! Connections to upstreams: which side closes them and when, and responses that arrive before the request is complete.
 
 use crate::{harness::*, tls::Authority};
 use http::Request;
@@ -12,7 +12,7 @@ use tokio::{
 };
 use tokio_rustls::TlsAcceptor;
 
-/// The head of a request, and what came behind it.
+/// Reads a request head. Also returns the bytes that were read after it.
 async fn read_head<S: AsyncRead + Unpin>(stream: &mut S) -> (String, Vec<u8>) {
     let mut read = Vec::new();
     loop {
@@ -47,7 +47,8 @@ async fn a_request_goes_on_where_its_answer_is_not_read() {
         let (mut stream, _) = listener.accept().await.unwrap();
         let (_, begun) = read_head(&mut stream).await;
         let (mut from, mut to) = stream.into_split();
-        // It answers at once, with more than all sockets on the way can hold, and reads what comes meanwhile.
+        // The upstream responds at once with more than the socket buffers can hold, and keeps reading the request
+        // meanwhile.
         let answering = tokio::spawn(async move {
             to.write_all(format!("HTTP/1.1 200 OK\r\ncontent-length: {BYTES}\r\n\r\n").as_bytes()).await.unwrap();
             to.write_all(&vec![b'a'; BYTES]).await.unwrap();
@@ -62,7 +63,7 @@ async fn a_request_goes_on_where_its_answer_is_not_read() {
     let mut client = TcpStream::connect(cluster.address()).await.unwrap();
     let head = format!("POST /open/x HTTP/1.1\r\nhost: a\r\nconnection: close\r\ncontent-length: {BYTES}\r\n\r\n");
     client.write_all(head.as_bytes()).await.unwrap();
-    // Such a client reads nothing before it has sent everything.
+    // This client reads nothing until it has sent everything.
     soon("the end of the request", client.write_all(&vec![b'b'; BYTES])).await.unwrap();
     assert_eq!(soon("the request", told).await.unwrap(), BYTES);
     let mut answer = Vec::new();
@@ -92,7 +93,7 @@ async fn a_request_goes_on_behind_the_end_of_its_answer() {
     while !answer.ends_with(b"\r\n\r\nok") {
         assert_ne!(soon("the answer", client.read_buf(&mut answer)).await.unwrap(), 0);
     }
-    // The upstream still has a connection that carries a request: it may get no other.
+    // The only allowed upstream connection still carries the request, so no other may be opened.
     assert_eq!(ask(cluster.address(), get("/open/x", "")).await.problem(), "503 overloaded");
     client.write_all(&vec![b'b'; BYTES / 2]).await.unwrap();
     while received.len() < BYTES {
@@ -168,13 +169,13 @@ routes: {{ open: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none] }} 
         stream.write_all(b"HTTP/1.1 200 OK\r\n\r\nhello").await.unwrap();
         stream.flush().await.unwrap();
         if is_cancelled {
-            // Who sits between the two can end a connection of TCP, and not one of TLS.
+            // An attacker on the path can close the TCP connection, but cannot forge a TLS `close_notify`.
             stream.get_mut().0.shutdown().await.unwrap();
             assert!(soon("the end", asking).await.unwrap().is_err());
         } else {
             stream.shutdown().await.unwrap();
             assert_eq!(soon("the end", asking).await.unwrap().unwrap(), "hello");
-            // The gateway says so too: without that, this would be an error.
+            // The gateway sends `close_notify` too. Without it, this read would fail.
             assert_eq!(soon("the other end", stream.read(&mut [0])).await.unwrap(), 0);
         }
     }

@@ -1,4 +1,4 @@
-//! Upstreams that log in a connection and not a request, as IIS does with NTLM and Negotiate.
+//! Upstreams that authenticate a connection instead of a request, as IIS does with NTLM and Negotiate.
 
 use crate::harness::*;
 use http::Request;
@@ -11,7 +11,7 @@ use tokio::{
     sync::Mutex,
 };
 
-/// Says to whom a connection belongs: to the last one who logged in on it.
+/// Starts an upstream that responds with the user who last logged in on the connection.
 async fn start() -> String {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());

@@ -1,4 +1,4 @@
-//! Upstreams that are down, slow, rude, or of several minds.
+//! Upstreams that are down, slow or misbehaving, or that have several targets.
 
 use crate::harness::*;
 use gateway::{AccessLogTarget, GatewayOptions};
@@ -42,7 +42,7 @@ async fn a_dead_target_is_passed_over() {
     }
 }
 
-/// An upstream that says of itself how it is, and counts what it is asked for.
+/// An upstream whose `/healthz` responds with `status`. It counts all other requests.
 async fn moody(status: Arc<AtomicU16>) -> (Upstream, Arc<AtomicUsize>) {
     let asked = Arc::new(AtomicUsize::new(0));
     let counted = Arc::clone(&asked);
@@ -137,7 +137,7 @@ async fn an_added_health_check_covers_a_target_that_has_recovered_before() {
 
 #[tokio::test]
 async fn a_target_that_dies_costs_no_idempotent_request() {
-    // It takes every request and answers none, as a process does that is killed.
+    // This target accepts every request and closes without a response, like a process that is killed.
     let dying = rude(|_, mut stream| async move {
         read_head(&mut stream).await;
     })
@@ -173,7 +173,7 @@ async fn retries_cannot_multiply_the_load_of_an_upstream_that_fails() {
     for _ in 0..REQUESTS {
         assert_eq!(client.get("/open/x", "").await.problem(), "502 upstream-unavailable");
     }
-    // A hundred were saved up; after that, every fifth request may be sent again.
+    // The budget starts with 100 retries. After that, every fifth request may be retried.
     let asked = asked.load(Ordering::SeqCst);
     assert!((REQUESTS + 100..=REQUESTS + 100 + REQUESTS / 4 + 5).contains(&asked), "{asked}");
 }
@@ -263,7 +263,7 @@ async fn a_connection_ends_at_its_greatest_age_under_steady_traffic() {
     .await;
 }
 
-/// An upstream that does as it likes with each connection.
+/// A raw TCP upstream that runs `act` on each connection.
 async fn rude<F, R>(act: F) -> String
 where
     F: Fn(usize, tokio::net::TcpStream) -> R + Send + 'static,
@@ -295,7 +295,7 @@ async fn read_head(stream: &mut tokio::net::TcpStream) -> bool {
 async fn an_answer_arrives_though_the_upstream_does_not_take_the_request() {
     let url = rude(|_, mut stream| async move {
         read_head(&mut stream).await;
-        // With bytes unread, closing resets the connection.
+        // Closing with unread bytes resets the connection.
         let _ = stream.write_all(b"HTTP/1.1 413 Too Large\r\nconnection: close\r\ncontent-length: 3\r\n\r\nbig").await;
     })
     .await;
@@ -326,7 +326,7 @@ async fn an_upstream_that_hangs_up_is_a_bad_gateway() {
 
 #[tokio::test]
 async fn a_kept_connection_that_was_closed_is_not_the_clients_problem() {
-    // Every connection answers once, says nothing of closing, and hangs up on the next request.
+    // Every connection serves one response without `connection: close`, and closes on the next request.
     let url = rude(|_, mut stream| async move {
         if read_head(&mut stream).await {
             let _ = stream.write_all(b"HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok").await;
@@ -339,7 +339,7 @@ async fn a_kept_connection_that_was_closed_is_not_the_clients_problem() {
     for _ in 0..10 {
         assert_eq!(client.get("/open/x", "").await.body, "ok");
     }
-    // What is not idempotent is never sent twice.
+    // A non-idempotent request is never sent twice.
     let post = || Request::post("/open/x").body(full("pay")).unwrap();
     let mut seen = Vec::new();
     for _ in 0..4 {
@@ -398,8 +398,9 @@ async fn connections_to_an_upstream_are_bounded() {
     }
 }
 
-/// Who may write routes must not read the credentials that clouds give to machines. This address has no network: without
-/// the check connecting fails as well, for another reason, and nothing leaves the machine.
+/// Permission to write routes must not give access to the instance credentials of a cloud's metadata service. This
+/// address is unroutable: without the check, connecting would fail for another reason, and no packet leaves the
+/// machine.
 #[tokio::test]
 async fn link_local_addresses_are_no_upstreams() {
     let folder = tempfile::tempdir().unwrap();

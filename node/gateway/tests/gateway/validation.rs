@@ -1,4 +1,4 @@
-//! Bodies of requests, and the schemas that they are checked by.
+//! Validation of request bodies against schemas.
 
 use crate::harness::*;
 use futures::stream;
@@ -8,7 +8,7 @@ use http_body_util::{BodyExt, StreamBody};
 
 const SCHEMA: &str = "{ type: object, required: [id], properties: { id: { type: integer }, note: { type: string } } }";
 
-/// Sends back what came, byte for byte.
+/// An upstream that echoes the request body byte for byte.
 async fn mirror() -> Upstream {
     Upstream::start(|request: Request<_>| async move { Response::new(request.into_body().map_err(Into::into).boxed()) })
         .await
@@ -41,7 +41,7 @@ async fn a_valid_body_passes_byte_for_byte_and_a_wrong_one_is_told_where() {
     let upstream = mirror().await;
     let cluster = cluster(&upstream, "").await;
     let mut client = Client::connect(cluster.address()).await;
-    // Short ones are checked by the worker, long ones beside it.
+    // Short bodies are validated on the worker, and long ones off it.
     for note in [1, 600_000] {
         let body = format!(" {{\"note\" : \"{}\",  \"id\":7.0e0 }}\n", "n".repeat(note));
         let reply = client.ask(post("/x", JSON, body.clone())).await;
@@ -74,7 +74,7 @@ async fn a_valid_body_passes_byte_for_byte_and_a_wrong_one_is_told_where() {
 
 #[tokio::test]
 async fn an_upstream_that_speaks_forms_has_clients_that_speak_json() {
-    // It answers in kind, and says what it has got.
+    // The upstream echoes the body and its media type, and reports the received body in `x-got`.
     let upstream = Upstream::start(|request: Request<_>| async move {
         let media = request.headers()[header::CONTENT_TYPE].clone();
         let text = request.into_body().collect().await.unwrap().to_bytes();
@@ -116,7 +116,7 @@ async fn a_caller_who_is_refused_has_nothing_read() {
     let cluster = cluster(&upstream, "").await;
     let reply = ask(cluster.address(), post("/keyed", JSON, "{")).await;
     assert_eq!(reply.problem(), "401 unauthenticated");
-    // A wrong body has used up the limit: it comes last.
+    // An invalid body uses up the limit, because validation comes after the limit.
     for problem in ["400 invalid-body", "429 rate-limited"] {
         assert_eq!(ask(cluster.address(), post("/limited", JSON, "{")).await.problem(), problem);
     }

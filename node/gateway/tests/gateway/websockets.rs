@@ -1,4 +1,4 @@
-//! WebSockets, from the handshake to the end of each kind.
+//! WebSockets, from the handshake to each way of closing.
 
 use crate::{
     bank::{Bank, Refresher},
@@ -25,7 +25,7 @@ use tokio::{
     net::{TcpListener, TcpStream},
 };
 
-/// "hello" as a client sends it, with a mask of zeros, and as a server does.
+/// The frame "hello" as a client sends it (with a mask of zeros), and as a server sends it.
 const MASKED: &[u8; 11] = b"\x81\x85\0\0\0\0hello";
 const PLAIN: &[u8; 7] = b"\x81\x05hello";
 
@@ -37,13 +37,14 @@ async fn read_head(stream: &mut TcpStream) -> String {
     String::from_utf8(head).unwrap()
 }
 
-/// What shows that a key was read (RFC 6455, section 1.3).
+/// The `Sec-WebSocket-Accept` value for a key (RFC 6455, section 1.3).
 fn accept(key: &str) -> String {
     let text = format!("{key}258EAFA5-E914-47DA-95CA-C5AB0DC85B11");
     STANDARD.encode(aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA1_FOR_LEGACY_USE_ONLY, text.as_bytes()))
 }
 
-/// An upstream that agrees to every WebSocket and answers each "hello"; it gives the heads that it saw.
+/// An upstream that accepts every WebSocket and replies to each "hello". Returns its URL and the request heads that it
+/// receives.
 async fn echo() -> (String, tokio::sync::mpsc::Receiver<String>) {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -58,7 +59,7 @@ async fn echo() -> (String, tokio::sync::mpsc::Receiver<String>) {
                     fields.filter(|(name, _)| name.eq_ignore_ascii_case("sec-websocket-key")).map(|(_, key)| key);
                 let accept = accept(key.next_back().unwrap());
                 let _ = seen.send(head).await;
-                // The first message comes with the head, as it may.
+                // The first message is sent together with the head, which is allowed.
                 let agreed = format!(
                     "HTTP/1.1 101 Switching Protocols\r\nconnection: Upgrade\r\nupgrade: websocket\r\nsec-websocket-accept: {accept}\r\n\r\n\u{1}hello"
                 );
@@ -70,7 +71,7 @@ async fn echo() -> (String, tokio::sync::mpsc::Receiver<String>) {
                 while stream.read_exact(&mut frame).await.is_ok() && frame == *MASKED {
                     stream.write_all(PLAIN).await.unwrap();
                 }
-                // What is no "hello" is sent back, and then it ends.
+                // Any other frame is echoed, and then the connection is closed.
                 let _ = stream.write_all(&frame).await;
             });
         }
@@ -355,7 +356,7 @@ async fn an_upstream_can_decline() {
     assert!(head.starts_with("http/1.1 200 ") && !head.contains("upgrade"), "{head}");
 }
 
-/// Opens a WebSocket over a stream of HTTP/2, as RFC 8441 has it.
+/// Opens a WebSocket over an HTTP/2 stream (RFC 8441).
 async fn open_stream(client: &mut Client, path: &str, key: &str) -> Result<TokioIo<Upgraded>, Reply> {
     let request = Request::connect(format!("http://api.test{path}"))
         .header("x-api-key", key)
@@ -375,7 +376,7 @@ async fn websockets_share_a_connection_of_http_2_with_requests() {
     let (url, mut heads) = echo().await;
     let (mut cluster, key) = with_key(&url, settings()).await;
     let mut client = Client::http2(TcpStream::connect(cluster.address()).await.unwrap()).await;
-    // The settings of the gateway come with the first answer.
+    // The gateway's HTTP/2 settings arrive with the first response.
     assert_eq!(client.get("/nowhere", "").await.status, 401);
     assert_eq!(open_stream(&mut client, "/chat", "qk_nobody").await.err().unwrap().problem(), "401 unauthenticated");
     let mut streams = Vec::new();

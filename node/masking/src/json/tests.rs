@@ -1,4 +1,4 @@
-//! What passes and what does not, in pieces of any size.
+//! JSON masking, with input in chunks of any size.
 
 use super::*;
 use crate::{MaskRule, Replacement, ValueKind};
@@ -14,7 +14,7 @@ fn rules(rules: &[(&[&str], &[ValueKind], &str)]) -> Arc<MaskRules> {
     Arc::new(MaskRules::new(rules.iter().map(rule).collect()))
 }
 
-/// What passes if the answer comes in pieces of so many bytes.
+/// The masked output for a response that arrives in chunks of `piece` bytes.
 fn masked(rules: &Arc<MaskRules>, text: &[u8], piece: usize) -> Result<String, MaskError> {
     let mut masker = JsonMasker::new(Arc::clone(rules), u64::MAX);
     let mut out = Vec::new();
@@ -39,13 +39,13 @@ fn fields_are_masked_and_all_else_stays_as_it_was() {
         r#" { "customer" : {"card": "4111-1111-1111-1234", "name":"\u00e9\"" , "n": 1.50e3},"card":"open" } "#,
         r#" { "customer" : {"card": "***1234", "name":"\u00e9\"" , "n": 1.50e3},"card":"open" } "#,
     );
-    // Elements of an array are where the array is; what is no text is masked whole, but for nothing.
+    // Array elements have the path of their array. Values other than strings are masked as a whole, except `null`.
     check(
         &rules,
         r#"{"customer":[{"card":123456789012},{"card":true},{"card":null},{"card":{"a":["}",{"b":"]"}]}},7]}"#,
         r#"{"customer":[{"card":"***9012"},{"card":"***"},{"card":null},{"card":"***"},7]}"#,
     );
-    // At any depth, also at none; under a name that is spelt otherwise, or twice.
+    // `**` matches at any depth, including zero. Escaped and duplicate names match too.
     check(
         &rules,
         r#"[{"ssn":"1","a":{"s\u0073n":"123456789","b":[[{"ssn":2,"ssn":"3"}]]}},{"x":{"note":"n","y":{"note":"n"}}}]"#,
@@ -67,7 +67,7 @@ fn equal_values_have_equal_hashes_under_one_key_alone() {
     let expected = r#"{"email":"64f7b38026319400f0306935ab3c0640","b":{"email":1},"n":"9f024cf13ac653c11dc9e1efe7ccbf1f","note":"to 2b5fad796947c1f31da42da40b0cc5a7"}"#;
     check(&hashing(Some(b"a key of the right length")), text, expected);
     assert_ne!(masked(&hashing(Some(b"another key of that length")), text.as_bytes(), 9).unwrap(), expected);
-    // Without a key nothing of the value shows.
+    // Without a key, the value is replaced by `***`.
     check(&hashing(None), text, r#"{"email":"***","b":{"email":1},"n":"***","note":"to ***"}"#);
 }
 
@@ -85,7 +85,7 @@ fn values_are_found_wherever_they_stand() {
         r#"{"a":"write to x\u0040example.com, \"soon\"","b@example.com":[4111111111111111,"DE89 3704 0044 0532 0130 00"]}"#,
         r#"{"a":"write to ***, \"soon\"","***":["***1111","***"]}"#,
     );
-    // What nothing is found in keeps its spelling, half a surrogate pair included.
+    // Values without a match are copied verbatim, even with half a surrogate pair.
     check(&rules, r#"["\u0041\ud83d\/",4111111111111112]"#, r#"["\u0041\ud83d\/",4111111111111112]"#);
 }
 
@@ -103,13 +103,13 @@ fn a_text_that_is_too_long_to_be_looked_into_does_not_pass() {
     assert_eq!(masked(&other, "[".repeat(1000).as_bytes(), 4096), Err(MaskError::TooLarge));
 }
 
-/// Processor time of this thread, which others on the machine do not stretch.
+/// The CPU time of this thread in microseconds, which other load on the machine does not inflate.
 fn ran_us() -> u64 {
     let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
     text.split(' ').next().unwrap().parse::<u64>().unwrap() / 1_000
 }
 
-/// Compressed answers are not unpacked, and those without an end stream through.
+/// Two cases need no test here: compressed responses are not decompressed, and endless responses are streamed.
 #[test]
 fn a_hostile_answer_costs_less_than_ten_ordinary_ones() {
     const BYTES: usize = 1 << 17;
@@ -120,7 +120,7 @@ fn a_hostile_answer_costs_less_than_ten_ordinary_ones() {
         ("fields", rules(&[(&["customer.email", "**.card"], &[], "***")])),
         ("find", rules(&[(&[], &[ValueKind::Email, ValueKind::Iban, ValueKind::Card], "***")])),
     ] {
-        // The best of some runs: this machine does other things too.
+        // Take the best of three runs, because the machine is shared.
         let cost = |text: &str| {
             let runs = (0..3).map(|_| {
                 let began = ran_us();
@@ -190,7 +190,7 @@ fn json() -> impl Strategy<Value = serde_json::Value> {
     })
 }
 
-/// The same done to the whole value in memory, for `**.a`.
+/// The reference implementation: masks `**.a` in a whole value in memory.
 fn mask_a(value: &mut serde_json::Value) {
     match value {
         serde_json::Value::Object(members) => {

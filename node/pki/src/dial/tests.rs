@@ -1,4 +1,4 @@
-//! Which nodes a member's connections are made to: real handshakes over loopback.
+//! Which nodes a member connects to, tested with real handshakes over loopback.
 
 use super::*;
 use crate::{
@@ -12,7 +12,7 @@ use tokio_rustls::TlsAcceptor;
 
 const CLUSTER: [u8; 16] = [5; 16];
 
-/// The files of a node, and its public key.
+/// Creates the files of a node, and returns its `Trust` and public key.
 fn node(folder: &std::path::Path, id: NodeId, authority: &SigningAuthority) -> (Trust, Vec<u8>) {
     let store = Store::open(folder.join(format!("pki-{id}"))).unwrap();
     let (key, request) = authority::request().unwrap();

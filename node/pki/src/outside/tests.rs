@@ -1,4 +1,4 @@
-//! Each thing that can be wrong with a certificate from outside is refused, and what a request asks for is taken.
+//! Externally signed certificates: each possible defect is rejected, and a certificate signed as requested is accepted.
 
 use super::*;
 use crate::authority::{self, SigningAuthority};
@@ -8,7 +8,7 @@ const NOW: u64 = 1_800_000_000_000;
 const CLUSTER: [u8; 16] = [7; 16];
 const NODE: Holder<'static> = Holder::Node { cluster: &CLUSTER, id: 3 };
 
-/// An authority outside, which signs whatever a request asks for.
+/// An external CA that signs whatever a request asks for.
 struct Outside(SigningAuthority);
 
 impl Outside {

@@ -1,4 +1,5 @@
-//! Who gets a TLS connection to whom, through renewals and rotations: real handshakes, in memory.
+//! Which peers can open TLS connections to each other, across renewals and rotations. The handshakes are real and run
+//! in memory.
 
 use super::*;
 use crate::{
@@ -23,7 +24,7 @@ fn now_ms() -> u64 {
     SystemClock.utc_ms()
 }
 
-/// A node's files, signed by this authority, which it trusts together with others.
+/// Creates the files of a node whose certificate is signed by `signer`, and which trusts the CAs in `trusted`.
 fn trust(folder: &std::path::Path, id: u64, signer: &SigningAuthority, trusted: &[&SigningAuthority]) -> Trust {
     trust_at(folder, id, signer, trusted, now_ms())
 }
@@ -44,7 +45,7 @@ fn trust_at(
     Trust::load(store).unwrap()
 }
 
-/// Shakes hands; the client's certificate chain as the server saw it.
+/// Performs a handshake, and returns the client's certificate chain as the server saw it.
 async fn shake(
     client: Arc<ClientConfig>,
     server: &Trust,
@@ -102,7 +103,7 @@ async fn members_prove_who_they_are() {
     let chain = reach(&one, &two, 2).await.unwrap();
     assert_eq!(speaker(&chain[0]), Some(CertificateSubject::Node { cluster: CLUSTER, id: 1 }));
     assert_eq!(sponsors(&chain[0], &chain[1..], &two.tls().authorities)[0], authority.sha256());
-    // Another node than the one that was asked for.
+    // The server is not the node that the client asked for.
     assert!(reach(&one, &two, 3).await.unwrap_err().contains("not valid for name"));
 }
 
@@ -114,7 +115,7 @@ async fn another_authority_and_an_old_certificate_are_refused() {
     let one = trust(folder.path(), 1, &ours, &[&ours]);
     let stranger = trust(folder.path(), 2, &theirs, &[&theirs]);
     assert!(reach(&one, &stranger, 2).await.is_err());
-    // It believes us, and we do not believe it.
+    // This node trusts our CA, but we do not trust its CA.
     let believer = trust(folder.path(), 3, &theirs, &[&theirs, &ours]);
     assert!(reach(&believer, &one, 1).await.is_err());
 
@@ -135,11 +136,11 @@ async fn who_knows_only_the_authority_before_is_bridged() {
 
     let chain = reach(&renewed, &lagging, 1).await.unwrap();
     let by = sponsors(&chain[0], &chain[1..], &lagging.tls().authorities);
-    // It counts by the one before, and will count by the new one once the lagging node hears of it.
+    // The certificate is trusted through the old CA now, and through the new CA once the lagging node learns of it.
     assert!(by.contains(&before.sha256()) && by.contains(&after.sha256()));
     reach(&lagging, &renewed, 2).await.unwrap();
 
-    // Once the one before is retired, what it signed is worth nothing, and what is new goes on.
+    // Once the old CA is retired, its certificates are rejected, and those of the new CA keep working.
     renewed.follow(&view(&[(&after, Phase::Active)], Vec::new())).unwrap();
     assert!(reach(&lagging, &renewed, 2).await.is_err());
     let newer = trust(folder.path(), 3, &after, &[&after]);
@@ -156,7 +157,7 @@ async fn trust_follows_the_registry_and_survives_a_restart() {
     node.follow(&view(&[(&before, Phase::Active), (&after, Phase::Incoming)], Vec::new())).unwrap();
     assert_eq!(node.tls().authorities.len(), 2);
     assert_eq!(Trust::load(node.store().clone()).unwrap().tls().authorities.len(), 2);
-    // A state that knows of no cluster yet takes nothing away.
+    // A view that has no cluster yet removes no CA.
     node.follow(&Arc::new(View::default())).unwrap();
     assert_eq!(node.tls().authorities.len(), 2);
 }
@@ -209,7 +210,7 @@ async fn an_operator_is_known_by_its_very_certificate() {
         logs_in: false,
     };
     node.follow(&view(&[(&after, Phase::Active)], vec![operator])).unwrap();
-    // Her context knows only the authority before, and trusts the node by the bridge certificate.
+    // Her client trusts only the old CA, and verifies the node through the bridge certificate.
     let chain = shake(alice(), &node, crate::ANY_NODE.to_owned()).await.unwrap();
     assert_eq!(speaker(&chain[0]), Some(CertificateSubject::Operator { name }));
 }

@@ -46,7 +46,7 @@ fn state(compiled: &Compiled, path: &str) -> String {
     }
 }
 
-/// What is taken over from the compilation before makes no difference to what comes out, whatever was edited.
+/// Reusing parts of the previous compilation does not change the result, whatever was edited.
 #[test]
 fn an_edit_compiles_to_the_same_as_a_fresh_start() {
     let mut registry = registry(TEXT);
@@ -83,7 +83,7 @@ fn an_edit_compiles_to_the_same_as_a_fresh_start() {
 #[ignore = "it measures"]
 fn routes_cost_the_same_however_many_there_are() {
     const FINDS: usize = 200_000;
-    /// Processor time of this thread, which others on the machine do not stretch.
+    /// The CPU time of this thread in nanoseconds, which other load on the machine does not inflate.
     fn ran_ns() -> u64 {
         let text = std::fs::read_to_string("/proc/thread-self/schedstat").unwrap();
         text.split(' ').next().unwrap().parse().unwrap()
@@ -115,7 +115,7 @@ fn routes_cost_the_same_however_many_there_are() {
                 .collect()
         };
         let find = |wanted: &[(String, String)]| {
-            // Linux adds up processor time in steps of milliseconds.
+            // Linux accounts CPU time in steps of milliseconds.
             let start = ran_ns();
             for (host, path) in wanted.iter().cycle().take(FINDS) {
                 assert!(matches!(compiled.find(host, path, &Method::GET), RouteMatch::Route(_)), "{host} {path}");

@@ -183,7 +183,7 @@ mod tests {
 
     #[test]
     fn what_a_client_sends_names_no_host() {
-        // Routes that permit empty segments take `//elsewhere`.
+        // Routes that permit empty segments accept `//elsewhere`.
         assert_eq!(filled("/{rest}", "/elsewhere.example", None), "/elsewhere.example");
         assert_eq!(filled("/{rest}", "//elsewhere.example", None), "/elsewhere.example");
         assert_eq!(filled("https://{host}/{rest}", "/elsewhere.example", None), "https://api.test//elsewhere.example");

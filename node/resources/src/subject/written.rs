@@ -159,7 +159,7 @@ mod tests {
         read(&limit(per), &written, &registry()).map_err(|error| error.to_string())
     }
 
-    /// What an operator asks for is the bucket that a request is counted in.
+    /// A subject written by an operator names the same bucket that the request is counted in.
     #[test]
     fn what_is_written_names_the_bucket_of_a_request() {
         let per = r#"["consumer","route","ip","header:X-Tenant","header:x-absent"]"#;

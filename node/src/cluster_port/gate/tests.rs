@@ -1,4 +1,4 @@
-//! Who gets through the gate.
+//! Tests of which callers the gate admits to which methods.
 
 use super::*;
 use crate::cluster_port::PeerCertificate;
@@ -26,7 +26,8 @@ fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-/// Members 1 (eligible), 2 (leaving) and 3 (learner); 4 was forgotten; the next one is 5. One operator of each role.
+/// Members 1 (eligible), 2 (leaving) and 3 (learner). Member 4 was forgotten, and the next id is 5. The operators are a
+/// viewer, an operator and an admin.
 fn view() -> View {
     let mut registry = Registry { cluster: CLUSTER, next_member: 5, ..Registry::default() };
     for (id, standing) in [(1, MemberStanding::Eligible), (2, MemberStanding::Leaving), (3, MemberStanding::Learner)] {
@@ -91,11 +92,11 @@ fn node(id: NodeId) -> ConnectedPeer {
 }
 
 fn operator(who: &str, fingerprint: u8) -> ConnectedPeer {
-    // Who signed an operator does not matter: the registry names the very certificate.
+    // The issuer of an operator's certificate is irrelevant: the registry pins the certificate itself.
     peer(Some(CertificateSubject::Operator { name: name(who) }), [fingerprint; 32], None)
 }
 
-/// This node was told of members 2 and 6 when it joined.
+/// The called node. It learned the keys of members 2 and 6 when it joined.
 fn this(node: NodeId) -> CalledNode {
     let peer = |node| identity::KnownPeer { node, address: String::new(), public_key: vec![node as u8] };
     CalledNode { cluster: CLUSTER, node, keys: MemberKeys::told(&[peer(2), peer(6)], 9) }
@@ -152,7 +153,7 @@ fn a_node_of_another_cluster_or_authority_is_refused() {
     }
 }
 
-/// As who holds the authority's key can make them, at any time.
+/// A holder of the CA's key can forge such certificates at any time.
 #[test]
 fn a_certificate_for_another_key_than_the_registered_one_opens_nothing() {
     let view = view();

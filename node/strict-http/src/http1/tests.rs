@@ -1,11 +1,12 @@
-//! What is read and what is refused, whatever the pieces; and that hyper finds the same requests in it.
+//! Tests of which requests are accepted or rejected, however their bytes are split, and that hyper finds the same
+//! requests in a stream.
 
 use super::{oracle, *};
 use proptest::prelude::*;
 
 const BOUNDS: Bounds = Bounds { head_bytes_max: 1024, fields_max: 8 };
 
-/// How much is taken, and what is wrong behind that.
+/// Returns the number of bytes accepted, and the fault that follows them, if any.
 fn judge(text: &[u8]) -> (usize, Option<Fault>) {
     let read = oracle::read(text, BOUNDS, &[]);
     (read.taken, read.fault)
@@ -111,7 +112,7 @@ fn what_two_readers_could_see_differently_does_not() {
     ] {
         assert_eq!(fault(text), Some(expected), "{text:?}");
         assert_eq!(judge(text.as_bytes()).0, 0, "nothing of {text:?} passes");
-        // Nor behind a good one.
+        // It is also rejected when pipelined after a valid request.
         let good = "POST / HTTP/1.1\r\ncontent-length: 2\r\n\r\n{}";
         assert_eq!(judge(format!("{good}{text}").as_bytes()), (good.len(), Some(expected)), "{text:?}");
     }
@@ -218,7 +219,7 @@ fn every_fault_has_a_word_of_its_own() {
     assert!(Fault::ALL.iter().all(|fault| !fault.detail().is_empty()));
 }
 
-/// Requests, pieces of requests, and what attackers put between them.
+/// Generates streams of valid requests, request fragments and bytes that attackers insert between them.
 fn stream() -> impl Strategy<Value = Vec<u8>> {
     let good = prop_oneof![
         Just("GET /a HTTP/1.1\r\nhost: a\r\n\r\n".to_owned()),

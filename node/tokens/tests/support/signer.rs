@@ -1,5 +1,5 @@
-//! An issuer for tests: keys of every kind, and tokens whose header and claims are written as text, so that they can hold what
-//! no library would write.
+//! An issuer for tests, with keys of every kind. It signs headers and claims given as raw text, so that tokens can
+//! contain what no library would write.
 
 #![allow(dead_code, clippy::unwrap_used, clippy::panic, reason = "shared by tests, which fail by panicking")]
 
@@ -72,7 +72,7 @@ impl Signer {
         }
     }
 
-    /// All of them.
+    /// The key set with all public keys.
     pub(crate) fn key_set(&self) -> Value {
         let keys = ["rsa", "p256", "p384", "p521", "ed25519"].map(|id| self.jwk(id));
         json!({ "keys": keys })
@@ -100,14 +100,14 @@ impl Signer {
         }
     }
 
-    /// Signs whatever is written.
+    /// Signs the header and claims exactly as given, without validation.
     pub(crate) fn sign_text(&self, algorithm: Algorithm, header: &str, claims: &str) -> String {
         let message = format!("{}.{}", base64(header), base64(claims));
         let signature = self.signature(algorithm, message.as_bytes());
         format!("{message}.{}", base64(signature))
     }
 
-    /// A token of the ordinary form.
+    /// Signs the claims with an ordinary header.
     pub(crate) fn sign(&self, algorithm: Algorithm, claims: &Value) -> String {
         let header = json!({ "alg": algorithm.as_str(), "kid": Self::key_id(algorithm), "typ": "JWT" });
         self.sign_text(algorithm, &header.to_string(), &claims.to_string())

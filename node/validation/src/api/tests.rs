@@ -1,10 +1,10 @@
-//! Requests that OpenAPI documents describe, and those that they do not.
+//! Tests of requests that match an OpenAPI document, and of requests that do not.
 
 use super::*;
 use crate::InvalidBody;
 use serde_json::json;
 
-/// An API of both versions: what differs between them is given.
+/// An API document for OpenAPI 3.0 or 3.1. The arguments are the parts that differ between the versions.
 fn shop(version: &str, schemas: Value) -> Value {
     json!({
         "openapi": version,
@@ -75,7 +75,7 @@ fn compiled() -> ApiRules {
     ApiRules::compile(&shop("3.0.3", schemas_3_0())).unwrap()
 }
 
-/// What is wrong with the parameters of a request: part, name, place and rule.
+/// The violations in a request's parameters, each as location, name, JSON pointer and rule.
 fn wrong(api: &ApiRules, target: &str, fields: &[(&str, &'static str)]) -> Vec<String> {
     let (path, query) = target.split_once('?').unwrap_or((target, ""));
     let request = api.find(None, "GET", path).unwrap();
@@ -274,7 +274,8 @@ fn a_document_that_cannot_be_used_says_where() {
     }
 }
 
-/// Each schema is compiled with everything that it refers to, so a document can ask for the square of its size.
+/// Each schema is compiled with everything that it refers to, so the work can grow with the square of a document's
+/// size.
 #[test]
 fn a_document_that_unfolds_too_far_is_refused() {
     let count = 1_000;

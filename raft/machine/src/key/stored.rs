@@ -188,7 +188,7 @@ impl From<Key> for KeyFields {
 mod tests {
     use super::*;
 
-    /// A million of them are held: a field more is a decision.
+    /// A node holds a million keys, so adding a field must be a deliberate decision.
     #[test]
     fn it_is_small() {
         assert_eq!((size_of::<Key>(), size_of::<KeyExtras>()), (88, 48));

@@ -1,11 +1,11 @@
-//! Against `BTreeMap`, which knows what an ordered map is.
+//! Tests of the tree, with `BTreeMap` as the reference model.
 
 use super::difference::{Cursor, NextItem};
 use super::*;
 use proptest::prelude::*;
 use std::collections::BTreeMap;
 
-/// The second counts versions of the first.
+/// A key and its version.
 type Pair = (u16, u32);
 
 impl Keyed for Pair {
@@ -15,7 +15,7 @@ impl Keyed for Pair {
     }
 }
 
-/// What is done to a tree. Many keys at a time, in order, so that leaves and branches split and merge.
+/// An operation on a tree. Each covers a run of many keys, so that leaves and branches split and merge.
 #[derive(Clone, Debug)]
 enum Step {
     Insert {
@@ -28,7 +28,7 @@ enum Step {
         count: u16,
         stride: u16,
     },
-    /// At once, but for those with a key that this divides.
+    /// Removes the keys in one call, except those divisible by `unless`.
     RemoveAll {
         first: u16,
         count: u16,
@@ -73,7 +73,8 @@ fn follow(then: &Tree<Pair>, now: &Tree<Pair>) -> BTreeMap<u16, u32> {
     map
 }
 
-/// Every leaf is equally deep, nothing is empty or too large, and bounds are bounds.
+/// Checks the structure: all leaves are at the same depth, no node is empty or too large, and keys are within their
+/// bounds.
 fn check(tree: &Tree<Pair>) {
     fn depth(node: &TreeNode<Pair>, is_root: bool) -> usize {
         match node {
@@ -136,7 +137,7 @@ proptest! {
             check(&tree);
             prop_assert!(tree.iter().copied().eq(map.clone()));
         }
-        // What was kept has not changed, and the differences lead there and back.
+        // The kept clone is unchanged, and the differences transform each tree into the other.
         prop_assert!(kept.0.iter().copied().eq(kept.1.clone()));
         prop_assert_eq!(follow(&kept.0, &tree), map.clone());
         prop_assert_eq!(follow(&tree, &kept.0), kept.1);
@@ -164,7 +165,7 @@ proptest! {
     }
 }
 
-/// What is not touched stays shared, and nothing at all changes where nothing goes.
+/// Untouched nodes stay shared, and a call that removes nothing leaves the whole tree shared.
 #[test]
 fn removal_at_once_leaves_the_rest_shared() {
     let then: Tree<Pair> = (0..60_000).map(|key| (key, 0)).collect();
@@ -185,7 +186,7 @@ fn removal_at_once_leaves_the_rest_shared() {
     assert!(now.is_empty() && now.insert((1, 1)).is_none() && now.get(&1) == Some(&(1, 1)));
 }
 
-/// A change of one record among many is found by looking at a few.
+/// Finding a changed record among many visits only a few nodes.
 #[test]
 fn shared_parts_are_skipped() {
     let then: Tree<Pair> = (0..60_000).map(|key| (key, 0)).collect();
@@ -196,7 +197,7 @@ fn shared_parts_are_skipped() {
     now.remove(&5);
     let (mut one, mut other) = (Cursor::new(&then.root), Cursor::new(&now.root));
     let mut opened = 0;
-    // As `differences` goes, counting.
+    // Walks the trees as `differences` does, and counts the steps.
     while let (Some(before), Some(after)) = (one.head(), other.head()) {
         opened += 1;
         if before.is(&after) {

@@ -1,4 +1,4 @@
-//! One value of each variant that is ever written, with every field different from its neighbours.
+//! One value of each variant that is ever written. Neighbouring fields all have different values.
 
 use machine::{
     Actor, Command, Entry, Name, Outcome, Proposal, ProposalRejection, Record, RecordKey, RequestId,
@@ -73,7 +73,7 @@ fn spec() -> MemberSpec {
 
 pub(crate) fn entry() -> Entry {
     let of = |command| Proposal { request: request(), actor: Actor::Operator(name("root")), command };
-    // The commands that there were when the entry was frozen: each later one has its own file.
+    // The commands that existed when the entry was frozen. Each later command has its own file.
     let proposals = commands().into_iter().take(23).map(of).collect();
     Entry { at: at(), terms: Terms { ttl_us: 2_000_001, margin_us: 1_001 }, proposals, acquires: vec![acquire()] }
 }
@@ -108,7 +108,7 @@ pub(crate) fn windows() -> Vec<Window> {
     vec![Window::Minute, Window::Hour, Window::Day, Window::Month]
 }
 
-/// What a node is answered.
+/// The reply to a node's acquire request.
 pub(crate) fn answer() -> AcquireReply {
     AcquireReply {
         grants: vec![Grant {
@@ -137,7 +137,7 @@ fn share() -> Share {
     }
 }
 
-/// What a node is answered beside that.
+/// The share grants that accompany that reply.
 pub(crate) fn share_grants() -> Vec<ShareGrant> {
     let grant = |refill| ShareGrant {
         bucket: bucket_id("burst"),
@@ -152,12 +152,12 @@ pub(crate) fn share_grants() -> Vec<ShareGrant> {
     vec![grant(Refill::Rate { tokens: 314, period_us: 3_000_000 }), grant(Refill::Never { ttl_us: 2_000_003 })]
 }
 
-/// What a leader wants back.
+/// The leader's recall of a share.
 pub(crate) fn recall() -> Recall {
     Recall { node: 308, bucket: bucket_id("burst"), share: 70_006 }
 }
 
-/// A bucket of a rule that has been changed, with something out.
+/// A bucket whose rule has been changed, with outstanding allowances.
 fn bucket(rule: Rule) -> Bucket {
     let limit = Limit { rule, generation: 5, changed: Tick(1_000_000), spent_until: Wall(0) };
     let mut bucket = Bucket::full(&limit, at());
@@ -335,7 +335,7 @@ pub(crate) fn changes() -> Vec<Change> {
     ]
 }
 
-/// What came after the files that hold all changes were frozen.
+/// The list from `changes`, plus the variants added after the files that embed that list were frozen.
 pub(crate) fn later_changes() -> Vec<Change> {
     let suspension = Change::PutSuspension {
         name: name("guessers"),
@@ -688,7 +688,7 @@ fn member() -> Member {
     }
 }
 
-/// A bucket of a quota, beside that of a rate in [`records`].
+/// A quota bucket, to complement the rate bucket in [`records`].
 pub(crate) fn quota_bucket() -> Record {
     Record::Bucket(Arc::new(bucket(Rule::Quota(Quota { amount: 10_000, window: Window::Day }))))
 }

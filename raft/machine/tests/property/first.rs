@@ -1,8 +1,8 @@
-//! How the clusters of these tests begin.
+//! The `Initialize` command for the clusters of these tests.
 
 use machine::{Name, command::Initialize, member::MemberSpec, settings::Settings, time::Wall};
 
-/// The instant at which they begin.
+/// The wall time at which the clusters start, in Unix milliseconds.
 pub(crate) const START: u64 = 1_700_000_000_000;
 const HOUR: u64 = 60 * 60 * 1000;
 

@@ -1,4 +1,4 @@
-//! Random command sequences over few names, so that commands meet each other's results.
+//! Random command sequences. They use few names, so that commands often act on the same objects.
 
 use crate::property::first::{START, first};
 use machine::{
@@ -24,7 +24,7 @@ use std::{collections::BTreeSet, sync::Arc};
 const HOUR: u64 = 60 * 60 * 1000;
 const DAY: u64 = 24 * HOUR;
 
-/// What one step of a random history does; [`history`] turns steps into entries.
+/// One step of a random history. [`history`] turns steps into entries.
 #[derive(Clone, Debug)]
 pub(crate) struct Step {
     elapsed: Elapsed,
@@ -45,19 +45,19 @@ struct Ask {
     command: Command,
     /// Validates the resources against the present revision rather than the generated one.
     is_fresh: bool,
-    /// A small number makes copies of requests likely.
+    /// The id of a retried request. The range is small, so duplicates are likely.
     retry_of: Option<u128>,
     issued_before_ms: u64,
 }
 
-/// Entries that begin with a first entry, mostly.
+/// Histories of entries, most of which start with `Initialize`.
 pub(crate) fn histories() -> impl Strategy<Value = Vec<Entry>> {
     let begins = prop_oneof![1 => Just(None), 10 => Just(Some(1)), 10 => Just(Some(machine::FEATURE_LEVEL_MAX))];
     (begins, collection::vec(step(), 0..60)).prop_map(|(level, steps)| history(level, &steps))
 }
 
-/// The entries of a history that begins at a feature level, or without a first entry. Whether an ask is fresh depends on
-/// the state that the ones before it made.
+/// The entries of a history that is initialized at feature level `level`, or never if that is `None`. The entries are
+/// applied along the way, because `is_fresh` needs the revision that the earlier entries produced.
 fn history(level: Option<u32>, steps: &[Step]) -> Vec<Entry> {
     let mut state = State::default();
     let mut entries = Vec::new();
@@ -127,7 +127,8 @@ fn terms() -> impl Strategy<Value = Terms> {
     prop_oneof![4 => Just(Terms { ttl_us: 2_000_000, margin_us: 1_000 }), 1 => any]
 }
 
-/// Of members and others, of few processes and buckets; numbers of requests and allowances that often meet.
+/// Acquire requests from members and non-members. Processes, buckets, request numbers and allowance ids come from small
+/// ranges, so they often collide.
 fn acquires() -> impl Strategy<Value = Acquire> {
     let spent =
         (0..40_u64, 0..12_u64, any::<bool>()).prop_map(|(allowance, spent, close)| Spent { allowance, spent, close });
@@ -290,7 +291,7 @@ fn changes() -> impl Strategy<Value = Change> {
     ]
 }
 
-/// Small numbers, so that limits are met.
+/// Rules with small numbers, so that limits are reached.
 fn rules() -> impl Strategy<Value = Rule> {
     let windows = vec![Window::Minute, Window::Hour, Window::Day, Window::Month];
     let tokens = || prop_oneof![40 => 1..12_u64, 1 => Just(0), 1 => any::<u64>()];

@@ -1,16 +1,17 @@
 //! The language of the golden scripts: one command a line, `[@actor] object.verb [word]… [option=value]…`.
 //!
-//! Actors are `@name` of an operator (`@root` unless said otherwise), `@node2` and `@bootstrap`. Every command may have
-//! `request=N` (else each has its own), `issued=-25h` and, where the command knows it, `if=REVISION`. Instants and
-//! durations are `90s`, `5m`, `2h`, `7d`; instants are counted from the start of the script. Texts stand for hashes and
-//! key ids.
+//! Actors are `@name` for an operator (default `@root`), `@node2` and `@bootstrap`. Every command accepts `request=N`
+//! (by default each gets a unique request id), `issued=-25h` and, if it takes a precondition, `if=REVISION`. Instants
+//! and durations are `90s`, `5m`, `2h`, `7d`. Instants in commands are relative to the script's current time, and
+//! printed instants to its start. Plain words stand for hashes and key ids.
 //!
-//! `bucket.acquire NODE [PROCESS] [?WANT]… [!REPORT]… request=N` is what a node sends to get allowances, which last 10 s
-//! and a second more for the cluster. A want is `LIMIT/SUBJECT[*COST][,…]:WAITING[+AHEAD]`, a report
-//! `LIMIT/SUBJECT:ALLOWANCE:SPENT[:close]`, `LIMIT/SUBJECT:ALLOWANCE:KEPT:keep` for calls in flight, or `LIMIT/SUBJECT:none`
-//! from a node that holds no share of it. Limits are `+limit/NAME=rate:TOKENS/PERIOD:BURST` and
-//! `+limit/NAME=quota:AMOUNT/WINDOW`; a suspension is `+suspension/NAME=DURATION,` and the same. The subject of its buckets is a
-//! letter for the kind of caller, and the caller: `cacme` for the consumer acme.
+//! `bucket.acquire NODE [PROCESS] [?WANT]… [!REPORT]… request=N` is a node's request for allowances. They last 10 s,
+//! and the cluster counts them as outstanding for 1 s longer. A want is `LIMIT/SUBJECT[*COST][,…]:WAITING[+AHEAD]`. A
+//! report is `LIMIT/SUBJECT:ALLOWANCE:SPENT[:close]`, `LIMIT/SUBJECT:ALLOWANCE:KEPT:keep` for calls in flight, or
+//! `LIMIT/SUBJECT:none` from a node that holds no share of the bucket. Limits are
+//! `+limit/NAME=rate:TOKENS/PERIOD:BURST` and `+limit/NAME=quota:AMOUNT/WINDOW`. A suspension is
+//! `+suspension/NAME=DURATION,` followed by such a rule. The subject of its buckets is a letter for the kind of caller,
+//! then the caller: `cacme` for the consumer acme.
 
 use crate::scripts::show;
 use machine::{
@@ -124,7 +125,7 @@ impl World {
         Ok(())
     }
 
-    /// Applies an entry, and checks what must hold after any.
+    /// Applies an entry, and checks the conditions that must hold after every entry.
     fn enter(&mut self, proposals: Vec<Proposal>, acquires: Vec<Acquire>) -> Result<Effects> {
         self.index += 1;
         let at = At { tick: Tick(self.elapsed_ms * 1000), wall: Wall(START + self.elapsed_ms) };
@@ -149,7 +150,7 @@ impl World {
         Ok(effects)
     }
 
-    /// One entry with one node's request, and what it is answered.
+    /// Applies an entry with one node's acquire request, and prints the reply.
     fn acquire(&mut self, line: &Line<'_>) -> Result<()> {
         self.acquires += 1;
         let node: NodeId = parse(line.word(0)?)?;
@@ -210,7 +211,7 @@ impl World {
                 Some(ago) => now.saturating_sub(duration(ago)?),
                 None => now + duration(issued)?,
             },
-            // A retry has the id of the first time.
+            // A retry must have the same id as the first attempt.
             None if line.options.contains_key("request") => START,
             None => now,
         };
@@ -419,14 +420,14 @@ fn names(text: &str) -> Result<BTreeSet<Name>> {
     text.split(',').filter(|name| !name.is_empty()).map(name).collect()
 }
 
-/// A text in the place of a hash.
+/// Pads a text with zeros to stand in for a hash.
 fn bytes(text: &str) -> Result<[u8; 32]> {
     let mut bytes = [0; 32];
     bytes.get_mut(..text.len()).ok_or("too long for a hash")?.copy_from_slice(text.as_bytes());
     Ok(bytes)
 }
 
-/// A word of a-z and 2-7 in the place of a key id: filled up with `a`.
+/// Pads a word of a-z and 2-7 with `a` to stand in for a key id.
 fn key_id(text: &str) -> Result<KeyId> {
     format!("{text:a<16}").parse().map_err(|_| format!("{text} does not make a key id"))
 }

@@ -1,4 +1,4 @@
-//! How scripts print a state: one line a thing.
+//! Prints the state for scripts, one line per object.
 
 use crate::scripts::language::START;
 use machine::{
@@ -165,7 +165,7 @@ pub(crate) fn show(state: &State, part: &str, out: &mut String) -> Result<(), St
             line(out, format_args!("{name} {rule:?}, generation {generation}, changed {}", tick(limit.changed)));
         }),
         "buckets" => state.buckets.buckets.keys().for_each(|id| {
-            // As it would be served now; what is stored may be older.
+            // The bucket as it would be served now. The stored bucket may be older.
             let Some(bucket) = state.buckets.look(&registry.limits, state.at, id) else {
                 return line(out, format_args!("{} without a limit", bucket_id(id)));
             };
@@ -222,7 +222,7 @@ fn tick(tick: Tick) -> String {
     instant(Wall(START + tick.0 / 1_000))
 }
 
-/// Counted from the start of the script.
+/// Formats an instant relative to the start of the script.
 fn instant(at: Wall) -> String {
     let Some(seconds) = at.0.checked_sub(START).map(|ms| ms / 1000) else { return "the beginning".to_owned() };
     let (days, hours, minutes, seconds) = (seconds / 86400, seconds / 3600 % 24, seconds / 60 % 60, seconds % 60);

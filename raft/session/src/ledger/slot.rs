@@ -511,7 +511,7 @@ mod tests {
                 }
             });
             for holding in &holdings {
-                // A varying delay, so that the two takes meet.
+                // A varying delay, so that the two takes sometimes collide.
                 (0..holding.allowance % 8).for_each(|_| std::hint::spin_loop());
                 holding.take(1);
                 holding.close();

@@ -1,4 +1,4 @@
-//! What the ledger promises, one scene each.
+//! The ledger's guarantees, one scenario each.
 
 use super::*;
 use machine::{
@@ -65,7 +65,7 @@ fn an_answer_is_taken_once() {
     assert_eq!(admit(&parts, 30), TokenResult::Dry);
 }
 
-/// A worker is stopped after it has read the clock; what arrives meanwhile is past its end when it goes on.
+/// A worker is paused after reading the clock. An allowance that arrives meanwhile has expired by the time it resumes.
 #[test]
 fn a_request_spends_only_what_arrived_before_it_read_the_clock() {
     let mut ledger = Ledger::new(1, 77, PACE);
@@ -116,7 +116,7 @@ fn a_request_that_costs_too_much_leaves_the_rest_to_smaller_ones() {
     assert_eq!(ledger.collect(10_000).unwrap().wants[0].parts[0].cost, 1);
 }
 
-/// A request can cost more than any piece of what is held.
+/// A request can cost more than any single allowance that the node holds.
 #[test]
 fn pieces_that_are_too_small_go_back_with_the_request_that_asks_again() {
     let mut ledger = Ledger::new(1, 77, PACE);
@@ -138,7 +138,7 @@ fn pieces_that_are_too_small_go_back_with_the_request_that_asks_again() {
     ledger.done_waiting(&large);
     ledger.accept(asked.request, &answer(vec![grant("l", 7, 4)]), 30_000);
     assert_eq!(admit(&large, 30_000), TokenResult::Admitted { at_us: 30_000 });
-    // What no bucket ever holds is no reason to give anything up.
+    // A request that costs more than the bucket can ever hold does not make the node return anything.
     let too_large = [(Arc::clone(&small[0].0), 101)];
     ledger.wait(&too_large);
     ledger.collect(40_000);
@@ -221,7 +221,7 @@ fn id_of(number: usize) -> BucketId {
     BucketId { limit: Name::new("l").unwrap(), subject: number.to_be_bytes().as_slice().into() }
 }
 
-/// Grants all that is wanted.
+/// Grants everything that was requested.
 fn grant_all(asked: &Acquire, first: u64) -> AcquireReply {
     let parts = asked.wants.iter().flat_map(|want| want.parts.iter().map(move |part| (part, want)));
     let grants = parts.zip(first..).map(|((part, want), allowance)| Grant {
@@ -315,7 +315,7 @@ fn a_limit_that_changes_is_asked_for_again() {
     assert!(matches!(admit(&others, 20_000), TokenResult::Refused { .. }), "another limit has not changed");
     let asked = ledger.collect(20_000).unwrap();
     assert_eq!(asked.wants.len(), 1);
-    // It changes again while this is on the way: what the answer says may be of the rule before.
+    // The limit changes again while this request is in flight, so the reply may be based on the old rule.
     ledger.limit_changed(&Name::new("l").unwrap(), Some(&limit(3)), 20_000);
     ledger.accept(asked.request, &no, 20_010);
     assert_eq!(admit(&parts, 20_020), TokenResult::Dry);
@@ -400,7 +400,7 @@ fn a_lone_request_is_no_demand() {
     assert_eq!((asked, ahead), (2, 0), "one to ask, one to give back");
 }
 
-/// Against the replicated state itself: a limit that fills slowly must not lose tokens that were not spent.
+/// Runs against the real replicated buckets: a limit that refills slowly must not lose unspent tokens.
 #[test]
 fn what_was_not_spent_is_there_again_after_any_burst() {
     use machine::{
@@ -457,8 +457,8 @@ fn what_was_not_spent_is_there_again_after_any_burst() {
     }
 }
 
-/// Workers spend as fast as they can while the refresher closes what is idle or over and brings more: what is admitted
-/// never exceeds what was granted, and never what the closes say.
+/// Workers spend as fast as they can while the refresher closes idle or expired allowances and fetches new ones. The
+/// admitted tokens never exceed the granted tokens, nor the tokens reported as spent at close.
 #[test]
 fn workers_and_refresher_at_once() {
     use std::sync::atomic::AtomicBool;
@@ -516,7 +516,7 @@ fn workers_and_refresher_at_once() {
                 ledger.wait(&parts);
             }
             if step % 7 == 0 {
-                // The end of everything that is held, in the middle of what workers do.
+                // Close every allowance while the workers are spending.
                 for account in ledger.accounts.values_mut() {
                     account.close(|_| true);
                 }
@@ -540,7 +540,7 @@ fn workers_and_refresher_at_once() {
             note(&acquire, &mut closed);
             ledger.accept(acquire.request, &AcquireReply::default(), 1_000_000);
         }
-        // Nothing can be spent any more, however long they go on.
+        // No tokens can be spent any more, however long the workers keep running.
         std::thread::yield_now();
         stop.store(true, Ordering::Relaxed);
         workers

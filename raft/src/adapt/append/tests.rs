@@ -1,4 +1,4 @@
-//! What is sent and what comes back, with answers made by hand.
+//! Tests of the append stream's requests and results, with hand-made responses.
 
 use super::*;
 use crate::{
@@ -13,7 +13,7 @@ fn id(index: u64) -> LogId {
     LogId::new(LeaderId { term: 1, node_id: 1 }, index)
 }
 
-/// A request that follows the entry `previous`, as of a leader that has committed all up to `committed`.
+/// A request with the entries after `previous`, from a leader whose commit index is `committed`.
 fn request(previous: u64, committed: u64, entries: u64) -> AppendEntriesRequest<TypeConfig> {
     let entries =
         (1..=entries).map(|place| LogEntry { log_id: id(previous + place), payload: EntryPayload::Blank }).collect();
@@ -30,8 +30,8 @@ fn answer(index: u64) -> Result<Message, Status> {
     Ok(Message { body: codec::encode(&form).unwrap() })
 }
 
-/// How many of `requests` are sent, and what openraft gets when these are the answers: indexes that match, and the reason of the end
-/// if it is an error.
+/// Runs a stream with these requests and responses. Returns the number of requests sent, the matched indexes that
+/// openraft receives, and the error that ended the stream, if any.
 fn run(
     requests: Vec<AppendEntriesRequest<TypeConfig>>,
     answers: Vec<Result<Message, Status>>,
@@ -73,7 +73,8 @@ async fn requests_that_never_carry_what_is_behind_them_end_the_stream() {
 
 #[tokio::test]
 async fn requests_that_only_tell_of_commits_do_not() {
-    // All is sent, and of what is sent more and more is committed; and twice a commit is told before its entry is read.
+    // All entries have been sent and the commit index advances. Then, twice, a commit is announced before its entry has
+    // been read.
     let mut requests: Vec<_> = (0..50).map(|committed| request(50, committed, 0)).collect();
     requests.extend([
         request(50, 51, 0),
@@ -102,12 +103,12 @@ async fn who_gives_up_the_answers_gives_up_the_requests() {
     let results = appends.results(stream::pending(), |end| end);
     assert_eq!(Arc::strong_count(&held), 2);
     drop(results);
-    // The connection still has the body.
+    // The connection still holds the request body.
     assert_eq!(Arc::strong_count(&held), 1, "the requests are still there");
     assert!(messages.next().now_or_never().unwrap().is_none());
 }
 
-/// On a slow link a large entry must arrive at the first attempt: the next would take as long.
+/// On a slow link a large entry must arrive at the first attempt, because a retry would take just as long.
 #[tokio::test]
 async fn a_peer_that_may_still_be_receiving_is_not_silent() {
     const STALL: Duration = Duration::from_millis(10);
@@ -115,7 +116,7 @@ async fn a_peer_that_may_still_be_receiving_is_not_silent() {
         let (appends, messages) = Appends::new(stream::iter([request(4, 4, entries)]), STALL, 2, Followers::default());
         assert_eq!(messages.count().now_or_never(), Some(1));
         let received = async {
-            // Much longer than a small request is waited for.
+            // Much longer than the timeout for a small request.
             tokio::time::sleep(if slow { STALL * 20 } else { Duration::from_secs(600) }).await;
             answer(4 + entries)
         };
@@ -128,7 +129,7 @@ async fn a_peer_that_may_still_be_receiving_is_not_silent() {
     }
 }
 
-/// openraft takes the entries that a response names on trust, and a learner is not trusted.
+/// openraft does not validate the log ids in a response, and learners are not trusted.
 #[tokio::test]
 async fn a_response_that_does_not_fit_its_request_ends_the_stream() {
     let at = |term, index| LogIdForm { term, node: 1, index };
@@ -162,7 +163,7 @@ async fn what_fails_is_said() {
     assert!(matches!(end, Some(StreamFailure::Garbled(_))), "{end:?}");
 }
 
-/// A leader that asks whether it still leads must not be told so by an answer from before.
+/// A response to an earlier request must not confirm that the leader still leads.
 #[tokio::test]
 async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
     let followers = Followers::default();

@@ -1,4 +1,4 @@
-//! TCP links between nodes that can be cut while they carry something.
+//! TCP links between nodes that can be cut while in use.
 
 use futures::FutureExt;
 use hyper_util::rt::TokioIo;
@@ -19,7 +19,7 @@ use tokio::{
 };
 use tonic::transport::Endpoint;
 
-/// All links of a cluster: who is cut off, and what is held up.
+/// All links of a cluster: which nodes are isolated, and which traffic is paused.
 #[derive(Clone, Default)]
 pub(crate) struct Links {
     cut: Arc<watch::Sender<BTreeSet<NodeId>>>,
@@ -27,17 +27,17 @@ pub(crate) struct Links {
     endorsed: Arc<Mutex<BTreeMap<NodeId, Endorsed>>>,
 }
 
-/// What does not move on its way, and goes on later where it was.
+/// Traffic that is paused in transit, and later resumes without loss.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, PartialOrd, Ord)]
 pub(crate) enum Held {
-    /// What a node asks others.
+    /// The requests that this node sends.
     CallsOf(NodeId),
-    /// What others are answered by a node.
+    /// The responses that this node sends.
     AnswersOf(NodeId),
 }
 
 impl Links {
-    /// Cuts a node off from all others, or lets it back in.
+    /// Isolates a node from all others, or reconnects it.
     pub(crate) fn isolate(&self, node: NodeId, isolated: bool) {
         self.cut.send_modify(|cut| {
             if isolated {
@@ -48,24 +48,24 @@ impl Links {
         });
     }
 
-    /// Holds these up, and nothing else any more.
+    /// Pauses this traffic, and resumes all other traffic.
     pub(crate) fn hold(&self, held: impl IntoIterator<Item = Held>) {
         self.held.send_replace(held.into_iter().collect());
     }
 
-    /// What members say of a node that calls.
+    /// The members' endorsement of a calling node, if it has one.
     pub(crate) fn endorsed(&self, node: NodeId) -> Option<Endorsed> {
         self.endorsed.lock().unwrap().get(&node).copied()
     }
 
-    /// Has members say of a node what this View says of it.
+    /// Records the endorsement that this view gives the node, if any.
     pub(crate) fn endorse(&self, node: NodeId, view: &View) -> Option<Endorsed> {
         let endorsed = Endorsed::by(view, node)?;
         self.endorsed.lock().unwrap().insert(node, endorsed);
         Some(endorsed)
     }
 
-    /// How `from` dials others.
+    /// The dialer with which `from` connects to other nodes.
     pub(crate) fn dial(&self, from: NodeId) -> Dial {
         let (cut, held) = (Arc::clone(&self.cut), Arc::clone(&self.held));
         Arc::new(move |to, address| {
@@ -86,7 +86,7 @@ impl Links {
     }
 }
 
-/// A TCP stream that breaks when one of its ends is cut off.
+/// A TCP stream that breaks when one of its ends is isolated.
 struct Link {
     stream: TcpStream,
     from: NodeId,
@@ -115,7 +115,7 @@ impl Link {
         Ok(Self { stream, from, to, held, broken: Box::pin(broken) })
     }
 
-    /// Whether this does not move now. Then it is looked at again soon.
+    /// Whether this traffic is paused. If so, the task is woken after 1 ms to check again.
     fn is_held(&self, what: Held, context: &Context<'_>) -> bool {
         let is_held = self.held.borrow().contains(&what);
         if is_held {

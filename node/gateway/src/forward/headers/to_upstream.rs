@@ -271,8 +271,8 @@ mod tests {
         sent_by(&Caller::Consumer(Arc::new(acme)), fields, is_trusted, credential)
     }
 
-    /// The headers sent to the upstream. Asserts that they are the same whether the gateway's own go into lines or into
-    /// the map.
+    /// The headers sent to the upstream. Asserts that they are the same whether the gateway's own headers are written
+    /// as raw lines or into the map.
     fn sent_by(
         caller: &Caller,
         fields: &[(&str, &str)],

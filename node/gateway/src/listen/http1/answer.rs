@@ -331,7 +331,7 @@ mod tests {
         })
     }
 
-    /// The lines of the head in order, and the unchanged body.
+    /// The sorted lines of the head, and the unchanged body.
     fn parts(answer: &[u8]) -> (Vec<String>, String) {
         let text = String::from_utf8_lossy(answer).into_owned();
         let (head, body) = text.split_once("\r\n\r\n").unwrap();

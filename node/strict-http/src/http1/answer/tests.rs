@@ -1,10 +1,11 @@
-//! What is read and what is not, whatever the pieces; and that hyper's client understands the same.
+//! Tests of which responses are accepted or rejected, however their bytes are split, and that hyper's client parses
+//! them the same way.
 
 use super::{oracle, *};
 use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 
-/// The answer to a `GET` that comes in pieces of so many bytes, or what is wrong with its head.
+/// Parses the head of a response to a `GET` that arrives in pieces of `piece` bytes. `None` if the head is incomplete.
 fn head(text: &str, piece: usize) -> Result<Option<AnswerHead>, AnswerFault> {
     let (mut reader, mut come) = (AnswerReader::default(), Bytes::new());
     for piece in text.as_bytes().chunks(piece) {
@@ -133,7 +134,7 @@ fn a_body_ends_where_it_says_and_is_known_to() {
         let expected = expected.map(|(data, trailers)| (data.to_owned(), trailers));
         assert_eq!(read(&format!("{chunked}{body}")), expected, "{:?}", body.get(..50).unwrap_or(body));
     }
-    // What ends it has come with the last piece: nothing more has to be waited for.
+    // The last chunk arrived together with the data, so the body is complete without another read.
     let mut come = Bytes::from_static(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\nrest");
     let head = AnswerReader::default().read(&mut come, false);
     let mut body = head.unwrap().unwrap().body;
@@ -141,7 +142,7 @@ fn a_body_ends_where_it_says_and_is_known_to() {
     assert!(body.is_over() && come == "rest");
 }
 
-/// Answers, pieces of answers, and what is found between them.
+/// Generates streams of valid responses, response fragments and noise.
 fn stream() -> impl Strategy<Value = Vec<u8>> {
     let good = prop_oneof![
         "[a-z\r\n]{0,12}"
@@ -158,7 +159,7 @@ fn stream() -> impl Strategy<Value = Vec<u8>> {
         Just("HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\n".to_owned()),
         Just("HTTP/1.1 101 Switching Protocols\r\nupgrade: x\r\n\r\n".to_owned()),
     ];
-    // Whatever its fields say of its end.
+    // Responses with arbitrary framing headers, which need not match the body.
     let status = prop::sample::select(vec!["HTTP/1.1 200 OK", "HTTP/1.1 200 Fine", "HTTP/1.0 200 OK", "HTTP/1.1 304 "]);
     let field = prop::sample::select(vec![
         "content-length: 3\r\n",

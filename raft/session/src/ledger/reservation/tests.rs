@@ -1,4 +1,4 @@
-//! What calls reserve, use, return and owe.
+//! Tests of how calls reserve, use, return and owe tokens.
 
 use super::*;
 use crate::{
@@ -26,7 +26,7 @@ fn id() -> BucketId {
     BucketId { limit: Name::new("tokens").unwrap(), subject: b"anna".as_slice().into() }
 }
 
-/// A ledger that holds an allowance of so many tokens, from time 0 until 2 s.
+/// A ledger that holds an allowance of `amount` tokens, from time 0 until 2 s.
 fn holding(amount: u64) -> (Ledger, Arc<Slot>) {
     let mut ledger = Ledger::new(1, 77, PACE);
     ledger.enable_holds();
@@ -49,7 +49,7 @@ fn reserved(slot: &Arc<Slot>, tokens: u64, now_us: u64) -> Result<Reservation, T
     reserve(&[(Arc::clone(slot), tokens)], now_us).map(|mut all| all.remove(0))
 }
 
-/// What the node says next, which is answered at once.
+/// The reports in the node's next acquire request, which gets an empty reply at once.
 fn said(ledger: &mut Ledger, now_us: u64) -> Vec<Spent> {
     let Some(asked) = ledger.collect(now_us) else { return Vec::new() };
     assert!(ledger.accept(asked.request, &AcquireReply::default(), now_us));
@@ -124,7 +124,7 @@ fn all_limits_are_reserved_or_none() {
     assert!(reserved(&slot, 10, 10).is_ok());
 }
 
-/// A share of `burst` tokens that refills with `rate` a second.
+/// A share of `burst` tokens that refills at `rate` tokens per second.
 fn share(burst: u64, rate: u64) -> (Ledger, Arc<Slot>) {
     share_of(burst, burst, Refill::Rate { tokens: rate, period_us: 1_000_000 })
 }
@@ -166,20 +166,20 @@ fn what_was_spent_of_a_quota_is_known_before_the_cluster_is_told() {
 fn a_share_keeps_room_for_what_is_reserved() {
     let (_ledger, slot) = share(10, 1);
     let call = reserved(&slot, 8, 0).unwrap();
-    // Time fills what is free, and not the room of what may come back.
+    // The refill leaves capacity for the reserved tokens, which may be returned.
     assert_eq!(slot.held_share(60_000_000).unwrap().level, 2);
     call.settle(0, 60_000_000);
     assert_eq!(slot.held_share(60_000_000).unwrap().level, 10, "and not 18");
 }
 
-/// A call: when it begins, what it reserves, how long it lasts and what it costs.
+/// Calls as tuples: µs since the previous call began, tokens reserved, duration in µs, and cost.
 fn calls() -> impl Strategy<Value = Vec<(u64, u64, u64, u64)>> {
     let call = (0..900_000_u64, 1..12_u64, prop_oneof![0..100_000_u64, 0..30_000_000_u64], 0..12_u64);
     prop::collection::vec(call, 1..80)
 }
 
 proptest! {
-    /// What calls cost, counted when they were admitted, is at most `burst + rate·d` in every interval.
+    /// The total cost of the calls admitted in any interval of length `d` is at most `burst + rate·d`.
     #[test]
     fn no_interval_costs_more_than_burst_and_rate(calls in calls(), burst in 5..30_u64, rate in 1..20_u64) {
         let (_ledger, slot) = share(burst, rate);
@@ -214,7 +214,7 @@ proptest! {
     }
 }
 
-/// Workers reserve and settle while the refresher closes what they take from. No allowance loses or gains a token.
+/// Workers reserve and settle while the refresher closes their allowances. No allowance loses or gains a token.
 #[test]
 fn calls_and_refresher_at_once() {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};

@@ -1,4 +1,4 @@
-//! Standing shares from the node's side: when one is asked for, spent, suspended and closed.
+//! Standing shares from the node's side: when a share is requested, spent, suspended and closed.
 
 use super::*;
 use crate::{
@@ -29,7 +29,7 @@ fn id(limit: &str) -> BucketId {
     BucketId { limit: Name::new(limit).unwrap(), subject: b"anna".as_slice().into() }
 }
 
-/// Ten tokens, and one more each second.
+/// A share with a burst of ten tokens that refills at one token per second.
 fn share(limit: &str, number: AllowanceId, level: u64) -> ShareGrant {
     ShareGrant {
         bucket: id(limit),
@@ -47,7 +47,7 @@ fn answer(shares: Vec<ShareGrant>) -> AcquireReply {
     AcquireReply { shares, ..AcquireReply::default() }
 }
 
-/// A ledger of the third tenancy of its node, under a lease that lasts for an hour.
+/// A ledger in its node's tenancy 3, under a lease that lasts an hour.
 fn ledger() -> Ledger {
     let mut ledger = Ledger::new(1, 77, PACE).with_lease(Arc::new(Lease::until(3_600 * SECOND_US)));
     ledger.enforce_tenancy(3, 0);
@@ -58,7 +58,7 @@ fn one(ledger: &mut Ledger, limit: &str) -> Vec<(Arc<Slot>, u64)> {
     vec![(ledger.slot(&id(limit), 30, 0), 1)]
 }
 
-/// What a request that waits makes the node ask.
+/// The acquire request that the node sends for one waiting client request.
 fn ask(ledger: &mut Ledger, parts: &[(Arc<Slot>, u64)], now_us: u64) -> Acquire {
     ledger.wait(parts);
     let asked = ledger.collect(now_us).unwrap();
@@ -66,7 +66,7 @@ fn ask(ledger: &mut Ledger, parts: &[(Arc<Slot>, u64)], now_us: u64) -> Acquire 
     asked
 }
 
-/// A ledger that has got a share of ten tokens at 1 s.
+/// A ledger that received a share of ten tokens at 1 s.
 fn holding() -> (Ledger, Vec<(Arc<Slot>, u64)>) {
     let mut ledger = ledger();
     let parts = one(&mut ledger, "l");
@@ -81,7 +81,7 @@ fn admitted(parts: &[(Arc<Slot>, u64)], now_us: u64) -> usize {
         .count()
 }
 
-/// What the node says now, which is answered at once.
+/// The reports in the node's next acquire request, which gets an empty reply at once.
 fn closes(ledger: &mut Ledger, now_us: u64) -> Vec<Spent> {
     let Some(asked) = ledger.collect(now_us) else { return Vec::new() };
     assert!(ledger.accept(asked.request, &AcquireReply::default(), now_us));
@@ -152,7 +152,7 @@ fn the_end_of_a_tenancy_ends_its_shares_without_a_word() {
     ledger.enforce_tenancy(4, 2 * SECOND_US);
     assert_eq!(admit(&parts, 2 * SECOND_US), TokenResult::Dry);
     assert_eq!(closes(&mut ledger, 3 * SECOND_US), []);
-    // Neither does one count that arrives only now.
+    // A share of the old tenancy that arrives only now cannot be spent either.
     let asked = ask(&mut ledger, &parts, 4 * SECOND_US);
     ledger.accept(asked.request, &answer(vec![share("l", 6, 10)]), 4 * SECOND_US);
     assert_eq!(admit(&parts, 4 * SECOND_US), TokenResult::Dry);
@@ -226,7 +226,7 @@ fn a_stopping_node_closes_its_shares() {
     assert_eq!(admit(&parts, SECOND_US), TokenResult::Dry);
 }
 
-/// No worker has spent what is reported as left, however many workers spend while the share is closed.
+/// Tokens reported as left were not spent, even if workers spend concurrently while the share is being closed.
 #[test]
 fn workers_and_a_share_at_once() {
     for _ in 0..200 {
@@ -243,7 +243,8 @@ fn workers_and_a_share_at_once() {
 }
 
 proptest! {
-    /// By any series of requests, some undone: never more than the level at first and the rate allow, in any interval.
+    /// For any sequence of requests, some of them undone, no interval admits more than the initial level and the rate
+    /// allow.
     #[test]
     fn a_share_admits_no_more_than_its_part(
         steps in proptest::collection::vec((0..3_000_000_u64, 1..4_u64, prop::bool::weighted(0.2)), 0..200),
@@ -251,7 +252,7 @@ proptest! {
     ) {
         let share = LocalShare::new(&share("l", 1, level), 0, 0);
         let mut now_us = 0;
-        // Driven through a bucket that leaks at the rate: it must never rise above the burst.
+        // The model is a leaky bucket that drains at the rate. It must never rise above the burst.
         let (mut filled, mut last_us) = ((10 - level) * SECOND_US, 0);
         for (pause_us, cost, undone) in steps {
             now_us += pause_us;

@@ -1,4 +1,4 @@
-//! Requests as they are written, and as hyper's server reads them.
+//! Tests of the request writer: the bytes that it writes, and how hyper's server parses them.
 
 use super::*;
 use futures::task::noop_waker;
@@ -11,11 +11,11 @@ use proptest::prelude::*;
 use std::{collections::VecDeque, convert::Infallible, sync::Arc};
 use tokio::io::AsyncWriteExt;
 
-/// A body whose parts come when they are asked for the second time.
+/// A body that returns `Pending` once before each frame.
 struct Slow {
     frames: VecDeque<BodyFrame<Bytes>>,
     is_asked: bool,
-    /// Whether the last part is known to be the last.
+    /// Whether `is_end_stream` reports the end right after the last frame.
     tells: bool,
 }
 
@@ -47,7 +47,7 @@ impl Body for Slow {
     }
 }
 
-/// Takes so much at a time.
+/// A writer that accepts at most `room` bytes per write.
 struct Taker {
     room: usize,
     taken: Vec<u8>,
@@ -171,7 +171,7 @@ fn a_chunk_is_closed_before_the_next_begins_when_the_socket_is_full() {
     );
 }
 
-/// What hyper's server reads: the body, and its trailers.
+/// The body and trailers of each request that hyper's server parses from these bytes.
 async fn received(bytes: Vec<u8>) -> Vec<(Bytes, Option<HeaderMap>)> {
     let found = Arc::new(Mutex::new(Vec::new()));
     let service = service_fn(|request: Request<Incoming>| {
