@@ -262,7 +262,7 @@ mod tests {
 
     /// The audit log tests in `raft/machine` expect the same value, because both sides compute the digest.
     #[test]
-    fn a_digest_is_what_the_cluster_says() {
+    fn digest_matches_the_one_the_cluster_computes() {
         let entry = AuditEntry {
             number: 7,
             at_ms: 1_700_000_000_000,
@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn a_log_that_is_whole_has_a_newest_digest() {
+    fn an_intact_log_verifies_and_reports_its_newest_digest() {
         let entries = log();
         let text = check(entries.clone(), None).unwrap();
         assert!(text.starts_with("3 entries from 4 (2023-11-14T22:13:20.004Z) to 6"), "{text}");
@@ -294,7 +294,7 @@ mod tests {
     }
 
     #[test]
-    fn whatever_is_changed_is_named() {
+    fn tampering_is_reported_with_the_entry_number() {
         let changed = |change: fn(&mut Vec<AuditEntry>)| {
             let mut entries = log();
             change(&mut entries);
@@ -313,7 +313,7 @@ mod tests {
     }
 
     #[test]
-    fn an_export_is_a_list_or_one_entry_a_line() {
+    fn an_export_can_be_a_json_array_or_json_lines() {
         let entries: Vec<EntryData> = log().into_iter().map(EntryData::from).collect();
         let list = serde_json::to_string_pretty(&entries).unwrap();
         let lines: String = entries.iter().map(|entry| serde_json::to_string(entry).unwrap() + "\n").collect();

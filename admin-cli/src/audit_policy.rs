@@ -204,7 +204,7 @@ mod tests {
     }
 
     #[test]
-    fn errors_come_first_and_fail_it() {
+    fn errors_are_listed_first_and_fail_the_report() {
         let report = ComplianceReport::from(reply(true));
         assert_eq!((report.passed, report.errors, report.warnings), (false, 1, 1));
         assert_eq!(report.findings[0].rule, "open");
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn a_report_keeps_the_evidence_in_its_cell() {
+    fn markdown_report_escapes_pipes_and_includes_evidence() {
         let text = ComplianceReport::from(reply(true)).markdown();
         assert!(text.contains("| error | open | Route a | one \\| other | `{\"open\":true}` |"), "{text}");
         assert!(text.contains("2023-11-14"), "{text}");

@@ -577,7 +577,7 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_is_named_once() {
+    fn invalid_argument_combinations_are_rejected() {
         let parse = |line: &str| CommandLine::try_parse_from(line.split(' '));
         assert!(parse("quoratectl explain --key a --key-id b GET /").is_err());
         assert!(parse("quoratectl explain --key-id b GET / -o json").is_ok());

@@ -33,7 +33,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_yes_is_yes() {
+    fn only_y_or_yes_confirms() {
         assert!(agrees("y\n") && agrees(" YES \n"));
         assert!(!agrees("\n") && !agrees("yeah\n") && !agrees(""));
     }

@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn a_name_a_file_or_the_only_one() {
+    fn context_is_found_by_path_by_name_or_by_default() {
         let dir = tempfile::tempdir().unwrap();
         let dir = dir.path();
         assert_eq!(find(Some("./x"), None).unwrap(), Path::new("./x"));
@@ -393,7 +393,7 @@ mod tests {
     }
 
     #[test]
-    fn a_broken_context_says_where_and_never_shows_the_key() {
+    fn context_errors_give_the_position_and_never_show_the_key() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("context.toml");
         fs::write(&path, "endpoints = ['a:1']\nkey_pem = 'SECRET\n").unwrap();
@@ -409,7 +409,7 @@ mod tests {
     /// Only the context file can be replaced atomically. If the certificate and key were separate files, the context
     /// file holds both after a renewal.
     #[test]
-    fn a_renewed_certificate_comes_with_its_key_or_not_at_all() {
+    fn renewal_replaces_certificate_and_key_atomically() {
         let dir = tempfile::tempdir().unwrap();
         let write = |name: &str, text: &str, mode| {
             fs::write(dir.path().join(name), text).unwrap();
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_authority_is_added_and_an_old_one_leaves() {
+    fn trusted_cas_can_be_added_and_removed() {
         let dir = tempfile::tempdir().unwrap();
         let (old, key) = certificate("old");
         let (new, _) = certificate("new");

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn an_expiry_is_never_or_longer_than_nothing() {
+    fn an_expiry_is_never_or_a_positive_duration() {
         assert_eq!(parse_expiry("never"), Ok(Duration::ZERO));
         assert_eq!(parse_expiry("90d"), Ok(Duration::from_secs(7_776_000)));
         assert!(parse_expiry("0s").is_err());

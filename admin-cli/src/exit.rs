@@ -80,13 +80,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_numbers_are_public() {
+    fn exit_codes_are_stable() {
         let all = [Exit::Refused, Exit::Usage, Exit::Unreachable, Exit::NotPermitted, Exit::Conflict];
         assert_eq!(all.map(|exit| exit as u8), [1, 2, 3, 4, 5]);
     }
 
     #[test]
-    fn hints_add_up() {
+    fn hints_are_concatenated() {
         let failure = Failure::local("x").with_hint("a").with_hint("b");
         assert_eq!(failure.hint, "a; b");
     }

@@ -98,7 +98,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn a_replaced_file_is_private_and_whole() {
+    fn a_replaced_file_has_the_new_content_and_mode() {
         let dir = tempfile::tempdir().unwrap();
         let path = dir.path().join("a");
         fs::write(&path, "old").unwrap();
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_published_leaves_nothing() {
+    fn an_unpublished_staged_file_is_removed() {
         let dir = tempfile::tempdir().unwrap();
         StagedFile::create(&dir.path().join("a"), 0o600).unwrap().write(b"half").unwrap();
         assert_eq!(fs::read_dir(dir.path()).unwrap().count(), 0);

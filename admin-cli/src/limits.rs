@@ -164,7 +164,7 @@ mod tests {
     }
 
     #[test]
-    fn a_subject_is_taken_apart() {
+    fn a_subject_is_split_into_its_parts() {
         for (per, written, expected) in [
             (vec!["consumer"], vec!["acme"], vec!["acme"]),
             (vec!["consumer", "ip"], vec!["acme,::1"], vec!["acme", "::1"]),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_missing_is_named() {
+    fn a_wrong_number_of_subject_parts_is_reported() {
         for (per, written, says) in [
             (vec!["route"], vec![], "limit plan counts by route: whose bucket is meant? (write --subject ROUTE)"),
             (
@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_stays_here() {
+    fn key_secrets_are_stripped_from_subjects_and_errors() {
         assert_eq!(read(&["key"], &[ID]).unwrap(), [ID]);
         assert_eq!(read(&["key"], &[&format!("qk_{ID}_secretsecret")]).unwrap(), [ID]);
         assert_eq!(read(&["ip", "key"], &[&format!("::1,qk_{ID}_secretsecret")]).unwrap(), ["::1", ID]);

@@ -238,7 +238,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn habits_of_other_tools_get_a_tip() {
+    fn syntax_from_other_tools_gets_a_tip() {
         let tip = |line: &str| {
             let arguments = || line.split(' ').map(OsString::from);
             tip(&CommandLine::try_parse_from(arguments()).unwrap_err(), arguments()).unwrap_or_default()
@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn the_format_is_found_on_a_wrong_command_line() {
+    fn output_format_is_detected_on_an_invalid_command_line() {
         let wanted = |line: &str| wanted_format(line.split(' ').map(OsString::from));
         assert_eq!(wanted("q keys -o json"), Format::Json);
         assert_eq!(wanted("q -oyaml keys"), Format::Yaml);

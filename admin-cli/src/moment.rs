@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn never_is_nothing_and_times_are_utc() {
+    fn zero_formats_as_none_and_times_as_utc() {
         assert_eq!(text(0), None);
         assert_eq!(text(1_700_000_000_000).as_deref(), Some("2023-11-14T22:13:20Z"));
         assert_eq!(text(1_700_000_000_250).as_deref(), Some("2023-11-14T22:13:20.25Z"));

@@ -321,7 +321,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_in_each_format() {
+    fn output_matches_the_golden_file_in_each_format() {
         #[derive(Serialize)]
         struct Thing {
             name: &'static str,
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn the_terminal_is_not_told_what_to_do() {
+    fn control_and_invisible_characters_are_replaced() {
         let cell = vec![vec!["a\u{1b}[2Jb\nc".to_owned()]];
         let answer = CommandOutput::new((), vec![Block::Table(vec!["X"], cell, ""), Block::Text("\u{7}ok".into())]);
         assert_eq!(answer.text(Format::Table).unwrap(), "X\na\u{fffd}[2Jb c\n\n\u{fffd}ok\n");

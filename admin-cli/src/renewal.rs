@@ -71,7 +71,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn it_is_time_after_two_thirds() {
+    fn renewal_is_due_after_two_thirds_of_the_lifetime() {
         assert!(!is_due(1000, 1900, 500), "a clock that is late");
         assert!(!is_due(1000, 1900, 1600));
         assert!(is_due(1000, 1900, 1601));

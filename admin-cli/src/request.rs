@@ -36,7 +36,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_two_are_the_same() {
+    fn write_ids_are_unique() {
         let (one, other) = (WriteId::at(7).unwrap(), WriteId::at(7).unwrap());
         assert_ne!(one, other);
         let mut options = WriteOptions::default();

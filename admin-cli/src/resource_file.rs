@@ -252,7 +252,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn gains_and_losses_are_lines() {
+    fn access_changes_are_printed_one_per_line() {
         let methods = |names: &[&str]| names.iter().map(|name| (*name).to_owned()).collect::<Vec<_>>();
         let change = AccessChange {
             consumer: "acme".to_owned(),

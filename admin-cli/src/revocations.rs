@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fingerprints_are_read_as_people_have_them() {
+    fn fingerprints_are_parsed_in_common_formats() {
         let plain = "0a".repeat(32);
         let with_colons = vec!["0A"; 32].join(":");
         assert_eq!(digest(&plain), Some(vec![10; 32]));

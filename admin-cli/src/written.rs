@@ -96,7 +96,7 @@ mod tests {
     }
 
     #[test]
-    fn the_sentence_says_who_enforces_it() {
+    fn summary_counts_the_nodes_that_enforce_the_write() {
         assert_eq!(written(&[]).sentence(), "Revision 7, committed; not waited for the nodes (3 ms).");
         assert_eq!(written(&["applied"; 3]).sentence(), "Revision 7, enforced by all 3 nodes (3 ms).");
         assert_eq!(written(&["applied", "pending"]).sentence(), "Revision 7, enforced by 1 of 2 nodes (3 ms).");
@@ -107,7 +107,7 @@ mod tests {
     }
 
     #[test]
-    fn only_nodes_that_may_decide_otherwise_are_worth_a_warning() {
+    fn only_nodes_that_may_use_stale_state_cause_a_warning() {
         assert!(written(&["applied", "expired"]).notices().is_empty());
         assert_eq!(
             written(&["applied", "pending", "expired", "serving_isolated"]).notices(),

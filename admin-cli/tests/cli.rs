@@ -145,7 +145,7 @@ fn id(options: &Option<WriteOptions>) -> (Vec<u8>, u64) {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn every_command_prints_what_it_promises() {
+async fn command_output_matches_the_golden_files() {
     let (bench, _node) = bench().await;
     bench.write("gateway.yaml", EXPORT);
     bench.write("keys.csv", &format!("sha256,consumer,scopes\n{},acme,read write\n", "ab".repeat(32)));
@@ -236,7 +236,7 @@ async fn every_command_prints_what_it_promises() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn scripts_find_the_promised_fields() {
+async fn json_output_has_the_promised_fields() {
     let (bench, _node) = bench().await;
     let created = bench.run("keys create --consumer acme -o json").await.json();
     assert_eq!(created["id"], "k1");
@@ -256,7 +256,7 @@ async fn scripts_find_the_promised_fields() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_subject_is_asked_for_by_its_parts_and_a_secret_stays_here() {
+async fn limits_usage_sends_subject_parts_but_no_key_secret() {
     let (bench, node) = bench().await;
     let ran = bench.run("limits usage plan --subject qk_abcdefghijklmn27_secret -o json").await;
     assert_eq!(ran.json()["subject"], "abcdefghijklmn27");
@@ -285,7 +285,7 @@ async fn a_subject_is_asked_for_by_its_parts_and_a_secret_stays_here() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_write_says_how_it_is_wanted() {
+async fn write_options_are_sent_with_the_request() {
     let (bench, node) = bench().await;
     bench.run("keys create --consumer acme --if-revision 7 --no-wait --timeout 3s").await;
     bench.run("keys create --consumer acme").await;
@@ -334,7 +334,7 @@ async fn every_kind_of_failure_has_its_exit_code() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn no_leader_is_waited_for_and_then_said() {
+async fn no_leader_is_retried_until_the_timeout_and_then_reported() {
     let bench = Bench::new();
     let without = || -> Act { problem(Code::Unavailable, "no_leader", "there is no leader").into() };
     let node = bench.node([without(), without()]).await;
@@ -370,7 +370,7 @@ async fn another_node_is_asked_when_one_is_gone() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_node_that_accepts_and_says_nothing_is_passed_over() {
+async fn a_node_that_accepts_but_never_responds_is_skipped() {
     let bench = Bench::new();
     let silent = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let node = bench.node([]).await;
@@ -394,7 +394,7 @@ async fn a_retry_carries_the_same_request_id() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_wrong_date_is_corrected_once_by_the_clusters() {
+async fn an_outdated_request_is_retried_once_with_the_clusters_time() {
     let bench = Bench::new();
     let outdated = || -> Act {
         let mut problem = problem(Code::FailedPrecondition, "outdated_request", "the request is a year old");
@@ -424,7 +424,7 @@ async fn a_wrong_date_is_corrected_once_by_the_clusters() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn unknown_is_not_failed() {
+async fn a_timed_out_write_reports_an_unknown_outcome() {
     let bench = Bench::new();
     for act in [Act::Hang, problem(Code::DeadlineExceeded, "unknown", "no majority answered").into()] {
         let node = bench.node([act, Act::Hang]).await;
@@ -448,7 +448,7 @@ async fn unknown_is_not_failed() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn strangers_are_told_apart() {
+async fn foreign_operator_and_node_certificates_fail_differently() {
     let bench = Bench::new();
     let node = bench.node([]).await;
     let stranger = Authority::new("stranger");
@@ -465,7 +465,7 @@ async fn strangers_are_told_apart() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_removed_node_that_still_listens_is_told_nothing() {
+async fn a_removed_node_that_still_listens_receives_no_commands() {
     let (bench, removed) = bench().await;
     let (voter, own) = (KeyPair::generate().unwrap(), KeyPair::generate().unwrap());
     know(&bench, &[fingerprint(&voter), removed.key().to_owned()]);
@@ -492,7 +492,7 @@ async fn a_removed_node_that_still_listens_is_told_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_context_learns_the_voters_at_its_first_command_or_when_told_to() {
+async fn a_context_learns_voters_on_first_use_or_from_cluster_trust() {
     let (bench, node) = bench().await;
     node.vouched_by(KeyPair::generate().unwrap(), &[]);
     assert_eq!(bench.run("cluster status").await.code, 0);
@@ -513,7 +513,7 @@ async fn a_context_learns_the_voters_at_its_first_command_or_when_told_to() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn mistakes_in_a_file_have_their_places() {
+async fn resource_file_errors_are_printed_with_positions() {
     let bench = Bench::new();
     // Many errors, because they must fit in a header.
     let mut refusal = problem(Code::InvalidArgument, "invalid", "gateway.yaml has 200 mistakes");
@@ -606,7 +606,7 @@ async fn a_rotation_changes_what_the_context_trusts() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_snapshot_is_whole_or_is_not_there() {
+async fn a_snapshot_is_saved_completely_or_not_at_all() {
     let (bench, _node) = bench().await;
     let ran = bench.run("snapshot save a.snapshot -o json").await;
     assert_eq!((ran.code, &ran.json()["bytes"]), (0, &12.into()));
@@ -642,7 +642,7 @@ async fn an_import_is_checked_before_it_is_sent() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn following_the_audit_goes_on_after_a_break() {
+async fn audit_follow_resumes_after_the_stream_ends() {
     let (bench, node) = bench().await;
     let mut child = bench.command("audit --follow -o json").spawn().unwrap();
     let mut lines = BufReader::new(child.stdout.take().unwrap()).lines();
@@ -665,7 +665,7 @@ async fn completions_need_no_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_credential_can_be_explained_without_showing_it_to_other_users() {
+async fn explain_reads_a_key_from_standard_input() {
     let (bench, node) = bench().await;
     assert_eq!(bench.run_with("explain --key - GET /orders", "qk_k1_secret\n").await.code, 0);
     assert!(node.calls()[0].request.contains("key: \"qk_k1_secret\""));

@@ -110,7 +110,7 @@ mod tests {
 
     /// A misspelled name would produce a run that finds nothing, or that fails only because of the name.
     #[test]
-    fn bugs_and_invariants_are_there() {
+    fn proofs_name_existing_bugs_invariants_and_faults() {
         let invariants: Vec<_> = crate::invariant::all().iter().map(|invariant| invariant.name()).collect();
         let product =
             fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../raft/allowances/src/mutation.rs")).unwrap();

@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn failures_are_retried_ever_less_often_up_to_a_bound() {
+    fn failures_are_retried_with_bounded_exponential_backoff() {
         let waits: Vec<u64> = (1..=12).map(retry_ms).collect();
         assert_eq!(waits[..4], [10_000, 20_000, 40_000, 80_000]);
         assert!(waits.is_sorted());

@@ -190,7 +190,7 @@ mod tests {
     }
 
     #[test]
-    fn the_minority_of_digests_differs() {
+    fn nodes_with_a_minority_digest_are_reported() {
         let differing = |[a, b, c]: [&'static str; 3]| {
             with_another_digest(&[report("n1", 7, false, a), report("n2", 7, false, b), report("n3", 7, false, c)])
         };
@@ -200,7 +200,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_is_held_to_what_it_claims_to_enforce() {
+    fn nodes_that_falsely_claim_to_enforce_a_write_are_reported() {
         let reports = [
             report("rejects", 7, false, ""),
             report("accepts", 8, true, ""),

@@ -349,7 +349,7 @@ mod tests {
     use clap::CommandFactory;
 
     #[test]
-    fn the_command_line_is_sound() {
+    fn the_clap_definition_is_valid() {
         NodeCommandLine::command().debug_assert();
     }
 

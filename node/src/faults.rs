@@ -111,7 +111,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_of_faults_says_only_what_is_known() {
+    fn a_faults_file_is_rejected_if_too_large_or_with_unknown_keys() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("faults.toml");
         let read_this = |text: &str| {

@@ -469,7 +469,7 @@ mod tests {
     }
 
     #[test]
-    fn an_authority_from_outside() {
+    fn an_external_ca_is_used_if_its_key_matches() {
         let folder = tempfile::tempdir().unwrap();
         let authority = SigningAuthority::create([3; 16], SystemClock.utc_ms()).unwrap();
         let (certificate, key) = (folder.path().join("ca.pem"), folder.path().join("ca.key"));

@@ -308,7 +308,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_are_due_in_the_order_of_their_ends_and_once() {
+    fn each_key_is_due_once_in_order_of_expiry() {
         // Key 3 never expires, key 4 has a lifetime of only two days, key 5 has expired, and key 6 is not due yet.
         let keys = [
             (1, 0, Some(109)),
@@ -330,7 +330,7 @@ mod tests {
 
     /// The example from the Standard Webhooks specification.
     #[test]
-    fn signatures_are_those_of_standard_webhooks() {
+    fn signatures_match_the_standard_webhooks_example() {
         let key = signing_key(b"whsec_MfKQ9r8GKYqrTwjUPD8ILPZIo2LaLaSw\n").unwrap();
         let body = br#"{"test": 2432232314}"#;
         assert_eq!(

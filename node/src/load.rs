@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_at_its_target_wants_itself_alone() {
+    fn nodes_wanted_is_one_at_the_target_utilization() {
         const SECOND: u64 = 1_000_000;
         let wanted = |used_s: u64, processors| {
             let looks = ((5 * SECOND, SECOND), (35 * SECOND, (1 + used_s) * SECOND));

@@ -312,7 +312,7 @@ mod tests {
     use serde_json::{Value, json};
 
     #[test]
-    fn groups_make_roles() {
+    fn groups_map_to_roles() {
         let settings = LoginSettings {
             issuer: "https://id.example.com".to_owned(),
             client_id: "quoratectl".to_owned(),

@@ -76,7 +76,7 @@ mod tests {
     };
 
     #[test]
-    fn what_root_makes_belongs_to_the_owner_of_the_directory() {
+    fn files_created_by_root_are_given_to_the_directory_owner() {
         if !geteuid().is_root() {
             return;
         }

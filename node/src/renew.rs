@@ -93,7 +93,7 @@ mod tests {
     const CLUSTER: [u8; 16] = [5; 16];
 
     #[test]
-    fn a_certificate_is_exchanged_only_for_a_good_one() {
+    fn a_certificate_is_replaced_only_by_a_valid_one() {
         let folder = tempfile::tempdir().unwrap();
         let data = folder.path().join("data");
         let text = format!("name = 'n1'\ndata_dir = '{}'\n[cluster]\nbind = '127.0.0.1:7400'", data.display());

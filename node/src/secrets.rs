@@ -87,7 +87,7 @@ mod tests {
     use std::{fs, os::unix::fs::symlink};
 
     #[test]
-    fn only_files_of_one_folder_are_read() {
+    fn only_files_inside_the_secrets_folder_are_read() {
         let home = tempfile::tempdir().unwrap();
         let folder = home.path().join("secrets");
         fs::create_dir_all(folder.join("..data")).unwrap();

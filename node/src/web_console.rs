@@ -138,7 +138,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn requests_are_read_out_of_the_metrics() {
+    fn request_counts_are_parsed_from_the_metrics() {
         let text = "# TYPE quorate_requests_total counter\n\
                     quorate_requests_total{route=\"a\",status=\"200\",decision=\"allowed\"} 12\n\
                     quorate_requests_total{route=\"\",status=\"404\",decision=\"refused\"} 3\n\

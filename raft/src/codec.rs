@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named() {
+    fn each_kind_of_corruption_has_its_own_error() {
         let record = encode(&vec![1_u64, 2, 3]).unwrap();
         assert_eq!(decode::<Vec<u64>>(&record[..4]), Err(CodecError::Short));
         let mut later = record.to_vec();
@@ -148,7 +148,7 @@ mod tests {
     }
 
     #[test]
-    fn a_claim_of_a_huge_list_allocates_nothing() {
+    fn a_huge_list_length_is_rejected() {
         let mut content = encode_plain(&(u64::MAX / 2)).unwrap();
         content.extend([0; 16]);
         assert!(decode_plain::<Vec<u64>>(&content).is_err());

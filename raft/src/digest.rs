@@ -143,13 +143,13 @@ mod tests {
     }
 
     #[test]
-    fn digests_differ_as_states_do() {
+    fn digests_are_equal_only_for_equal_states() {
         assert_eq!(digest(&state(1)).unwrap(), digest(&state(1)).unwrap());
         assert_ne!(digest(&state(1)).unwrap(), digest(&state(2)).unwrap());
     }
 
     #[test]
-    fn the_last_few_are_kept() {
+    fn only_the_latest_digests_are_kept() {
         let marks = Marks::new(10);
         (1..=500).for_each(|index| marks.note(index, &state(index)));
         let first = marks.digests().unwrap();
@@ -168,7 +168,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_that_changes_nothing_leaves_its_digest() {
+    fn the_digest_of_the_latest_no_op_entry_is_kept() {
         let marks = Marks::new(0);
         let entry = |command| Entry {
             proposals: vec![Proposal {

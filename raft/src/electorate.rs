@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn an_endorsement_counts_only_for_those_who_know_less() {
+    fn an_endorsement_counts_only_if_newer_than_the_local_registry() {
         let registry = registry();
         for node in [4, 6] {
             assert_eq!(code(&registry, node, 51), Code::Ok, "node {node} may have become a voter since");

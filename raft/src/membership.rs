@@ -387,7 +387,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_to_do() {
+    fn a_healthy_or_empty_cluster_needs_no_step() {
         assert_eq!(plan(&three()), None);
         assert_eq!(plan(&ClusterView::default()), None, "not even a first entry");
     }
@@ -421,13 +421,13 @@ mod tests {
     }
 
     #[test]
-    fn a_half_done_change_is_ended_first() {
+    fn a_joint_configuration_is_completed_first() {
         assert_eq!(plan(&ClusterView { joint: true, ..three() }), Some(Step::Settle));
         assert_eq!(plan(&ClusterView { joint: true, settled: false, ..three() }), None, "it is on its way");
     }
 
     #[test]
-    fn who_leaves_is_replaced_let_go_and_forgotten() {
+    fn a_leaving_voter_is_replaced_removed_and_forgotten() {
         let mut cluster = three();
         newcomer(&mut cluster, 4, MemberStanding::Eligible);
         cluster.wanted.insert(2, MemberStanding::Leaving);
@@ -464,7 +464,7 @@ mod tests {
     }
 
     #[test]
-    fn a_removal_never_leaves_a_minority_that_is_heard_of() {
+    fn a_removal_always_leaves_a_reachable_majority() {
         let mut cluster = three();
         cluster.reachable.remove(&3);
         cluster.wanted.insert(2, MemberStanding::Leaving);
@@ -475,7 +475,7 @@ mod tests {
     }
 
     #[test]
-    fn fewer_voters_wanted_keeps_the_leader_and_those_that_are_heard_of() {
+    fn reducing_voters_keeps_the_leader_and_reachable_nodes() {
         let mut cluster = ClusterView { voters_wanted: 1, ..three() };
         assert_eq!(plan(&cluster), vote([1]));
         for id in [4, 5] {
@@ -515,7 +515,7 @@ mod tests {
     }
 
     #[test]
-    fn a_learner_that_vanished_is_removed_and_a_voter_never() {
+    fn a_silent_learner_is_removed_but_a_silent_voter_is_not() {
         let mut cluster = three();
         newcomer(&mut cluster, 4, MemberStanding::Learner);
         cluster.silent_ms.extend([(2, 100_000), (4, 100_000)]);
@@ -549,7 +549,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_moved_is_written_down() {
+    fn a_changed_member_address_is_proposed_as_an_update() {
         let name = machine::Name::new("two").unwrap();
         let spec = MemberSpec {
             name,

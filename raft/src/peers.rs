@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn all_who_need_a_channel_share_one() {
+    async fn concurrent_callers_share_one_channel() {
         let (dial, count, _) = counting(false);
         let peers = Peers::new(dial, Duration::from_secs(5), vec![(2, "two".into())]);
         let (a, b) = tokio::join!(peers.link(2), peers.link(2));
@@ -256,7 +256,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_registry_knows_best_and_a_new_address_is_dialed_at_once() {
+    async fn the_registry_address_wins_and_a_new_address_is_dialed_at_once() {
         let (dial, _, addresses) = counting(true);
         let peers = Peers::new(dial, Duration::from_secs(5), vec![(2, "told".into())]);
         assert!(peers.link(2).await.is_err());

@@ -61,7 +61,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_index_moves_after_the_workers_and_the_newest_goes_first() {
+    async fn the_enforced_index_waits_for_workers_and_stale_views_are_skipped() {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let gate = Arc::new(Semaphore::new(0));
         let (noted, waits) = (Arc::clone(&seen), Arc::clone(&gate));
@@ -91,7 +91,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn what_only_serves_allowances_is_enforced_without_a_word() {
+    async fn allowance_only_entries_are_enforced_without_notifications() {
         let seen = Arc::new(Mutex::new(Vec::new()));
         let noted = Arc::clone(&seen);
         let workers: Publish = Arc::new(move |view| {

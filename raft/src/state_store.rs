@@ -402,7 +402,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_newer_release_has_changed_for_good_is_refused() {
+    fn a_state_with_a_newer_feature_level_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
         let [log, checkpoint, snapshots] = ["log", "checkpoint", "snapshots"].map(|name| folder.path().join(name));
         let folders = Folders { log, checkpoint, snapshots };

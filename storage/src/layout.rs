@@ -175,7 +175,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
 
     #[test]
-    fn is_made_for_its_owner_alone_and_opens_again() {
+    fn the_data_directory_is_owner_only_and_can_be_reopened() {
         let parent = tempfile::tempdir().unwrap();
         let path = parent.path().join("new/data");
         let dir = DataDir::open(&path).unwrap();
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn a_second_owner_is_told_the_pid_of_the_first() {
+    fn a_second_open_fails_with_the_pid_of_the_lock_holder() {
         let parent = tempfile::tempdir().unwrap();
         let first = DataDir::open(parent.path()).unwrap();
         let clone = first.clone();

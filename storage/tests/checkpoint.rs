@@ -82,7 +82,7 @@ fn the_last_change_of_a_key_counts() {
 }
 
 #[test]
-fn a_deleted_folder_is_no_checkpoint() {
+fn a_deleted_folder_loads_as_no_checkpoint() {
     let dir = tempfile::tempdir().unwrap();
     let path = dir.path().join("checkpoint");
     filled(&path, 100);
@@ -159,7 +159,7 @@ fn an_unfinished_index_of_sled_is_removed() {
 }
 
 #[test]
-fn what_was_left_by_an_interrupted_replacement_is_no_checkpoint() {
+fn an_interrupted_replacement_is_discarded() {
     let dir = tempfile::tempdir().unwrap();
     filled(dir.path(), 10);
     let mut checkpoint = Checkpoint::open(dir.path()).unwrap();
@@ -179,7 +179,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 24, failure_persistence: None, ..ProptestConfig::default() })]
 
     #[test]
-    fn holds_what_was_committed(
+    fn a_checkpoint_holds_exactly_the_committed_records(
         commits in proptest::collection::vec(
             (proptest::collection::vec((0u8..40, proptest::option::weighted(0.7, 0usize..40_000)), 0..12), any::<bool>()),
             1..12,

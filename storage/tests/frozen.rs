@@ -48,7 +48,7 @@ fn asked(call: impl FnOnce(Box<dyn FnOnce(Result<(), Error>) + Send>)) {
 }
 
 #[test]
-fn the_log_of_format_1_reads_the_same_and_goes_on() {
+fn the_log_of_format_1_reads_the_same_and_accepts_appends() {
     let dir = thawed();
     let data = DataDir::open(dir.path()).unwrap();
     let log = Log::open(&data.log(), settings()).unwrap();
@@ -76,7 +76,7 @@ fn the_snapshot_of_format_1_reads_the_same() {
 
 /// Snapshots contain nothing random, so today's output must match the frozen file byte for byte.
 #[test]
-fn a_snapshot_of_format_1_is_still_written_like_this() {
+fn a_snapshot_of_format_1_is_still_written_byte_for_byte() {
     let dir = tempfile::tempdir().unwrap();
     let stored = write_snapshot(dir.path());
     let frozen = frozen().join("snapshots").join(stored.file_name().unwrap());

@@ -17,7 +17,7 @@ use device::Device;
 mod device;
 
 #[test]
-fn is_told_by_everything_and_survived() {
+fn checkpoint_snapshot_and_log_report_and_survive_a_full_disk() {
     let dir = tempfile::tempdir().unwrap();
     let disk = dir.path().join("disk.img");
     std::fs::File::create(&disk).unwrap().set_len(24 << 20).unwrap();

@@ -55,7 +55,7 @@ fn segments(dir: &Path) -> Vec<PathBuf> {
 }
 
 #[test]
-fn gives_back_what_was_saved_after_opening_again() {
+fn entries_vote_and_markers_survive_reopening() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::open(dir.path(), small()).unwrap();
     assert_eq!((log.first_index(), log.last_index(), log.last().unwrap(), log.vote()), (None, None, None, None));
@@ -116,7 +116,7 @@ fn the_vote_and_the_markers_outlive_the_segments_that_held_them() {
 }
 
 #[test]
-fn a_purge_beyond_the_end_lets_the_log_go_on_behind_it() {
+fn after_a_purge_beyond_the_end_appends_resume_at_the_next_index() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::open(dir.path(), small()).unwrap();
     append(&log, 1..11).unwrap();
@@ -129,7 +129,7 @@ fn a_purge_beyond_the_end_lets_the_log_go_on_behind_it() {
 }
 
 #[test]
-fn gaps_and_what_was_purged_are_refused_without_harm() {
+fn gaps_and_purged_indexes_are_rejected_without_harm() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::open(dir.path(), small()).unwrap();
     append(&log, 1..5).unwrap();
@@ -234,7 +234,7 @@ fn an_earlier_segment_cut_at_a_record_is_damage() {
 }
 
 #[test]
-fn a_newer_format_is_refused_by_name() {
+fn a_newer_format_is_rejected_with_its_version() {
     let dir = tempfile::tempdir().unwrap();
     drop(Log::open(dir.path(), small()).unwrap());
     let path = &segments(dir.path())[0];
@@ -248,7 +248,7 @@ fn a_newer_format_is_refused_by_name() {
 }
 
 #[test]
-fn a_full_disk_is_told_and_poisons_and_nothing_acknowledged_is_lost() {
+fn a_full_disk_poisons_the_log_and_loses_nothing_acknowledged() {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
     let log = Log::open_on(Arc::new(disk.clone()), dir, small()).unwrap();
@@ -336,7 +336,7 @@ fn until_there_is_room(log: &Log) {
 
 /// A segment's preallocated space is freed when the next segment starts.
 #[test]
-fn only_the_newest_segment_holds_room() {
+fn only_the_newest_segment_has_preallocated_space() {
     let dir = tempfile::tempdir().unwrap();
     let reserve_bytes = 256 << 10;
     let log = Log::open(dir.path(), LogSettings { reserve_bytes, ..small() }).unwrap();
@@ -382,7 +382,7 @@ fn a_segment_begun_and_not_finished_is_removed() {
 }
 
 #[test]
-fn a_slow_disk_holds_its_callers_back() {
+fn all_appends_complete_through_a_small_queue() {
     let dir = tempfile::tempdir().unwrap();
     let log = Log::open(dir.path(), LogSettings { queue_bytes: 64, ..small() }).unwrap();
     let (done, count) = channel();
@@ -410,7 +410,7 @@ fn the_last_clone_may_be_dropped_by_a_completion() {
 }
 
 #[test]
-fn a_log_without_a_thread_writes_when_it_is_told_to_and_forgets_the_rest() {
+fn a_stepped_log_writes_only_on_a_step_and_fails_pending_writes_on_drop() {
     let disk = SimulatedDisk::new();
     let dir = Path::new("/log");
     let (log, mut stepper) = Log::open_stepped(Arc::new(disk.clone()), dir, LogSettings::default()).unwrap();

@@ -26,7 +26,7 @@ fn read(reader: Reader) -> Result<Vec<KeyValue>, Error> {
 }
 
 #[test]
-fn what_was_put_comes_back() {
+fn written_records_read_back() {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
     assert_eq!(snapshots.latest().unwrap(), None);
@@ -51,7 +51,7 @@ fn a_record_larger_than_a_block_is_fine() {
 }
 
 #[test]
-fn every_flipped_byte_and_every_cut_is_noticed_with_its_place() {
+fn flipped_bytes_are_reported_with_offsets_and_truncation_is_detected() {
     let disk = SimulatedDisk::new();
     let snapshots = Snapshots::open_on(Arc::new(disk.clone()), Path::new("/s")).unwrap();
     let small = write(&snapshots, 1, &records(40)).unwrap();
@@ -87,7 +87,7 @@ fn every_flipped_byte_and_every_cut_is_noticed_with_its_place() {
 }
 
 #[test]
-fn old_ones_are_listed_and_removed() {
+fn old_snapshots_are_listed_and_removed() {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
     for index in [7, 100, 20] {
@@ -102,7 +102,7 @@ fn old_ones_are_listed_and_removed() {
 }
 
 #[test]
-fn unfinished_ones_vanish() {
+fn unfinished_snapshots_are_deleted() {
     let dir = tempfile::tempdir().unwrap();
     let snapshots = Snapshots::open(dir.path()).unwrap();
     let count = || std::fs::read_dir(dir.path()).unwrap().count();
@@ -118,7 +118,7 @@ fn unfinished_ones_vanish() {
 }
 
 #[test]
-fn a_received_one_is_verified_before_it_exists() {
+fn a_received_snapshot_is_verified_before_it_is_stored() {
     let from = tempfile::tempdir().unwrap();
     let sent = write(&Snapshots::open(from.path()).unwrap(), 9, &records(2000)).unwrap();
     let bytes = std::fs::read(&sent.path).unwrap();
@@ -144,7 +144,7 @@ fn a_received_one_is_verified_before_it_exists() {
 }
 
 #[test]
-fn a_newer_format_is_refused_by_name() {
+fn a_newer_format_is_rejected_with_its_version() {
     let dir = tempfile::tempdir().unwrap();
     let stored = write(&Snapshots::open(dir.path()).unwrap(), 1, &[]).unwrap();
     let mut bytes = std::fs::read(&stored.path).unwrap();
@@ -158,7 +158,7 @@ fn a_newer_format_is_refused_by_name() {
 }
 
 #[test]
-fn a_full_disk_is_told_and_leaves_the_earlier_one() {
+fn a_full_disk_is_reported_and_keeps_the_previous_snapshot() {
     let disk = SimulatedDisk::new();
     let snapshots = Snapshots::open_on(Arc::new(disk.clone()), Path::new("/s")).unwrap();
     let stored = write(&snapshots, 1, &records(100)).unwrap();

@@ -94,7 +94,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_newest_release_with_a_commit_is_the_last() {
+    fn the_last_release_is_the_newest_one_with_a_commit() {
         let text = "## [Unreleased]\n\n## [0.3.0] - 2027-02-01\n\n## [0.2.0] - 2027-01-01\n\nCommit `abc`.\n\n## [0.1.0]\n\nCommit `def`.\n";
         let last = Release { version: "0.2.0".to_owned(), commit: "abc".to_owned() };
         assert_eq!(Release::first_of(text), Some(last));

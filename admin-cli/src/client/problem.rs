@@ -189,7 +189,7 @@ mod tests {
     }
 
     #[test]
-    fn every_code_has_its_exit() {
+    fn grpc_codes_map_to_exit_codes() {
         for (code, exit) in [
             (Code::InvalidArgument, Exit::Refused),
             (Code::FailedPrecondition, Exit::Refused),
@@ -209,13 +209,13 @@ mod tests {
     }
 
     #[test]
-    fn the_clusters_words_are_used() {
+    fn failure_uses_the_clusters_message_and_hint() {
         let failure = failure(&refused(Code::NotFound, "not_found"));
         assert_eq!((failure.kind.as_str(), failure.message.as_str(), failure.hint.as_str()), ("not_found", "m", "h"));
     }
 
     #[test]
-    fn places_survive() {
+    fn error_positions_are_preserved() {
         let place = Place { file: "f".into(), line: 1, column: 2, field: "x".into(), message: "m".into() };
         let problem = Problem { r#type: "invalid".into(), places: vec![place.clone()], ..Problem::default() };
         let status = Status::with_details(Code::InvalidArgument, "raw", problem.encode_to_vec().into());
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_certainly_did_nothing_leaves_no_doubt() {
+    fn outcome_is_in_doubt_unless_the_call_certainly_had_no_effect() {
         let doubt = |status: &Status| match verdict(status) {
             CallOutcome::Elsewhere { doubt, .. } => Some(doubt),
             _ => None,
@@ -239,7 +239,7 @@ mod tests {
     }
 
     #[test]
-    fn hostile_details_are_no_problem() {
+    fn malformed_details_fall_back_to_the_status_message() {
         let status = Status::with_details(Code::NotFound, "raw", vec![0xff; 64].into());
         assert_eq!(failure(&status).message, "raw");
     }
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn an_alert_about_the_certificate_is_found_wherever_it_is() {
+    fn a_certificate_alert_is_found_in_nested_errors() {
         let alert = rustls::Error::AlertReceived(rustls::AlertDescription::CertificateExpired);
         let io = std::io::Error::new(std::io::ErrorKind::InvalidData, alert);
         let outer = std::io::Error::other(io);

@@ -103,7 +103,7 @@ mod tests {
     }
 
     #[test]
-    fn an_older_proof_does_not_count() {
+    fn a_proof_for_another_challenge_is_rejected() {
         let [first, second] = [0; 2].map(|_| KeyPair::generate().unwrap());
         let known = Voters::from([of(&first), of(&second)]);
         let older = proof(&second, &first, &[&first, &second]);
@@ -111,7 +111,7 @@ mod tests {
     }
 
     #[test]
-    fn the_only_voter_speaks_for_itself() {
+    fn a_sole_voter_may_sign_its_own_proof() {
         let [only, newer] = [0; 2].map(|_| KeyPair::generate().unwrap());
         let proof = proof(&only, &only, &[&only, &newer]);
         let now = Voters::from([of(&only), of(&newer)]);

@@ -340,7 +340,7 @@ mod tests {
     }
 
     #[test]
-    fn csv_records_know_their_lines() {
+    fn csv_records_carry_their_line_numbers() {
         let read = |text| {
             let cells = |record: Vec<Cell>| record.into_iter().map(|cell| cell.text).collect::<Vec<_>>().join("|");
             let records = csv_records(text, &mut Vec::new()).into_iter();
@@ -358,7 +358,7 @@ mod tests {
     }
 
     #[test]
-    fn every_mistake_has_its_place() {
+    fn every_error_is_reported_with_its_position() {
         let text = format!("sha256,consumer,name,scopes,expires\nxyz,acme,,,\n{SHA},,,,tomorrow\n{SHA},acme\n");
         let failure = parse(&text, "keys.csv").unwrap_err();
         let places: Vec<String> = failure.places.iter().map(crate::render::place_text).collect();
@@ -382,13 +382,13 @@ mod tests {
     }
 
     #[test]
-    fn a_key_that_stands_twice_is_named() {
+    fn a_duplicate_key_is_reported() {
         let failure = parse(&format!("consumer,sha256\na,{SHA}\nb,{SHA}\n"), "f").unwrap_err();
         assert_eq!(crate::render::place_text(&failure.places[0]), "f:3:3: sha256: the same key as on line 2");
     }
 
     #[test]
-    fn what_the_cluster_refuses_has_its_place_in_the_file() {
+    fn cluster_errors_are_mapped_to_file_positions() {
         let rows = parse(&format!("consumer,sha256\na,{SHA}\nb,{OTHER}\n"), "f").unwrap();
         let place = Place { line: 2, field: "consumer".into(), message: "there is none".into(), ..Place::default() };
         let refused = Failure { places: vec![place], ..Failure::local("x") };
@@ -397,7 +397,7 @@ mod tests {
     }
 
     #[test]
-    fn many_mistakes_are_not_all_told() {
+    fn the_number_of_listed_errors_is_capped() {
         let text = format!("sha256,consumer\n{}", "x,y\n".repeat(200));
         let failure = parse(&text, "f").unwrap_err();
         assert_eq!((failure.places.len(), failure.message.as_str()), (PLACES_MAX, "f has 200 mistakes"));

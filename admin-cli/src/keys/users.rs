@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn users_are_read_as_they_are_written() {
+    fn user_lists_are_parsed_from_quoted_csv() {
         let text = "basic_user,consumer\n\"till 7\",till-7\n\"a \"\"b\"\", c\",b\n";
         assert!(is_list(text) && !is_list("sha256,consumer\n"));
         let users = parse(text, "f").unwrap();

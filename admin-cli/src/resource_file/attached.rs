@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn files_are_found_beside_the_one_that_names_them() {
+    fn attached_paths_are_relative_to_the_resource_file() {
         let dir = tempfile::tempdir().unwrap();
         std::fs::write(dir.path().join("order.json"), "{}").unwrap();
         let text = "routes: {a: {paths: [/a], policies: off}}\nschemas: {b: {type: object, file: no}}\napis: {a: {file: order.json}}";

@@ -61,7 +61,7 @@ mod tests {
     use std::fs;
 
     #[test]
-    fn a_folder_is_every_resource_file_in_it_in_order() {
+    fn a_folder_expands_to_its_resource_files_in_order() {
         let dir = tempfile::tempdir().unwrap();
         let at = |name: &str| dir.path().join(name);
         fs::create_dir_all(at("b/.git")).unwrap();
@@ -76,7 +76,7 @@ mod tests {
     }
 
     #[test]
-    fn an_empty_folder_is_a_mistake() {
+    fn an_empty_folder_is_an_error() {
         let dir = tempfile::tempdir().unwrap();
         assert!(files(&[dir.path().to_owned()]).unwrap_err().message.contains("no resource files"));
     }

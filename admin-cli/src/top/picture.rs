@@ -266,7 +266,7 @@ mod tests {
     }
 
     #[test]
-    fn rates_are_what_was_counted_between_two_looks() {
+    fn rates_are_computed_from_two_counter_samples() {
         let ok = [("route", "orders"), ("status", "200"), ("decision", "allowed")];
         let bad = [("route", "orders"), ("status", "502"), ("decision", "allowed")];
         let refusal = [("problem", "forbidden"), ("reason", "not-permitted")];
@@ -290,7 +290,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_write_waits_for_is_named() {
+    fn the_reason_that_writes_wait_is_reported() {
         let asked = |leader: u64, nodes: Vec<NodeStatus>| {
             writes_wait_for(&StatusReply { leader, nodes, ..StatusReply::default() })
         };
@@ -304,7 +304,7 @@ mod tests {
     }
 
     #[test]
-    fn a_sick_target_is_shown_once() {
+    fn an_unhealthy_target_is_shown_once() {
         let target = |reason: &str, away_ms| TargetHealth {
             upstream: "u".to_owned(),
             target: "http://a".to_owned(),

@@ -147,7 +147,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn json_comes_back_as_it_was() {
+    fn json_round_trips() {
         let json = json!({ "paths": ["/a", "/b"], "split": { "a": 95, "b": 5 }, "ratio": 0.1, "on": true, "none": [] });
         assert_eq!(to_json(&from_json(&json)), Some(json));
     }
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_not_known_yet_is_no_json() {
+    fn unknown_values_do_not_convert_to_json() {
         let value = from_json(&json!(["x"]));
         assert!(is_known(&value));
         let Value::Array(mut parts) = value else { panic!("{value}") };

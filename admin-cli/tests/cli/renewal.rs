@@ -4,7 +4,7 @@
 use super::*;
 
 #[tokio::test(flavor = "multi_thread")]
-async fn a_certificate_that_ends_before_long_is_renewed_by_the_next_command() {
+async fn an_expiring_certificate_is_renewed_by_the_next_command() {
     let (bench, node) = bench().await;
     let endpoints = [node.address.clone()];
     let methods = || node.calls().iter().map(|call| call.method).collect::<Vec<_>>();

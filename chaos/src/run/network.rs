@@ -365,7 +365,7 @@ mod tests {
 
     /// The proof succeeds only for a real partition, even while the nodes' ports are redirected to relays.
     #[test]
-    fn a_cut_is_proved_behind_relays_too() {
+    fn a_partition_is_verified_even_behind_relays() {
         let network = Network::make(2, false);
         let bridge = match network.bridge() {
             Ok(bridge) => bridge,

@@ -224,13 +224,13 @@ mod tests {
     }
 
     #[test]
-    fn what_is_flat_holds() {
+    fn a_flat_run_passes_every_check() {
         assert!(judge(&flat_run(), &EXPECTED).iter().all(|verdict| verdict.judged == Judged::Held));
     }
 
     /// Each possible failure, and the verdict that reports it.
     #[test]
-    fn what_grows_is_seen() {
+    fn each_regression_violates_its_own_check() {
         type Spoil = fn(u64, &mut Sample);
         let wrong: [(&str, Spoil); 9] = [
             ("memory", |number, sample| sample.nodes[1].resident_bytes += number * (4 << 20)),
@@ -251,7 +251,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_not_put_to_the_test_did_not_hold() {
+    fn a_run_without_snapshots_or_enough_samples_is_void() {
         let mut samples = flat_run();
         samples.iter_mut().for_each(|sample| sample.nodes.iter_mut().for_each(|node| node.snapshot = 7));
         assert_eq!(print(&judge(&samples, &EXPECTED)), Conclusion::Void);

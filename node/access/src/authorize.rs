@@ -313,7 +313,7 @@ forbid(principal == Consumer::\"evil\", action, resource);",
     }
 
     #[test]
-    fn scopes_are_remembered_with_the_decision() {
+    fn scopes_are_part_of_the_decision_cache_key() {
         let gate = Gate::new("permit(principal, action, resource) when { context.scopes.contains(\"write\") };");
         let ip = "192.0.2.1";
         assert!(gate.may(&identity("a", &[], "", &["write", "x"]), "GET", "/a", ip));
@@ -324,7 +324,7 @@ forbid(principal == Consumer::\"evil\", action, resource);",
     }
 
     #[test]
-    fn tokens_that_say_the_same_to_policies_share_decisions() {
+    fn tokens_with_equal_policy_inputs_share_cached_decisions() {
         let ip = "192.0.2.1";
         let ann = |id: &str, role: &str| bearer(json!({ "sub": "ann", "jti": id, "roles": [role], "scope": id }));
         let gate = Gate::new("permit(principal in Role::\"reader\", action, resource);");
@@ -360,7 +360,7 @@ forbid(principal == Consumer::\"evil\", action, resource);",
     }
 
     #[test]
-    fn what_reads_the_request_is_never_remembered() {
+    fn decisions_that_read_the_request_are_never_cached() {
         let gate = Gate::new(
             "permit(principal, action, resource) when { context.client.isInRange(ip(\"192.0.2.0/24\")) && context.path == \"/a\" };",
         );
@@ -372,7 +372,7 @@ forbid(principal == Consumer::\"evil\", action, resource);",
 
     /// Every context attribute that the schema declares is present in a request.
     #[test]
-    fn every_attribute_of_the_schema_is_there() {
+    fn requests_have_every_context_attribute_of_the_schema() {
         let of = |attribute: &str| match attribute {
             "claims" => "context.claims == {}",
             "client" => "context.client == ip(\"192.0.2.1\")",

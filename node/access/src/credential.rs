@@ -206,7 +206,7 @@ mod tests {
     }
 
     #[test]
-    fn the_text_is_frozen() {
+    fn the_key_format_is_frozen() {
         // Every later release must be able to parse keys that were already issued.
         assert_eq!(
             fixed().text().as_str(),
@@ -215,7 +215,7 @@ mod tests {
     }
 
     #[test]
-    fn a_debug_text_and_an_error_hold_no_secret() {
+    fn debug_output_omits_the_secret() {
         let text = format!("{:?}", fixed());
         assert_eq!(text, "Credential(qk_a4dqobyha4dqobyh_…)");
     }
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn another_token_is_foreign() {
+    fn text_without_the_key_prefix_is_foreign() {
         for text in ["", "eyJhbGciOiJIUzI1NiJ9.e30.x", "QK_A_B", "secret"] {
             assert_eq!(Credential::parse(text).unwrap_err(), Malformed::Foreign);
         }
@@ -243,7 +243,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_written_is_read(id: [u8; 10], secret: [u8; SECRET_BYTES]) {
+        fn keys_round_trip_through_text(id: [u8; 10], secret: [u8; SECRET_BYTES]) {
             let credential = Credential { id: KeyId(id), secret };
             let text = credential.text();
             prop_assert_eq!(text.len(), TEXT_CHARS);

@@ -56,7 +56,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_there_is_seen() {
+    fn each_tracked_header_sets_its_flag() {
         let seen = |name: &'static str| {
             FieldsSeen::of(&HeaderMap::from_iter([(HeaderName::from_static(name), "1234".parse().unwrap())]))
         };

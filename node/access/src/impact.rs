@@ -297,7 +297,7 @@ policies:
     }
 
     #[test]
-    fn what_changes_for_whom_is_told() {
+    fn access_changes_are_reported_per_consumer_and_route() {
         for (change, expected) in [
             ("limits: { l: { rate: 5/s, per: key } }", vec![]),
             (

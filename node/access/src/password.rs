@@ -92,14 +92,14 @@ mod tests {
     }
 
     #[test]
-    fn generated_passwords_may_be_chosen_and_differ() {
+    fn generated_passwords_are_valid_and_differ() {
         let (one, other) = (generate().unwrap(), generate().unwrap());
         assert_ne!(one, other);
         assert_eq!((one.len(), check_chosen(&one)), (GENERATED_CHARS, Ok(())));
     }
 
     #[test]
-    fn what_no_client_can_send_is_refused() {
+    fn invalid_user_names_and_passwords_are_rejected() {
         for user in ["", "a:b", "a\n", &"x".repeat(USER_BYTES_MAX + 1)] {
             assert!(check_user(user).is_err(), "{user:?}");
         }

@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_is_asked_for_stays() {
+    fn recently_used_entries_are_not_evicted() {
         let mut map = RecentMap::new(100);
         map.insert([0; 32], 0, 10);
         for number in 1..=200 {

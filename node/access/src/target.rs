@@ -250,7 +250,7 @@ mod tests {
     }
 
     #[test]
-    fn one_host_or_none() {
+    fn ambiguous_or_malformed_hosts_are_rejected() {
         let h1 = Version::HTTP_11;
         assert_eq!(asked("/a", &[("host", "API.Example.com:8080")], h1), "api.example.com /a API.Example.com:8080");
         assert_eq!(asked("/a", &[("host", "a.b.")], h1), "a.b /a a.b.");
@@ -299,7 +299,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_parser_of_http_2_lets_pass_is_refused() {
+    fn invalid_requests_that_the_http2_parser_accepts_are_rejected() {
         let of = |method: &str, uri: &str, field: &str| {
             let name = http::HeaderName::from_lowercase(field.as_bytes()).unwrap();
             let request = Request::builder().version(Version::HTTP_2).method(method).uri(uri).header(name, "1");
@@ -315,7 +315,7 @@ mod tests {
     }
 
     #[test]
-    fn one_expectation_is_met() {
+    fn only_expect_100_continue_is_accepted() {
         let h1 = Version::HTTP_11;
         assert_eq!(asked("/", &[("host", "a"), ("expect", "100-Continue")], h1), "a / a");
         for fields in [
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn too_much_header_is_refused() {
+    fn oversized_headers_and_uris_are_rejected() {
         let many: Vec<(String, String)> = (0..100).map(|number| (format!("x-{number}"), "1".to_owned())).collect();
         let many: Vec<(&str, &str)> = many.iter().map(|(name, value)| (name.as_str(), value.as_str())).collect();
         assert_eq!(asked("/", &many, Version::HTTP_11), "headers-too-large too-many-fields");

@@ -294,7 +294,7 @@ policies:
     }
 
     #[test]
-    fn consumers_are_told_with_what_they_had_then() {
+    fn consumers_are_reported_with_the_credentials_valid_at_the_time() {
         assert_eq!(told("orders", 5), ["beta GET ?POST by client_certificate, 0 keys"]);
         assert_eq!(told("orders", 10)[0], "acme GET ? by api_key, 1 keys");
         assert_eq!(told("orders", 29)[0], "acme GET ? by api_key, 2 keys");
@@ -304,7 +304,7 @@ policies:
     }
 
     #[test]
-    fn tokens_are_told_by_role() {
+    fn tokens_are_reported_by_role() {
         let told = told("staff", 5);
         assert_eq!(told[3..], ["role reader GET ?", "role writer  ?POST"], "{told:?}");
     }

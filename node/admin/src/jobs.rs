@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn one_operator_leaves_room_for_another() {
+    async fn one_operator_cannot_use_up_all_job_capacity() {
         let jobs = Jobs::default();
         let (first, end) = start(&jobs, "busy").await;
         let mut waiting = Vec::new();
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn no_more_than_two_run() {
+    async fn at_most_two_jobs_run_at_once() {
         let jobs = Jobs::default();
         let (one, two) = (start(&jobs, "one").await, start(&jobs, "two").await);
         let caller = operator("three");
@@ -146,7 +146,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_job_hears_that_its_client_has_gone() {
+    async fn a_job_is_cancelled_when_its_client_disconnects() {
         let jobs = Jobs::default();
         let (began, begins) = tokio::sync::oneshot::channel();
         let (say, heard) = mpsc::channel();

@@ -141,7 +141,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn every_node_must_know_that_a_secret_is_unused() {
+    fn every_node_must_confirm_that_a_secret_is_unused() {
         let minutes = |minutes: u64| Duration::from_secs(minutes * 60);
         let node = |known: Option<(u64, Option<u64>)>| NodeKeyUse {
             node: 1,

@@ -211,7 +211,7 @@ mod tests {
     use std::sync::Arc;
 
     #[test]
-    fn the_last_admin_in_force_counts() {
+    fn admin_access_expires_with_the_last_unrevoked_admin() {
         let mut registry = Registry::default();
         assert_eq!(admins_end(&registry), None);
         let operators = [

@@ -120,7 +120,7 @@ mod tests {
     }
 
     #[test]
-    fn cases_are_bounded_and_named() {
+    fn cases_are_bounded_and_validated() {
         assert!(read_cases(&[case()]).is_ok());
         assert!(read_cases(&[]).is_err());
         assert!(read_cases(&vec![case(); CASES_MAX + 1]).is_err());

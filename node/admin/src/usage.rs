@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_the_cluster_counts_is_told() {
+    fn usage_requires_a_cluster_limit_and_a_valid_subject() {
         let ip = r#"{"rate":"5/s","per":"ip","max_subjects":10}"#;
         assert_eq!(asked(ip, &["::ffff:192.0.2.1"], false), Ok("192.0.2.1".to_owned()));
         for written in ["2001:db8::7", "2001:db8::/64"] {

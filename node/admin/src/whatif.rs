@@ -178,7 +178,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minority_costs_no_writes_and_a_majority_all() {
+    fn writes_survive_losing_a_minority_but_not_a_majority() {
         let follower = after(&lost(&[3]));
         assert_eq!((follower.leader, follower.voters_left, follower.isolated.len()), (Some(1), 2, 0));
         assert_eq!(after(&lost(&[1, 4])).leader, Some(2));
@@ -187,7 +187,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_that_does_not_hear_the_leader_is_isolated_though_others_hear_it() {
+    fn a_node_cut_off_from_only_the_leader_is_isolated() {
         let link = after(&cut(&[1], &[3]));
         assert_eq!((link.leader, link.isolated, link.better_leader), (Some(1), NodeSet::from([3]), Some(2)));
         // The leader is on the smaller side.

@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn steps_are_repeatable_and_differ() {
+    fn step_request_ids_are_deterministic_and_distinct() {
         let write = Write::new(Some(options())).unwrap();
         assert_eq!(write.step("a").request, write.step("a").request);
         assert_ne!(write.step("a").request, write.step("b").request);

@@ -146,7 +146,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn one_range_is_read_and_the_rest_left_out() {
+    fn single_byte_ranges_are_parsed_and_others_ignored() {
         for (range, wanted) in [
             ("bytes=0-1", RequestedRange::Part(0, 2)),
             ("Bytes=1-", RequestedRange::Part(1, 10)),
@@ -168,14 +168,14 @@ mod tests {
     }
 
     #[test]
-    fn tags_are_told_apart_by_their_quotes() {
+    fn etag_lists_are_split_only_outside_quotes() {
         let tags: Vec<&[u8]> = each_tag(b"\"a,b\", W/\"c\" ,d").collect();
         assert_eq!(tags, [b"\"a,b\"".as_slice(), b"W/\"c\"", b"d"]);
     }
 
     proptest! {
         #[test]
-        fn a_part_lies_within_the_body(range in "bytes=[0-9]{0,3}-[0-9]{0,3}", length in 0_usize..300) {
+        fn a_parsed_range_lies_within_the_body(range in "bytes=[0-9]{0,3}-[0-9]{0,3}", length in 0_usize..300) {
             if let RequestedRange::Part(from, to) = read_range(range.as_bytes(), length) {
                 prop_assert!(from < to && to <= length);
             }

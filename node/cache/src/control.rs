@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn max_age_is_read_in_the_forms_that_are_numbers() {
+    fn max_age_is_parsed_and_invalid_values_mean_stale() {
         for (line, seconds) in [
             ("max-age=3600", Some(3600)),
             ("MAX-AGE=\"3600\"", Some(3600)),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn all_directives_of_all_lines_are_noted() {
+    fn directives_from_all_header_lines_are_combined() {
         let all =
             read(&["No-StOrE, private=\"a, b\"", "no-cache=a;public", "proxy-revalidate,must-understand,s-maxage=5"]);
         assert!(all.no_store && all.private && all.no_cache && all.must_revalidate && all.must_understand);
@@ -198,7 +198,7 @@ mod tests {
         }
 
         #[test]
-        fn any_bytes_can_be_read(line in "[ -~]{0,40}") {
+        fn printable_input_does_not_panic(line in "[ -~]{0,40}") {
             read(&[&line]);
         }
     }

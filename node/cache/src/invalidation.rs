@@ -49,7 +49,7 @@ mod tests {
     }
 
     #[test]
-    fn a_write_that_worked_invalidates_what_its_answer_names_on_this_host() {
+    fn a_successful_write_invalidates_its_location_on_the_same_host() {
         for (location, target) in [
             ("/orders/8", "/orders/8 None"),
             ("8?x=1", "/orders/8 Some(\"x=1\")"),

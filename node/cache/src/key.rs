@@ -73,7 +73,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn parts_do_not_run_into_each_other() {
+    fn keys_with_different_part_boundaries_do_not_collide() {
         let keys = CacheKeys::new([1; 32]);
         let target = keys.target("a", "/b", None);
         assert_ne!(target, keys.target("a", "/b", Some("")));

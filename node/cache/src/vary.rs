@@ -130,7 +130,7 @@ mod tests {
     }
 
     #[test]
-    fn a_request_matches_if_the_fields_that_are_named_say_the_same() {
+    fn a_request_matches_if_its_vary_headers_are_equivalent() {
         let vary = [("vary", "Foo, Bar")];
         assert!(matches(&vary, &[("foo", "1"), ("other", "a")], &[("foo", "1"), ("other", "b")]));
         assert!(matches(&vary, &[("foo", "1, 2")], &[("foo", " 1"), ("foo", "2 ")]));
@@ -151,7 +151,7 @@ mod tests {
     }
 
     #[test]
-    fn what_an_answer_shows_to_depend_on_is_taken_as_said() {
+    fn implied_and_configured_vary_headers_are_matched() {
         let gzip = [("content-encoding", "gzip")];
         assert!(!matches(&gzip, &[("accept-encoding", "gzip")], &[]));
         let own = [("access-control-allow-origin", "https://a.example")];
@@ -166,7 +166,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn a_normalized_field_stays_as_it_is(line in "[ -~]{0,20}") {
+        fn header_normalization_is_idempotent(line in "[ -~]{0,20}") {
             let name: HeaderName = "foo".parse().unwrap();
             let once = normalized(&name, &headers(&[("foo", &line)])).unwrap();
             let again = normalized(&name, &headers(&[("foo", std::str::from_utf8(&once).unwrap())])).unwrap();
@@ -174,7 +174,7 @@ mod tests {
         }
 
         #[test]
-        fn members_tell_requests_apart(one in "[a-z]{0,3}(,[a-z]{0,3}){0,3}", other in "[a-z]{0,3}(,[a-z]{0,3}){0,3}") {
+        fn requests_match_only_if_their_list_members_are_equal(one in "[a-z]{0,3}(,[a-z]{0,3}){0,3}", other in "[a-z]{0,3}(,[a-z]{0,3}){0,3}") {
             let vary = [("vary", "foo")];
             prop_assert_eq!(matches(&vary, &[("foo", &one)], &[("foo", &other)]), one == other);
         }

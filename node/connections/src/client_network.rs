@@ -32,7 +32,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_64_of_ipv6_is_one_client_and_an_ipv4_address_is_one() {
+    fn a_client_is_an_ipv6_64_prefix_or_an_ipv4_address() {
         for (address, network) in [
             ("192.0.2.1", "192.0.2.1"),
             ("::ffff:192.0.2.1", "192.0.2.1"),

@@ -24,14 +24,14 @@ fn are_ended(open: &[Open]) -> Vec<bool> {
 }
 
 #[test]
-fn a_network_of_ipv6_is_one_client_and_never_an_address_of_ipv4() {
+fn an_ipv6_network_is_one_client_distinct_from_ipv4_clients() {
     assert_eq!(client("2001:db8::1"), client("2001:db8::ffff:1"));
     let all = ["2001:db8::1", "2001:db8:0:1::1", "::1", "0.0.0.0", "192.0.2.1", "192.0.2.2"].map(client);
     assert_eq!(all.into_iter().collect::<std::collections::BTreeSet<_>>().len(), all.len());
 }
 
 #[test]
-fn the_client_with_the_most_idle_connections_makes_room() {
+fn the_client_with_the_most_idle_connections_is_evicted_first() {
     let limiter = ConnectionLimiter::new(6, 6);
     let mut open: Vec<_> = ["192.0.2.1", "192.0.2.2", "192.0.2.2", "192.0.2.2", "192.0.2.2", "192.0.2.3"]
         .map(|address| admit(&limiter, address, ConnectionPhase::Started).unwrap())
@@ -62,7 +62,7 @@ fn a_connection_with_a_request_in_progress_is_never_closed() {
 }
 
 #[test]
-fn a_client_that_has_as_many_as_it_may_pays_for_its_own() {
+fn a_client_at_its_cap_evicts_its_own_connections() {
     let limiter = ConnectionLimiter::new(100, 2);
     let other = admit(&limiter, "192.0.2.2", ConnectionPhase::Silent).unwrap();
     let mut open = vec![
@@ -92,7 +92,7 @@ fn connections_of_proxies_are_not_counted_together() {
 }
 
 #[test]
-fn one_client_does_not_push_out_others_however_fast_it_connects() {
+fn a_connection_flood_from_one_client_does_not_evict_others() {
     let limiter = ConnectionLimiter::new(1_000, 1_000);
     let others: Vec<_> =
         (1..=100).map(|last| admit(&limiter, &format!("192.0.2.{last}"), ConnectionPhase::Silent).unwrap()).collect();

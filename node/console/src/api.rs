@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_keeps_its_words_and_places() {
+    fn a_rejection_keeps_its_message_and_positions() {
         let place = Place { line: 3, field: "routes.a".to_owned(), message: "unknown".to_owned(), ..Place::default() };
         let problem = Problem { message: "the file is wrong".to_owned(), places: vec![place], ..Problem::default() };
         let status = Status::with_details(Code::InvalidArgument, "x", problem.encode_to_vec().into());

@@ -68,12 +68,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn rates_are_by_the_second() {
+    fn rates_are_per_second() {
         assert_eq!([0, 2, 5, 49, 60, 15_500].map(rate), ["0", "0.4", "1", "9.8", "12", "3100"]);
     }
 
     #[test]
-    fn points_stay_within_the_picture() {
+    fn points_stay_within_the_graph() {
         for counts in [vec![], vec![0], vec![0, u64::MAX / 1_000, 3]] {
             let drawn = graph("Requests", "good", &counts, 3).into_string();
             let points = drawn.split("polyline points=\"").nth(1).and_then(|rest| rest.split('"').next()).unwrap();

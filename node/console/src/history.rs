@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn samples_are_what_came_in_between() {
+    fn samples_are_differences_between_counter_readings() {
         let (history, now) = (History::default(), Instant::now());
         history.add(counts(100, 0, 5), now);
         assert_eq!(history.samples(), []);
@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_long_ago_is_forgotten() {
+    fn old_counts_and_samples_are_dropped() {
         let (history, now) = (History::default(), Instant::now());
         for place in 0..3 {
             history.add(counts(0, 0, u64::from(place) * 10), now + MARK_INTERVAL * place);

@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn an_old_answer_does_not_hide_that_the_leader_is_gone() {
+    fn a_stale_status_does_not_hide_that_the_leader_is_gone() {
         let here = LocalNode { id: 1, leader: Some(2), leader_heard_ms: Some(9_000), ..LocalNode::default() };
         let answer = Arc::new(StatusReply { leader: 2, ..StatusReply::default() });
         let outlook = WriteOutlook::new(&here, Some(&Dated { answer, age: Duration::ZERO }));

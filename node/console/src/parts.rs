@@ -194,12 +194,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_hold_any_value() {
+    fn urls_encode_values_and_omit_empty_ones() {
         assert_eq!(url("/keys", &[("consumer", "a&b c"), ("state", "")]), "/keys?consumer=a%26b%20c");
     }
 
     #[test]
-    fn times_are_told_as_people_do() {
+    fn durations_and_times_are_human_readable() {
         assert_eq!(
             [400, 90_000, 200_000, 8_000_000, 400_000_000].map(span),
             ["400 ms", "90 s", "3 min", "2 h", "4 days"]

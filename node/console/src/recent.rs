@@ -107,7 +107,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn an_old_answer_is_shown_while_the_new_one_does_not_come() {
+    async fn a_stale_response_is_shown_while_the_refresh_hangs() {
         let recent = Arc::new(RecentResponse::<u64>::default());
         assert_eq!(recent.get(async { Some(1) }).await.map(|dated| *dated.answer), Some(1));
         // Backdate the response by `RECENT`.

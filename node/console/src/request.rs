@@ -125,7 +125,7 @@ mod tests {
     }
 
     #[test]
-    fn only_our_own_pages_may_change_something() {
+    fn only_same_origin_requests_may_make_changes() {
         let sent = |pairs: &[(&'static str, &'static str)]| {
             let host = [("host", "node1:9500")];
             is_same_origin(&headers(&[&host, pairs].concat()), &Uri::from_static("/change"), "https")

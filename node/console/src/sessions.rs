@@ -127,7 +127,7 @@ mod tests {
     }
 
     #[test]
-    fn a_code_signs_in_once_and_soon() {
+    fn a_sign_in_code_is_single_use_and_expires() {
         let (sessions, now) = (Sessions::default(), Instant::now());
         let code = sessions.code("ada", proof(1), now).unwrap();
         let session = sessions.sign_in(&code, now).unwrap();
@@ -139,7 +139,7 @@ mod tests {
     }
 
     #[test]
-    fn a_session_ends_by_itself_and_when_it_is_signed_out() {
+    fn a_session_ends_on_expiry_or_sign_out() {
         let (sessions, now) = (Sessions::default(), Instant::now());
         let sign_in = || sessions.sign_in(&sessions.code("ada", proof(1), now).unwrap(), now).unwrap();
         let (one, two) = (sign_in(), sign_in());
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn an_operator_pushes_out_its_own_sessions_alone() {
+    fn an_operator_evicts_only_its_own_sessions() {
         let (sessions, now) = (Sessions::default(), Instant::now());
         let sign_in =
             |who: &str, at: Instant| sessions.sign_in(&sessions.code(who, proof(1), at).unwrap(), at).unwrap();

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn terms_are_written_as_they_are_read() {
+    fn terms_round_trip_and_invalid_ones_are_rejected() {
         for text in ["4000", "max_tokens or 4096", "a.b or header:x-cost or bytes/4", "bytes", "trailer:cost", "events"]
         {
             assert_eq!(text.parse::<Term>().unwrap().to_string(), text);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn an_amount_takes_the_first_alternative_that_is_known_of_each_term() {
+    fn an_amount_uses_the_first_known_alternative_of_each_term() {
         let sum = amount(&["out or 50", "bytes/4"]);
         let known = |out: Option<u64>| {
             move |quantity: &Quantity| match quantity {

@@ -147,7 +147,7 @@ mod tests {
     }
 
     #[test]
-    fn streams_tell_their_cost_in_one_of_their_last_events() {
+    fn usage_is_extracted_from_event_streams() {
         let openai = "data: {\"choices\":[{\"delta\":{\"content\":\"a\"}}],\"usage\":null}\n\n\
             data: {\"choices\":[],\"usage\":{\"total_tokens\":42}}\n\ndata: [DONE]\n\n";
         let anthropic = "event: message_start\r\ndata: {\"message\":{\"usage\":{\"input_tokens\":25,\"output_tokens\":1}}}\r\n\r\n\
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn what_cannot_be_read_tells_its_length_alone() {
+    fn other_content_types_yield_only_their_length() {
         let json = "{\"usage\":{\"total_tokens\":7}}";
         assert_eq!(known(&scanned(json, "application/vnd.api+json", 4), "usage.total_tokens"), Some(7));
         let scanner = scanned(json, "text/html", 4);

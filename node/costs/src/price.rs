@@ -145,7 +145,7 @@ mod tests {
     }
 
     #[test]
-    fn a_model_has_the_price_of_the_longest_name_that_fits() {
+    fn a_model_gets_the_price_of_the_longest_matching_name() {
         let prices = |text: &str| vec![text.parse().unwrap()];
         let table = PriceTable::new(vec![
             ("*".into(), prices("9")),

@@ -331,7 +331,7 @@ mod tests {
     }
 
     #[test]
-    fn values_are_found_at_their_place_alone() {
+    fn values_are_found_only_at_their_exact_path() {
         let answer = r#"{"id":"a\"b{","usage":{"x":[1,{"total":7}],"total":12.5},"total":3,"choices":[{"usage":{"total":9}}],
             "model":"gpt\u002d4","m\u006f":"4","none":null,"deep":{"usage":{"total":1}}}"#;
         for piece in [1, 2, 3, 7, 1000] {
@@ -349,7 +349,7 @@ mod tests {
     }
 
     #[test]
-    fn the_largest_of_a_request_counts() {
+    fn the_largest_duplicate_value_in_a_request_is_used() {
         let at = path("max");
         let mut scanner = ValueScanner::new([&at]).taking_largest();
         scanner.push(br#"{"max":5,"max":900,"max":7}"#);
@@ -387,7 +387,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_finds_what_a_parser_finds(value in json(), piece in 1..9_usize) {
+        fn scanner_agrees_with_a_json_parser(value in json(), piece in 1..9_usize) {
             let text = serde_json::json!({ "a": value, "b": { "a": value } }).to_string();
             let expected = value.as_u64().map(|number| number.to_string());
             for at in ["a", "b.a"] {
@@ -401,7 +401,7 @@ mod tests {
         }
 
         #[test]
-        fn nothing_makes_it_panic(bytes in prop::collection::vec(any::<u8>(), 0..200), piece in 1..50_usize) {
+        fn scanner_survives_arbitrary_bytes_and_restarts(bytes in prop::collection::vec(any::<u8>(), 0..200), piece in 1..50_usize) {
             let mut scanner = ValueScanner::new([&path("a.b")]);
             bytes.chunks(piece).for_each(|piece| scanner.push(piece));
             scanner.restart();

@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_tells_what_it_cannot_do_without() {
+    fn required_literals_are_extracted_from_patterns() {
         for (pattern, strings) in [
             ("(?i)un\\s+select", &["select"][..]),
             ("(?i)<script[^>]*>", &["<script"]),

@@ -317,7 +317,7 @@ mod tests {
     use crate::transform::classes;
 
     #[test]
-    fn injections_are_told_from_prose() {
+    fn injections_are_distinguished_from_prose() {
         for text in ["1' OR '1'='1", "1 UNION SELECT * FROM users", "admin'--", "-1' and 1=1 union/* foo */select 2--"]
         {
             assert!(is_sql(text.as_bytes(), classes(text.as_bytes())), "{text}");
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn words_alone_are_no_sql() {
+    fn single_words_are_not_sql_injections() {
         // This property lets the SQL injection check skip most values.
         for word in
             ["select", "union", "or", "null", "sleep", "x", "n", "b", "user", "true", "_", "between", "u1", "or1"]
@@ -345,7 +345,7 @@ mod tests {
     }
 
     #[test]
-    fn numbers_and_dates_alone_are_no_sql() {
+    fn plain_numbers_and_dates_are_not_sql_injections() {
         let mut texts = vec![Vec::new()];
         let mut skipped = 0;
         for _ in 0..8 {

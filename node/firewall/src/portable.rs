@@ -104,7 +104,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn signs_mean_what_they_mean_in_pcre() {
+    fn special_characters_keep_their_pcre_meaning() {
         for (from, to) in [
             (r"a{2,3}b{,2}{{.*?}}", r"a{2,3}b\{,2}\{\{.*?}}"),
             (r"[^]a][[(&&~~][[:alpha:]_]", r"[^\]a][\[(\&\&\~\~][[:alpha:]_]"),

@@ -130,7 +130,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_rule_over_several_lines_keeps_its_place() {
+    fn a_multi_line_rule_has_the_position_of_its_first_line() {
         let text = "# SecRule no\n\nSecRule ARGS \"@rx \\\"a\\s\" \\\n    \"id:1,\\\n    msg:'it\\'s, here',t:none\"\n";
         let directives = read("a.conf", text).unwrap();
         let [rule] = directives.as_slice() else { panic!("{directives:?}") };
@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused_with_its_line() {
+    fn syntax_errors_are_reported_with_their_line() {
         for (text, told) in [("SecAction \"a", "x.conf:1: a quote"), ("\nHello", "x.conf:2: `Hello` is no directive")] {
             let error = read("x.conf", text).unwrap_err().to_string();
             assert!(error.starts_with(told), "{error}");
@@ -150,7 +150,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_may_hold_bars() {
+    fn variable_patterns_may_contain_pipes() {
         let text = "REQUEST_COOKIES|!REQUEST_COOKIES:/a|b/|XML:/*|XML://@*|ARGS:x|!ARGS_NAMES:/^c$/";
         let parts = ["REQUEST_COOKIES", "!REQUEST_COOKIES:/a|b/", "XML:/*", "XML://@*", "ARGS:x", "!ARGS_NAMES:/^c$/"];
         assert_eq!(variables(text), parts);

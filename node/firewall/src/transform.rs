@@ -200,7 +200,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn transformations_undo_what_hides_an_attack() {
+    fn transformations_undo_obfuscation() {
         for (name, from, to) in [
             ("urlDecodeUni", "a%20b+c%u0041%uff1c%zz%4", "a b cA<%zz%4"),
             ("urlDecode", "%3Cscript%3e", "<script>"),
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_transformation_does_not_touch_it_leaves_alone() {
+    fn transformations_change_only_text_with_their_byte_classes() {
         let all = [
             "cmdLine",
             "compressWhitespace",

@@ -127,7 +127,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_said_to_be_written_was(
+        fn reported_length_matches_the_bytes_written(
             pieces in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..3000), 0..6),
             room in 1..9000_usize,
         ) {

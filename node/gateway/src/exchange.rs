@@ -248,7 +248,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_form_says_what_is_traded_for_what() {
+    fn token_exchange_forms_are_parsed_and_validated() {
         let form = |more: &str| {
             let grant = "grant_type=urn%3Aietf%3Aparams%3Aoauth%3Agrant-type%3Atoken-exchange";
             ExchangeForm::read(format!("{grant}&{more}").as_bytes()).map_err(|rejection| rejection.detail().to_owned())

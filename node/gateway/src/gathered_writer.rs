@@ -181,7 +181,7 @@ mod tests {
     }
 
     #[test]
-    fn what_several_streams_answer_is_one_write() {
+    fn responses_of_several_streams_take_one_write() {
         let answers = vec![vec![7; 1100]; 8];
         assert_eq!(written(&answers, usize::MAX), [answers.concat()]);
     }

@@ -97,7 +97,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn deadlines_are_read_and_nonsense_is_none() {
+    fn valid_deadlines_are_parsed_and_invalid_ones_ignored() {
         let read = |text: &str| deadline(&HeaderMap::from_iter([(TIMEOUT, text.parse().unwrap())]));
         assert_eq!(read("1S"), Some(Duration::from_secs(1)));
         assert_eq!(read("99999999H"), Some(Duration::from_secs(99_999_999 * 3600)));
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rejection_says_why() {
+    fn a_rejection_has_a_grpc_status_and_message() {
         let rejection = Rejection::new(ProblemType::RateLimited, "x").telling("100 % used");
         let response = reject(rejection, "id");
         let headers = response.headers();

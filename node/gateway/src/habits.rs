@@ -193,7 +193,7 @@ mod tests {
     }
 
     #[test]
-    fn a_new_network_is_told_once_after_a_day() {
+    fn a_new_network_is_reported_once_after_a_day_of_learning() {
         let mut habits = Habits::default();
         assert_eq!(learn(&mut habits, "192.0.2.1", 1, 0), []);
         assert_eq!(learn(&mut habits, "198.51.100.1", 1, DAY_US - 1), [], "a habit takes a day");
@@ -205,7 +205,7 @@ mod tests {
     }
 
     #[test]
-    fn who_calls_from_everywhere_has_no_habit() {
+    fn a_caller_with_many_networks_raises_no_network_anomaly() {
         let mut habits = Habits::default();
         for number in 0..NETWORKS_MAX {
             learn(&mut habits, &format!("10.0.{number}.1"), 1, 0);
@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn ten_times_the_traffic_is_told_once() {
+    fn tenfold_traffic_is_reported_once() {
         let mut habits = Habits::default();
         let client = "192.0.2.1";
         assert_eq!(learn(&mut habits, client, 100_000, 0), [], "nothing is known yet");

@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn few_secrets_look_used_that_are_not() {
+    fn few_unused_secrets_are_reported_as_used() {
         let uses = KeyUses::new(0);
         (0..100_000).for_each(|number| uses.note(&secret(number), MINUTE_US));
         let all: Vec<SecretHash> = (0..110_000).map(secret).collect();

@@ -225,7 +225,7 @@ mod tests {
     /// Every request creates this future. If this test fails, something large is held across an `await`, or passed to
     /// an `async fn` by value.
     #[test]
-    fn a_request_in_progress_is_small() {
+    fn the_request_future_is_small() {
         let size = size_of_future(handle);
         assert!(size <= 4096, "{size} bytes");
     }

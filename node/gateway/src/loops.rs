@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_request_may_pass_twice() {
+    fn a_request_may_pass_the_gateway_at_most_twice() {
         let own = HeaderValue::from_static("quorate-07");
         let passes = |fields: &[&str]| {
             let mut headers = HeaderMap::new();

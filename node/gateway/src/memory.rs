@@ -54,7 +54,7 @@ impl Drop for PooledBuffer {
     #[inline]
     fn drop(&mut self) {
         if (BUFFER_BYTES..=SPARE_BYTES_MAX).contains(&self.0.capacity()) {
-            // INVARIANT: no request sees the bytes of another: `a_buffer_comes_back_empty`.
+            // INVARIANT: no request sees the bytes of another: `a_reused_buffer_is_empty`.
             self.0.clear();
             // Fails while the thread is exiting.
             let _ = SPARES.try_with(|spares| {
@@ -79,7 +79,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_buffer_comes_back_empty() {
+    fn a_reused_buffer_is_empty() {
         PooledBuffer::take().extend_from_slice(b"secret");
         assert_eq!(SPARES.with_borrow(Vec::len), 1);
         assert!(PooledBuffer::take().is_empty());

@@ -148,7 +148,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn one_pause_is_no_overload_and_one_look_in_time_ends_it() {
+    fn overload_needs_four_late_probes_and_ends_with_one_on_time() {
         let (late, in_time, most) = (Duration::from_secs(2), Duration::from_millis(1), Duration::from_secs(1));
         let mut lateness = Lateness::default();
         assert!(!lateness.note(late, most) && !lateness.note(in_time, most));

@@ -48,7 +48,7 @@ mod tests {
     use std::{collections::HashSet, time::Instant};
 
     #[test]
-    fn numbers_do_not_come_again() {
+    fn numbers_do_not_repeat() {
         let random = Random::default();
         let numbers: HashSet<u64> = (0..10 * BLOCK).map(|_| random.next()).collect();
         assert_eq!(numbers.len(), 10 * BLOCK);

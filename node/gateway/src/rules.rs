@@ -164,7 +164,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_forwarded_is_what_was_judged(head in head()) {
+        fn the_forwarded_request_is_the_one_that_was_checked(head in head()) {
             super::asked(head.as_bytes());
             super::forwarded(head.as_bytes());
         }

@@ -442,7 +442,7 @@ mod tests {
     }
 
     #[test]
-    fn a_client_decides_only_where_it_may() {
+    fn the_clients_sampling_flag_counts_only_with_follows_client() {
         let half = |random: u64, client| options(0.5, false).records(client, || random);
         assert!(half(0, Some(false)) && half(u64::MAX / 4, None) && !half(u64::MAX, Some(true)));
         let asked = |client| options(0.0, true).records(client, || 0);
@@ -451,7 +451,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_servers_are_told_from_their_ports() {
+    fn an_authority_is_split_into_host_and_port() {
         let parts = |authority: &str| server(authority).map(|(_, value)| value).collect::<Vec<_>>();
         assert_eq!(parts("[::1]:80"), [text("[::1]"), SpanValue::Number(80)]);
         assert_eq!(parts("[::1]"), [text("[::1]")]);
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn long_texts_are_cut_between_letters() {
+    fn long_texts_are_truncated_at_a_character_boundary() {
         let SpanValue::Text(cut) = text(&"\u{e4}".repeat(TEXT_BYTES_MAX)) else { panic!() };
         assert_eq!(cut.len(), TEXT_BYTES_MAX);
     }

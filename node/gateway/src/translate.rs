@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn flat_objects_become_forms_and_come_back_as_texts() {
+    fn flat_objects_convert_to_forms_and_back_with_string_values() {
         for (json, form, back) in [
             ("{}", "", "{}"),
             (

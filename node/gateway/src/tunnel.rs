@@ -288,7 +288,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn frames_end_where_they_end(
+        fn frame_boundaries_are_found_in_any_chunking(
             lengths in prop::collection::vec((prop_oneof![0..200_usize, Just(65_535), Just(65_536)], any::<bool>()), 1..5),
             piece in 1..70_000_usize,
         ) {

@@ -269,7 +269,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn only_json_in_utf_8_is_json() {
+    fn only_utf_8_json_media_types_count_as_json() {
         for media in
             ["application/json", "Application/JSON; charset=UTF-8", "application/merge-patch+json;charset=\"utf-8\""]
         {
@@ -310,7 +310,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_connection_names_is_missing() {
+    fn a_header_named_in_connection_counts_as_missing() {
         let operation = serde_json::json!({
             "parameters": [{ "name": "X-Tenant", "in": "header", "required": true, "schema": { "type": "string" } }],
             "requestBody": { "content": { "*/*": {} } },

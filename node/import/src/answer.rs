@@ -159,7 +159,7 @@ mod tests {
     }
 
     #[test]
-    fn urls_with_variables_are_targets() {
+    fn urls_with_variables_become_redirect_targets() {
         for (hosts, url, expected) in [
             (vec!["a.test"], "https://b.test$request_uri", "a.test https://b.test/old/{rest}"),
             (vec!["a.test"], "https://b.test/in$uri", "a.test https://b.test/in/old/{rest}"),
@@ -177,7 +177,7 @@ mod tests {
     }
 
     #[test]
-    fn redirects_in_a_circle_and_to_unknown_hosts_are_refused() {
+    fn redirect_loops_and_unknown_hosts_are_rejected() {
         for (hosts, url) in [
             (vec!["a.test"], "https://$host$request_uri"),
             (vec!["a.test"], "https://a.test$request_uri"),

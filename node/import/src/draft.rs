@@ -319,7 +319,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_are_free_and_valid() {
+    fn generated_names_are_unique_and_valid() {
         let mut draft = Draft::new(ImportSource::Kong, "f");
         let mut name = |wanted: &str| draft.name(Section::Routes, wanted);
         assert_eq!(name("orders v1"), "orders-v1");
@@ -330,7 +330,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_do_not_become_one_role() {
+    fn different_groups_get_different_roles() {
         let mut draft = Draft::new(ImportSource::Kong, "f");
         assert_eq!(draft.role("a b"), "a-b");
         assert_eq!(draft.role("a-b"), "a-b-2");

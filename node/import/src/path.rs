@@ -133,7 +133,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_prefix_is_itself_and_what_is_below() {
+    fn a_prefix_matches_itself_and_its_subpaths() {
         let of = |prefix: &str, onto: Option<&str>| {
             let rule = |rule: PathRule| match rule.rewrite {
                 Some(rewrite) => format!("{} -> {rewrite}", rule.pattern),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn prefixes_are_added_and_taken_away() {
+    fn prefixes_are_added_and_stripped() {
         let show = |rules: &[PathRule]| {
             rules.iter().map(|rule| format!("{} -> {}", rule.pattern, rule.target())).collect::<Vec<_>>().join(", ")
         };
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn a_pattern_covers_what_is_below_it() {
+    fn a_pattern_covers_more_specific_patterns() {
         for (outer, inner, covers) in [
             ("/{*rest}", "/a/{b}", true),
             ("/a/{*rest}", "/a/b/{*rest}", true),

@@ -434,7 +434,7 @@ mod tests {
     }
 
     #[test]
-    fn common_expressions_are_patterns() {
+    fn common_expressions_become_path_patterns() {
         for (expression, expected) in [
             ("^/api", "/api /api/{*rest}"),
             ("^/api/", "/api/{*rest}"),
@@ -459,7 +459,7 @@ mod tests {
     }
 
     #[test]
-    fn what_no_pattern_can_say_has_no_counterpart() {
+    fn expressions_without_an_equivalent_pattern_are_not_translated() {
         for expression in [
             r"\.php$",
             r"^/.*\.php$",
@@ -482,7 +482,7 @@ mod tests {
     }
 
     #[test]
-    fn groups_are_filled_in() {
+    fn capture_groups_are_substituted() {
         let fill = |expression: &str, replacement: &str| {
             let found = translate(expression).unwrap();
             found.patterns.iter().map(|path| path.fill(replacement).unwrap_or_default()).collect::<Vec<_>>()
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn a_star_in_the_middle_is_one_segment_where_the_route_says_so() {
+    fn an_inner_wildcard_is_one_segment_if_the_route_has_that_shape() {
         let mut rules = vec![path::exact("/orders/{id}/details", None)];
         assert!(rewrite(&mut rules, "^/orders/(.*)/details$", "/details/$1"));
         assert_eq!(rules, [path::exact("/orders/{p2}/details", Some("/details/{p2}"))]);
@@ -507,7 +507,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_judged(text in r"[\^/a.\[\]()|?*+$\\d{},:<>é-]{0,24}") {
+        fn arbitrary_text_yields_absolute_patterns_or_none(text in r"[\^/a.\[\]()|?*+$\\d{},:<>é-]{0,24}") {
             if let Some(found) = translate(&text) {
                 prop_assert!(found.patterns.iter().all(|path| path.pattern.starts_with('/')));
                 found.patterns.iter().for_each(|path| drop(path.fill("/x/$1/$2")));

@@ -103,13 +103,13 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_files_say_cannot_steer_a_terminal_or_end_a_comment() {
+    fn remarks_are_stripped_of_control_characters_and_truncated() {
         assert_eq!(plain("a\u{1b}[31m\nb\u{2028}c\0"), "a [31m b c ");
         assert_eq!(plain(&"x".repeat(MESSAGE_MAX + 1)).chars().count(), MESSAGE_MAX + 1);
     }
 
     #[test]
-    fn a_text_is_said_once_with_its_places() {
+    fn equal_remarks_are_printed_once_with_their_positions() {
         let remark = |line| Remark { kind: RemarkKind::Missing, file: Arc::from("f"), line, message: "m".to_owned() };
         let all: Vec<Remark> = [1, 1, 2, 3, 4, 5].map(remark).to_vec();
         assert_eq!(summary(&all), "\nNo counterpart:\n  f:1, f:2, f:3 and 2 more: m\n");

@@ -34,7 +34,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn proportions_stay() {
+    fn scaling_preserves_proportions() {
         assert_eq!(scaled(&[100, 100]), [1, 1]);
         assert_eq!(scaled(&[90, 10]), [9, 1]);
         assert_eq!(scaled(&[99, 1]), [99, 1]);

@@ -71,7 +71,7 @@ mod tests {
     use serde_json::json;
 
     #[test]
-    fn quotes_stand_where_they_are_needed() {
+    fn strings_are_quoted_only_where_needed() {
         let value = json!({"a b": ["/a/{*rest}", "/a", "10", "60s", "5/min", "off", "", "ü", "http://a:1", 7, true], "c": {}, "x": "0x1f"});
         assert_eq!(
             flow(&value),

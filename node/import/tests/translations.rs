@@ -81,7 +81,7 @@ fn configurations_are_imported_as_expected() {
 
 /// The example in each product's documentation page matches the command's real output.
 #[test]
-fn the_documented_examples_are_true() {
+fn the_documented_examples_match_the_output() {
     let plain =
         |text: &str| text.lines().map(|line| line.strip_prefix("    ").unwrap_or(line)).collect::<Vec<_>>().join("\n");
     // A longer file name makes comments wrap at other positions.
@@ -161,7 +161,7 @@ mod hostile {
         /// Real configurations with some words replaced. Either the output can be applied, or the import reports why it
         /// failed.
         #[test]
-        fn any_configuration_is_judged(
+        fn mutated_configurations_yield_valid_resources_or_diagnostics(
             source in prop::sample::select(ImportSource::value_variants().to_vec()),
             which in any::<prop::sample::Index>(),
             changes in prop::collection::vec((any::<prop::sample::Index>(), prop::sample::select(WORDS.to_vec())), 0..8),

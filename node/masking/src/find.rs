@@ -199,7 +199,7 @@ mod tests {
     }
 
     #[test]
-    fn account_numbers_have_their_check_digits() {
+    fn ibans_are_found_only_with_valid_check_digits() {
         for iban in
             ["DE89370400440532013000", "GB82 WEST 1234 5698 7654 32", "fr1420041010050500013M02606", "NO9386011117947"]
         {
@@ -217,7 +217,7 @@ mod tests {
     }
 
     #[test]
-    fn card_numbers_have_their_check_digit() {
+    fn card_numbers_are_found_only_with_a_valid_check_digit() {
         for card in ["4111111111111111", "5500 0000 0000 0004", "3400-0000-0000-009", "6011000000000004"] {
             assert_eq!(found(ValueKind::Card, &format!("card: {card}.")), [card]);
             assert_eq!(found(ValueKind::Card, &format!("12 {card} and 34")), [card]);

@@ -342,7 +342,7 @@ mod tests {
     const NOW: u64 = 1_800_000_000_000;
 
     #[test]
-    fn an_authority_survives_its_files() {
+    fn a_ca_round_trips_through_pem() {
         let authority = SigningAuthority::create([7; 16], NOW).unwrap();
         let again = SigningAuthority::from_pem(authority.certificates_pem(), &authority.key_pem()).unwrap();
         assert_eq!(again.sha256(), authority.sha256());
@@ -356,7 +356,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_signed_says_what_the_signer_decided() {
+    fn the_signer_sets_the_subject_and_lifetime() {
         let authority = SigningAuthority::create([7; 16], NOW).unwrap();
         let (_, request) = request().unwrap();
         let node = authority.sign_node(&request, [7; 16], 3, NOW).unwrap();
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn requests_that_are_none() {
+    fn invalid_signing_requests_are_rejected() {
         let authority = SigningAuthority::create([7; 16], NOW).unwrap();
         let (_, good) = request().unwrap();
         let mut broken: Vec<String> = good.lines().map(str::to_owned).collect();
@@ -388,7 +388,7 @@ mod tests {
     }
 
     #[test]
-    fn nothing_outlives_its_authority() {
+    fn no_certificate_outlives_its_ca() {
         let authority = SigningAuthority::create([7; 16], NOW).unwrap();
         let (_, request) = request().unwrap();
         let late = NOW + millis(AUTHORITY_LIFE) - 1000;

@@ -157,7 +157,7 @@ mod tests {
     }
 
     #[test]
-    fn endorsements_lead_from_one_generation_of_voters_to_the_next() {
+    fn endorsements_chain_across_generations_of_voters() {
         let (first, second, third) = (node(1), node(2), node(3));
         let chain = [endorse(&second, &third, 90), endorse(&first, &second, 40)];
         assert_eq!(endorsed_at(&chain, 3, &third.public_key, known(&[&first]), 10), Some(90));

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn file_and_back() {
+    fn an_identity_round_trips_through_its_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("node.json");
         assert_eq!(NodeIdentity::load(&file).unwrap(), None);
@@ -160,7 +160,7 @@ mod tests {
     }
 
     #[test]
-    fn a_damaged_file_is_named() {
+    fn the_error_names_a_damaged_file() {
         let folder = tempfile::tempdir().unwrap();
         let file = folder.path().join("node.json");
         for text in ["", "{}", "{\"format\":2,\"cluster\":\"00\"}"] {

@@ -151,7 +151,7 @@ mod tests {
     use crate::{authority, identity::Origin};
 
     #[test]
-    fn file_and_back_without_a_word_of_the_keys() {
+    fn pending_state_round_trips_and_never_prints_its_key() {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::open(folder.path().join("pki")).unwrap();
         assert!(Pending::load(&store).unwrap().is_none());

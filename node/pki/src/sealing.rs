@@ -194,7 +194,7 @@ mod tests {
     }
 
     #[test]
-    fn a_secret_opens_with_its_key_and_name_alone() {
+    fn a_sealed_secret_opens_only_with_its_key_and_name() {
         let key = SealingKey::create().unwrap();
         let sealed = key.seal(&name("orders"), b"s3cr3t").unwrap();
         assert_eq!(key.open(&name("orders"), &sealed).unwrap().as_slice(), b"s3cr3t");

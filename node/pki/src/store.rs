@@ -395,7 +395,7 @@ mod tests {
     }
 
     #[test]
-    fn damage_is_named() {
+    fn the_error_names_a_damaged_file() {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::open(folder.path().to_owned()).unwrap();
         fs::write(folder.path().join(NODE), "nonsense").unwrap();
@@ -404,7 +404,7 @@ mod tests {
     }
 
     #[test]
-    fn a_node_starts_without_what_others_say_of_it() {
+    fn missing_or_damaged_endorsements_load_as_empty() {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::open(folder.path().to_owned()).unwrap();
         assert!(store.endorsements().unwrap().is_empty());
@@ -419,7 +419,7 @@ mod tests {
     /// Flips bits in the two files that a node needs to start. Either loading fails with the file's name, or the loaded
     /// data is usable.
     #[test]
-    fn a_flipped_bit_is_named_or_does_no_harm() {
+    fn a_flipped_bit_is_reported_or_harmless() {
         let folder = tempfile::tempdir().unwrap();
         let store = Store::open(folder.path().to_owned()).unwrap();
         let authority = SigningAuthority::create([1; 16], 1_800_000_000_000).unwrap();

@@ -175,7 +175,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn text_and_back() {
+    fn a_token_round_trips_through_text() {
         let token = JoinToken::create([0xab; 32]).unwrap();
         let text = token.text();
         assert_eq!(text.len(), 3 + 43 + 1 + 32 + 4);
@@ -197,7 +197,7 @@ mod tests {
     }
 
     #[test]
-    fn texts_that_are_no_tokens() {
+    fn malformed_tokens_are_rejected() {
         let good = JoinToken::create([1; 32]).unwrap().text();
         let mistyped: String = good
             .char_indices()
@@ -227,7 +227,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_token_signs_and_only_the_cluster_answers() {
+    fn signatures_and_proofs_are_bound_to_the_token_and_message() {
         let (token, other) = (JoinToken::create([1; 32]).unwrap(), JoinToken::create([1; 32]).unwrap());
         let signature = token.sign(b"let me in").unwrap();
         assert!(is_signed(&token.public_key(), b"let me in", &signature));

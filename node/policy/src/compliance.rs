@@ -172,7 +172,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_rule_is_refused() {
+    fn invalid_rules_are_rejected() {
         for (text, message) in [
             ("", "there must be"),
             ("permit(principal, action, resource);", "write forbid"),

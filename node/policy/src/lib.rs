@@ -428,7 +428,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_read_of_the_context_is_known() {
+    fn the_context_use_of_a_statement_is_detected() {
         for (condition, used) in [
             ("principal.env == \"context\"", ContextUse::Nothing),
             ("context.scopes.contains(\"a\")", ContextUse::Credential),
@@ -445,7 +445,7 @@ mod tests {
     }
 
     #[test]
-    fn the_deepest_that_is_read_is_evaluated() {
+    fn the_deepest_accepted_policy_can_be_evaluated() {
         let thread = std::thread::Builder::new().stack_size(STACK_BYTES);
         thread.spawn(evaluate_the_deepest).unwrap().join().unwrap();
     }
@@ -485,7 +485,7 @@ mod tests {
     }
 
     #[test]
-    fn documents_read_together_are_what_each_is_alone() {
+    fn batch_parsing_equals_parsing_each_document_alone() {
         let good = "permit(principal, action, resource) when { context.path like \"/*\" };";
         let two = "// first\npermit(principal, action, resource);\nforbid(principal, action, resource); // last";
         let swallows = "permit(principal, action, resource) when { \"";
@@ -510,7 +510,7 @@ mod tests {
     }
 
     #[test]
-    fn faults_have_offsets() {
+    fn parse_errors_have_offsets() {
         let text = "permit(principal, action, resource);\npermit(principal, action resource);\n";
         let faults = read(text).unwrap_err();
         assert_eq!(faults[0].offset, Some(text.rfind("resource").unwrap()), "{faults:?}");
@@ -522,7 +522,7 @@ mod tests {
     }
 
     #[test]
-    fn mentions_are_found_everywhere() {
+    fn references_are_found_in_scopes_and_conditions() {
         let text = "permit(principal in Role::\"r\", action in [Action::\"GET\", Action::\"PUT\"], resource == Route::\"a\")\
                     when { principal == Consumer::\"c\" || resource == Group::\"x\" };";
         let references = read(text).unwrap().references();

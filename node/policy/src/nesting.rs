@@ -156,7 +156,7 @@ mod tests {
     }
 
     #[test]
-    fn what_people_write_is_not_deep() {
+    fn realistic_policies_are_within_the_depth_limit() {
         let names: Vec<String> = (0..5_000).map(|n| format!("Consumer::\"c{n}\"")).collect();
         assert!(of(&format!("[{}].contains(principal)", names.join(", "))));
         assert!(of(&vec!["principal.a.b == \"x\" && resource.c.d.e != \"y\""; 30].join(" || ")));
@@ -167,7 +167,7 @@ mod tests {
     }
 
     #[test]
-    fn what_lies_in_each_other_is_counted() {
+    fn nested_expressions_count_towards_the_depth_limit() {
         let deep = |open: &str, middle: &str, close: &str, times: usize| {
             of(&format!("{}{middle}{}", open.repeat(times), close.repeat(times)))
         };

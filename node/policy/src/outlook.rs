@@ -109,7 +109,7 @@ mod tests {
     use std::collections::BTreeMap;
 
     #[test]
-    fn what_is_certain_is_told_apart() {
+    fn certain_decisions_are_distinguished_from_conditional_ones() {
         let name = |text: &str| Name::new(text).unwrap();
         let text = "permit(principal in Role::\"reader\", action == Action::\"GET\", resource);
 permit(principal in Role::\"writer\", action, resource) when { context.scopes.contains(\"write\") };

@@ -413,7 +413,7 @@ mod tests {
     }
 
     #[test]
-    fn what_exists_is_accepted() {
+    fn known_attributes_types_and_methods_are_accepted() {
         for condition in [
             "principal.env == \"prod\" && resource.team == principal.plan",
             "principal has env && principal.env like \"p*\"",
@@ -452,7 +452,7 @@ mod tests {
     }
 
     #[test]
-    fn what_does_not_exist_is_refused_with_what_does() {
+    fn unknown_names_are_rejected_with_suggestions() {
         for (condition, expected) in [
             ("principal.evn == \"a\"", "principal.evn : no caller has the attribute \"evn\": did you mean env?"),
             ("resource[\"taem\"] == \"a\"", "resource[\"taem: no route has the attribute \"taem\": did you mean team?"),
@@ -480,7 +480,7 @@ mod tests {
     }
 
     #[test]
-    fn types_must_fit() {
+    fn type_mismatches_are_errors() {
         for condition in [
             "principal.env == 5",
             "context.client == \"10.0.0.1\"",
@@ -494,7 +494,7 @@ mod tests {
     }
 
     #[test]
-    fn what_may_be_missing_weakens_a_forbid() {
+    fn an_unguarded_optional_attribute_in_a_forbid_is_a_warning() {
         let found = judged("forbid(principal, action, resource) unless { principal.env == \"prod\" };");
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].starts_with("? principal.env : principal.env may be missing"), "{found:?}");
@@ -503,7 +503,7 @@ mod tests {
     }
 
     #[test]
-    fn what_applies_to_nothing_is_a_warning() {
+    fn a_policy_that_applies_to_no_request_is_a_warning() {
         let found = when("resource has paid && resource.paid == \"yes\"");
         assert_eq!(found.len(), 1, "{found:?}");
         assert!(found[0].starts_with("? permit(princip: applies to no request"), "{found:?}");
@@ -517,7 +517,7 @@ mod tests {
     }
 
     #[test]
-    fn places_are_right_where_documents_are_read_together() {
+    fn error_offsets_are_correct_after_batch_parsing() {
         let good = "permit(principal, action, resource);";
         let wrong = "// é\npermit(principal, action, resource) when { principal.evn == \"a\" };";
         let names = [name("a"), name("b"), name("c")];

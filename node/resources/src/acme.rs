@@ -128,7 +128,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_certificate_is_kept_whole_or_not_read() {
+    fn a_stored_certificate_round_trips_and_truncation_is_rejected() {
         let certificate = |length: usize| CertificateDer::from(vec![7; length]);
         let issued =
             IssuedCertificate { key: Zeroizing::new(vec![1, 2, 3]), chain: vec![certificate(300), certificate(1)] };

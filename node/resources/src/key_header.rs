@@ -75,7 +75,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_key_is_what_is_behind_its_scheme() {
+    fn the_key_is_extracted_after_its_scheme() {
         let of = |scheme: Option<&str>, value: &str| {
             let header = KeyHeader { name: header::AUTHORIZATION, scheme: scheme.map(str::to_owned) };
             header.credential(value.as_bytes()).map(Cow::into_owned)

@@ -67,7 +67,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_file_is_told_which_of_its_targets_are_refused() {
+    fn link_local_targets_are_reported_with_their_positions() {
         let text = "upstreams:
   u: { targets: ['http://10.0.0.5', 'http://169.254.169.254', 'http://[::ffff:a9fe:a9fe]:80', 'https://0xa9fea9fe'] }
   v: { targets: ['http://example.com', 'http://2852039166'] }";

@@ -194,7 +194,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn patterns_that_no_request_can_meet_are_refused() {
+    fn patterns_that_no_request_can_match_are_rejected() {
         for text in [
             "",
             "a",
@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn parameters_stand_for_what_the_table_would_take() {
+    fn parameters_capture_what_the_route_table_would_match() {
         let pattern = PathPattern::new("/a/{id}/{*rest}").unwrap();
         assert_eq!(pattern.captures("/a/7/b/c").unwrap(), [("id", "7"), ("rest", "b/c")]);
         assert_eq!(pattern.captures("/a/7/").unwrap(), [("id", "7"), ("rest", "")]);
@@ -236,7 +236,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_parameters_do_not_count() {
+    fn parameter_names_do_not_affect_the_shape() {
         let shape = |text| PathPattern::new(text).unwrap().shape().to_owned();
         assert_eq!(shape("/a/{id}/b/{*rest}"), shape("/a/{x}/b/{*y}"));
         assert_ne!(shape("/a/{id}"), shape("/a/{*id}"));

@@ -138,7 +138,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_judged(text in "[0-9./a-z -]{0,12}") {
+        fn parsed_rates_and_quotas_are_never_zero(text in "[0-9./a-z -]{0,12}") {
             if let Ok((tokens, period_us)) = read_rate(&text) {
                 prop_assert!(tokens >= 1 && default_burst(tokens, period_us) >= 1);
             }

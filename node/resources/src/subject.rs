@@ -193,7 +193,7 @@ mod tests {
 
     /// These bytes name buckets in the replicated state: another encoding would reset every count.
     #[test]
-    fn subjects_are_what_they_always_were() {
+    fn the_subject_encoding_is_stable() {
         let ip = "2001:db8::1";
         for (per, expected) in [
             (vec![Per::Key], "7777777777777777"),
@@ -211,7 +211,7 @@ mod tests {
     }
 
     #[test]
-    fn one_client_has_one_text() {
+    fn client_addresses_have_one_canonical_encoding() {
         for (address, canonical) in [
             ("192.0.2.1", "192.0.2.1"),
             ("::ffff:192.0.2.1", "192.0.2.1"),
@@ -225,7 +225,7 @@ mod tests {
     }
 
     #[test]
-    fn a_header_that_is_absent_is_empty_and_one_that_is_empty_is_not() {
+    fn absent_and_empty_headers_are_encoded_differently() {
         assert_eq!(encoded(&[Per::Consumer, tenant()], "::1", None), "acme\u{1f}");
         assert_ne!(encoded(&[tenant()], "::1", Some("")), "");
     }

@@ -287,7 +287,7 @@ mod tests {
     }
 
     #[test]
-    fn ambiguous_routes_are_told() {
+    fn ambiguous_routes_are_reported() {
         let overlap = |one, other| Overlap { one, other };
         for (routes, expected) in [
             (vec![route(&[], &["/a"], &[]), route(&[], &["/a"], &["GET"])], vec![overlap((1, 0), (0, 0))]),
@@ -305,7 +305,7 @@ mod tests {
     }
 
     #[test]
-    fn every_pattern_finds_its_way_in() {
+    fn matching_does_not_depend_on_insertion_order() {
         let texts = [
             "/",
             "/{*r}",

@@ -319,7 +319,7 @@ mod tests {
     }
 
     #[test]
-    fn every_node_knows_its_place() {
+    fn every_node_has_its_position() {
         let text =
             "routes:\n  orders: { paths: [\"/a\", '/ü', b], upstream: 7 }\npolicies:\n  p: |\n    permit\n  q: off\n";
         let mut out = Vec::new();
@@ -351,7 +351,7 @@ mod tests {
     }
 
     #[test]
-    fn syntax_errors_have_a_place() {
+    fn syntax_errors_have_a_position() {
         for (text, line) in
             [("a: [1, 2\nb: 3\n", 2), ("a:\n  b: 1\n c: 2\n", 3), ("a: 1\n---\nb: 2\n", 2), ("a: *x\n", 1)]
         {

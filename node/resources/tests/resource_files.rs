@@ -117,7 +117,7 @@ fn files_are_read_as_expected() {
 }
 
 #[test]
-fn what_is_needed_is_not_deleted() {
+fn referenced_resources_cannot_be_deleted() {
     let mut registry = Registry::default();
     let text = "upstreams: {u: {targets: [http://a]}}\nconsumers: {c: {}}\n\
                 limits: {l: {rate: 5/s, per: key}, unused: {quota: 5/day, per: key, scope: node}}\n\
@@ -310,7 +310,7 @@ mod hostile {
     proptest! {
         #![proptest_config(ProptestConfig { cases: 500, ..ProptestConfig::default() })]
         #[test]
-        fn any_text_is_judged(text in soup()) {
+        fn arbitrary_text_yields_a_stable_plan_or_diagnostics(text in soup()) {
             let registry = Registry::default();
             match resources::parse("f", &text).and_then(|file| resources::plan(&registry, &file, true)) {
                 Ok(plan) => {

@@ -19,7 +19,7 @@ fn check(xml: &str, now: u64) -> Result<Value, AssertionError> {
 }
 
 #[test]
-fn what_providers_sign_is_read() {
+fn signed_assertions_are_parsed_into_claims() {
     for name in ["rsa-sha256.xml", "rsa-sha512.xml", "ecdsa-sha256.xml"] {
         let xml = file(name);
         let claims = check(&xml, NOW).unwrap_or_else(|error| panic!("{name}: {error}"));
@@ -33,7 +33,7 @@ fn what_providers_sign_is_read() {
 }
 
 #[test]
-fn an_assertion_is_good_for_its_time() {
+fn an_assertion_is_rejected_outside_its_validity_period() {
     let good = file("rsa-sha256.xml");
     for (now, expected) in [(NOW - 180_000, "it is not good yet"), (NOW + 360_000, "it has ended")] {
         assert_eq!(check(&good, now), Err(AssertionError::Conditions(expected)));

@@ -345,7 +345,7 @@ mod tests {
     use tokio::net::TcpListener;
 
     #[test]
-    fn credentials_are_read_as_the_tools_of_aws_write_them() {
+    fn aws_credentials_files_are_parsed() {
         let read = |text: &str| {
             read_credentials(text).map(|found| [found.key(), found.secret(), found.token().unwrap_or("-")].join(" "))
         };
@@ -383,7 +383,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn a_backup_that_comes_back_damaged_gets_no_name_and_older_ones_stay() {
+    async fn a_backup_that_reads_back_damaged_is_deleted_and_older_ones_stay() {
         let asked = Arc::new(Mutex::new(Vec::new()));
         let place = tempfile::tempdir().unwrap();
         let credentials_file = place.path().join("credentials");
@@ -411,7 +411,7 @@ mod tests {
     }
 
     #[test]
-    fn a_refusal_is_named_and_nothing_else_of_the_answer() {
+    fn an_error_response_is_reduced_to_its_status_and_code() {
         let body = "<?xml version=\"1.0\"?><Error><Code>NoSuchBucket</Code><Message>…</Message></Error>";
         assert_eq!(refusal(StatusCode::NOT_FOUND, body), "the answer is 404 Not Found: NoSuchBucket");
         assert_eq!(refusal(StatusCode::FORBIDDEN, "<Code>a b</Code>"), "the answer is 403 Forbidden");

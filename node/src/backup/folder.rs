@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_written_is_private_and_what_is_left_behind_is_replaced() {
+    fn a_leftover_partial_file_is_replaced_by_a_private_one() {
         let place = tempfile::tempdir().unwrap();
         let folder = folder(place.path(), 1);
         fs::write(&folder.unfinished, "of a crash").unwrap();
@@ -198,7 +198,7 @@ mod tests {
     }
 
     #[test]
-    fn a_folder_that_is_missing_is_named_and_not_made() {
+    fn a_missing_folder_is_reported_and_not_created() {
         let place = tempfile::tempdir().unwrap();
         let missing = place.path().join("mount");
         let error = folder(&missing, 1).prove_writable().unwrap_err().to_string();

@@ -93,7 +93,7 @@ mod tests {
     }
 
     #[test]
-    fn names_of_others_are_not_ours() {
+    fn foreign_file_names_are_not_parsed_as_backups() {
         let names = BackupNames::new(&[0x2d; 16]);
         for name in [
             "backup.quorate",

@@ -47,7 +47,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_month_ahead_and_after_the_end() {
+    fn certificates_are_reported_from_a_month_before_expiry() {
         let at = |days: u64| Expiry { certificate: days.to_string(), not_after_ms: days * DAY_MS };
         let all = [at(1), at(100), at(101), at(129), at(130), at(131)];
         let found: Vec<_> = ending(&all, 100 * DAY_MS + 1).collect();

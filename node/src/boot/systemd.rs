@@ -72,7 +72,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_node_without_a_majority_counts_as_started_after_a_while() {
+    fn a_node_without_a_majority_counts_as_started_after_the_timeout() {
         let (begin, mut since) = (Instant::now(), None);
         let long = MAJORITY_TIMEOUT * 10;
         assert!(counts_as_started(Ok(()), &mut None, begin));

@@ -67,7 +67,7 @@ fn shown(store: &CertificateStore) -> Vec<u64> {
 }
 
 #[test]
-fn a_bad_pair_keeps_its_last_version_and_holds_up_no_other() {
+fn a_bad_pair_keeps_its_last_version_while_others_reload() {
     let folder = Folder::new();
     let mut store = folder.store(&["a", "b"]);
     folder.write_pair("a", &folder.issue("a.test", 10));
@@ -99,7 +99,7 @@ fn a_bad_pair_keeps_its_last_version_and_holds_up_no_other() {
 }
 
 #[test]
-fn what_is_wrong_is_named_with_its_file() {
+fn errors_name_the_file_and_the_problem() {
     let folder = Folder::new();
     let (certificate, key) = folder.issue("a.test", 10);
     let authority = folder.authority.pem();
@@ -122,7 +122,7 @@ fn what_is_wrong_is_named_with_its_file() {
 
 /// CAs and tools produce PEM files in many forms.
 #[test]
-fn pem_is_read_as_people_have_it() {
+fn common_pem_variants_are_accepted() {
     let folder = Folder::new();
     let (certificate, key) = folder.issue("a.test", 10);
     let authority = folder.authority.pem();

@@ -257,7 +257,7 @@ mod tests {
 
     /// RFC 9773: the certificate is identified by its CA's key identifier and its serial number.
     #[tokio::test]
-    async fn the_authority_is_asked_when_to_renew() {
+    async fn the_renewal_window_is_fetched_from_the_ca() {
         let mut params = CertificateParams::new(Vec::new()).unwrap();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
         let issuer = CertifiedIssuer::self_signed(params, KeyPair::generate().unwrap()).unwrap();

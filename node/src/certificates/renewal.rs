@@ -45,7 +45,7 @@ mod tests {
     const LIFE: CertificateLife = CertificateLife { not_before_ms: 100 * DAY, not_after_ms: 190 * DAY };
 
     #[test]
-    fn a_third_of_the_life_is_left() {
+    fn renewal_starts_with_a_third_of_the_lifetime_left() {
         assert_eq!(renew_at(LIFE, None, 7), 160 * DAY);
         let short = CertificateLife { not_before_ms: 0, not_after_ms: 6 * DAY };
         assert_eq!(renew_at(short, None, 7), 4 * DAY);
@@ -54,7 +54,7 @@ mod tests {
     }
 
     #[test]
-    fn what_the_authority_suggests_goes_first_but_not_too_late() {
+    fn the_window_of_the_ca_takes_precedence_unless_too_late() {
         let window = |start: u64, end: u64| Some(RenewalWindow { start_ms: start * DAY, end_ms: end * DAY });
         assert_eq!(renew_at(LIFE, window(150, 152), 0), 150 * DAY);
         assert_eq!(renew_at(LIFE, window(150, 152), 1 << 31), 151 * DAY);
@@ -65,7 +65,7 @@ mod tests {
     }
 
     #[test]
-    fn attempts_become_rare() {
+    fn retries_back_off_up_to_twelve_hours() {
         let minutes: Vec<u64> = (1..10).map(|failures| retry_after(failures).as_secs() / 60).collect();
         assert_eq!(minutes, [1, 3, 9, 27, 81, 243, 720, 720, 720]);
         assert_eq!(retry_after(u32::MAX).as_secs(), 12 * 60 * 60);

@@ -126,7 +126,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn what_a_url_asks_changes_nothing() {
+    fn safe_methods_are_read_only() {
         let methods = proto::describe::SERVICES.iter().flat_map(|service| service.methods);
         for method in methods.filter(|method| method.is_safe) {
             assert!(matches!(access(method.method), MethodAccess::Read(_)), "{:?}", method.method);

@@ -335,7 +335,7 @@ async fn call(channel: Channel, method: Method) -> Status {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn every_method_is_for_the_callers_of_the_table_alone() {
+async fn every_method_admits_exactly_the_callers_in_the_access_table() {
     let port = Port::open().await;
     // Until it has left the Raft membership, a removed node may still report that it has stopped serving.
     let removed = port.ids[&Kind::Removed];
@@ -366,7 +366,7 @@ async fn propose(port: &Port, kind: Kind, actor: Actor, command: Command) -> Cod
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_proposes_only_what_it_may_and_only_as_itself() {
+async fn unauthorized_and_impersonating_proposals_are_rejected() {
     let port = Port::open().await;
     let (learner, voter) = (port.ids[&Kind::Learner], port.ids[&Kind::Voter]);
     let create = || Command::CreateOperator {
@@ -411,7 +411,7 @@ async fn still_leads(port: &Port, term: u64) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn no_term_of_a_learner_or_far_ahead_ends_the_cluster() {
+async fn terms_from_a_learner_or_far_ahead_do_not_depose_the_leader() {
     let port = Port::open().await;
     let term = port.raft.local().term;
     assert_eq!(append_once(&port, Kind::Learner, u64::MAX).await, Err(Code::PermissionDenied));
@@ -422,7 +422,7 @@ async fn no_term_of_a_learner_or_far_ahead_ends_the_cluster() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_removed_node_loses_its_say_on_streams_that_are_open() {
+async fn a_removed_node_is_rejected_on_its_open_streams() {
     let port = Port::open().await;
     let (term, voter) = (port.raft.local().term, port.ids[&Kind::Voter]);
     let mut client = RaftClient::new(port.channel(Kind::Voter).await);

@@ -97,7 +97,7 @@ mod tests {
     use std::path::Path;
 
     #[test]
-    fn variables_of_the_standard_turn_it_on() {
+    fn standard_otel_variables_enable_telemetry() {
         let all = [
             ("OTEL_EXPORTER_OTLP_ENDPOINT", "http://a.test:4318"),
             ("OTEL_EXPORTER_OTLP_PROTOCOL", "http/protobuf"),
@@ -112,7 +112,7 @@ mod tests {
     }
 
     #[test]
-    fn wrong_settings_are_named() {
+    fn errors_name_the_invalid_setting() {
         let error = |text: &str| {
             let text = format!("name = 'a'\n[telemetry]\n{text}");
             parse(Path::new("node.toml"), &text).and_then(settle).unwrap_err().to_string()

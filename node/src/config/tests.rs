@@ -85,7 +85,7 @@ fn every_setting_can_be_written() {
 }
 
 #[test]
-fn what_is_advertised_follows_from_what_is_bound() {
+fn advertised_addresses_are_derived_from_bind_addresses() {
     let text = "name = 'n'\n[cluster]\nbind = '0.0.0.0:7400'\nadvertise = 'n.example:7400'\n[gateway]\nbind = '127.0.0.1:1'\n[ops]\nbind = '0.0.0.0:9400'";
     let settings = settle(parse(Path::new("node.toml"), text).unwrap()).unwrap();
     assert_eq!(settings.gateway.plain.unwrap().advertise, "127.0.0.1:1");
@@ -103,7 +103,7 @@ fn the_command_line_wins_over_the_file() {
 }
 
 #[test]
-fn errors_name_the_place() {
+fn errors_name_the_line_and_column() {
     let cases = [
         ("nmae = 'a'", "node.toml:1:1: unknown field `nmae`, expected one of "),
         ("name = 'a'\n[gateway]\nbnd = 'off'", "node.toml:3:1: unknown field `bnd`, expected one of "),
@@ -123,7 +123,7 @@ fn errors_name_the_place() {
 }
 
 #[test]
-fn settings_that_contradict_each_other() {
+fn invalid_or_contradictory_settings_are_rejected() {
     let cases = [
         ("name = '-'", "name: a name is 1 to 128 characters"),
         ("name = 'a'\nvoters = 2", "voters: 2 nodes cannot vote"),
@@ -164,7 +164,7 @@ fn settings_that_contradict_each_other() {
 
 /// `check` reports what `run` would reject, because both read the files with the same code.
 #[test]
-fn a_key_of_another_certificate_is_found_without_a_node() {
+fn check_detects_a_key_that_does_not_match_its_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let write = |name: &str, text: &str| std::fs::write(folder.path().join(name), text).unwrap();
     let made = rcgen::generate_simple_self_signed(["a.test".to_owned()]).unwrap();

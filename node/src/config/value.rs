@@ -312,7 +312,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_that_others_dial() {
+    fn advertised_addresses_need_a_dialable_host_and_port() {
         for text in ["node1:7400", "10.0.0.1:7400", "[fd00::1]:7400", "a.b.example:1"] {
             assert_eq!(text.parse(), Ok(Address(text.to_owned())), "{text}");
         }
@@ -334,7 +334,7 @@ mod tests {
     }
 
     #[test]
-    fn addresses_to_listen_on() {
+    fn bind_addresses_are_off_or_an_ip_and_port() {
         assert_eq!("off".parse(), Ok(Bind::Off));
         assert!(matches!("[::]:80".parse(), Ok(Bind::At(_))));
         assert!("localhost:80".parse::<Bind>().is_err());

@@ -126,7 +126,7 @@ mod tests {
     use tokio::io::{AsyncReadExt, AsyncWriteExt};
 
     #[tokio::test]
-    async fn it_says_what_it_was_asked() {
+    async fn the_response_echoes_the_request() {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let address = listener.local_addr().unwrap();
         let _echo = Echo(tokio::spawn(live(listener, "echo", None)));

@@ -43,7 +43,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_example_is_in_order() {
+    fn the_example_is_valid_and_has_no_warnings() {
         for (next, count) in [(None, 5), (Some("http://127.0.0.1:2"), 7)] {
             let file = resources::parse("example.yaml", &resources("http://127.0.0.1:1", next)).unwrap();
             let plan = resources::plan(&machine::Registry::default(), &file, false).unwrap();

@@ -62,14 +62,14 @@ mod tests {
     use std::collections::BTreeSet;
 
     #[test]
-    fn ports_are_free_and_differ() {
+    fn picked_ports_are_distinct_and_in_range() {
         let ports = pick(0, 13).unwrap();
         assert_eq!(ports.iter().collect::<BTreeSet<_>>().len(), 13);
         assert!(ports.iter().all(|port| (FIRST..LAST).contains(port)));
     }
 
     #[test]
-    fn a_port_that_is_taken_is_named() {
+    fn the_error_names_a_port_that_is_in_use() {
         let taken = TcpListener::bind(local(0)).unwrap();
         let port = taken.local_addr().unwrap().port();
         let error = pick(port, 1).unwrap_err().to_string();

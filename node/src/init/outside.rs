@@ -258,7 +258,7 @@ mod tests {
     }
 
     #[test]
-    fn two_steps_make_a_directory_without_the_authoritys_key() {
+    fn two_step_init_prepares_a_directory_without_the_ca_key() {
         let corner = Corner::new();
         assert!(corner.finish().unwrap_err().to_string().contains("no certificate was requested here yet"));
         assert!(matches!(corner.request().unwrap(), PendingInit::Requested(_)));
@@ -283,7 +283,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_wrong_is_named_and_nothing_is_written() {
+    fn a_wrong_certificate_is_reported_and_nothing_is_written() {
         let corner = Corner::new();
         corner.request().unwrap();
         let cluster = corner.cluster();

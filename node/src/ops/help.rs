@@ -52,13 +52,13 @@ mod tests {
     };
 
     #[test]
-    fn links_and_marks_are_left_out() {
+    fn markdown_links_and_backticks_are_stripped() {
         assert_eq!(plain("see [a](b.md#c) and `d`"), "see a and d");
         assert!(plain("[open").contains('['));
     }
 
     #[test]
-    fn help_stands_before_the_type() {
+    fn the_help_line_precedes_the_type_line() {
         let text = explain("# TYPE quorate_ready gauge\nquorate_ready 1\n# TYPE other gauge\n");
         assert!(text.starts_with("# HELP quorate_ready What /readyz says"), "{text}");
         assert!(text.ends_with("\nquorate_ready 1\n# TYPE other gauge\n"), "{text}");

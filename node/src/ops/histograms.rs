@@ -146,7 +146,7 @@ mod tests {
     use metrics::Label;
 
     #[test]
-    fn what_is_recorded_is_in_its_bucket_and_in_the_sum() {
+    fn recorded_values_appear_in_their_bucket_and_the_sum() {
         let histograms = Histograms::default();
         let key = Key::from_parts("wait_seconds", vec![Label::new("route", "a\"b")]);
         let one = histograms.get(&key);

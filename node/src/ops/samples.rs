@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn lines_are_read_as_they_are_written() {
+    fn prometheus_text_lines_are_parsed() {
         let text = "# HELP a b c\n# TYPE a counter\na 1\n\na{x=\"1\",y=\"a\\\"}\\\\\\n,\"} +Inf\nbroken{x=\"\n";
         let lines: Vec<MetricLine> = read(text).collect();
         let labels = [("x", "1"), ("y", "a\"}\\\n,")].map(|(name, value)| (name.to_owned(), value.to_owned()));

@@ -159,7 +159,7 @@ fn a_survivor_older_than_the_backup_revokes_nothing_newer() {
 }
 
 #[test]
-fn the_new_admin_is_not_revoked_for_the_old_one_of_its_name() {
+fn the_new_admin_is_not_revoked_with_the_old_one_of_the_same_name() {
     let backup = cluster();
     let survivor = after(&with_admin(&backup, "rescue"), Command::RevokeOperator { name: name("admin") });
     let registry = restored(&backup, survivor);

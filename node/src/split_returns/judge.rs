@@ -90,7 +90,7 @@ mod tests {
     }
 
     #[test]
-    fn a_part_that_fails_goes_back_and_chance_does_not_decide() {
+    fn a_part_rolls_back_only_on_statistically_significant_failures() {
         let good = counts(10_000, 20, 20);
         let back = |new: OutcomeCounts, before: OutcomeCounts| should_roll_back(new, before, Some(50), true);
         assert!(back(counts(1_000, 100, 0), good), "10 % of many");
@@ -104,7 +104,7 @@ mod tests {
     }
 
     #[test]
-    fn a_minute_counts_and_a_node_that_starts_again_begins_with_nothing() {
+    fn the_window_covers_a_minute_and_handles_node_restarts() {
         let mut window = SplitWindow::default();
         window.note(1, counts(1_000, 900, 0));
         assert_eq!(window.sum(), OutcomeCounts::default(), "what was before may be old");

@@ -263,7 +263,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn headers_are_read_and_their_values_never_told() {
+    fn header_values_are_parsed_but_never_printed() {
         let read = headers([("authorization", " Bearer qwerty".into())].into_iter(), "file").unwrap();
         assert_eq!(read["authorization"], "Bearer qwerty");
         assert!(!format!("{read:?}").contains("qwerty"));

@@ -13,7 +13,7 @@ fn exported(text: &str) -> (Vec<Metric>, usize) {
 }
 
 #[test]
-fn histograms_count_what_is_between_two_bounds() {
+fn histogram_buckets_are_exported_as_non_cumulative_counts() {
     let text = "# HELP wait_seconds How long.\n# TYPE wait_seconds histogram\nwait_seconds_bucket{a=\"1\",le=\"0.5\"} 2\n\
                 wait_seconds_bucket{a=\"1\",le=\"1\"} 5\nwait_seconds_bucket{a=\"1\",le=\"+Inf\"} 6\nwait_seconds_sum{a=\"1\"} 4.5\n\
                 wait_seconds_count{a=\"1\"} 6\nwait_seconds_bucket{a=\"2\",le=\"0.5\"} 0\nwait_seconds_bucket{a=\"2\",le=\"+Inf\"} 1\n";
@@ -32,7 +32,7 @@ fn text_of(word: &str) -> AnyValue {
 }
 
 #[test]
-fn counters_only_grow_and_gauges_do_not() {
+fn counters_export_as_monotonic_sums_and_gauges_as_gauges() {
     let (metrics, count) = exported("# TYPE a_total counter\na_total 3\n\n# TYPE b gauge\nb{x=\"y\"} -1.5\nb 2\n");
     let [Some(Data::Sum(sum)), Some(Data::Gauge(gauge))] = [&metrics[0].data, &metrics[1].data] else { panic!() };
     assert!(sum.is_monotonic && sum.data_points[0].start_time_unix_nano == 1_000_000);

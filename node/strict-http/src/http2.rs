@@ -133,7 +133,7 @@ mod tests {
     }
 
     #[test]
-    fn what_asks_for_nothing_is_bounded() {
+    fn control_frames_and_empty_data_frames_are_rate_limited() {
         for (kind, flags, length, most) in [
             (2, 0, 5, 4096),
             (RST_STREAM, 0, 4, 1024),
@@ -152,7 +152,7 @@ mod tests {
     }
 
     #[test]
-    fn the_budget_comes_back_with_time_and_with_what_we_send() {
+    fn the_budget_refills_with_time_and_bytes_sent() {
         let ping = frame(6, 0, 8);
         let all =
             |frames: &mut Frames, now: u64| (0..10_000).take_while(|_| frames.count(&ping, || now).is_ok()).count();
@@ -180,7 +180,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn it_does_not_matter_how_the_bytes_come(
+        fn frames_count_the_same_however_the_bytes_are_split(
             kinds in prop::collection::vec((0_u8..11, 0_u8..2, 0_usize..40), 0..60),
             pieces in prop::collection::vec(1_usize..30, 1..200),
         ) {

@@ -213,7 +213,7 @@ mod tests {
     }
 
     #[test]
-    fn escapes_get_their_one_form() {
+    fn percent_escapes_are_normalized() {
         assert_eq!(strict("/%61dmin/%7Eu%2d%5F").unwrap(), "/admin/~u-_");
         assert_eq!(strict("/a%c3%bc%3b").unwrap(), "/a%C3%BC%3B");
         // Exactly the allowed characters end up unencoded, so a rule for one spelling covers the other.
@@ -226,7 +226,7 @@ mod tests {
     }
 
     #[test]
-    fn what_upstreams_read_differently_is_refused() {
+    fn ambiguous_or_malformed_paths_are_rejected() {
         use PathError::*;
         for (path, error) in [
             ("", NotRooted),
@@ -282,7 +282,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_route_may_permit_is_told() {
+    fn ambiguities_that_a_route_may_permit_are_reported() {
         let held = |raw| canonical(raw).map(|canonical| (canonical.path.into_owned(), canonical.holds));
         let all = Ambiguities::NAMED.into_iter().fold(Ambiguities::default(), |all, (_, one)| all | one);
         assert_eq!(held("/a%2fb"), Ok(("/a%2Fb".to_owned(), Ambiguities::ENCODED_SLASH)));
@@ -299,7 +299,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn the_one_form_is_a_fixed_point(path in "/([a-z0-9A-F./;~+@|]|%[0-9a-fA-F]{2}|%25|%){0,16}") {
+        fn normalization_is_idempotent_and_keeps_the_decoded_path(path in "/([a-z0-9A-F./;~+@|]|%[0-9a-fA-F]{2}|%25|%){0,16}") {
             if let Ok(once) = canonical(&path) {
                 let twice = canonical(&once.path);
                 prop_assert_eq!(twice.as_ref(), Ok(&once));
@@ -309,7 +309,7 @@ mod tests {
         }
 
         #[test]
-        fn any_text_is_judged(path in ".{0,40}") {
+        fn normalization_never_panics(path in ".{0,40}") {
             let _ = canonical(&path);
         }
     }

@@ -151,7 +151,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn addresses_are_compared_as_the_standard_asks() {
+    fn urls_are_normalized_before_comparison() {
         let url = "https://api.example/orders/7";
         for same in
             ["HTTPS://API.example:443/orders/7", "http://api.example/orders/7", "https://api.example/orders/7?a=b#c"]
@@ -165,7 +165,7 @@ mod tests {
     }
 
     #[test]
-    fn a_proof_is_used_once_for_as_long_as_it_could_be_used() {
+    fn a_proof_cannot_be_replayed_while_it_is_valid() {
         let proof = |number| Proof { id: [number; 32] };
         let mut replays = Replays::default();
         assert!(replays.admit(proof(1), Wall(1_000_000)));

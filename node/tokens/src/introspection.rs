@@ -94,7 +94,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_is_a_token_or_a_refusal() {
+    fn an_introspection_response_yields_a_token_or_a_rejection() {
         let active = json!({ "active": true, "sub": "alice", "token_type": "Bearer" });
         let with = |changes: Value| {
             let mut answer = active.clone();

@@ -183,7 +183,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn members_come_once_at_any_depth() {
+    fn duplicate_members_and_invalid_json_are_rejected() {
         let told = |text: &str| object(text.as_bytes()).err();
         assert_eq!(told(r#"{"a":{"b":1},"c":[{"b":2.5},null,true,-1,"x"]}"#), None);
         assert_eq!(told(r#"{"a":1,"a":1}"#), Some(InvalidJson::Duplicate));

@@ -115,7 +115,7 @@ mod tests {
 
     /// Long parts are decoded in blocks, with vector instructions.
     #[test]
-    fn every_byte_of_a_long_part_is_judged_strictly() {
+    fn every_byte_of_a_long_part_is_decoded_strictly() {
         for (at, byte) in (0..139).flat_map(|at| (0..=u8::MAX).map(move |byte| (at, byte))) {
             let mut part = [b'Q'; 139];
             part[at] = byte;

@@ -214,7 +214,7 @@ mod tests {
     }
 
     #[test]
-    fn keys_follow_each_other_without_a_gap() {
+    fn live_tokens_stay_valid_across_key_rotations() {
         let mut keys = SigningKeys::due(None, "a", START).unwrap().unwrap();
         let (mut seen, mut live) = (std::collections::BTreeSet::new(), Vec::<(u64, String)>::new());
         // Simulates half a year in steps of half an hour.
@@ -249,7 +249,7 @@ mod tests {
     }
 
     #[test]
-    fn another_sealing_key_ends_what_a_lost_node_may_know() {
+    fn a_new_sealing_key_invalidates_the_old_signing_keys() {
         let first = SigningKeys::due(None, "a", START).unwrap().unwrap();
         let token = token(&first, START);
         assert!(SigningKeys::due(Some(&first), "a", START).unwrap().is_none());

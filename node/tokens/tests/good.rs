@@ -58,7 +58,7 @@ fn every_algorithm_is_verified() {
 }
 
 #[test]
-fn who_a_token_speaks_of() {
+fn identity_roles_and_scopes_are_read_from_the_claims() {
     let mut issuer = corp(&SIGNER.key_set());
     issuer.settings.consumer = Some(ClaimPath::new("azp"));
     issuer.settings.roles = ClaimPath::new("realm_access.roles");
@@ -96,7 +96,7 @@ fn clocks_may_differ_by_the_skew() {
 }
 
 #[test]
-fn one_issuer_may_stand_twice_with_other_audiences() {
+fn an_issuer_can_be_configured_twice_with_different_audiences() {
     let (first, mut second) = (corp(&SIGNER.key_set()), corp(&SIGNER.key_set()));
     second.settings.name = Name::new("billing").unwrap();
     second.settings.audiences = vec!["billing".to_owned()];
@@ -118,7 +118,7 @@ fn the_hash_of_a_token_covers_its_whole_text() {
 
 /// Only this error makes the leader fetch the keys.
 #[test]
-fn an_unknown_key_is_reported_if_an_issuer_stands_twice() {
+fn an_unknown_key_is_reported_if_an_issuer_is_configured_twice() {
     let keys = json!({ "keys": [SIGNER.jwk("rsa")] });
     let (orders, mut billing) = (corp(&keys), corp(&keys));
     billing.settings.audiences = vec!["billing".to_owned()];
@@ -192,7 +192,7 @@ fn only_keys_that_can_verify_are_kept() {
 
 /// The token is bound to the client's key by a JWK thumbprint, computed as in RFC 7638, section 3.1.
 #[test]
-fn proofs_fit_one_request_and_one_token() {
+fn a_dpop_proof_is_bound_to_one_request_and_one_token() {
     let thumbprint = |jwk: &Value| {
         let canonical = format!(r#"{{"crv":"P-256","kty":"EC","x":{},"y":{}}}"#, jwk["x"], jwk["y"]);
         base64(digest(&SHA256, canonical.as_bytes()))
@@ -262,7 +262,7 @@ proptest! {
 
     /// Changing any single character makes the token invalid.
     #[test]
-    fn no_character_can_be_changed(place in any::<prop::sample::Index>(), letter in "[A-Za-z0-9_.-]") {
+    fn changing_any_character_invalidates_a_token(place in any::<prop::sample::Index>(), letter in "[A-Za-z0-9_.-]") {
         static GOOD: LazyLock<(TrustedIssuer, String)> =
             LazyLock::new(|| (corp(&SIGNER.key_set()), SIGNER.sign(Algorithm::Es256, &claims())));
         let (issuer, good) = &*GOOD;
@@ -275,7 +275,7 @@ proptest! {
 
     /// No signed claims cause a panic. An accepted token has the right issuer and audience, and has not expired.
     #[test]
-    fn strange_claims_do_no_harm(
+    fn arbitrary_claims_never_panic_or_bypass_validation(
         changes in prop::collection::btree_map(
             prop::sample::select(vec!["iss", "aud", "exp", "nbf", "iat", "sub", "jti", "cnf", "scope", "roles", "x"]),
             json_value(),
@@ -295,7 +295,7 @@ proptest! {
     }
 
     #[test]
-    fn strange_texts_do_no_harm(token in ".{0,200}", parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 3)) {
+    fn arbitrary_text_is_rejected_without_panic(token in ".{0,200}", parts in prop::collection::vec(prop::collection::vec(any::<u8>(), 0..40), 3)) {
         static ISSUER: LazyLock<TrustedIssuer> = LazyLock::new(|| corp(&SIGNER.key_set()));
         prop_assert!(judge(&ISSUER, &token).is_err());
         let encoded: Vec<String> = parts.iter().map(base64).collect();
@@ -305,7 +305,7 @@ proptest! {
 
     /// The same keys serialize to the same text, whatever their published order and however often they are imported.
     #[test]
-    fn a_key_set_has_one_form(order in Just(vec!["rsa", "p256", "p384", "p521", "ed25519"]).prop_shuffle(), take in 1..6_usize) {
+    fn a_key_set_serializes_canonically(order in Just(vec!["rsa", "p256", "p384", "p521", "ed25519"]).prop_shuffle(), take in 1..6_usize) {
         let keys: Vec<Value> = order.iter().take(take).map(|id| SIGNER.jwk(id)).collect();
         let written = import(&json!({ "keys": keys })).to_json();
         let reversed: Vec<Value> = keys.into_iter().rev().collect();

@@ -245,12 +245,12 @@ mod tests {
 
     proptest! {
         #[test]
-        fn what_is_shown_is_read(ms in any::<u64>()) {
+        fn durations_round_trip_through_display(ms in any::<u64>()) {
             prop_assert_eq!(Span(ms).to_string().parse(), Ok(Span(ms)));
         }
 
         #[test]
-        fn any_text_is_read_or_refused(text in "[0-9a-zA-Zéü .]{0,12}") {
+        fn parsing_arbitrary_text_never_panics(text in "[0-9a-zA-Zéü .]{0,12}") {
             let _ = text.parse::<Span>();
             let _ = text.parse::<ByteSize>();
         }

@@ -31,7 +31,7 @@ fn wrong(schema: &BodySchema, body: &str) -> Vec<String> {
 }
 
 #[test]
-fn a_wrong_body_is_told_by_place_and_rule_and_never_by_value() {
+fn violations_report_pointer_and_rule_but_never_the_value() {
     let schema = order();
     assert_eq!(wrong(&schema, r#" {"id": 7, "items": [{"sku": "ab"}], "mail": "a@b.example"} "#), Vec::<String>::new());
     let body = r#"{"id": "SECRET", "items": [{}, {"sku": "S"}, 9], "SECRET": 1}"#;
@@ -48,7 +48,7 @@ fn a_wrong_body_is_told_by_place_and_rule_and_never_by_value() {
 }
 
 #[test]
-fn what_readers_could_understand_in_two_ways_is_refused_whatever_the_schema_says() {
+fn ambiguous_or_oversized_json_is_rejected_under_any_schema() {
     let any = BodySchema::compile(&json!(true)).unwrap();
     let many: String = (0..20).fold(String::new(), |mut text, number| {
         write!(text, "\"k{number}\":1,").unwrap();
@@ -80,7 +80,7 @@ fn what_readers_could_understand_in_two_ways_is_refused_whatever_the_schema_says
 }
 
 #[test]
-fn a_schema_that_does_not_compile_says_where() {
+fn errors_in_a_schema_report_their_location() {
     let refused = |schema: Value| BodySchema::compile(&schema).unwrap_err();
     let error = refused(json!({"properties": {"id": {"type": "integr"}}}));
     assert_eq!(error.pointer, "/properties/id/type", "{error}");
@@ -145,7 +145,7 @@ fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
 
 /// Two alternatives apply at each level of the body, and each of them validates everything nested below.
 #[test]
-fn alternatives_in_one_another_do_not_multiply() {
+fn nested_alternatives_do_not_take_exponential_time() {
     let alternative = |name: &str| json!({"required": [name], "properties": {"below": {"$ref": "#"}}});
     for applicator in ["anyOf", "oneOf", "allOf"] {
         let schema = BodySchema::compile(&json!({applicator: [alternative("a"), alternative("b")]})).unwrap();
@@ -159,7 +159,7 @@ fn alternatives_in_one_another_do_not_multiply() {
 }
 
 #[test]
-fn a_schema_that_is_only_itself_ends() {
+fn a_self_referencing_schema_terminates() {
     for schema in [
         json!({"$ref": "#"}),
         json!({"$defs": {"a": {"$ref": "#/$defs/b"}, "b": {"$ref": "#/$defs/a"}}, "$ref": "#/$defs/a"}),
@@ -181,7 +181,7 @@ fn chain(links: usize) -> Value {
 
 /// Runs on a thread with a small stack (1 MiB), and without optimisation.
 #[test]
-fn the_deepest_body_by_the_longest_chain_of_references_has_stack_enough() {
+fn the_deepest_body_and_longest_reference_chain_fit_the_stack() {
     assert!(BodySchema::compile(&chain(APPLICATORS_MAX)).is_err());
     let schema = BodySchema::compile(&chain(APPLICATORS_MAX - 1)).unwrap();
     let deep = |inner: &str| format!("{}{inner}{}", "[".repeat(DEPTH_MAX), "]".repeat(DEPTH_MAX));
@@ -194,7 +194,7 @@ fn the_deepest_body_by_the_longest_chain_of_references_has_stack_enough() {
 /// Run it by itself: `cargo test --release -p validation -- --ignored --nocapture`.
 #[test]
 #[ignore = "it measures"]
-fn a_check_costs() {
+fn measure_validation_cost() {
     let schema = order();
     for items in [2, 20, 200, 2_000] {
         let list = vec![r#"{"sku": "A-1", "note": "please leave it at the door"}"#; items].join(",");

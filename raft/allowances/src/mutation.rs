@@ -109,12 +109,12 @@ mod tests {
     use super::*;
 
     #[test]
-    fn no_bug_is_back_by_itself() {
+    fn no_mutation_is_active_by_default() {
         assert!(Mutation::ALL.iter().all(|(mutation, _)| !is(*mutation)));
     }
 
     #[test]
-    fn each_bug_has_a_name_of_its_own() {
+    fn mutation_names_are_unique() {
         for (place, (_, name)) in Mutation::ALL.iter().enumerate() {
             assert_eq!(Mutation::ALL.iter().position(|(_, other)| other == name), Some(place));
         }

@@ -65,7 +65,7 @@ fn waiting(acquire: &Acquire) -> u64 {
 }
 
 #[tokio::test]
-async fn who_came_first_is_served_first_and_the_rest_is_refused_at_once() {
+async fn waiters_are_served_in_order_and_the_rest_rejected_at_once() {
     let (allowances, clock) = with(AllowanceCaps::default());
     let parts = one(&allowances, "l");
     assert!(allowances.wanted().now_or_never().is_some(), "a new bucket is looked after");
@@ -90,7 +90,7 @@ async fn who_came_first_is_served_first_and_the_rest_is_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_wait_ends_with_its_time_or_its_client_and_is_counted_no_more() {
+async fn a_timed_out_or_cancelled_wait_is_no_longer_counted() {
     let (allowances, clock) = with(AllowanceCaps::default());
     let parts = one(&allowances, "l");
     let mut gone = allowances.wait(&parts, LONG).boxed();
@@ -107,7 +107,7 @@ async fn a_wait_ends_with_its_time_or_its_client_and_is_counted_no_more() {
 }
 
 #[tokio::test]
-async fn too_many_do_not_wait_and_too_many_buckets_have_no_slot() {
+async fn waiters_and_slots_are_capped() {
     let (allowances, _) = with(AllowanceCaps { slots: 2, waiting: 1 });
     let parts = one(&allowances, "a");
     one(&allowances, "b");
@@ -121,7 +121,7 @@ async fn too_many_do_not_wait_and_too_many_buckets_have_no_slot() {
 }
 
 #[tokio::test]
-async fn requests_for_the_same_buckets_do_not_take_all_places_to_wait() {
+async fn one_bucket_cannot_use_up_the_waiting_capacity() {
     let (allowances, _) = with(AllowanceCaps { slots: 2, waiting: 8 });
     let (busy, other) = (one(&allowances, "a"), one(&allowances, "b"));
     let mut waits: Vec<_> = (0..8).map(|_| allowances.wait(&busy, LONG).boxed()).collect();
@@ -131,7 +131,7 @@ async fn requests_for_the_same_buckets_do_not_take_all_places_to_wait() {
 }
 
 #[tokio::test]
-async fn what_expired_in_a_pause_is_not_spent_for_who_waits() {
+async fn a_grant_that_expired_during_a_pause_admits_no_waiter() {
     let (allowances, clock) = with(AllowanceCaps::default());
     let parts = one(&allowances, "l");
     let mut wait = allowances.wait(&parts, LONG).boxed();
@@ -144,7 +144,7 @@ async fn what_expired_in_a_pause_is_not_spent_for_who_waits() {
 }
 
 #[tokio::test]
-async fn a_changed_limit_is_asked_again() {
+async fn changing_a_limit_clears_its_cached_denials() {
     let (allowances, _) = with(AllowanceCaps::default());
     let rate = |burst| Limit {
         rule: Rule::Rate(Rate { tokens: 1, period_us: 1_000_000, burst }),
@@ -180,7 +180,7 @@ async fn a_changed_limit_is_asked_again() {
 }
 
 #[tokio::test]
-async fn closing_gives_everything_back_and_turns_the_waiting_away() {
+async fn closing_returns_all_allowances_and_rejects_waiters() {
     let (allowances, clock) = with(AllowanceCaps::default());
     let (parts, other) = (one(&allowances, "l"), one(&allowances, "other"));
     let mut wait = allowances.wait(&parts, LONG).boxed();

@@ -138,7 +138,7 @@ mod tests {
 
     /// The same value as in `quoratectl`, which computes digests to check them, and in `docs/audit.md`.
     #[test]
-    fn a_digest_is_what_other_programs_compute() {
+    fn the_digest_matches_the_documented_test_vector() {
         let entry = AuditEntry {
             at: Wall(1_700_000_000_000),
             actor: Actor::Operator(Name::new("ada").unwrap()),

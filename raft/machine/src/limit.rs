@@ -130,7 +130,7 @@ mod tests {
     const NOW: Wall = Wall(1_795_347_035_250);
 
     #[test]
-    fn windows_end_where_the_calendar_says() {
+    fn windows_end_at_calendar_boundaries() {
         assert_eq!(Window::Minute.end(NOW), Wall(1_795_347_060_000));
         assert_eq!(Window::Hour.end(NOW), Wall(1_795_348_800_000));
         assert_eq!(Window::Day.end(NOW), Wall(1_795_392_000_000));
@@ -144,7 +144,7 @@ mod tests {
     }
 
     #[test]
-    fn months_know_leap_years() {
+    fn month_windows_account_for_leap_years() {
         let february_2028 = Wall(days_before(2028, 2) * DAY_MS);
         assert_eq!(Window::Month.end(february_2028).0 - february_2028.0, 29 * DAY_MS);
         let february_2100 = Wall(days_before(2100, 2) * DAY_MS);

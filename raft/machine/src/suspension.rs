@@ -276,7 +276,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_bucket_names_the_caller_whom_it_counts() {
+    fn callers_round_trip_through_bucket_subjects() {
         for (who, kind, text) in [
             (Suspended::Ipv4([192, 0, 2, 1]), "ip", "192.0.2.1"),
             (Suspended::Ipv6Network([0x20, 1, 0xd, 0xb8, 0, 0, 0, 0]), "ip", "2001:db8::/64"),

@@ -56,7 +56,7 @@ fn granted(answer: &AcquireReply) -> u64 {
 }
 
 #[test]
-fn scarce_tokens_go_to_those_who_wait_and_evenly() {
+fn scarce_tokens_are_split_evenly_among_waiting_nodes() {
     let limits = limits(&[("l", rate(1, 90))]);
     let mut buckets = Buckets::default();
     let asks: Vec<Acquire> = (1..=3).map(|node| ask(node, 1, vec![want(&["l"], 1_000, 500)])).collect();
@@ -86,7 +86,7 @@ fn a_combination_gets_all_of_its_limits_or_none() {
 }
 
 #[test]
-fn calls_in_flight_keep_their_tokens_and_the_room_for_them() {
+fn calls_in_flight_keep_their_tokens_and_bucket_capacity() {
     for (rule, refills) in [(rate(10, 100), true), (Rule::Quota(Quota { amount: 100, window: Window::Day }), false)] {
         let limits = limits(&[("l", rule)]);
         let mut buckets = Buckets::default();
@@ -118,7 +118,7 @@ fn calls_in_flight_keep_their_tokens_and_the_room_for_them() {
 }
 
 #[test]
-fn a_limit_that_does_not_exist_is_scarce() {
+fn a_want_for_an_unknown_limit_is_denied() {
     let (limits, mut buckets) = (limits(&[("a", rate(10, 10))]), Buckets::default());
     let answers = buckets.acquire(&limits, at(0), TERMS, &[ask(1, 1, vec![want(&["a", "gone"], 3, 0)])]);
     assert_eq!(granted(&answers[0]), 0);
@@ -129,7 +129,7 @@ fn a_limit_that_does_not_exist_is_scarce() {
 }
 
 #[test]
-fn plenty_is_given_ahead_but_never_more_than_half_of_what_is_left() {
+fn advance_grants_take_at_most_half_of_the_remaining_tokens() {
     let limits = limits(&[("l", rate(1_000, 1_000))]);
     let mut buckets = Buckets::default();
     let asks = [ask(1, 1, vec![want(&["l"], 1, 5_000)]), ask(2, 1, vec![want(&["l"], 1, 100)])];
@@ -150,7 +150,7 @@ fn a_repeated_request_is_answered_again_and_grants_nothing_new() {
 }
 
 #[test]
-fn time_counts_only_for_room_that_was_there() {
+fn outstanding_tokens_are_not_refilled_until_reported() {
     // All ten tokens are granted at the start, and 1.9 s later the holder reports them as spent. If the report were
     // applied before the refill, ten more would be available at once. Twenty could then be spent in one instant, which
     // exceeds burst + rate·0.
@@ -166,7 +166,7 @@ fn time_counts_only_for_room_that_was_there() {
 }
 
 #[test]
-fn what_expires_counts_as_spent() {
+fn an_expired_allowance_counts_as_spent() {
     let limits = limits(&[("l", rate(10, 10))]);
     let mut buckets = Buckets::default();
     buckets.acquire(&limits, at(0), TERMS, &[ask(1, 1, vec![want(&["l"], 10, 0)])]);
@@ -178,7 +178,7 @@ fn what_expires_counts_as_spent() {
 }
 
 #[test]
-fn a_close_returns_what_is_left_once() {
+fn a_close_returns_unspent_tokens_only_once() {
     let limits = limits(&[("l", rate(1, 10))]);
     let mut buckets = Buckets::default();
     let first = buckets.acquire(&limits, at(0), TERMS, &[ask(1, 1, vec![want(&["l"], 10, 0)])]);
@@ -191,7 +191,7 @@ fn a_close_returns_what_is_left_once() {
 }
 
 #[test]
-fn a_late_close_returns_to_a_quota_in_its_window_and_to_nothing_else() {
+fn a_late_close_refunds_only_a_quota_in_the_same_window() {
     let quota = Rule::Quota(Quota { amount: 10, window: Window::Hour });
     let limits = limits(&[("q", quota), ("l", rate(1, 10))]);
     let mut buckets = Buckets::default();
@@ -212,7 +212,7 @@ fn a_late_close_returns_to_a_quota_in_its_window_and_to_nothing_else() {
 }
 
 #[test]
-fn an_allowance_of_a_quota_ends_before_its_window_by_any_clock() {
+fn a_quota_allowance_expires_a_margin_before_its_window_ends() {
     let limits = limits(&[("q", Rule::Quota(Quota { amount: 10, window: Window::Minute }))]);
     let mut buckets = Buckets::default();
     let late = At { tick: Tick(0), wall: NOON.plus_ms(59_000) };
@@ -279,7 +279,7 @@ proptest! {
     /// Holders spend at arbitrary times before their allowances expire. The admitted requests, fed into an exact leaky
     /// bucket, never fill it above the burst.
     #[test]
-    fn never_more_than_burst_and_rate(steps in prop::collection::vec(step(), 1..120), per_second in 1..80_u64, burst in 1..80_u64) {
+    fn admissions_never_exceed_burst_plus_rate(steps in prop::collection::vec(step(), 1..120), per_second in 1..80_u64, burst in 1..80_u64) {
         let limits = limits(&[("l", rate(per_second, burst))]);
         let mut buckets = Buckets::default();
         let mut now = 0_u64;

@@ -48,7 +48,7 @@ fn tokens(answers: &[AcquireReply]) -> u64 {
 }
 
 #[test]
-fn wants_of_a_request() {
+fn wants_per_acquire_are_capped() {
     let mut buckets = Buckets::default();
     let wants = (0..cap::WANTS_PER_ACQUIRE_MAX + 1).map(|subject| want(id("rate", subject), 1)).collect();
     let answers = buckets.acquire(&limits(), at(0), TERMS, &[ask(1, 1, wants)]);
@@ -56,7 +56,7 @@ fn wants_of_a_request() {
 }
 
 #[test]
-fn reports_of_a_request() {
+fn reports_per_acquire_are_capped() {
     let mut buckets = Buckets::default();
     buckets.acquire(&limits(), at(0), TERMS, &[ask(1, 1, vec![want(id("rate", 0), 10)])]);
     let report = |spent| (id("rate", 0), Spent { allowance: 0, spent, close: false });
@@ -67,7 +67,7 @@ fn reports_of_a_request() {
 }
 
 #[test]
-fn requests_of_an_entry() {
+fn acquires_per_entry_are_capped() {
     let mut buckets = Buckets::default();
     let count = cap::ACQUIRES_PER_ENTRY_MAX + 1;
     let acquires: Vec<_> = (0..count).map(|node| ask(node as u64, 1, vec![want(id("rate", node), 1)])).collect();
@@ -80,7 +80,7 @@ fn requests_of_an_entry() {
 }
 
 #[test]
-fn limits_of_a_want() {
+fn limits_per_want_are_capped() {
     let mut buckets = Buckets::default();
     let parts = |count| (0..count).map(|subject| Part { bucket: id("rate", subject), cost: 1 }).collect();
     let with = |count| Want { parts: parts(count), waiting: 1, ahead: 0 };
@@ -92,7 +92,7 @@ fn limits_of_a_want() {
 }
 
 #[test]
-fn bytes_of_a_subject() {
+fn subject_length_is_capped() {
     let mut buckets = Buckets::default();
     let long = |length| BucketId { subject: vec![b'x'; length].into(), ..id("rate", 0) };
     let wants = vec![want(long(cap::SUBJECT_BYTES_MAX + 1), 1), want(long(cap::SUBJECT_BYTES_MAX), 1)];
@@ -101,14 +101,14 @@ fn bytes_of_a_subject() {
 }
 
 #[test]
-fn requests_that_wait() {
+fn waiting_requests_per_want_are_capped() {
     let mut buckets = Buckets::default();
     let answers = buckets.acquire(&limits(), at(0), TERMS, &[ask(1, 1, vec![want(id("rate", 0), u64::MAX)])]);
     assert_eq!(tokens(&answers), cap::WAITING_MAX);
 }
 
 #[test]
-fn how_long_an_allowance_lasts() {
+fn allowance_lifetime_is_capped() {
     let mut buckets = Buckets::default();
     let terms = Terms { ttl_us: u64::MAX, margin_us: u64::MAX };
     let answers = buckets.acquire(&limits(), at(0), terms, &[ask(1, 1, vec![want(id("rate", 0), 1)])]);
@@ -118,7 +118,7 @@ fn how_long_an_allowance_lasts() {
 }
 
 #[test]
-fn allowances_of_a_bucket() {
+fn allowances_per_bucket_are_capped() {
     let mut buckets = Buckets::default();
     let bucket = id("rate", 0);
     for request in 1..=cap::ALLOWANCES_PER_BUCKET_MAX as u64 {
@@ -135,7 +135,7 @@ fn allowances_of_a_bucket() {
 }
 
 #[test]
-fn expired_allowances_of_a_quota() {
+fn expired_allowances_kept_per_quota_are_capped() {
     let mut buckets = Buckets::default();
     let bucket = id("quota", 0);
     let count = cap::EXPIRED_ALLOWANCES_MAX as u64 + 3;

@@ -169,7 +169,7 @@ proptest! {
     /// current rule alone holds. A raised burst starts with a full bucket: full buckets are not stored, so such a
     /// bucket is at once full under the new rule, and its earlier admissions are forgotten.
     #[test]
-    fn a_changed_rate_never_lets_through_more_than_the_larger(
+    fn a_changed_rate_never_admits_more_than_the_larger_rule(
         steps in prop::collection::vec(step(700_000), 1..150), first in (1..80_u64, 1..80_u64),
     ) {
         let mut rule = rate(first.0, first.1);
@@ -248,7 +248,7 @@ proptest! {
     /// When a limit changes between rate and quota, the bucket's invariants hold, and it offers no tokens beyond its
     /// capacity.
     #[test]
-    fn a_limit_that_becomes_another_kind_stays_sound(
+    fn switching_between_rate_and_quota_keeps_the_invariants(
         steps in prop::collection::vec(step(9_000_000), 1..150), first in (1..80_u64, 1..80_u64),
     ) {
         let mut world = World::new(Rule::Rate(rate(first.0, first.1)));

@@ -99,7 +99,7 @@ fn imported(number: usize) -> ImportedKey {
 }
 
 #[test]
-fn documents_of_a_kind() {
+fn documents_per_kind_are_capped() {
     let mut cluster = Cluster::new();
     let most = cap::CHANGES_PER_APPLY_MAX;
     assert_eq!(cluster.apply((0..=most).map(route).collect()), too_much(Field::Changes, most));
@@ -169,7 +169,7 @@ fn staged_changes_are_applied_in_one_revision() {
 }
 
 #[test]
-fn parts_of_a_stage() {
+fn parts_per_stage_are_capped() {
     let mut cluster = Cluster::new();
     let most = cap::STAGED_PARTS_MAX;
     let part = |part| Command::StageChanges { stage: 1, part, changes: Vec::new() };
@@ -181,7 +181,7 @@ fn parts_of_a_stage() {
 }
 
 #[test]
-fn keys_of_an_import() {
+fn keys_per_import_are_capped() {
     let mut cluster = Cluster::new();
     let most = cap::KEYS_PER_IMPORT_MAX;
     assert_eq!(
@@ -265,7 +265,7 @@ fn join_tokens() {
 /// A log entry with many proposals writes many audit entries and evicts as many old ones. A rejected proposal among
 /// them does not affect the others.
 #[test]
-fn audit_entries_of_one_log_entry() {
+fn audit_entries_stay_capped_within_one_log_entry() {
     let mut cluster = Cluster::new();
     let most = first().settings.audit_entries_max;
     let proposals = (0..10 * most).map(|number| {

@@ -59,7 +59,7 @@ impl Frozen {
 }
 
 #[test]
-fn bytes_stay_what_they_are() {
+fn encodings_match_the_frozen_files() {
     let folder = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("tests/frozen");
     let mut frozen = Frozen { folder, seen: BTreeSet::new(), wrong: Vec::new() };
     frozen.check("entry", &values::entry());

@@ -55,7 +55,7 @@ proptest! {
 
     /// Every entry that can be decoded can be applied, and the invariants still hold afterwards.
     #[test]
-    fn spoilt_entries_are_applied_soundly(
+    fn corrupted_entries_preserve_the_invariants(
         entries in histories(),
         spoilt in any::<Index>(),
         with in vec((any::<Index>(), any::<u8>()), 1..4),
@@ -77,7 +77,7 @@ proptest! {
 
     /// Corrupted, lost, duplicated or swapped records are either rejected or yield a valid state that keeps working.
     #[test]
-    fn spoilt_records_make_a_sound_state_or_none(
+    fn corrupted_records_yield_a_valid_state_or_an_error(
         entries in histories(),
         with in vec((any::<Index>(), any::<u8>()), 0..3),
         lost in prop::option::of(any::<Index>()),

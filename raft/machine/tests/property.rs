@@ -59,7 +59,7 @@ proptest! {
     /// The invariants hold after every entry, every change has one revision and one audit entry, and a rejected command
     /// changes nothing.
     #[test]
-    fn every_entry_leaves_a_sound_state(entries in histories()) {
+    fn every_entry_preserves_the_invariants(entries in histories()) {
         let mut state = State::default();
         for (index, entry) in entries.iter().enumerate() {
             for proposal in &entry.proposals {
@@ -88,7 +88,7 @@ proptest! {
 
     /// The resources at any past time are reconstructed exactly, if the history reaches back that far.
     #[test]
-    fn resources_of_the_past_are_those_that_there_were(entries in histories()) {
+    fn past_resources_are_reconstructed_exactly(entries in histories()) {
         let mut state = State::default();
         let mut seen = Vec::new();
         for (index, entry) in entries.iter().enumerate() {
@@ -139,7 +139,7 @@ proptest! {
     }
 
     #[test]
-    fn differences_lead_from_any_state_to_a_later_one(
+    fn a_diff_transforms_any_state_into_any_other(
         entries in histories(),
         from in any::<prop::sample::Index>(),
         to in any::<prop::sample::Index>(),
@@ -157,7 +157,7 @@ proptest! {
 
     /// A duplicate of any request, however late, gets the original outcome or is rejected, and changes nothing.
     #[test]
-    fn a_request_is_done_once(entries in histories(), after_ms in 0..2 * REQUEST_AGE_MAX_MS) {
+    fn a_duplicate_request_is_not_applied_again(entries in histories(), after_ms in 0..2 * REQUEST_AGE_MAX_MS) {
         let mut state = State::default();
         let mut first = BTreeMap::new();
         for (index, entry) in entries.iter().enumerate() {
@@ -184,7 +184,7 @@ proptest! {
 
 /// Uses maps with many tree nodes, so that the diff skips shared subtrees.
 #[test]
-fn differences_of_a_large_state() {
+fn diffs_of_a_large_state_are_correct_and_small() {
     let root = Actor::Operator(Name::new("root").unwrap());
     let acme = Name::new("acme").unwrap();
     let mut at = At { tick: Tick(0), wall: Wall(START) };

@@ -49,7 +49,7 @@ fn sources_use_nothing_that_differs_between_nodes() {
 }
 
 #[test]
-fn every_source_says_what_it_is_for() {
+fn every_source_file_opens_with_a_module_comment() {
     for file in sources(&Path::new(env!("CARGO_MANIFEST_DIR")).join("src")) {
         let text = fs::read_to_string(&file).unwrap();
         assert!(text.starts_with("//!"), "{} does not open with //!", file.display());

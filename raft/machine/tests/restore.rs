@@ -70,7 +70,7 @@ fn available(state: &State, limit: &str, wall: Wall) -> u64 {
 }
 
 #[test]
-fn it_has_one_new_member_and_trusts_only_its_own_authority() {
+fn a_restored_cluster_has_one_new_member_and_trusts_only_its_own_ca() {
     let state = restored(true);
     let registry = &state.registry;
     assert_eq!(registry.cluster, [8; 16]);

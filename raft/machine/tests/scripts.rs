@@ -19,7 +19,7 @@ use std::{
 };
 
 #[test]
-fn scripts_print_what_they_should() {
+fn scripts_match_their_golden_output() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     let update = std::env::var_os("UPDATE_GOLDEN").is_some_and(|value| value == "1");
     let scripts = scripts_in(&folder);
@@ -39,7 +39,7 @@ fn scripts_print_what_they_should() {
 
 /// Every kind of object that has commands has a folder of scripts.
 #[test]
-fn every_noun_has_scripts() {
+fn every_object_kind_has_scripts() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/scripts");
     for object in [
         "audit",

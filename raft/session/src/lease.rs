@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn what_was_given_up_does_not_come_back() {
+    fn a_released_lease_never_becomes_valid_again() {
         let (lease, mut keeper) = (Lease::default(), LeaseKeeper::default());
         keeper.granted(&lease, 0, 1_000, 0);
         keeper.granted(&lease, 0, 2_000, 5);
@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[test]
-    fn a_renewal_that_waits_for_its_state_leaves_the_one_before_in_force() {
+    fn a_pending_renewal_leaves_the_previous_lease_valid() {
         let (lease, mut keeper) = (Lease::default(), LeaseKeeper::default());
         keeper.enforced(&lease, 5);
         keeper.granted(&lease, 0, 1_000, 5);

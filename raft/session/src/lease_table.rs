@@ -229,7 +229,7 @@ mod tests {
     }
 
     #[test]
-    fn a_member_that_was_never_granted_anything_holds_nothing_up() {
+    fn a_member_that_never_had_a_lease_does_not_delay_a_fence() {
         let leases = LeaseTable::elected(TTL, 0, [1]);
         let mut fence = leases.fence(10, [9]);
         assert!(fence.poll(&leases, 0));

@@ -48,7 +48,7 @@ mod tests {
     use std::time::Duration;
 
     #[tokio::test]
-    async fn a_majority_of_each_set_confirms() {
+    async fn confirmation_needs_a_majority_of_each_voter_set() {
         let (followers, early) = (Followers::default(), Instant::now());
         let since = early + Duration::from_millis(1);
         let one = [BTreeSet::from([1, 2, 3])];

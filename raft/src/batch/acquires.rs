@@ -70,7 +70,7 @@ mod tests {
     }
 
     #[test]
-    fn a_newer_request_takes_the_place_of_one_that_waits() {
+    fn a_newer_request_replaces_the_queued_one_of_its_node() {
         let asked = AcquireQueue::default();
         assert!(asked.arrived().now_or_never().is_none());
         let mut old = asked.put(request(1, 7), 10);
@@ -85,7 +85,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_carries_so_many_bytes_and_the_rest_comes_next() {
+    fn acquires_beyond_the_byte_limit_go_into_the_next_entry() {
         let asked = AcquireQueue::default();
         let _waits: Vec<_> = (1..=4).map(|node| asked.put(request(node, 1), ACQUIRE_BYTES_MAX / 2)).collect();
         let nodes = || asked.take().into_iter().map(|asking| asking.acquire.node).collect::<Vec<_>>();

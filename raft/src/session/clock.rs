@@ -41,7 +41,7 @@ mod tests {
     }
 
     #[test]
-    fn a_follower_carries_on_what_it_heard() {
+    fn a_follower_extrapolates_the_leaders_time_and_never_goes_back() {
         let mut time = FollowerClock::default();
         assert!(!time.is_heard());
         assert_eq!(time.now(9_000_000), At::default());

@@ -126,7 +126,7 @@ mod tests {
     }
 
     #[test]
-    fn who_falls_silent_or_says_goodbye_is_not_reachable() {
+    fn a_silent_or_leaving_node_is_unreachable() {
         let mut table = open();
         assert!(!table.reachable(2, 100 * SECOND), "not heard of yet");
         assert!(table.report(2, 100 * SECOND, said(3)));

@@ -5,7 +5,7 @@ use machine::{Outcome, ProposalRejection};
 use raft::{Fence, FenceState, RaftRole, SessionStatus};
 
 #[tokio::test]
-async fn one_node_makes_a_cluster_once() {
+async fn one_node_bootstraps_a_cluster_only_once() {
     let cluster = Cluster::of_one().await;
     let node = cluster.node(1);
     assert_eq!(node.view().registry.cluster, CLUSTER);

@@ -59,7 +59,7 @@ async fn a_leader_that_vanishes_is_replaced_and_comes_back_as_a_follower() {
 /// Only responses to new requests confirm that a leader still leads. Responses to earlier requests prove nothing: if a
 /// bad link or a paused process delayed them, another leader may have been elected since.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn late_answers_do_not_confirm_a_leader() {
+async fn late_responses_do_not_confirm_a_leader() {
     let cluster = Cluster::of(3).await;
     let pause = || tokio::time::sleep(Duration::from_millis(20));
     for round in 0..20 {
@@ -111,7 +111,7 @@ async fn leadership_moves_on_request_through_any_node() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_that_end_without_a_word_come_back_with_everything() {
+async fn crashed_leaders_restart_and_catch_up() {
     let mut cluster = Cluster::of(3).await;
     let mut last = cluster.write(1).await;
     for _ in 0..2 {
@@ -131,7 +131,7 @@ async fn nodes_that_end_without_a_word_come_back_with_everything() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_acknowledged_survives_a_rough_ride() {
+async fn acknowledged_writes_survive_partitions_transfers_and_restarts() {
     let mut cluster = Cluster::of(3).await;
     let over = Arc::new(AtomicBool::new(false));
     let writers: Vec<_> = (1..=3)
@@ -189,7 +189,7 @@ async fn what_was_acknowledged_survives_a_rough_ride() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_leader_with_a_wrong_date_hands_over_and_the_calendar_stays() {
+async fn a_leader_with_a_wrong_date_hands_over_and_cluster_time_is_unaffected() {
     let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     cluster.seats[&leader].clock.ahead_ms.store(86_400_000, Ordering::Relaxed);

@@ -20,7 +20,7 @@ async fn three() -> (Cluster, u64, [u64; 2]) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_renews_and_does_not_enforce_is_waited_for_until_it_has_no_lease() {
+async fn a_fence_waits_out_the_lease_of_a_node_that_does_not_enforce() {
     let (cluster, leader, [slow, other]) = three().await;
     let gate = cluster.seats[&slow].running.as_ref().unwrap().gate.clone();
     gate.send_replace(false);
@@ -49,7 +49,7 @@ async fn a_node_that_renews_and_does_not_enforce_is_waited_for_until_it_has_no_l
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_node_that_vanishes_is_waited_for_as_long_as_its_lease_and_one_that_said_goodbye_is_not() {
+async fn a_fence_waits_out_an_isolated_node_but_not_a_cleanly_stopped_one() {
     let (mut cluster, leader, [cut, stopped]) = three().await;
     cluster.links.isolate(cut, true);
     let written = cluster.write(leader).await;
@@ -81,7 +81,7 @@ async fn a_node_that_vanishes_is_waited_for_as_long_as_its_lease_and_one_that_sa
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_new_leader_waits_for_what_the_one_before_may_have_granted() {
+async fn a_new_leader_waits_out_the_previous_leaders_leases() {
     let (cluster, _, [cut, heir]) = three().await;
     cluster.links.isolate(cut, true);
     assert_eq!(cluster.node(heir).transfer_leader(Some(heir)).await, Ok(heir));

@@ -120,7 +120,7 @@ async fn quiet_for(cluster: &Cluster, quiet: Duration) -> u64 {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn exactly_a_quota_is_admitted_by_all_nodes_together_and_then_refused_from_memory() {
+async fn nodes_together_admit_exactly_the_quota_and_then_reject_locally() {
     let cluster = Cluster::of(3).await;
     put(&cluster, "plan", quota(300)).await;
     let workers: Vec<_> = (0..9).map(|number| Worker::of(&cluster, number % 3 + 1, "plan", 300)).collect();
@@ -145,7 +145,7 @@ async fn exactly_a_quota_is_admitted_by_all_nodes_together_and_then_refused_from
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_request_under_two_limits_spends_of_both_or_of_none() {
+async fn a_request_under_two_limits_is_charged_to_both_or_neither() {
     let cluster = Cluster::of(3).await;
     put(&cluster, "narrow", quota(50)).await;
     put(&cluster, "wide", quota(200)).await;
@@ -160,7 +160,7 @@ async fn a_request_under_two_limits_spends_of_both_or_of_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_asked_without_a_session_is_asked_again_when_there_is_one() {
+async fn a_pending_acquire_is_resent_when_the_session_reopens() {
     let mut cluster = Cluster::of_one().await;
     // The request timeout equals the lease, so the nodes that join now never abandon a request during this test.
     cluster.timing.lease = PATIENCE * 10;
@@ -182,7 +182,7 @@ async fn what_was_asked_without_a_session_is_asked_again_when_there_is_one() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_was_spent_stays_spent_when_every_node_crashes() {
+async fn spent_tokens_stay_spent_when_every_node_crashes() {
     let mut cluster = Cluster::of(3).await;
     put(&cluster, "plan", quota(60)).await;
     let mut admitted = 0;
@@ -277,7 +277,7 @@ async fn a_rate_holds_in_every_interval_while_the_leader_is_cut_off_and_comes_ba
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn what_a_stopping_node_holds_is_back_for_the_others() {
+async fn a_stopping_node_returns_its_unspent_tokens() {
     let mut cluster = Cluster::of(3).await;
     put(&cluster, "plan", quota(100_000)).await;
     let leader = cluster.leader().await;
@@ -336,7 +336,7 @@ async fn entries_do_not_grow_with_requests_and_an_idle_cluster_writes_none() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_session_refuses_the_name_of_another_node_and_ends_at_garbage() {
+async fn a_session_rejects_impersonation_and_malformed_reports() {
     let cluster = Cluster::of_one().await;
     put(&cluster, "plan", quota(10)).await;
     let address = cluster.seats[&1].address.clone();

@@ -101,7 +101,7 @@ async fn a_learner_serves_without_a_vote_until_it_is_promoted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_learner_that_vanishes_is_removed_after_its_time() {
+async fn a_stopped_learner_is_removed_after_the_learner_expiry() {
     let mut cluster = Cluster::of_one().await;
     let settings = Settings { learner_expiry_ms: 1_000, ..Settings::default() };
     let command = Command::PutSettings { settings, precondition: Precondition::Any };

@@ -60,12 +60,12 @@ async fn survives_alone(maintenance: Maintenance) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_of_three_goes_on_alone_from_its_log() {
+async fn one_node_of_three_recovers_alone_from_its_log() {
     survives_alone(Maintenance { disk_low_bytes: 0, ..Maintenance::default() }).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn one_node_of_three_goes_on_alone_from_its_snapshot() {
+async fn one_node_of_three_recovers_alone_from_its_snapshot() {
     survives_alone(eager()).await;
 }
 

@@ -77,7 +77,7 @@ pub(crate) async fn cut_log(cluster: &Cluster, node: NodeId) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn all_nodes_come_back_in_any_order() {
+async fn all_nodes_restart_in_any_order() {
     let mut cluster = Cluster::of(3).await;
     let mut hashes = writes(&cluster, 2, 10).await;
     for order in [[3, 1, 2], [2, 3, 1]] {
@@ -136,12 +136,12 @@ async fn comes_back_after(damage: impl Fn(&Path)) {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_checkpoint_folder_may_vanish() {
+async fn a_node_restarts_without_its_checkpoint_folder() {
     comes_back_after(|dir| fs::remove_dir_all(folders(dir).checkpoint).unwrap()).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn the_checkpoint_folder_may_be_damaged() {
+async fn a_node_restarts_with_a_corrupted_checkpoint() {
     comes_back_after(|dir| {
         let checkpoint = folders(dir).checkpoint;
         let mut damaged = 0;
@@ -159,7 +159,7 @@ async fn the_checkpoint_folder_may_be_damaged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_snapshot_file_may_be_damaged() {
+async fn a_node_restarts_with_a_corrupted_snapshot() {
     comes_back_after(|dir| {
         for file in fs::read_dir(folders(dir).snapshots).unwrap().map(|file| file.unwrap().path()) {
             let mut bytes = fs::read(&file).unwrap();
@@ -232,7 +232,7 @@ fn common_digest(cluster: &Cluster, nodes: &[NodeId], from: u64) -> Option<(u64,
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn nodes_at_one_index_are_in_one_state() {
+async fn nodes_have_the_same_digest_at_the_same_index() {
     let mut cluster = Cluster::of_with(3, eager()).await;
     let mut last = 0;
     for round in 0..3 {

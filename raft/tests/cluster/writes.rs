@@ -7,7 +7,7 @@ use raft::{Fence, Maintenance, ProposeError};
 use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_retry_is_answered_like_the_first_and_changes_nothing() {
+async fn a_retry_gets_the_original_outcome_and_changes_nothing() {
     let cluster = Cluster::of(3).await;
     let (id, (hash, command)) = (request(), token());
     let first = done(cluster.node(1).propose(id, operator(), command.clone(), Fence::None).await.unwrap());
@@ -23,7 +23,7 @@ async fn a_retry_is_answered_like_the_first_and_changes_nothing() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn a_read_through_any_node_sees_what_was_acknowledged() {
+async fn a_read_through_any_node_sees_acknowledged_writes() {
     let cluster = Cluster::of(3).await;
     for round in 0..5 {
         for (writer, reader) in [(1, 2), (2, 3), (3, 1)] {
@@ -37,7 +37,7 @@ async fn a_read_through_any_node_sees_what_was_acknowledged() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn writers_on_all_nodes_share_entries_and_each_gets_its_own_answer() {
+async fn concurrent_writes_on_all_nodes_are_batched_and_all_applied() {
     let cluster = Cluster::of(3).await;
     let before = cluster.node(1).view();
     let writes = (0..300_u64).map(|number| {
@@ -60,7 +60,7 @@ async fn writers_on_all_nodes_share_entries_and_each_gets_its_own_answer() {
 }
 
 #[tokio::test]
-async fn what_is_too_large_is_refused_before_it_is_sent() {
+async fn an_oversized_proposal_is_rejected_before_it_is_sent() {
     let cluster = Cluster::of_one().await;
     let command = Command::AddAuthority { sha256: [9; 32], certificate_pem: "x".repeat(9 * 1024 * 1024) };
     let error = cluster.node(1).propose(request(), operator(), command, Fence::None).await.unwrap_err();
@@ -83,7 +83,7 @@ async fn a_disk_below_its_watermark_refuses_writes_and_serves_reads() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn without_a_majority_nothing_is_said_to_be_done() {
+async fn without_a_majority_no_write_is_acknowledged() {
     let mut cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     for id in (1..=3).filter(|id| *id != leader) {

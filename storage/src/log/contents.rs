@@ -162,7 +162,7 @@ mod tests {
     }
 
     #[test]
-    fn an_entry_written_after_it_was_truncated_does_not_stand_in_for_its_successor() {
+    fn a_late_write_of_a_truncated_entry_does_not_affect_its_replacement() {
         let stored = EntryLocation::Stored { segment: 1, len: 3, offset: 64 };
         let mut contents = LogContents::default();
         contents.push(5, EntryLocation::Queued { ticket: 0 }, bytes("old"));
@@ -176,7 +176,7 @@ mod tests {
     }
 
     #[test]
-    fn entries_that_were_not_found_go_with_the_others() {
+    fn missing_entries_are_purged_and_truncated_like_others() {
         let stored = EntryLocation::Stored { segment: 1, len: 3, offset: 64 };
         let most = u64::MAX - 1;
         let mut contents = LogContents::default();
@@ -196,7 +196,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_queued_is_never_forgotten() {
+    fn queued_entries_are_never_evicted_from_the_cache() {
         let mut contents = LogContents::default();
         for index in 1..=4 {
             contents.push(index, EntryLocation::Queued { ticket: index }, bytes("12345"));

@@ -238,7 +238,7 @@ mod tests {
     const STAMP: Stamp = Stamp { salt: 7, offset: 640, synced: 320 };
 
     #[test]
-    fn a_record_reads_back_at_its_place_only() {
+    fn a_record_decodes_only_in_its_own_segment_and_at_its_offset() {
         for body in [b"".as_slice(), b"1", b"12345678", b"123456789"] {
             let mut bytes = Vec::new();
             encode(&mut bytes, STAMP, RecordKind::Entry, 42, body);

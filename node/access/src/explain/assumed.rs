@@ -151,7 +151,7 @@ policies:
     }
 
     #[test]
-    fn callers_are_decided_by_the_credentials_that_they_could_have() {
+    fn assumed_callers_are_evaluated_with_credentials_they_could_hold() {
         let file = resources::parse("f", RESOURCES).unwrap();
         let registry = Registry::default();
         let plan = resources::plan(&registry, &file, false).unwrap();

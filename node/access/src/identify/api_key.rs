@@ -184,7 +184,7 @@ mod tests {
     }
 
     #[test]
-    fn a_key_is_accepted_until_it_ends() {
+    fn a_key_is_accepted_until_it_expires() {
         let credential = Credential::generate().unwrap();
         let view = view(vec![key(credential.id(), credential.hash(), Some(Wall(100)))], true);
         assert_eq!(told(&view, &credential.text(), 99), "accepted");
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn revocation_and_disabled_consumers_count() {
+    fn revoked_keys_and_disabled_consumers_are_rejected() {
         let credential = Credential::generate().unwrap();
         let mut revoked = key(credential.id(), credential.hash(), None);
         revoked.revoked_at = Some(Wall(5));
@@ -242,7 +242,7 @@ mod tests {
     }
 
     #[test]
-    fn credentials_stand_in_two_places() {
+    fn keys_are_read_from_x_api_key_or_authorization() {
         let shown = |fields: &[(&str, &str)]| {
             let mut headers = HeaderMap::new();
             for (name, value) in fields {

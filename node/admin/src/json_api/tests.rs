@@ -32,7 +32,7 @@ fn sample(description: &MessageDescription) -> Value {
 }
 
 #[test]
-fn every_message_is_the_same_in_both_forms() {
+fn every_message_round_trips_between_json_and_protobuf() {
     for method in methods() {
         for description in [method.request, method.response] {
             let json = sample(description);
@@ -43,7 +43,7 @@ fn every_message_is_the_same_in_both_forms() {
 }
 
 #[test]
-fn the_bytes_are_those_of_grpc() {
+fn json_conversion_matches_the_grpc_encoding() {
     let request = proto::admin::CreateKeyRequest {
         write: Some(WriteOptions { request_random: vec![7; 16], if_revision: Some(0), ..WriteOptions::default() }),
         consumer: "acme".to_owned(),
@@ -63,7 +63,7 @@ fn the_bytes_are_those_of_grpc() {
 }
 
 #[test]
-fn what_the_description_does_not_allow_is_refused() {
+fn json_that_violates_the_descriptor_is_rejected() {
     let create = methods().find(|method| method.method == proto::Method::KeysCreate).unwrap().request;
     let refused =
         |text: &str| Status::from(reader::from_json(create, text.as_bytes()).unwrap_err()).message().to_owned();
@@ -92,7 +92,7 @@ fn what_the_description_does_not_allow_is_refused() {
 }
 
 #[test]
-fn what_a_url_asks_fits_a_url() {
+fn requests_of_safe_methods_fit_in_a_query_string() {
     for method in methods().filter(|method| method.is_safe) {
         let fits =
             |field: &FieldDescription| !matches!(field.kind, FieldKind::Message(_) | FieldKind::Bytes | FieldKind::I64);
@@ -108,7 +108,7 @@ fn what_a_url_asks_fits_a_url() {
 }
 
 #[test]
-fn the_description_names_what_there_is() {
+fn openapi_document_lists_every_method() {
     let table: BTreeMap<String, _> = SERVICES
         .iter()
         .flat_map(|service| service.methods.iter().map(|one| (path(service.name, one.name), one)))
@@ -140,7 +140,7 @@ fn the_description_names_what_there_is() {
 
 proptest! {
     #[test]
-    fn damaged_messages_are_no_json(bytes in proptest::collection::vec(any::<u8>(), 0..200), text in ".{0,200}") {
+    fn arbitrary_input_does_not_panic(bytes in proptest::collection::vec(any::<u8>(), 0..200), text in ".{0,200}") {
         for method in methods() {
             let _ = writer::to_json(method.response, &bytes);
             let _ = reader::from_json(method.request, text.as_bytes());

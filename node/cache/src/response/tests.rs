@@ -36,7 +36,7 @@ const NO_RULES: CacheRules =
     CacheRules { ttl_ms: None, stale_while_revalidate_ms: 0, stale_if_error_ms: 0, vary: Vec::new() };
 
 #[test]
-fn an_answer_says_for_how_long_it_is_fresh() {
+fn freshness_is_computed_from_response_headers() {
     let (now, later) = (date(NOW_MS), date(NOW_MS + 50_000));
     let etag = ("etag", "\"a\"");
     let control = |value| [("cache-control", value), etag];
@@ -60,7 +60,7 @@ fn an_answer_says_for_how_long_it_is_fresh() {
 }
 
 #[test]
-fn the_routes_time_holds_where_the_answer_says_nothing() {
+fn route_ttl_applies_when_the_response_sets_no_lifetime() {
     let rules = CacheRules { ttl_ms: Some(30_000), ..NO_RULES };
     assert_eq!(fresh_for(&rules, 200, &[]), Some(30));
     // A server with a slow clock.
@@ -81,7 +81,7 @@ fn the_routes_time_holds_where_the_answer_says_nothing() {
 }
 
 #[test]
-fn what_must_not_be_stored_is_refused() {
+fn uncacheable_responses_are_not_stored() {
     let fresh = ("cache-control", "max-age=60");
     for (status, fields, reason) in [
         (200, [("cache-control", "max-age=60, no-store")].as_slice(), "no-store"),
@@ -102,7 +102,7 @@ fn what_must_not_be_stored_is_refused() {
 }
 
 #[test]
-fn a_stale_answer_is_used_only_with_leave() {
+fn a_stale_response_is_served_only_when_allowed() {
     let at = |rules: &CacheRules, control: &str, seconds: u64| {
         let response = store(rules, 200, &[("cache-control", control), ("etag", "\"a\"")]).unwrap();
         let now_ms = NOW_MS + seconds * 1000;
@@ -124,7 +124,7 @@ fn a_stale_answer_is_used_only_with_leave() {
 }
 
 #[test]
-fn only_what_says_so_is_for_all_callers() {
+fn only_public_responses_are_shared_between_callers() {
     let own = [header::AUTHORIZATION, header::COOKIE];
     let is_public = |fields: &[(&str, &str)]| store(&NO_RULES, 200, fields).unwrap().is_public(own.clone());
     assert!(is_public(&[("cache-control", "public, max-age=60")]));
@@ -133,7 +133,7 @@ fn only_what_says_so_is_for_all_callers() {
 }
 
 #[test]
-fn a_304_renews_what_is_stored_but_for_what_describes_the_body() {
+fn a_304_updates_headers_except_those_describing_the_body() {
     let first = [
         ("cache-control", "max-age=2"),
         ("etag", "\"a\""),
@@ -174,7 +174,7 @@ fn a_304_renews_what_is_stored_but_for_what_describes_the_body() {
 }
 
 #[test]
-fn a_client_gets_what_it_does_not_have() {
+fn conditional_and_range_requests_are_served_from_the_cache() {
     let changed = date(NOW_MS - 50_000);
     let fields = [("cache-control", "max-age=60"), ("etag", "W/\"a,b\""), ("last-modified", &changed)];
     let response = store(&NO_RULES, 200, &fields).unwrap().with_body(Bytes::from_static(b"0123456789"));
@@ -202,7 +202,7 @@ fn a_client_gets_what_it_does_not_have() {
 
 proptest! {
     #[test]
-    fn no_answer_is_fresh_for_longer_than_it_says(
+    fn no_response_stays_fresh_beyond_its_max_age(
         max_age in 0_u64..100, age in 0_u64..100, slow_s in 0_u64..100, took_ms in 0_u64..5_000, after_ms in 0_u64..200_000,
     ) {
         let headers = map(&[

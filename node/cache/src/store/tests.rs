@@ -40,7 +40,7 @@ fn usage(store: &ResponseStore, route: &str) -> (usize, u64) {
 }
 
 #[test]
-fn an_answer_is_found_by_its_variant_and_not_after_a_purge() {
+fn a_response_is_found_by_its_variant_and_not_after_a_purge() {
     let mut store = ResponseStore::new(BYTES_MAX);
     store.insert(key(1, "a"), "r", response(10, 5, "1"));
     store.insert(key(1, "a"), "r", response(20, 5, "2"));
@@ -62,7 +62,7 @@ fn an_answer_is_found_by_its_variant_and_not_after_a_purge() {
 }
 
 #[test]
-fn a_route_that_takes_all_it_can_leaves_the_others_what_they_have() {
+fn a_large_route_does_not_evict_responses_of_smaller_routes() {
     let mut store = ResponseStore::new(BYTES_MAX);
     for number in 0..20 {
         store.insert(key(number, "small"), "small", response(1_000, 1, "1"));
@@ -81,7 +81,7 @@ fn a_route_that_takes_all_it_can_leaves_the_others_what_they_have() {
 }
 
 #[test]
-fn what_is_used_stays() {
+fn recently_used_responses_are_not_evicted() {
     let mut store = ResponseStore::new(BYTES_MAX);
     for number in 0..1_000 {
         store.insert(key(number, "a"), "r", response(1_000, 1, "1"));
@@ -91,7 +91,7 @@ fn what_is_used_stays() {
 }
 
 #[test]
-fn a_sweep_removes_what_is_spent_bit_by_bit() {
+fn sweeps_remove_expired_and_purged_responses_incrementally() {
     let mut store = ResponseStore::new(BYTES_MAX);
     for number in 0..10 {
         store.insert(key(number, "a"), "r", response(10, 1, "1"));
@@ -124,7 +124,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn the_books_are_right_after_anything(acts in proptest::collection::vec(act(), 0..400)) {
+    fn accounting_stays_consistent_after_any_operations(acts in proptest::collection::vec(act(), 0..400)) {
         let mut store = ResponseStore::new(60_000);
         for act in acts {
             match act {

@@ -145,7 +145,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_credential_is_known_by_its_form() {
+    fn credential_kind_is_detected_from_its_format() {
         for (text, expected) in [
             ("", CredentialKind::None),
             ("ds5yiz4nyccdevat", CredentialKind::KeyId),

@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn one_resource_is_a_whole_file() {
+    fn a_resource_is_shown_as_a_complete_resource_file() {
         let info =
             ResourceInfo { name: "a".to_owned(), json: r#"{"paths":["/a"]}"#.to_owned(), ..ResourceInfo::default() };
         let text = text(view("route").unwrap(), &info);

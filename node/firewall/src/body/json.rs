@@ -224,7 +224,7 @@ mod tests {
     }
 
     #[test]
-    fn strings_are_named_by_what_leads_to_them() {
+    fn arguments_are_named_by_their_json_path() {
         let text =
             r#" {"a":{"b":[1,2,"x\u003c\ud83d\ude00",{"c":null}],"d":true},"e":[],"f":[[{"c":"y"},{"c":"z"}]]} "#;
         let all = arguments(text).unwrap();
@@ -235,7 +235,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_json_is_an_error() {
+    fn invalid_or_oversized_json_is_an_error() {
         let deep = "[".repeat(100_000);
         let long = format!("{{\"{}\":{{\"a\":{{\"a\":1}}}}}}", "x".repeat(PATH_BYTES_MAX));
         for text in

@@ -196,7 +196,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn fields_and_files_are_told_apart() {
+    fn fields_and_files_are_distinguished() {
         let body = b"--B\r\nContent-Disposition: form-data; name=\"f\"; filename=\"a\\\"b.php\"\r\nContent-Type: text/plain\r\n\r\nfoo\r\n--B\r\nContent-Disposition: form-data; name=g\r\n\r\n\r\n--B--\r\n";
         let all = read(body, boundary(b"multipart/form-data; boundary=B").unwrap()).unwrap();
         let [file, field] = all.parts.as_slice() else { panic!("{all:?}") };
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn what_could_be_read_in_two_ways_is_an_error() {
+    fn ambiguous_multipart_bodies_are_an_error() {
         let head = "Content-Disposition: form-data; name=\"a\"";
         for body in [
             String::new(),

@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_xml_is_an_error() {
+    fn invalid_xml_is_an_error() {
         let deep = "<a>".repeat(100_000);
         for text in ["", "text", "<a>", "<a></b>", "<a b></a>", "<a b=c/>", "<!DOCTYPE a><a/>", "< a/>", "<a", &deep] {
             assert!(read(text.as_bytes()).is_err(), "{text}");

@@ -35,7 +35,7 @@ const SETUP: &str = "SecAction \"id:900005,phase:1,nolog,pass,setvar:tx.crs_vali
     setvar:tx.max_file_size=64100,setvar:tx.combined_file_size=65535\"\n";
 
 #[test]
-fn the_core_rule_set_finds_what_its_tests_say() {
+fn core_rule_set_request_tests_have_the_documented_pass_count() {
     let (mut files, [tests, _]) = rules_and_tests();
     let setup = files.setup().unwrap().1.to_owned() + SETUP;
     files.insert("crs-setup.conf", setup);
@@ -69,7 +69,7 @@ fn the_core_rule_set_finds_what_its_tests_say() {
 }
 
 #[test]
-fn the_core_rule_set_finds_what_leaks_in_answers() {
+fn core_rule_set_response_tests_pass() {
     let (files, [_, tests]) = rules_and_tests();
     let rules = FirewallRules::compile(&files).unwrap();
     let profile = FirewallProfile::new(&rules, 4, FirewallMode::Report, &[]);

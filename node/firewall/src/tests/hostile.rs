@@ -70,7 +70,7 @@ fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
 }
 
 #[test]
-fn a_request_that_costs_more_than_it_may_does_not_pass() {
+fn a_request_over_the_cost_budget_does_not_pass() {
     let rules = FirewallRules::compile(&rules_and_tests().0).unwrap();
     let body = "a=".to_owned() + &"b ".repeat(5_000);
     let whole = inspect(&rules, FORM, &body, u64::MAX);

@@ -31,7 +31,7 @@ fn inspect(rules: &FirewallRules, exclusions: &[RuleExclusion], target: &str) ->
 }
 
 #[test]
-fn an_exclusion_leaves_out_what_it_names() {
+fn exclusions_skip_rules_by_id_tag_or_target() {
     let rules = compile(SQL).unwrap();
     let attack = "/?q=1%27%20or%20%271%27=%271";
     assert_eq!(inspect(&rules, &[], attack), (SearchOutcome::Denied, vec!["10 ARGS:q".to_owned()]));
@@ -72,7 +72,7 @@ fn rules_set_variables_skip_and_chain() {
 }
 
 #[test]
-fn what_is_wrong_is_told_with_its_place() {
+fn rule_errors_are_reported_with_their_position() {
     for (text, told) in [
         ("SecRule ARGS", "rules/a.conf:1: a rule needs variables and an operator"),
         ("\nSecRule ARGS \"x\" \"phase:1\"", "rules/a.conf:2: the rule has no id"),
@@ -85,7 +85,7 @@ fn what_is_wrong_is_told_with_its_place() {
 }
 
 #[test]
-fn what_is_not_supported_is_listed() {
+fn unsupported_features_are_listed() {
     let rules = compile(
         "SecRule ARGS \"@geoLookup\" \"id:1\"\nSecRule ARGS \"@rx (?=a)\" \"id:2\"\nSecRule ARGS \"@pmFromFile no.data\" \"id:3\"\n\
          SecRule GEO:CODE \"x\" \"id:4\"\nSecRule ARGS \"x\" \"id:5,t:sha1\"\nSecRule ARGS \"x\" \"id:6,exec:/bin/a\"\n\

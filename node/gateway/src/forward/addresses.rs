@@ -132,7 +132,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn without_an_address_that_answers_there_is_an_error() {
+    async fn connect_fails_if_no_address_accepts() {
         let refusing = TcpListener::bind("127.0.0.1:0").await.unwrap().local_addr().unwrap();
         let addresses = ResolvedAddresses::default();
         assert_eq!(addresses.connect(vec![refusing; 2]).await.unwrap_err().kind(), io::ErrorKind::ConnectionRefused);

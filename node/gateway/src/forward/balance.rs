@@ -97,7 +97,7 @@ mod tests {
     }
 
     #[test]
-    fn a_slow_target_gets_few_requests_and_is_not_forgotten() {
+    fn a_slow_target_gets_few_requests_but_is_not_starved() {
         let counts = shares(&Balance::LeastBusy, &[(1, 500), (1, 100_000)], 10_000);
         assert!((10..500).contains(&counts[1]), "{counts:?}");
     }
@@ -110,7 +110,7 @@ mod tests {
     }
 
     #[test]
-    fn only_the_requests_of_a_target_that_goes_are_moved() {
+    fn removing_a_target_remaps_only_its_own_requests() {
         let all = [("http://a", 1), ("http://b", 1), ("http://c", 2)];
         let best = |affinity: u64, targets: &[(&'static str, u32)]| {
             targets.iter().max_by_key(|(target, weight)| suits(affinity, target, *weight)).unwrap().0

@@ -158,7 +158,7 @@ mod tests {
     use super::*;
 
     #[tokio::test]
-    async fn a_deadline_comes_and_never_early() {
+    async fn a_deadline_fires_and_never_early() {
         let deadlines = Arc::new(Deadlines::new());
         let look = tokio::spawn(deadlines.clone().look());
         for ms in [0, 1, 24, 25, 26, 120, 1] {
@@ -174,7 +174,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn places_are_used_again_and_deadlines_can_move() {
+    async fn slots_are_reused_and_deadlines_can_be_rearmed() {
         let deadlines = Arc::new(Deadlines::new());
         let _look = tokio::spawn(deadlines.clone().look());
         for _ in 0..100 {

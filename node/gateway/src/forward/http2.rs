@@ -215,7 +215,7 @@ mod tests {
     use resources::document::Target;
 
     #[test]
-    fn the_host_moves_into_the_address_and_fields_of_the_connection_go() {
+    fn host_becomes_the_authority_and_hop_by_hop_headers_are_removed() {
         let target = CompiledTarget::with_ca(&Target::read("http://10.0.0.5:8080").unwrap(), None).unwrap();
         let mut request = Request::new(UploadBody::empty());
         *request.uri_mut() = "/a?b=c".parse().unwrap();

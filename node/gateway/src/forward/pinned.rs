@@ -69,7 +69,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn schemes_that_log_in_a_connection_are_known_in_any_spelling() {
+    fn connection_based_auth_schemes_are_recognized_in_any_case() {
         let logs_in = |value: &str| {
             authenticates_connection(&HeaderMap::from_iter([(header::AUTHORIZATION, value.parse().unwrap())]))
         };

@@ -40,7 +40,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn both_addresses_are_of_one_family() {
+    fn mixed_address_families_are_mapped_to_ipv6() {
         let line = |client: &str, target: &str| {
             let mut line = Vec::new();
             let addresses = addresses(client.parse().unwrap(), target.parse().unwrap());

@@ -157,14 +157,14 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_is_waited_for_by_the_cluster_clock() {
+    fn the_wait_for_a_rate_allows_for_the_slower_cluster_clock() {
         // The tick advances 99 us in 100: ten of its seconds take 10.101 s.
         assert_eq!(seconds(wait_us(&rate(1, 10_000_000, 1), 10_000_000)), 11);
         assert_eq!(seconds(wait_us(&quota(1, Window::Day), 10_000_000)), 10);
     }
 
     #[test]
-    fn policies_say_how_much_in_how_long() {
+    fn ratelimit_policy_states_quota_and_window() {
         for (rule, text) in [
             (rate(100, 1_000_000, 200), "q=200;w=2"),
             (rate(1, 60_000_000, 1), "q=1;w=60"),
@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn every_limit_is_listed_and_replaces_what_the_upstream_says() {
+    fn every_limit_is_listed_and_replaces_the_upstreams_headers() {
         let limits = [limit("burst", rate(100, 1_000_000, 200)), limit("plan", quota(10_000, Window::Day))];
         let statuses = [RateLimitStatus { left: 150, seconds: 1 }, RateLimitStatus { left: u64::MAX, seconds: 0 }];
         assert_eq!(
@@ -195,13 +195,13 @@ mod tests {
     }
 
     #[test]
-    fn fields_of_every_draft_are_replaced_and_no_others() {
+    fn only_ratelimit_headers_of_any_draft_are_replaced() {
         assert!(is_rate_limit_field(b"RateLimit") && is_rate_limit_field(b"RateLimit-Remaining"));
         assert!(!is_rate_limit_field(b"ratelimited") && !is_rate_limit_field(b"x-ratelimit-limit"));
     }
 
     #[test]
-    fn without_limits_the_upstream_has_its_say() {
+    fn without_limits_the_upstreams_headers_are_kept() {
         assert_eq!(written(&[], &[])[0].1, "\"theirs\";r=1");
         assert_eq!(written(&[limit("burst", rate(1, 1, 1))], &[]).len(), 2);
     }

@@ -2,7 +2,7 @@
 //! passed in. [`super::locals`] stores the buckets.
 //!
 //! INVARIANT: for a rate, `available + reserved <= burst` at all times, so that any interval of length d admits at most
-//! `burst + rate·d` (watched by `no_interval_has_more_than_burst_and_rate` below). Tokens are reserved until it is
+//! `burst + rate·d` (watched by `no_interval_admits_more_than_burst_plus_rate` below). Tokens are reserved until it is
 //! known whether the cluster limits also admit the request. A reserved token still takes up capacity in the bucket.
 //! Otherwise the bucket could fill up meanwhile, and returning the token would exceed the burst.
 
@@ -238,7 +238,7 @@ mod tests {
     }
 
     #[test]
-    fn a_rate_gives_its_burst_and_then_as_time_passes() {
+    fn a_rate_admits_its_burst_and_then_refills_over_time() {
         let rule = rate(10, 1_000_000, 3);
         let mut bucket = LocalBucket::full(rule, at(0));
         for left in [2, 1, 0] {
@@ -255,7 +255,7 @@ mod tests {
     }
 
     #[test]
-    fn a_quota_ends_with_its_window() {
+    fn a_quota_resets_with_its_window() {
         let mut bucket = LocalBucket::full(quota(2), at(59_000_000));
         for _ in 0..2 {
             assert_eq!(spend(&mut bucket, quota(2), 1, at(59_000_000)), Ok(()));
@@ -269,7 +269,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_back_is_there_again_but_never_more_than_was_taken() {
+    fn a_refund_restores_at_most_the_reserved_tokens() {
         let rule = rate(1, 1_000_000, 2);
         let mut bucket = LocalBucket::full(rule, at(0));
         bucket.reserve(rule, 2, at(0)).unwrap();
@@ -284,7 +284,7 @@ mod tests {
     }
 
     #[test]
-    fn another_rule_carries_the_level_over() {
+    fn a_changed_rule_keeps_the_token_level() {
         let (slow, fast) = (rate(1, 1_000_000, 10), rate(1_000, 1_000_000, 100));
         let mut bucket = LocalBucket::full(slow, at(0));
         spend(&mut bucket, slow, 6, at(0)).unwrap();
@@ -312,7 +312,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn no_interval_has_more_than_burst_and_rate(
+        fn no_interval_admits_more_than_burst_plus_rate(
             (tokens, period_us, burst) in (1..30_u64, 1..2_000_000_u64, 1..20_u64),
             requests in prop::collection::vec(asked(), 1..120),
         ) {
@@ -352,7 +352,7 @@ mod tests {
         }
 
         #[test]
-        fn no_window_has_more_than_its_quota(requests in prop::collection::vec(asked(), 1..200), amount in 1..20_u64) {
+        fn no_window_admits_more_than_its_quota(requests in prop::collection::vec(asked(), 1..200), amount in 1..20_u64) {
             let mut bucket = LocalBucket::full(quota(amount), at(0));
             let mut now_us = 0;
             let mut admitted: std::collections::BTreeMap<u64, u64> = std::collections::BTreeMap::new();

@@ -154,7 +154,7 @@ mod tests {
     }
 
     #[test]
-    fn subjects_have_their_own_until_there_are_too_many() {
+    fn subjects_over_the_cap_share_an_overflow_bucket() {
         let buckets = LocalBuckets::new(2);
         for subject in ["a", "b"] {
             assert!(!take(&buckets, subject, 0).unwrap().is_overflow);
@@ -185,7 +185,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_put_back_goes_where_it_came_from() {
+    fn a_refund_goes_to_the_bucket_that_was_charged() {
         let buckets = LocalBuckets::new(1);
         for (subject, is_overflow) in [("a", false), ("b", true)] {
             let reserved = buckets.reserve(RULE, subject.as_bytes(), 2, at(0), false).unwrap();
@@ -203,7 +203,7 @@ mod tests {
     }
 
     #[test]
-    fn workers_together_admit_no_more_than_there_is() {
+    fn concurrent_workers_admit_exactly_the_burst() {
         let buckets = LocalBuckets::new(10);
         let rule = Rule::Rate(Rate { tokens: 1, period_us: 60_000_000, burst: 1_000 });
         let admitted = AtomicUsize::new(0);

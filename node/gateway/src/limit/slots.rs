@@ -106,7 +106,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_used_stays_and_what_is_not_goes() {
+    fn used_slots_stay_and_unused_slots_expire() {
         let slots = Slots::default();
         let subjects = Arc::new(Subjects::new(2));
         for subject in [b"a", b"b"] {

@@ -81,7 +81,7 @@ mod tests {
     /// A node has tens of thousands of connections, most of them idle. If this test fails, state that only a request
     /// needs is held while waiting for the next one.
     #[test]
-    fn a_connection_at_rest_is_small() {
+    fn an_idle_connection_is_small() {
         let plain = size_of_future(serve::<CoalescedWriter<TcpStream>>);
         let encrypted = size_of_future(serve::<Box<TlsStream<CoalescedWriter<TcpStream>>>>);
         let known = size_of::<Connection>() + size_of::<ConnectionState>();

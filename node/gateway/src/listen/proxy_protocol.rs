@@ -108,7 +108,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn the_client_is_read_and_nothing_behind_it() {
+    async fn the_header_is_parsed_without_reading_past_it() {
         let v4 = [192, 0, 2, 1, 10, 0, 0, 1, 0x30, 0x39, 0, 80];
         let extended = [v4.as_slice(), &[4, 0, 3, 0, 0, 0]].concat();
         let line = b"PROXY TCP4 192.0.2.1 10.0.0.1 12345 80\r\nGET";
@@ -134,7 +134,7 @@ mod tests {
     }
 
     #[tokio::test]
-    async fn anything_else_is_refused() {
+    async fn missing_and_malformed_proxy_headers_are_rejected() {
         let long = [b"PROXY TCP4 ".as_slice(), &[b'1'; 200]].concat();
         for (sent, error) in [
             (b"GET / HTTP/1.1\r\n\r\n".to_vec(), "without a header"),

@@ -143,7 +143,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn the_least_rate_grows_while_an_upload_goes_on() {
+    fn the_minimum_rate_grows_during_an_upload() {
         let ten_seconds = Duration::from_secs(10);
         let least = |times| (0..).find(|bytes| !is_too_slow(*bytes, ten_seconds, 100, times)).unwrap();
         assert_eq!([0, 1, 2, 15, 16, 1000].map(least), [1_000, 2_000, 3_000, 16_000, 16_000, 16_000]);

@@ -49,7 +49,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_has_so_many_and_gets_them_back() {
+    fn requests_are_capped_per_client_and_released() {
         let requests = ClientRequests::default();
         let (one, other) = ("192.0.2.1".parse().unwrap(), "192.0.2.2".parse().unwrap());
         assert!(requests.enter(one, 2) && requests.enter(one, 2) && !requests.enter(one, 2));

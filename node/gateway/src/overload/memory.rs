@@ -45,14 +45,14 @@ mod tests {
     use super::*;
 
     #[test]
-    fn this_process_uses_some_and_may_use_more() {
+    fn memory_use_is_measured_and_below_the_default_limit() {
         let used = used().unwrap();
         assert!(used > 100 * 1024, "{used}");
         assert!(memory_default() > used);
     }
 
     #[test]
-    fn the_tightest_group_counts() {
+    fn the_lowest_cgroup_limit_applies() {
         let root = tempfile::tempdir().unwrap();
         let inner = root.path().join("a/b");
         fs::create_dir_all(&inner).unwrap();

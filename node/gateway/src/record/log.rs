@@ -417,7 +417,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn times_of_the_past() {
+    fn timestamps_are_formatted_in_any_order() {
         let mut date = Date::default();
         let mut timed = |ms: u64| {
             let mut line = Vec::new();

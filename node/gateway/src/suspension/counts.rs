@@ -122,7 +122,7 @@ mod tests {
     }
 
     #[test]
-    fn the_cluster_is_told_in_lots() {
+    fn rejections_are_reported_in_batches() {
         let (mut counts, rule) = (RejectionCounts::default(), rule(3));
         let told: Vec<_> = (0..7).map(|_| counts.count(&rule, refused(1, None), 0).unwrap()).collect();
         assert_eq!(told, [0, 0, 3, 0, 0, 3, 0]);
@@ -137,7 +137,7 @@ mod tests {
     }
 
     #[test]
-    fn who_is_not_refused_for_long_is_forgotten() {
+    fn counts_expire_without_further_rejections() {
         let (mut counts, rule) = (RejectionCounts::default(), rule(2));
         let mut told = |now_us| counts.count(&rule, refused(1, None), now_us).unwrap();
         assert_eq!([told(0), told(GENERATION_US), told(GENERATION_US + 1)], [0, 2, 0]);

@@ -80,7 +80,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_client_leaves_room_for_the_next_and_gets_its_own_back() {
+    fn buffered_bytes_are_capped_per_client_and_released() {
         const PIECE: usize = 1024;
         let bodies = Arc::new(HeldBodies::new(MEMORY_PART * 1000 * PIECE as u64));
         let fill = |last: u8| {

@@ -25,7 +25,7 @@ policies:
 "#;
 
 #[tokio::test]
-async fn a_route_without_an_upstream_answers_itself() {
+async fn a_route_without_an_upstream_responds_itself() {
     let mut cluster = Cluster::start(RESOURCES).await;
     let key = cluster.create_key("acme", None, &[]).await;
     let other = cluster.create_key("other", None, &[]).await;
@@ -51,7 +51,7 @@ async fn a_route_without_an_upstream_answers_itself() {
 }
 
 #[tokio::test]
-async fn a_redirect_leads_where_the_route_says_and_nowhere_else() {
+async fn a_redirect_goes_only_to_the_configured_location() {
     let cluster = Cluster::start(RESOURCES).await;
     let mut client = Client::connect(cluster.address()).await;
     for (path, status, location) in [
@@ -87,7 +87,7 @@ async fn a_redirect_leads_where_the_route_says_and_nowhere_else() {
 }
 
 #[tokio::test]
-async fn requests_without_tls_can_be_sent_to_tls() {
+async fn plain_http_can_be_redirected_to_https() {
     let settings = GatewayOptions {
         https_redirect: std::num::NonZeroU16::new(443),
         trusted_proxies: vec!["127.0.0.3/32".parse().unwrap()],

@@ -118,7 +118,7 @@ fn smuggled(key: &str) -> String {
 }
 
 #[tokio::test]
-async fn every_known_attack_has_its_answer() {
+async fn every_known_attack_gets_its_documented_rejection() {
     let scene = Scene::new().await;
     let key = scene.key.as_str();
     let behind = smuggled(key);
@@ -413,7 +413,7 @@ fn stream(key: &str) -> impl Strategy<Value = Vec<u8>> + use<> {
 }
 
 #[tokio::test]
-async fn the_upstream_sees_nothing_that_was_not_judged() {
+async fn the_upstream_receives_only_allowed_requests() {
     const STREAMS: usize = 600;
     let scene = Scene::new().await;
     let address = scene.cluster.address();

@@ -89,7 +89,7 @@ pub async fn is_closed(stream: &mut TcpStream) -> bool {
 }
 
 #[tokio::test]
-async fn a_head_that_drips_or_breaks_off() {
+async fn a_slow_or_truncated_head_closes_the_connection() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start_with(with(impatient()), &resources(&upstream.url())).await;
     let bystander = Bystander::of(cluster.address());
@@ -111,7 +111,7 @@ async fn a_head_that_drips_or_breaks_off() {
 }
 
 #[tokio::test]
-async fn a_body_that_drips() {
+async fn a_body_below_the_minimum_rate_closes_the_connection() {
     let upstream = Upstream::echo().await;
     let caps = ClientCaps { idle_timeout: Duration::from_secs(1), body_rate_min: 2_000, ..ClientCaps::default() };
     let cluster = Cluster::start_with(with(caps), &resources(&upstream.url())).await;
@@ -140,7 +140,7 @@ async fn a_body_that_drips() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_not_read_ends_its_connection() {
+async fn an_unread_response_closes_the_connection() {
     let upstream = Upstream::start(|request| async move {
         let large = request.uri().path().ends_with("large");
         Response::new(full(vec![b'x'; if large { 32 * 1024 * 1024 } else { 1 }]))
@@ -175,7 +175,7 @@ fn open(path: &str, body: AnyBody) -> Request<AnyBody> {
 }
 
 #[tokio::test]
-async fn a_stream_that_is_not_read_ends_alone() {
+async fn an_unread_stream_is_reset_without_affecting_others() {
     let upstream = Upstream::start(|request| async move {
         let large = request.uri().path().ends_with("large");
         Response::new(full(vec![b'x'; if large { 4 * 1024 * 1024 } else { 1 }]))
@@ -200,7 +200,7 @@ async fn a_stream_that_is_not_read_ends_alone() {
 }
 
 #[tokio::test]
-async fn a_stream_that_stops_in_its_body_ends_alone() {
+async fn a_stalled_upload_stream_is_reset_without_affecting_others() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start_with(with(impatient()), &resources(&upstream.url())).await;
     let mut sender = narrow(cluster.address()).await;
@@ -223,7 +223,7 @@ async fn a_stream_that_stops_in_its_body_ends_alone() {
 }
 
 #[tokio::test]
-async fn a_handshake_that_does_not_come() {
+async fn a_stalled_handshake_times_out() {
     let authority = Authority::new();
     let upstream = Upstream::echo().await;
     let settings = GatewayOptions { caps: impatient(), ..with_tls(vec![authority.certificate(&["api.test"])]) };
@@ -238,7 +238,7 @@ async fn a_handshake_that_does_not_come() {
 }
 
 #[tokio::test]
-async fn of_too_many_handshakes_one_makes_room() {
+async fn a_handshake_over_the_limit_evicts_a_pending_one() {
     let authority = Authority::new();
     let upstream = Upstream::echo().await;
     // The timeout is long, so that only eviction can close a handshake.
@@ -281,7 +281,7 @@ pub async fn from(source: &str, address: SocketAddr) -> TcpStream {
 }
 
 #[tokio::test]
-async fn connections_of_an_address_are_counted() {
+async fn connections_are_limited_per_address() {
     let upstream = Upstream::echo().await;
     // The timeouts are long. Otherwise a connection wrongly accepted over the limit would be closed too, for its
     // silence.
@@ -314,7 +314,7 @@ async fn connections_of_an_address_are_counted() {
 }
 
 #[tokio::test]
-async fn requests_beyond_the_cap_are_refused_at_once() {
+async fn requests_over_the_cap_are_rejected_at_once() {
     let go_on = Arc::new(tokio::sync::Semaphore::new(0));
     let wait = go_on.clone();
     let upstream = Upstream::start(move |_| {
@@ -347,7 +347,7 @@ async fn requests_beyond_the_cap_are_refused_at_once() {
 }
 
 #[tokio::test]
-async fn a_worker_that_is_late_refuses() {
+async fn a_lagging_worker_rejects_requests() {
     let upstream = Upstream::echo().await;
     // Any measured lag exceeds zero.
     let caps = ClientCaps { lag_max: Duration::ZERO, ..ClientCaps::default() };
@@ -363,7 +363,7 @@ async fn a_worker_that_is_late_refuses() {
 }
 
 #[tokio::test]
-async fn a_node_without_memory_refuses_requests_and_connections() {
+async fn a_node_short_of_memory_rejects_requests_and_connections() {
     let upstream = Upstream::echo().await;
     // The header timeout is long. Otherwise a wrongly accepted connection would be closed too, for its silence.
     let caps = ClientCaps { memory_bytes_max: 1, header_read_timeout: 20 * PATIENCE, ..ClientCaps::default() };

@@ -66,7 +66,7 @@ async fn standstill(count: &AtomicU64) -> u64 {
 const BUFFERS_MAX: u64 = 48 * 1024 * 1024;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_answer_arrives_piece_by_piece() {
+async fn a_response_is_streamed_chunk_by_chunk() {
     let (feed, parts) = mpsc::channel::<mpsc::Sender<Part>>(1);
     let upstream = Upstream::start(move |_| {
         let feed = feed.clone();
@@ -165,7 +165,7 @@ async fn a_body_that_grows_over_its_limit_is_cut_off() {
 }
 
 #[tokio::test]
-async fn a_chunked_body_is_counted() {
+async fn a_chunked_body_counts_against_the_size_limit() {
     let upstream = Upstream::echo().await;
     let mut with = settings();
     with.caps = ClientCaps { body_bytes_max: 6, ..ClientCaps::default() };
@@ -182,7 +182,7 @@ async fn a_chunked_body_is_counted() {
 }
 
 #[tokio::test]
-async fn trailers_and_a_body_in_both_directions() {
+async fn bodies_stream_in_both_directions_and_end_with_trailers() {
     let upstream = Upstream::start(|request| async move {
         // Echoes the request body as it arrives.
         let (sender, body) = fed();

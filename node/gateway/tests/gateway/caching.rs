@@ -96,7 +96,7 @@ const FRESH: (&str, &str) = ("x-say", "cache-control: max-age=60");
 const PUBLIC: (&str, &str) = ("x-say", "cache-control: public, max-age=60");
 
 #[tokio::test]
-async fn what_belongs_to_one_caller_answers_no_other() {
+async fn a_private_response_is_not_served_to_another_caller() {
     let upstream = Counting::start().await;
     let mut cluster = upstream
         .cluster(
@@ -145,7 +145,7 @@ async fn what_belongs_to_one_caller_answers_no_other() {
 }
 
 #[tokio::test]
-async fn a_stored_answer_is_changed_and_masked_for_each_caller() {
+async fn a_cached_response_is_modified_and_masked_for_each_caller() {
     let upstream = Counting::start().await;
     let route = |value: &str| {
         format!(
@@ -176,7 +176,7 @@ async fn a_stored_answer_is_changed_and_masked_for_each_caller() {
 }
 
 #[tokio::test]
-async fn no_stored_answer_outlives_the_right_to_it() {
+async fn a_cached_response_is_not_served_after_access_is_lost() {
     let upstream = Counting::start().await;
     let mut cluster = upstream
         .cluster("  x: { paths: ['/x'], upstream: u, cache: { ttl: 1h, shared: true } }\npolicies: { all: 'permit(principal, action, resource);' }\n")
@@ -196,7 +196,7 @@ async fn no_stored_answer_outlives_the_right_to_it() {
 }
 
 #[tokio::test]
-async fn a_purge_ends_what_was_stored_and_what_is_on_its_way() {
+async fn a_purge_invalidates_cached_and_in_flight_responses() {
     let upstream = Counting::start().await;
     let mut cluster =
         upstream.cluster("  x: { paths: ['/{*rest}'], upstream: u, authenticate: [none], cache: { ttl: 1h } }\n").await;
@@ -228,7 +228,7 @@ async fn number_of(path: &'static str, at: SocketAddr) -> u64 {
 }
 
 #[tokio::test]
-async fn many_wait_for_one_fetch_and_for_no_client() {
+async fn concurrent_misses_share_a_fetch_and_survive_a_disconnect() {
     let upstream = Counting::start().await;
     let cluster =
         upstream.cluster("  x: { paths: ['/{*rest}'], upstream: u, authenticate: [none], cache: { ttl: 1h } }\n").await;
@@ -270,7 +270,7 @@ async fn many_wait_for_one_fetch_and_for_no_client() {
 }
 
 #[tokio::test]
-async fn a_client_that_takes_nothing_holds_up_no_other() {
+async fn a_client_that_reads_nothing_blocks_no_other() {
     const LENGTH: usize = 6 * 1024 * 1024;
     let asked = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&asked);
@@ -314,7 +314,7 @@ fn futures_stream<T>(items: impl Iterator<Item = T>) -> tokio_stream::Iter<impl 
 }
 
 #[tokio::test]
-async fn a_stale_answer_is_validated_or_replaces_an_error() {
+async fn a_stale_response_is_revalidated_or_replaces_an_error() {
     let upstream = Counting::start().await;
     let cluster = upstream
         .cluster("  x: { paths: ['/{*rest}'], upstream: u, authenticate: [none], cache: { stale_if_error: 1h } }\n")
@@ -356,7 +356,7 @@ async fn a_stale_answer_is_validated_or_replaces_an_error() {
 }
 
 #[tokio::test]
-async fn a_write_through_any_route_ends_what_was_stored() {
+async fn a_write_through_any_route_invalidates_cached_responses() {
     let upstream = Counting::start().await;
     let cluster = upstream
         .cluster(
@@ -381,7 +381,7 @@ async fn a_write_through_any_route_ends_what_was_stored() {
 }
 
 #[tokio::test]
-async fn a_write_outdates_a_fetch_that_no_request_waits_for() {
+async fn a_write_invalidates_an_uncoalesced_fetch_in_flight() {
     let (asked, permits) = (Arc::new(AtomicUsize::new(0)), Arc::new(Semaphore::new(0)));
     let (counter, gate) = (Arc::clone(&asked), Arc::clone(&permits));
     let upstream = Upstream::start(move |request: Request<Incoming>| {

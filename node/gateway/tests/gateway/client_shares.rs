@@ -38,7 +38,7 @@ async fn from(source: &str, gateway: SocketAddr) -> TcpStream {
 }
 
 #[tokio::test]
-async fn uploads_that_stand_still_leave_connections_for_others() {
+async fn stalled_uploads_leave_connections_for_others() {
     let (upstream, cluster) = start().await;
     let mut uploads = Vec::new();
     for _ in 0..30 {
@@ -84,7 +84,7 @@ async fn a_client_that_keeps_connections_busy_leaves_some_for_others() {
 }
 
 #[tokio::test]
-async fn a_client_with_too_many_requests_leaves_the_node_to_others() {
+async fn a_client_at_its_request_cap_leaves_capacity_for_others() {
     let upstream = Upstream::start(|_| pending::<Response<AnyBody>>()).await;
     let mut with = settings();
     with.caps.requests_per_address_max = 4;
@@ -103,7 +103,7 @@ async fn a_client_with_too_many_requests_leaves_the_node_to_others() {
 }
 
 #[tokio::test]
-async fn an_upstream_that_does_not_answer_leaves_the_node_to_others() {
+async fn an_unresponsive_upstream_leaves_capacity_for_others() {
     let (silent, other) = (Upstream::start(|_| pending::<Response<AnyBody>>()).await, Upstream::echo().await);
     let text = resources(&silent.url())
         .replace("upstreams: {", &format!("upstreams: {{ v: {{ targets: ['{}'] }},", other.url()));

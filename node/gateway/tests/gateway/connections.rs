@@ -29,7 +29,7 @@ async fn end_of(stream: &mut TcpStream) -> String {
 }
 
 #[tokio::test]
-async fn a_client_that_says_nothing_or_little_is_let_go() {
+async fn a_client_without_a_complete_head_is_disconnected() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start_with(impatient(), &resources(&upstream.url())).await;
     for beginning in ["", "G", "PRI * HTTP/2.0\r\n", "GET /open/x HTTP/1.1\r\nhost: a\r\n"] {
@@ -70,7 +70,7 @@ async fn an_idle_connection_ends_and_a_busy_one_does_not() {
 }
 
 #[tokio::test]
-async fn a_client_that_stops_in_its_body_is_let_go() {
+async fn a_client_that_stalls_in_its_body_is_disconnected() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start_with(impatient(), &resources(&upstream.url())).await;
     let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
@@ -81,7 +81,7 @@ async fn a_client_that_stops_in_its_body_is_let_go() {
 }
 
 #[tokio::test]
-async fn connections_are_counted() {
+async fn connections_over_the_limit_are_closed() {
     let upstream = Upstream::echo().await;
     let mut with = impatient();
     // The timeouts are long, so that no connection is marked idle and evicted for a new one.
@@ -104,7 +104,7 @@ async fn connections_are_counted() {
 }
 
 #[tokio::test]
-async fn connections_that_rest_make_room_for_a_new_one() {
+async fn idle_connections_are_evicted_for_new_ones() {
     let upstream = Upstream::echo().await;
     let mut with = impatient();
     // Connections are checked every 50 ms. The idle timeout is long, so only eviction can close them.
@@ -130,7 +130,7 @@ async fn connections_that_rest_make_room_for_a_new_one() {
 }
 
 #[tokio::test]
-async fn http_2_is_told_that_its_connection_makes_room() {
+async fn an_evicted_http_2_connection_gets_goaway() {
     const GOAWAY: u8 = 7;
     let upstream = Upstream::echo().await;
     let mut with = impatient();
@@ -187,7 +187,7 @@ async fn draining_lets_requests_finish() {
 }
 
 #[tokio::test]
-async fn draining_ends_what_does_not() {
+async fn draining_cancels_requests_after_its_timeout() {
     let upstream = Upstream::start(|_| std::future::pending::<Response<AnyBody>>()).await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
     let mut client = Client::connect(cluster.address()).await;
@@ -227,7 +227,7 @@ async fn a_port_is_free_again_at_once() {
 }
 
 #[tokio::test]
-async fn http_2_begins_by_itself() {
+async fn http_2_with_prior_knowledge_is_served() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let key = cluster.create_key("acme", None, &[]).await;
@@ -242,7 +242,7 @@ async fn http_2_begins_by_itself() {
 }
 
 #[tokio::test]
-async fn requests_can_follow_one_another_closely() {
+async fn pipelined_requests_are_served() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
     let one = "GET /open/1 HTTP/1.1\r\nhost: a\r\n\r\n";
@@ -252,7 +252,7 @@ async fn requests_can_follow_one_another_closely() {
 }
 
 #[tokio::test]
-async fn a_connection_that_has_rested_serves_again_and_drains() {
+async fn an_idle_connection_serves_again_and_drains() {
     let upstream = Upstream::echo().await;
     let mut with = impatient();
     // The connection is checked every 50 ms, and counts as idle from the second check on.

@@ -75,7 +75,7 @@ fn from_page(path: &str, origin: &str, key: &str) -> Request<AnyBody> {
 }
 
 #[tokio::test]
-async fn browsers_are_answered_before_a_page_sends_its_request() {
+async fn the_gateway_responds_to_preflight_requests() {
     const VARY: &str = "vary: origin, access-control-request-method, access-control-request-headers";
     let upstream = upstream().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
@@ -120,7 +120,7 @@ async fn browsers_are_answered_before_a_page_sends_its_request() {
 }
 
 #[tokio::test]
-async fn pages_read_answers_and_refusals_alike() {
+async fn responses_and_rejections_carry_cors_headers() {
     let upstream = upstream().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let (key, other) = (cluster.create_key("acme", None, &[]).await, cluster.create_key("other", None, &[]).await);
@@ -155,7 +155,7 @@ async fn pages_read_answers_and_refusals_alike() {
 }
 
 #[tokio::test]
-async fn pages_read_that_the_node_is_overloaded() {
+async fn overload_rejections_carry_cors_headers() {
     let upstream = upstream().await;
     let mut with = settings();
     with.caps = ClientCaps { requests_max: 0, ..ClientCaps::default() };

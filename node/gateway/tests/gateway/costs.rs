@@ -89,7 +89,7 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn what_a_call_did_not_use_is_there_for_the_next() {
+async fn unused_reserved_tokens_are_refunded() {
     let scene = Scene::new(
         "  tokens: { quota: 1000/day, per: consumer, unit: tokens }",
         "  chat: { paths: ['/{*rest}'], upstream: u, policies: off, limits: [tokens], cost: { reserve: 900, settle: usage.total_tokens } }",
@@ -107,7 +107,7 @@ async fn what_a_call_did_not_use_is_there_for_the_next() {
 }
 
 #[tokio::test]
-async fn answers_tell_their_cost_in_many_ways() {
+async fn costs_are_read_from_bodies_events_headers_and_trailers() {
     let ways = [
         ("json", "usage.total_tokens", "100"),
         ("json", "[usage.input_tokens, usage.output_tokens]", "10"),
@@ -135,7 +135,7 @@ async fn answers_tell_their_cost_in_many_ways() {
 }
 
 #[tokio::test]
-async fn a_request_says_what_it_may_cost_and_a_model_its_price() {
+async fn the_request_sets_the_reservation_and_the_model_the_price() {
     let scene = Scene::new(
         "  calls: { quota: 100/day, per: consumer }
   tokens: { quota: 1000/day, per: consumer }
@@ -183,7 +183,7 @@ async fn a_request_says_what_it_may_cost_and_a_model_its_price() {
 }
 
 #[tokio::test]
-async fn an_answer_that_costs_more_than_was_reserved_goes_on_or_is_ended() {
+async fn a_response_over_its_reservation_finishes_or_is_cut_off() {
     let route = |name: &str, how: &str| {
         format!(
             "  {name}: {{ paths: ['/{name}/{{*rest}}'], upstream: u, policies: off, limits: [{name}], cost: {{ reserve: 10, settle: bytes{how} }} }}\n"

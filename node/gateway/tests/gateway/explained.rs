@@ -10,7 +10,7 @@ use http::Request;
 use machine::Wall;
 
 #[tokio::test]
-async fn what_is_explained_is_what_happens() {
+async fn explain_predicts_the_real_response() {
     let upstream = Upstream::echo().await;
     let text = format!(
         "upstreams: {{ u: {{ targets: ['{}'] }} }}
@@ -88,7 +88,7 @@ async fn a_key_can_be_explained_by_its_id() {
 }
 
 #[tokio::test]
-async fn the_limits_that_count_a_request_are_named() {
+async fn explain_lists_the_limits_that_apply() {
     let upstream = Upstream::echo().await;
     let text = format!(
         "upstreams: {{ u: {{ targets: ['{}'] }} }}

@@ -99,7 +99,7 @@ fn resident_bytes() -> usize {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn floods_of_frames_end_their_connection_and_nothing_else() {
+async fn frame_floods_close_only_their_own_connection() {
     // The reset floods use a path that never responds, because a stream that gets its response is an ordinary request.
     let upstream = Upstream::start(|request| async {
         if request.uri().path() == "/open/never" {
@@ -178,7 +178,7 @@ async fn floods_of_frames_end_their_connection_and_nothing_else() {
 }
 
 #[tokio::test]
-async fn a_little_too_much_is_answered_in_words() {
+async fn slightly_oversized_headers_get_431_and_keep_the_connection() {
     let upstream = Upstream::echo().await;
     let mut with = settings();
     with.caps.header_bytes_max = 8192;
@@ -190,7 +190,7 @@ async fn a_little_too_much_is_answered_in_words() {
 }
 
 #[tokio::test]
-async fn a_connection_has_so_many_streams() {
+async fn streams_over_the_limit_get_refused_stream() {
     const REFUSED_STREAM: u32 = 7;
     let upstream = Upstream::start(|_| std::future::pending::<http::Response<AnyBody>>()).await;
     let mut with = settings();

@@ -7,7 +7,7 @@ use std::collections::BTreeSet;
 
 /// Upstreams may still trust the identity headers that a previous gateway set.
 #[tokio::test]
-async fn an_upstream_does_not_get_what_it_must_not_believe() {
+async fn remove_headers_strips_every_spelling_of_a_name() {
     let upstream = Upstream::echo().await;
     let text = resources(&upstream.url())
         .replace("'] } }\nc", "'], remove_headers: [X-Consumer-Username, remote_user] } }\nc");
@@ -22,7 +22,7 @@ async fn an_upstream_does_not_get_what_it_must_not_believe() {
 }
 
 #[tokio::test]
-async fn a_request_goes_through_and_is_marked() {
+async fn a_request_is_forwarded_with_the_gateways_headers() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let key = cluster.create_key("acme", None, &[]).await;
@@ -60,7 +60,7 @@ async fn a_request_goes_through_and_is_marked() {
 }
 
 #[tokio::test]
-async fn a_bearer_key_is_the_credential_and_goes() {
+async fn a_bearer_key_authenticates_and_is_removed() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let key = cluster.create_key("acme", None, &[]).await;
@@ -77,7 +77,7 @@ async fn a_bearer_key_is_the_credential_and_goes() {
 }
 
 #[tokio::test]
-async fn a_trusted_proxy_is_believed() {
+async fn headers_of_a_trusted_proxy_are_kept() {
     let upstream = Upstream::echo().await;
     let mut with = settings();
     with.trusted_proxies = vec!["127.0.0.0/8".parse().unwrap()];
@@ -111,7 +111,7 @@ async fn the_path_that_is_routed_is_the_path_forwarded() {
 }
 
 #[tokio::test]
-async fn answers_without_bodies_keep_the_connection() {
+async fn responses_without_bodies_keep_the_connection() {
     let upstream = Upstream::start(|request| async move {
         let status: u16 = request.uri().path().rsplit('/').next().unwrap().parse().unwrap();
         let mut response = http::Response::builder().status(status).header("etag", "e");
@@ -139,7 +139,7 @@ async fn answers_without_bodies_keep_the_connection() {
 }
 
 #[tokio::test]
-async fn one_line_a_request_and_no_secret_in_it() {
+async fn the_access_log_has_one_line_per_request_and_no_secrets() {
     let folder = tempfile::tempdir().unwrap();
     let path = folder.path().join("access.log");
     let upstream = Upstream::echo().await;

@@ -30,7 +30,7 @@ async fn read_until(stream: &mut TcpStream, end: &str) -> String {
 }
 
 #[tokio::test]
-async fn a_client_that_waits_is_asked_for_its_body() {
+async fn expect_100_continue_gets_an_interim_response() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
     let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
@@ -49,7 +49,7 @@ async fn a_client_that_waits_is_asked_for_its_body() {
 }
 
 #[tokio::test]
-async fn each_version_keeps_its_connections_in_its_own_way() {
+async fn keep_alive_follows_the_http_version() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
     let answers = async |first: &str| {
@@ -86,7 +86,7 @@ async fn requests_may_come_in_any_pieces() {
 }
 
 #[tokio::test]
-async fn a_request_ends_with_its_client() {
+async fn a_client_disconnect_cancels_its_request() {
     /// Counts the requests that were cancelled at the upstream.
     struct Left(Arc<AtomicUsize>);
     impl Drop for Left {
@@ -127,7 +127,7 @@ async fn a_request_ends_with_its_client() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn an_upload_can_outlive_its_answer() {
+async fn an_upload_can_outlive_its_response() {
     let (tell, mut told) = mpsc::channel(1);
     let upstream = Upstream::start(move |request: Request<Incoming>| {
         let tell = tell.clone();
@@ -156,7 +156,7 @@ async fn an_upload_can_outlive_its_answer() {
 }
 
 #[tokio::test]
-async fn an_upload_that_outlives_its_answer_is_not_timed_as_a_head() {
+async fn the_header_timeout_spares_an_upload_that_outlives_its_response() {
     const BYTES: usize = 40;
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut with = settings();
@@ -178,7 +178,7 @@ async fn an_upload_that_outlives_its_answer_is_not_timed_as_a_head() {
 }
 
 #[tokio::test]
-async fn an_answer_has_a_date_and_one_head() {
+async fn a_response_head_has_a_date_and_no_extra_headers() {
     let upstream = Upstream::start(|_| async {
         let answer =
             Response::builder().status(404).header("x-a", "1").header("set-cookie", "a").header("set-cookie", "b");
@@ -223,7 +223,7 @@ async fn write_until_closed(stream: &mut TcpStream, piece: &[u8]) {
 }
 
 #[tokio::test]
-async fn a_blocked_upload_behind_its_answer_ends_after_the_idle_timeout() {
+async fn a_blocked_upload_after_its_response_ends_at_the_idle_timeout() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let text = resources(&format!("http://{}", listener.local_addr().unwrap()));
     let mut cluster = Cluster::start(&text.replace("{ targets", "{ idle_timeout: 500ms, targets")).await;
@@ -233,7 +233,7 @@ async fn a_blocked_upload_behind_its_answer_ends_after_the_idle_timeout() {
 }
 
 #[tokio::test]
-async fn a_blocked_upload_behind_its_answer_ends_with_its_key() {
+async fn a_blocked_upload_after_its_response_ends_on_key_revocation() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
     let key = cluster.create_key("acme", None, &[]).await;
@@ -243,7 +243,7 @@ async fn a_blocked_upload_behind_its_answer_ends_with_its_key() {
 }
 
 #[tokio::test]
-async fn a_stalled_http_1_0_client_can_tell_that_its_answer_is_truncated() {
+async fn a_stalled_http_1_0_client_can_detect_a_truncated_response() {
     let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
     let mut with = settings();
     with.caps.idle_timeout = Duration::from_millis(400);

@@ -109,7 +109,7 @@ async fn requests_share_connections() {
 }
 
 #[tokio::test]
-async fn an_upstream_that_comes_back_costs_no_idempotent_request() {
+async fn an_upstream_restart_fails_no_idempotent_request() {
     let upstream = Http2Upstream::start(echo).await;
     let cluster = Cluster::start(&upstream.resources()).await;
     let mut client = Client::connect(cluster.address()).await;
@@ -131,7 +131,7 @@ async fn an_upstream_that_comes_back_costs_no_idempotent_request() {
 }
 
 #[tokio::test]
-async fn messages_of_a_call_go_both_ways_as_they_come() {
+async fn grpc_messages_stream_in_both_directions() {
     let upstream = Http2Upstream::start(echo_pieces).await;
     let cluster = Cluster::start(&upstream.resources()).await;
     let (mut messages, coming) = mpsc::unbounded::<&'static str>();
@@ -156,7 +156,7 @@ async fn messages_of_a_call_go_both_ways_as_they_come() {
 }
 
 #[tokio::test]
-async fn a_refused_call_is_told_in_the_words_of_grpc() {
+async fn a_rejected_grpc_call_gets_a_grpc_status() {
     let upstream = Http2Upstream::start(|_| std::future::pending()).await;
     let cluster = Cluster::start(&upstream.resources()).await;
     let mut client = grpc_client(&cluster).await;
@@ -197,7 +197,7 @@ async fn short_deadlines_of_a_caller_do_not_eject_a_target() {
 }
 
 #[tokio::test]
-async fn the_health_service_of_grpc_is_asked() {
+async fn health_checks_use_the_grpc_health_service() {
     let serving = Arc::new(AtomicUsize::new(2));
     let said = Arc::clone(&serving);
     let upstream = Http2Upstream::start(move |request: Request<Incoming>| {

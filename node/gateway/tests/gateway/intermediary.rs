@@ -91,7 +91,7 @@ fn fields(message: &str, names: &[&str]) -> Vec<String> {
 }
 
 #[tokio::test]
-async fn cookies_of_http_2_are_one_field_for_http_1() {
+async fn http_2_cookies_are_joined_for_http_1() {
     let upstream = Canned::start(&[]).await;
     let cluster = Cluster::start(&resources(&upstream.url)).await;
     let request = Request::get("/open/x").header("cookie", "a=1").header("cookie", "b=2").header("cookie", "c=3");
@@ -100,7 +100,7 @@ async fn cookies_of_http_2_are_one_field_for_http_1() {
 }
 
 #[tokio::test]
-async fn an_answer_has_one_length() {
+async fn a_response_has_one_unambiguous_length() {
     let upstream = Canned::start(&[
         ("two", "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ncontent-length: 3\r\n\r\n5\r\nhello\r\n0\r\n\r\n"),
         ("long", "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ncontent-length: 30\r\n\r\n5\r\nhello\r\n0\r\n\r\n"),
@@ -131,7 +131,7 @@ async fn an_answer_has_one_length() {
 }
 
 #[tokio::test]
-async fn each_side_is_spoken_to_in_our_own_version() {
+async fn the_http_version_is_not_passed_through() {
     let upstream = Canned::start(&[
         ("old", "HTTP/1.0 200 OK\r\ncontent-length: 5\r\n\r\nhello"),
         ("endless", "HTTP/1.0 200 OK\r\nx: close\r\n\r\nhello"),
@@ -151,7 +151,7 @@ async fn each_side_is_spoken_to_in_our_own_version() {
 }
 
 #[tokio::test]
-async fn names_of_codings_are_read_in_any_case() {
+async fn transfer_coding_names_are_case_insensitive() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
     let chunks = "5\r\nhello\r\n0\r\n\r\n";
@@ -165,7 +165,7 @@ async fn names_of_codings_are_read_in_any_case() {
 }
 
 #[tokio::test]
-async fn lines_of_an_answer_end_with_cr_lf() {
+async fn response_header_lines_must_end_with_cr_lf() {
     let upstream = Canned::start(&[
         ("lf", "HTTP/1.1 200 OK\r\nx-a: a\nset-cookie: evil=1\r\ncontent-length: 2\r\n\r\nok"),
         ("cr", "HTTP/1.1 200 OK\r\nx-a: a\rset-cookie: evil=1\r\ncontent-length: 2\r\n\r\nok"),
@@ -189,7 +189,7 @@ async fn lines_of_an_answer_end_with_cr_lf() {
 }
 
 #[tokio::test]
-async fn trailers_of_an_answer_go_on() {
+async fn response_trailers_are_forwarded() {
     let upstream = Canned::start(&[(
         "x",
         "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\ntrailer: X-Sum, Set-Cookie\r\n\r\n\
@@ -212,7 +212,7 @@ async fn trailers_of_an_answer_go_on() {
 }
 
 #[tokio::test]
-async fn trailers_of_a_request_go_on() {
+async fn request_trailers_are_forwarded() {
     let upstream = Canned::start(&[]).await;
     let cluster = Cluster::start(&resources(&upstream.url)).await;
     let announced = "X-Sum, X-Quorate-Consumer, Authorization, X-Forwarded-For";
@@ -233,7 +233,7 @@ async fn trailers_of_a_request_go_on() {
 }
 
 #[tokio::test]
-async fn a_request_says_how_long_its_body_is() {
+async fn forwarded_requests_declare_their_body_framing() {
     let upstream = Canned::start(&[]).await;
     let cluster = Cluster::start(&resources(&upstream.url)).await;
     let address = cluster.address();
@@ -254,7 +254,7 @@ async fn a_request_says_how_long_its_body_is() {
 }
 
 #[tokio::test]
-async fn an_answer_that_breaks_off_never_looks_whole() {
+async fn a_truncated_response_never_looks_complete() {
     let upstream = Canned::start(&[
         ("length", "HTTP/1.1 200 OK\r\nx: close\r\ncontent-length: 20\r\n\r\nhello"),
         ("chunks", "HTTP/1.1 200 OK\r\nx: close\r\ntransfer-encoding: chunked\r\n\r\n5\r\nhello\r\n"),
@@ -279,7 +279,7 @@ async fn an_answer_that_breaks_off_never_looks_whole() {
 }
 
 #[tokio::test]
-async fn a_request_that_breaks_off_never_looks_whole() {
+async fn a_truncated_request_never_looks_complete() {
     let (tell, mut told) = mpsc::channel(16);
     let upstream = Upstream::start(move |request: Request<_>| {
         let tell = tell.clone();
@@ -326,7 +326,7 @@ fn reset_without_error() -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn a_request_that_is_reset_without_an_error_never_looks_whole() {
+async fn a_request_reset_with_no_error_never_looks_complete() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
     let block = [vec![0x83, 0x86], field(b":path", b"/open/x"), field(b":authority", b"api.test")].concat();
@@ -344,7 +344,7 @@ async fn a_request_that_is_reset_without_an_error_never_looks_whole() {
 }
 
 #[tokio::test]
-async fn an_answer_that_is_reset_without_an_error_is_whole_only_after_its_end() {
+async fn a_response_reset_with_no_error_is_complete_only_after_end_stream() {
     for (flags, is_whole) in [(0, false), (END_STREAM, true)] {
         let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
         let text = resources(&format!("http://{}", listener.local_addr().unwrap()));
@@ -382,7 +382,7 @@ async fn until_answered(stream: &mut TcpStream, id: u32) {
 }
 
 #[tokio::test]
-async fn what_is_malformed_in_http_2_does_not_go_on() {
+async fn malformed_http_2_requests_are_not_forwarded() {
     let upstream = Canned::start(&[]).await;
     let cluster = Cluster::start(&resources(&upstream.url)).await;
     let with = |name: &[u8], value: &[u8]| [get_block("/open/bad"), field(name, value)].concat();
@@ -428,7 +428,7 @@ async fn what_is_malformed_in_http_2_does_not_go_on() {
 }
 
 #[tokio::test]
-async fn white_space_before_a_colon_is_removed_from_answers() {
+async fn white_space_before_a_colon_is_removed_from_responses() {
     let upstream = Canned::start(&[("x", "HTTP/1.1 200 OK\r\nx-a : 1\r\ncontent-length\t: 2\r\n\r\nok")]).await;
     let cluster = Cluster::start(&resources(&upstream.url)).await;
     let text = lines(cluster.address(), "GET /open/x", "", "").await;
@@ -437,7 +437,7 @@ async fn white_space_before_a_colon_is_removed_from_answers() {
 }
 
 #[tokio::test]
-async fn interim_answers_are_not_taken_for_the_answer() {
+async fn interim_responses_are_not_mistaken_for_the_final_one() {
     let upstream = Canned::start(&[(
         "x",
         "HTTP/1.1 103 Early Hints\r\nlink: </a>\r\n\r\nHTTP/1.1 102 P\r\n\r\nHTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nok",
@@ -451,7 +451,7 @@ async fn interim_answers_are_not_taken_for_the_answer() {
 }
 
 #[tokio::test]
-async fn answers_without_a_body_have_the_length_that_they_may_have() {
+async fn bodiless_responses_keep_content_length_only_where_allowed() {
     let upstream = Canned::start(&[
         ("head", "HTTP/1.1 200 OK\r\ncontent-length: 9757\r\n\r\n"),
         ("chunked", "HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n"),
@@ -480,7 +480,7 @@ async fn answers_without_a_body_have_the_length_that_they_may_have() {
 }
 
 #[tokio::test]
-async fn the_way_of_a_request_is_told_and_counted() {
+async fn via_is_appended_and_max_forwards_is_decremented() {
     let upstream = Canned::start(&[]).await;
     let cluster = Cluster::start(&resources(&upstream.url)).await;
     let address = cluster.address();
@@ -502,7 +502,7 @@ async fn the_way_of_a_request_is_told_and_counted() {
 }
 
 #[tokio::test]
-async fn what_is_not_known_goes_on_as_it_came() {
+async fn unknown_methods_statuses_and_headers_pass_unchanged() {
     let upstream = Canned::start(&[(
         "x",
         "HTTP/1.1 299 Fine By Me\r\nx-new: a\r\nallow: NEW\r\nx-new: b\r\nwww-authenticate: New a=b\r\nvary: *\r\n\
@@ -529,7 +529,7 @@ async fn what_is_not_known_goes_on_as_it_came() {
 }
 
 #[tokio::test]
-async fn an_answer_without_a_date_gets_one() {
+async fn a_response_without_a_date_gets_one() {
     let upstream = Canned::start(&[]).await;
     let cluster = Cluster::start(&resources(&upstream.url)).await;
     for mut client in [Client::connect(cluster.address()).await, http2(cluster.address()).await] {
@@ -538,7 +538,7 @@ async fn an_answer_without_a_date_gets_one() {
 }
 
 #[tokio::test]
-async fn an_offer_to_change_the_protocol_ends_here() {
+async fn an_h2c_upgrade_is_not_forwarded() {
     let upstream =
         Canned::start(&[("x", "HTTP/1.1 101 Switching Protocols\r\nupgrade: x\r\nconnection: upgrade\r\n\r\n")]).await;
     let cluster = Cluster::start(&resources(&upstream.url)).await;
@@ -550,7 +550,7 @@ async fn an_offer_to_change_the_protocol_ends_here() {
 }
 
 #[tokio::test]
-async fn what_is_queued_behind_an_answer_is_nobodys() {
+async fn extra_bytes_after_a_response_reach_no_client() {
     let upstream = Canned::start(&[(
         "x",
         "HTTP/1.1 200 OK\r\ncontent-length: 2\r\n\r\nokHTTP/1.1 200 OK\r\ncontent-length: 6\r\n\r\npoison",
@@ -621,7 +621,7 @@ async fn claims_of_an_untrusted_client_are_dropped() {
 }
 
 #[tokio::test]
-async fn an_answer_has_many_fields() {
+async fn a_response_may_have_200_headers_but_not_2000() {
     let upstream = Upstream::start(|request: Request<_>| async move {
         let count: usize = request.uri().path().rsplit('/').next().unwrap().parse().unwrap();
         let answer =

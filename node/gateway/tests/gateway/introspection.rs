@@ -71,7 +71,7 @@ fn call(token: &str) -> Request<AnyBody> {
 }
 
 #[tokio::test]
-async fn an_issuer_is_asked_once_and_may_be_down() {
+async fn introspection_results_are_cached_and_survive_an_outage() {
     let upstream = Upstream::echo().await;
     let (issuer, mut cluster) = start(&upstream).await;
     let mut client = Client::connect(cluster.address()).await;
@@ -107,7 +107,7 @@ async fn an_issuer_is_asked_once_and_may_be_down() {
 }
 
 #[tokio::test]
-async fn a_revocation_here_counts_at_once_and_one_there_after_a_while() {
+async fn local_revocation_is_immediate_and_the_issuers_is_delayed() {
     let upstream = Upstream::echo().await;
     let (issuer, mut cluster) = start(&upstream).await;
     let mut client = Client::connect(cluster.address()).await;

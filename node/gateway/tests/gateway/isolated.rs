@@ -30,7 +30,7 @@ async fn ask(cluster: &Cluster, path: &str) -> Reply {
 }
 
 #[tokio::test]
-async fn without_authority_a_route_is_refused_unless_it_says_otherwise() {
+async fn without_a_lease_only_routes_that_opt_in_are_served() {
     let (cluster, _upstream) = cluster(Lease::default(), "").await;
     for path in ["/plain", "/denies", "/nowhere"] {
         let reply = ask(&cluster, path).await;
@@ -43,7 +43,7 @@ async fn without_authority_a_route_is_refused_unless_it_says_otherwise() {
 }
 
 #[tokio::test]
-async fn routes_inherit_what_the_defaults_say() {
+async fn routes_inherit_when_isolated_from_the_defaults() {
     let (cluster, _upstream) = cluster(Lease::until(1), "when_isolated: serve").await;
     assert_eq!(ask(&cluster, "/plain").await.status, 200);
     assert_eq!(ask(&cluster, "/denies").await.problem(), "503 isolated");
@@ -51,7 +51,7 @@ async fn routes_inherit_what_the_defaults_say() {
 }
 
 #[tokio::test]
-async fn with_authority_all_of_them_are_served() {
+async fn with_a_lease_all_routes_are_served() {
     let (cluster, _upstream) = cluster(Lease::until(u64::MAX), "").await;
     for path in ["/plain", "/denies", "/serves"] {
         assert_eq!(ask(&cluster, path).await.status, 200, "{path}");

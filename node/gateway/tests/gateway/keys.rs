@@ -11,7 +11,7 @@ use machine::{
 use std::{collections::BTreeSet, sync::atomic::Ordering};
 
 #[tokio::test]
-async fn a_key_lives_from_publish_to_publish() {
+async fn key_creation_and_revocation_apply_on_open_connections() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let mut clients = Vec::new();
@@ -33,7 +33,7 @@ async fn a_key_lives_from_publish_to_publish() {
 }
 
 #[tokio::test]
-async fn a_rotation_overlaps() {
+async fn both_secrets_are_valid_during_a_rotations_overlap() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let before = cluster.create_key("acme", None, &[]).await;
@@ -51,7 +51,7 @@ async fn a_rotation_overlaps() {
 }
 
 #[tokio::test]
-async fn keys_end_by_the_clusters_clock() {
+async fn keys_expire_by_the_clusters_clock() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let key = cluster.create_key("acme", Some(Wall(NOW_MS + 1000)), &[]).await;
@@ -62,7 +62,7 @@ async fn keys_end_by_the_clusters_clock() {
 }
 
 #[tokio::test]
-async fn keys_of_a_disabled_consumer_are_refused() {
+async fn keys_of_a_disabled_consumer_are_rejected() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let key = cluster.create_key("acme", None, &[]).await;
@@ -76,7 +76,7 @@ async fn keys_of_a_disabled_consumer_are_refused() {
 }
 
 #[tokio::test]
-async fn an_imported_key_is_its_whole_text() {
+async fn an_imported_key_is_matched_by_its_whole_text() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let imported = ImportedKey {
@@ -95,7 +95,7 @@ async fn an_imported_key_is_its_whole_text() {
 
 /// After a migration from another gateway, clients keep sending their keys in the same headers.
 #[tokio::test]
-async fn keys_stand_where_the_resource_file_says() {
+async fn keys_are_read_from_the_configured_headers() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&format!(
         "defaults: {{ key_headers: [apikey, 'Authorization: Basic', Authorization] }}
@@ -165,7 +165,7 @@ async fn edits_take_effect_without_dropping_a_connection() {
 }
 
 #[tokio::test]
-async fn an_older_view_is_never_taken_back() {
+async fn an_older_view_never_replaces_a_newer_one() {
     let upstream = Upstream::echo().await;
     let mut cluster = Cluster::start(&resources(&upstream.url())).await;
     let old = cluster.state.clone();

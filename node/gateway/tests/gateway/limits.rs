@@ -224,7 +224,7 @@ async fn several_limits_admit_together_or_spend_nothing() {
 }
 
 #[tokio::test]
-async fn who_is_refused_before_has_spent_nothing() {
+async fn a_request_rejected_before_the_limit_stage_spends_nothing() {
     let limits = "  plan: { quota: 2/day, per: consumer }
   here: { quota: 2/day, per: consumer, scope: node }";
     let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [plan, here], body_bytes_max: 10 }
@@ -247,7 +247,7 @@ async fn who_is_refused_before_has_spent_nothing() {
 }
 
 #[tokio::test]
-async fn a_request_can_cost_more() {
+async fn a_request_can_cost_several_tokens() {
     let limits = "  plan: { quota: 10/day, per: key }
   here: { quota: 10/day, per: key, scope: node }";
     let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [plan], cost: 3 }
@@ -258,7 +258,7 @@ async fn a_request_can_cost_more() {
 }
 
 #[tokio::test]
-async fn subjects_are_counted_each_by_itself() {
+async fn subjects_are_counted_separately() {
     let limits = "  key: { quota: 2/day, per: key }
   both: { quota: 3/day, per: [consumer, route], scope: node }";
     let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [key] }
@@ -274,7 +274,7 @@ async fn subjects_are_counted_each_by_itself() {
 }
 
 #[tokio::test]
-async fn clients_are_told_where_they_stand() {
+async fn ratelimit_headers_report_the_remaining_tokens() {
     let limits = "  here: { quota: 2/hour, per: key, scope: node }
   slow: { rate: 1/hour, burst: 5, per: key, scope: node }
   plan: { quota: 3/day, per: key }";
@@ -312,7 +312,7 @@ async fn clients_are_told_where_they_stand() {
 }
 
 #[tokio::test]
-async fn a_limit_in_shadow_counts_and_never_refuses() {
+async fn a_shadow_limit_counts_and_never_rejects() {
     let limits = "  watch: { quota: 3/day, per: key, mode: shadow }
   local: { quota: 2/day, per: key, mode: shadow, scope: node }
   plan: { quota: 9/day, per: key }";
@@ -372,7 +372,7 @@ async fn without_the_cluster_a_limit_is_unavailable_and_not_ignored() {
 
 /// An allowance that arrives after its request has timed out serves later requests.
 #[tokio::test]
-async fn a_short_patience_does_not_keep_a_bucket_cold() {
+async fn a_short_allowance_wait_still_warms_the_bucket() {
     for wait in ["0ms", "1ms"] {
         let limits = "  plan: { rate: 100/s, burst: 100, per: key }";
         let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [plan] }";
@@ -383,7 +383,7 @@ async fn a_short_patience_does_not_keep_a_bucket_cold() {
 }
 
 #[tokio::test]
-async fn what_waited_is_in_the_log() {
+async fn the_wait_for_an_allowance_is_logged() {
     let limits = "  plan: { quota: 2/day, per: key }";
     let scene =
         Scene::unserved(limits, "  a: { paths: [/a], upstream: u, policies: off, limits: [plan] }", "", |_| {}).await;
@@ -409,7 +409,7 @@ async fn what_waited_is_in_the_log() {
 }
 
 #[tokio::test]
-async fn a_revocation_ends_the_waiting() {
+async fn a_revocation_ends_the_wait_for_an_allowance() {
     let limits = "  plan: { quota: 2/day, per: key }
   here: { quota: 1/day, per: consumer, scope: node }";
     let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [plan, here] }
@@ -426,7 +426,7 @@ async fn a_revocation_ends_the_waiting() {
 }
 
 #[tokio::test]
-async fn a_node_keeps_no_more_buckets_than_it_may() {
+async fn a_request_over_the_nodes_bucket_cap_is_rejected() {
     let limits = "  plan: { quota: 2/day, per: key }";
     let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [plan] }";
     let caps = AllowanceCaps { slots: 1, ..AllowanceCaps::default() };
@@ -441,7 +441,7 @@ async fn a_node_keeps_no_more_buckets_than_it_may() {
 }
 
 #[tokio::test]
-async fn who_finds_no_room_among_the_subjects_shares_a_bucket() {
+async fn subjects_over_max_subjects_share_a_bucket() {
     for scope in ["cluster", "node"] {
         let limits = format!("  tenant: {{ quota: 3/day, per: 'header:X-Tenant', max_subjects: 2, scope: {scope} }}");
         let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [tenant] }";
@@ -470,7 +470,7 @@ async fn who_finds_no_room_among_the_subjects_shares_a_bucket() {
 }
 
 #[tokio::test]
-async fn an_edited_limit_counts_on() {
+async fn an_edited_limit_keeps_its_count() {
     let limits = "  here: { quota: 3/day, per: key, scope: node }
   plan: { quota: 3/day, per: key }";
     let routes = "  a: { paths: [/a], upstream: u, policies: off, limits: [here] }
@@ -487,7 +487,7 @@ async fn an_edited_limit_counts_on() {
 }
 
 #[tokio::test]
-async fn a_slot_that_is_not_used_is_let_go() {
+async fn an_unused_slot_is_released() {
     let limits = "  plan: { rate: 1000/s, burst: 1000, per: key }";
     let scene = Scene::new(limits, "  a: { paths: [/a], upstream: u, policies: off, limits: [plan] }").await;
     assert_eq!(scene.ask(3, "/a").await, 3);
@@ -508,7 +508,7 @@ async fn open_routes_count_addresses() {
 /// Every IPv6 client has 2^64 addresses. If each were counted separately, the client could bypass any limit and use up
 /// `max_subjects`.
 #[tokio::test]
-async fn a_network_of_ipv6_is_counted_as_one_client() {
+async fn an_ipv6_network_is_counted_as_one_client() {
     for scope in ["cluster", "node"] {
         let limits = format!("  few: {{ quota: 5/day, per: ip, max_subjects: 3, scope: {scope} }}");
         let routes = "  a: { paths: [/a], upstream: u, authenticate: [none], limits: [few] }";

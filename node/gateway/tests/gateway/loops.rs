@@ -25,7 +25,7 @@ routes:
 }
 
 #[tokio::test]
-async fn a_route_that_leads_back_is_found_out() {
+async fn a_routing_loop_is_detected() {
     let (cluster, _upstream) = scene().await;
     assert_eq!(problem(&ask(cluster.address(), get("/loop", "")).await), "508 loop-detected");
 }

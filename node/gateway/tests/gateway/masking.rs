@@ -26,7 +26,7 @@ async fn upstream() -> Upstream {
 }
 
 #[tokio::test]
-async fn a_caller_sees_what_its_roles_let_it_see() {
+async fn values_are_masked_according_to_the_callers_roles() {
     let upstream = upstream().await;
     let text = format!(
         "upstreams: {{ u: {{ targets: ['{}'] }} }}
@@ -72,7 +72,7 @@ routes:
 }
 
 #[tokio::test]
-async fn an_answer_that_is_no_json_after_all_breaks_off() {
+async fn a_response_with_invalid_json_is_aborted() {
     let upstream = upstream().await;
     let text = resources(&upstream.url())
         .replace("authenticate: [none]", "authenticate: [none], mask: [{ fields: ['**.card'] }]")

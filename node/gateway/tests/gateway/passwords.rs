@@ -70,7 +70,7 @@ async fn a_password_is_a_key_of_its_consumer() {
 }
 
 #[tokio::test]
-async fn clients_are_asked_for_what_a_route_takes() {
+async fn www_authenticate_lists_the_routes_schemes() {
     let upstream = Upstream::echo().await;
     let cluster = start(&upstream).await;
     let mut client = Client::connect(cluster.address()).await;
@@ -97,7 +97,7 @@ async fn connect_from(source: &str, gateway: SocketAddr) -> Client {
 }
 
 #[tokio::test]
-async fn who_guesses_leaves_room_for_others() {
+async fn password_guessing_leaves_hash_capacity_for_others() {
     let upstream = Upstream::echo().await;
     let mut cluster = start(&upstream).await;
     create(&mut cluster, 1, "till-7", PASSWORD).await;

@@ -34,7 +34,7 @@ async fn over_http1(cluster: &Cluster, key: &str, target: &str) -> (u16, Option<
 }
 
 #[tokio::test]
-async fn a_path_has_one_form_for_everybody() {
+async fn routing_and_the_upstream_see_the_same_normalized_path() {
     let (cluster, _upstream, key) = scene().await;
     let stream = tokio::net::TcpStream::connect(cluster.address()).await.unwrap();
     let mut http2 = Client::http2(stream).await;
@@ -96,7 +96,7 @@ async fn a_path_has_one_form_for_everybody() {
 /// Upstreams interpret `%2F`, `;` and `//` differently. A request is forwarded only if the route and policies for every
 /// possible reading of its path allow it.
 #[tokio::test]
-async fn what_a_route_permits_in_paths_passes_no_other_route() {
+async fn paths_may_hold_cannot_bypass_another_route() {
     let upstream = Upstream::echo().await;
     let text = format!(
         "upstreams: {{ u: {{ targets: ['{}'] }} }}
@@ -195,7 +195,7 @@ async fn another_reading_needs_a_credential_that_its_route_accepts() {
 }
 
 #[tokio::test]
-async fn nothing_but_the_method_says_the_method() {
+async fn the_method_cannot_be_overridden() {
     let (cluster, _upstream, key) = scene().await;
     let names = ["x-http-method-override", "X-HTTP-Method", "x-method-override", "x_http_method_override"];
     for name in names {
@@ -213,7 +213,7 @@ async fn nothing_but_the_method_says_the_method() {
 }
 
 #[tokio::test]
-async fn fields_of_the_connection_end_here() {
+async fn hop_by_hop_and_spoofed_headers_are_not_forwarded() {
     let (cluster, _upstream, key) = scene().await;
     let fields = "Connection: x-quorate-consumer, x-forwarded-for, x-request-id, Content-Length, Host, x-secret\r\n\
         X-Secret: 1\r\nUpgrade: websocket\r\nTE: gzip\r\nTrailer: x-quorate-consumer\r\nX_Quorate_Consumer: root\r\n\
@@ -250,7 +250,7 @@ async fn fields_of_the_connection_end_here() {
 }
 
 #[tokio::test]
-async fn an_upstream_does_not_speak_for_the_gateway() {
+async fn an_upstream_cannot_set_the_gateways_headers() {
     // Headers are parsed into a map if `Connection` names one of them, and pass as raw lines otherwise.
     for of_connection in ["x-secret", "keep-alive"] {
         let upstream = Upstream::start(move |_| async move {

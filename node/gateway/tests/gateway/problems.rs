@@ -28,7 +28,7 @@ policies:
 }
 
 #[tokio::test]
-async fn refusals_have_stable_names() {
+async fn rejections_have_stable_problem_types() {
     let (mut cluster, _upstream) = cluster().await;
     let key = cluster.create_key("acme", None, &[]).await;
     let other = cluster.create_key("other", None, &[]).await;
@@ -73,7 +73,7 @@ async fn refusals_have_stable_names() {
 }
 
 #[tokio::test]
-async fn too_much_is_refused() {
+async fn oversized_requests_are_rejected() {
     let (cluster, _upstream) = cluster().await;
     let address = cluster.address();
     let body = |path: &str, length: usize| Request::post(path).body(full(vec![b'x'; length])).unwrap();
@@ -97,7 +97,7 @@ async fn too_much_is_refused() {
 }
 
 #[tokio::test]
-async fn what_two_readers_could_see_differently_is_refused() {
+async fn ambiguous_requests_are_rejected() {
     let (cluster, _upstream) = cluster().await;
     for (head, expected) in [
         ("GET /open HTTP/1.1\r\n\r\n", "400"),
@@ -129,7 +129,7 @@ async fn first_line(address: std::net::SocketAddr, bytes: &[u8]) -> String {
 }
 
 #[tokio::test]
-async fn a_document_of_a_newer_release_is_refused_where_it_stands() {
+async fn a_route_from_a_newer_release_fails_without_affecting_others() {
     use machine::{
         Command, Name,
         resource::{Change, Kind},

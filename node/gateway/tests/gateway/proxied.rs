@@ -43,7 +43,7 @@ async fn forwarded(header: &[u8], address: SocketAddr) -> TcpStream {
 }
 
 #[tokio::test]
-async fn a_forwarded_connection_counts_as_its_clients() {
+async fn a_proxied_connection_counts_against_its_client() {
     let upstream = Upstream::echo().await;
     let mut settings = with_proxy_protocol(settings());
     settings.caps.connections_per_address_max = 2;
@@ -100,7 +100,7 @@ async fn the_header_comes_before_tls() {
 }
 
 #[tokio::test]
-async fn only_trusted_proxies_say_whose_connection_it_is() {
+async fn only_trusted_proxies_may_send_the_proxy_header() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start_with(with_proxy_protocol(settings()), &resources(&upstream.url())).await;
     let address = cluster.address();
@@ -122,7 +122,7 @@ async fn only_trusted_proxies_say_whose_connection_it_is() {
 
 /// The upstream is a second gateway, which accepts the PROXY protocol.
 #[tokio::test]
-async fn upstreams_hear_whose_connection_they_get() {
+async fn upstreams_get_the_client_address_by_proxy_protocol() {
     let checks = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&checks);
     let upstream = Upstream::start(move |request| {

@@ -24,7 +24,7 @@ async fn head(stream: &mut TcpStream) -> String {
 }
 
 #[tokio::test]
-async fn a_short_rest_keeps_the_connection() {
+async fn a_short_unread_body_keeps_the_connection_open() {
     let cluster = cluster().await;
     let mut client = Client::connect(cluster.address()).await;
     for length in [1, 1000, 60_000] {
@@ -37,7 +37,7 @@ async fn a_short_rest_keeps_the_connection() {
 }
 
 #[tokio::test]
-async fn a_rest_that_does_not_come_is_not_waited_for() {
+async fn a_body_that_never_arrives_is_not_waited_for() {
     let cluster = cluster().await;
     for length in [
         "content-length: 2",
@@ -70,7 +70,7 @@ async fn a_client_that_sends_all_before_it_reads_gets_the_refusal() {
 }
 
 #[tokio::test]
-async fn what_is_thrown_away_is_bounded() {
+async fn discarding_a_rejected_body_is_bounded() {
     let cluster = cluster().await;
     let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
     stream.write_all(b"POST /x HTTP/1.1\r\nhost: a\r\ncontent-length: 60000000\r\n\r\n").await.unwrap();
@@ -87,7 +87,7 @@ async fn what_is_thrown_away_is_bounded() {
 }
 
 #[tokio::test]
-async fn over_http2_the_connection_goes_on() {
+async fn rejected_uploads_keep_an_http2_connection_open() {
     let cluster = cluster().await;
     let mut client = Client::http2(TcpStream::connect(cluster.address()).await.unwrap()).await;
     // In total, far more than the connection's flow-control window.

@@ -162,7 +162,7 @@ async fn a_consumer_that_is_disabled_or_deleted_has_nothing_in_flight() {
 }
 
 #[tokio::test]
-async fn a_rotation_cuts_the_secret_before_when_its_overlap_is_over() {
+async fn rotation_cancels_requests_of_the_old_secret_after_the_overlap() {
     let mut feeding = Feeding::start().await;
     let mut cluster = feeding.cluster().await;
     let before = cluster.create_key("acme", None, &[]).await;
@@ -190,7 +190,7 @@ async fn rotate(cluster: &mut Cluster, id: KeyId, to: &Credential, overlap_ms: u
 }
 
 #[tokio::test]
-async fn an_end_by_time_cuts_too() {
+async fn key_expiry_cancels_requests_in_flight() {
     let mut feeding = Feeding::start().await;
     let mut cluster = feeding.cluster().await;
     let key = cluster.create_key("acme", Some(Wall(NOW_MS + 1_000)), &[]).await;
@@ -201,7 +201,7 @@ async fn an_end_by_time_cuts_too() {
 }
 
 #[tokio::test]
-async fn an_upload_and_a_request_without_an_answer_are_cut() {
+async fn revocation_cancels_an_upload_that_has_no_response_yet() {
     let feeding = Feeding::start().await;
     let mut cluster = feeding.cluster().await;
     let key = cluster.create_key("acme", None, &[]).await;
@@ -219,7 +219,7 @@ async fn an_upload_and_a_request_without_an_answer_are_cut() {
 
 /// The upstream has sent its whole response and keeps reading, so the upload is still in flight.
 #[tokio::test]
-async fn an_upload_that_outlives_its_answer_is_cut() {
+async fn revocation_cancels_an_upload_that_outlives_its_response() {
     let broken = Arc::new(AtomicUsize::new(0));
     let counter = Arc::clone(&broken);
     let upstream = Upstream::start(move |request: Request<Incoming>| {
@@ -250,7 +250,7 @@ async fn an_upload_that_outlives_its_answer_is_cut() {
 
 /// An endless body for a client that reads nothing. The body is no longer polled, and the gateway must still cancel it.
 #[tokio::test]
-async fn a_client_that_takes_nothing_is_cut() {
+async fn revocation_cancels_a_response_that_the_client_does_not_read() {
     let upstream = Upstream::start(|_| async {
         let chunk = Bytes::from(vec![b'x'; 64 * 1024]);
         let endless = tokio_stream::iter(std::iter::repeat_with(move || Ok(Frame::data(chunk.clone())) as Part));
@@ -271,7 +271,7 @@ async fn a_client_that_takes_nothing_is_cut() {
 }
 
 #[tokio::test]
-async fn one_stream_of_a_connection_is_cut_alone() {
+async fn revocation_cancels_only_the_affected_http2_stream() {
     let mut feeding = Feeding::start().await;
     let mut cluster = feeding.cluster().await;
     let (gone, kept) = (cluster.create_key("acme", None, &[]).await, cluster.create_key("acme", None, &[]).await);
@@ -292,7 +292,7 @@ async fn one_stream_of_a_connection_is_cut_alone() {
 
 /// New requests start continuously while keys are revoked. None of them may stay in flight.
 #[tokio::test]
-async fn nothing_slips_through_while_requests_begin() {
+async fn requests_that_start_during_a_revocation_are_cancelled() {
     let upstream = Upstream::start(|_| async {
         let (sender, body) = fed();
         sender.send(data("begun")).await.unwrap();

@@ -5,7 +5,7 @@ use http::{Request, Response};
 use std::collections::HashSet;
 
 #[tokio::test]
-async fn the_upstream_sees_the_path_and_headers_that_the_route_says() {
+async fn a_route_rewrites_the_path_and_headers() {
     let upstream = Upstream::start(|request| async move {
         let mut answer = echo(request).await;
         answer.headers_mut().insert("server", "secret/1.0".parse().unwrap());
@@ -41,7 +41,7 @@ routes:
 }
 
 #[tokio::test]
-async fn a_split_sends_each_upstream_its_part() {
+async fn a_split_distributes_requests_by_weight() {
     let named = |name: &'static str| Upstream::start(move |_| async move { Response::new(full(name)) });
     let (stable, next) = (named("stable").await, named("next").await);
     let text = format!(
@@ -74,7 +74,7 @@ routes:
 }
 
 #[tokio::test]
-async fn versions_of_an_api_say_that_they_are_deprecated() {
+async fn deprecated_routes_send_deprecation_headers() {
     let upstream = Upstream::start(|request| async move {
         let mut answer = echo(request).await;
         answer.headers_mut().insert("sunset", "Thu, 01 Jan 1970 00:00:00 GMT".parse().unwrap());
@@ -127,7 +127,7 @@ routes:
 }
 
 #[tokio::test]
-async fn copies_go_to_another_upstream_and_cannot_hurt() {
+async fn requests_are_mirrored_without_affecting_the_client() {
     let (told, mut seen) = tokio::sync::mpsc::channel(16);
     let shadow = Upstream::start(move |request| {
         let told = told.clone();

@@ -97,7 +97,7 @@ const GUESSERS: &str = "guessers: { after: 4/min, of: [unauthenticated], per: ip
                         { routes: [status], networks: [203.0.113.0/24] } }";
 
 #[tokio::test]
-async fn who_guesses_keys_is_suspended_by_its_address() {
+async fn a_client_that_guesses_keys_is_suspended_by_address() {
     let mut scene = Scene::new(GUESSERS).await;
     let key = scene.cluster.create_key("acme", None, &[]).await.text().to_string();
     let (guesser, other) = ("192.0.2.1", "192.0.2.2");
@@ -128,7 +128,7 @@ async fn who_guesses_keys_is_suspended_by_its_address() {
 }
 
 #[tokio::test]
-async fn what_is_no_guess_suspends_no_address() {
+async fn rejections_other_than_key_guesses_suspend_no_address() {
     let mut scene = Scene::new(GUESSERS).await;
     let key = scene.cluster.create_key("acme", None, &[]).await;
     let expired: Vec<String> = {
@@ -153,7 +153,7 @@ async fn what_is_no_guess_suspends_no_address() {
 }
 
 #[tokio::test]
-async fn a_key_is_suspended_without_its_neighbours() {
+async fn suspending_a_key_does_not_affect_other_keys() {
     let rules = "scanners: { after: 3/min, of: [forbidden], per: key, for: 1h }, \
                  broken: { after: 3/min, of: [unauthenticated], per: key, for: 1h }, \
                  consumers: { after: 3/min, of: [forbidden], per: consumer, for: 1h, except: { consumers: [acme] } }";

@@ -31,7 +31,7 @@ async fn held() -> (Upstream, Arc<Semaphore>, mpsc::Receiver<String>) {
 }
 
 #[tokio::test]
-async fn the_important_go_first_and_who_is_refused_at_once_has_spent_nothing() {
+async fn high_priority_goes_first_and_shed_requests_spend_no_tokens() {
     let (upstream, answers, mut arrivals) = held().await;
     let text = format!(
         "upstreams: {{ u: {{ targets: ['{}'], requests_max: 1, connect_timeout: 30s }} }}
@@ -81,7 +81,7 @@ routes:
 }
 
 #[tokio::test]
-async fn copies_are_left_out_while_their_upstream_has_enough_to_do() {
+async fn mirrored_requests_are_dropped_while_the_mirror_is_at_capacity() {
     let (upstream, (shadow, answers, mut copies)) = (Upstream::echo().await, held().await);
     let text = format!(
         "upstreams:
@@ -107,7 +107,7 @@ routes:
 }
 
 #[tokio::test]
-async fn a_request_whose_client_goes_leaves_its_place_to_the_next() {
+async fn a_client_disconnect_frees_the_slot_for_the_next_request() {
     let (upstream, answers, mut arrivals) = held().await;
     let text = resources(&upstream.url()).replace("targets:", "requests_max: 1, connect_timeout: 30s, targets:");
     let cluster = Cluster::start(&text).await;
@@ -124,7 +124,7 @@ async fn a_request_whose_client_goes_leaves_its_place_to_the_next() {
 }
 
 #[tokio::test]
-async fn the_limit_follows_what_the_upstream_can_do() {
+async fn the_adaptive_limit_falls_when_the_upstream_is_overloaded() {
     let at_a_time = Arc::new(Semaphore::new(2));
     let upstream = Upstream::start(move |_| {
         let at_a_time = Arc::clone(&at_a_time);

@@ -83,7 +83,7 @@ fn names_shown(stream: &TlsStream<TcpStream>) -> Vec<u8> {
 }
 
 #[tokio::test]
-async fn both_protocols_and_both_versions() {
+async fn http1_and_http2_work_over_tls_1_2_and_1_3() {
     let authority = Authority::new();
     let upstream = Upstream::echo().await;
     let mut cluster =
@@ -107,7 +107,7 @@ async fn both_protocols_and_both_versions() {
 }
 
 #[tokio::test]
-async fn the_certificate_that_fits_is_shown_and_can_be_changed() {
+async fn certificates_are_selected_by_sni_and_can_be_reloaded() {
     let authority = Authority::new();
     let upstream = Upstream::echo().await;
     let certificates = vec![authority.certificate(&["one.test"]), authority.certificate(&["*.two.test", "two.test"])];
@@ -194,7 +194,7 @@ async fn https_upstream_for(
 }
 
 #[tokio::test]
-async fn an_upstream_over_tls_must_be_who_it_is() {
+async fn an_upstream_certificate_must_match_the_ca_and_server_name() {
     let (authority, stranger) = (Authority::new(), Authority::new());
     let url = https_upstream(authority.issue(&["backend.internal"]), "http/1.1").await;
     let resources = |ca: &Authority, server_name: &str| {
@@ -223,7 +223,7 @@ routes: {{ open: {{ paths: ['/{{*rest}}'], upstream: u, authenticate: [none] }} 
 }
 
 #[tokio::test]
-async fn each_target_is_spoken_to_in_the_version_that_it_prefers() {
+async fn the_upstream_http_version_follows_the_setting_and_alpn() {
     let authority = Authority::new();
     let pem = authority.0.pem().replace('\n', "\n      ");
     let resources = |url: &str, protocol: &str| {
@@ -269,7 +269,7 @@ impl gateway::SecretSource for Held {
 }
 
 #[tokio::test]
-async fn an_upstream_gets_the_certificate_that_it_asks_for() {
+async fn the_gateway_presents_its_client_certificate_to_the_upstream() {
     let authority = Authority::new();
     let url = https_upstream_for(authority.issue(&["backend.internal"]), "http/1.1", Some(&authority)).await;
     let pem = authority.0.pem().replace('\n', "\n      ");

@@ -55,7 +55,7 @@ async fn sessions_resume_on_every_worker_and_over_a_reload() {
 }
 
 #[tokio::test]
-async fn connections_live_on_when_certificates_change() {
+async fn connections_stay_open_when_certificates_change() {
     let authority = Authority::new();
     let upstream = Upstream::echo().await;
     let cluster =
@@ -180,7 +180,7 @@ impl Scene {
 }
 
 #[tokio::test]
-async fn clients_must_show_a_certificate_where_it_is_required() {
+async fn clients_must_present_a_certificate_if_required() {
     let scene = Scene::start(true, AccessLogTarget::Off).await;
     let good = client_certificate(&scene.clients, "orders", 1);
     let strange = client_certificate(&Authority::new(), "orders", 1);
@@ -193,7 +193,7 @@ async fn clients_must_show_a_certificate_where_it_is_required() {
 }
 
 #[tokio::test]
-async fn who_shows_a_certificate_is_in_the_log() {
+async fn client_certificates_appear_in_the_access_log() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("access.log");
     let scene = Scene::start(false, AccessLogTarget::File(file.clone())).await;
@@ -239,7 +239,7 @@ async fn a_certificate_that_the_cluster_revokes_is_refused() {
 /// A certificate identifies a consumer by name or by fingerprint, alone or together with a key, until the consumer no
 /// longer lists it.
 #[tokio::test]
-async fn a_certificate_says_who_calls() {
+async fn a_client_certificate_identifies_the_consumer() {
     let mut scene = Scene::start(false, AccessLogTarget::Off).await;
     let [orders, billing, unknown] =
         ["orders", "billing", "unknown"].map(|name| client_certificate(&scene.clients, name, 1));
@@ -301,7 +301,7 @@ async fn a_revoked_certificate_is_refused_and_its_session_is_not_resumed() {
 }
 
 #[tokio::test]
-async fn a_certificate_that_no_list_is_about_is_refused_where_there_are_lists() {
+async fn with_crls_a_certificate_whose_ca_has_no_crl_is_rejected() {
     let scene = Scene::start(true, AccessLogTarget::Off).await;
     // This CA needs a different name, because CRLs are matched by issuer name.
     let others = Authority::named("others");

@@ -89,7 +89,7 @@ async fn revoke(cluster: &mut Cluster, what: Revoked) {
 }
 
 #[tokio::test]
-async fn a_token_says_who_calls() {
+async fn a_token_identifies_the_caller() {
     let upstream = Upstream::echo().await;
     let cluster = start(&upstream).await;
     let mut client = Client::connect(cluster.address()).await;
@@ -117,7 +117,7 @@ async fn a_token_says_who_calls() {
 }
 
 #[tokio::test]
-async fn either_credential_is_accepted_and_neither_is_told_apart() {
+async fn key_or_token_is_accepted_and_bad_tokens_get_the_same_error() {
     let upstream = Upstream::echo().await;
     let mut cluster = start(&upstream).await;
     let key = cluster.create_key("acme", None, &[]).await;
@@ -139,7 +139,7 @@ async fn either_credential_is_accepted_and_neither_is_told_apart() {
 }
 
 #[tokio::test]
-async fn what_was_verified_before_is_refused_once_it_is_revoked() {
+async fn a_previously_verified_token_is_rejected_after_revocation() {
     let upstream = Upstream::echo().await;
     let mut cluster = start(&upstream).await;
     let mut client = Client::connect(cluster.address()).await;
@@ -161,7 +161,7 @@ async fn what_was_verified_before_is_refused_once_it_is_revoked() {
 }
 
 #[tokio::test]
-async fn the_issuers_keys_and_settings_of_now_decide() {
+async fn tokens_are_checked_against_current_issuer_keys_and_settings() {
     let upstream = Upstream::echo().await;
     let mut cluster = start(&upstream).await;
     let mut client = Client::connect(cluster.address()).await;
@@ -213,7 +213,7 @@ async fn a_token_that_is_revoked_ends_its_requests_in_flight() {
 }
 
 #[tokio::test]
-async fn claims_are_counted_by() {
+async fn limits_can_count_per_claim() {
     let upstream = Upstream::echo().await;
     let cluster = start(&upstream).await;
     let mut client = Client::connect(cluster.address()).await;
@@ -226,7 +226,7 @@ async fn claims_are_counted_by() {
 
 /// A token with an unknown signing key costs only a lookup among the known keys and one notification to the node.
 #[tokio::test]
-async fn an_unknown_key_is_told() {
+async fn an_unknown_signing_key_notifies_the_node() {
     let upstream = Upstream::echo().await;
     let settings = settings();
     let told = std::sync::Arc::clone(&settings.unknown_key);

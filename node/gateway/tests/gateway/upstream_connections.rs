@@ -25,7 +25,7 @@ async fn read_head<S: AsyncRead + Unpin>(stream: &mut S) -> (String, Vec<u8>) {
 }
 
 #[tokio::test]
-async fn an_idle_connection_that_its_upstream_closes_is_closed_without_a_request() {
+async fn an_idle_connection_is_closed_as_soon_as_the_upstream_closes_it() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
     let asking = tokio::spawn(ask(cluster.address(), get("/open/x", "")));
@@ -38,7 +38,7 @@ async fn an_idle_connection_that_its_upstream_closes_is_closed_without_a_request
 }
 
 #[tokio::test]
-async fn a_request_goes_on_where_its_answer_is_not_read() {
+async fn an_upload_continues_while_the_client_does_not_read_the_response() {
     const BYTES: usize = 8 * 1024 * 1024;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -73,7 +73,7 @@ async fn a_request_goes_on_where_its_answer_is_not_read() {
 }
 
 #[tokio::test]
-async fn a_request_goes_on_behind_the_end_of_its_answer() {
+async fn an_upload_continues_after_its_response_is_complete() {
     const BYTES: usize = 1024 * 1024;
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let url = format!("http://{}", listener.local_addr().unwrap());
@@ -103,7 +103,7 @@ async fn a_request_goes_on_behind_the_end_of_its_answer() {
 }
 
 #[tokio::test]
-async fn a_client_that_leaves_takes_its_connection_along() {
+async fn a_client_disconnect_closes_the_upstream_connection() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let cluster = Cluster::start(&resources(&format!("http://{}", listener.local_addr().unwrap()))).await;
     for answer in ["", "HTTP/1.1 200 OK\r\ncontent-length: 9\r\n\r\nhello"] {
@@ -134,7 +134,7 @@ async fn short_and_long_bodies_share_a_connection() {
 }
 
 #[tokio::test]
-async fn over_tls_an_answer_ends_where_its_upstream_says_so() {
+async fn a_close_delimited_response_over_tls_needs_close_notify() {
     let authority = Authority::new();
     let (chain, key) = authority.issue(&["backend.internal"]);
     let config = ServerConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()))

@@ -60,7 +60,7 @@ async fn a_login_stays_with_the_client_connection() {
 }
 
 #[tokio::test]
-async fn behind_a_proxy_a_login_ends_with_its_answer() {
+async fn behind_a_proxy_a_login_ends_with_its_response() {
     let mut with = settings();
     with.workers = 1;
     with.trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()];
@@ -71,7 +71,7 @@ async fn behind_a_proxy_a_login_ends_with_its_answer() {
 }
 
 #[tokio::test]
-async fn a_mirrored_login_ends_with_its_answer() {
+async fn a_mirrored_login_ends_with_its_response() {
     let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let (url, shadow) = (start().await, listener.local_addr().unwrap());
     let cluster = Cluster::start(&format!(

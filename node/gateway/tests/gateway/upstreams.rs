@@ -31,7 +31,7 @@ async fn an_upstream_that_is_down_is_unavailable() {
 }
 
 #[tokio::test]
-async fn a_dead_target_is_passed_over() {
+async fn a_dead_target_is_skipped() {
     let upstream = Upstream::echo().await;
     let text = resources(&upstream.url()).replace("targets: [", &format!("targets: ['{}', ", dead().await));
     let cluster = Cluster::start(&text).await;
@@ -91,7 +91,7 @@ async fn requests_go_on_if_every_target_fails_its_checks() {
 }
 
 #[tokio::test]
-async fn a_target_that_is_back_is_found_by_the_node_and_not_by_a_request() {
+async fn a_recovered_target_is_detected_without_a_request() {
     let other = Upstream::echo().await;
     let gone = TcpListener::bind("127.0.0.1:0").await.unwrap();
     let address = gone.local_addr().unwrap();
@@ -136,7 +136,7 @@ async fn an_added_health_check_covers_a_target_that_has_recovered_before() {
 }
 
 #[tokio::test]
-async fn a_target_that_dies_costs_no_idempotent_request() {
+async fn idempotent_requests_are_retried_when_a_target_dies() {
     // This target accepts every request and closes without a response, like a process that is killed.
     let dying = rude(|_, mut stream| async move {
         read_head(&mut stream).await;
@@ -179,7 +179,7 @@ async fn retries_cannot_multiply_the_load_of_an_upstream_that_fails() {
 }
 
 #[tokio::test]
-async fn callers_stay_with_their_target() {
+async fn hash_balancing_keeps_callers_on_their_target() {
     let (one, other) = (Upstream::echo().await, Upstream::echo().await);
     let text = resources(&one.url()).replace(
         "{ targets: [",
@@ -198,7 +198,7 @@ async fn callers_stay_with_their_target() {
 }
 
 #[tokio::test]
-async fn targets_take_turns() {
+async fn round_robin_alternates_between_targets() {
     let (one, other) = (Upstream::echo().await, Upstream::echo().await);
     let text = resources(&one.url())
         .replace("{ targets: [", &format!("{{ host: target, balance: round-robin, targets: ['{}', ", other.url()));
@@ -227,7 +227,7 @@ async fn an_upstream_that_does_not_answer_times_out() {
 }
 
 #[tokio::test]
-async fn an_answer_that_stands_still_is_cut_off() {
+async fn a_stalled_response_is_aborted_after_the_idle_timeout() {
     let upstream = Upstream::start(|_| async {
         let body = http_body_util::StreamBody::new(tokio_stream::StreamExt::chain(
             tokio_stream::once(Ok::<_, Box<dyn std::error::Error + Send + Sync>>(hyper::body::Frame::data(
@@ -248,7 +248,7 @@ async fn an_answer_that_stands_still_is_cut_off() {
 }
 
 #[tokio::test]
-async fn a_connection_ends_at_its_greatest_age_under_steady_traffic() {
+async fn a_connection_is_closed_at_its_maximum_age_under_steady_traffic() {
     let upstream = Upstream::echo().await;
     let text = resources(&upstream.url()).replace("{ targets", "{ connection_age_max: 100ms, targets");
     let mut with = settings();
@@ -292,7 +292,7 @@ async fn read_head(stream: &mut tokio::net::TcpStream) -> bool {
 }
 
 #[tokio::test]
-async fn an_answer_arrives_though_the_upstream_does_not_take_the_request() {
+async fn a_response_arrives_although_the_upstream_does_not_read_the_body() {
     let url = rude(|_, mut stream| async move {
         read_head(&mut stream).await;
         // Closing with unread bytes resets the connection.
@@ -325,7 +325,7 @@ async fn an_upstream_that_hangs_up_is_a_bad_gateway() {
 }
 
 #[tokio::test]
-async fn a_kept_connection_that_was_closed_is_not_the_clients_problem() {
+async fn a_request_on_a_closed_pooled_connection_is_retried() {
     // Every connection serves one response without `connection: close`, and closes on the next request.
     let url = rude(|_, mut stream| async move {
         if read_head(&mut stream).await {
@@ -349,7 +349,7 @@ async fn a_kept_connection_that_was_closed_is_not_the_clients_problem() {
 }
 
 #[tokio::test]
-async fn hop_by_hop_fields_of_an_answer_stay_behind() {
+async fn hop_by_hop_response_headers_are_removed() {
     let url = rude(|_, mut stream| async move {
         read_head(&mut stream).await;
         let answer = b"HTTP/1.1 200 OK\r\nconnection: x-hop, close\r\nx-hop: 1\r\nkeep-alive: timeout=5\r\nx-quorate-node: 99\r\nx-kept: 1\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\n";
@@ -402,7 +402,7 @@ async fn connections_to_an_upstream_are_bounded() {
 /// address is unroutable: without the check, connecting would fail for another reason, and no packet leaves the
 /// machine.
 #[tokio::test]
-async fn link_local_addresses_are_no_upstreams() {
+async fn link_local_targets_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let log = folder.path().join("access.log");
     let with = GatewayOptions { access_log: AccessLogTarget::File(log.clone()), ..settings() };
@@ -414,7 +414,7 @@ async fn link_local_addresses_are_no_upstreams() {
 }
 
 #[tokio::test]
-async fn an_old_upstream_gets_headers_in_the_case_that_it_knows() {
+async fn title_case_headers_are_sent_to_the_upstream_if_configured() {
     let (seen, mut heads) = tokio::sync::mpsc::channel(4);
     let upstream = rude(move |_, mut stream| {
         let seen = seen.clone();

@@ -37,7 +37,7 @@ fn post(path: &str, media: &str, body: impl Into<bytes::Bytes>) -> Request<AnyBo
 const JSON: &str = "application/json";
 
 #[tokio::test]
-async fn a_valid_body_passes_byte_for_byte_and_a_wrong_one_is_told_where() {
+async fn valid_bodies_pass_unchanged_and_invalid_ones_get_error_pointers() {
     let upstream = mirror().await;
     let cluster = cluster(&upstream, "").await;
     let mut client = Client::connect(cluster.address()).await;
@@ -73,7 +73,7 @@ async fn a_valid_body_passes_byte_for_byte_and_a_wrong_one_is_told_where() {
 }
 
 #[tokio::test]
-async fn an_upstream_that_speaks_forms_has_clients_that_speak_json() {
+async fn bodies_are_translated_between_json_and_forms() {
     // The upstream echoes the body and its media type, and reports the received body in `x-got`.
     let upstream = Upstream::start(|request: Request<_>| async move {
         let media = request.headers()[header::CONTENT_TYPE].clone();
@@ -111,7 +111,7 @@ routes:
 }
 
 #[tokio::test]
-async fn a_caller_who_is_refused_has_nothing_read() {
+async fn authentication_and_limits_come_before_validation() {
     let upstream = mirror().await;
     let cluster = cluster(&upstream, "").await;
     let reply = ask(cluster.address(), post("/keyed", JSON, "{")).await;
@@ -123,7 +123,7 @@ async fn a_caller_who_is_refused_has_nothing_read() {
 }
 
 #[tokio::test]
-async fn what_is_only_reported_passes_however_wrong_or_long() {
+async fn report_mode_passes_invalid_and_oversized_bodies() {
     let upstream = mirror().await;
     let cluster = cluster(&upstream, ", mode: report").await;
     let long = format!("{{\"id\": \"{}\"}}", "x".repeat(2 << 20));

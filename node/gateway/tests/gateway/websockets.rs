@@ -198,7 +198,7 @@ async fn a_websocket_needs_a_credential_and_ends_with_it() {
 }
 
 #[tokio::test]
-async fn a_node_that_drains_says_goodbye_to_its_websockets() {
+async fn a_draining_node_sends_a_close_frame_to_websockets() {
     let (url, _heads) = echo().await;
     let cluster = Cluster::start(&resources(&url)).await;
     let (mut stream, _) = open(&cluster, "/open/chat", "").await;
@@ -227,7 +227,7 @@ async fn a_websocket_without_traffic_ends_after_the_idle_timeout() {
 }
 
 #[tokio::test]
-async fn messages_count_like_requests_where_the_route_says_so() {
+async fn limit_messages_counts_each_message_as_a_request() {
     let (url, _heads) = echo().await;
     let text = format!(
         "defaults: {{ allowance_wait: 10s }}
@@ -349,7 +349,7 @@ async fn a_limit_switched_to_shadow_mode_does_not_close_open_websockets() {
 }
 
 #[tokio::test]
-async fn an_upstream_can_decline() {
+async fn an_upstream_can_decline_the_upgrade() {
     let upstream = Upstream::echo().await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
     let (_, head) = open(&cluster, "/open/chat", "").await;
@@ -408,7 +408,7 @@ async fn websockets_share_a_connection_of_http_2_with_requests() {
 }
 
 #[tokio::test]
-async fn a_node_that_drains_says_goodbye_to_websockets_over_http_2() {
+async fn a_draining_node_sends_a_close_frame_to_websockets_over_http_2() {
     let (url, _heads) = echo().await;
     let cluster = Cluster::start(&resources(&url)).await;
     let mut client = Client::http2(TcpStream::connect(cluster.address()).await.unwrap()).await;

@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn mistakes_have_a_line_and_say_what_is_missing() {
+    fn syntax_errors_have_a_line_and_say_what_is_missing() {
         for (text, expected) in [
             ("a;\nb", "f:2:1: the last directive does not end with ';' (after \"b\")"),
             ("a {\nb;", "f:1:1: the block of \"a\" is not closed by '}'"),
@@ -377,7 +377,7 @@ mod tests {
     }
 
     #[test]
-    fn patterns_of_files() {
+    fn file_patterns_match_with_wildcards() {
         for (pattern, name, fits) in [
             ("*.conf", "a.conf", true),
             ("*.conf", "a.conf~", false),
@@ -391,7 +391,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_text_is_judged(text in "[a-z${}; '\"\\\\#\n]{0,60}") {
+        fn arbitrary_text_never_panics(text in "[a-z${}; '\"\\\\#\n]{0,60}") {
             drop(read("f", &text, &|_| Ok(Vec::new())));
         }
     }

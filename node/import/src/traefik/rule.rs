@@ -278,7 +278,7 @@ mod tests {
     }
 
     #[test]
-    fn what_has_no_counterpart_says_why() {
+    fn unsupported_rules_are_rejected_with_a_reason() {
         for (rule, says) in [
             ("Header(`X-A`, `b`)", "routes are told apart by host"),
             ("!Host(`a`)", "excludes"),
@@ -296,7 +296,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn any_rule_is_judged(words in prop::collection::vec(prop::sample::select(vec![
+        fn arbitrary_rules_never_panic(words in prop::collection::vec(prop::sample::select(vec![
             "Host", "Path", "(", ")", "`", "a", "/", "&&", "||", "!", ",", " ", "HostRegexp", "^", "{", "}",
         ]), 0..24)) {
             drop(read(&words.concat()));

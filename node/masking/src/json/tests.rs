@@ -54,7 +54,7 @@ fn fields_are_masked_and_all_else_stays_as_it_was() {
 }
 
 #[test]
-fn equal_values_have_equal_hashes_under_one_key_alone() {
+fn hashes_are_deterministic_and_depend_on_the_key() {
     let hashing = |key: Option<&[u8]>| {
         let rules = rules(&[(&["email", "n"], &[], "hash"), (&[], &[ValueKind::Card], "hash")]);
         assert!(rules.set_key(0, key), "the first is news");
@@ -72,13 +72,13 @@ fn equal_values_have_equal_hashes_under_one_key_alone() {
 }
 
 #[test]
-fn everything_below_a_field_can_be_masked_alone() {
+fn a_trailing_double_star_masks_each_child_of_a_field() {
     let rules = rules(&[(&["a.**"], &[], "***")]);
     check(&rules, r#"{"a":{"b":1,"c":{"d":2}},"e":3}"#, r#"{"a":{"b":"***","c":"***"},"e":3}"#);
 }
 
 #[test]
-fn values_are_found_wherever_they_stand() {
+fn values_are_found_in_strings_names_and_numbers() {
     let rules = rules(&[(&[], &[ValueKind::Email, ValueKind::Iban], "***"), (&[], &[ValueKind::Card], "last4")]);
     check(
         &rules,
@@ -90,7 +90,7 @@ fn values_are_found_wherever_they_stand() {
 }
 
 #[test]
-fn a_text_that_is_too_long_to_be_looked_into_does_not_pass() {
+fn text_too_long_to_scan_is_masked_or_rejected() {
     let long = format!(r#"{{"a":"{}","b":1}}"#, "x".repeat(HELD_BYTES_MAX + 1));
     let found = rules(&[(&[], &[ValueKind::Email], "-")]);
     assert_eq!(masked(&found, long.as_bytes(), 4096).unwrap(), r#"{"a":"***","b":1}"#);
@@ -111,7 +111,7 @@ fn ran_us() -> u64 {
 
 /// Two cases need no test here: compressed responses are not decompressed, and endless responses are streamed.
 #[test]
-fn a_hostile_answer_costs_less_than_ten_ordinary_ones() {
+fn a_hostile_response_costs_less_than_ten_ordinary_ones() {
     const BYTES: usize = 1 << 17;
     let order = r#"{"id":4711,"customer":{"name":"Alice Miller","email":"a@b.example","card":"4111111111111111"},"note":"Please ring the bell"}"#;
     let list = |item: &str| format!("[{}]", vec![item; BYTES / (item.len() + 1)].join(","));
@@ -146,7 +146,7 @@ fn a_hostile_answer_costs_less_than_ten_ordinary_ones() {
 }
 
 #[test]
-fn what_is_no_json_does_not_pass() {
+fn invalid_json_is_rejected() {
     let rules = rules(&[(&["ssn"], &[], "***")]);
     for text in [
         "<html>",
@@ -209,7 +209,7 @@ fn mask_a(value: &mut serde_json::Value) {
 
 proptest! {
     #[test]
-    fn how_an_answer_is_cut_into_pieces_does_not_matter(value in json(), piece in 1_usize..20, pretty: bool) {
+    fn chunk_boundaries_do_not_change_the_output(value in json(), piece in 1_usize..20, pretty: bool) {
         let text = if pretty { serde_json::to_string_pretty(&value).unwrap() } else { value.to_string() };
         let fields = rules(&[(&["**.a"], &[], "***")]);
         let mut expected = value;

@@ -37,7 +37,7 @@ fn key() -> Zeroizing<String> {
 }
 
 #[test]
-fn what_a_request_asks_for_is_what_is_needed() {
+fn a_certificate_signed_as_requested_is_accepted() {
     let (outside, key) = (Outside::new(), key());
     let name = Name::new("ann").unwrap();
     for holder in [NODE, Holder::Operator(&name)] {
@@ -50,7 +50,7 @@ fn what_a_request_asks_for_is_what_is_needed() {
 }
 
 #[test]
-fn another_holder_is_refused() {
+fn a_certificate_for_another_holder_is_rejected() {
     let (outside, key) = (Outside::new(), key());
     let name = Name::new("ann").unwrap();
     let other = Name::new("bob").unwrap();
@@ -70,7 +70,7 @@ fn another_holder_is_refused() {
 }
 
 #[test]
-fn a_node_needs_both_names_and_no_unit() {
+fn a_node_certificate_needs_both_dns_names_and_no_ou() {
     let (outside, key) = (Outside::new(), key());
     for (kept, says) in [(0, "node-3.quorate.internal"), (1, "the name node.quorate.internal is missing")] {
         let error = outside
@@ -101,7 +101,7 @@ fn another_key_another_authority_and_no_certificate_are_refused() {
 }
 
 #[test]
-fn certificates_of_another_time_or_use_are_refused() {
+fn certificates_with_wrong_validity_or_usage_are_rejected() {
     let (outside, key) = (Outside::new(), key());
     let error = outside.refusal(NODE, &key, |params| params.not_after = date_time_ymd(2027, 1, 2));
     assert!(error.contains("it has expired at 2027-01-02T00:00:00Z"), "{error}");
@@ -117,7 +117,7 @@ fn certificates_of_another_time_or_use_are_refused() {
 }
 
 #[test]
-fn an_authority_is_one_self_signed_certificate_that_is_good_now() {
+fn a_ca_file_must_hold_one_valid_self_signed_certificate() {
     let folder = tempfile::tempdir().unwrap();
     let file = folder.path().join("ca.pem");
     let outside = Outside::new();

@@ -95,7 +95,7 @@ fn view(authorities: &[(&SigningAuthority, Phase)], operators: Vec<Operator>) ->
 }
 
 #[tokio::test]
-async fn members_prove_who_they_are() {
+async fn members_authenticate_each_other() {
     let folder = tempfile::tempdir().unwrap();
     let authority = SigningAuthority::create(CLUSTER, now_ms()).unwrap();
     let one = trust(folder.path(), 1, &authority, &[&authority]);
@@ -108,7 +108,7 @@ async fn members_prove_who_they_are() {
 }
 
 #[tokio::test]
-async fn another_authority_and_an_old_certificate_are_refused() {
+async fn foreign_and_expired_certificates_are_rejected() {
     let folder = tempfile::tempdir().unwrap();
     let (ours, theirs) =
         (SigningAuthority::create(CLUSTER, now_ms()).unwrap(), SigningAuthority::create(CLUSTER, now_ms()).unwrap());
@@ -127,7 +127,7 @@ async fn another_authority_and_an_old_certificate_are_refused() {
 }
 
 #[tokio::test]
-async fn who_knows_only_the_authority_before_is_bridged() {
+async fn a_node_that_knows_only_the_old_ca_connects_through_the_bridge() {
     let folder = tempfile::tempdir().unwrap();
     let before = SigningAuthority::create(CLUSTER, now_ms()).unwrap();
     let after = before.create_next(CLUSTER, now_ms()).unwrap();
@@ -163,7 +163,7 @@ async fn trust_follows_the_registry_and_survives_a_restart() {
 }
 
 #[tokio::test]
-async fn a_new_certificate_is_shown_and_told() {
+async fn a_new_certificate_is_presented_and_watchers_are_notified() {
     let folder = tempfile::tempdir().unwrap();
     let before = SigningAuthority::create(CLUSTER, now_ms()).unwrap();
     let after = before.create_next(CLUSTER, now_ms()).unwrap();
@@ -181,7 +181,7 @@ async fn a_new_certificate_is_shown_and_told() {
 }
 
 #[tokio::test]
-async fn an_operator_is_known_by_its_very_certificate() {
+async fn a_registered_operator_certificate_outlives_its_retired_ca() {
     let folder = tempfile::tempdir().unwrap();
     let before = SigningAuthority::create(CLUSTER, now_ms()).unwrap();
     let after = before.create_next(CLUSTER, now_ms()).unwrap();
@@ -216,7 +216,7 @@ async fn an_operator_is_known_by_its_very_certificate() {
 }
 
 #[tokio::test]
-async fn a_newcomer_believes_the_cluster_of_its_token_alone() {
+async fn a_joining_node_trusts_only_the_cluster_of_its_token() {
     let folder = tempfile::tempdir().unwrap();
     let before = SigningAuthority::create(CLUSTER, now_ms()).unwrap();
     let after = before.create_next(CLUSTER, now_ms()).unwrap();
@@ -235,7 +235,7 @@ async fn a_newcomer_believes_the_cluster_of_its_token_alone() {
 }
 
 #[test]
-fn a_chain_that_names_an_authority_which_did_not_sign_it_is_no_use_to_a_newcomer() {
+fn a_joining_node_rejects_a_chain_that_the_pinned_ca_did_not_sign() {
     // The certificate of a cluster's authority is public, so an attacker can add it to a chain.
     let authority = SigningAuthority::create(CLUSTER, now_ms()).unwrap();
     let forger = SigningAuthority::create(CLUSTER, now_ms()).unwrap();

@@ -116,7 +116,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_64_of_ipv6_is_suspended_as_one() {
+    fn ipv6_addresses_are_suspended_by_their_64_bit_prefix() {
         for (address, text) in [
             ("192.0.2.1", "192.0.2.1"),
             ("::ffff:192.0.2.1", "192.0.2.1"),
@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_credential_is_named_by_where_it_stands_and_what_it_is() {
+    fn a_credential_is_identified_by_its_header_name_and_value() {
         let credential_headers = vec![http::header::AUTHORIZATION, HeaderName::from_static("x-api-key")];
         let suspensions = Suspensions { rules: Vec::new(), credential_headers };
         let name = |fields: &[(&'static str, &'static str)]| {

@@ -167,7 +167,7 @@ fn routes_know_their_limits_and_are_refused_without_them() {
 }
 
 #[test]
-fn what_did_not_change_is_taken_over() {
+fn unchanged_resources_are_reused() {
     let mut registry = registry(TEXT);
     let before = Compiled::new(&registry, &Compiled::default());
     put(&mut registry, Kind::Upstream, "u", r#"{"targets":["http://c"]}"#);
@@ -181,7 +181,7 @@ fn what_did_not_change_is_taken_over() {
 }
 
 #[test]
-fn a_document_of_a_newer_release_fails_closed_where_it_stands() {
+fn a_document_of_a_newer_release_closes_only_dependent_routes() {
     let resource_set = registry(TEXT);
 
     let mut registry = resource_set.clone();

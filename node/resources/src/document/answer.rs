@@ -182,7 +182,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_sends_names_no_host() {
+    fn a_request_path_cannot_change_the_redirect_host() {
         // Routes that permit empty segments accept `//elsewhere`.
         assert_eq!(filled("/{rest}", "/elsewhere.example", None), "/elsewhere.example");
         assert_eq!(filled("/{rest}", "//elsewhere.example", None), "/elsewhere.example");

@@ -129,7 +129,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn origins_match_to_the_letter() {
+    fn origins_match_exactly() {
         for (pattern, origins, others) in [
             (
                 "https://App.Example.com:443",
@@ -171,7 +171,7 @@ mod tests {
     }
 
     #[test]
-    fn what_is_no_origin_is_refused() {
+    fn invalid_origins_are_rejected() {
         for text in [
             "",
             "null",

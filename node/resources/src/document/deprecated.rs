@@ -58,7 +58,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn a_moment_has_one_form() {
+    fn timestamps_have_one_canonical_form() {
         for (text, form) in [
             ("2026-03-31", "2026-03-31"),
             ("2026-03-31T00:00:00Z", "2026-03-31"),

@@ -284,7 +284,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn shares_of_requests() {
+    fn request_shares_are_parsed_as_percentages() {
         for text in ["5%", "0.5%", "99.9%"] {
             assert_eq!(RequestShare::read(text).unwrap().to_string(), text);
         }

@@ -380,7 +380,7 @@ mod tests {
     use super::*;
 
     #[test]
-    fn names_stand_for_servers() {
+    fn dns_and_srv_targets_are_parsed() {
         for text in
             ["http://a", "https://a:8443", "dns://a.b:8080", "dns+https://a", "srv://_http._tcp.a", "srv+https://a"]
         {

@@ -161,7 +161,7 @@ mod tests {
 
     /// A subject written by an operator names the same bucket that the request is counted in.
     #[test]
-    fn what_is_written_names_the_bucket_of_a_request() {
+    fn a_written_subject_names_the_same_bucket_as_a_request() {
         let per = r#"["consumer","route","ip","header:X-Tenant","header:x-absent"]"#;
         let named = read_texts(per, &["acme", "orders", "::ffff:192.0.2.7", "blue, and more", ""]).unwrap();
         let mut headers = HeaderMap::new();

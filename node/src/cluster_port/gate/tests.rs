@@ -108,7 +108,7 @@ fn code(path: &str, peer: Option<&ConnectedPeer>, view: &View) -> Code {
 }
 
 #[test]
-fn who_may_call_what() {
+fn methods_are_authorized_by_kind_of_caller() {
     let view = view();
     let anonymous = ConnectedPeer { address: "127.0.0.1:1".parse().unwrap(), certificate: None, state: Arc::default() };
     let cases = [
@@ -155,7 +155,7 @@ fn a_node_of_another_cluster_or_authority_is_refused() {
 
 /// A holder of the CA's key can forge such certificates at any time.
 #[test]
-fn a_certificate_for_another_key_than_the_registered_one_opens_nothing() {
+fn a_node_certificate_with_an_unregistered_key_is_rejected() {
     let view = view();
     for id in [1, 2, 6] {
         let forged = peer(Some(CertificateSubject::Node { cluster: CLUSTER, id }), [99; 32], Some(AUTHORITY));
@@ -179,7 +179,7 @@ fn a_node_that_is_not_known_yet_is_told_to_try_again() {
 }
 
 #[test]
-fn an_operator_loses_access_by_revocation_and_by_time() {
+fn an_operator_loses_access_on_revocation_or_expiry() {
     let mut view = view();
     let late = decide(Method::of(LIST_KEYS), Some(&operator("viewer", 10)), &this(1), &view, Wall(1000));
     assert_eq!(Status::from(late.unwrap_err()).message(), "the certificate of operator viewer has expired");
@@ -191,7 +191,7 @@ fn an_operator_loses_access_by_revocation_and_by_time() {
 }
 
 #[test]
-fn before_the_first_entry_nodes_of_the_cluster_may_speak() {
+fn before_the_first_entry_nodes_are_admitted_but_operators_are_not() {
     let empty = View::default();
     assert_eq!(code(APPEND, Some(&node(9)), &empty), Code::Ok);
     assert_eq!(code(LIST_KEYS, Some(&operator("admin", 12)), &empty), Code::Unauthenticated);
@@ -208,7 +208,7 @@ fn only_an_operator_can_be_unknown_to_a_node_that_is_behind() {
 }
 
 #[test]
-fn a_learner_names_the_voters_to_who_wants_to_change_something() {
+fn a_learner_refers_writes_to_the_voters() {
     let at = |path, who| decide(Method::of(path), Some(&who), &this(3), &view(), Wall(10));
     assert!(at(LIST_KEYS, operator("viewer", 10)).is_ok());
     assert_eq!(Status::from(at(CREATE_KEY, operator("viewer", 10)).unwrap_err()).code(), Code::PermissionDenied);

@@ -17,7 +17,7 @@ fn fault(text: &str) -> Option<Fault> {
 }
 
 #[test]
-fn what_is_sound_passes_whole() {
+fn well_formed_requests_are_accepted_in_full() {
     for text in [
         "GET / HTTP/1.1\r\n\r\n",
         "\r\nGET / HTTP/1.1\r\nhost: a\r\n\r\n",
@@ -40,7 +40,7 @@ fn what_is_sound_passes_whole() {
 }
 
 #[test]
-fn what_two_readers_could_see_differently_does_not() {
+fn ambiguous_or_malformed_heads_are_rejected() {
     use Fault::*;
     let many = "a: b\r\n".repeat(9);
     let long = "a".repeat(1024);
@@ -119,7 +119,7 @@ fn what_two_readers_could_see_differently_does_not() {
 }
 
 #[test]
-fn a_target_is_no_longer_than_the_parser_takes() {
+fn a_target_over_65534_bytes_is_rejected() {
     let bounds = Bounds { head_bytes_max: 200_000, fields_max: 8 };
     let of = |length: usize| {
         let text = format!("GET /{} HTTP/1.1\r\n\r\n", "a".repeat(length - 1));
@@ -130,7 +130,7 @@ fn a_target_is_no_longer_than_the_parser_takes() {
 }
 
 #[test]
-fn chunks_that_are_not_well_formed_end_the_body() {
+fn malformed_chunks_abort_the_body() {
     use Fault::*;
     let head = "POST / HTTP/1.1\r\ntransfer-encoding: chunked\r\n\r\n";
     let extension = format!("1;{}\r\n", "x".repeat(8193));
@@ -175,7 +175,7 @@ fn chunks_that_are_not_well_formed_end_the_body() {
 }
 
 #[test]
-fn of_a_malformed_request_the_first_line_is_told_if_it_is_good() {
+fn a_malformed_request_reports_its_request_line_if_valid() {
     let line = |text: &str| {
         let malformed = RequestReader::new(BOUNDS).read(&mut text.as_bytes().into()).unwrap_err();
         format!("{} {} {:?}", malformed.head.method(), malformed.head.uri(), malformed.head.version())
@@ -185,7 +185,7 @@ fn of_a_malformed_request_the_first_line_is_told_if_it_is_good() {
 }
 
 #[test]
-fn a_head_says_what_the_client_expects() {
+fn keep_alive_expect_and_te_are_parsed_from_the_head() {
     let read = |text: &str| {
         let request = RequestReader::new(BOUNDS).read(&mut text.as_bytes().into()).unwrap().unwrap();
         (request.keeps_alive, request.expects_continue, request.takes_trailers)
@@ -213,7 +213,7 @@ fn values_and_bodies_are_not_copied() {
 }
 
 #[test]
-fn every_fault_has_a_word_of_its_own() {
+fn every_fault_has_a_unique_reason() {
     let words: std::collections::BTreeSet<&str> = Fault::ALL.iter().map(|fault| fault.reason()).collect();
     assert_eq!(words.len(), Fault::ALL.len());
     assert!(Fault::ALL.iter().all(|fault| !fault.detail().is_empty()));
@@ -323,7 +323,7 @@ fn cost_of_a_head() {
 }
 
 #[test]
-fn names_are_compared_without_regard_to_case_and_to_nothing_else() {
+fn header_name_comparison_ignores_only_ascii_case() {
     for known in (b'a'..=b'z').chain(b'0'..=b'9').chain([b'-']) {
         for byte in (b' '..=u8::MAX).chain([b'\t']) {
             assert_eq!(is_named(&[b'X', byte], &[b'x', known]), byte.eq_ignore_ascii_case(&known), "{byte} {known}");

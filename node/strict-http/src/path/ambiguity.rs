@@ -107,7 +107,7 @@ mod tests {
     use proptest::prelude::*;
 
     #[test]
-    fn a_path_is_read_in_every_way() {
+    fn every_reading_of_an_ambiguous_path_is_listed() {
         let of = |path| {
             let mut readings = readings(path);
             readings.sort();
@@ -124,7 +124,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn there_are_few_readings(path in "/(a|;|/|%2F|\\.){0,24}") {
+        fn a_path_has_at_most_16_readings(path in "/(a|;|/|%2F|\\.){0,24}") {
             let readings = readings(&path);
             prop_assert!(readings.len() <= 16, "{}: {readings:?}", readings.len());
             // Whatever an upstream does first, its result is among the readings.

@@ -107,7 +107,7 @@ fn requests_are_found_by_server_path_and_method() {
 }
 
 #[test]
-fn parameters_are_read_as_their_schema_wants() {
+fn parameters_are_parsed_and_validated_by_their_schema() {
     let api = compiled();
     let shard = [("x-shard", "3")];
     for query in [
@@ -220,7 +220,7 @@ fn the_media_type_decides_what_a_body_must_look_like() {
 }
 
 #[test]
-fn a_document_that_cannot_be_used_says_where() {
+fn errors_in_a_document_report_their_location() {
     let refused = |pointer: &str, value: Value| {
         let mut document = shop("3.0.0", schemas_3_0());
         *document.pointer_mut(pointer).unwrap_or_else(|| panic!("{pointer}")) = value;
@@ -277,7 +277,7 @@ fn a_document_that_cannot_be_used_says_where() {
 /// Each schema is compiled with everything that it refers to, so the work can grow with the square of a document's
 /// size.
 #[test]
-fn a_document_that_unfolds_too_far_is_refused() {
+fn a_document_whose_references_expand_too_far_is_rejected() {
     let count = 1_000;
     let schemas: serde_json::Map<String, Value> = (0..count)
         .map(|number| {
@@ -299,7 +299,7 @@ fn a_document_that_unfolds_too_far_is_refused() {
 }
 
 #[test]
-fn answers_are_found_by_status_and_media_type() {
+fn responses_are_found_by_status_and_media_type() {
     let object = |required: &str| json!({"schema": {"type": "object", "required": [required, "secret"], "properties": {"secret": {"writeOnly": true}}}});
     let document = json!({"openapi": "3.1.0", "paths": {
         "/a": {"get": {"responses": {}}},

@@ -190,12 +190,12 @@ mod tests {
 
     /// A node holds a million keys, so adding a field must be a deliberate decision.
     #[test]
-    fn it_is_small() {
+    fn a_stored_key_takes_88_bytes() {
         assert_eq!((size_of::<Key>(), size_of::<KeyExtras>()), (88, 48));
     }
 
     #[test]
-    fn every_field_comes_back() {
+    fn every_key_field_round_trips() {
         let secret = |byte, end: Option<u64>| Secret { hash: SecretHash([byte; 32]), not_after: end.map(Wall) };
         let name = Name::new("acme").unwrap();
         for end in [None, Some(5), Some(u64::MAX)] {

@@ -103,7 +103,7 @@ proptest! {
     #![proptest_config(ProptestConfig::with_cases(64))]
 
     #[test]
-    fn it_does_what_a_map_does(steps in steps(), probes in proptest::collection::vec(any::<u16>(), 20)) {
+    fn the_tree_behaves_like_a_btree_map(steps in steps(), probes in proptest::collection::vec(any::<u16>(), 20)) {
         let (mut tree, mut map) = (Tree::default(), BTreeMap::new());
         let mut kept = (tree.clone(), map.clone());
         let mut version = 0;
@@ -148,7 +148,7 @@ proptest! {
     }
 
     #[test]
-    fn built_at_once_it_is_the_same(first in any::<u16>(), count in 0..6_000_u16, stride in prop_oneof![Just(1), Just(7), Just(40_503)]) {
+    fn bulk_building_equals_inserting_one_by_one(first in any::<u16>(), count in 0..6_000_u16, stride in prop_oneof![Just(1), Just(7), Just(40_503)]) {
         let records: Vec<Pair> = keys(first, count, stride).map(|key| (key, u32::from(key))).collect();
         let mut sorted = records.clone();
         sorted.sort_unstable();
@@ -167,7 +167,7 @@ proptest! {
 
 /// Untouched nodes stay shared, and a call that removes nothing leaves the whole tree shared.
 #[test]
-fn removal_at_once_leaves_the_rest_shared() {
+fn bulk_removal_keeps_untouched_nodes_shared() {
     let then: Tree<Pair> = (0..60_000).map(|key| (key, 0)).collect();
     let mut now = then.clone();
     now.remove_all(&[5, 60_001], |_| false);

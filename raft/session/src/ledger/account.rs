@@ -476,7 +476,7 @@ mod tests {
     use machine::{Name, allowance::BucketId};
 
     #[test]
-    fn a_demand_ends_with_its_requests_and_not_with_what_arrives_for_it() {
+    fn demand_expires_when_requests_stop_even_if_grants_arrive() {
         let pace = RefreshSettings {
             cycle_us: 5_000,
             renew_us: 1_000_000,

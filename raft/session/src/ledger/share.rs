@@ -201,7 +201,7 @@ impl LocalShare {
 
     /// Permanently stops spending, and only then returns the remaining tokens.
     ///
-    /// INVARIANT: tokens reported as remaining can no longer be spent (checked by `workers_and_a_share_at_once`).
+    /// INVARIANT: tokens reported as remaining can no longer be spent (checked by `closing_a_share_under_concurrent_spending_conserves_tokens`).
     pub(super) fn close(&self, now_us: u64) -> u64 {
         let used = self.used.swap(CLOSED, Ordering::AcqRel);
         if used == CLOSED { 0 } else { self.level_of(used, now_us) }

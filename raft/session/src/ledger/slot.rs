@@ -487,7 +487,7 @@ impl Holding {
     /// as spent, even if it later puts them back.
     ///
     /// INVARIANT: the result is never less than the tokens admitted from this holding, before or after the close
-    /// (checked by `workers_and_refresher_at_once`).
+    /// (checked by `concurrent_workers_never_spend_more_than_granted_or_reported`).
     pub(super) fn close(&self) -> u64 {
         let left = self.remaining.swap(CLOSED, Ordering::AcqRel);
         self.granted.saturating_sub(u64::try_from(left).unwrap_or(0))

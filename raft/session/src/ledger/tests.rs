@@ -40,7 +40,7 @@ fn answer(grants: Vec<Grant>) -> AcquireReply {
 }
 
 #[test]
-fn a_cold_bucket_asks_at_once_and_spends_until_the_deadline_from_before_the_request() {
+fn a_cold_bucket_asks_at_once_and_the_ttl_counts_from_the_request() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let parts = slots(&mut ledger, &["l"]);
     assert_eq!(admit(&parts, 1_000), TokenResult::Dry);
@@ -53,7 +53,7 @@ fn a_cold_bucket_asks_at_once_and_spends_until_the_deadline_from_before_the_requ
 }
 
 #[test]
-fn an_answer_is_taken_once() {
+fn a_duplicate_reply_is_ignored() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let parts = slots(&mut ledger, &["l"]);
     ledger.wait(&parts);
@@ -101,7 +101,7 @@ fn a_refused_request_spends_from_none_of_its_limits() {
 }
 
 #[test]
-fn a_request_that_costs_too_much_leaves_the_rest_to_smaller_ones() {
+fn denying_an_expensive_request_does_not_reject_cheaper_ones() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let small = slots(&mut ledger, &["l"]);
     let large = [(Arc::clone(&small[0].0), 70)];
@@ -118,7 +118,7 @@ fn a_request_that_costs_too_much_leaves_the_rest_to_smaller_ones() {
 
 /// A request can cost more than any single allowance that the node holds.
 #[test]
-fn pieces_that_are_too_small_go_back_with_the_request_that_asks_again() {
+fn too_small_allowances_are_returned_with_the_next_acquire() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let small = slots(&mut ledger, &["l"]);
     let large = [(Arc::clone(&small[0].0), 3)];
@@ -167,7 +167,7 @@ fn reports_are_cumulative_and_repeated_until_they_are_answered() {
 }
 
 #[test]
-fn an_idle_slot_gives_back_what_it_holds_and_goes_away() {
+fn an_idle_slot_returns_its_tokens_and_is_removed() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let parts = slots(&mut ledger, &["l"]);
     ledger.wait(&parts);
@@ -235,7 +235,7 @@ fn grant_all(asked: &Acquire, first: u64) -> AcquireReply {
 }
 
 #[test]
-fn a_request_keeps_within_its_bounds_and_everybody_gets_a_turn() {
+fn acquires_are_bounded_and_every_bucket_gets_a_turn() {
     const COUNT: usize = 20_000;
     let mut ledger = Ledger::new(1, 77, PACE);
     let slots: Vec<_> = (0..COUNT).map(|number| vec![(ledger.slot(&id_of(number), 1_000, 0), 1)]).collect();
@@ -252,7 +252,7 @@ fn a_request_keeps_within_its_bounds_and_everybody_gets_a_turn() {
 }
 
 #[test]
-fn what_was_not_sent_is_not_taken_for_reported() {
+fn reports_that_do_not_fit_an_acquire_are_sent_later() {
     const COUNT: usize = 40_000;
     let mut ledger = Ledger::new(1, 77, PACE);
     let slots: Vec<_> = (0..COUNT).map(|number| vec![(ledger.slot(&id_of(number), 1, 0), 1)]).collect();
@@ -299,7 +299,7 @@ fn closing_takes_as_many_requests_as_it_needs() {
 }
 
 #[test]
-fn a_limit_that_changes_is_asked_for_again() {
+fn a_limit_change_clears_its_cached_denials() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let (parts, others) = (slots(&mut ledger, &["l"]), slots(&mut ledger, &["m"]));
     let denied = |limit| DeniedBucket { bucket: id(limit), due_us: 1_000_000_000 };
@@ -325,7 +325,7 @@ fn a_limit_that_changes_is_asked_for_again() {
 }
 
 #[test]
-fn a_limit_that_is_used_up_refuses_whichever_is_found_dry_first() {
+fn an_exhausted_limit_rejects_even_if_another_is_found_dry_first() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let parts = slots(&mut ledger, &["a", "b"]);
     ledger.wait(&parts);
@@ -343,7 +343,7 @@ fn a_limit_that_is_used_up_refuses_whichever_is_found_dry_first() {
 }
 
 #[test]
-fn a_late_answer_to_a_request_that_was_given_up_goes_back_unspent() {
+fn a_grant_that_arrives_after_its_request_timed_out_is_returned() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let parts = slots(&mut ledger, &["l"]);
     ledger.wait(&parts);
@@ -382,7 +382,7 @@ fn the_refresher_sleeps_while_nothing_is_in_use() {
 }
 
 #[test]
-fn a_lone_request_is_no_demand() {
+fn a_single_request_triggers_no_prefetch() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let parts = slots(&mut ledger, &["l"]);
     ledger.wait(&parts);
@@ -402,7 +402,7 @@ fn a_lone_request_is_no_demand() {
 
 /// Runs against the real replicated buckets: a limit that refills slowly must not lose unspent tokens.
 #[test]
-fn what_was_not_spent_is_there_again_after_any_burst() {
+fn unspent_tokens_return_to_the_bucket_after_any_burst() {
     use machine::{
         At, Tick, Wall,
         allowance::Buckets,
@@ -460,7 +460,7 @@ fn what_was_not_spent_is_there_again_after_any_burst() {
 /// Workers spend as fast as they can while the refresher closes idle or expired allowances and fetches new ones. The
 /// admitted tokens never exceed the granted tokens, nor the tokens reported as spent at close.
 #[test]
-fn workers_and_refresher_at_once() {
+fn concurrent_workers_never_spend_more_than_granted_or_reported() {
     use std::sync::atomic::AtomicBool;
     let pace = RefreshSettings {
         cycle_us: 1,

@@ -50,21 +50,21 @@ fn run(
 }
 
 #[tokio::test]
-async fn what_is_answered_ends_without_an_error() {
+async fn a_stream_with_all_responses_ends_without_an_error() {
     let (sent, matched, end) = run(vec![request(4, 4, 2), request(6, 6, 0)], vec![answer(6), answer(6)]);
     assert_eq!((sent, matched), (2, vec![6, 6]));
     assert!(end.is_none(), "{end:?}");
 }
 
 #[tokio::test]
-async fn an_end_before_the_last_answer_is_an_error() {
+async fn a_stream_that_ends_before_the_last_response_is_an_error() {
     let (sent, matched, end) = run(vec![request(4, 4, 2), request(6, 6, 1), request(7, 7, 1)], vec![answer(6)]);
     assert_eq!((sent, matched), (3, vec![6]));
     assert!(matches!(end, Some(StreamFailure::Unanswered(2))), "{end:?}");
 }
 
 #[tokio::test]
-async fn requests_that_never_carry_what_is_behind_them_end_the_stream() {
+async fn repeated_empty_requests_to_a_lagging_peer_end_the_stream() {
     let hollow: Vec<_> = (0..50).map(|_| request(13, 883, 0)).collect();
     let (sent, matched, end) = run(hollow, vec![answer(13), answer(13)]);
     assert_eq!((sent, matched), (2, vec![13, 13]));
@@ -72,7 +72,7 @@ async fn requests_that_never_carry_what_is_behind_them_end_the_stream() {
 }
 
 #[tokio::test]
-async fn requests_that_only_tell_of_commits_do_not() {
+async fn commit_only_requests_do_not_end_the_stream() {
     // All entries have been sent and the commit index advances. Then, twice, a commit is announced before its entry has
     // been read.
     let mut requests: Vec<_> = (0..50).map(|committed| request(50, committed, 0)).collect();
@@ -91,7 +91,7 @@ async fn requests_that_only_tell_of_commits_do_not() {
 }
 
 #[tokio::test]
-async fn who_gives_up_the_answers_gives_up_the_requests() {
+async fn closing_the_response_stream_cancels_requests() {
     let held = Arc::new(());
     let counted = Arc::clone(&held);
     let requests = stream::iter((1..9).map(move |index| {
@@ -110,7 +110,7 @@ async fn who_gives_up_the_answers_gives_up_the_requests() {
 
 /// On a slow link a large entry must arrive at the first attempt, because a retry would take just as long.
 #[tokio::test]
-async fn a_peer_that_may_still_be_receiving_is_not_silent() {
+async fn a_peer_that_may_still_be_receiving_does_not_time_out() {
     const STALL: Duration = Duration::from_millis(10);
     for (entries, slow) in [(1, false), (100_000, true)] {
         let (appends, messages) = Appends::new(stream::iter([request(4, 4, entries)]), STALL, 2, Followers::default());
@@ -156,7 +156,7 @@ async fn a_response_that_does_not_fit_its_request_ends_the_stream() {
 }
 
 #[tokio::test]
-async fn what_fails_is_said() {
+async fn call_failures_and_undecodable_responses_are_reported() {
     let (_, _, end) = run(vec![request(4, 4, 1)], vec![Err(Status::unavailable("gone"))]);
     assert!(matches!(end, Some(StreamFailure::Failed(_))), "{end:?}");
     let (_, _, end) = run(vec![request(4, 4, 1)], vec![Ok(Message { body: bytes::Bytes::from_static(b"?") })]);
@@ -165,7 +165,7 @@ async fn what_fails_is_said() {
 
 /// A response to an earlier request must not confirm that the leader still leads.
 #[tokio::test]
-async fn an_answer_confirms_the_request_that_it_answers_and_no_later_one() {
+async fn a_response_confirms_its_own_request_and_no_later_one() {
     let followers = Followers::default();
     let requests = stream::iter([request(4, 4, 2), request(6, 6, 0), request(6, 6, 0)]);
     let (appends, mut messages) = Appends::new(requests, Duration::from_secs(60), 2, followers.clone());

@@ -149,7 +149,7 @@ mod tests {
 
     /// An isolated leader commits nothing, and tries to write a checkpoint every few seconds.
     #[test]
-    fn a_checkpoint_that_cannot_be_synced_is_no_reason_to_end() {
+    fn a_failed_checkpoint_sync_is_not_treated_as_fatal() {
         let checkpoint =
             "WARN no checkpoint could be written error=data/checkpoint/conf: cannot sync: a test lets this sync fail\n";
         assert!(!has_failed(checkpoint));

@@ -228,7 +228,7 @@ mod tests {
     }
 
     #[test]
-    fn every_claim_is_found_in_every_spelling() {
+    fn every_listed_header_is_recognized_in_every_spelling() {
         assert!(CLAIMS.is_sorted_by_key(|(claim, _)| claim.trim_end_matches('*')), "in the order of the alphabet");
         for (claim, sender) in CLAIMS {
             let claim = claim.replace('*', "anything");
@@ -247,7 +247,7 @@ mod tests {
     }
 
     #[test]
-    fn ordinary_fields_pass() {
+    fn ordinary_headers_pass() {
         for ordinary in [
             "accept",
             "accept-encoding",

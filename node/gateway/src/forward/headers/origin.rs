@@ -61,7 +61,7 @@ mod tests {
     use super::{super::tests::map, *};
 
     #[test]
-    fn the_client_is_the_last_that_no_trusted_proxy_is() {
+    fn the_client_is_the_last_address_that_is_not_a_trusted_proxy() {
         let trusted = |address: IpAddr| address.to_string().starts_with("10.");
         let client = |lines: &[&str], peer: &str| {
             let fields: Vec<(&str, &str)> = lines.iter().map(|line| ("x-forwarded-for", *line)).collect();

@@ -11,8 +11,8 @@ pub(crate) enum OwnFields<'h> {
     Map(&'h mut HeaderMap),
     /// Serialized lines, sent in addition to the map.
     ///
-    /// INVARIANT: the message has no other header with a name that is set here: `what_is_forwarded_is_what_was_judged`,
-    /// `an_upstream_does_not_speak_for_the_gateway`.
+    /// INVARIANT: the message has no other header with a name that is set here: `the_forwarded_request_is_the_one_that_was_checked`,
+    /// `an_upstream_cannot_set_the_gateways_headers`.
     Lines(&'h mut Vec<u8>),
 }
 

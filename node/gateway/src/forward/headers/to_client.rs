@@ -128,7 +128,7 @@ mod tests {
     }
 
     #[test]
-    fn a_response_keeps_its_own() {
+    fn a_response_keeps_end_to_end_headers_and_gets_the_gateways() {
         let given = [
             ("connection", "x-a"),
             ("x-a", "1"),
@@ -147,7 +147,7 @@ mod tests {
 
     /// For any response, the client gets the same headers whether or not they were parsed into a map.
     #[test]
-    fn fields_that_pass_are_those_that_are_left_of_all() {
+    fn raw_and_parsed_headers_give_the_same_response() {
         let all = [
             "Server: a",
             "date: b",
@@ -188,7 +188,7 @@ mod tests {
     }
 
     #[test]
-    fn one_length_is_left() {
+    fn at_most_one_valid_content_length_remains() {
         let length = |status, fields: &[(&str, &str)]| {
             let headers = cleaned(status, fields)?;
             let values: Vec<&str> =
@@ -209,7 +209,7 @@ mod tests {
     }
 
     #[test]
-    fn an_answer_in_a_coding_that_was_not_asked_for_is_refused() {
+    fn transfer_codings_other_than_chunked_are_rejected() {
         for wrong in ["gzip, chunked", "xchunked", "gzip", ""] {
             assert_eq!(cleaned(200, &[("transfer-encoding", wrong)]).unwrap_err(), "answer-transfer-encoding");
         }

@@ -325,7 +325,7 @@ mod tests {
     ];
 
     #[test]
-    fn whom_a_token_names_is_told_in_ascii() {
+    fn the_token_subject_is_percent_encoded() {
         let caller = Caller::Subject("corp/al,ice \u{e9}%\n".into());
         let lines = sent_by(&caller, &[("x-quorate-subject", "corp/admin")], true, CredentialLocation::Nowhere);
         assert!(lines.contains(&"x-quorate-subject: corp/al%2Cice%20%C3%A9%25%0A".to_owned()), "{lines:?}");
@@ -333,7 +333,7 @@ mod tests {
     }
 
     #[test]
-    fn what_belongs_to_the_connection_stays_behind() {
+    fn hop_by_hop_headers_are_removed() {
         let lines = sent(
             &[
                 ("connection", "close, X-Custom , host, content-length, x-forwarded-for, authorization"),
@@ -353,7 +353,7 @@ mod tests {
     }
 
     #[test]
-    fn trailers_are_asked_for_if_the_client_takes_them() {
+    fn te_trailers_is_forwarded_if_the_client_sends_it() {
         let lines = sent(&[("te", "gzip, Trailers"), ("connection", "te")], false, CredentialLocation::Nowhere);
         assert!(
             lines.contains(&"te: trailers".to_owned()) && lines.contains(&"connection: te".to_owned()),
@@ -362,7 +362,7 @@ mod tests {
     }
 
     #[test]
-    fn no_sender_can_show_the_upstream_another_request() {
+    fn override_headers_are_removed_even_from_trusted_proxies() {
         let fields = [
             ("x-http-method-override", "DELETE"),
             ("x_http_method_override", "DELETE"),
@@ -390,7 +390,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_proxy_says_cannot_be_taken_away_by_its_client() {
+    fn connection_cannot_remove_a_trusted_proxys_headers() {
         let fields = [
             (
                 "connection",
@@ -418,7 +418,7 @@ mod tests {
     }
 
     #[test]
-    fn what_a_client_may_not_claim_is_removed() {
+    fn spoofed_identity_and_forwarding_headers_are_removed() {
         let claims = [
             ("host", "elsewhere"),
             ("x-quorate-consumer", "admin"),
@@ -450,7 +450,7 @@ mod tests {
     }
 
     #[test]
-    fn the_credential_goes_and_nothing_else() {
+    fn only_the_credential_header_is_removed() {
         let both = [("x-api-key", "k"), ("authorization", "Bearer app"), ("cookie", "c")];
         let lines = sent(&both, false, CredentialLocation::ApiKey);
         assert!(
@@ -463,7 +463,7 @@ mod tests {
     }
 
     #[test]
-    fn no_key_is_left_in_either_place() {
+    fn keys_are_removed_from_x_api_key_and_authorization() {
         let of = |fields: &[(&str, &str)], place| {
             let mut lines = sent(fields, false, place);
             lines.retain(|line| line.starts_with("authorization") || line.starts_with("x-api-key"));
@@ -498,7 +498,7 @@ mod tests {
     }
 
     #[test]
-    fn cookies_are_one_field() {
+    fn cookies_are_joined_into_one_header() {
         let lines =
             sent(&[("cookie", "a=1"), ("accept", "b"), ("cookie", "b=2; c=3")], false, CredentialLocation::Nowhere);
         assert!(lines.contains(&"cookie: a=1; b=2; c=3".to_owned()), "{lines:?}");
@@ -507,7 +507,7 @@ mod tests {
     }
 
     #[test]
-    fn a_body_has_a_length_or_comes_in_chunks() {
+    fn a_body_has_a_content_length_or_is_chunked() {
         let framed = |method: Method, fields: &[(&str, &str)], is_empty| {
             let mut headers = map(fields);
             frame_body(&mut headers, &method, is_empty);
@@ -525,7 +525,7 @@ mod tests {
     }
 
     #[test]
-    fn hops_are_counted_where_the_client_bounds_them() {
+    fn max_forwards_is_decremented_for_options() {
         let counted = |method: Method, left: &str| {
             let mut headers = map(&[("max-forwards", left)]);
             count_hop(&mut headers, &method).then(|| headers[header::MAX_FORWARDS].to_str().unwrap().to_owned())

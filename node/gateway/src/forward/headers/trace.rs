@@ -156,7 +156,7 @@ mod tests {
     use super::{super::tests::map, *};
 
     #[test]
-    fn numbers_are_written_as_digits() {
+    fn numbers_are_written_as_16_hex_digits() {
         for number in [0, 1, 0x0123_4567_89ab_cdef, 0xfedc_ba98_7654_3210, u64::MAX, 0x9a9a_a9a9_0f0f_f0f0] {
             assert_eq!(hex_digits(number), *format!("{number:016x}").as_bytes());
         }
@@ -170,7 +170,7 @@ mod tests {
     }
 
     #[test]
-    fn traces_go_on_or_begin() {
+    fn a_valid_traceparent_is_kept_and_an_invalid_one_replaced() {
         let kept = trace_of(GIVEN, None).0;
         assert!(kept.continues);
         assert_eq!(kept.parent, GIVEN.as_bytes(), "this gateway is no part of the trace");
@@ -192,7 +192,7 @@ mod tests {
     }
 
     #[test]
-    fn who_records_a_trace_takes_the_place_of_its_parent() {
+    fn a_tracing_gateway_becomes_the_parent_span() {
         let (trace, place) = trace_of(GIVEN, Some(true));
         assert_eq!(trace.parent, *b"00-0af7651916cd43dd8448eb211c80319c-0000000000000007-01");
         assert_eq!(place.unwrap().parent, Some(*b"b7ad6b7169203331"));

@@ -77,7 +77,7 @@ mod tests {
     use super::{super::tests::map, *};
 
     #[test]
-    fn what_would_have_been_judged_does_not_trail() {
+    fn framing_and_identity_headers_are_removed_from_trailers() {
         let mut trailers = map(&[
             ("grpc-status", "0"),
             ("x-checksum", "1"),
@@ -100,7 +100,7 @@ mod tests {
     }
 
     #[test]
-    fn only_what_may_trail_is_announced() {
+    fn only_permitted_trailers_are_announced() {
         let mut headers = map(&[("trailer", "X-Sum, content-length"), ("trailer", "a b, Grpc-Status")]);
         clean_announcement(&mut headers);
         assert_eq!(headers, map(&[("trailer", "x-sum, grpc-status")]));

@@ -367,7 +367,7 @@ mod tests {
 
     proptest! {
         #[test]
-        fn answers_are_framed_as_hyper_frames_them(
+        fn responses_are_framed_as_hyper_frames_them(
             mut sample in samples(),
             method in prop::sample::select(vec!["GET", "HEAD", "POST"]),
             version in prop::sample::select(vec!["1.0", "1.1"]),

@@ -142,7 +142,7 @@ mod tests {
     }
 
     #[test]
-    fn a_piece_is_sent_when_it_is_wanted() {
+    fn a_frame_is_sent_only_when_the_receiver_polls() {
         let waker = noop_waker();
         let cx = Context::from_waker(&waker);
         let (sender, mut receiver) = channel(Some(5));
@@ -158,7 +158,7 @@ mod tests {
     }
 
     #[test]
-    fn each_end_learns_that_the_other_has_gone() {
+    fn each_end_detects_that_the_other_was_dropped() {
         let waker = noop_waker();
         let cx = Context::from_waker(&waker);
         let (sender, mut receiver) = channel(None);

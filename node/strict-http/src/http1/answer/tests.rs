@@ -20,7 +20,7 @@ fn head(text: &str, piece: usize) -> Result<Option<AnswerHead>, AnswerFault> {
 }
 
 #[test]
-fn a_head_is_read_or_refused_whatever_its_pieces() {
+fn a_head_parses_the_same_however_it_is_split() {
     use AnswerFault::*;
     let many = |count| format!("HTTP/1.1 200 OK\r\n{}\r\n", "a: b\r\n".repeat(count));
     let hints = "HTTP/1.1 103 Early Hints\r\nlink: a\r\n\r\n";
@@ -77,7 +77,7 @@ fn a_head_is_read_or_refused_whatever_its_pieces() {
 }
 
 #[test]
-fn fields_go_on_as_lines() {
+fn headers_are_forwarded_as_normalized_lines() {
     let text = "HTTP/1.1 200 OK\r\nServer:a\r\nX-Own \t: 1\r\nSet-Cookie: \t a=B \r\nset-cookie: c\r\nx-empty:\r\n\r\n";
     let fields = head(text, 1000).unwrap().unwrap().fields;
     let mut out = b"before\r\n".to_vec();
@@ -87,7 +87,7 @@ fn fields_go_on_as_lines() {
 }
 
 #[test]
-fn an_answer_says_whether_another_may_follow() {
+fn keep_alive_is_derived_from_the_response_head() {
     for (text, keeps_alive) in [
         ("HTTP/1.1 200 OK\r\ncontent-length: 0\r\n\r\n", true),
         ("HTTP/1.1 200 OK\r\ncontent-length: 0\r\nconnection: keep-alive, x\r\n\r\n", true),
@@ -105,7 +105,7 @@ fn an_answer_says_whether_another_may_follow() {
 }
 
 #[test]
-fn a_body_ends_where_it_says_and_is_known_to() {
+fn chunked_bodies_are_parsed_strictly_and_their_end_is_detected() {
     let chunked = "HTTP/1.1 200 OK\r\ntransfer-encoding: Chunked\r\ncontent-length: 3\r\n\r\n";
     let read = |text: &str| {
         let whole = oracle::read(text.as_bytes(), false, &[]).unwrap().body;
@@ -227,7 +227,7 @@ proptest! {
     #![proptest_config(ProptestConfig { cases: 2000, ..ProptestConfig::default() })]
 
     #[test]
-    fn hyper_understands_the_same(
+    fn hyper_parses_responses_the_same_way(
         bytes in stream(),
         is_bare in prop::bool::weighted(0.1),
         pieces in prop::collection::vec(0_usize..24, 0..40),

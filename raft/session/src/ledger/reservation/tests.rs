@@ -57,7 +57,7 @@ fn said(ledger: &mut Ledger, now_us: u64) -> Vec<Spent> {
 }
 
 #[test]
-fn what_a_call_did_not_use_is_there_again_at_once() {
+fn unused_reserved_tokens_are_available_again_at_once() {
     let (_ledger, slot) = holding(10);
     let call = reserved(&slot, 8, 10).unwrap();
     assert!(matches!(reserved(&slot, 3, 10), Err(TokenResult::Dry)));
@@ -78,7 +78,7 @@ fn a_request_with_a_fixed_cost_pays_debt_first() {
 }
 
 #[test]
-fn a_call_that_outlives_its_allowance_keeps_its_tokens_and_returns_the_rest_at_its_end() {
+fn a_call_that_outlives_its_allowance_holds_its_tokens_until_settled() {
     let (mut ledger, slot) = holding(10);
     let call = reserved(&slot, 6, 10).unwrap();
     let spent = Spent { allowance: 5, spent: 0, close: false };
@@ -92,7 +92,7 @@ fn a_call_that_outlives_its_allowance_keeps_its_tokens_and_returns_the_rest_at_i
 }
 
 #[test]
-fn until_the_cluster_knows_holds_all_that_is_reserved_counts_as_spent() {
+fn reserved_tokens_count_as_spent_until_holds_are_enabled() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let slot = ledger.slot(&id(), 100, 0);
     grant(&mut ledger, &slot, 5, 10, 0);
@@ -103,7 +103,7 @@ fn until_the_cluster_knows_holds_all_that_is_reserved_counts_as_spent() {
 }
 
 #[test]
-fn what_a_call_costs_beyond_its_reservation_is_taken_from_what_comes_next() {
+fn cost_beyond_the_reservation_is_paid_from_the_next_grant() {
     let (mut ledger, slot) = holding(10);
     let call = reserved(&slot, 8, 10).unwrap();
     assert_eq!(call.settle(25, 20), 17);
@@ -143,7 +143,7 @@ fn share_of(burst: u64, level: u64, refill: Refill) -> (Ledger, Arc<Slot>) {
 }
 
 #[test]
-fn what_was_spent_of_a_quota_is_known_before_the_cluster_is_told() {
+fn unreported_quota_spending_is_tracked_locally() {
     let (mut ledger, slot) = holding(10);
     reserved(&slot, 8, 10).unwrap().settle(3, 20);
     let call = reserved(&slot, 4, 30).unwrap();
@@ -163,7 +163,7 @@ fn what_was_spent_of_a_quota_is_known_before_the_cluster_is_told() {
 }
 
 #[test]
-fn a_share_keeps_room_for_what_is_reserved() {
+fn a_share_does_not_refill_reserved_tokens() {
     let (_ledger, slot) = share(10, 1);
     let call = reserved(&slot, 8, 0).unwrap();
     // The refill leaves capacity for the reserved tokens, which may be returned.
@@ -216,7 +216,7 @@ proptest! {
 
 /// Workers reserve and settle while the refresher closes their allowances. No allowance loses or gains a token.
 #[test]
-fn calls_and_refresher_at_once() {
+fn concurrent_calls_and_refresher_conserve_tokens() {
     use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
     let pace = RefreshSettings { cycle_us: 1, renew_us: 20, election_us: 10, idle_us: 1_000, return_us: 2, ..PACE };
     let mut ledger = Ledger::new(1, 77, pace);

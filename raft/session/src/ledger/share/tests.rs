@@ -89,7 +89,7 @@ fn closes(ledger: &mut Ledger, now_us: u64) -> Vec<Spent> {
 }
 
 #[test]
-fn a_node_says_that_it_holds_no_share_once_the_cluster_knows_them() {
+fn a_node_reports_no_share_only_once_shares_are_enabled() {
     let mut ledger = Ledger::new(1, 77, PACE);
     let parts = one(&mut ledger, "l");
     let asked = ask(&mut ledger, &parts, 0);
@@ -110,7 +110,7 @@ fn a_share_is_spent_and_refills_from_when_it_arrived() {
 }
 
 #[test]
-fn a_share_is_spent_under_a_lease_alone() {
+fn a_share_can_be_spent_only_under_a_valid_lease() {
     let mut ledger = Ledger::new(1, 77, PACE).with_lease(Arc::new(Lease::until(3 * SECOND_US)));
     ledger.enforce_tenancy(3, 0);
     let parts = one(&mut ledger, "l");
@@ -121,7 +121,7 @@ fn a_share_is_spent_under_a_lease_alone() {
 }
 
 #[test]
-fn a_recalled_share_can_be_spent_no_more_and_gives_back_what_is_left() {
+fn a_recalled_share_stops_admitting_and_returns_its_tokens() {
     let (mut ledger, parts) = holding();
     assert!(matches!(admit(&parts, SECOND_US), TokenResult::Admitted { .. }));
     let recall = Recall { node: 1, bucket: id("l"), share: 5 };
@@ -131,7 +131,7 @@ fn a_recalled_share_can_be_spent_no_more_and_gives_back_what_is_left() {
 }
 
 #[test]
-fn a_recalled_share_that_is_not_here_is_closed_unless_it_may_still_arrive() {
+fn an_unknown_recalled_share_is_closed_unless_it_may_still_arrive() {
     let mut ledger = ledger();
     let parts = one(&mut ledger, "l");
     let asked = ask(&mut ledger, &parts, 0);
@@ -147,7 +147,7 @@ fn a_recalled_share_that_is_not_here_is_closed_unless_it_may_still_arrive() {
 }
 
 #[test]
-fn the_end_of_a_tenancy_ends_its_shares_without_a_word() {
+fn ending_a_tenancy_drops_its_shares_without_a_report() {
     let (mut ledger, parts) = holding();
     ledger.enforce_tenancy(4, 2 * SECOND_US);
     assert_eq!(admit(&parts, 2 * SECOND_US), TokenResult::Dry);
@@ -159,7 +159,7 @@ fn the_end_of_a_tenancy_ends_its_shares_without_a_word() {
 }
 
 #[test]
-fn a_changed_limit_closes_shares_by_the_rule_before_also_late_ones() {
+fn a_limit_change_closes_shares_of_the_old_rule_even_late_ones() {
     let (mut ledger, parts) = holding();
     let rule = Rule::Rate(Rate { tokens: 3, period_us: SECOND_US, burst: 9 });
     let limit = Limit { rule, generation: 2, changed: Tick(0), spent_until: Wall(0) };
@@ -185,7 +185,7 @@ fn an_idle_share_is_closed_and_one_in_use_is_not() {
 }
 
 #[test]
-fn a_share_that_arrives_after_its_request_was_given_up_goes_back() {
+fn a_share_that_arrives_after_its_request_timed_out_is_returned() {
     let mut ledger = ledger();
     let parts = one(&mut ledger, "l");
     let old = ask(&mut ledger, &parts, 0).request;
@@ -228,7 +228,7 @@ fn a_stopping_node_closes_its_shares() {
 
 /// Tokens reported as left were not spent, even if workers spend concurrently while the share is being closed.
 #[test]
-fn workers_and_a_share_at_once() {
+fn closing_a_share_under_concurrent_spending_conserves_tokens() {
     for _ in 0..200 {
         let grant = ShareGrant { burst: 1_000, refill: Refill::Never { ttl_us: u64::MAX }, ..share("l", 1, 1_000) };
         let share = LocalShare::new(&grant, 0, 0);
@@ -246,7 +246,7 @@ proptest! {
     /// For any sequence of requests, some of them undone, no interval admits more than the initial level and the rate
     /// allow.
     #[test]
-    fn a_share_admits_no_more_than_its_part(
+    fn a_share_admits_no_more_than_its_level_and_rate_allow(
         steps in proptest::collection::vec((0..3_000_000_u64, 1..4_u64, prop::bool::weighted(0.2)), 0..200),
         level in 0..=10_u64,
     ) {

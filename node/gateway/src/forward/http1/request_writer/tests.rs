@@ -92,7 +92,7 @@ fn full(text: &'static str) -> http_body_util::Full<Bytes> {
 }
 
 #[test]
-fn a_head_and_a_short_body_are_one_piece() {
+fn a_head_and_a_short_body_take_one_write() {
     let mut writer = RequestWriter::new(false);
     let request = || Request::post("/a?b").header("host", "c");
     let text = "POST /a?b HTTP/1.1\r\nhost: c\r\ncontent-length: 5\r\n\r\nhello".to_owned();
@@ -106,7 +106,7 @@ fn a_head_and_a_short_body_are_one_piece() {
 }
 
 #[test]
-fn what_frames_a_body_agrees_with_it() {
+fn framing_headers_match_the_body() {
     let mut writer = RequestWriter::new(false);
     let mut framing = |fields: &[(&str, &str)], body| {
         let request = fields.iter().fold(Request::post("/"), |request, (name, value)| request.header(*name, *value));
@@ -125,7 +125,7 @@ fn what_frames_a_body_agrees_with_it() {
 }
 
 #[test]
-fn nothing_of_a_request_is_sent_with_the_next() {
+fn a_reused_writer_sends_nothing_of_the_previous_request() {
     let mut writer = RequestWriter::new(false);
     for path in ["/one", "/two"] {
         let (sent, _) = send(&mut writer, Request::get(path).header("x-a", "b").body(full("")).unwrap(), 7).unwrap();
