@@ -14,7 +14,7 @@ use std::net::IpAddr;
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// Administers a Quorate cluster. Any node takes any command.
+/// Manage a Quorate cluster. Any node accepts any command.
 #[derive(Debug, Parser)]
 #[command(
     name = "quoratectl",
@@ -24,135 +24,135 @@ use std::time::Duration;
     after_help = EXIT_CODES
 )]
 pub struct CommandLine {
-    /// What holds for every command.
+    /// Options for every command.
     #[command(flatten)]
     pub global: Global,
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: AdminCommand,
 }
 
 const EXIT_CODES: &str = "\
-Exit codes: 0 done, 1 refused by the cluster, 2 wrong usage, 3 no leader or unreachable,
-4 not permitted, 5 conflict (revision, already exists).
-Commands that destroy something ask first on a terminal; without one they do not ask.
-`apply --prune` that deletes most of what is there needs --yes then.";
+Exit codes: 0 success, 1 rejected by the cluster, 2 usage error, 3 no leader or unreachable,
+4 permission denied, 5 conflict (revision mismatch, already exists).
+Destructive commands ask for confirmation only on a terminal.
+Without a terminal, `apply --prune` requires --yes to delete most of the resources.";
 
-/// What holds for every command.
+/// Options for every command.
 #[derive(Args, Debug)]
 pub struct Global {
-    /// A context file, or the name of one in $QUORATE_HOME/contexts (~/.config/quorate/contexts).
-    /// Without it, $QUORATE_CONTEXT.
+    /// Context file, or the name of a context in $QUORATE_HOME/contexts (~/.config/quorate/contexts). Defaults to
+    /// $QUORATE_CONTEXT.
     // Not read by clap, which would then name it in every usage line as if it had to be given.
     #[arg(long, global = true, value_name = "FILE|NAME")]
     pub context: Option<String>,
-    /// Asks these nodes instead of the context's.
+    /// Connect to these nodes instead of the context's endpoints.
     #[arg(long = "endpoint", global = true, value_name = "HOST:PORT", value_delimiter = ',')]
     pub endpoints: Vec<String>,
-    /// How to print.
+    /// Output format.
     #[arg(short, long, global = true, value_enum, default_value_t)]
     pub output: Format,
-    /// How long the command may take.
+    /// Timeout for the command.
     #[arg(long, global = true, value_parser = duration::parse_positive, default_value = "15s", value_name = "DURATION")]
     pub timeout: Duration,
-    /// Refuses a write unless the thing was last changed at this revision.
+    /// Reject a write unless the object was last changed at this revision.
     #[arg(long, global = true, value_name = "REVISION")]
     pub if_revision: Option<u64>,
-    /// Does not wait until every node enforces a write.
+    /// Do not wait until every node enforces a write.
     #[arg(long, global = true)]
     pub no_wait: bool,
-    /// Does not ask before something is destroyed.
+    /// Skip the confirmation prompt for destructive actions.
     #[arg(short, long, global = true)]
     pub yes: bool,
 }
 
-/// The nouns.
+/// The top-level commands.
 #[derive(Debug, Subcommand)]
 pub enum AdminCommand {
-    /// The cluster as a whole.
+    /// Inspect and manage the cluster.
     #[command(subcommand)]
     Cluster(ClusterVerb),
-    /// The nodes that belong to the cluster.
+    /// Manage cluster members.
     #[command(subcommand)]
     Members(MembersVerb),
-    /// Logs an operator in through an identity provider, and keeps the certificate in the context.
+    /// Log in through an identity provider and save the certificate in the context.
     Login,
-    /// Who may administer.
+    /// Manage operators, who administer the cluster.
     #[command(subcommand)]
     Operators(OperatorsVerb),
-    /// The cluster's certificate authorities.
+    /// Manage the cluster's certificate authorities (CAs).
     #[command(subcommand)]
     Ca(CaVerb),
-    /// Backups.
+    /// Save and inspect snapshots (backups).
     #[command(subcommand)]
     Snapshot(SnapshotVerb),
-    /// API keys.
+    /// Manage API keys.
     #[command(subcommand)]
     Keys(KeysVerb),
-    /// Tokens of the issuers that are trusted.
+    /// Revoke tokens from trusted issuers.
     #[command(subcommand)]
     Tokens(TokensVerb),
-    /// Client certificates.
+    /// Revoke client certificates.
     #[command(subcommand)]
     Certs(CertsVerb),
-    /// Who calls.
+    /// Manage API consumers.
     #[command(subcommand)]
     Consumers(ConsumersVerb),
-    /// Which requests go where.
+    /// Manage routes.
     #[command(subcommand)]
     Routes(ResourceVerb),
-    /// Where requests go.
+    /// Manage upstreams.
     #[command(subcommand)]
     Upstreams(UpstreamsVerb),
-    /// How often they may.
+    /// Manage rate limits and quotas.
     #[command(subcommand)]
     Limits(LimitsVerb),
-    /// Who may what, in Cedar.
+    /// Manage authorization policies (Cedar).
     #[command(subcommand)]
     Policies(PoliciesVerb),
-    /// Whose tokens are trusted.
+    /// Manage trusted token issuers.
     #[command(subcommand)]
     Issuers(ResourceVerb),
-    /// Credentials that resources refer to.
+    /// Manage the secrets that resources refer to.
     #[command(subcommand)]
     Secrets(SecretsVerb),
-    /// Answers of upstreams that nodes have stored.
+    /// Manage the response cache.
     #[command(subcommand)]
     Cache(CacheVerb),
-    /// The rules by which nodes search requests for attacks.
+    /// Inspect the web application firewall.
     #[command(subcommand)]
     Firewall(FirewallVerb),
-    /// What the bodies of requests look like.
+    /// Manage JSON schemas for request bodies.
     #[command(subcommand)]
     Schemas(ResourceVerb),
-    /// What the requests of whole APIs look like.
+    /// Manage OpenAPI descriptions for request validation.
     #[command(subcommand)]
     Apis(ResourceVerb),
-    /// Certificates of the HTTPS listener: uploaded, or ordered by the cluster.
+    /// Manage HTTPS server certificates, uploaded or ordered through ACME.
     #[command(subcommand)]
     Certificates(ResourceVerb),
-    /// Who is refused for a while after too many refusals.
+    /// Manage callers that are suspended after too many rejected requests.
     #[command(subcommand)]
     Suspensions(SuspensionsVerb),
-    /// Applies resource files: all of them in one revision, or nothing.
+    /// Apply resource files atomically, in one revision.
     Apply(Apply),
-    /// Shows what applying resource files would change.
+    /// Show what applying resource files would change.
     Diff(Diff),
-    /// Prints all resources as a resource file; applying it changes nothing.
+    /// Print all resources as a resource file that can be applied without causing changes.
     Export,
-    /// Checks resource files against the cluster.
+    /// Validate resource files against the cluster.
     Validate(Validate),
-    /// Which route, identity, policy and limit decide about a request, without sending it.
+    /// Show the route, identity, policies and limits for a request, without sending it.
     Explain(Explain),
-    /// Who changed what, and when.
+    /// Show the audit log, or run an audit check.
     Audit(Audit),
-    /// The cluster as it is now, until `q` is pressed.
+    /// Show a live view of the cluster (press `q` to quit).
     Top(Top),
-    /// Print an address that opens the web console of a node, signed in as you.
+    /// Print a URL that signs you in to a node's web console.
     Console,
-    /// Prints a completion script for a shell.
+    /// Print a shell completion script.
     Completions {
-        /// The shell.
+        /// Shell to generate the script for.
         shell: Shell,
     },
 }
@@ -160,56 +160,57 @@ pub enum AdminCommand {
 /// `top`.
 #[derive(Args, Debug)]
 pub struct Top {
-    /// Prints it once. So do other formats than tables, and an output that is no terminal.
+    /// Print one frame and exit. Implied if the output format is not `table`, or the output is not a terminal.
     #[arg(long)]
     pub once: bool,
-    /// How long after one look at the cluster the next is taken.
+    /// Refresh interval.
     #[arg(long, value_parser = duration::parse_positive, default_value = "2s", value_name = "DURATION")]
     pub interval: Duration,
 }
 
-/// What an operator may do.
+/// An operator's role.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum RoleArg {
-    /// Reads.
+    /// Read everything except secrets.
     Viewer,
-    /// Changes keys and resources.
+    /// Also change keys, consumers and resources.
     Operator,
-    /// Also revokes operators, and replaces the cluster's keys.
+    /// Also revoke operators, rotate the cluster CA and reseal secrets.
     Security,
-    /// Also members, operators and certificates.
+    /// Also change members, operators, settings and certificates.
     Admin,
 }
 
 /// `operators`.
 #[derive(Debug, Subcommand)]
 pub enum OperatorsVerb {
-    /// Makes a key pair here, has it certified, and writes a context file with it.
+    /// Create an operator: generate a key pair locally, get a certificate and write a context file.
     Create {
-        /// The operator's name.
+        /// Name of the operator.
         name: String,
-        /// What it may do.
+        /// Role of the operator.
         #[arg(long, value_enum)]
         role: RoleArg,
-        /// End the access after this time. Without it the certificate lasts 90 days, and is renewed while it is used.
+        /// Expire the operator's access after this duration. By default the certificate is valid for 90 days and is
+        /// renewed while in use.
         #[arg(long, value_parser = duration::parse_positive, value_name = "DURATION")]
         expires: Option<Duration>,
-        /// Renew the certificate while it is used, also with --expires: the access ends when it is not used for so long.
+        /// Renew the certificate while in use, even with --expires. Access then expires after that long without use.
         #[arg(long, requires = "expires")]
         renew: bool,
-        /// A certificate that the cluster's authority signed outside, for CN=NAME and OU=operator; its private key stays
-        /// where it is.
+        /// Register a certificate for CN=NAME and OU=operator that was signed externally by the cluster CA. Its private
+        /// key is not needed.
         #[arg(long, conflicts_with = "expires", value_name = "FILE")]
         certificate: Option<PathBuf>,
-        /// The context file to write; without it, NAME.toml here.
+        /// Context file to write. Defaults to NAME.toml in the current directory.
         #[arg(long, value_name = "FILE")]
         out: Option<PathBuf>,
     },
-    /// All of them.
+    /// List operators.
     List,
-    /// Refuses an operator from now on.
+    /// Revoke an operator's access.
     Revoke {
-        /// The operator's name.
+        /// Name of the operator.
         name: String,
     },
 }
@@ -217,14 +218,14 @@ pub enum OperatorsVerb {
 /// `ca`.
 #[derive(Debug, Subcommand)]
 pub enum CaVerb {
-    /// The authorities, and which one signed each node's certificate.
+    /// Show the CAs, and which one signed each node's certificate.
     Status,
-    /// Adds a new authority that signs from now on; the one before stays trusted until --finish.
+    /// Add a new CA that signs all new certificates. The old CA stays trusted until --finish.
     Rotate {
-        /// Trusts the authority before no more.
+        /// Finish the rotation: stop trusting the old CA.
         #[arg(long)]
         finish: bool,
-        /// Finishes although a node still uses a certificate of the authority before: it will be cut off.
+        /// Finish even if a node still uses a certificate from the old CA. That node will be cut off from the cluster.
         #[arg(long, requires = "finish")]
         force: bool,
     },
@@ -233,15 +234,15 @@ pub enum CaVerb {
 /// `snapshot`.
 #[derive(Debug, Subcommand)]
 pub enum SnapshotVerb {
-    /// Saves the whole replicated state as of now.
+    /// Save a snapshot of the entire replicated state.
     Save {
-        /// The file to write; it must not exist.
+        /// File to write. It must not exist.
         file: PathBuf,
     },
-    /// Says what a snapshot file holds and whether it is whole, without a cluster. The program `quorate` does it, which must lie beside
-    /// this one or on the PATH.
+    /// Show the contents of a snapshot file and verify its integrity. Needs no cluster, but needs `quorate` next to
+    /// this program or on the PATH.
     Inspect {
-        /// The snapshot file.
+        /// Snapshot file.
         file: PathBuf,
     },
 }
@@ -249,7 +250,7 @@ pub enum SnapshotVerb {
 /// `tokens`.
 #[derive(Debug, Subcommand)]
 pub enum TokensVerb {
-    /// Revoke tokens before they expire, on every node.
+    /// Revoke tokens on every node before they expire.
     Revoke(RevokeTokens),
 }
 
@@ -257,19 +258,19 @@ pub enum TokensVerb {
 #[derive(Args, Debug)]
 #[command(group = clap::ArgGroup::new("which").required(true).multiple(true).args(["jti", "subject", "issued_before"]))]
 pub struct RevokeTokens {
-    /// The issuer: its name in the resource file, or the `iss` of its tokens.
+    /// Issuer of the tokens: its name in the resource file, or their `iss` claim.
     #[arg(long)]
     pub issuer: String,
-    /// The `jti` of one token.
+    /// Revoke the token with this `jti` claim.
     #[arg(long, conflicts_with_all = ["subject", "issued_before"])]
     pub jti: Option<String>,
-    /// The `sub` of the tokens. Tokens that are issued later are accepted.
+    /// Revoke the tokens with this `sub` claim. Tokens issued later are accepted.
     #[arg(long)]
     pub subject: Option<String>,
-    /// Tokens that were issued before this time, or so long ago; 0s or nothing for now.
+    /// Revoke tokens issued before this time, or more than this duration ago. 0s, the default, means now.
     #[arg(long, value_parser = moment::parse_since, value_name = "DURATION|TIME")]
     pub issued_before: Option<u64>,
-    /// When the one token expires, if you know it: its revocation is forgotten then.
+    /// Expiry of the token given by --jti, if known. The revocation is discarded after that time.
     #[arg(long, requires = "jti", value_parser = moment::parse_expiry, value_name = "DURATION|TIME")]
     pub expires: Option<u64>,
 }
@@ -277,12 +278,13 @@ pub struct RevokeTokens {
 /// `certs`.
 #[derive(Debug, Subcommand)]
 pub enum CertsVerb {
-    /// Revoke a client certificate, on every node.
+    /// Revoke a client certificate on every node.
     Revoke {
-        /// The SHA-256 of its DER, with or without colons: `openssl x509 -noout -fingerprint -sha256`.
+        /// SHA-256 fingerprint of the certificate (DER), with or without colons, as printed by
+        /// `openssl x509 -noout -fingerprint -sha256`.
         #[arg(long, value_name = "FINGERPRINT")]
         sha256: String,
-        /// When it expires, if you know it: its revocation is forgotten then.
+        /// Expiry of the certificate, if known. The revocation is discarded after that time.
         #[arg(long, value_parser = moment::parse_expiry, value_name = "DURATION|TIME")]
         expires: Option<u64>,
     },
@@ -291,16 +293,16 @@ pub enum CertsVerb {
 /// `routes`, `upstreams`, `issuers`, `schemas`, `apis`, `certificates`.
 #[derive(Debug, Subcommand)]
 pub enum ResourceVerb {
-    /// All of them.
+    /// List all resources of this kind.
     List,
-    /// One, as a resource file would say it.
+    /// Show a resource in resource file format.
     Get {
-        /// Its name.
+        /// Name of the resource.
         name: String,
     },
-    /// Deletes one that nothing refers to.
+    /// Delete a resource that nothing refers to.
     Delete {
-        /// Its name.
+        /// Name of the resource.
         name: String,
     },
 }
@@ -308,17 +310,17 @@ pub enum ResourceVerb {
 /// `consumers`.
 #[derive(Debug, Subcommand)]
 pub enum ConsumersVerb {
-    /// What all resources can do.
+    /// The subcommands that all resource kinds share.
     #[command(flatten)]
     Resource(ResourceVerb),
-    /// Refuses all its keys from now on; they stay as they are.
+    /// Disable a consumer: its keys are kept, but rejected.
     Disable {
-        /// Its name.
+        /// Name of the consumer.
         name: String,
     },
-    /// Takes its keys again.
+    /// Enable a consumer: its keys are accepted again.
     Enable {
-        /// Its name.
+        /// Name of the consumer.
         name: String,
     },
 }
@@ -326,12 +328,12 @@ pub enum ConsumersVerb {
 /// `upstreams`.
 #[derive(Debug, Subcommand)]
 pub enum UpstreamsVerb {
-    /// What all resources can do.
+    /// The subcommands that all resource kinds share.
     #[command(flatten)]
     Resource(ResourceVerb),
-    /// Show which servers are well, as every node sees them.
+    /// Show the health of upstream targets, as seen by each node.
     Health {
-        /// Of this upstream alone.
+        /// Show only this upstream.
         name: Option<String>,
     },
 }
@@ -339,30 +341,30 @@ pub enum UpstreamsVerb {
 /// `secrets`.
 #[derive(Debug, Subcommand)]
 pub enum SecretsVerb {
-    /// Set a secret from standard input. It is sealed, and never shown again.
+    /// Set a secret from standard input. The value is encrypted and never shown again.
     Set {
-        /// Its name: resources refer to it as secret:NAME.
+        /// Name of the secret. Resources refer to it as secret:NAME.
         name: String,
     },
-    /// List their names, not their values.
+    /// List secrets, without their values.
     List,
     /// Delete a secret that no resource refers to.
     Delete {
-        /// Its name.
+        /// Name of the secret.
         name: String,
     },
-    /// Seal all secrets again with a new key, after a node was lost to others. Their values stay.
+    /// Re-encrypt all secrets with a new key, after a node was compromised. Their values do not change.
     Reseal,
 }
 
 /// `cache`.
 #[derive(Debug, Subcommand)]
 pub enum CacheVerb {
-    /// Remove the stored answers of a route, on every node.
+    /// Purge the cached responses of a route on every node.
     Purge {
-        /// The route.
+        /// Name of the route.
         route: String,
-        /// Only those to this path, and to what lies below it.
+        /// Purge only this path and the paths below it.
         #[arg(long)]
         path: Option<String>,
     },
@@ -371,27 +373,27 @@ pub enum CacheVerb {
 /// `firewall`.
 #[derive(Debug, Subcommand)]
 pub enum FirewallVerb {
-    /// Show which rules each node has.
+    /// Show the firewall rules loaded on each node.
     Rules,
 }
 
 /// `policies`.
 #[derive(Debug, Subcommand)]
 pub enum PoliciesVerb {
-    /// What all resources can do.
+    /// The subcommands that all resource kinds share.
     #[command(flatten)]
     Resource(ResourceVerb),
-    /// Compare decisions with what you expect, without sending a request. Exit code 1 if one differs.
+    /// Test policy decisions against expected results, without sending requests. Exits with 1 if any differs.
     Test(PoliciesTest),
 }
 
 /// `policies test`.
 #[derive(Args, Debug)]
 pub struct PoliciesTest {
-    /// The cases, YAML or JSON; `-` is standard input. `docs/policies.md` describes the fields.
+    /// File of test cases (YAML or JSON), or `-` for standard input. `docs/policies.md` describes the fields.
     #[arg(short = 'f', long = "file", value_name = "FILE")]
     pub cases: PathBuf,
-    /// Decide as if these resource files were applied.
+    /// Test as if these resource files were applied.
     #[arg(short, long, value_name = "FILE|FOLDER", num_args = 1..)]
     pub resources: Vec<PathBuf>,
 }
@@ -399,24 +401,24 @@ pub struct PoliciesTest {
 /// `limits`.
 #[derive(Debug, Subcommand)]
 pub enum LimitsVerb {
-    /// What all resources can do.
+    /// The subcommands that all resource kinds share.
     #[command(flatten)]
     Resource(ResourceVerb),
-    /// What is left of a limit for one subject, and which nodes hold how much of it.
+    /// Show the remaining amount of a limit for one subject, and how much each node holds.
     Usage(LimitUsage),
 }
 
 /// `suspensions`.
 #[derive(Debug, Subcommand)]
 pub enum SuspensionsVerb {
-    /// List who is suspended, since when, why and until when.
+    /// List suspended callers, with the start, reason and end of each suspension.
     List,
-    /// Lift a suspension: every node lets the caller pass when the command returns.
+    /// Lift a suspension. It has ended on every node when the command returns.
     Lift {
-        /// Its number, as the list shows it.
+        /// ID of the suspension, as shown by `list`.
         id: u64,
     },
-    /// The rules by which callers are suspended.
+    /// Manage suspension rules.
     #[command(subcommand)]
     Rules(ResourceVerb),
 }
@@ -424,22 +426,23 @@ pub enum SuspensionsVerb {
 /// `limits usage`.
 #[derive(Args, Debug)]
 pub struct LimitUsage {
-    /// Its name.
+    /// Name of the limit.
     pub name: String,
-    /// Whom it counts: the parts of its `per` in their order, with commas between them, or once for each part. A key is
-    /// its id (of a whole key the id alone is used, the secret stays here), a header its value, or nothing where
-    /// requests come without it.
+    /// Subject to look up: one value for each part of the limit's `per`, in order, separated by commas or given by
+    /// repeating the option. For a key, give its ID or the full key (only the ID is sent). For a header, give its
+    /// value, or an empty value for requests without the header.
     #[arg(long, value_name = "S", allow_hyphen_values = true)]
     pub subject: Vec<String>,
-    /// The bucket that all share for whom `max_subjects` has no room.
+    /// Show the overflow bucket, which all subjects beyond `max_subjects` share.
     #[arg(long, conflicts_with = "subject")]
     pub overflow: bool,
 }
 
-/// Which resource files.
+/// The resource files that a command reads.
 #[derive(Args, Debug)]
 pub struct ResourceFiles {
-    /// A resource file, YAML or JSON, or a folder with such files; `-` is standard input. Several are read as one.
+    /// Resource file (YAML or JSON), a folder of resource files, or `-` for standard input. Multiple files are read as
+    /// one.
     #[arg(short, long = "file", value_name = "FILE|FOLDER", required = true)]
     pub files: Vec<PathBuf>,
 }
@@ -447,14 +450,14 @@ pub struct ResourceFiles {
 /// `apply`.
 #[derive(Args, Debug)]
 pub struct Apply {
-    /// Which files.
+    /// The resource files.
     #[command(flatten)]
     pub files: ResourceFiles,
-    /// Deletes what the files do not name. If that is more than half of all resources, of the routes or of the keys, it needs
-    /// --yes, or an answer on the terminal.
+    /// Delete resources that are not in the files. Deleting more than half of all resources, of the routes or of the
+    /// keys requires --yes or confirmation on a terminal.
     #[arg(long)]
     pub prune: bool,
-    /// Changes nothing: as `diff`.
+    /// Show the changes without applying them, like `diff`.
     #[arg(long)]
     pub dry_run: bool,
 }
@@ -462,10 +465,10 @@ pub struct Apply {
 /// `diff`.
 #[derive(Args, Debug)]
 pub struct Diff {
-    /// Which files.
+    /// The resource files.
     #[command(flatten)]
     pub files: ResourceFiles,
-    /// As `apply --prune`.
+    /// Include the deletions that `apply --prune` would make.
     #[arg(long)]
     pub prune: bool,
 }
@@ -473,7 +476,7 @@ pub struct Diff {
 /// `validate`.
 #[derive(Args, Debug)]
 pub struct Validate {
-    /// Which files.
+    /// The resource files.
     #[command(flatten)]
     pub files: ResourceFiles,
 }
@@ -481,24 +484,24 @@ pub struct Validate {
 /// `explain`.
 #[derive(Args, Debug)]
 pub struct Explain {
-    /// A whole API key; `-` reads it from standard input, where other users do not see it.
+    /// Full API key. Use `-` to read it from standard input, which hides it from other users of the machine.
     #[arg(long, conflicts_with = "key_id")]
     pub key: Option<String>,
-    /// The id of a key.
+    /// ID of an API key.
     #[arg(long, value_name = "ID")]
     pub key_id: Option<String>,
-    /// A bearer token; `-` reads it from standard input.
+    /// Bearer token. Use `-` to read it from standard input.
     #[arg(long, conflicts_with_all = ["key", "key_id"])]
     pub token: Option<String>,
-    /// The client's certificate in PEM, for routes that ask for one.
+    /// Client certificate (PEM), for routes that ask for one.
     #[arg(long, value_name = "FILE")]
     pub certificate: Option<PathBuf>,
-    /// The client's address, for policies that read it and to see whether it is suspended.
+    /// Client IP address, used by policies and to check for a suspension.
     #[arg(long, value_name = "ADDRESS")]
     pub client: Option<IpAddr>,
-    /// The HTTP method.
+    /// HTTP method of the request.
     pub method: String,
-    /// The URL, or a path.
+    /// URL or path of the request.
     pub url: String,
 }
 
@@ -506,16 +509,16 @@ pub struct Explain {
 #[derive(Args, Debug)]
 #[command(args_conflicts_with_subcommands = true)]
 pub struct Audit {
-    /// What to do instead.
+    /// A check to run instead of showing the log.
     #[command(subcommand)]
     pub verb: Option<AuditVerb>,
-    /// Not before: how long ago, or a time.
+    /// Show only entries since this time, or since this duration ago.
     #[arg(long, value_parser = moment::parse_since, value_name = "DURATION|TIME")]
     pub since: Option<u64>,
-    /// By this operator alone.
+    /// Show only changes made by this operator.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub actor: String,
-    /// Goes on with what is changed from now on; one line each.
+    /// Stream new entries as they are written, one per line.
     #[arg(long)]
     pub follow: bool,
 }
@@ -523,30 +526,30 @@ pub struct Audit {
 /// `audit policy` and the like.
 #[derive(Debug, Subcommand)]
 pub enum AuditVerb {
-    /// Hold the configuration against rules. Exits with 1 if one is broken that is no warning.
+    /// Check the configuration against compliance rules. Exits with 1 if a rule other than a warning is violated.
     Policy(AuditPolicy),
-    /// Check that no entry was changed, added or left out since it was written.
+    /// Verify that no audit log entry was changed, inserted or removed.
     Verify(AuditVerify),
-    /// Tell who had access to a route at a time of the past.
+    /// Show who had access to a route at a past time.
     WhoCould(AuditWhoCould),
 }
 
 /// `audit who-could`.
 #[derive(Args, Debug)]
 pub struct AuditWhoCould {
-    /// When: how long ago, or a time.
+    /// Time to check: a timestamp, or a duration ago.
     #[arg(long, value_parser = moment::parse_since, value_name = "DURATION|TIME")]
     pub at: u64,
-    /// The name of the route.
+    /// Name of the route.
     pub route: String,
 }
 
 /// `audit verify`.
 #[derive(Args, Debug)]
 pub struct AuditVerify {
-    /// A backup, or the output of `quoratectl audit -o json`. [default: the log of the cluster]
+    /// Backup file, or the output of `quoratectl audit -o json`. [default: the cluster's audit log]
     pub file: Option<PathBuf>,
-    /// The newest digest of an earlier check, which must still be in the log.
+    /// Newest digest from an earlier verification. It must still be in the log.
     #[arg(long, value_parser = audit_chain::parse_digest, value_name = "DIGEST")]
     pub since: Option<String>,
 }
@@ -554,13 +557,13 @@ pub struct AuditVerify {
 /// `audit policy`.
 #[derive(Args, Debug)]
 pub struct AuditPolicy {
-    /// Judge what the cluster would have if these resource files were applied.
+    /// Check the configuration as if these resource files were applied.
     #[arg(short, long = "file", value_name = "FILE|FOLDER", num_args = 1..)]
     pub files: Vec<PathBuf>,
-    /// Your own rules, in Cedar, instead of the shipped ones; `-` is standard input.
+    /// File of Cedar rules to use instead of the built-in rules, or `-` for standard input.
     #[arg(long, value_name = "FILE")]
     pub rules: Option<PathBuf>,
-    /// Print a report in Markdown, with the evidence of each finding.
+    /// Print a Markdown report with the evidence for each finding.
     #[arg(long)]
     pub markdown: bool,
 }

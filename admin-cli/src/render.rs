@@ -9,15 +9,15 @@ use serde::Serialize;
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
 
-/// How to print.
+/// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
 pub enum Format {
-    /// For people.
+    /// Human-readable tables.
     #[default]
     Table,
-    /// For programs.
+    /// JSON, for scripts.
     Json,
-    /// For programs and people.
+    /// YAML, for scripts and people.
     Yaml,
 }
 

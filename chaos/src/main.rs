@@ -20,7 +20,7 @@ use std::{
     time::{Duration, Instant},
 };
 
-/// Breaks Quorate on purpose and checks what it promised.
+/// Inject faults into Quorate and check its guarantees.
 #[derive(Parser)]
 struct CommandLine {
     #[command(subcommand)]
@@ -29,37 +29,38 @@ struct CommandLine {
 
 #[derive(Subcommand)]
 enum What {
-    /// Simulates the pure core: buckets, allowances, leases and fences. Every seed is one run.
+    /// Simulate the pure core (buckets, allowances, leases and fences), one run per seed.
     Sim {
-        /// How many runs.
+        /// Number of runs.
         #[arg(long, default_value_t = 1_000)]
         seeds: u64,
-        /// The seed of the first.
+        /// Seed of the first run.
         #[arg(long, default_value_t = 1)]
         first: u64,
-        /// Puts this bug back: runs must then fail. `list` names all.
+        /// Inject this known bug, which must make runs fail. `list` prints all names.
         #[arg(long)]
         mutation: Option<String>,
-        /// What each run is about: chance, late-answers, unknown-commit or slow-clock.
+        /// Scenario to run: chance, late-answers, unknown-commit or slow-clock.
         #[arg(long, default_value = "chance")]
         scenario: String,
     },
-    /// Breaks a cluster of real processes, and judges what it promised. Exit code 0: all held; 1: something did not; 2: nothing
-    /// follows, for a fault never took hold or the machine failed.
+    /// Inject faults into a cluster of real processes and check its guarantees. Exit codes: 0 all checks passed, 1 a
+    /// check failed, 2 inconclusive (a fault never took effect, or the machine failed).
     Run(Box<RunOptions>),
-    /// Puts known bugs back into the program, one after another, and says whether the invariant that must find each did. Exit code 1:
-    /// one was not found.
+    /// Inject known bugs one at a time, and check that the expected invariant detects each. Exits with 1 if a bug goes
+    /// undetected.
     Mutations(MutationOptions),
-    /// Prints what limits cost and lose under a steady load of three nodes, in the simulation.
+    /// Print the overhead and unused capacity of limits in a simulation of three nodes under steady load.
     Figures,
-    /// Three nodes under many clients, keys and buckets, with bad clients among them, for long: what must stay flat is judged by
-    /// comparing the last third with the first. Exit codes as of `run`.
+    /// Run a soak test on three nodes with many clients, keys and buckets, including misbehaving clients. Measurements
+    /// that must stay flat are compared between the first and last third of the run. Exit codes are the same as for
+    /// `run`.
     Soak(SoakOptions),
-    /// Judges the history of a run on real processes by every invariant.
+    /// Check the recorded history of a run on real processes against all invariants.
     Check {
-        /// The run's folder.
+        /// Folder of the run.
         folder: PathBuf,
-        /// Only this invariant.
+        /// Check only this invariant.
         #[arg(long)]
         only: Option<String>,
     },
@@ -67,50 +68,50 @@ enum What {
 
 #[derive(Args)]
 struct MutationOptions {
-    /// The program, built with `--features mutations`.
+    /// Path to a `quorate` binary built with `--features mutations`.
     #[arg(long)]
     quorate: PathBuf,
-    /// Only these bugs, separated by commas.
+    /// Inject only these bugs, separated by commas.
     #[arg(long, value_delimiter = ',')]
     only: Vec<String>,
-    /// The first seed.
+    /// First seed.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How many seeds are tried until a bug is found: the machine's scheduler is not repeated.
+    /// Maximum number of seeds to try per bug, because OS scheduling is not reproducible.
     #[arg(long, default_value_t = 3)]
     seeds: u64,
 }
 
 #[derive(Args)]
 struct SoakOptions {
-    /// What bad clients do, and when each client asks.
+    /// Seed for the actions of misbehaving clients and the timing of requests.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How long samples are taken, after everything is warm.
+    /// Sampling duration in minutes, after warm-up.
     #[arg(long, default_value_t = 60, conflicts_with = "seconds")]
     minutes: u64,
-    /// The same in seconds.
+    /// Sampling duration in seconds, instead of --minutes.
     #[arg(long)]
     seconds: Option<u64>,
-    /// Clients, each with a connection that it keeps.
+    /// Number of clients, each with one persistent connection.
     #[arg(long, default_value_t = 10_000)]
     connections: usize,
-    /// Keys that the cluster knows.
+    /// Number of keys in the cluster.
     #[arg(long, default_value_t = 100_000)]
     keys: usize,
-    /// Of these, how many are used; each has a bucket of a global limit.
+    /// Number of keys in use. Each has its own bucket of a global limit.
     #[arg(long, default_value_t = 10_000)]
     buckets: usize,
-    /// Requests in a second, of all clients together.
+    /// Total requests per second, over all clients.
     #[arg(long, default_value_t = 1_000)]
     rate: u64,
-    /// Bad clients at a time; there are eight kinds.
+    /// Number of concurrent misbehaving clients. There are eight kinds.
     #[arg(long, default_value_t = 64)]
     bad: usize,
-    /// A snapshot after so many log entries, so that a short run cuts its log as well. [default: 0, the product's own measure]
+    /// Log entries between snapshots, so that a short run also compacts its log. 0 keeps the node's default.
     #[arg(long, default_value_t = 0)]
     snapshot_entries: u64,
-    /// Where the samples go, as JSON lines.
+    /// File to write the samples to, as JSON lines.
     #[arg(long)]
     samples: Option<PathBuf>,
 }
@@ -133,34 +134,36 @@ impl SoakOptions {
 
 #[derive(Args)]
 struct RunOptions {
-    /// What is done when, and to whom.
+    /// Seed for the fault schedule and the clients' behaviour.
     #[arg(long, default_value_t = 1)]
     seed: u64,
-    /// How long faults go on.
+    /// Duration of the fault phase in minutes.
     #[arg(long, default_value_t = 10, conflicts_with = "seconds")]
     minutes: u64,
-    /// The same in seconds.
+    /// Duration of the fault phase in seconds, instead of --minutes.
     #[arg(long)]
     seconds: Option<u64>,
-    /// How many nodes: three to five.
+    /// Number of nodes, from 3 to 5.
     #[arg(long, default_value_t = 3, value_parser = clap::value_parser!(u8).range(3..=5))]
     nodes: u8,
-    /// The program under test. [default: built by cargo in the profile of this program; or `quorate` in $QUORATE_BIN_DIR]
+    /// Path to the `quorate` binary under test.
+    /// [default: built by cargo with this program's profile, or `quorate` in $QUORATE_BIN_DIR]
     #[arg(long)]
     quorate: Option<PathBuf>,
-    /// The program of an older release: all nodes begin with it, and change between both. `last` builds the last release.
+    /// Binary of an older release. All nodes start with it, and are upgraded and downgraded during the run. `last`
+    /// builds the last release.
     #[arg(long, value_name = "PROGRAM")]
     from: Option<PathBuf>,
-    /// Keep history and logs also if all is well.
+    /// Keep the history and logs even if the run passes.
     #[arg(long)]
     keep: bool,
-    /// Kinds of faults, or how they begin, separated by commas. `none` for none. [default: all]
+    /// Fault kinds to inject, by name or name prefix, separated by commas. `none` disables faults. [default: all]
     #[arg(long, value_delimiter = ',')]
     faults: Vec<String>,
-    /// All nodes on loopback, without namespaces: fewer faults.
+    /// Run all nodes on loopback, without network namespaces. Fewer fault kinds are available.
     #[arg(long)]
     loopback: bool,
-    /// Where the run's folder is made. [default: the folder for temporary files]
+    /// Parent folder for the run's folder. [default: the system's temporary folder]
     #[arg(long)]
     folder: Option<PathBuf>,
 }

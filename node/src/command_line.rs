@@ -10,35 +10,35 @@ use units::Span;
 #[derive(Debug, Parser)]
 #[command(name = "quorate", version = env!("QUORATE_VERSION"), max_term_width = 120)]
 pub struct NodeCommandLine {
-    /// What to do.
+    /// The command to run.
     #[command(subcommand)]
     pub command: NodeCommand,
 }
 
-/// What to do.
+/// The command to run.
 #[derive(Debug, Subcommand)]
 pub enum NodeCommand {
-    /// Start a whole cluster on this machine, to try things out.
+    /// Start a local cluster for development and evaluation.
     Dev(Dev),
-    /// Prepare the data directory of a new cluster's first node, and print a join token for the second.
+    /// Initialize the data directory of a new cluster's first node, and print a join token for the second.
     Init(Box<Init>),
-    /// Prepare the data directory of a node that joins a cluster.
+    /// Initialize the data directory of a node that joins an existing cluster.
     Join(Box<JoinArgs>),
     /// Run a node.
     Run(Box<RunArgs>),
-    /// Say whether a file of node settings, or a resource file, is in order.
+    /// Validate a node settings file or a resource file.
     Check(CheckArgs),
-    /// Turn the configuration of another gateway into a resource file.
+    /// Convert another gateway's configuration to a resource file.
     Import(import::command::ImportOptions),
-    /// Renew the node's certificate, where certificates are signed outside.
+    /// Renew the node's certificate when certificates are signed externally.
     #[command(subcommand)]
     Certificate(CertificateVerb),
-    /// Go on as the only member of the cluster, when the majority of its nodes is gone for good.
+    /// Recover from the permanent loss of a majority by making this node the only member.
     Recover(Box<Recover>),
-    /// Look at backups, and restore them.
+    /// Inspect and restore snapshots (backups).
     #[command(subcommand)]
     Snapshot(LocalSnapshotVerb),
-    /// Make an operator on the machine of a node that votes, when no other admin is left.
+    /// Create an operator from a voter's machine, when no admin has access.
     #[command(subcommand)]
     Operators(LocalOperatorsVerb),
 }
@@ -46,18 +46,19 @@ pub enum NodeCommand {
 /// `quorate operators`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum LocalOperatorsVerb {
-    /// Make an operator through the node that runs here. The audit log says that the node did it.
+    /// Create an operator through the node running on this machine. The audit log records the node as the actor.
     Create {
-        /// Its name; it must be new.
+        /// Name of the operator. It must not exist yet.
         #[arg(value_name = "NAME")]
         operator: String,
-        /// What it may do.
+        /// Role of the operator.
         #[arg(long, default_value = "admin", value_name = "viewer|operator|admin")]
         role: OperatorRole,
-        /// A file of node settings.
+        /// Node settings file (TOML).
         #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
         config: Option<PathBuf>,
-        /// Where to write its context for quoratectl. [default: a folder with its name, here]
+        /// Folder for the operator's quoratectl context.
+        /// [default: a folder named after the operator, in the current directory]
         #[arg(long, value_name = "FOLDER")]
         context_dir: Option<PathBuf>,
         /// Settings of the node.
@@ -66,10 +67,10 @@ pub enum LocalOperatorsVerb {
     },
 }
 
-/// What an operator may do.
+/// An operator's role.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum OperatorRole {
-    /// Read everything but secrets.
+    /// Read everything except secrets.
     Viewer,
     /// Also change keys, consumers and resources.
     Operator,
@@ -90,35 +91,35 @@ impl From<OperatorRole> for machine::operator::Role {
 /// `quorate dev`.
 #[derive(Clone, Debug, Args)]
 pub struct Dev {
-    /// How many nodes. [default: 3]
+    /// Number of nodes. [default: 3]
     #[arg(long, value_name = "NUMBER", value_parser = clap::value_parser!(u8).range(1..=9))]
     pub nodes: Option<u8>,
-    /// Where to keep everything; a cluster that is there already goes on. Without it, a temporary folder that is
-    /// removed at the end.
+    /// Folder for all data. An existing cluster in it is resumed. Defaults to a temporary folder that is removed on
+    /// exit.
     #[arg(long, value_name = "FOLDER")]
     pub data_dir: Option<PathBuf>,
-    /// The first of the ports to use, one after the other; 0 picks free ones.
+    /// First port of the consecutive range to use. 0 picks free ports.
     #[arg(long, default_value_t = 0, value_name = "PORT")]
     pub base_port: u16,
-    /// A resource file to apply, instead of the example.
+    /// Resource file to apply instead of the example configuration.
     #[arg(long, value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The upstream of the example configuration, instead of the echo server.
+    /// Upstream for the example configuration, instead of the echo server.
     #[arg(long, value_name = "URL")]
     pub upstream: Option<String>,
     /// Do not start the echo server.
     #[arg(long)]
     pub no_echo: bool,
-    /// A file to write, as JSON, once all nodes are ready: addresses, process ids, the API key.
+    /// JSON file to write once all nodes are ready, with their addresses, their process IDs and the API key.
     #[arg(long, value_name = "FILE")]
     pub ready_file: Option<PathBuf>,
-    /// The folder of the OWASP Core Rule Set, for routes with a firewall.
+    /// Folder of the OWASP Core Rule Set, for routes with a firewall.
     #[arg(long, value_name = "FOLDER")]
     pub firewall_rules: Option<PathBuf>,
-    /// The authority of client certificates, in PEM: clients of HTTPS may show one that it has signed.
+    /// CA certificate (PEM) for verifying client certificates, which are optional for HTTPS clients.
     #[arg(long, value_name = "FILE")]
     pub client_ca: Option<PathBuf>,
-    /// Start a node again when its process ends.
+    /// Restart a node when its process exits.
     #[arg(long)]
     pub restart: bool,
 }
@@ -126,34 +127,34 @@ pub struct Dev {
 /// `quorate init`.
 #[derive(Clone, Debug, Args)]
 pub struct Init {
-    /// A file of node settings.
+    /// Node settings file (TOML).
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The name of the first operator, an admin.
+    /// Name of the first operator, who gets the admin role.
     #[arg(long, env = "QUORATE_INIT_OPERATOR", default_value = "admin", value_name = "NAME")]
     pub operator: String,
-    /// Where to write the first operator's context for quoratectl. [default: the folder `operator` of the data directory]
+    /// Folder for the first operator's quoratectl context. [default: `operator` in the data directory]
     #[arg(long, env = "QUORATE_INIT_CONTEXT_DIR", value_name = "FOLDER")]
     pub context_dir: Option<PathBuf>,
-    /// How long the join token lasts.
+    /// Lifetime of the join token.
     #[arg(long, env = "QUORATE_INIT_TOKEN_TTL", default_value = "1h", value_name = "TIME")]
     pub token_ttl: Span,
-    /// The certificate of an authority to use instead of a new one; it must be self-signed, and its own.
+    /// Certificate of an existing CA to use instead of creating one. It must be a single self-signed certificate.
     #[arg(long, env = "QUORATE_INIT_CA_CERTIFICATE", requires = "signing", value_name = "FILE")]
     pub ca_certificate: Option<PathBuf>,
-    /// The private key of that authority.
+    /// Private key of the CA given by --ca-certificate.
     #[arg(long, env = "QUORATE_INIT_CA_KEY", requires = "ca_certificate", group = "signing", value_name = "FILE")]
     pub ca_key: Option<PathBuf>,
-    /// Have certificates signed outside, so that no node holds that key: writes the requests to sign into this folder.
+    /// Write certificate signing requests (CSRs) to this folder for external signing, so that no node holds the CA key.
     #[arg(long, requires = "ca_certificate", group = "signing", value_name = "FOLDER")]
     pub csr_out: Option<PathBuf>,
-    /// The node's certificate, by its request: the second step after --csr-out.
+    /// Signed certificate of the node (second step, after --csr-out).
     #[arg(long, requires = "operator_certificate", conflicts_with = "csr_out", value_name = "FILE")]
     pub certificate: Option<PathBuf>,
-    /// The first operator's certificate, by its request.
+    /// Signed certificate of the first operator (second step, after --csr-out).
     #[arg(long, requires = "certificate", value_name = "FILE")]
     pub operator_certificate: Option<PathBuf>,
-    /// What to print.
+    /// Output format.
     #[arg(short, long, default_value = "text", value_name = "text|json")]
     pub output: Output,
     /// Settings of the node.
@@ -164,19 +165,20 @@ pub struct Init {
 /// `quorate join`.
 #[derive(Clone, Debug, Args)]
 pub struct JoinArgs {
-    /// A file of node settings.
+    /// Node settings file (TOML).
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// How to join.
+    /// Options for joining.
     #[command(flatten)]
     pub joining: JoinOptions,
-    /// Where certificates are signed outside: get a number in the cluster, and write the request to sign into this file.
+    /// For externally signed certificates: get a node ID from the cluster, and write the certificate signing request
+    /// (CSR) to this file.
     #[arg(long, value_name = "FILE")]
     pub csr_out: Option<PathBuf>,
-    /// The certificate, by that request: the second step after --csr-out.
+    /// Signed certificate of the node (second step, after --csr-out).
     #[arg(long, conflicts_with = "csr_out", value_name = "FILE")]
     pub certificate: Option<PathBuf>,
-    /// What to print.
+    /// Output format.
     #[arg(short, long, default_value = "text", value_name = "text|json")]
     pub output: Output,
     /// Settings of the node.
@@ -184,23 +186,24 @@ pub struct JoinArgs {
     pub settings: WrittenSettings,
 }
 
-/// How to join a cluster.
+/// Options for joining a cluster.
 #[derive(Clone, Debug, Default, Args)]
 pub struct JoinOptions {
-    /// The cluster listener of a node of the cluster; may be given several times. A node that has joined asks there too, if it
-    /// finds no leader where the members were before.
+    /// Cluster address of an existing member. Can be repeated. After joining, the node also tries these addresses if it
+    /// finds no leader at the members' known addresses.
     #[arg(long = "peer", env = "QUORATE_JOIN_PEER", value_delimiter = ',', value_name = "HOST:PORT")]
     pub peers: Vec<String>,
-    /// The join token. Better in a file or the environment: other users of the machine can read command lines.
+    /// Join token. Prefer --token-file or the environment variable, because other users of the machine can read command
+    /// lines.
     #[arg(long, env = "QUORATE_JOIN_TOKEN", hide_env_values = true, value_name = "TOKEN")]
     pub token: Option<String>,
-    /// A file that holds the join token.
+    /// File that contains the join token.
     #[arg(long, env = "QUORATE_JOIN_TOKEN_FILE", conflicts_with = "token", value_name = "FILE")]
     pub token_file: Option<PathBuf>,
-    /// Never vote, unless promoted.
+    /// Join as a learner, which never votes unless promoted.
     #[arg(long, env = "QUORATE_JOIN_LEARNER")]
     pub learner: bool,
-    /// How long to go on trying while no node of the cluster answers.
+    /// How long to retry joining while no member responds. [default: 30s]
     #[arg(long, env = "QUORATE_JOIN_TIMEOUT", value_name = "TIME")]
     pub join_timeout: Option<Span>,
 }
@@ -208,16 +211,16 @@ pub struct JoinOptions {
 /// `quorate run`.
 #[derive(Clone, Debug, Args)]
 pub struct RunArgs {
-    /// A file of node settings.
+    /// Node settings file (TOML).
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// How to join first, if the data directory is new.
+    /// Options for joining first, if the data directory is new.
     #[command(flatten)]
     pub joining: JoinOptions,
-    /// Stop when standard input ends: how `quorate dev` makes sure that no node outlives it.
+    /// Stop when standard input is closed. `quorate dev` uses this so that no node outlives it.
     #[arg(long, hide = true)]
     pub stop_with_stdin: bool,
-    /// Get wrong what this file says: for tests of the product, and a danger to everything else.
+    /// Inject the faults listed in this file. For testing only: unsafe for any other use.
     #[arg(long, hide = true, value_name = "FILE")]
     pub unsafe_test_faults: Option<PathBuf>,
     /// Settings of the node.
@@ -228,31 +231,31 @@ pub struct RunArgs {
 /// `quorate check`.
 #[derive(Clone, Debug, Args)]
 pub struct CheckArgs {
-    /// Node settings (TOML) or a resource file (YAML or JSON).
+    /// Node settings file (TOML) or resource file (YAML or JSON).
     pub file: PathBuf,
 }
 
 /// `quorate certificate`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum CertificateVerb {
-    /// Make a new key and write the request to sign it. The node goes on with the certificate that it has.
+    /// Generate a new key and write a certificate signing request (CSR). The node keeps using its current certificate.
     Request {
-        /// Where to write the request.
+        /// File to write the CSR to.
         #[arg(long, value_name = "FILE")]
         csr_out: PathBuf,
-        /// A file of node settings.
+        /// Node settings file (TOML).
         #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
         config: Option<PathBuf>,
         /// Settings of the node.
         #[command(flatten)]
         settings: Box<WrittenSettings>,
     },
-    /// Check the certificate that was signed and put it into the data directory. SIGHUP makes a running node use it.
+    /// Verify a signed certificate and install it in the data directory. A running node loads it on SIGHUP.
     Install {
-        /// The certificate.
+        /// Signed certificate to install.
         #[arg(long, value_name = "FILE")]
         certificate: PathBuf,
-        /// A file of node settings.
+        /// Node settings file (TOML).
         #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
         config: Option<PathBuf>,
         /// Settings of the node.
@@ -264,13 +267,13 @@ pub enum CertificateVerb {
 /// `quorate recover`.
 #[derive(Clone, Debug, Args)]
 pub struct Recover {
-    /// A file of node settings.
+    /// Node settings file (TOML).
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// Do it. Without this, say what would be given up and change nothing.
+    /// Perform the recovery. Without this option, only show what would be lost.
     #[arg(long)]
     pub force_new_cluster: bool,
-    /// What to print.
+    /// Output format.
     #[arg(short, long, default_value = "text", value_name = "text|json")]
     pub output: Output,
     /// Settings of the node.
@@ -281,52 +284,52 @@ pub struct Recover {
 /// `quorate snapshot`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum LocalSnapshotVerb {
-    /// Say what a snapshot file holds, and whether it is whole. Reads all of it; exit code 1 if it is damaged.
+    /// Show the contents of a snapshot file and verify its integrity. Reads the entire file, and exits with 1 if it is
+    /// corrupt.
     Inspect {
-        /// The snapshot file.
+        /// Snapshot file.
         file: PathBuf,
-        /// What to print.
+        /// Output format.
         #[arg(short, long, default_value = "text", value_name = "text|json")]
         output: Output,
     },
-    /// Print the audit log that a snapshot file holds, a line of JSON for each entry.
+    /// Print the audit log in a snapshot file, one JSON line per entry.
     Audit {
-        /// The snapshot file.
+        /// Snapshot file.
         file: PathBuf,
     },
-    /// Make the first node of a new cluster from a snapshot file, in an empty data directory.
+    /// Restore a snapshot file into an empty data directory, as the first node of a new cluster.
     Restore(Box<RestoreArgs>),
 }
 
 /// `quorate snapshot restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
-    /// The snapshot file.
+    /// Snapshot file.
     pub file: PathBuf,
-    /// A file of node settings.
+    /// Node settings file (TOML).
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
     pub config: Option<PathBuf>,
-    /// The revision of the snapshot: says that every change after it is given up.
+    /// Revision of the snapshot. Confirms that all later changes will be lost.
     #[arg(long, value_name = "REVISION")]
     pub accept_loss_after: Option<u64>,
-    /// The data directory of a node of the old cluster, which is stopped: what was revoked there stays revoked. May be given
-    /// several times.
+    /// Data directory of a stopped node of the old cluster. Its revocations are carried over. Can be repeated.
     #[arg(long = "surviving", value_name = "FOLDER")]
     pub surviving: Vec<PathBuf>,
-    /// Start all quotas unused. Without this option each quota counts as used up until its present window ends, because
-    /// its use since the snapshot is unknown.
+    /// Reset all quotas to unused. By default each quota counts as exhausted until its current window ends, because
+    /// usage since the snapshot is unknown.
     #[arg(long)]
     pub reset_quotas: bool,
-    /// The name of the first operator, an admin. One of that name in the snapshot is replaced.
+    /// Name of the first operator, who gets the admin role. Replaces an operator with the same name in the snapshot.
     #[arg(long, default_value = "admin", value_name = "NAME")]
     pub operator: String,
-    /// Where to write the operator's context for quoratectl. [default: the folder `operator` of the data directory]
+    /// Folder for the operator's quoratectl context. [default: `operator` in the data directory]
     #[arg(long, value_name = "FOLDER")]
     pub context_dir: Option<PathBuf>,
-    /// How long the join token lasts.
+    /// Lifetime of the join token.
     #[arg(long, default_value = "1h", value_name = "TIME")]
     pub token_ttl: Span,
-    /// What to print.
+    /// Output format.
     #[arg(short, long, default_value = "text", value_name = "text|json")]
     pub output: Output,
     /// Settings of the node.
@@ -334,12 +337,12 @@ pub struct RestoreArgs {
     pub settings: WrittenSettings,
 }
 
-/// What a command prints.
+/// The output format.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, ValueEnum)]
 pub enum Output {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs: one JSON object.
+    /// One JSON object, for scripts.
     Json,
 }
 

@@ -5,73 +5,74 @@ use clap::{Args, Subcommand, ValueEnum};
 use std::path::PathBuf;
 use std::time::Duration;
 
-/// What a key may be.
+/// The state of a key.
 #[derive(Clone, Copy, Debug, ValueEnum)]
 pub enum KeyStateArg {
-    /// It is good.
+    /// The key is valid.
     Active,
-    /// Its time is over.
+    /// The key has expired.
     Expired,
-    /// It was revoked.
+    /// The key was revoked.
     Revoked,
-    /// It is good, and so is its secret before.
+    /// The key is valid, and so is its previous secret.
     Rotating,
 }
 
 /// `keys`.
 #[derive(Debug, Subcommand)]
 pub enum KeysVerb {
-    /// Makes a key and prints it, once.
+    /// Create a key and print it. The key is shown only once.
     Create {
-        /// Whose it is.
+        /// Consumer that owns the key.
         #[arg(long)]
         consumer: String,
-        /// What people call it.
+        /// Display name of the key.
         #[arg(long, default_value = "", hide_default_value = true)]
         name: String,
-        /// Make a password instead, for clients that can only show a user name and a password (HTTP Basic).
+        /// Create an HTTP Basic password for this user name instead of a key, for clients that support nothing else.
         #[arg(long, value_name = "USER", conflicts_with = "name")]
         basic_user: Option<String>,
-        /// Take the password from standard input; without it the cluster makes one.
+        /// Read the password from standard input. By default the cluster generates one.
         #[arg(long, requires = "basic_user")]
         password_stdin: bool,
-        /// What it may be used for.
+        /// Scopes granted to the key.
         #[arg(long, value_delimiter = ',', value_name = "SCOPE,…")]
         scopes: Vec<String>,
-        /// How long it lasts; `never` is the default.
+        /// Lifetime of the key. Defaults to `never`: the key does not expire.
         #[arg(long, value_parser = duration::parse_expiry, value_name = "DURATION")]
         expires: Option<Duration>,
     },
-    /// All keys, or some.
+    /// List keys.
     List {
-        /// Of this consumer alone.
+        /// List only this consumer's keys.
         #[arg(long, default_value = "", hide_default_value = true)]
         consumer: String,
-        /// In this state alone.
+        /// List only keys in this state.
         #[arg(long, value_enum)]
         state: Option<KeyStateArg>,
-        /// At most so many.
+        /// Maximum number of keys to list.
         #[arg(long, value_name = "N")]
         limit: Option<usize>,
     },
-    /// One key.
+    /// Show the details of a key.
     Show {
-        /// Its id, or the whole key.
+        /// Key ID, or the full key.
         id: String,
     },
-    /// Gives a key a new secret and prints it, once.
+    /// Rotate a key's secret. The new secret is shown only once.
     Rotate(RotateKey),
-    /// Gives each key that ends soon a new secret and a new end, and prints them: to be run by a schedule.
+    /// Rotate and extend all keys that expire soon, and print the new secrets. Intended for scheduled jobs.
     Renew(RenewKeys),
-    /// Refuses a key from now on, on every node.
+    /// Revoke a key on every node.
     Revoke {
-        /// Its id, or the whole key.
+        /// Key ID, or the full key.
         id: String,
     },
-    /// Takes over keys of which only the SHA-256 is known, or makes passwords for a list of users.
+    /// Import keys by their SHA-256 hashes, or create passwords for a list of users.
     Import {
-        /// CSV with the header sha256,consumer,name,scopes,expires (scopes parted by blanks), or JSON lines; `-` is
-        /// standard input. With the header basic_user,consumer each user gets a new password, which is printed once.
+        /// CSV file with the header sha256,consumer,name,scopes,expires (scopes separated by spaces), or JSON lines.
+        /// Use `-` for standard input. With the header basic_user,consumer, each user gets a new password, which is
+        /// shown only once.
         file: PathBuf,
     },
 }
@@ -79,21 +80,21 @@ pub enum KeysVerb {
 /// `keys rotate`.
 #[derive(Args, Debug)]
 pub struct RotateKey {
-    /// Its id, or the whole key.
+    /// Key ID, or the full key.
     pub id: String,
-    /// How long the secret before stays good; 0 ends it at once.
+    /// How long the old secret stays valid. 0s retires it immediately.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION", required_unless_present = "finish")]
     pub overlap: Option<Duration>,
-    /// How long the new secret lasts; without it the key ends when it would have.
+    /// Lifetime of the new secret. By default the key keeps its current expiry.
     #[arg(long, value_parser = duration::parse_positive, value_name = "DURATION")]
     pub expires: Option<Duration>,
-    /// Of a password: take the new one from standard input; without it the cluster makes one.
+    /// For a password, read the new one from standard input. By default the cluster generates one.
     #[arg(long)]
     pub password_stdin: bool,
-    /// End the secret before now, if no node was shown it lately. Makes no new one.
+    /// Retire the old secret now, if no node has seen it recently. Does not create a new secret.
     #[arg(long, conflicts_with_all = ["overlap", "expires", "password_stdin"])]
     pub finish: bool,
-    /// How long it must not have been shown; 0 ends it whatever the nodes know.
+    /// How long the old secret must have been unused. 0s retires it regardless of use.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION", default_value = "1d", requires = "finish")]
     pub unused_for: Duration,
 }
@@ -101,13 +102,13 @@ pub struct RotateKey {
 /// `keys renew`.
 #[derive(Args, Debug)]
 pub struct RenewKeys {
-    /// Keys that end within this time. Until then the secrets before stay good.
+    /// Renew keys that expire within this duration. The old secrets stay valid until their original expiry.
     #[arg(long, value_parser = duration::parse_positive, value_name = "DURATION")]
     pub ending_within: Duration,
-    /// How long the new secrets last.
+    /// Lifetime of the new secrets.
     #[arg(long, value_parser = duration::parse_positive, value_name = "DURATION")]
     pub expires: Duration,
-    /// Of this consumer alone.
+    /// Renew only this consumer's keys.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub consumer: String,
 }

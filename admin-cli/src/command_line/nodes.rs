@@ -7,67 +7,68 @@ use std::time::Duration;
 /// `cluster`.
 #[derive(Debug, Subcommand)]
 pub enum ClusterVerb {
-    /// Role, term, applied index, lag and version of each node, unreachable ones too.
+    /// Show the role, term, applied index, lag and version of each node, including unreachable nodes.
     Status,
-    /// Says what the loss of nodes, zones or links would cost, by the state of the cluster now.
+    /// Show the impact of losing nodes, zones or links, based on the current state of the cluster.
     Whatif {
-        /// A node by its number or name, `zone:NAME`, or `link:A/B` between two of these. May be given several times.
+        /// Node (ID or name), `zone:NAME`, or `link:A/B` between two nodes or zones. Can be repeated.
         #[arg(long, required = true, value_name = "NODE|zone:NAME|link:A/B")]
         lose: Vec<String>,
     },
-    /// Hands leadership over.
+    /// Transfer leadership to another voter.
     TransferLeader {
-        /// The voter that shall lead, by its number or name; without it, whichever is best.
+        /// ID or name of the new leader. By default the best candidate is chosen.
         #[arg(value_name = "NODE")]
         to: Option<String>,
     },
-    /// Makes a token with which one node can join, and vote if the cluster wants another voter.
+    /// Create a join token for one node, which becomes a voter if the cluster needs another.
     #[command(args_conflicts_with_subcommands = true)]
     JoinToken {
-        /// What to do with those that are there; without it another one is made.
+        /// An action on existing tokens. Without one, a new token is created.
         #[command(subcommand)]
         verb: Option<JoinTokenVerb>,
-        /// What it is good for.
+        /// Options for the new token.
         #[command(flatten)]
         new: NewJoinToken,
     },
-    /// The cluster's clocks, and how far each node's is from them.
+    /// Show the cluster's clocks and each node's offset from them.
     Clock,
-    /// The cluster's settings.
+    /// Show or change cluster-wide settings.
     Settings {
-        /// What to do with them; without it they are shown.
+        /// An action on the settings. Without one, they are shown.
         #[command(subcommand)]
         verb: Option<SettingsVerb>,
     },
-    /// Trusts the voters that the endpoints name now. Needed only after all voters that the context knew are gone.
+    /// Trust the voters that the endpoints currently report. Needed only if all voters known to the context are gone.
     Trust,
-    /// Lets the cluster use what all its nodes support by now. There is no way back to the release before.
+    /// Enable the features that all nodes support. Afterwards, a downgrade to the previous release is not possible.
     FinalizeUpgrade,
 }
 
 /// `cluster join-token`.
 #[derive(Clone, Debug, Subcommand)]
 pub enum JoinTokenVerb {
-    /// Those with which nodes can still join.
+    /// List valid join tokens.
     List,
-    /// Takes one back. Nodes that have joined with it stay.
+    /// Revoke a join token. Nodes that already joined with it remain members.
     Revoke {
-        /// As `list` and the audit log name it.
+        /// ID of the token, as shown by `list` and in the audit log.
         #[arg(value_name = "ID")]
         id: String,
     },
 }
 
-/// A join token that is made.
+/// Options for a new join token.
 #[derive(Args, Clone, Debug)]
 pub struct NewJoinToken {
-    /// The node never votes unless promoted, and never holds the key of the cluster's authority.
+    /// Join the node as a learner: it never votes unless promoted, and never holds the key of the cluster CA.
     #[arg(long)]
     pub learner: bool,
-    /// For nodes that come and go: so many at a time can be members by it. They never vote, and each leaves the cluster when it stops.
+    /// Create a token for an autoscaled pool of up to N nodes at a time. These nodes never vote, and each leaves the
+    /// cluster when it stops.
     #[arg(long, value_parser = clap::value_parser!(u32).range(1..=100), value_name = "N")]
     pub nodes: Option<u32>,
-    /// How long it is good for.
+    /// Lifetime of the token.
     #[arg(long, value_parser = duration::parse_positive, default_value = "1h", value_name = "DURATION")]
     pub expires: Duration,
 }
@@ -75,9 +76,9 @@ pub struct NewJoinToken {
 /// `cluster settings`.
 #[derive(Debug, Subcommand)]
 pub enum SettingsVerb {
-    /// Shows them.
+    /// Show the cluster settings.
     Get,
-    /// Changes those that are given.
+    /// Change the given cluster settings.
     Set(SettingsSet),
 }
 
@@ -85,13 +86,13 @@ pub enum SettingsVerb {
 #[derive(Args, Debug)]
 #[group(required = true, multiple = true)]
 pub struct SettingsSet {
-    /// How many nodes vote: 3, 5 or 7; 1 for a cluster that needs not outlive a machine.
+    /// Number of voters: 3, 5 or 7, or 1 if the cluster need not survive the loss of a machine.
     #[arg(long, value_parser = voters, value_name = "N")]
     pub voters: Option<u32>,
-    /// How long a learner may be silent before it is removed.
+    /// How long a learner may be unreachable before it is removed.
     #[arg(long, value_parser = duration::parse, value_name = "DURATION")]
     pub learner_expiry: Option<Duration>,
-    /// How many audit entries are kept.
+    /// Number of audit log entries to keep.
     #[arg(long, value_name = "N")]
     pub audit_entries: Option<u64>,
 }
@@ -106,33 +107,33 @@ fn voters(text: &str) -> Result<u32, String> {
 /// `members`.
 #[derive(Debug, Subcommand)]
 pub enum MembersVerb {
-    /// All of them, with their addresses.
+    /// List members and their addresses.
     List,
-    /// Lets a node become a voter again.
+    /// Make a learner eligible to become a voter.
     Promote(MemberArg),
-    /// Makes a voter a learner for good: it serves, and never votes.
+    /// Demote a voter to a learner. It keeps serving traffic, but never votes unless promoted.
     Demote(MemberArg),
-    /// Takes a node out of the cluster.
+    /// Remove a node from the cluster.
     Remove(MemberArg),
-    /// Removes a node that is gone for good, and makes a join token for another one with its name.
+    /// Remove a dead node, and create a join token for a replacement with the same name.
     Replace(Replace),
 }
 
 /// `members replace`.
 #[derive(Args, Debug)]
 pub struct Replace {
-    /// Which.
+    /// The member to replace.
     #[command(flatten)]
     pub member: MemberArg,
-    /// How long the join token is good for.
+    /// Lifetime of the join token.
     #[arg(long, value_parser = duration::parse_positive, default_value = "1h", value_name = "DURATION")]
     pub expires: Duration,
 }
 
-/// Which member.
+/// The member that a command acts on.
 #[derive(Args, Debug)]
 pub struct MemberArg {
-    /// Its number or its name.
+    /// ID or name of the node.
     #[arg(value_name = "NODE")]
     pub member: String,
 }

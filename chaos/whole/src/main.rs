@@ -33,25 +33,25 @@ use std::{
     sync::atomic::{AtomicU64, Ordering},
 };
 
-/// Simulates whole nodes. Every seed is one run in one process.
+/// Simulate whole nodes, with one run per seed and one process per run.
 #[derive(Parser)]
 struct CommandLine {
-    /// Runs this seed, here.
+    /// Run only this seed, in the current process.
     #[arg(long, conflicts_with_all = ["seeds", "first"])]
     seed: Option<u64>,
-    /// How many seeds, each in a process of its own.
+    /// Number of seeds to run, each in its own process.
     #[arg(long, default_value_t = 20)]
     seeds: u64,
-    /// The first of them.
+    /// First seed.
     #[arg(long, default_value_t = 1)]
     first: u64,
-    /// So many processes at a time.
+    /// Number of processes to run in parallel.
     #[arg(long, default_value_t = std::thread::available_parallelism().map_or(1, usize::from))]
     jobs: usize,
-    /// Puts this bug back: some seeds must then fail. `list` names all.
+    /// Inject this known bug, which must make some seeds fail. `list` prints all names.
     #[arg(long)]
     mutation: Option<String>,
-    /// Ends with the first seed that fails.
+    /// Stop after the first seed that fails.
     #[arg(long)]
     until_found: bool,
 }

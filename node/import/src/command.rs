@@ -24,19 +24,19 @@ const PLACES_MAX: usize = 20;
 /// `quorate import`.
 #[derive(Clone, Debug, clap::Args)]
 pub struct ImportOptions {
-    /// What the configuration is of.
+    /// Product or format to import from.
     #[arg(value_name = "PRODUCT")]
     pub source: ImportSource,
-    /// The configuration; - reads standard input.
+    /// Configuration file, or `-` for standard input.
     pub file: PathBuf,
-    /// Where to write the resource file. [default: standard output]
+    /// Resource file to write. [default: standard output]
     #[arg(short, long, value_name = "FILE")]
     pub output: Option<PathBuf>,
-    /// Where to write the SHA-256 of the keys of consumers, or the users of a password file, for `quoratectl keys import`; only you can
-    /// read it.
+    /// File to write for `quoratectl keys import`, with the SHA-256 hashes of consumers' keys or the users of a
+    /// password file. Only its owner can read it.
     #[arg(long, value_name = "FILE")]
     pub keys: Option<PathBuf>,
-    /// How to say, on standard error, what has no counterpart.
+    /// Format of the report on standard error, which lists settings that have no equivalent.
     #[arg(long, default_value = "text", value_name = "text|json")]
     pub report: ReportFormat,
 }
@@ -44,9 +44,9 @@ pub struct ImportOptions {
 /// How remarks are printed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum ReportFormat {
-    /// For people.
+    /// Human-readable text.
     Text,
-    /// For programs: one JSON object.
+    /// One JSON object, for scripts.
     Json,
 }
 

@@ -43,17 +43,17 @@ pub const TEXT_BYTES_MAX: usize = 16 * 1024 * 1024;
 /// Where a configuration comes from.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, clap::ValueEnum)]
 pub enum ImportSource {
-    /// Kong's declarative configuration, as `deck` and `kong config db_export` write it.
+    /// Kong declarative configuration, as written by `deck` or `kong config db_export`.
     Kong,
-    /// APISIX's standalone configuration, `apisix.yaml`.
+    /// APISIX standalone configuration (`apisix.yaml`).
     Apisix,
-    /// nginx's own language: `nginx.conf` with what it includes, or the output of `nginx -T`.
+    /// nginx configuration: `nginx.conf` and its included files, or the output of `nginx -T`.
     Nginx,
-    /// Traefik's dynamic configuration, as its file provider reads it.
+    /// Traefik dynamic configuration, in the format of the file provider.
     Traefik,
-    /// An OpenAPI document of version 3.0 or 3.1.
+    /// OpenAPI 3.0 or 3.1 document.
     Openapi,
-    /// A password file of nginx or Apache. Its users become consumers, who get new passwords.
+    /// nginx or Apache password file. Its users become consumers and get new passwords.
     Htpasswd,
 }
 

@@ -11,21 +11,22 @@ use units::Span;
 /// The region that most S3-compatible stores answer to.
 const REGION: &str = "us-east-1";
 
-/// `[backup]`: backups that the cluster makes by itself.
+/// `[backup]`: automatic backups.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenBackup {
-    /// The folder into which the node saves a backup regularly while it leads. It must exist. [default: none, and no backups]
+    /// Folder in which the node saves periodic backups while it is the leader. It must exist.
+    /// [default: none, backups are disabled]
     #[arg(id = "backup.folder", long = "backup-folder", env = "QUORATE_BACKUP_FOLDER", value_name = "FOLDER")]
     pub folder: Option<PathBuf>,
-    /// The bucket of an S3-compatible store that is used instead of a folder, as https://HOST/BUCKET or https://HOST/BUCKET/FOLDER.
+    /// S3-compatible bucket to use instead of a folder: https://HOST/BUCKET or https://HOST/BUCKET/FOLDER.
     /// [default: none]
     #[arg(id = "backup.bucket", long = "backup-bucket", env = "QUORATE_BACKUP_BUCKET", value_name = "ADDRESS")]
     pub bucket: Option<String>,
-    /// The region of the bucket. [default: us-east-1]
+    /// Region of the bucket. [default: us-east-1]
     #[arg(id = "backup.region", long = "backup-region", env = "QUORATE_BACKUP_REGION", value_name = "REGION")]
     pub region: Option<String>,
-    /// The file with aws_access_key_id and aws_secret_access_key for the bucket. [default: none]
+    /// File with aws_access_key_id and aws_secret_access_key for the bucket. [default: none]
     #[arg(
         id = "backup.credentials_file",
         long = "backup-credentials-file",
@@ -33,13 +34,13 @@ pub struct WrittenBackup {
         value_name = "FILE"
     )]
     pub credentials_file: Option<PathBuf>,
-    /// The authorities that may have signed the certificate of the store, in PEM. [default: those of the system]
+    /// CA certificates (PEM) for verifying the object store's certificate. [default: the system's CAs]
     #[arg(id = "backup.ca", long = "backup-ca", env = "QUORATE_BACKUP_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// How long after a backup the next one is made. [default: 6h]
+    /// Interval between backups. [default: 6h]
     #[arg(id = "backup.interval", long = "backup-interval", env = "QUORATE_BACKUP_INTERVAL", value_name = "TIME")]
     pub interval: Option<Span>,
-    /// How many backups are kept; older ones are removed. [default: 28]
+    /// Number of backups to keep. Older backups are deleted. [default: 28]
     #[arg(id = "backup.keep", long = "backup-keep", env = "QUORATE_BACKUP_KEEP", value_name = "NUMBER")]
     pub keep: Option<u32>,
 }

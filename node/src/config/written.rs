@@ -13,50 +13,51 @@ use serde::Deserialize;
 use std::{net::SocketAddr, num::NonZeroU16, path::PathBuf};
 use units::{ByteSize, Span};
 
-/// Settings of a node. The command line wins over the environment, the environment over the file.
+/// Settings of a node. The command line overrides the environment, and the environment overrides the file.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
-#[command(next_help_heading = "Node settings (each may stand in the file of --config)")]
+#[command(next_help_heading = "Node settings (each can also be set in the --config file)")]
 pub struct WrittenSettings {
-    /// The node's name, unique in the cluster. [default: the host name up to its first dot]
+    /// Name of the node, unique in the cluster. [default: the host name up to its first dot]
     #[arg(long, env = "QUORATE_NAME", value_name = "NAME")]
     pub name: Option<String>,
-    /// The folder of everything that the node keeps. One node, one folder. [default: /var/lib/quorate]
+    /// Folder for all of the node's data. Each node needs its own. [default: /var/lib/quorate]
     #[arg(long, env = "QUORATE_DATA_DIR", value_name = "FOLDER")]
     pub data_dir: Option<PathBuf>,
-    /// The failure domain that the node is in (a rack, an availability zone): shown in `cluster status`. [default: none]
+    /// Failure domain of the node, such as a rack or an availability zone. Shown in `cluster status`. [default: none]
     #[arg(long, env = "QUORATE_ZONE", value_name = "TEXT")]
     pub zone: Option<String>,
-    /// Heartbeats and election timeouts for one site (`lan`) or several (`wan`). The same on all nodes. [default: lan]
+    /// Heartbeat and election timeout profile, for one site (`lan`) or several (`wan`). Must be the same on all nodes.
+    /// [default: lan]
     #[arg(long, env = "QUORATE_TIMING", value_name = "lan|wan")]
     pub timing: Option<TimingProfile>,
-    /// How many nodes vote: 1, 3, 5 or 7. Read by `init` alone; later `quoratectl cluster settings` changes it. [default: 3]
+    /// Number of voters: 1, 3, 5 or 7. Only `init` reads it. Change it later with `quoratectl cluster settings set`.
+    /// [default: 3]
     #[arg(long, env = "QUORATE_VOTERS", value_name = "NUMBER")]
     pub voters: Option<u8>,
-    /// After SIGTERM, how long the listeners still accept while `/readyz` already answers 503, so that a load balancer can
-    /// look elsewhere first. [default: 5s]
+    /// How long the listeners keep accepting connections after SIGTERM while `/readyz` returns 503, so that load
+    /// balancers can move traffic away first. [default: 5s]
     #[arg(long, env = "QUORATE_DRAIN_DELAY", value_name = "TIME")]
     pub drain_delay: Option<Span>,
-    /// After that, how long requests in flight may take to finish. [default: 30s]
+    /// How long requests in flight may take to finish after the drain delay. [default: 30s]
     #[arg(long, env = "QUORATE_DRAIN_TIMEOUT", value_name = "TIME")]
     pub drain_timeout: Option<Span>,
-    /// Below so much free space on the disk of `data_dir`, admin writes are refused, before anything stops.
-    /// [default: 256MiB]
+    /// Minimum free space on the disk of `data_dir`. Below it, admin writes are rejected, before a full disk stops
+    /// anything. [default: 256MiB]
     #[arg(long, env = "QUORATE_DISK_FREE_MIN", value_name = "SIZE")]
     pub disk_free_min: Option<ByteSize>,
-    /// What the node logs to standard error: `error`, `warn`, `info`, `debug`, `trace`, or directives as in
-    /// `info,raft=debug`. A level alone leaves out what the consensus engine (`openraft`) says below an error.
-    /// [default: info]
+    /// Level of the log on standard error: `error`, `warn`, `info`, `debug`, `trace`, or directives such as
+    /// `info,raft=debug`. With a plain level, the consensus engine (`openraft`) logs only errors. [default: info]
     #[arg(long, env = "QUORATE_LOG_LEVEL", value_name = "LEVEL")]
     pub log_level: Option<String>,
-    /// The form of these lines: `text` or `json`. [default: text]
+    /// Log format: `text` or `json`. [default: text]
     #[arg(long, env = "QUORATE_LOG_FORMAT", value_name = "text|json")]
     pub log_format: Option<LogFormat>,
-    /// Where the access log goes, one JSON line a request: `stdout`, `off`, or a file (opened again on SIGHUP).
+    /// Destination of the access log, one JSON line per request: `stdout`, `off`, or a file (reopened on SIGHUP).
     /// [default: stdout]
     #[arg(long, env = "QUORATE_ACCESS_LOG", value_name = "TARGET")]
     pub access_log: Option<AccessLog>,
-    /// The plain HTTP listener, and what holds for both gateway listeners.
+    /// The plain HTTP listener, and settings for both gateway listeners.
     #[command(flatten)]
     pub gateway: WrittenGateway,
     /// The HTTPS listener.
@@ -71,13 +72,13 @@ pub struct WrittenSettings {
     /// The web console.
     #[command(flatten)]
     pub console: WrittenConsole,
-    /// Backups that the cluster makes by itself.
+    /// Automatic backups.
     #[command(flatten)]
     pub backup: WrittenBackup,
-    /// What an OpenTelemetry collector is told.
+    /// Export to an OpenTelemetry collector.
     #[command(flatten)]
     pub telemetry: WrittenTelemetry,
-    /// Notices of keys that end.
+    /// Notices about expiring keys.
     #[command(flatten)]
     pub key_notices: WrittenKeyNotices,
     /// Operators who log in through an identity provider.
@@ -85,14 +86,15 @@ pub struct WrittenSettings {
     pub operator_login: WrittenOperatorLogin,
 }
 
-/// `[gateway]`: the plain HTTP listener, and what holds for both gateway listeners.
+/// `[gateway]`: the plain HTTP listener, and settings for both gateway listeners.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenGateway {
-    /// Where plain HTTP is served, or `off`. [default: 0.0.0.0:8080]
+    /// Listen address for plain HTTP, or `off`. [default: 0.0.0.0:8080]
     #[arg(id = "gateway.bind", long = "gateway-bind", env = "QUORATE_GATEWAY_BIND", value_name = "ADDRESS")]
     pub bind: Option<Bind>,
-    /// How clients reach it: shown in `members list`. [default: the host of `cluster.advertise` and the port of `bind`]
+    /// Plain HTTP address advertised to clients. Shown in `members list`.
+    /// [default: the host of `cluster.advertise` and the port of `bind`]
     #[arg(
         id = "gateway.advertise",
         long = "gateway-advertise",
@@ -100,10 +102,10 @@ pub struct WrittenGateway {
         value_name = "ADDRESS"
     )]
     pub advertise: Option<Address>,
-    /// Threads that serve requests, each with its own connections to the upstreams; 0 for one a core. [default: 0]
+    /// Number of worker threads, each with its own upstream connections. 0 means one per core. [default: 0]
     #[arg(id = "gateway.workers", long = "gateway-workers", env = "QUORATE_GATEWAY_WORKERS", value_name = "NUMBER")]
     pub workers: Option<u16>,
-    /// The most client connections at a time; idle ones make room for new ones. [default: 10000]
+    /// Maximum concurrent client connections. Idle connections are closed to admit new ones. [default: 10000]
     #[arg(
         id = "gateway.connections_max",
         long = "gateway-connections-max",
@@ -111,8 +113,8 @@ pub struct WrittenGateway {
         value_name = "NUMBER"
     )]
     pub connections_max: Option<u32>,
-    /// The most of these from one address (IPv6: from one /64) that is not in `trusted_proxies`. [default: a quarter of
-    /// `connections_max`]
+    /// Maximum connections from one address (IPv6: one /64). Addresses in `trusted_proxies` are exempt.
+    /// [default: a quarter of `connections_max`]
     #[arg(
         id = "gateway.connections_per_address_max",
         long = "gateway-connections-per-address-max",
@@ -120,7 +122,7 @@ pub struct WrittenGateway {
         value_name = "NUMBER"
     )]
     pub connections_per_address_max: Option<u32>,
-    /// The most requests in flight; further ones are answered with 503 `overloaded` at once. [default: 10000]
+    /// Maximum requests in flight. Further requests are rejected immediately with 503 `overloaded`. [default: 10000]
     #[arg(
         id = "gateway.requests_max",
         long = "gateway-requests-max",
@@ -128,8 +130,8 @@ pub struct WrittenGateway {
         value_name = "NUMBER"
     )]
     pub requests_max: Option<u32>,
-    /// The most of these of one client (IPv6: of one /64); behind `trusted_proxies`, of the client that the proxy names.
-    /// [default: a tenth of `requests_max`]
+    /// Maximum requests in flight from one client (IPv6: one /64). Behind `trusted_proxies`, this applies to the client
+    /// that the proxy reports. [default: a tenth of `requests_max`]
     #[arg(
         id = "gateway.requests_per_address_max",
         long = "gateway-requests-per-address-max",
@@ -137,11 +139,11 @@ pub struct WrittenGateway {
         value_name = "NUMBER"
     )]
     pub requests_per_address_max: Option<u32>,
-    /// How late a worker may get to what is due before it answers new requests with 503 `overloaded`. [default: 1s]
+    /// Maximum event loop lag of a worker before it rejects new requests with 503 `overloaded`. [default: 1s]
     #[arg(id = "gateway.lag_max", long = "gateway-lag-max", env = "QUORATE_GATEWAY_LAG_MAX", value_name = "TIME")]
     pub lag_max: Option<Span>,
-    /// Above so much memory of the process, new requests are answered with 503 `overloaded` and new connections closed.
-    /// [default: 80 % of what the control group allows, or of what the machine has]
+    /// Maximum memory use of the process. Above it, new requests are rejected with 503 `overloaded` and new connections
+    /// are closed. [default: 80 % of the cgroup limit, or of the machine's memory]
     #[arg(
         id = "gateway.memory_max",
         long = "gateway-memory-max",
@@ -149,8 +151,8 @@ pub struct WrittenGateway {
         value_name = "SIZE"
     )]
     pub memory_max: Option<ByteSize>,
-    /// The least bytes a second of a request body that the gateway waits for, taken over `idle_timeout`; a slower client is
-    /// let go. [default: 100]
+    /// Minimum transfer rate of a request body in bytes per second, averaged over `idle_timeout` while the gateway
+    /// waits for it. Slower clients are disconnected. [default: 100]
     #[arg(
         id = "gateway.body_rate_min",
         long = "gateway-body-rate-min",
@@ -158,7 +160,7 @@ pub struct WrittenGateway {
         value_name = "SIZE"
     )]
     pub body_rate_min: Option<ByteSize>,
-    /// The most headers of a request; more are answered with 431. [default: 100]
+    /// Maximum number of request headers. Requests with more are rejected with 431. [default: 100]
     #[arg(
         id = "gateway.headers_max",
         long = "gateway-headers-max",
@@ -166,7 +168,7 @@ pub struct WrittenGateway {
         value_name = "NUMBER"
     )]
     pub headers_max: Option<u16>,
-    /// The most bytes of the headers of a request; more are answered with 431. [default: 64KiB]
+    /// Maximum total size of the request headers. Larger requests are rejected with 431. [default: 64KiB]
     #[arg(
         id = "gateway.header_bytes_max",
         long = "gateway-header-bytes-max",
@@ -174,7 +176,7 @@ pub struct WrittenGateway {
         value_name = "SIZE"
     )]
     pub header_bytes_max: Option<ByteSize>,
-    /// The most bytes of the body of a request; more are answered with 413. [default: 64MiB]
+    /// Maximum size of a request body. Larger requests are rejected with 413. [default: 64MiB]
     #[arg(
         id = "gateway.body_bytes_max",
         long = "gateway-body-bytes-max",
@@ -182,7 +184,7 @@ pub struct WrittenGateway {
         value_name = "SIZE"
     )]
     pub body_bytes_max: Option<ByteSize>,
-    /// How long a client may take to send the headers of a request. [default: 10s]
+    /// Timeout for receiving the request headers. [default: 10s]
     #[arg(
         id = "gateway.header_timeout",
         long = "gateway-header-timeout",
@@ -190,7 +192,7 @@ pub struct WrittenGateway {
         value_name = "TIME"
     )]
     pub header_timeout: Option<Span>,
-    /// How long a connection may be silent, between requests or within one. [default: 75s]
+    /// Timeout for an idle connection, between requests or during one. [default: 75s]
     #[arg(
         id = "gateway.idle_timeout",
         long = "gateway-idle-timeout",
@@ -198,7 +200,7 @@ pub struct WrittenGateway {
         value_name = "TIME"
     )]
     pub idle_timeout: Option<Span>,
-    /// Networks of proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` are believed. [default: none]
+    /// Networks of proxies whose `X-Forwarded-For` and `X-Forwarded-Proto` headers are trusted. [default: none]
     #[arg(
         id = "gateway.trusted_proxies",
         long = "gateway-trusted-proxies",
@@ -207,7 +209,7 @@ pub struct WrittenGateway {
         value_delimiter = ','
     )]
     pub trusted_proxies: Option<Vec<IpNet>>,
-    /// Whether these proxies begin each connection with a header of the PROXY protocol. [default: false]
+    /// Whether connections from `trusted_proxies` start with a PROXY protocol header. [default: false]
     #[arg(
         id = "gateway.proxy_protocol",
         long = "gateway-proxy-protocol",
@@ -215,7 +217,7 @@ pub struct WrittenGateway {
         value_name = "true|false"
     )]
     pub proxy_protocol: Option<bool>,
-    /// Send clients that come without TLS to this port with TLS, 443 as a rule. [default: they are served]
+    /// Redirect plain HTTP requests to HTTPS on this port, usually 443. [default: no redirect]
     #[arg(
         id = "gateway.https_redirect",
         long = "gateway-https-redirect",
@@ -223,7 +225,7 @@ pub struct WrittenGateway {
         value_name = "PORT"
     )]
     pub https_redirect: Option<NonZeroU16>,
-    /// Whether responses carry `X-Quorate-Node`. [default: true]
+    /// Whether responses include the `X-Quorate-Node` header. [default: true]
     #[arg(
         id = "gateway.node_header",
         long = "gateway-node-header",
@@ -231,7 +233,7 @@ pub struct WrittenGateway {
         value_name = "true|false"
     )]
     pub node_header: Option<bool>,
-    /// Whether upstreams may have link-local addresses or those of cloud metadata services. [default: false]
+    /// Whether upstreams may use link-local or cloud metadata service addresses. [default: false]
     #[arg(
         id = "gateway.link_local_upstreams",
         long = "gateway-link-local-upstreams",
@@ -239,7 +241,7 @@ pub struct WrittenGateway {
         value_name = "true|false"
     )]
     pub link_local_upstreams: Option<bool>,
-    /// The folder of the OWASP Core Rule Set, for routes with a firewall. [default: none]
+    /// Folder of the OWASP Core Rule Set, for routes with a firewall. [default: none]
     #[arg(
         id = "gateway.firewall_rules",
         long = "gateway-firewall-rules",
@@ -247,7 +249,7 @@ pub struct WrittenGateway {
         value_name = "DIR"
     )]
     pub firewall_rules: Option<PathBuf>,
-    /// The folder of which resources may name files with secrets, as file:PATH. [default: /etc/quorate/secrets]
+    /// Folder of secret files that resources may refer to as file:PATH. [default: /etc/quorate/secrets]
     #[arg(
         id = "gateway.secret_files",
         long = "gateway-secret-files",
@@ -255,7 +257,7 @@ pub struct WrittenGateway {
         value_name = "DIR"
     )]
     pub secret_files: Option<PathBuf>,
-    /// Servers that are asked for the names of upstreams: dns:// and srv:// targets. [default: those of /etc/resolv.conf]
+    /// DNS servers for resolving dns:// and srv:// upstream targets. [default: the servers in /etc/resolv.conf]
     #[arg(
         id = "gateway.dns_servers",
         long = "gateway-dns-servers",
@@ -266,12 +268,12 @@ pub struct WrittenGateway {
     pub dns_servers: Option<Vec<SocketAddr>>,
 }
 
-/// `[gateway_tls]`: the HTTPS listener. It is served if it has an address, or certificates.
+/// `[gateway_tls]`: the HTTPS listener. It is enabled if it has an address or certificates.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenGatewayTls {
-    /// Where HTTPS is served, or `off`. With an address alone the node shows the certificates that the cluster keeps.
-    /// [default: 0.0.0.0:8443 with certificates, else off]
+    /// Listen address for HTTPS, or `off`. Without certificate files, the node serves the certificates stored in the
+    /// cluster. [default: 0.0.0.0:8443 with certificates, else off]
     #[arg(
         id = "gateway_tls.bind",
         long = "gateway-tls-bind",
@@ -279,7 +281,8 @@ pub struct WrittenGatewayTls {
         value_name = "ADDRESS"
     )]
     pub bind: Option<Bind>,
-    /// How clients reach it: shown in `members list`. [default: the host of `cluster.advertise` and the port of `bind`]
+    /// HTTPS address advertised to clients. Shown in `members list`.
+    /// [default: the host of `cluster.advertise` and the port of `bind`]
     #[arg(
         id = "gateway_tls.advertise",
         long = "gateway-tls-advertise",
@@ -287,8 +290,8 @@ pub struct WrittenGatewayTls {
         value_name = "ADDRESS"
     )]
     pub advertise: Option<Address>,
-    /// Certificates, chosen by the name that a client asks for; the first one serves all other names. In the file a list
-    /// of tables `{ certificate = "chain.pem", key = "key.pem" }`. Read again on SIGHUP. [default: none]
+    /// Server certificates, selected by SNI. The first one is the default. In the settings file, a list of tables
+    /// `{ certificate = "chain.pem", key = "key.pem" }`. Reloaded on SIGHUP. [default: none]
     #[arg(
         id = "gateway_tls.certificates",
         long = "gateway-tls-certificates",
@@ -297,7 +300,8 @@ pub struct WrittenGatewayTls {
         value_delimiter = ','
     )]
     pub certificates: Option<Vec<CertificateFiles>>,
-    /// A file of authorities in PEM. Clients are asked for a certificate of one of them. Read again on SIGHUP. [default: none]
+    /// CA certificates (PEM) for verifying client certificates. If set, clients are asked for a certificate. Reloaded
+    /// on SIGHUP. [default: none]
     #[arg(
         id = "gateway_tls.client_ca",
         long = "gateway-tls-client-ca",
@@ -305,7 +309,7 @@ pub struct WrittenGatewayTls {
         value_name = "FILE"
     )]
     pub client_ca: Option<PathBuf>,
-    /// Whether a client without a certificate is refused (`required`) or served all the same (`optional`).
+    /// Whether a client without a certificate is rejected (`required`) or served (`optional`).
     /// [default: required with `client_ca`]
     #[arg(
         id = "gateway_tls.client_certificates",
@@ -314,7 +318,8 @@ pub struct WrittenGatewayTls {
         value_name = "required|optional"
     )]
     pub client_certificates: Option<ClientCertificates>,
-    /// Files of revocation lists in PEM, one for each authority that signs clients. Read again on SIGHUP. [default: none]
+    /// Certificate revocation lists (PEM), one for each CA that signs client certificates. Reloaded on SIGHUP.
+    /// [default: none]
     #[arg(
         id = "gateway_tls.client_revoked",
         long = "gateway-tls-client-revoked",
@@ -323,7 +328,7 @@ pub struct WrittenGatewayTls {
         value_delimiter = ','
     )]
     pub client_revoked: Option<Vec<PathBuf>>,
-    /// The most TLS handshakes in progress; the oldest make room for new ones. [default: 1000]
+    /// Maximum TLS handshakes in progress. The oldest are dropped to admit new ones. [default: 1000]
     #[arg(
         id = "gateway_tls.handshakes_max",
         long = "gateway-tls-handshakes-max",
@@ -331,7 +336,7 @@ pub struct WrittenGatewayTls {
         value_name = "NUMBER"
     )]
     pub handshakes_max: Option<u32>,
-    /// How long a TLS handshake may take. [default: 10s]
+    /// Timeout for a TLS handshake. [default: 10s]
     #[arg(
         id = "gateway_tls.handshake_timeout",
         long = "gateway-tls-handshake-timeout",
@@ -345,11 +350,11 @@ pub struct WrittenGatewayTls {
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenCluster {
-    /// Where nodes and operators are served. [default: 0.0.0.0:7400]
+    /// Listen address for other nodes and operators. [default: 0.0.0.0:7400]
     #[arg(id = "cluster.bind", long = "cluster-bind", env = "QUORATE_CLUSTER_BIND", value_name = "ADDRESS")]
     pub bind: Option<Bind>,
-    /// How the other nodes and operators reach it. [default: the address of `bind`, or the host name where that is every
-    /// address]
+    /// Cluster address advertised to other nodes and operators.
+    /// [default: the address of `bind`, or the host name if that is a wildcard address]
     #[arg(
         id = "cluster.advertise",
         long = "cluster-advertise",
@@ -357,8 +362,8 @@ pub struct WrittenCluster {
         value_name = "ADDRESS"
     )]
     pub advertise: Option<Address>,
-    /// Where to look for other members if they have moved: needed once, when so many have new addresses that the cluster
-    /// finds no leader. [default: none]
+    /// Addresses at which to look for members that have moved. Needed only once, when so many members have new
+    /// addresses that the cluster cannot elect a leader. [default: none]
     #[arg(
         id = "cluster.peers",
         long = "cluster-peers",
@@ -373,11 +378,12 @@ pub struct WrittenCluster {
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenOps {
-    /// Where `/livez`, `/readyz`, `/serving`, `/metrics` and `/status` are served, or `off`. Plain HTTP without
-    /// authentication: every client that can connect, such as a load balancer, can read it. [default: 127.0.0.1:9400]
+    /// Listen address for `/livez`, `/readyz`, `/serving`, `/metrics` and `/status`, or `off`. Serves plain HTTP
+    /// without authentication to any client that can connect, such as a load balancer. [default: 127.0.0.1:9400]
     #[arg(id = "ops.bind", long = "ops-bind", env = "QUORATE_OPS_BIND", value_name = "ADDRESS")]
     pub bind: Option<Bind>,
-    /// How others reach it: shown in `members list`. [default: the host of `cluster.advertise` and the port of `bind`]
+    /// Advertised address of the ops listener. Shown in `members list`.
+    /// [default: the host of `cluster.advertise` and the port of `bind`]
     #[arg(id = "ops.advertise", long = "ops-advertise", env = "QUORATE_OPS_ADVERTISE", value_name = "ADDRESS")]
     pub advertise: Option<Address>,
 }
@@ -386,11 +392,12 @@ pub struct WrittenOps {
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenConsole {
-    /// Where the web console is served, or `off`: plain HTTP on a loopback address, else HTTPS with `gateway_tls.certificates`.
-    /// [default: off]
+    /// Listen address for the web console, or `off`. A loopback address serves plain HTTP. Any other address serves
+    /// HTTPS with `gateway_tls.certificates`. [default: off]
     #[arg(id = "console.bind", long = "console-bind", env = "QUORATE_CONSOLE_BIND", value_name = "ADDRESS")]
     pub bind: Option<Bind>,
-    /// How browsers reach it: `quoratectl console` prints it. [default: the host of `cluster.advertise` and the port of `bind`]
+    /// Console address advertised to browsers. Printed by `quoratectl console`.
+    /// [default: the host of `cluster.advertise` and the port of `bind`]
     #[arg(
         id = "console.advertise",
         long = "console-advertise",
@@ -400,11 +407,11 @@ pub struct WrittenConsole {
     pub advertise: Option<Address>,
 }
 
-/// `[telemetry]`: what an OpenTelemetry collector is told.
+/// `[telemetry]`: export to an OpenTelemetry collector.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenTelemetry {
-    /// The address of an OpenTelemetry collector, as in `http://127.0.0.1:4317`. [default: none, and nothing is sent]
+    /// URL of an OpenTelemetry collector, such as `http://127.0.0.1:4317`. [default: none, nothing is exported]
     #[arg(
         id = "telemetry.endpoint",
         long = "telemetry-endpoint",
@@ -412,7 +419,7 @@ pub struct WrittenTelemetry {
         value_name = "URL"
     )]
     pub endpoint: Option<String>,
-    /// How it is spoken to: `grpc` or `http/protobuf`. [default: grpc]
+    /// OTLP protocol: `grpc` or `http/protobuf`. [default: grpc]
     #[arg(
         id = "telemetry.protocol",
         long = "telemetry-protocol",
@@ -420,7 +427,7 @@ pub struct WrittenTelemetry {
         value_name = "grpc|http/protobuf"
     )]
     pub protocol: Option<OtlpProtocol>,
-    /// What it gets: `traces`, `metrics`, `logs`. [default: traces]
+    /// Signals to export: `traces`, `metrics`, `logs`. [default: traces]
     #[arg(
         id = "telemetry.signals",
         long = "telemetry-signals",
@@ -429,7 +436,7 @@ pub struct WrittenTelemetry {
         value_delimiter = ','
     )]
     pub signals: Option<Vec<TelemetrySignal>>,
-    /// A file of headers for the collector, one `Name: value` a line, such as its credentials. [default: none]
+    /// File of headers to send to the collector, such as credentials, with one `Name: value` per line. [default: none]
     #[arg(
         id = "telemetry.headers_file",
         long = "telemetry-headers-file",
@@ -437,11 +444,11 @@ pub struct WrittenTelemetry {
         value_name = "FILE"
     )]
     pub headers_file: Option<PathBuf>,
-    /// A file of authorities in PEM that may have signed the collector's certificate. [default: those of the system]
+    /// CA certificates (PEM) for verifying the collector's certificate. [default: the system's CAs]
     #[arg(id = "telemetry.ca", long = "telemetry-ca", env = "QUORATE_TELEMETRY_CA", value_name = "FILE")]
     pub ca: Option<PathBuf>,
-    /// Who decides which requests are traced: the gateway, by `sample_ratio` (`ratio`), or the client, where it brings a
-    /// trace (`parent`). [default: ratio]
+    /// Trace sampler: `ratio` samples by `sample_ratio`, and `parent` follows the client's decision if the request has
+    /// a trace context. [default: ratio]
     #[arg(
         id = "telemetry.sample",
         long = "telemetry-sample",
@@ -449,7 +456,7 @@ pub struct WrittenTelemetry {
         value_name = "ratio|parent"
     )]
     pub sample: Option<SampleRule>,
-    /// Which part of the requests is traced, from 0 to 1. [default: 0.01]
+    /// Fraction of requests to trace, from 0 to 1. [default: 0.01]
     #[arg(
         id = "telemetry.sample_ratio",
         long = "telemetry-sample-ratio",
@@ -457,7 +464,7 @@ pub struct WrittenTelemetry {
         value_name = "RATIO"
     )]
     pub sample_ratio: Option<f64>,
-    /// What the nodes are called there. [default: quorate]
+    /// Service name that the nodes report to the collector. [default: quorate]
     #[arg(
         id = "telemetry.service_name",
         long = "telemetry-service-name",
@@ -467,11 +474,11 @@ pub struct WrittenTelemetry {
     pub service_name: Option<String>,
 }
 
-/// `[key_notices]`: notices of keys that end.
+/// `[key_notices]`: notices about expiring keys.
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenKeyNotices {
-    /// How long before its end a key's caller is told so, in `X-Quorate-Key-Expires`, and the webhook. [default: 14d]
+    /// How long before a key expires to notify its caller (in `X-Quorate-Key-Expires`) and the webhook. [default: 14d]
     #[arg(
         id = "key_notices.before",
         long = "key-notices-before",
@@ -479,10 +486,10 @@ pub struct WrittenKeyNotices {
         value_name = "TIME"
     )]
     pub before: Option<Span>,
-    /// The address to which the leader sends signed notices. [default: none]
+    /// Webhook URL to which the leader sends signed key expiry notices. [default: none]
     #[arg(id = "key_notices.url", long = "key-notices-url", env = "QUORATE_KEY_NOTICES_URL", value_name = "URL")]
     pub url: Option<String>,
-    /// The file with the secret that signs them. [default: none]
+    /// File with the secret for signing the notices. [default: none]
     #[arg(
         id = "key_notices.secret_file",
         long = "key-notices-secret-file",
@@ -496,7 +503,7 @@ pub struct WrittenKeyNotices {
 #[derive(Clone, Debug, Default, Deserialize, clap::Args)]
 #[serde(deny_unknown_fields, default)]
 pub struct WrittenOperatorLogin {
-    /// The identity provider through which operators log in, as its tokens name it in `iss`. [default: none]
+    /// Identity provider for operator login, as it appears in the `iss` claim of its tokens. [default: none]
     #[arg(
         id = "operator_login.issuer",
         long = "operator-login-issuer",
@@ -504,7 +511,7 @@ pub struct WrittenOperatorLogin {
         value_name = "URL"
     )]
     pub issuer: Option<String>,
-    /// What the provider calls `quoratectl`: a public client with device authorization. [default: none]
+    /// Client ID of `quoratectl` at the identity provider: a public client with device authorization. [default: none]
     #[arg(
         id = "operator_login.client_id",
         long = "operator-login-client-id",
@@ -512,7 +519,7 @@ pub struct WrittenOperatorLogin {
         value_name = "TEXT"
     )]
     pub client_id: Option<String>,
-    /// What is asked for. [default: openid email groups]
+    /// Scopes to request at login. [default: openid email groups]
     #[arg(
         id = "operator_login.scope",
         long = "operator-login-scope",
@@ -520,7 +527,7 @@ pub struct WrittenOperatorLogin {
         value_name = "TEXT"
     )]
     pub scope: Option<String>,
-    /// The claim with an operator's name. [default: email]
+    /// Claim that contains the operator's name. [default: email]
     #[arg(
         id = "operator_login.name",
         long = "operator-login-name",
@@ -528,7 +535,7 @@ pub struct WrittenOperatorLogin {
         value_name = "CLAIM"
     )]
     pub name: Option<String>,
-    /// The claim that lists groups. [default: groups]
+    /// Claim that lists the operator's groups. [default: groups]
     #[arg(
         id = "operator_login.groups",
         long = "operator-login-groups",
@@ -536,7 +543,7 @@ pub struct WrittenOperatorLogin {
         value_name = "CLAIM"
     )]
     pub groups: Option<String>,
-    /// Groups whose people are viewers. [default: none]
+    /// Groups whose members get the viewer role. [default: none]
     #[arg(
         id = "operator_login.viewers",
         long = "operator-login-viewers",
@@ -545,7 +552,7 @@ pub struct WrittenOperatorLogin {
         value_delimiter = ','
     )]
     pub viewers: Option<Vec<String>>,
-    /// Groups whose people are operators. [default: none]
+    /// Groups whose members get the operator role. [default: none]
     #[arg(
         id = "operator_login.operators",
         long = "operator-login-operators",
@@ -554,7 +561,7 @@ pub struct WrittenOperatorLogin {
         value_delimiter = ','
     )]
     pub operators: Option<Vec<String>>,
-    /// Groups whose people have the role security. [default: none]
+    /// Groups whose members get the security role. [default: none]
     #[arg(
         id = "operator_login.security",
         long = "operator-login-security",
@@ -563,7 +570,7 @@ pub struct WrittenOperatorLogin {
         value_delimiter = ','
     )]
     pub security: Option<Vec<String>>,
-    /// Groups whose people are admins. [default: none]
+    /// Groups whose members get the admin role. [default: none]
     #[arg(
         id = "operator_login.admins",
         long = "operator-login-admins",
@@ -572,7 +579,7 @@ pub struct WrittenOperatorLogin {
         value_delimiter = ','
     )]
     pub admins: Option<Vec<String>>,
-    /// How long a login lasts. [default: 8h]
+    /// Lifetime of a login. [default: 8h]
     #[arg(
         id = "operator_login.expires",
         long = "operator-login-expires",
