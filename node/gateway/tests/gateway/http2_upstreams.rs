@@ -177,7 +177,7 @@ async fn a_refused_call_is_told_in_the_words_of_grpc() {
         )
     };
     assert_eq!(call("/orders", "1H").await, "16 A valid credential is required");
-    assert_eq!(call("/open/x", "50m").await, "4 The upstream did not answer in time");
+    assert_eq!(call("/open/x", "50m").await, "4 The upstream did not respond in time");
 }
 
 #[tokio::test]
