@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn help_stands_before_the_type() {
         let text = explain("# TYPE quorate_ready gauge\nquorate_ready 1\n# TYPE other gauge\n");
-        assert!(text.starts_with("# HELP quorate_ready What /readyz says"), "{text}");
+        assert!(text.starts_with("# HELP quorate_ready Whether the node is ready"), "{text}");
         assert!(text.ends_with("\nquorate_ready 1\n# TYPE other gauge\n"), "{text}");
     }
 
