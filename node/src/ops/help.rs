@@ -60,7 +60,7 @@ mod tests {
     #[test]
     fn the_help_line_precedes_the_type_line() {
         let text = explain("# TYPE quorate_ready gauge\nquorate_ready 1\n# TYPE other gauge\n");
-        assert!(text.starts_with("# HELP quorate_ready What /readyz says"), "{text}");
+        assert!(text.starts_with("# HELP quorate_ready Whether the node is ready"), "{text}");
         assert!(text.ends_with("\nquorate_ready 1\n# TYPE other gauge\n"), "{text}");
     }
 

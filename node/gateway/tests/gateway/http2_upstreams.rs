@@ -177,7 +177,7 @@ async fn a_rejected_grpc_call_gets_a_grpc_status() {
         )
     };
     assert_eq!(call("/orders", "1H").await, "16 A valid credential is required");
-    assert_eq!(call("/open/x", "50m").await, "4 The upstream did not answer in time");
+    assert_eq!(call("/open/x", "50m").await, "4 The upstream did not respond in time");
 }
 
 #[tokio::test]
