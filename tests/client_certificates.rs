@@ -348,10 +348,13 @@ routes: {{ orders: {{ paths: [/orders], upstream: u, authenticate: [client_certi
     assert!(wrong.is_empty(), "\n{wrong}");
 
     let text = format!(
-        "# Hostile client certificates\n\nWhat is refused of [client certificates](resources.md#client-certificates), and why. A test makes every one of these with openssl, shows it to a \
-         node and writes this table.\n\nOf a handshake that fails the client learns no more than TLS tells it; operators find the reason in `quorate_tls_handshakes_failed_total`. \
-         `unknown-certificate` and what the cluster has revoked are answered 401, with the reason in the access log.\n\n\
-         | A certificate that is otherwise good | reason |\n| --- | --- |\n{table}"
+        "# Hostile client certificates\n\n\
+         This table lists the [client certificates](resources.md#client-certificates) that are rejected, and why.\n\
+         A test creates each of them with openssl, presents it to a node and writes the table.\n\n\
+         If the handshake fails, the client learns only what TLS reports. Operators find the reason in\n\
+         `quorate_tls_handshakes_failed_total`. A request with an `unknown-certificate`, or with a certificate that\n\
+         the cluster has revoked, gets 401, and the access log has the reason.\n\n\
+         | Defect in an otherwise valid certificate | reason |\n| --- | --- |\n{table}"
     );
     let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../docs/hostile-certificates.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some_and(|value| value == "1") {

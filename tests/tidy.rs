@@ -202,7 +202,7 @@ fn comments_and_documents_use_plain_words() {
 #[test]
 fn every_requirement_of_http_has_a_test_that_exists() {
     let text = fs::read_to_string(root().join("docs/http.md")).expect("docs/http.md");
-    let (_, table) = text.split_once("\n## What the standards ask for").expect("the table");
+    let (_, table) = text.split_once("\n## RFC conformance").expect("the table");
     let code: String = sources().into_values().collect();
     let rows = table.lines().filter(|line| line.starts_with("| 9"));
     let mut count = 0;

@@ -10,11 +10,11 @@ use tests::{Dev, programs};
 /// Pages and sections. In this order none meets what another has left behind.
 const TOURS: [(&str, &str); 6] = [
     ("compliance.md", "# Compliance"),
-    ("cache.md", "## A tour"),
+    ("cache.md", "## Example"),
     ("resources.md", "### Masks"),
     ("resources.md", "### Validation"),
-    ("firewall.md", "## A tour"),
-    ("suspensions.md", "## A tour"),
+    ("firewall.md", "## Example"),
+    ("suspensions.md", "## Example"),
 ];
 /// Stands between what two commands print.
 const SEPARATOR: char = '\x1e';

@@ -56,7 +56,7 @@ def recover_page(world, shells):
     commands = typed(PAGE)
     restore = next(number for number, one in enumerate(commands) if one.place == "nodes")
     again = next(number for number, one in enumerate(commands) if one.command.startswith("export QUORATE_CONTEXT"))
-    step("docs/recover.md: the majority is gone")
+    step("docs/recover.md: recover from a lost majority")
     follow(PAGE, commands[:restore], shells)
     answers("200 401")
     run["node3"]("systemctl start --no-block quorate")
@@ -69,5 +69,5 @@ def recover_page(world, shells):
     follow(PAGE, commands[restore:again], shells)
     # The quota counts as used up; and what the surviving directory knows to be revoked stays so.
     answers("429 401")
-    step("docs/recover.md: three nodes again, and another admin")
+    step("docs/recover.md: restore redundancy, recover admin access")
     follow(PAGE, commands[again:], shells)

@@ -330,8 +330,10 @@ fn hostile_tokens_are_refused_each_for_its_reason() {
     }
     assert!(wrong.is_empty(), "\n{wrong}");
     let text = format!(
-        "# Hostile tokens\n\nWhat is refused of [tokens](tokens.md), and why. A test builds every one of these and writes this table.\n\n\
-         | A token that is otherwise good | reason |\n| --- | --- |\n{table}"
+        "# Hostile tokens\n\n\
+         This table lists the [tokens](tokens.md) that are rejected, and why. A test builds each of them and writes\n\
+         the table.\n\n\
+         | Defect in an otherwise valid token | reason |\n| --- | --- |\n{table}"
     );
     let file = PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("../../docs/hostile-tokens.md");
     if std::env::var_os("UPDATE_GOLDEN").is_some_and(|value| value == "1") {
