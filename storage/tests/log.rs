@@ -142,7 +142,7 @@ fn gaps_and_purged_indexes_are_rejected_without_harm() {
 }
 
 #[test]
-fn completions_come_in_order_and_one_sync_serves_many() {
+fn completions_come_in_order() {
     let disk = SimulatedDisk::new();
     let log = Log::open_on(Arc::new(disk.clone()), Path::new("/log"), LogSettings::default()).unwrap();
     let (done, order) = channel();
@@ -156,6 +156,22 @@ fn completions_come_in_order_and_one_sync_serves_many() {
         assert_eq!(order.recv().unwrap(), (index, true));
     }
     assert!(disk.power_cut(Loss::All).used() > 0);
+}
+
+#[test]
+fn one_sync_serves_many_appends() {
+    let disk = SimulatedDisk::new();
+    let dir = Path::new("/log");
+    let (log, mut stepper) = Log::open_stepped(Arc::new(disk.clone()), dir, LogSettings::default()).unwrap();
+    let (done, results) = channel();
+    let before = disk.steps();
+    for index in 0..1000 {
+        let done = done.clone();
+        log.append(vec![record(index)], move |result| done.send(result).unwrap());
+    }
+    assert!(stepper.step());
+    assert_eq!(results.try_iter().filter(Result::is_ok).count(), 1000);
+    assert_eq!(disk.steps() - before, 2, "one write and one sync");
 }
 
 #[test]

@@ -462,5 +462,8 @@ mod tests {
     fn long_texts_are_truncated_at_a_character_boundary() {
         let SpanValue::Text(cut) = text(&"\u{e4}".repeat(TEXT_BYTES_MAX)) else { panic!() };
         assert_eq!(cut.len(), TEXT_BYTES_MAX);
+        // With one more byte in front, the limit falls inside a character.
+        let SpanValue::Text(cut) = text(&format!("a{cut}")) else { panic!() };
+        assert_eq!(cut.len(), TEXT_BYTES_MAX - 1);
     }
 }

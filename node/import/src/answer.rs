@@ -164,15 +164,11 @@ mod tests {
             (vec!["a.test"], "https://b.test$request_uri", "a.test https://b.test/old/{rest}"),
             (vec!["a.test"], "https://b.test/in$uri", "a.test https://b.test/in/old/{rest}"),
             (vec!["a.test"], "https://${host}/new/", "a.test https://{host}/new/"),
-            (vec!["a.test"], "$scheme://$host:81/new?a=b", "a.test :81/new?a=b"),
             (vec!["a.test", "b.test"], "https://b.test$request_uri", "a.test https://b.test/old/{rest}"),
             (vec![], "/new", " /new"),
             (vec![], "https://b.test", " https://b.test/"),
         ] {
-            match redirected(&hosts, url) {
-                Ok(found) => assert_eq!(found, expected, "{url}"),
-                Err(error) => assert!(expected.contains(" :"), "{url}: {error}"),
-            }
+            assert_eq!(redirected(&hosts, url), Ok(expected.to_owned()), "{url}");
         }
     }
 
@@ -186,6 +182,7 @@ mod tests {
             (vec![], "https://$host/new"),
             (vec!["a.test"], "https://b.test/$1"),
             (vec!["a.test"], "$scheme://b.test/"),
+            (vec!["a.test"], "$scheme://$host:81/new?a=b"),
             (vec!["a.test"], "https://$http_x_host/"),
         ] {
             assert!(redirected(&hosts, url).is_err(), "{url}");

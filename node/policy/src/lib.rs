@@ -464,11 +464,15 @@ mod tests {
             ("", "context", ".a"),
             ("!(", "true", ")"),
         ] {
-            // Some of these constructs add two levels per repetition.
-            for times in [times, times / 2, times / 3] {
+            // These constructs add up to three levels per repetition, so the fewest repetitions are always accepted.
+            let fewest = times / 3;
+            for times in [times, times / 2, fewest] {
                 let condition = format!("{}{middle}{}", open.repeat(times), close.repeat(times));
                 let text = format!("permit(principal, action, resource) when {{ {condition} }};");
-                let Ok(policy) = read(&text) else { continue };
+                let Ok(policy) = read(&text) else {
+                    assert!(times > fewest, "never evaluated: {open}{middle}{close}");
+                    continue;
+                };
                 drop((policy.references(), policy.statements.clone()));
                 let set = PolicySet::from_policies(policy.statements.into_iter().map(|one| one.cedar)).unwrap();
                 let request =

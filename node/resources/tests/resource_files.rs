@@ -5,7 +5,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::panic, reason = "a test fails by panicking")]
 
 use machine::{
-    Name, Registry, Tick,
+    Registry, Tick,
     bucket::Limit,
     consumer::Consumer,
     resource::{Change, Document, Kind},
@@ -220,7 +220,6 @@ fn one_resource_is_shown_as_it_is_stored() {
     );
     assert_eq!(json("route", "r").unwrap(), r#"{"paths":["/"],"upstream":"u","limits":["rate","quota"],"cost":2}"#);
     assert_eq!(json("route", "u"), None);
-    assert!(Name::new("u").is_ok());
 }
 
 /// The core stores a rule next to each limit document, for every scope and on every change.

@@ -234,7 +234,7 @@ mod tests {
             ("a/b", NotRooted),
             ("//", EmptySegment),
             ("/a//b", EmptySegment),
-            ("/a/%2e//b", EmptySegment),
+            ("/a/%2e//b", DotSegment),
             ("/.", DotSegment),
             ("/a/../b", DotSegment),
             ("/a/..", DotSegment),
@@ -273,11 +273,7 @@ mod tests {
             ("/a%zz", Encoding),
             ("/a%+1", Encoding),
         ] {
-            let refused = strict(path);
-            assert!(refused.is_err(), "{path}");
-            if path != "/a/%2e//b" {
-                assert_eq!(refused.unwrap_err(), error, "{path}");
-            }
+            assert_eq!(strict(path), Err(error), "{path}");
         }
     }
 

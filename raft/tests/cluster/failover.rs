@@ -201,5 +201,14 @@ async fn a_leader_with_a_wrong_date_hands_over_and_cluster_time_is_unaffected() 
     let wall = cluster.node(next).time().wall.0;
     assert!(wall < Real.utc_ms() + 3_600_000, "one machine's date moved the cluster's");
     // A transfer to the best candidate does not go back to the node with the wrong date.
-    assert_eq!(cluster.node(next).transfer_leader(None).await.ok().filter(|to| *to == leader), None);
+    let heir = until("a transfer", async || {
+        // The leader can tell whose date is wrong only after the members have reported to it.
+        let observed = cluster.node(next).observe().await.ok()?;
+        if observed.members.iter().any(|member| !member.reachable) {
+            return None;
+        }
+        cluster.node(next).transfer_leader(None).await.ok()
+    })
+    .await;
+    assert_ne!(heir, leader);
 }

@@ -71,7 +71,13 @@ async fn a_fence_waits_out_an_isolated_node_but_not_a_cleanly_stopped_one() {
     until("the goodbye to arrive", async || {
         let observed = cluster.node(leader).observe().await.ok()?;
         let member = observed.members.into_iter().find(|member| member.node == stopped)?;
-        (!member.reachable && member.authority_ms.is_none_or(|ms| ms == 0)).then_some(())
+        // A released lease is `None`, and an expired one is 0. A goodbye may get lost, so try again after an expiry.
+        if member.authority_ms == Some(0) {
+            cluster.start(stopped).await;
+            cluster.has_lease(stopped).await;
+            cluster.stop(stopped).await;
+        }
+        (!member.reachable && member.authority_ms.is_none()).then_some(())
     })
     .await;
     let (_, command) = token();

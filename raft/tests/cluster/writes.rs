@@ -4,7 +4,6 @@ use crate::harness::{Cluster, PATIENCE, done, operator, request, token, until};
 use futures::future::join_all;
 use machine::{Command, Outcome, ProposalRejection};
 use raft::{Fence, Maintenance, ProposeError};
-use std::time::Duration;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn a_retry_gets_the_original_outcome_and_changes_nothing() {
@@ -84,12 +83,11 @@ async fn a_disk_below_its_watermark_refuses_writes_and_serves_reads() {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn without_a_majority_no_write_is_acknowledged() {
-    let mut cluster = Cluster::of(3).await;
+    let cluster = Cluster::of(3).await;
     let leader = cluster.leader().await;
     for id in (1..=3).filter(|id| *id != leader) {
         cluster.links.isolate(id, true);
     }
-    cluster.timing.propose = Duration::from_secs(3);
     let (hash, command) = token();
     let node = cluster.node(leader);
     let id = request();

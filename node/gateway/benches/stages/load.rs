@@ -106,11 +106,11 @@ async fn ask(address: SocketAddr, request: std::rc::Rc<[u8]>, requests: usize) {
         read.clear();
         loop {
             assert!(stream.read_buf(&mut read).await.unwrap() > 0, "closed: {}", String::from_utf8_lossy(&read));
+            assert!(read.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&read));
             let end = read.windows(END.len()).position(|window| window == END);
             if end.is_some_and(|end| read.len() >= end + END.len() + BODY_BYTES) {
                 break;
             }
-            assert!(read.starts_with(b"HTTP/1.1 200"), "{}", String::from_utf8_lossy(&read));
         }
     }
 }

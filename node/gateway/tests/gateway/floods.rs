@@ -108,7 +108,10 @@ async fn frame_floods_close_only_their_own_connection() {
         echo(request).await
     })
     .await;
-    let cluster = Cluster::start(&resources(&upstream.url())).await;
+    // A timeout must not close the connections, or the test would pass without flood protection.
+    let mut with = settings();
+    (with.caps.header_read_timeout, with.caps.idle_timeout) = (20 * PATIENCE, 20 * PATIENCE);
+    let cluster = Cluster::start_with(with, &resources(&upstream.url())).await;
     let address = cluster.address();
     let before = resident_bytes();
     let mut other = Client::connect(address).await;

@@ -281,7 +281,9 @@ async fn a_truncated_response_never_looks_complete() {
 #[tokio::test]
 async fn a_truncated_request_never_looks_complete() {
     let (tell, mut told) = mpsc::channel(16);
+    let (announce, mut begun) = mpsc::channel(16);
     let upstream = Upstream::start(move |request: Request<_>| {
+        let _ = announce.try_send(());
         let tell = tell.clone();
         async move {
             let path = request.uri().path().to_owned();
@@ -291,6 +293,18 @@ async fn a_truncated_request_never_looks_complete() {
     })
     .await;
     let cluster = Cluster::start(&resources(&upstream.url())).await;
+    // These requests break only after they have reached the upstream.
+    for end in ["", "zz\r\n"] {
+        let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
+        let start = b"POST /open/late HTTP/1.1\r\nhost: a\r\ntransfer-encoding: chunked\r\n\r\n5\r\nhello\r\n";
+        stream.write_all(start).await.unwrap();
+        soon("the start of the request", begun.recv()).await.unwrap();
+        stream.write_all(end.as_bytes()).await.unwrap();
+        drop(stream);
+        let seen = soon("what the upstream saw", told.recv()).await.unwrap();
+        assert_eq!(seen, ("/open/late".to_owned(), false), "{end:?}");
+    }
+    // These usually break while the gateway still buffers them, and then never reach the upstream.
     for broken in [
         "content-length: 9\r\n\r\nhello",
         "transfer-encoding: chunked\r\n\r\n5\r\nhello\r\n",

@@ -83,6 +83,7 @@ async fn a_response_with_invalid_json_is_aborted() {
         b"GET /x?application/json,identity,200,broken HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n",
     )
     .await;
+    assert!(reply.starts_with("HTTP/1.1 200") && reply.contains("transfer-encoding: chunked"), "{reply}");
     assert!(!reply.contains("4111") && !reply.ends_with("0\r\n\r\n"), "{reply}");
 }
 

@@ -314,7 +314,7 @@ async fn requests_that_start_during_a_revocation_are_cancelled() {
                         let mut client = Client::connect(address).await;
                         match client.send(get("/x", &text)).await {
                             Ok(response) if response.status() == 200 => held.push((response, client)),
-                            _ => return,
+                            _ => return held,
                         }
                         began.fetch_add(1, Ordering::SeqCst);
                     }
@@ -323,10 +323,13 @@ async fn requests_that_start_during_a_revocation_are_cancelled() {
             .collect();
         until("some streams", || began.load(Ordering::SeqCst) >= 8).await;
         cluster.revoke_key(key.id()).await;
+        // The streams stay open on the client's side, so only the revocation can end them.
+        let mut held = Vec::new();
         for client in clients {
-            soon("the end of a client", client).await.unwrap();
+            held.extend(soon("the end of a client", client).await.unwrap());
         }
         until("that nothing is in flight", || cluster.gateway.status().in_flight == 0).await;
+        drop(held);
     }
 }
 

@@ -116,9 +116,11 @@ async fn a_client_disconnect_frees_the_slot_for_the_next_request() {
     let first = send("/open/first");
     assert_eq!(soon("the first request", arrivals.recv()).await.unwrap(), "/open/first");
     let waiting: Vec<_> = ["/open/a", "/open/b", "/open/c"].into_iter().map(send).collect();
+    until("three queued requests", || cluster.gateway.status().in_flight == 4).await;
     waiting.iter().take(2).for_each(tokio::task::JoinHandle::abort);
+    until("that two have left the queue", || cluster.gateway.status().in_flight == 2).await;
     first.abort();
-    soon("the last one", async { while arrivals.recv().await.unwrap() != "/open/c" {} }).await;
+    assert_eq!(soon("the last one", arrivals.recv()).await.unwrap(), "/open/c");
     answers.add_permits(3);
     until("nothing is left", || cluster.gateway.loads()[0].in_flight == 0).await;
 }

@@ -210,7 +210,7 @@ async fn client_certificates_appear_in_the_access_log() {
     // The certificate is logged for a resumed session too.
     assert!(who.len() == 2 && who.iter().all(|subject| subject.contains("CN=orders")), "{lines:#?}");
     let sha256: Vec<_> = lines.iter().filter_map(|line| line.get("client_certificate_sha256")?.as_str()).collect();
-    assert!(sha256.iter().all(|text| text.len() == 64), "{lines:#?}");
+    assert!(sha256.len() == 2 && sha256.iter().all(|text| text.len() == 64), "{lines:#?}");
 }
 
 fn lines(file: &Path) -> Vec<serde_json::Value> {

@@ -346,6 +346,7 @@ async fn a_request_on_a_closed_pooled_connection_is_retried() {
         seen.push(client.ask(post()).await.status.as_u16());
     }
     assert!(seen.iter().all(|status| matches!(status, 200 | 502)), "{seen:?}");
+    assert!(seen.contains(&502), "a retry on a new connection would always succeed: {seen:?}");
 }
 
 #[tokio::test]

@@ -1,9 +1,8 @@
 //! Tests of the tree, with `BTreeMap` as the reference model.
 
-use super::difference::{Cursor, NextItem};
 use super::*;
 use proptest::prelude::*;
-use std::collections::BTreeMap;
+use std::{cell::Cell, collections::BTreeMap};
 
 /// A key and its version.
 type Pair = (u16, u32);
@@ -186,33 +185,34 @@ fn bulk_removal_keeps_untouched_nodes_shared() {
     assert!(now.is_empty() && now.insert((1, 1)).is_none() && now.get(&1) == Some(&(1, 1)));
 }
 
+/// A record that counts how often its key is read.
+#[derive(Clone, Debug, PartialEq)]
+struct Counted<'a>(Pair, &'a Cell<usize>);
+
+impl Keyed for Counted<'_> {
+    type Key = u16;
+    fn key(&self) -> u16 {
+        self.1.set(self.1.get() + 1);
+        self.0.key()
+    }
+}
+
 /// Finding a changed record among many visits only a few nodes.
 #[test]
 fn shared_parts_are_skipped() {
-    let then: Tree<Pair> = (0..60_000).map(|key| (key, 0)).collect();
+    let reads = Cell::new(0);
+    let record = |key, version| Counted((key, version), &reads);
+    let then: Tree<Counted<'_>> = (0..60_000).map(|key| record(key, 0)).collect();
     let mut now = then.clone();
     assert!(now.ptr_eq(&then) && now.remove(&60_001).is_none() && now.ptr_eq(&then), "nothing has changed");
-    now.insert((30_000, 1));
-    now.insert((60_500, 1));
+    now.insert(record(30_000, 1));
+    now.insert(record(60_500, 1));
     now.remove(&5);
-    let (mut one, mut other) = (Cursor::new(&then.root), Cursor::new(&now.root));
-    let mut opened = 0;
-    // Walks the trees as `differences` does, and counts the steps.
-    while let (Some(before), Some(after)) = (one.head(), other.head()) {
-        opened += 1;
-        if before.is(&after) {
-            one.skip();
-            other.skip();
-        } else if matches!((&before, &after), (NextItem::Record(_), _) | (_, NextItem::Record(_))) {
-            break;
-        } else {
-            one.open();
-            other.open();
-        }
-    }
-    assert!(opened < 10, "{opened}");
+    reads.set(0);
     let mut found = Vec::new();
     differences(&then, &now, |difference| found.push(difference));
-    let expected = [Difference::Gone(&(5, 0)), Difference::Put(&(30_000, 1)), Difference::Put(&(60_500, 1))];
-    assert_eq!(found, expected);
+    // Three leaves differ. A walk through all records would read 120,000 keys.
+    assert!(reads.get() < 1_000, "{reads:?}");
+    let (gone, changed, added) = (record(5, 0), record(30_000, 1), record(60_500, 1));
+    assert_eq!(found, [Difference::Gone(&gone), Difference::Put(&changed), Difference::Put(&added)]);
 }

@@ -162,8 +162,18 @@ fn reports_are_cumulative_and_repeated_until_they_are_answered() {
     assert_eq!(ledger.collect(70_000), None, "one at a time");
     assert_eq!(ledger.under_way(), Some(&first));
     assert_eq!(admit(&parts, 70_000), TokenResult::Admitted { at_us: 70_000 });
-    let second = ledger.collect(60_000 + PACE.patience_us - 1).or_else(|| ledger.collect(1_900_000));
-    assert_eq!(second, None);
+    assert!(ledger.accept(first.request, &AcquireReply::default(), 80_000));
+    let second_us = 60_000 + PACE.renew_us;
+    assert_eq!(spent(&ledger.collect(second_us).unwrap()), 11, "the ten acknowledged tokens are included");
+    assert_eq!(ledger.collect(second_us + PACE.patience_us - 1), None);
+    // No reply comes, and meanwhile the allowance expires.
+    let closed = [(id("l"), Spent { allowance: 5, spent: 11, close: true })];
+    assert_eq!(ledger.collect(second_us + PACE.patience_us).unwrap().reports, closed);
+    let last_us = second_us + 2 * PACE.patience_us;
+    let last = ledger.collect(last_us).unwrap();
+    assert_eq!(last.reports, closed);
+    assert!(ledger.accept(last.request, &AcquireReply::default(), last_us));
+    assert_eq!(ledger.collect(last_us + PACE.patience_us), None);
 }
 
 #[test]
