@@ -400,19 +400,50 @@ fn decode(key: &[u8], value: &[u8]) -> Result<(RecordKey, Record), StateStoreErr
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::form::StoredMembershipForm;
+    use std::{fs, path::Path, thread};
+
+    fn folders_in(folder: &Path) -> Folders {
+        let [log, checkpoint, snapshots] = ["log", "checkpoint", "snapshots"].map(|name| folder.join(name));
+        Folders { log, checkpoint, snapshots }
+    }
+
+    fn applied_at(index: u64) -> AppliedState {
+        let last = Some(LogIdForm { term: 1, node: 1, index });
+        AppliedState::new(State::default(), last, StoredMembershipForm::default())
+    }
 
     #[test]
     fn a_state_with_a_newer_feature_level_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
-        let [log, checkpoint, snapshots] = ["log", "checkpoint", "snapshots"].map(|name| folder.path().join(name));
-        let folders = Folders { log, checkpoint, snapshots };
+        let folders = folders_in(folder.path());
         let mut state = State::default();
         state.registry.feature_level = FEATURE_LEVEL_MAX + 1;
         let last = Some(LogIdForm { term: 1, node: 1, index: 1 });
         let (store, _) = StateStore::open(&folders, &Environment::System).unwrap();
-        store.checkpoint(&AppliedState::new(state, last, crate::codec::form::StoredMembershipForm::default())).unwrap();
+        store.checkpoint(&AppliedState::new(state, last, StoredMembershipForm::default())).unwrap();
         store.close();
         let refused = StateStore::open(&folders, &Environment::System).map(drop).unwrap_err().to_string();
         assert!(refused.contains(&format!("feature level {}", FEATURE_LEVEL_MAX + 1)), "{refused}");
+    }
+
+    #[test]
+    fn a_snapshot_is_written_and_installed_although_the_checkpoint_fails() {
+        let folder = tempfile::tempdir().unwrap();
+        let folders = folders_in(folder.path());
+        // A file in place of the folder makes every checkpoint fail.
+        fs::write(&folders.checkpoint, b"").unwrap();
+        let (store, _) = StateStore::open(&folders, &Environment::System).unwrap();
+        let applied = applied_at(5);
+        assert!(store.checkpoint(&applied).is_err());
+
+        let held = store.snapshot(&applied).unwrap();
+        assert_eq!(store.install(IncomingSnapshot::Held(held), applied.last).unwrap().last, applied.last);
+
+        // The next checkpoint is written in full, although the state has not changed.
+        fs::remove_file(&folders.checkpoint).unwrap();
+        store.checkpoint(&applied).unwrap();
+        store.close();
+        assert_eq!(StateStore::open(&folders, &Environment::System).unwrap().1.last, applied.last);
     }
 }

@@ -9,7 +9,8 @@ use machine::{
     Actor, Command, Outcome, RequestId, Wall,
     member::{MemberStanding, NodeId},
 };
-use raft::{Fence, Maintenance, Recovered};
+use raft::{Fence, Maintenance, Recovered, StartError};
+use std::fs;
 
 /// Makes a stopped node the only member, as `quorate recover` does.
 fn recover(cluster: &Cluster, id: NodeId) -> u64 {
@@ -92,4 +93,37 @@ async fn entries_that_may_have_been_acknowledged_are_kept() {
     cluster.start_with_peers(leader, Vec::new()).await;
     until("a read", async || cluster.node(leader).read().await.ok()).await;
     assert!(has_all(&cluster, leader, &[hash]));
+}
+
+/// A stopped cluster whose node 3 was recovered while its checkpoint could be neither written nor deleted. The node's
+/// checkpoint is intact, but older than its snapshot and than the start of its log.
+async fn recovered_with_a_stale_checkpoint() -> Cluster {
+    let mut cluster = Cluster::of(3).await;
+    cluster.agree().await;
+    cluster.stop_all().await;
+    let checkpoint = folders(&cluster.seats[&3].dir).checkpoint;
+    let aside = checkpoint.with_extension("aside");
+    fs::rename(&checkpoint, &aside).unwrap();
+    fs::write(&checkpoint, b"").unwrap();
+    recover(&cluster, 3);
+    fs::remove_file(&checkpoint).unwrap();
+    fs::rename(&aside, &checkpoint).unwrap();
+    cluster
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_newer_snapshot_replaces_a_stale_checkpoint() {
+    let mut cluster = recovered_with_a_stale_checkpoint().await;
+    cluster.start_with_peers(3, Vec::new()).await;
+    let view = until("a read", async || cluster.node(3).read().await.ok()).await;
+    assert_eq!(view.registry.members.keys().copied().collect::<Vec<_>>(), [3]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_node_with_only_a_stale_checkpoint_does_not_start() {
+    let cluster = recovered_with_a_stale_checkpoint().await;
+    fs::remove_dir_all(folders(&cluster.seats[&3].dir).snapshots).unwrap();
+    let (start, ..) = cluster.ingredients(3, Vec::new());
+    let error = raft::start(start).await.unwrap_err();
+    assert!(matches!(&error, StartError::Damaged(why) if why.contains("no readable snapshot")), "{error}");
 }
