@@ -619,6 +619,7 @@ fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Resu
     if store.torn_bytes() > 0 {
         tracing::info!(bytes = store.torn_bytes(), "what was being written when this node ended is cut off the log");
     }
+    let purged = store.purged().map_or(0, |(index, _)| index);
     let (log, stepping) = match stepper {
         None => (RaftLog::new(store), None),
         Some((stepper, pause)) => {
@@ -633,6 +634,14 @@ fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Resu
             "{}: the log is gone. This node may have voted and promised what it no longer knows: remove it from the \
              cluster and join it again with an empty data directory",
             folders.log.display()
+        )));
+    }
+    // openraft finds this gap only below the committed marker, which installing a snapshot does not advance.
+    if purged > state_store.newest().map_or(0, |held| held.stored.index).max(applied.index()) {
+        return Err(StartError::Damaged(format!(
+            "{}: the log begins after entry {purged}, and no readable snapshot or checkpoint reaches that entry: \
+             remove this node from the cluster and join it again with an empty data directory",
+            folders.snapshots.display()
         )));
     }
     Ok(Opened { log, stepping, state_store: Arc::new(state_store), applied })

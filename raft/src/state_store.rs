@@ -1,10 +1,14 @@
 //! Persists the applied state: in the checkpoint, which is quick to write and may be lost, and in snapshot files, which
 //! must not be lost. Everything here blocks, so callers must use a blocking thread.
 //!
-//! INVARIANT: the log is purged only up to the newest snapshot file that was verified in full after it was written, and
-//! the checkpoint is never behind that file. So a node whose checkpoint folder is missing or damaged recovers from the
-//! file and the log, and a node whose snapshot file is damaged recovers from the checkpoint. `tests/restart.rs` checks
-//! both.
+//! INVARIANT: the log is purged only up to the newest snapshot file that was verified in full after it was written. So
+//! a node whose checkpoint folder is missing or damaged recovers from the file and the log. A checkpoint is written
+//! with each file, so a node whose snapshot file is damaged recovers from the checkpoint. `tests/cluster/restart.rs`
+//! checks both.
+//!
+//! A checkpoint that cannot be written is only logged, and an older one may then stay on disk. At the next start,
+//! openraft installs the newer snapshot over it. If that file is unreadable too, the node does not start.
+//! `tests/cluster/recover.rs` checks both.
 //!
 //! A snapshot of a large state is expensive, so it is written only when the log has grown by at least the size of the
 //! last snapshot (see `maintenance`). Checkpoints are written often, and only their changes are written.
@@ -111,8 +115,8 @@ struct CheckpointSlot {
 }
 
 impl StateStore {
-    /// Opens the folders and loads the checkpoint. Without a checkpoint the state is empty, and openraft installs the
-    /// newest snapshot before it continues with the log.
+    /// Opens the folders and loads the checkpoint. Without a checkpoint the state is empty. If the newest snapshot is
+    /// ahead of the state, openraft installs it before it continues with the log.
     pub(crate) fn open(folders: &Folders, environment: &Environment) -> Result<(Self, AppliedState), StateStoreError> {
         let snapshots = match environment {
             Environment::System => Snapshots::open(&folders.snapshots)?,
@@ -203,7 +207,7 @@ impl StateStore {
         {
             return Ok(held);
         }
-        self.checkpoint(applied)?;
+        warn_if_failed(self.checkpoint(applied));
         let place = applied.place();
         let mut writer = self.snapshots.write(applied.index(), codec::encode(&place)?)?;
         for (key, record) in applied.state.records() {
@@ -256,12 +260,7 @@ impl StateStore {
             return Err(StateStoreError::Mismatch);
         }
         self.keep(&CurrentSnapshot { stored, place });
-        let mut slot = lock(&self.checkpoint);
-        let Some(slot) = slot.as_mut() else { return Ok(applied) };
-        // Write in full instead of diffing: the existing checkpoint may reflect entries that were never committed.
-        slot.last = None;
-        replace(&mut slot.store, &applied, codec::encode(&applied.place())?)?;
-        slot.last = Some((applied.state.clone(), applied.last));
+        warn_if_failed(self.replace_checkpoint(&applied));
         Ok(applied)
     }
 
@@ -276,6 +275,17 @@ impl StateStore {
         tracing::error!(%error, "a snapshot file is damaged and will be replaced: check this disk");
         self.snapshot(applied)?;
         Ok(false)
+    }
+
+    /// Writes the checkpoint in full instead of diffing: the existing one may reflect entries that were never
+    /// committed. Returns the number of records written.
+    fn replace_checkpoint(&self, applied: &AppliedState) -> Result<usize, StateStoreError> {
+        let mut slot = lock(&self.checkpoint);
+        let Some(slot) = slot.as_mut() else { return Ok(0) };
+        slot.last = None;
+        let written = replace(&mut slot.store, applied, codec::encode(&applied.place())?)?;
+        slot.last = Some((applied.state.clone(), applied.last));
+        Ok(written)
     }
 
     fn keep(&self, held: &CurrentSnapshot) {
@@ -295,6 +305,13 @@ impl StateStore {
         let reader = self.snapshots.read(stored)?;
         let place: LogPositionForm = codec::decode(reader.head())?;
         Ok((AppliedState::new(state_of(reader)?, place.last, place.membership.clone()), place))
+    }
+}
+
+/// Logs a failed checkpoint. The snapshot file holds the same state, and the next checkpoint is written in full.
+fn warn_if_failed(written: Result<usize, StateStoreError>) {
+    if let Err(error) = written {
+        tracing::warn!(%error, "no checkpoint could be written");
     }
 }
 
