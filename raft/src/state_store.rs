@@ -463,4 +463,23 @@ mod tests {
         store.close();
         assert_eq!(StateStore::open(&folders, &Environment::System).unwrap().1.last, applied.last);
     }
+
+    #[test]
+    fn no_snapshot_is_written_while_one_is_installed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (store, _) = StateStore::open(&folders_in(folder.path()), &Environment::System).unwrap();
+        let applied = applied_at(5);
+        let (held, last) = (store.snapshot(&applied).unwrap(), applied.last);
+        *lock(&store.newest) = None;
+        let is_locked = thread::scope(|scope| {
+            // Stops `install` at its last step, after it has made the snapshot the newest.
+            let _checkpoint = lock(&store.checkpoint);
+            let installing = scope.spawn(|| store.install(IncomingSnapshot::Held(held), last).map(drop).unwrap());
+            while store.newest().is_none() && !installing.is_finished() {
+                thread::yield_now();
+            }
+            store.writing.try_lock().is_err()
+        });
+        assert!(is_locked);
+    }
 }
