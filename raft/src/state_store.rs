@@ -98,7 +98,8 @@ pub(crate) enum IncomingSnapshot {
 pub(crate) struct StateStore {
     snapshots: Snapshots,
     newest: Mutex<Option<CurrentSnapshot>>,
-    /// Held while a snapshot file is written, so that only one is written at a time.
+    /// Held while a snapshot file is written or installed. Both remove older files, which the other may still have to
+    /// read. Taken before `checkpoint`.
     writing: Mutex<()>,
     /// Whether the newest snapshot was just written for openraft, which is about to ask for it.
     ordered: AtomicBool,
@@ -251,6 +252,7 @@ impl StateStore {
         offered: IncomingSnapshot,
         last: Option<LogIdForm>,
     ) -> Result<AppliedState, StateStoreError> {
+        let _writing = lock(&self.writing);
         let stored = match offered {
             IncomingSnapshot::Held(held) => held.stored,
             IncomingSnapshot::Incoming(incoming) => incoming.finish()?,
