@@ -222,13 +222,13 @@ fn concurrent_calls_and_refresher_conserve_tokens() {
     let mut ledger = Ledger::new(1, 77, pace);
     ledger.enable_holds();
     let slot = ledger.slot(&id(), 1_000, 0);
-    let (now, stop) = (AtomicU64::new(1), AtomicBool::new(false));
+    let (now, used, stop) = (AtomicU64::new(1), AtomicU64::new(0), AtomicBool::new(false));
     let (mut granted, mut spent) = (0, 0);
-    let used = std::thread::scope(|scope| {
+    std::thread::scope(|scope| {
         let worker = |seed: u64| {
-            let (slot, now, stop) = (&slot, &now, &stop);
+            let (slot, now, used, stop) = (&slot, &now, &used, &stop);
             move || {
-                let (mut used, mut random, mut held) = (0, seed, Vec::new());
+                let (mut random, mut held) = (seed, Vec::new());
                 while !stop.load(Ordering::Relaxed) {
                     random = random.wrapping_mul(6_364_136_223_846_793_005).wrapping_add(1_442_695_040_888_963_407);
                     let now_us = now.load(Ordering::Relaxed);
@@ -236,15 +236,15 @@ fn concurrent_calls_and_refresher_conserve_tokens() {
                     if held.len() > (random >> 30 & 3) as usize {
                         let call: Reservation = held.remove(0);
                         let cost = (random >> 40 & 7).min(call.tokens());
-                        used += cost;
+                        used.fetch_add(cost, Ordering::Relaxed);
                         call.settle(cost, now_us);
                     }
                 }
                 held.into_iter().for_each(|call| drop(call.settle(0, now.load(Ordering::Relaxed)).to_string()));
-                used
             }
         };
         let workers: Vec<_> = (1..=3).map(|seed| scope.spawn(worker(seed))).collect();
+        let is_running = || !workers.iter().any(std::thread::ScopedJoinHandle::is_finished);
         let parts = [(Arc::clone(&slot), 7)];
         let mut exchange = |ledger: &mut Ledger, now_us: u64, grants: bool| {
             ledger.wait(&parts);
@@ -258,17 +258,23 @@ fn concurrent_calls_and_refresher_conserve_tokens() {
             ledger.accept(asked.request, &AcquireReply { grants, ..AcquireReply::default() }, now_us)
         };
         for step in 1..400_u64 {
-            (0..8).for_each(|_| std::thread::yield_now());
+            // Time stands still until the workers have used 10 more tokens. The new allowance alone has 100.
+            let wanted = used.load(Ordering::Relaxed) + 10;
             now.store(step * 20, Ordering::Relaxed);
-            exchange(&mut ledger, step * 20, true);
+            let is_granted = exchange(&mut ledger, step * 20, true);
+            while is_granted && used.load(Ordering::Relaxed) < wanted && is_running() {
+                std::thread::yield_now();
+            }
         }
         stop.store(true, Ordering::Relaxed);
-        let used: u64 = workers.into_iter().map(|worker| worker.join().unwrap()).sum();
+        for worker in workers {
+            worker.join().unwrap();
+        }
         for step in 400..420_u64 {
             exchange(&mut ledger, step * 2_000, false);
         }
-        used
     });
+    let used = used.into_inner();
     assert_eq!(spent, used, "of {granted} allowances");
     assert!(used > 1_000, "{used}");
 }
