@@ -267,7 +267,8 @@ impl Account {
                 self.in_flight.push(InFlight { holding, gone: spent, is_known: false });
                 self.hurries = true;
             } else {
-                self.closes.push((holding.allowance, spent));
+                // The last call may have settled since the close. Its unused tokens are not spent.
+                self.closes.push((holding.allowance, spent.saturating_sub(holding.returned())));
             }
         }
     }
