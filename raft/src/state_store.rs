@@ -1,10 +1,14 @@
 //! Persists the applied state: in the checkpoint, which is quick to write and may be lost, and in snapshot files, which
 //! must not be lost. Everything here blocks, so callers must use a blocking thread.
 //!
-//! INVARIANT: the log is purged only up to the newest snapshot file that was verified in full after it was written, and
-//! the checkpoint is never behind that file. So a node whose checkpoint folder is missing or damaged recovers from the
-//! file and the log, and a node whose snapshot file is damaged recovers from the checkpoint. `tests/restart.rs` checks
-//! both.
+//! INVARIANT: the log is purged only up to the newest snapshot file that was verified in full after it was written. So
+//! a node whose checkpoint folder is missing or damaged recovers from the file and the log. A checkpoint is written
+//! with each file, so a node whose snapshot file is damaged recovers from the checkpoint. `tests/cluster/restart.rs`
+//! checks both.
+//!
+//! A checkpoint that cannot be written is only logged, and an older one may then stay on disk. At the next start,
+//! openraft installs the newer snapshot over it. If that file is unreadable too, the node does not start.
+//! `tests/cluster/recover.rs` checks both.
 //!
 //! A snapshot of a large state is expensive, so it is written only when the log has grown by at least the size of the
 //! last snapshot (see `maintenance`). Checkpoints are written often, and only their changes are written.
@@ -94,7 +98,8 @@ pub(crate) enum IncomingSnapshot {
 pub(crate) struct StateStore {
     snapshots: Snapshots,
     newest: Mutex<Option<CurrentSnapshot>>,
-    /// Held while a snapshot file is written, so that only one is written at a time.
+    /// Held while a snapshot file is written or installed. Both remove older files, which the other may still have to
+    /// read. Taken before `checkpoint`.
     writing: Mutex<()>,
     /// Whether the newest snapshot was just written for openraft, which is about to ask for it.
     ordered: AtomicBool,
@@ -111,8 +116,8 @@ struct CheckpointSlot {
 }
 
 impl StateStore {
-    /// Opens the folders and loads the checkpoint. Without a checkpoint the state is empty, and openraft installs the
-    /// newest snapshot before it continues with the log.
+    /// Opens the folders and loads the checkpoint. Without a checkpoint the state is empty. If the newest snapshot is
+    /// ahead of the state, openraft installs it before it continues with the log.
     pub(crate) fn open(folders: &Folders, environment: &Environment) -> Result<(Self, AppliedState), StateStoreError> {
         let snapshots = match environment {
             Environment::System => Snapshots::open(&folders.snapshots)?,
@@ -203,7 +208,7 @@ impl StateStore {
         {
             return Ok(held);
         }
-        self.checkpoint(applied)?;
+        warn_if_failed(self.checkpoint(applied));
         let place = applied.place();
         let mut writer = self.snapshots.write(applied.index(), codec::encode(&place)?)?;
         for (key, record) in applied.state.records() {
@@ -247,6 +252,7 @@ impl StateStore {
         offered: IncomingSnapshot,
         last: Option<LogIdForm>,
     ) -> Result<AppliedState, StateStoreError> {
+        let _writing = lock(&self.writing);
         let stored = match offered {
             IncomingSnapshot::Held(held) => held.stored,
             IncomingSnapshot::Incoming(incoming) => incoming.finish()?,
@@ -256,12 +262,7 @@ impl StateStore {
             return Err(StateStoreError::Mismatch);
         }
         self.keep(&CurrentSnapshot { stored, place });
-        let mut slot = lock(&self.checkpoint);
-        let Some(slot) = slot.as_mut() else { return Ok(applied) };
-        // Write in full instead of diffing: the existing checkpoint may reflect entries that were never committed.
-        slot.last = None;
-        replace(&mut slot.store, &applied, codec::encode(&applied.place())?)?;
-        slot.last = Some((applied.state.clone(), applied.last));
+        warn_if_failed(self.replace_checkpoint(&applied));
         Ok(applied)
     }
 
@@ -276,6 +277,17 @@ impl StateStore {
         tracing::error!(%error, "a snapshot file is damaged and will be replaced: check this disk");
         self.snapshot(applied)?;
         Ok(false)
+    }
+
+    /// Writes the checkpoint in full instead of diffing: the existing one may reflect entries that were never
+    /// committed. Returns the number of records written.
+    fn replace_checkpoint(&self, applied: &AppliedState) -> Result<usize, StateStoreError> {
+        let mut slot = lock(&self.checkpoint);
+        let Some(slot) = slot.as_mut() else { return Ok(0) };
+        slot.last = None;
+        let written = replace(&mut slot.store, applied, codec::encode(&applied.place())?)?;
+        slot.last = Some((applied.state.clone(), applied.last));
+        Ok(written)
     }
 
     fn keep(&self, held: &CurrentSnapshot) {
@@ -295,6 +307,13 @@ impl StateStore {
         let reader = self.snapshots.read(stored)?;
         let place: LogPositionForm = codec::decode(reader.head())?;
         Ok((AppliedState::new(state_of(reader)?, place.last, place.membership.clone()), place))
+    }
+}
+
+/// Logs a failed checkpoint. The snapshot file holds the same state, and the next checkpoint is written in full.
+fn warn_if_failed(written: Result<usize, StateStoreError>) {
+    if let Err(error) = written {
+        tracing::warn!(%error, "no checkpoint could be written");
     }
 }
 
@@ -400,19 +419,69 @@ fn decode(key: &[u8], value: &[u8]) -> Result<(RecordKey, Record), StateStoreErr
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::codec::form::StoredMembershipForm;
+    use std::{fs, path::Path, thread};
+
+    fn folders_in(folder: &Path) -> Folders {
+        let [log, checkpoint, snapshots] = ["log", "checkpoint", "snapshots"].map(|name| folder.join(name));
+        Folders { log, checkpoint, snapshots }
+    }
+
+    fn applied_at(index: u64) -> AppliedState {
+        let last = Some(LogIdForm { term: 1, node: 1, index });
+        AppliedState::new(State::default(), last, StoredMembershipForm::default())
+    }
 
     #[test]
     fn a_state_with_a_newer_feature_level_is_rejected() {
         let folder = tempfile::tempdir().unwrap();
-        let [log, checkpoint, snapshots] = ["log", "checkpoint", "snapshots"].map(|name| folder.path().join(name));
-        let folders = Folders { log, checkpoint, snapshots };
+        let folders = folders_in(folder.path());
         let mut state = State::default();
         state.registry.feature_level = FEATURE_LEVEL_MAX + 1;
         let last = Some(LogIdForm { term: 1, node: 1, index: 1 });
         let (store, _) = StateStore::open(&folders, &Environment::System).unwrap();
-        store.checkpoint(&AppliedState::new(state, last, crate::codec::form::StoredMembershipForm::default())).unwrap();
+        store.checkpoint(&AppliedState::new(state, last, StoredMembershipForm::default())).unwrap();
         store.close();
         let refused = StateStore::open(&folders, &Environment::System).map(drop).unwrap_err().to_string();
         assert!(refused.contains(&format!("feature level {}", FEATURE_LEVEL_MAX + 1)), "{refused}");
+    }
+
+    #[test]
+    fn a_snapshot_is_written_and_installed_although_the_checkpoint_fails() {
+        let folder = tempfile::tempdir().unwrap();
+        let folders = folders_in(folder.path());
+        // A file in place of the folder makes every checkpoint fail.
+        fs::write(&folders.checkpoint, b"").unwrap();
+        let (store, _) = StateStore::open(&folders, &Environment::System).unwrap();
+        let applied = applied_at(5);
+        assert!(store.checkpoint(&applied).is_err());
+
+        let held = store.snapshot(&applied).unwrap();
+        assert_eq!(store.install(IncomingSnapshot::Held(held), applied.last).unwrap().last, applied.last);
+
+        // The next checkpoint is written in full, although the state has not changed.
+        fs::remove_file(&folders.checkpoint).unwrap();
+        store.checkpoint(&applied).unwrap();
+        store.close();
+        assert_eq!(StateStore::open(&folders, &Environment::System).unwrap().1.last, applied.last);
+    }
+
+    #[test]
+    fn no_snapshot_is_written_while_one_is_installed() {
+        let folder = tempfile::tempdir().unwrap();
+        let (store, _) = StateStore::open(&folders_in(folder.path()), &Environment::System).unwrap();
+        let applied = applied_at(5);
+        let (held, last) = (store.snapshot(&applied).unwrap(), applied.last);
+        *lock(&store.newest) = None;
+        let is_locked = thread::scope(|scope| {
+            // Stops `install` at its last step, after it has made the snapshot the newest.
+            let _checkpoint = lock(&store.checkpoint);
+            let installing = scope.spawn(|| store.install(IncomingSnapshot::Held(held), last).map(drop).unwrap());
+            while store.newest().is_none() && !installing.is_finished() {
+                thread::yield_now();
+            }
+            store.writing.try_lock().is_err()
+        });
+        assert!(is_locked);
     }
 }
