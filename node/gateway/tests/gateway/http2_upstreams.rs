@@ -39,10 +39,11 @@ impl Http2Upstream {
         F: Fn(Request<Incoming>) -> R + Send + Sync + 'static,
         R: Future<Output = Response<AnyBody>> + Send + 'static,
     {
-        Self::start_on(TcpListener::bind("127.0.0.1:0").await.unwrap(), answer)
+        Self::start_on(TcpListener::bind("127.0.0.1:0").await.unwrap(), None, answer)
     }
 
-    fn start_on<F, R>(listener: TcpListener, answer: F) -> Self
+    /// `window` is the flow-control window of each request body, or `None` for the default.
+    fn start_on<F, R>(listener: TcpListener, window: Option<u32>, answer: F) -> Self
     where
         F: Fn(Request<Incoming>) -> R + Send + Sync + 'static,
         R: Future<Output = Response<AnyBody>> + Send + 'static,
@@ -60,8 +61,9 @@ impl Http2Upstream {
                     let answer = Arc::clone(&answer);
                     async move { Ok::<_, Infallible>(answer(request).await) }
                 });
-                let serving = http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service);
-                connections.spawn(serving);
+                let mut builder = http2::Builder::new(TokioExecutor::new());
+                builder.initial_stream_window_size(window);
+                connections.spawn(builder.serve_connection(TokioIo::new(stream), service));
             }
         });
         Self { address, accepted, task }
@@ -124,7 +126,7 @@ async fn an_upstream_restart_fails_no_idempotent_request() {
             }
         }
     });
-    let _back = Http2Upstream::start_on(listener.await, echo);
+    let _back = Http2Upstream::start_on(listener.await, None, echo);
     for _ in 0..5 {
         assert_eq!(client.get("/open/x", "").await.status, 200);
     }
@@ -153,6 +155,36 @@ async fn grpc_messages_stream_in_both_directions() {
     let rest = soon("the end", answer.collect()).await.unwrap();
     assert_eq!(rest.trailers().unwrap()["grpc-status"], "0");
     assert_eq!(rest.to_bytes(), "three");
+}
+
+/// Responds at once, and keeps the request open without reading its body. The response to `/endless` never ends.
+async fn respond_without_reading(request: Request<Incoming>) -> Response<AnyBody> {
+    let is_endless = request.uri().path() == "/endless";
+    tokio::spawn(async move {
+        std::future::pending::<()>().await;
+        drop(request);
+    });
+    Response::new(if is_endless { AnyBody::new(StreamBody::new(futures::stream::pending())) } else { full("done") })
+}
+
+/// If a cancelled request does not end, the gateway closes the client's connection before the revocation counts as
+/// enforced. So an open connection shows that the upload has ended.
+#[tokio::test]
+async fn revocation_ends_an_upload_that_gets_no_flow_control_window() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let upstream = Http2Upstream::start_on(listener, Some(0), respond_without_reading);
+    let mut cluster = Cluster::start(&upstream.resources()).await;
+    let mut client = grpc_client(&cluster).await;
+    // The gateway receives the upstream's window size before this response.
+    assert_eq!(client.get("/open/x", "").await.status, 200);
+    for path in ["/endless", "/complete"] {
+        let key = cluster.create_key("acme", None, &[]).await;
+        let request = Request::post(path).header("x-api-key", key.text().as_str()).body(full("stalled")).unwrap();
+        let response = client.send(request).await.unwrap();
+        assert_eq!(response.status(), 200, "{path}");
+        cluster.revoke_key(key.id()).await;
+        assert_eq!(client.get("/open/x", "").await.status, 200, "{path}");
+    }
 }
 
 #[tokio::test]
