@@ -25,6 +25,7 @@ mod mirror;
 mod pinned;
 mod pool;
 mod proxy_protocol;
+mod shared_upload;
 mod throttle;
 mod upstream_body;
 

@@ -1,7 +1,13 @@
 //! HTTP/2 to upstreams. Requests share connections, so the pool counts requests, not connections, and divides those
 //! among clients. Every request is in HTTP/1.1 form until a target is chosen.
 
-use super::{UpstreamHead, body::UploadBody, http1::BrokenAnswer, pool::SendFailure};
+use super::{
+    UpstreamHead,
+    body::UploadBody,
+    http1::BrokenAnswer,
+    pool::SendFailure,
+    shared_upload::{SharedUpload, UploadHandle},
+};
 
 use crate::{gathered_writer::GatheredWriter, listen::client_body::poll_http2};
 use bytes::Bytes;
@@ -42,7 +48,7 @@ pub(super) struct SharedConnections(Vec<SharedConnection>);
 
 #[derive(Clone)]
 struct SharedConnection {
-    requests: SendRequest<UploadBody>,
+    requests: SendRequest<SharedUpload>,
     /// Has one reference per request in flight, plus this one.
     users: Arc<()>,
     used_us: u64,
@@ -52,14 +58,15 @@ struct SharedConnection {
 
 /// Sends one request over a shared connection, and reads its response.
 pub(crate) struct StreamSender {
-    requests: SendRequest<UploadBody>,
+    requests: SendRequest<SharedUpload>,
     users: Arc<()>,
     /// Set while waiting for the response head.
     sending: Option<BoxFuture<'static, SendResult>>,
     answer: Option<Incoming>,
+    upload: UploadHandle,
 }
 
-type SendResult = Result<Response<Incoming>, TrySendError<Request<UploadBody>>>;
+type SendResult = Result<Response<Incoming>, TrySendError<Request<SharedUpload>>>;
 
 impl SharedConnections {
     /// Finds the busiest connection with a free stream, so that the others can go idle and close.
@@ -76,7 +83,7 @@ impl SharedConnections {
         Some(SharedSender(shared.requests.clone(), Arc::clone(&shared.users)))
     }
 
-    pub(super) fn add(&mut self, requests: SendRequest<UploadBody>, now_us: u64, ends_us: u64) -> SharedSender {
+    pub(super) fn add(&mut self, requests: SendRequest<SharedUpload>, now_us: u64, ends_us: u64) -> SharedSender {
         let users = Arc::new(());
         let sender = SharedSender(requests.clone(), Arc::clone(&users));
         self.0.push(SharedConnection { requests, users, used_us: now_us, ends_us });
@@ -90,11 +97,11 @@ impl SharedConnections {
 }
 
 /// A handle to a shared connection, not yet paired with a pool permit.
-pub(super) struct SharedSender(SendRequest<UploadBody>, Arc<()>);
+pub(super) struct SharedSender(SendRequest<SharedUpload>, Arc<()>);
 
 impl StreamSender {
     pub(super) fn new(shared: SharedSender) -> Self {
-        Self { requests: shared.0, users: shared.1, sending: None, answer: None }
+        Self { requests: shared.0, users: shared.1, sending: None, answer: None, upload: UploadHandle::default() }
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -109,6 +116,8 @@ impl StreamSender {
         if let Some(target) = target {
             adapt(&mut request, target);
         }
+        let request = request.map(SharedUpload::new);
+        self.upload = request.body().handle();
         self.sending = Some(Box::pin(self.requests.try_send_request(request)));
     }
 
@@ -122,8 +131,8 @@ impl StreamSender {
                 self.answer = Some(body);
                 Ok(Response::from_parts(parts, ()))
             }
-            Err(mut error) => Err(match error.take_message() {
-                Some(request) => SendFailure::NotSent(request.into_body()),
+            Err(mut error) => Err(match error.take_message().and_then(|request| request.into_body().into_unsent()) {
+                Some(body) => SendFailure::NotSent(body),
                 None => SendFailure::Broken,
             }),
         })
@@ -147,8 +156,15 @@ impl StreamSender {
     }
 }
 
+impl Drop for StreamSender {
+    /// A cancelled request drops its sender, so the upload needs no task of its own before this point.
+    fn drop(&mut self) {
+        self.upload.watch();
+    }
+}
+
 /// Starts HTTP/2 on a connection. The connection closes when its last sender is dropped.
-pub(super) async fn handshake<S>(stream: S) -> Result<SendRequest<UploadBody>, &'static str>
+pub(super) async fn handshake<S>(stream: S) -> Result<SendRequest<SharedUpload>, &'static str>
 where
     S: AsyncRead + AsyncWrite + Unpin + Send + 'static,
 {

@@ -7,10 +7,10 @@ pub(crate) use connection::{Permit, PooledConnection, SendFailure};
 
 use super::{
     balance::{self, TargetLoad},
-    body::UploadBody,
     health::UpstreamTargets,
     http1::Http1Connection,
     http2::{SharedConnections, SharedSender},
+    shared_upload::SharedUpload,
 };
 use crate::record::UpstreamMeter;
 use http::StatusCode;
@@ -187,7 +187,7 @@ impl UpstreamPool {
     pub(super) fn share(
         &self,
         target: usize,
-        requests: SendRequest<UploadBody>,
+        requests: SendRequest<SharedUpload>,
         now_us: u64,
         ends_us: u64,
     ) -> SharedSender {
