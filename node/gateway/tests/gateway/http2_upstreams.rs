@@ -228,6 +228,48 @@ async fn short_deadlines_of_a_caller_do_not_eject_a_target() {
     }
 }
 
+/// Resets the stream of a request for `/errors/reset`, as some gRPC servers do at a deadline. Never responds to others.
+async fn reset_or_hang(request: Request<Incoming>) -> Response<AnyBody> {
+    if request.uri().path() == "/errors/reset" {
+        // Ends the stream's task without a panic message.
+        std::panic::resume_unwind(Box::new(()));
+    }
+    std::future::pending().await
+}
+
+#[tokio::test]
+async fn short_deadlines_of_a_caller_are_not_failures_of_a_split() {
+    let upstream = Http2Upstream::start(reset_or_hang).await;
+    let target = format!("{{ protocol: http2, targets: ['http://{}'] }}", upstream.address);
+    let split = "split: { old: 50, new: 50 }, authenticate: [none]";
+    let text = format!(
+        "upstreams: {{ old: {target}, new: {target} }}
+routes:
+  errors: {{ paths: ['/errors/{{*rest}}'], {split}, split_return: {{ to: old, errors: 5% }} }}
+  latency: {{ paths: ['/latency'], {split}, split_return: {{ to: old, latency: 1ms }} }}
+  brief: {{ paths: ['/brief'], {split}, split_return: {{ to: old, errors: 5% }}, response_timeout: 50ms }}
+"
+    );
+    let cluster = Cluster::start(&text).await;
+    let mut client = grpc_client(&cluster).await;
+    // Makes a call, and returns the route's totals: requests, failed, late.
+    let mut call = async |route: &str, path: &str, timeout: &str| {
+        let request = Request::post(path)
+            .header("content-type", "application/grpc")
+            .header("grpc-timeout", timeout)
+            .body(full("\0\0\0\0\0"))
+            .unwrap();
+        client.ask(request).await;
+        let parts = cluster.gateway.splits().into_iter().filter(|part| part.route.as_str() == route);
+        parts.fold((0, 0, 0), |sum, part| (sum.0 + part.requests, sum.1 + part.failed, sum.2 + part.late))
+    };
+    assert_eq!(call("errors", "/errors/hang", "1n").await, (0, 0, 0));
+    assert_eq!(call("errors", "/errors/reset", "1n").await, (0, 0, 0));
+    assert_eq!(call("errors", "/errors/reset", "20S").await, (1, 1, 0), "a reset before the deadline is a failure");
+    assert_eq!(call("latency", "/latency", "200m").await, (1, 0, 1), "the call has waited longer than `latency`");
+    assert_eq!(call("brief", "/brief", "1H").await, (1, 1, 0), "the route's own timeout is a failure");
+}
+
 #[tokio::test]
 async fn health_checks_use_the_grpc_health_service() {
     let serving = Arc::new(AtomicUsize::new(2));
