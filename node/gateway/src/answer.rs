@@ -34,13 +34,14 @@ pub(crate) fn of_upstream(
     answered: Result<UpstreamResponse, Rejection>,
     fetch: Option<Box<CacheFetch>>,
     wants_websocket: bool,
+    is_timeout_shortened: bool,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let RoutedRequest { route, state, pool, .. } = *routed;
     let (guard, cache_target) = (routed.guard.take(), routed.cache_target.take());
     let connection = Arc::clone(&context.connection);
     let shared = &connection.worker.shared;
     if let (Some(meter), Some(pool)) = (&state.split_meter, pool) {
-        meter.note(pool, &answered, shared.clock.boot_us().saturating_sub(context.decided_us));
+        meter.note(pool, &answered, shared.clock.boot_us().saturating_sub(context.decided_us), is_timeout_shortened);
     }
     let changed = cache_target.filter(|_| !parts.method.is_safe());
     let mut answer = match answered {

@@ -55,6 +55,8 @@ use strict_http::http1::answer::FieldLines;
 const ATTEMPTS_MAX: usize = 6;
 /// Idle connections that one request tries before it opens a new one.
 const IDLE_ATTEMPTS_MAX: usize = 2;
+/// The reason for a request that was sent and got no response within its timeout.
+pub(crate) const NO_ANSWER_IN_TIME: &str = "no-answer-in-time";
 
 /// A request head in HTTP/1.1 form. Sending does not consume it, so it can be resent.
 pub(crate) struct UpstreamHead<'r> {
@@ -254,9 +256,9 @@ pub(crate) async fn forward(
                     if let Some(place) = place.take() {
                         place.answered(&worker.shared);
                     }
-                    no_answer(&worker, pool, pooled.target(), "no-answer-in-time");
+                    no_answer(&worker, pool, pooled.target(), NO_ANSWER_IN_TIME);
                 }
-                return Err(Rejection::new(ProblemType::UpstreamTimeout, "no-answer-in-time"));
+                return Err(Rejection::new(ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME));
             }
             Err(SendFailure::Malformed(reason)) => {
                 return Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason));
@@ -264,6 +266,12 @@ pub(crate) async fn forward(
             Err(SendFailure::Broken) => {
                 if let Some(rejection) = context.upload.as_ref().and_then(|upload| upload.rejection()) {
                     return Err(rejection);
+                }
+                // The upstream knows the caller's deadline too, and may reset the stream before `watch` fires.
+                let waited = Duration::from_micros(worker.shared.clock.boot_us().saturating_sub(now_us));
+                if is_timeout_shortened && waited >= response_timeout {
+                    pool.meter.unanswered();
+                    return Err(Rejection::new(ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME));
                 }
                 let may_go_on = pooled.may_have_been_closed() || {
                     no_answer(&worker, pool, pooled.target(), "closed-without-answer");

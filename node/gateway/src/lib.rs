@@ -164,8 +164,10 @@ async fn pass(
             }
         }
     }
+    let is_timeout_shortened;
     let mut answered = {
         let mut request = outgoing.request(context, &routed, pool, parts, (body, affinity));
+        is_timeout_shortened = request.is_timeout_shortened;
         let forwarding = pin!(forward::forward(context, pool, &mut request));
         in_flight::unless_cancelled(routed.guard.as_ref(), forwarding).await.and_then(|answered| answered)
     };
@@ -182,7 +184,7 @@ async fn pass(
         Ok(answer) if judged::checks_responses(routed.route) => Box::pin(judged::judge(context, &routed, answer)).await,
         answered => answered,
     };
-    answer::of_upstream(context, &mut routed, parts, answered, fetch, wants_websocket)
+    answer::of_upstream(context, &mut routed, parts, answered, fetch, wants_websocket, is_timeout_shortened)
 }
 
 /// Resolves the credential, then takes the request through its stages again with the view that is current by then.

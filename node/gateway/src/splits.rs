@@ -2,7 +2,7 @@
 //! were too slow. Each worker keeps its own counts, and only for routes with `split_return`. The leader decides on a
 //! rollback from the counts of all nodes.
 
-use crate::forward::{UpstreamPool, UpstreamResponse};
+use crate::forward::{NO_ANSWER_IN_TIME, UpstreamPool, UpstreamResponse};
 use access::problem::Rejection;
 use machine::{Name, Registry};
 use metrics::gauge;
@@ -73,19 +73,33 @@ impl SplitMeter {
         Some(&self.route.split_return()?.to)
     }
 
-    /// Records the outcome of a request.
-    pub(crate) fn note(&self, pool: &UpstreamPool, answer: &Result<UpstreamResponse, Rejection>, took_us: u64) {
+    /// Records the outcome of a request. `is_timeout_shortened` says whether it had the caller's own, shorter deadline.
+    pub(crate) fn note(
+        &self,
+        pool: &UpstreamPool,
+        answer: &Result<UpstreamResponse, Rejection>,
+        took_us: u64,
+        is_timeout_shortened: bool,
+    ) {
         let name = &pool.upstream().name;
         let Some(part) = self.parts.iter().find(|part| part.upstream == *name) else { return };
+        let latest = self.route.split_return().and_then(|rule| rule.latency);
+        let is_late = latest.is_some_and(|latest| u128::from(took_us) > latest.duration().as_micros());
         let has_failed = match answer {
             Ok(answer) => answer.response.status().is_server_error(),
+            // A caller can choose a deadline that no upstream meets. Such a call is not a success either: a caller
+            // could then hide the failures of others. It counts only if it has waited long enough to be late.
+            Err(rejection) if is_timeout_shortened && rejection.reason == NO_ANSWER_IN_TIME => {
+                if !is_late {
+                    return;
+                }
+                false
+            }
             // A client error is not the upstream's fault.
             Err(rejection) => rejection.problem.status().is_server_error(),
         };
         part.requests.fetch_add(1, Relaxed);
         part.failed.fetch_add(u64::from(has_failed), Relaxed);
-        let latest = self.route.split_return().and_then(|rule| rule.latency);
-        let is_late = latest.is_some_and(|latest| u128::from(took_us) > latest.duration().as_micros());
         part.late.fetch_add(u64::from(is_late), Relaxed);
     }
 
