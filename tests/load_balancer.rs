@@ -8,6 +8,7 @@ use tests::{
     eventually,
     json::text,
     load::Load,
+    streams::{Backend, Talker},
 };
 
 /// Kills the leader under steady load through the balancer, brings it back, and stops another node in good order.
@@ -118,6 +119,17 @@ fn a_route_that_responds_with_503_through_nginx_does_not_affect_other_routes() {
         assert_eq!(answer.status, 503, "{answer}");
     }
     client.send(get("/open/x")).ok();
+}
+
+#[test]
+fn websockets_pass_through_nginx() {
+    let backend = Backend::start();
+    let cluster = Cluster::start(3);
+    let Some(balancer) = Balancer::nginx(&cluster.nodes) else { return };
+    cluster.apply_example(&backend.url());
+    let key = text(&cluster.ctl().json(["keys", "create", "--consumer", "acme"]), "key").to_owned();
+    let mut talker = Talker::new(&balancer.address, "/guarded/socket", &key);
+    eventually("a message is echoed", || talker.talk());
 }
 
 /// The nodes trust the balancer, so it must not pass on what a client claims in the headers of proxies.
