@@ -22,6 +22,9 @@ use AllowedSender::{Both, Neither, Proxies};
 /// underscores is dropped from every sender: many upstreams read `_` as `-`, and a proxy that sets the header does not
 /// remove this second spelling.
 ///
+/// INVARIANT: `deploy/haproxy/haproxy.cfg` drops every header that is marked `Proxies`
+/// (`the_haproxy_example_drops_exactly_the_headers_of_proxies`).
+///
 /// Sources: what nginx, Envoy, Kong, APISIX, Traefik, oauth2-proxy, Authelia, IIS and ASP.NET Core, Next.js, Rack and
 /// the CDNs document; what `request-ip`, `ipware`, gin and the usual `getClientIp` of Java look for; RFC 7239 and 9440.
 #[rustfmt::skip]
@@ -222,6 +225,7 @@ const fn groups() -> [ClaimGroup; 64] {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use std::collections::BTreeSet;
 
     fn name(text: &str) -> HeaderName {
         HeaderName::from_bytes(text.as_bytes()).unwrap()
@@ -243,6 +247,31 @@ mod tests {
                 };
                 assert_eq!((is_untrusted_header(false), is_untrusted_header(true)), expected, "{spelling}");
             }
+        }
+    }
+
+    /// The nodes trust the balancer, so a header that it fails to drop reaches the upstream as a client forged it.
+    #[test]
+    fn the_haproxy_example_drops_exactly_the_headers_of_proxies() {
+        let lines = include_str!("../../../../../deploy/haproxy/haproxy.cfg").lines();
+        let rules = lines.filter_map(|line| line.trim().strip_prefix("http-request del-header '^("));
+        let patterns = rules.flat_map(|rule| rule.strip_suffix(")$' -m reg").expect(rule).split('|'));
+        let dropped: BTreeSet<String> = patterns.map(str::to_owned).collect();
+        let of_proxies = CLAIMS.iter().filter(|(_, sender)| *sender == Proxies);
+        let listed: BTreeSet<String> = of_proxies.map(|(claim, _)| claim.replace('*', ".*")).collect();
+        let different: Vec<&String> = listed.symmetric_difference(&dropped).collect();
+        assert!(different.is_empty(), "in only one of CLAIMS and haproxy.cfg: {different:?}");
+    }
+
+    /// nginx cannot drop headers by prefix, so its example names only the common ones.
+    #[test]
+    fn the_nginx_example_drops_only_headers_of_proxies() {
+        let lines = include_str!("../../../../../deploy/nginx/quorate.conf").lines();
+        let rules = lines.filter_map(|line| line.trim().strip_prefix("proxy_set_header "));
+        let dropped: Vec<&str> = rules.filter_map(|rule| rule.strip_suffix(" \"\";")).collect();
+        assert!(!dropped.is_empty());
+        for header in dropped {
+            assert!(is_of_proxies(&name(header)), "{header}");
         }
     }
 
