@@ -39,10 +39,11 @@ impl Http2Upstream {
         F: Fn(Request<Incoming>) -> R + Send + Sync + 'static,
         R: Future<Output = Response<AnyBody>> + Send + 'static,
     {
-        Self::start_on(TcpListener::bind("127.0.0.1:0").await.unwrap(), answer)
+        Self::start_on(TcpListener::bind("127.0.0.1:0").await.unwrap(), None, answer)
     }
 
-    fn start_on<F, R>(listener: TcpListener, answer: F) -> Self
+    /// `window` is the flow-control window of each request body, or `None` for the default.
+    fn start_on<F, R>(listener: TcpListener, window: Option<u32>, answer: F) -> Self
     where
         F: Fn(Request<Incoming>) -> R + Send + Sync + 'static,
         R: Future<Output = Response<AnyBody>> + Send + 'static,
@@ -60,8 +61,9 @@ impl Http2Upstream {
                     let answer = Arc::clone(&answer);
                     async move { Ok::<_, Infallible>(answer(request).await) }
                 });
-                let serving = http2::Builder::new(TokioExecutor::new()).serve_connection(TokioIo::new(stream), service);
-                connections.spawn(serving);
+                let mut builder = http2::Builder::new(TokioExecutor::new());
+                builder.initial_stream_window_size(window);
+                connections.spawn(builder.serve_connection(TokioIo::new(stream), service));
             }
         });
         Self { address, accepted, task }
@@ -124,7 +126,7 @@ async fn an_upstream_restart_fails_no_idempotent_request() {
             }
         }
     });
-    let _back = Http2Upstream::start_on(listener.await, echo);
+    let _back = Http2Upstream::start_on(listener.await, None, echo);
     for _ in 0..5 {
         assert_eq!(client.get("/open/x", "").await.status, 200);
     }
@@ -153,6 +155,36 @@ async fn grpc_messages_stream_in_both_directions() {
     let rest = soon("the end", answer.collect()).await.unwrap();
     assert_eq!(rest.trailers().unwrap()["grpc-status"], "0");
     assert_eq!(rest.to_bytes(), "three");
+}
+
+/// Responds at once, and keeps the request open without reading its body. The response to `/endless` never ends.
+async fn respond_without_reading(request: Request<Incoming>) -> Response<AnyBody> {
+    let is_endless = request.uri().path() == "/endless";
+    tokio::spawn(async move {
+        std::future::pending::<()>().await;
+        drop(request);
+    });
+    Response::new(if is_endless { AnyBody::new(StreamBody::new(futures::stream::pending())) } else { full("done") })
+}
+
+/// If a cancelled request does not end, the gateway closes the client's connection before the revocation counts as
+/// enforced. So an open connection shows that the upload has ended.
+#[tokio::test]
+async fn revocation_ends_an_upload_that_gets_no_flow_control_window() {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let upstream = Http2Upstream::start_on(listener, Some(0), respond_without_reading);
+    let mut cluster = Cluster::start(&upstream.resources()).await;
+    let mut client = grpc_client(&cluster).await;
+    // The gateway receives the upstream's window size before this response.
+    assert_eq!(client.get("/open/x", "").await.status, 200);
+    for path in ["/endless", "/complete"] {
+        let key = cluster.create_key("acme", None, &[]).await;
+        let request = Request::post(path).header("x-api-key", key.text().as_str()).body(full("stalled")).unwrap();
+        let response = client.send(request).await.unwrap();
+        assert_eq!(response.status(), 200, "{path}");
+        cluster.revoke_key(key.id()).await;
+        assert_eq!(client.get("/open/x", "").await.status, 200, "{path}");
+    }
 }
 
 #[tokio::test]
@@ -194,6 +226,48 @@ async fn short_deadlines_of_a_caller_do_not_eject_a_target() {
         assert_eq!(client.ask(request).await.headers["grpc-status"], "4");
         assert_eq!(cluster.gateway.targets()[0].away, None);
     }
+}
+
+/// Resets the stream of a request for `/errors/reset`, as some gRPC servers do at a deadline. Never responds to others.
+async fn reset_or_hang(request: Request<Incoming>) -> Response<AnyBody> {
+    if request.uri().path() == "/errors/reset" {
+        // Ends the stream's task without a panic message.
+        std::panic::resume_unwind(Box::new(()));
+    }
+    std::future::pending().await
+}
+
+#[tokio::test]
+async fn short_deadlines_of_a_caller_are_not_failures_of_a_split() {
+    let upstream = Http2Upstream::start(reset_or_hang).await;
+    let target = format!("{{ protocol: http2, targets: ['http://{}'] }}", upstream.address);
+    let split = "split: { old: 50, new: 50 }, authenticate: [none]";
+    let text = format!(
+        "upstreams: {{ old: {target}, new: {target} }}
+routes:
+  errors: {{ paths: ['/errors/{{*rest}}'], {split}, split_return: {{ to: old, errors: 5% }} }}
+  latency: {{ paths: ['/latency'], {split}, split_return: {{ to: old, latency: 1ms }} }}
+  brief: {{ paths: ['/brief'], {split}, split_return: {{ to: old, errors: 5% }}, response_timeout: 50ms }}
+"
+    );
+    let cluster = Cluster::start(&text).await;
+    let mut client = grpc_client(&cluster).await;
+    // Makes a call, and returns the route's totals: requests, failed, late.
+    let mut call = async |route: &str, path: &str, timeout: &str| {
+        let request = Request::post(path)
+            .header("content-type", "application/grpc")
+            .header("grpc-timeout", timeout)
+            .body(full("\0\0\0\0\0"))
+            .unwrap();
+        client.ask(request).await;
+        let parts = cluster.gateway.splits().into_iter().filter(|part| part.route.as_str() == route);
+        parts.fold((0, 0, 0), |sum, part| (sum.0 + part.requests, sum.1 + part.failed, sum.2 + part.late))
+    };
+    assert_eq!(call("errors", "/errors/hang", "1n").await, (0, 0, 0));
+    assert_eq!(call("errors", "/errors/reset", "1n").await, (0, 0, 0));
+    assert_eq!(call("errors", "/errors/reset", "20S").await, (1, 1, 0), "a reset before the deadline is a failure");
+    assert_eq!(call("latency", "/latency", "200m").await, (1, 0, 1), "the call has waited longer than `latency`");
+    assert_eq!(call("brief", "/brief", "1H").await, (1, 1, 0), "the route's own timeout is a failure");
 }
 
 #[tokio::test]
