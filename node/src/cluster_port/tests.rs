@@ -1,5 +1,7 @@
 //! Tests of a node's cluster port over the network, with real certificates: access control, and attacks on it.
 
+mod admin_writes;
+
 use super::{
     ClusterPort, Gate,
     access::{MethodAccess, access},
