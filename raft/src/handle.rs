@@ -275,6 +275,13 @@ impl Handle {
         self.node.read().await
     }
 
+    /// Whether this node's applied state holds the outcome of a request. After a [`Handle::read`], that state includes
+    /// every request whose effect is in the returned View.
+    #[must_use]
+    pub fn remembers(&self, request: &RequestId) -> bool {
+        self.node.applied().state.requests.contains_key(request)
+    }
+
     /// The leader's information about the members.
     ///
     /// # Errors

@@ -32,6 +32,9 @@ impl Admin {
         let request = request.into_inner();
         let write = Write::new(request.write)?;
         let view = self.read().await?;
+        if self.is_retry(&write) {
+            return Ok(self.first_outcome(&caller, &write).await?.result());
+        }
         check_level(&view.registry)?;
         let mut named = view.registry.join_tokens.keys().filter(|key| token_id(key) == request.id);
         let token = *named.next().ok_or_else(|| Problem::not_found(ObjectKind::JoinToken, &request.id))?;

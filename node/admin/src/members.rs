@@ -64,6 +64,11 @@ impl Admin {
         let request = request.into_inner();
         let write = Write::new(request.write)?;
         let view = self.read().await?;
+        if self.is_retry(&write) {
+            let done = self.first_outcome(&caller, &write).await?;
+            let notices = if standing == MemberStanding::Leaving { self.after_earlier_removal() } else { Vec::new() };
+            return Ok(Response::new(WriteResult { notices, ..done.result() }));
+        }
         let id = find(&view.registry, &request.member)?;
         if let (Some(expected), Some(member)) = (write.if_revision, view.registry.members.get(&id))
             && member.revision != expected
@@ -90,6 +95,18 @@ impl Admin {
                  the node or its disk, replace the authority with `quoratectl ca rotate`, and then \
                  `quoratectl ca rotate --finish`"
             ));
+        }
+        notices
+    }
+
+    /// Like [`Self::after_removal`], for a retry. The registry no longer says whether the node could vote.
+    fn after_earlier_removal(&self) -> Vec<String> {
+        let mut notices = vec!["take the node's address out of the endpoints of context files".to_owned()];
+        if !self.registrar.signed_outside {
+            let notice = "if the node could vote, it may have held the key of the cluster's authority: if an outsider \
+                          may have had access to the node or its disk, replace the authority with \
+                          `quoratectl ca rotate`, and then `quoratectl ca rotate --finish`";
+            notices.push(notice.to_owned());
         }
         notices
     }

@@ -77,6 +77,11 @@ impl Resources for Admin {
                 }
             })
             .await?;
+        let Some(plan) = plan else {
+            let notice = "an earlier attempt of this request was applied, so its changes are not listed here";
+            let result = Some(WriteResult { notices: vec![notice.to_owned()], ..done.result() });
+            return Ok(Response::new(ApplyReply { result, resources, ..ApplyReply::default() }));
+        };
         Ok(Response::new(ApplyReply { resources, ..reply(plan, done.result()) }))
     }
 
@@ -132,7 +137,7 @@ impl Resources for Admin {
         let expected = write.if_revision;
         // The precondition applies to this one resource. Concurrent changes to others are handled by planning again.
         let write = write.without_precondition();
-        let (done, ()) = self
+        let (done, _) = self
             .apply_planned(&caller, write, |view| {
                 let (name, caller) = (name.clone(), &caller);
                 async move {
@@ -237,26 +242,32 @@ impl Admin {
     }
 
     /// Plans changes against the current state and applies them. Plans again if the resources changed in between.
+    /// Returns no plan if an earlier attempt of the request was applied.
     async fn apply_planned<T, F>(
         &self,
         caller: &CallingOperator,
         mut write: Write,
         plan: impl Fn(Arc<View>) -> F + Send,
-    ) -> Result<(CompletedWrite, T), Problem>
+    ) -> Result<(CompletedWrite, Option<T>), Problem>
     where
         F: Future<Output = Result<(Vec<Change>, T), Problem>> + Send,
     {
         for attempt in 0..ATTEMPTS_MAX {
             let view = self.read().await?;
-            let actual = view.registry.resources_revision;
-            // The client may name any revision since the resources last changed: new keys do not matter here.
-            if let Some(expected) = write.if_revision
-                && !(actual..=view.registry.revision).contains(&expected)
-            {
-                return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected, actual }.into());
-            }
-            let (changes, planned) = plan(view).await?;
-            match self.apply_changes(caller, &write, actual, changes).await {
+            let (outcome, planned) = if self.is_retry(&write) {
+                (self.first_outcome(caller, &write).await, None)
+            } else {
+                let actual = view.registry.resources_revision;
+                // The client may name any revision since the resources last changed: new keys do not matter here.
+                if let Some(expected) = write.if_revision
+                    && !(actual..=view.registry.revision).contains(&expected)
+                {
+                    return Err(ProposalRejection::Conflict { object: ObjectKind::Resources, expected, actual }.into());
+                }
+                let (changes, planned) = plan(view).await?;
+                (self.apply_changes(caller, &write, actual, changes).await, Some(planned))
+            };
+            match outcome {
                 Err(problem) if problem.is_conflict() && write.if_revision.is_none() => {
                     write = write.step(&format!("apply {attempt}"));
                 }

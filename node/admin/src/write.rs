@@ -138,6 +138,23 @@ impl Admin {
         Ok(CompletedWrite { revision, index: written.index, written })
     }
 
+    /// Whether an earlier attempt of this write has an outcome. Call this after reading the state and before checking
+    /// the write against it: the effect of the earlier attempt would fail the check.
+    pub(super) fn is_retry(&self, write: &Write) -> bool {
+        self.raft().remembers(&write.request)
+    }
+
+    /// Returns the outcome of the earlier attempt that [`Self::is_retry`] found, and waits for its fence.
+    pub(super) async fn first_outcome(
+        &self,
+        caller: &CallingOperator,
+        write: &Write,
+    ) -> Result<CompletedWrite, Problem> {
+        // The cluster ignores the command of a request that it remembers, and this one changes nothing in any case.
+        // `Command::Nothing` would replace the state that the canary compares.
+        self.write(caller, write, Command::ImportKeys(Vec::new())).await
+    }
+
     /// Waits until this node has applied the log entry at `index`, and returns the state.
     pub(super) async fn applied(&self, index: u64) -> Result<Arc<View>, Problem> {
         let mut views = self.raft().watch();
