@@ -1,10 +1,11 @@
 //! Tests of admin writes that are repeated or that race, through the services of one running node.
 
 use super::{Kind, Port, name, request, token, until};
-use machine::{Actor, Command, Outcome, RequestId, operator::Role, token::token_id};
+use machine::{Actor, Command, Outcome, RequestId, command::Precondition, operator::Role, token::token_id};
 use proto::admin::{
-    ApplyRequest, DeleteResourceRequest, MemberRequest, ResourceFile, RevokeJoinTokenRequest, WriteOptions,
-    cluster_client::ClusterClient, members_client::MembersClient, resources_client::ResourcesClient,
+    ApplyRequest, DeleteResourceRequest, ListSecretsRequest, MemberRequest, ResealSecretsRequest, ResourceFile,
+    RevokeJoinTokenRequest, SetSecretRequest, WriteOptions, cluster_client::ClusterClient,
+    members_client::MembersClient, resources_client::ResourcesClient, secrets_client::SecretsClient,
 };
 use raft::Fence;
 use tonic::Code;
@@ -90,4 +91,25 @@ async fn a_retried_join_token_revocation_gets_the_outcome_of_its_first_attempt()
     let revoke = RevokeJoinTokenRequest { write: Some(options(request(), None)), id: token_id(&[99; 32]) };
     let first = client.revoke_join_token(revoke.clone()).await.unwrap().into_inner();
     assert_eq!(client.revoke_join_token(revoke).await.unwrap().into_inner().revision, first.revision);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_write_that_races_a_reseal_does_not_bring_the_old_key_back() {
+    let port = Port::open().await;
+    let mut client = SecretsClient::new(port.channel(ADMIN).await);
+    let write = || Some(options(request(), None));
+    let set = |secret: &str| SetSecretRequest { write: write(), name: secret.to_owned(), value: b"s3cr3t".to_vec() };
+    client.set(set("orders")).await.unwrap();
+    let old = port.raft.read().await.unwrap().registry.secrets[&name("orders")].clone();
+    client.reseal(ResealSecretsRequest { write: write() }).await.unwrap();
+    let new_key = port.raft.read().await.unwrap().registry.secrets[&name("orders")].key;
+    assert_ne!(new_key, old.key);
+
+    // This write was sealed before the reseal and is committed after it.
+    let (key, sealed, precondition) = (old.key, old.sealed.clone(), Precondition::Any);
+    port.write(Command::SetSecret { name: name("orders"), key, sealed, precondition }).await;
+    client.set(set("billing")).await.unwrap();
+    assert_eq!(port.raft.read().await.unwrap().registry.secrets[&name("billing")].key, new_key);
+    let listed = client.list(ListSecretsRequest {}).await.unwrap().into_inner().secrets;
+    assert_eq!(listed.iter().map(|secret| secret.name.as_str()).collect::<Vec<_>>(), ["billing", "orders"]);
 }
