@@ -3,9 +3,9 @@
 use super::{Admin, CallingOperator, caller, cluster::crossed, name, resource_files::ATTEMPTS_MAX, write::Write};
 use machine::{
     Command, Name, ProposalRejection, SECRETS_LEVEL, View, cap::SECRET_BYTES_MAX, command::Precondition,
-    outcome::ObjectKind,
+    outcome::ObjectKind, secret::SEALING_KEY_MARKER,
 };
-use pki::{enrol::sealing::SealingKeyError, problem::Problem};
+use pki::{enrol::sealing::SealingKeyError, problem::Problem, sealing::secrets_with_values};
 use proto::admin::{
     DeleteSecretRequest, ListSecretsReply, ListSecretsRequest, ResealSecretsRequest, Secret, SetSecretRequest,
     WriteResult, secrets_server::Secrets,
@@ -44,7 +44,7 @@ impl Secrets for Admin {
             used_by.entry(secret.to_string()).or_default().push(field);
         }
         let closed = self.registrar.sealing().closed(&view.registry);
-        let secrets = view.registry.secrets.iter().map(|(name, secret)| Secret {
+        let secrets = secrets_with_values(&view.registry).map(|(name, secret)| Secret {
             name: name.to_string(),
             revision: secret.revision,
             set_at_ms: secret.set_at.0,
@@ -90,12 +90,20 @@ impl Secrets for Admin {
         let caller = caller(&request)?;
         let write = Write::new(request.into_inner().write)?;
         let view = self.read().await?;
-        let sealing = self.registrar.sealing();
+        let nothing = || Problem::refused("no_secrets", "there are no secrets to seal again");
+        if view.registry.secrets.is_empty() {
+            return Err(nothing().into());
+        }
+        let (registry, sealing) = (&view.registry, self.registrar.sealing());
+        // The marker is written first, so that every later write uses the new key, whatever races this reseal.
+        let marker = name(SEALING_KEY_MARKER)?;
+        let marker_revision = registry.secrets.get(&marker).map_or(0, |secret| secret.revision);
+        let mut secrets = vec![(&marker, marker_revision, Zeroizing::new(Vec::new()))];
         // Unseal all secrets before writing any.
-        let open =
-            |name| sealing.value(&view.registry, name).map_err(|error| Problem::refused("closed", error.to_string()));
-        let secrets = view.registry.secrets.iter().map(|(name, secret)| Ok((name, secret.revision, open(name)?)));
-        let secrets = secrets.collect::<Result<Vec<_>, Problem>>()?;
+        for (name, secret) in secrets_with_values(registry) {
+            let value = sealing.value(registry, name).map_err(|error| Problem::refused("closed", error.to_string()))?;
+            secrets.push((name, secret.revision, value));
+        }
         let key = self.registrar.new_sealing_key(&view).await.map_err(no_key)?;
         let mut last = None;
         for (name, revision, value) in secrets {
@@ -106,7 +114,6 @@ impl Secrets for Admin {
             // No fence is needed: the values are unchanged, so no node behaves differently.
             last = Some(self.write(&caller, &write.step(name.as_str()).without_fence(), command).await?);
         }
-        let nothing = || Problem::refused("no_secrets", "there are no secrets to seal again");
         Ok(Response::new(last.ok_or_else(nothing)?.result()))
     }
 }

@@ -10,7 +10,7 @@ use super::{PkiError, random, sha256, store::Store};
 use aws_lc_rs::aead::{AES_256_GCM, Aad, Nonce, RandomizedNonceKey};
 use machine::{
     Name, Registry,
-    secret::{SealingKeyId, StoredSecret},
+    secret::{SEALING_KEY_MARKER, SealingKeyId, StoredSecret},
 };
 use parking_lot::Mutex;
 use std::{fmt, sync::Arc};
@@ -180,8 +180,13 @@ impl SealingKeys {
     pub fn closed(&self, registry: &Registry) -> Vec<Name> {
         let held = self.held.lock();
         let is_closed = |(_, secret): &(&Name, &Arc<StoredSecret>)| held.iter().all(|key| key.id != secret.key);
-        registry.secrets.iter().filter(is_closed).map(|(name, _)| name.clone()).collect()
+        secrets_with_values(registry).filter(is_closed).map(|(name, _)| name.clone()).collect()
     }
+}
+
+/// All secrets but [`SEALING_KEY_MARKER`], which has no value to show, to decrypt or to set again.
+pub fn secrets_with_values(registry: &Registry) -> impl Iterator<Item = (&Name, &Arc<StoredSecret>)> {
+    registry.secrets.iter().filter(|(name, _)| name.as_str() != SEALING_KEY_MARKER)
 }
 
 #[cfg(test)]

@@ -28,19 +28,20 @@ pub use plan::{Removal, delete, plan, plan_removing, secrets_in_use};
 pub use tree::TEXT_BYTES_MAX;
 
 use document::{Defaults, Resource};
-use machine::{Name, Registry, resource::Kind};
+use machine::{Name, Registry, resource::Kind, secret::SEALING_KEY_MARKER};
 use std::{fmt, str::FromStr};
 
 /// The secret that holds the cluster's token signing keys. Operators cannot set it.
 pub const SIGNING_SECRET: &str = "cluster.signing-keys";
 
-/// Whether a secret is internal to the cluster: token signing keys, ordered certificates or CA accounts. Operators
-/// cannot set such a secret. Resources cannot refer to it, because the author of a resource decides where its secrets
-/// are sent.
+/// Whether a secret is internal to the cluster: token signing keys, ordered certificates, CA accounts or the marker of
+/// the sealing key. Operators cannot set such a secret. Resources cannot refer to it, because the author of a resource
+/// decides where its secrets are sent.
 #[must_use]
 pub fn is_internal_secret(secret: &Name) -> bool {
     let name = secret.as_str();
-    name == SIGNING_SECRET || [CERTIFICATE_SECRETS, acme::ACCOUNT_SECRETS].iter().any(|own| name.starts_with(own))
+    [SIGNING_SECRET, SEALING_KEY_MARKER].contains(&name)
+        || [CERTIFICATE_SECRETS, acme::ACCOUNT_SECRETS].iter().any(|own| name.starts_with(own))
 }
 
 /// Whether a secret belongs to an ordered certificate that does not exist. Such a secret is left behind if the

@@ -17,6 +17,10 @@ use std::sync::Arc;
 /// The id of a sealing key. It is derived from the key but reveals nothing about it.
 pub type SealingKeyId = [u8; 16];
 
+/// The name of the secret that marks the current sealing key. Only a reseal writes it, and only the id of its key
+/// matters. `apply` treats it like any other secret.
+pub const SEALING_KEY_MARKER: &str = "cluster.sealing-key";
+
 /// A secret, as stored.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
 pub struct StoredSecret {

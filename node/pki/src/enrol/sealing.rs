@@ -7,13 +7,13 @@
 use super::{PATIENCE, Registrar, others};
 use crate::{
     PkiError,
-    sealing::{SealingKey, SealingKeys},
+    sealing::{SealingKey, SealingKeys, secrets_with_values},
 };
 use futures::future::join_all;
 use machine::{
     View,
     member::{Member, NodeId},
-    secret::SealingKeyId,
+    secret::{SEALING_KEY_MARKER, SealingKeyId},
 };
 use proto::peer::{HoldSealingKeyRequest, SealingKeyRequest, enrol_client::EnrolClient};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
@@ -45,17 +45,22 @@ impl Registrar {
         &self.sealing
     }
 
-    /// The key for sealing a secret: the key of the most recent secret, if it can be obtained. Otherwise the key that
-    /// this node stored last, or a new one, which is first distributed to the other nodes.
+    /// The key for sealing a secret: the key of the last reseal, or else that of the most recent secret, if it can be
+    /// obtained. Otherwise the key that this node stored last, or a new one, which is first distributed to the other
+    /// nodes.
     ///
     /// # Errors
     /// [`SealingKeyError`].
     pub async fn key_to_seal_with(&self, view: &View) -> Result<Arc<SealingKey>, SealingKeyError> {
+        // The marker comes first: a write that raced the reseal can be the most recent secret, and have the old key.
+        let marked = view.registry.secrets.get(SEALING_KEY_MARKER).map(|marker| marker.key);
         let latest = view.registry.secrets.values().max_by_key(|secret| secret.revision).map(|secret| secret.key);
-        if let Some(latest) = latest
-            && let Some(key) = self.fetch_sealing_key(view, &latest, None).await?
-        {
-            return Ok(key);
+        for id in [marked, latest.filter(|id| Some(*id) != marked)] {
+            if let Some(id) = id
+                && let Some(key) = self.fetch_sealing_key(view, &id, None).await?
+            {
+                return Ok(key);
+            }
         }
         let key = match self.sealing.latest() {
             Some(key) => key,
@@ -133,7 +138,7 @@ impl Registrar {
     /// Fetches the keys of all secrets that this node cannot decrypt. Returns how many keys arrived, and whether any is
     /// still missing.
     pub async fn fetch_sealing_keys(&self, view: &View) -> (usize, bool) {
-        let mut wanted: BTreeSet<SealingKeyId> = view.registry.secrets.values().map(|secret| secret.key).collect();
+        let mut wanted: BTreeSet<_> = secrets_with_values(&view.registry).map(|(_, secret)| secret.key).collect();
         wanted.retain(|id| self.sealing.get(id).is_none());
         let (mut came, count) = (0, wanted.len());
         for id in wanted {
