@@ -3,9 +3,10 @@
 use super::{Kind, Port, name, request, token, until};
 use machine::{Actor, Command, Outcome, RequestId, command::Precondition, operator::Role, token::token_id};
 use proto::admin::{
-    ApplyRequest, DeleteResourceRequest, ListSecretsRequest, MemberRequest, ResealSecretsRequest, ResourceFile,
-    RevokeJoinTokenRequest, SetSecretRequest, WriteOptions, cluster_client::ClusterClient,
-    members_client::MembersClient, resources_client::ResourcesClient, secrets_client::SecretsClient,
+    ApplyRequest, DeleteResourceRequest, ImportKey, ImportKeysRequest, ListSecretsRequest, MemberRequest,
+    ResealSecretsRequest, ResourceFile, RevokeJoinTokenRequest, SetSecretRequest, WriteOptions,
+    cluster_client::ClusterClient, keys_client::KeysClient, members_client::MembersClient,
+    resources_client::ResourcesClient, secrets_client::SecretsClient,
 };
 use raft::Fence;
 use tonic::Code;
@@ -112,4 +113,21 @@ async fn a_write_that_races_a_reseal_does_not_bring_the_old_key_back() {
     assert_eq!(port.raft.read().await.unwrap().registry.secrets[&name("billing")].key, new_key);
     let listed = client.list(ListSecretsRequest {}).await.unwrap().into_inner().secrets;
     assert_eq!(listed.iter().map(|secret| secret.name.as_str()).collect::<Vec<_>>(), ["billing", "orders"]);
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn importing_a_key_again_with_another_expiry_gives_a_notice() {
+    const EXPIRY_MS: u64 = 4_102_444_800_000;
+    let port = Port::open().await;
+    ResourcesClient::new(port.channel(ADMIN).await).apply(apply_acme(None)).await.unwrap();
+    let mut client = KeysClient::new(port.channel(ADMIN).await);
+    for (expires_at_ms, differs) in [(EXPIRY_MS, false), (EXPIRY_MS - 1, true), (0, true), (EXPIRY_MS, false)] {
+        let (consumer, sha256) = ("acme".to_owned(), "ab".repeat(32));
+        let keys = vec![ImportKey { consumer, sha256, expires_at_ms, ..ImportKey::default() }];
+        let import = ImportKeysRequest { write: Some(options(request(), None)), keys, dry_run: false };
+        let reply = client.import(import).await.unwrap().into_inner();
+        let notices = reply.result.unwrap().notices;
+        assert_eq!(notices.len(), usize::from(differs), "{expires_at_ms}: {notices:?}");
+        assert!(notices.iter().all(|notice| notice.contains(reply.ids[0].as_str())), "{notices:?}");
+    }
 }
