@@ -23,6 +23,13 @@ impl Written {
         result.map(Self::from).ok_or_else(|| Failure::malformed("result of the write"))
     }
 
+    /// Adds the cluster's notices about the previous write of the same command.
+    pub fn after(self, previous: Option<Self>) -> Self {
+        let mut notices = previous.map(|previous| previous.notices).unwrap_or_default();
+        notices.extend(self.notices);
+        Self { notices, ..self }
+    }
+
     /// Summarizes the result in one sentence.
     pub fn sentence(&self) -> String {
         let took = format!("({} ms)", self.elapsed_ms);
@@ -104,6 +111,13 @@ mod tests {
             written(&["applied", "expired", "pending"]).sentence(),
             "Revision 7, enforced by 1 of 3 nodes; one without a lease admits nothing until it has caught up (3 ms)."
         );
+    }
+
+    #[test]
+    fn notices_of_previous_writes_are_kept() {
+        let with = |notice: &str| Written { notices: vec![notice.to_owned()], ..written(&[]) };
+        let last = with("second").after(Some(with("first").after(None)));
+        assert_eq!(last.notices(), ["warning: first", "warning: second"]);
     }
 
     #[test]

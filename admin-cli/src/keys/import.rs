@@ -74,7 +74,7 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
         ids.extend(reply.ids);
         existing += reply.existing as usize;
         revoked += reply.revoked as usize;
-        last = Some(Written::from_answer(reply.result)?);
+        last = Some(Written::from_answer(reply.result)?.after(last));
     }
     let written = last.ok_or_else(|| Failure::usage(format!("{name} holds no keys"), ""))?;
     let imported = ids.len().saturating_sub(existing);

@@ -28,6 +28,8 @@ use zeroize::Zeroizing;
 
 /// Maximum keys per response.
 const PAGE_MAX: usize = 1_000;
+/// Maximum keys named in a notice. The rest are only counted.
+const NAMED_MAX: usize = 10;
 /// Maximum overlap between a key's old and new secrets.
 const OVERLAP_MAX_MS: u64 = 366 * 24 * 60 * 60 * 1000;
 
@@ -167,9 +169,13 @@ impl Keys for Admin {
         }
         let view = self.read().await?;
         let (mut keys, mut ids, mut places, mut revoked) = (Vec::new(), Vec::new(), Vec::new(), 0);
+        let mut other_expiry = Vec::new();
         for (place, key) in request.keys.into_iter().enumerate() {
             match imported(&write, place, key).and_then(|key| Ok((existing_import(&view, &key)?, key))) {
-                Ok((Some(there), _)) => {
+                Ok((Some(there), key)) => {
+                    if there.revoked_at().is_none() && there.current().not_after != key.not_after {
+                        other_expiry.push(there.id);
+                    }
                     revoked += u32::from(there.revoked_at().is_some());
                     ids.push(there.id.to_string());
                 }
@@ -193,6 +199,7 @@ impl Keys for Admin {
             // Write even if no key is new: the fence confirms that every node accepts the keys.
             self.write(&caller, &write, Command::ImportKeys(keys)).await?.result()
         };
+        let result = WriteResult { notices: expiry_notice(&other_expiry).into_iter().collect(), ..result };
         Ok(Response::new(ImportKeysReply { result: Some(result), ids, existing, revoked }))
     }
 
@@ -269,6 +276,20 @@ fn existing_import<'v>(view: &'v View, key: &ImportedKey) -> Result<Option<&'v K
         return Err(("scopes", Problem::invalid(message)));
     }
     Ok(Some(there))
+}
+
+/// The notice about existing keys for which an import gives another expiry. This is not an error: an expiry such as
+/// `90d` differs on every run, and an interrupted import must be repeatable.
+fn expiry_notice(ids: &[KeyId]) -> Option<String> {
+    if ids.is_empty() {
+        return None;
+    }
+    let named: Vec<String> = ids.iter().take(NAMED_MAX).map(ToString::to_string).collect();
+    let more = match ids.len().saturating_sub(NAMED_MAX) {
+        0 => String::new(),
+        more => format!(" and {more} more"),
+    };
+    Some(format!("these keys are there already with another expiry, and keep it: {}{more}", named.join(", ")))
 }
 
 pub(super) fn label(text: String) -> Option<String> {
