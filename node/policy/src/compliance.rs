@@ -61,7 +61,7 @@ impl ComplianceRules {
     /// The errors in the text, with their offsets where known.
     pub fn read(text: &str) -> Result<Self, Vec<PolicyTextError>> {
         if let Some(offset) = nesting::too_deep(text) {
-            let message = "expressions lie too deep in each other: divide the rule".to_owned();
+            let message = "expressions are nested too deeply: split the rule".to_owned();
             return Err(vec![PolicyTextError { offset: Some(offset), message }]);
         }
         stacker::grow(READING_STACK_BYTES, || Self::parse(text))
@@ -80,7 +80,7 @@ impl ComplianceRules {
         for policy in set.policies() {
             let id = policy.annotation("id").unwrap_or_else(|| policy.id().as_ref()).to_owned();
             if policy.effect() != Effect::Forbid {
-                return Err(fault(&format!("{id} is a permit: write forbid, a rule says what must not be")));
+                return Err(fault(&format!("{id} is a permit: write forbid, because a rule describes a violation")));
             }
             let is_error = match policy.annotation("severity") {
                 None | Some("error") => true,
@@ -116,7 +116,7 @@ impl ComplianceRules {
     fn judge_one(&self, resource: &AuditedResource) -> ComplianceResult<'_> {
         let failed = |message: String| ComplianceResult { broken: Vec::new(), errors: vec![message] };
         let Some((entities, request)) = question(resource) else {
-            return failed("its attributes cannot be said in Cedar".to_owned());
+            return failed("its attributes cannot be represented in Cedar".to_owned());
         };
         let response = Authorizer::new().is_authorized(&request, &self.set, &entities);
         let diagnostics = response.diagnostics();

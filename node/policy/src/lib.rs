@@ -139,8 +139,8 @@ impl Policy {
     pub fn read(name: &Name, text: &str) -> Result<Self, Vec<PolicyTextError>> {
         if let Some(offset) = nesting::too_deep(text) {
             let message = format!(
-                "expressions lie in each other more than {} deep (every `&&` and `||` of a chain counts): divide the statement, or \
-                 test membership of a set, as `[…].contains(…)` and `in`",
+                "expressions are nested more than {} deep (every `&&` and `||` of a chain counts): split the \
+                 statement, or test set membership with `[…].contains(…)` or `in`",
                 nesting::LEVELS_MAX
             );
             return Err(vec![PolicyTextError { offset: Some(offset), message }]);
@@ -207,7 +207,9 @@ impl Policy {
             faults
         })?;
         if set.templates().next().is_some() {
-            return Err(fault("templates (?principal, ?resource) have no meaning here: name what is meant"));
+            return Err(fault(
+                "templates (?principal, ?resource) are not supported: name the principal and the resource",
+            ));
         }
         Self::of(name, &in_order(&set))
     }

@@ -108,7 +108,7 @@ impl PolicyChecker {
                 FaultSeverity::Wrong(message) => report.errors.push(found.saying(message)),
                 FaultSeverity::MayBeMissing if forbids => {
                     let message = format!(
-                        "{} may be missing, and then this forbid does not apply: ask first whether it is there, with `has`",
+                        "{} may be missing, and then this forbid does not apply: check for it first with `has`",
                         found.code
                     );
                     report.warnings.push(found.saying(message));
@@ -121,7 +121,8 @@ impl PolicyChecker {
         for warning in result.validation_warnings().filter(|_| is_sound) {
             let found = SchemaFault::new(&DetailedError::from(warning), policy.start, text);
             let message = if found.message.starts_with("policy is impossible") {
-                "applies to no request as things are: it asks with `has` for what there is not, or its conditions exclude each other"
+                "currently applies to no request: it tests with `has` for an attribute that does not exist, or its \
+                 conditions exclude each other"
                     .to_owned()
             } else {
                 found.message.clone()
@@ -251,7 +252,7 @@ impl Vocabulary {
             return None;
         }
         let meant = nearest(method, known())?;
-        Some(format!("{method:?} is no method: did you mean Action::{meant:?}?"))
+        Some(format!("{method:?} is not a method: did you mean Action::{meant:?}?"))
     }
 
     /// The message for an unknown attribute, such as `principal.evn`.
@@ -262,7 +263,7 @@ impl Vocabulary {
             "context" => ("no request has", CONTEXT_ATTRIBUTES.map(str::to_owned).into()),
             "resource" => ("no route has", names(&self.route_attributes)),
             "principal" if name == "roles" || name == "role" => {
-                return "roles are no attribute: write `principal in Role::\"…\"`".to_owned();
+                return "roles are not an attribute: write `principal in Role::\"…\"`".to_owned();
             }
             "principal" => {
                 let mut known = names(&self.consumer_attributes);
@@ -274,7 +275,7 @@ impl Vocabulary {
         let ask = if owner == "context" || nearest(name, known.iter().map(String::as_str)).is_some() {
             String::new()
         } else {
-            format!("; if it comes later, ask first: `{owner} has {name} && …`")
+            format!("; if it will be added later, check for it first: `{owner} has {name} && …`")
         };
         format!("{whose} the attribute {name:?}{}{ask}", instead(name, known.iter().map(String::as_str)))
     }
@@ -458,7 +459,8 @@ mod tests {
             ("resource[\"taem\"] == \"a\"", "resource[\"taem: no route has the attribute \"taem\": did you mean team?"),
             (
                 "resource.colour == \"a\"",
-                "resource.colou: no route has the attribute \"colour\": there are team, tenant; if it comes later, ask first: `resource has colour && …`",
+                "resource.colou: no route has the attribute \"colour\": there are team, tenant; \
+                 if it will be added later, check for it first: `resource has colour && …`",
             ),
             (
                 "context.ip == ip(\"::1\")",
@@ -466,14 +468,14 @@ mod tests {
             ),
             (
                 "principal.roles.contains(\"a\")",
-                "principal.role: roles are no attribute: write `principal in Role::\"…\"`",
+                "principal.role: roles are not an attribute: write `principal in Role::\"…\"`",
             ),
             (
                 "[\"a\"].contains(principal.evn) && context.claims.a",
                 "principal.evn): no caller has the attribute \"evn\": did you mean env?",
             ),
             ("principal is Consmuer", "Consmuer };: there is no type Consmuer: did you mean Consumer?"),
-            ("action == Action::\"GTE\"", "Action::\"GTE\" : \"GTE\" is no method: did you mean Action::\"GET\"?"),
+            ("action == Action::\"GTE\"", "Action::\"GTE\" : \"GTE\" is not a method: did you mean Action::\"GET\"?"),
         ] {
             assert_eq!(when(condition), [expected], "{condition}");
         }

@@ -402,7 +402,7 @@ fn upstreams(
             }
             let compiled = resource_set::stored(Kind::Upstream, name, document).and_then(|resource| match resource {
                 Resource::Upstream(upstream) => CompiledUpstream::new(name, document.revision, &upstream),
-                _ => Err("it is no upstream".to_owned()),
+                _ => Err("it is not an upstream".to_owned()),
             });
             let compiled = compiled.map(Arc::new).map_err(|reason| {
                 unreadable.push(format!("upstream {name}: {reason}"));

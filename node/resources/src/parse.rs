@@ -83,7 +83,8 @@ pub fn parse_all<'a>(
             };
             if let Some(first) = first {
                 let first = first.place(path.clone(), None, String::new());
-                let message = format!("is in {}:{} too: a resource stands in one file", first.file, first.line);
+                let message =
+                    format!("is also defined in {}:{}: define each resource in one file only", first.file, first.line);
                 wrong.push(source.place(path, None, message));
             }
             resource_set.resources.insert((resource_kind, name), resource);

@@ -68,7 +68,8 @@ impl PathPattern {
         let literal = shape.replace("{p}", "p").replace("{*r}", "r");
         match path::canonical(&literal) {
             Ok(canonical) if !canonical.holds.is_empty() => {
-                return Err("a pattern holds no %2F, ';' or '//': where the route permits them (paths_may_hold), {name} and {*name} take them"
+                return Err("a pattern cannot contain %2F, ';' or '//': if the route permits them (paths_may_hold), \
+                    {name} and {*name} match them"
                     .to_owned());
             }
             Ok(canonical) if canonical.path == literal => {}

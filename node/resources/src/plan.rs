@@ -117,7 +117,7 @@ pub fn plan_removing(
             line: 0,
             column: 0,
             field: path_of(listing.resource_kind, &listing.name, ""),
-            message: format!("its {} keys go with it", listing.keys),
+            message: format!("its {} keys are deleted with it", listing.keys),
         })
         .collect();
     let of_this_file = |one: &Finding| file.resources.contains_key(&(one.resource_kind, one.name.clone()));

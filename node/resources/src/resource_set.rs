@@ -256,7 +256,8 @@ impl ResourceSet {
             let Ok(Resource::Issuer(issuer)) = resource else { continue };
             if let Some(introspection) = &issuer.introspection {
                 if introspection.url.starts_with("http://") {
-                    let message = "it is asked without TLS: an attacker on the way reads tokens and the client secret";
+                    let message =
+                        "it is called without TLS: an attacker on the network can read tokens and the client secret";
                     findings.warning(Kind::Issuer, name, "introspection.url", message.to_owned());
                 }
             } else if issuer.key_source().starts_with("http://") {
@@ -349,7 +350,7 @@ impl ResourceSet {
         }
         held = held.or(route.translate.map(|_| "translate"));
         if let Some(field) = held.filter(|_| route.cache.is_some()) {
-            let message = "holds answers back until they are whole, and the cache hands them on while they come: leave out one of them";
+            let message = "buffers whole responses, but the cache streams them: leave out one of the two";
             findings.error(Kind::Route, name, field, message.to_owned());
         }
     }
@@ -358,7 +359,7 @@ impl ResourceSet {
     pub fn check_secrets(&self, registry: &Registry, findings: &mut Findings) {
         for (kind, name, field, secret) in self.sealed_secrets() {
             if is_internal_secret(secret) {
-                let message = format!("the secret {secret:?} is the cluster's own: set another one");
+                let message = format!("the secret {secret:?} is reserved for the cluster: use another one");
                 findings.error(kind, name, &field, message);
             } else if !registry.secrets.contains_key(secret) {
                 let message =
@@ -487,8 +488,10 @@ impl ResourceSet {
                 PolicyReference::Subject(id) => {
                     let issuer = id.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
                     if !issuer.is_some_and(|issuer| self.has(Kind::Issuer, &issuer)) {
-                        let message =
-                            format!("no token is of {id:?} now: write the name of an issuer, / and the subject");
+                        let message = format!(
+                            "no token can have the subject {id:?} now: write ISSUER/SUBJECT with the name of an \
+                             existing issuer"
+                        );
                         findings.warnings.push(found(message));
                     }
                 }

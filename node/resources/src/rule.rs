@@ -33,9 +33,7 @@ pub(super) fn read_quota(text: &str) -> Result<Quota, String> {
         split(text).ok_or_else(|| format!("{text:?} is not a quota: write 10000/day, 100/hour or 1000000/month"))?;
     let Some((_, window)) = WINDOWS.into_iter().find(|(name, _)| *name == unit) else {
         return Err(if unit == "s" {
-            format!(
-                "a second is too short for a quota, which counts in windows of the calendar: write rate: {number}/s"
-            )
+            format!("a second is too short for a quota, which counts in calendar windows: write rate: {number}/s")
         } else {
             format!("{unit:?} is no unit of a quota: it is /min, /hour, /day or /month")
         });

@@ -145,7 +145,7 @@ pub fn to_json(node: &YamlNode) -> Result<serde_json::Value, (Position, String)>
         Value::Number(text) => {
             let whole = text.parse::<u64>().ok().map(serde_json::Number::from);
             let number = whole.or_else(|| serde_json::Number::from_f64(text.parse().ok()?));
-            number.ok_or_else(|| (node.position, format!("{text} is no number in JSON")))?.into()
+            number.ok_or_else(|| (node.position, format!("{text} is not a JSON number")))?.into()
         }
         Value::Text(text) => text.as_str().into(),
         Value::List(items) => items.iter().map(to_json).collect::<Result<Vec<_>, _>>()?.into(),
@@ -215,7 +215,7 @@ fn message(error: &serde_saphyr::Error) -> String {
             "the file must be one document: what follows '---' is another".to_owned()
         }
         Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => "is nested too deeply".to_owned(),
-        Error::Budget { .. } => "is more than one file may hold".to_owned(),
+        Error::Budget { .. } => "is too large or complex for one file".to_owned(),
         Error::NullIntoString { .. } => "a key must be text".to_owned(),
         other => {
             // The parser ends its messages with ` at line L, column C`, which the diagnostic already shows.

@@ -40,7 +40,7 @@ impl ClientIdentity {
 
 fn read(pem: &[u8]) -> Result<CertifiedKey, String> {
     let chain: Result<Vec<CertificateDer<'static>>, _> = CertificateDer::pem_slice_iter(pem).collect();
-    let chain = chain.map_err(|_| "a certificate is no PEM")?;
+    let chain = chain.map_err(|_| "a certificate is not valid PEM")?;
     if chain.is_empty() {
         return Err("it holds no certificate: put the certificate and its key into one PEM text".to_owned());
     }

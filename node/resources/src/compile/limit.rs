@@ -62,7 +62,7 @@ pub(super) fn compile_all(
             }
             let compiled = resource_set::stored(Kind::Limit, name, document).and_then(|resource| match resource {
                 Resource::Limit(limit) => Ok(Arc::new(CompiledLimit::new(name, document.revision, limit))),
-                _ => Err("it is no limit".to_owned()),
+                _ => Err("it is not a limit".to_owned()),
             });
             let compiled = compiled.map_err(|reason| {
                 unreadable.push(format!("limit {name}: {reason}"));

@@ -23,7 +23,7 @@ pub(super) fn compile(
         }
         match resource_set::stored(Kind::Policy, name, document) {
             Ok(Resource::Policy(text)) => texts.push((name, document.revision, text)),
-            Ok(_) => refuse(name, "it is no policy"),
+            Ok(_) => refuse(name, "it is not a policy"),
             Err(reason) => refuse(name, &reason),
         }
     }

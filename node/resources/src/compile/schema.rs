@@ -89,7 +89,7 @@ pub(super) fn compile_all(
                 Resource::Api(api) => ApiRules::compile(&api)
                     .map(|api| RequestRules::Api(Box::new(api)))
                     .map_err(|error| error.to_string()),
-                _ => Err("it describes no requests".to_owned()),
+                _ => Err("it is neither a schema nor an api".to_owned()),
             });
             let compiled = match rules {
                 Ok(rules) => {
@@ -114,7 +114,7 @@ impl CompiledSchema {
             let document = registry.documents.get(&(self.kind, self.name.clone())).ok_or("it is gone")?;
             match resource_set::stored(self.kind, &self.name, document)? {
                 Resource::Api(api) => ApiResponseRules::compile(&api).map(Arc::new).map_err(|error| error.to_string()),
-                _ => Err("it describes no answers".to_owned()),
+                _ => Err("it is not an api, so it describes no responses".to_owned()),
             }
         };
         let compiled = || compile().map_err(|reason| format!("{} {}: {reason}", self.kind, self.name).into());

@@ -179,7 +179,7 @@ impl CompiledUpstream {
                 HealthProbe::Tcp => CompiledProbe::Tcp,
                 HealthProbe::Grpc => CompiledProbe::Grpc,
                 HealthProbe::Get(path) => {
-                    CompiledProbe::Get(path.parse().map_err(|_| "health: the path cannot be asked for")?)
+                    CompiledProbe::Get(path.parse().map_err(|_| "health: the path is not a valid request path")?)
                 }
             };
             let (interval, timeout) = (or(check.interval, CHECK_INTERVAL), or(check.timeout, CHECK_TIMEOUT));

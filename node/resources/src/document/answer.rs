@@ -94,7 +94,9 @@ impl RedirectTarget {
     pub fn new(text: &str) -> Result<Self, String> {
         let (before, query) = text.split_once('?').map_or((text, None), |(before, query)| (before, Some(query)));
         if query.is_some_and(|query| !query.bytes().all(is_of_query)) {
-            return Err("the part behind '?' is taken as it is: encode what cannot stand in a URL".to_owned());
+            return Err(
+                "the query after '?' is used unchanged: percent-encode characters that a URL does not allow".to_owned()
+            );
         }
         let (origin, path) = match before.split_once("://") {
             Some((scheme @ ("http" | "https"), rest)) => {

@@ -252,7 +252,7 @@ impl RequestShare {
     /// # Errors
     /// Why the text is invalid.
     pub fn read(text: &str) -> Result<Self, String> {
-        let wrong = || format!("{text:?} is no part of all requests: write 5% or 0.5%");
+        let wrong = || format!("{text:?} is not a percentage from 0.1 to 99.9: write 5% or 0.5%");
         let number = text.strip_suffix('%').ok_or_else(wrong)?;
         let (whole, tenths) = number.split_once('.').unwrap_or((number, "0"));
         let digits = |text: &str, most: usize| {

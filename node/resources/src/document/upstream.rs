@@ -229,17 +229,17 @@ impl UpstreamTarget {
             .map_err(|message| if message.contains("write http") { wrong_name(text) } else { message })?;
         let is_address = target.host.trim_matches(['[', ']']).parse::<IpAddr>().is_ok();
         if is_address {
-            return Err(format!("{text:?} has one address: write http://{name}"));
+            return Err(format!("{text:?} is an IP address, not a DNS name: write http://{name}"));
         }
         if lookup == TargetLookup::Services && name.contains(':') {
-            return Err(format!("{text:?}: the records of the name say the ports: write {scheme}://{}", target.host));
+            return Err(format!("{text:?}: the SRV records provide the ports: write {scheme}://{}", target.host));
         }
         Ok(Self { target, lookup: Some(lookup), weight: 1 })
     }
 }
 
 fn wrong_name(text: &str) -> String {
-    format!("{text:?} is not a name with servers: write dns://name:port or srv://_http._tcp.name")
+    format!("{text:?} is not a DNS target: write dns://name:port or srv://_http._tcp.name")
 }
 
 impl fmt::Display for UpstreamTarget {

@@ -58,7 +58,7 @@ impl DocumentReader<'_> {
             let to = reader.parsed(node, path, RedirectTarget::new)?;
             reader.check_parameters(node, path, to.parameters(), paths);
             if to.names_host() && hosts.is_empty() {
-                let message = "{host} is what the client says: name the route's hosts, or write one here";
+                let message = "{host} is chosen by the client: list the route's hosts, or write a fixed host here";
                 reader.wrong(node.position, path, message);
             }
             Some(to)

@@ -23,7 +23,7 @@ impl DocumentReader<'_> {
             return Some(CertificateDocument::Uploaded { chain: chain?, key: key? });
         }
         if fields.get("chain").is_some() || fields.get("key").is_some() {
-            self.wrong(node.position, path, "must have either chain and key, or acme: what is ordered is not uploaded");
+            self.wrong(node.position, path, "must have either chain and key, or acme, but not both");
             return None;
         }
         self.field(&fields, path, "acme", Self::certificate_order).map(CertificateDocument::Ordered)
@@ -49,7 +49,7 @@ impl DocumentReader<'_> {
         });
         let agreed = self.required(&fields, node, path, "terms_agreed", Self::switch);
         if agreed == Some(false) {
-            let message = "must be true: the authority issues nothing to who has not agreed to its terms of service";
+            let message = "must be true: the CA issues certificates only if you agree to its terms of service";
             self.wrong(node.position, &Path::Key(path, "terms_agreed"), message);
         }
         let order = CertificateOrder {
@@ -91,7 +91,8 @@ fn chain(text: &str) -> Result<String, String> {
 
 fn domain(text: &str) -> Result<String, String> {
     if text.starts_with("*.") {
-        let message = "a wildcard needs an authority's look at your DNS, which the cluster cannot arrange: order it elsewhere and upload it";
+        let message = "a wildcard needs a DNS challenge, which the cluster does not support: order the certificate \
+            elsewhere and upload it";
         return Err(message.to_owned());
     }
     let name = DnsName::try_from(text).map_err(|_| format!("{text:?} is not the name of a host"))?;

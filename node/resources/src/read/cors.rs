@@ -22,12 +22,12 @@ impl DocumentReader<'_> {
                 reader.wrong(
                     node.position,
                     path,
-                    "the list is empty: without cors, pages of other origins read nothing",
+                    "the list is empty: name an origin, or leave out cors to allow no cross-origin reads",
                 );
             }
             if origins.contains(&OriginPattern::Any) {
                 if origins.len() > 1 {
-                    reader.wrong(node.position, path, "\"*\" stands alone: with it, every page may");
+                    reader.wrong(node.position, path, "\"*\" must be the only entry: it allows every origin");
                 }
                 if credentials {
                     let message = "\"*\" with credentials would let any page act for its user, and browsers refuse it: \

@@ -61,7 +61,7 @@ impl DocumentReader<'_> {
         };
         let mut belongs = |key: &str, to: &str, is_there: bool| {
             if let Some(node) = fields.get(key).filter(|_| !is_there) {
-                self.wrong(node.position, &Path::Key(path, key), format!("says nothing without `{to}`"));
+                self.wrong(node.position, &Path::Key(path, key), format!("has no effect without `{to}`"));
             }
         };
         belongs("model", "prices", told.prices.is_some());
@@ -74,8 +74,7 @@ impl DocumentReader<'_> {
         if let Some((model, _)) = told.prices.iter().flat_map(PriceTable::iter).find(|(_, prices)| prices.len() > terms)
         {
             let position = fields.get("prices").map_or(node.position, |node| node.position);
-            let message =
-                format!("there are more prices than terms, of which `reserve` and `settle` have {terms} at the most");
+            let message = format!("there are more prices than terms: `reserve` and `settle` have at most {terms}");
             self.wrong(position, &Path::Key(&Path::Key(path, "prices"), model), message);
         }
         (self.places.len() == before).then_some(told)
@@ -133,18 +132,17 @@ impl DocumentReader<'_> {
             let is_double = cost.told().iter().take(place).any(|other| other.limit == told.limit);
             let message = match &told.limit {
                 _ if answers_itself => {
-                    "is told by upstreams: what the gateway answers itself costs a number".to_owned()
+                    "a metered cost needs an upstream: on a route that the gateway answers itself, write a number"
+                        .to_owned()
                 }
-                _ if limits.is_empty() => {
-                    "the route has no limits that its requests could cost something of".to_owned()
-                }
+                _ if limits.is_empty() => "the route has no limits to charge this cost to".to_owned(),
                 None if limits.len() > 1 || place > 0 => {
-                    format!("says not of which limit: add `limit:` with one of {}", names())
+                    format!("does not name its limit: add `limit:` with one of {}", names())
                 }
                 Some(limit) if !limits.contains(limit) => {
-                    format!("{limit:?} is no limit of the route, which has {}", names())
+                    format!("{limit:?} is not one of the route's limits: {}", names())
                 }
-                _ if is_double => "is the second cost of the same limit".to_owned(),
+                _ if is_double => "is a second cost for the same limit".to_owned(),
                 _ => continue,
             };
             self.wrong(node.position, &path, message);

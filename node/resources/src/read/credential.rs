@@ -32,7 +32,7 @@ impl DocumentReader<'_> {
         let mut given = [bearer, basic, header].into_iter().flatten();
         let credentials = given.next();
         if self.places.len() == before && (credentials.is_none() || given.next().is_some()) {
-            self.wrong(node.position, path, "must say one of bearer, basic and header");
+            self.wrong(node.position, path, "must have exactly one of bearer, basic and header");
         }
         credentials.filter(|_| self.places.len() == before)
     }
@@ -44,7 +44,9 @@ impl DocumentReader<'_> {
             Some(("file", file)) if file.starts_with('/') && is_plain(file) => {
                 Ok(SecretReference::File(file.to_owned()))
             }
-            Some(("file", _)) => Err("must name the file by its whole path: file:/etc/quorate/secrets/NAME".to_owned()),
+            Some(("file", _)) => {
+                Err("must name the file by its absolute path: file:/etc/quorate/secrets/NAME".to_owned())
+            }
             Some(("env", name)) if is_variable(name) => Ok(SecretReference::Environment(name.to_owned())),
             Some(("env", _)) => {
                 Err("must name a variable of the node's environment, none of quorate's own: env:NAME".to_owned())

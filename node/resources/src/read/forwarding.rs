@@ -35,8 +35,8 @@ impl DocumentReader<'_> {
         match (said.next(), said.next()) {
             (Some((first, _)), Some((second, node))) => {
                 let message = match second {
-                    "split" => "stands beside upstream: name all upstreams in the split".to_owned(),
-                    _ => format!("stands beside {first}: a route does one of the two"),
+                    "split" => "cannot be combined with upstream: name all upstreams in the split".to_owned(),
+                    _ => format!("cannot be combined with {first}: keep one of the two"),
                 };
                 self.wrong(node.position, &Path::Key(path, second), message);
                 None
@@ -86,7 +86,7 @@ impl DocumentReader<'_> {
             self.wrong(
                 node.position,
                 path,
-                format!("names from 1 to {SPLIT_MAX} upstreams, one of them with a weight above 0"),
+                format!("must name 1 to {SPLIT_MAX} upstreams, at least one with a weight above 0"),
             );
             return None;
         }
@@ -95,14 +95,14 @@ impl DocumentReader<'_> {
 
     pub(super) fn split_by(&mut self, fields: &Fields<'_>, path: &Path<'_>) -> Option<SplitBy> {
         if let (Some(by), None) = (fields.get("split_by"), fields.get("split")) {
-            self.wrong(by.position, &Path::Key(path, "split_by"), "belongs to a split");
+            self.wrong(by.position, &Path::Key(path, "split_by"), "applies only to a route with a split");
         }
         self.field(fields, path, "split_by", |reader, node, path| {
             reader.parsed(node, path, |text| match part(text)? {
-                Per::Route => Err(
-                    "a route is the same for all its requests: there are key, consumer, ip, header:NAME and claim:NAME"
-                        .to_owned(),
-                ),
+                Per::Route => {
+                    Err("all requests of a split share one route: use key, consumer, ip, header:NAME or claim:NAME"
+                        .to_owned())
+                }
                 per => Ok(SplitBy(per)),
             })
         })
@@ -120,7 +120,7 @@ impl DocumentReader<'_> {
         let parts = match destination? {
             Destination::Split(parts) => parts,
             _ => {
-                self.wrong(node.position, &place, "belongs to a split");
+                self.wrong(node.position, &place, "applies only to a route with a split");
                 return None;
             }
         };
@@ -129,7 +129,7 @@ impl DocumentReader<'_> {
             let to = reader.required(&fields, node, path, "to", |reader, node, path| {
                 let name = reader.name(node, path)?;
                 if !parts.contains_key(&name) {
-                    reader.wrong(node.position, path, format!("{name} is no part of the split"));
+                    reader.wrong(node.position, path, format!("{name} is not part of the split"));
                 }
                 Some(name)
             });
@@ -140,7 +140,7 @@ impl DocumentReader<'_> {
                 reader.wrong(
                     node.position,
                     path,
-                    "says what the other parts may do: errors: 5%, latency: 500ms, or both",
+                    "needs a threshold for the other upstreams: errors: 5%, latency: 500ms, or both",
                 );
             }
             Some(SplitReturn { to: to?, errors, latency })
@@ -175,7 +175,7 @@ impl DocumentReader<'_> {
     ) {
         for parameter in parameters {
             if let Some(without) = paths.iter().find(|pattern| pattern.parameters().all(|one| one != parameter)) {
-                self.wrong(node.position, path, format!("{{{parameter}}} is no parameter of the path {without}"));
+                self.wrong(node.position, path, format!("{{{parameter}}} is not a parameter of the path {without}"));
             }
         }
     }

@@ -228,7 +228,7 @@ impl DocumentReader<'_> {
         ] {
             if empty && self.places.len() == before {
                 let position = fields.get(key).map_or(node.position, |node| node.position);
-                self.wrong(position, &Path::Key(path, key), "the list is empty, so no request would ever come here");
+                self.wrong(position, &Path::Key(path, key), "the list is empty, so no request would match this route");
             }
         }
         let places = (hosts.as_deref().unwrap_or_default(), paths.as_deref().unwrap_or_default());
@@ -276,8 +276,8 @@ impl DocumentReader<'_> {
         self.check_cost(&route, fields.get("cost").unwrap_or(node), path);
         if route.limit_messages && (route.limits.is_empty() || !route.cost.told().is_empty()) {
             let message = match route.limits.as_slice() {
-                [] => "the route has no limits at which messages could count",
-                _ => "a message costs what a request does, and here that is no number: see `cost`",
+                [] => "the route has no limits to count messages against",
+                _ => "a message costs the same as a request, so `cost` must be a fixed number",
             };
             let position = fields.get("limit_messages").map_or(node.position, |node| node.position);
             self.wrong(position, &Path::Key(path, "limit_messages"), message);
@@ -287,7 +287,7 @@ impl DocumentReader<'_> {
             && (route.firewall.is_some() || route.validate.as_ref().is_some_and(is_checked))
         {
             let message =
-                format!("a body that is checked is held as a whole: {most} bytes are more than {CHECKED_BYTES_MAX}");
+                format!("a checked body is buffered in full: {most} bytes exceed the maximum of {CHECKED_BYTES_MAX}");
             let position = fields.get("body_bytes_max").map_or(node.position, |node| node.position);
             self.wrong(position, &Path::Key(path, "body_bytes_max"), message);
         }
@@ -318,7 +318,7 @@ impl DocumentReader<'_> {
             [None] => return Some(Authenticate::by(Vec::new())),
             [] => self.wrong(node.position, path, "the list is empty: name a method, or [none] for an open route"),
             _ if methods.contains(&None) => {
-                self.wrong(node.position, path, "none stands alone: with it, every caller may")
+                self.wrong(node.position, path, "none must be the only entry: it admits every caller")
             }
             _ => {}
         }
@@ -441,7 +441,7 @@ fn authentication_method(text: &str) -> Result<Method, String> {
         }
         None if matches!(text, "jwt" | "oidc" | "bearer") => Err(format!("{text} is called token here")),
         None if matches!(text, "mtls" | "certificate") => Err(format!("{text} is called client_certificate here")),
-        _ => Err(format!("{text:?} is no method: {METHODS}")),
+        _ => Err(format!("{text:?} is not an authentication method: {METHODS}")),
     }
 }
 

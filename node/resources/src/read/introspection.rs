@@ -17,7 +17,9 @@ impl DocumentReader<'_> {
             reader.parsed(node, path, |text| {
                 let is_named =
                     !text.is_empty() && text.len() <= CLIENT_ID_BYTES_MAX && !text.chars().any(char::is_control);
-                is_named.then(|| text.to_owned()).ok_or_else(|| "must be what the issuer calls this gateway".to_owned())
+                is_named
+                    .then(|| text.to_owned())
+                    .ok_or_else(|| "must be this gateway's client id at the issuer".to_owned())
             })
         });
         let client_secret = self.required(&fields, node, path, "client_secret", Self::secret);

@@ -119,10 +119,9 @@ fn issuer_name(text: &str, is_discovered: bool) -> Result<String, String> {
         return Err(format!("must be the `iss` of its tokens: leave out {DISCOVERY}"));
     }
     if is_discovered {
-        http_url(text)
-            .map_err(|error| format!("{error}; where the `iss` is no address, say with jwks_url where the keys are"))?;
+        http_url(text).map_err(|error| format!("{error}; if the `iss` is not a URL, set jwks_url"))?;
         if text.contains(['?', '#']) {
-            return Err("has a query or a fragment, so nothing can be discovered below it: say with jwks_url where its keys are".to_owned());
+            return Err("has a query or a fragment, so OpenID discovery cannot be used: set jwks_url".to_owned());
         }
     }
     Ok(text.to_owned())

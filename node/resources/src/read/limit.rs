@@ -25,7 +25,7 @@ impl DocumentReader<'_> {
         let before = self.places.len();
         let rule = self.rule(&fields, node, path);
         if fields.get("per").is_none() {
-            let message = format!("is missing: what it counts by: {WHAT_PER}, or a list of them");
+            let message = format!("is missing: name what the limit counts by: {WHAT_PER}, or a list of them");
             self.wrong(node.position, &Path::Key(path, "per"), message);
         }
         let per = self.field(&fields, path, "per", Self::per);
@@ -61,16 +61,16 @@ impl DocumentReader<'_> {
         let position_of = |key: &str| fields.get(key).map(|node| node.position);
         match (position_of("rate"), position_of("quota"), position_of("burst")) {
             (None, None, _) => {
-                self.wrong(resource_set.position, path, "says neither rate (rate: 100/s) nor quota (quota: 10000/day)");
+                self.wrong(resource_set.position, path, "needs a rate (rate: 100/s) or a quota (quota: 10000/day)");
                 None
             }
             (Some(_), Some(position), _) => {
-                let message = "stands beside a rate: make two limits, and name both on the route";
+                let message = "cannot be combined with rate: define two limits, and name both on the route";
                 self.wrong(position, &Path::Key(path, "quota"), message);
                 None
             }
             (None, Some(_), Some(position)) => {
-                let message = "belongs to a rate: of a quota, any part may be used at once";
+                let message = "applies only to a rate: any part of a quota may be used at once";
                 self.wrong(position, &Path::Key(path, "burst"), message);
                 None
             }
@@ -117,15 +117,16 @@ impl DocumentReader<'_> {
         match (unbounded, limit.max_subjects, limit.scope) {
             (Some(part), None, Scope::Cluster) => {
                 let message = format!(
-                    "is missing: `per: {part}` has no end of subjects, so say how many get a bucket of their own \
-                     (1 to {SUBJECTS_MAX}; the others share one), or count on each node by itself with scope: node"
+                    "is missing: `per: {part}` has an unbounded number of subjects, so say how many get a bucket of \
+                     their own (1 to {SUBJECTS_MAX}; the others share one), or count on each node by itself with \
+                     scope: node"
                 );
                 self.wrong(node.position, &path, message);
             }
             (None, Some(_), Scope::Cluster) => {
                 let position = fields.get("max_subjects").map_or(node.position, |node| node.position);
-                let message =
-                    "is for ip and header: there are as many others as you, or the issuers that you trust, have made";
+                let message = "applies only to ip and header: other subjects are bounded by what you or your trusted \
+                    issuers create";
                 self.wrong(position, &path, message);
             }
             _ => {}
@@ -149,5 +150,5 @@ pub(super) fn part(text: &str) -> Result<Per, String> {
     if let Some(path) = text.strip_prefix("claim:") {
         return claim_path(path).map(Per::Claim);
     }
-    Err(format!("{text:?} is nothing that a limit counts by: there are {WHAT_PER}"))
+    Err(format!("a limit cannot count by {text:?}: use {WHAT_PER}"))
 }

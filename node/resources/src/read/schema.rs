@@ -92,14 +92,14 @@ impl DocumentReader<'_> {
             (None, Some(name)) => RequestDescription::Api(name),
             _ => {
                 if self.places.len() == before {
-                    self.wrong(node.position, path, "must name a schema as body, or an api: one of them");
+                    self.wrong(node.position, path, "must name either a schema as body, or an api");
                 }
                 return None;
             }
         };
         for name in ["base_path", "responses"] {
             if let (RequestDescription::Body(_), Some(node)) = (&description, fields.get(name)) {
-                let message = "is for an api: a schema describes bodies of requests alone";
+                let message = "applies only to an api: a schema describes only request bodies";
                 self.wrong(node.position, &Path::Key(path, name), message);
             }
         }

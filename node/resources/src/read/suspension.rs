@@ -48,7 +48,7 @@ impl DocumentReader<'_> {
         }
         let (of, per) = (of?, per?);
         if per == SuspendedBy::Consumer && of == [RejectionKind::Unauthenticated] {
-            let message = "a caller whose credential is not accepted is no consumer yet: count by ip or key";
+            let message = "an unauthenticated caller has no consumer: count by ip or key";
             self.wrong(fields.get("per").map_or(node.position, |node| node.position), &Path::Key(path, "per"), message);
             return None;
         }
@@ -74,5 +74,7 @@ impl DocumentReader<'_> {
 /// `10.0.0.0/8`, or one address.
 fn network(text: &str) -> Result<IpNet, String> {
     let network = text.parse::<IpNet>().or_else(|_| text.parse::<IpAddr>().map(IpNet::from));
-    network.map(|network| network.trunc()).map_err(|_| format!("{text:?} is no network: write 10.0.0.0/8 or 192.0.2.1"))
+    network
+        .map(|network| network.trunc())
+        .map_err(|_| format!("{text:?} is not a network: write 10.0.0.0/8 or 192.0.2.1"))
 }

@@ -126,12 +126,12 @@ impl DocumentReader<'_> {
             self.wrong(node.position, &Path::Key(path, "client_certificate"), message);
         }
         if upstream.title_case_headers && upstream.protocol == UpstreamProtocol::Http2 {
-            let message = "HTTP/2 has lower case alone: leave out protocol";
+            let message = "HTTP/2 header names are always lower case: leave out protocol";
             self.wrong(node.position, &Path::Key(path, "title_case_headers"), message);
         }
         let own = upstream.credentials.as_ref().map(Credentials::header);
         if upstream.forward_token && own == Some(header::AUTHORIZATION) {
-            let message = "the upstream cannot get the caller's token as well: both stand in Authorization";
+            let message = "cannot be combined with forward_token: both use the Authorization header";
             self.wrong(node.position, &Path::Key(path, "credentials"), message);
         }
         (self.places.len() == before).then_some(upstream)
@@ -174,7 +174,7 @@ impl DocumentReader<'_> {
             _ => None,
         };
         if probe.is_none() && self.places.len() == before {
-            self.wrong(node.position, path, "says what to check by one of path: /healthz, tcp: true or grpc: true");
+            self.wrong(node.position, path, "must have exactly one of path: /healthz, tcp: true or grpc: true");
         }
         let check = HealthCheck {
             interval: self.field(&fields, path, "interval", |reader, node, path| {
@@ -197,7 +197,7 @@ fn balance(text: &str) -> Result<Balance, String> {
         Some(Ok(per)) if per != Per::Route => Ok(Balance::Hash(per)),
         Some(Err(message)) if text.starts_with("hash:header:") || text.starts_with("hash:claim:") => Err(message),
         _ => Err(format!(
-            "{text:?} is no way to spread requests: there are least-busy, round-robin and hash:consumer (or key, ip, \
+            "{text:?} is not a balancing method: use least-busy, round-robin or hash:consumer (or key, ip, \
              header:NAME, claim:NAME)"
         )),
     }

@@ -73,7 +73,7 @@ impl ResourceSet {
             }
         }
         if route.cost.fixed() > 1 && route.limits.is_empty() {
-            findings.warning(Kind::Route, name, "cost", "it means nothing on a route without limits".to_owned());
+            findings.warning(Kind::Route, name, "cost", "it has no effect on a route without limits".to_owned());
         }
     }
 }

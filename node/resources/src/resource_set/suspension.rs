@@ -19,8 +19,7 @@ impl ResourceSet {
     pub(super) fn check_suspensions(&self, findings: &mut Findings) {
         for (name, suspension) in self.suspensions() {
             if self.has(Kind::Limit, name) {
-                let message =
-                    "there is a limit of this name: both count in the same place, so give one of them another";
+                let message = "a limit has the same name, and the two would share their buckets: rename one of them";
                 findings.errors.push(Finding {
                     other: Some((ResourceKind::Document(Kind::Limit), name.clone())),
                     ..finding(Kind::Suspension, name, "", message.to_owned())

@@ -93,7 +93,7 @@ fn known<'a>(per: &Per, text: &'a str, registry: &Registry) -> Result<ParsedPart
         Per::Key | Per::Consumer if text.contains('/') => {
             let issuer = text.split_once('/').and_then(|(issuer, _)| Name::new(issuer).ok());
             let is_there = issuer.is_some_and(|issuer| registry.document(Kind::Issuer, &issuer).is_some());
-            let wrong = "of a token it is the name of an issuer, / and the subject, and there is no such issuer";
+            let wrong = "a token's subject is written ISSUER/SUBJECT, and there is no such issuer";
             is_there.then_some(ParsedPart::Subject(text)).ok_or_else(|| WrongSubject::Part(wrong.to_owned()))
         }
         Per::Key => {
