@@ -32,7 +32,7 @@ impl Disk {
         let free = match storage::free_bytes(dir) {
             Ok(free) => free,
             Err(error) => {
-                tracing::warn!(%error, "the disk's room is not known");
+                tracing::warn!(%error, "the free disk space could not be measured");
                 return self.is_low();
             }
         };

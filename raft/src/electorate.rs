@@ -59,7 +59,7 @@ impl AuthenticatedNode {
         if self.node == node {
             return Ok(());
         }
-        Err(Status::permission_denied(format!("node {} speaks in the name of node {node}", self.node)))
+        Err(Status::permission_denied(format!("node {} claims to be node {node}", self.node)))
     }
 }
 

@@ -271,7 +271,7 @@ impl Node {
             self.pause(deadline).await;
         }
         tracing::warn!(
-            "the cluster could not be left: it removes this node once that has been silent for `learner_expiry`"
+            "this node could not leave the cluster: it will be removed after being silent for `learner_expiry`"
         );
         false
     }

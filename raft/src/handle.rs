@@ -61,7 +61,7 @@ pub enum ProposeError {
     #[error("the outcome is unknown: it may have been done; repeating the same request is safe")]
     Unknown,
     /// This node is a learner or was removed, so it may not propose. The proposal was not applied.
-    #[error("this node is a learner and changes nothing: ask a voter")]
+    #[error("this node is a learner and cannot make changes: ask a voter")]
     Learner,
     /// The leader's proposal queue is full. The proposal was not applied.
     #[error("the leader is overloaded: try again later")]
@@ -109,7 +109,7 @@ pub enum TransferError {
     #[error("{0}")]
     Refused(String),
     /// The leader agreed, but no other node became leader in time.
-    #[error("the other node did not take the lead in time; the cluster goes on under its leader")]
+    #[error("the other node did not take the lead in time; the current leader stays")]
     TimedOut,
     /// This node is stopping, or Raft has failed on it.
     #[error("this node is stopping or has failed")]

@@ -56,7 +56,7 @@ pub enum InspectError {
     #[error(transparent)]
     File(#[from] storage::Error),
     /// The checksums match, but the content is not a valid snapshot.
-    #[error("{file}: its bytes are whole, but they are no snapshot of a cluster: {what}")]
+    #[error("{file}: its checksums match, but it is not a cluster snapshot: {what}")]
     Content {
         /// The file.
         file: String,

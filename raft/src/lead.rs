@@ -296,7 +296,9 @@ impl Node {
             return;
         };
         let Some(heir) = self.heir(&leader_state) else { return };
-        tracing::error!("this node's date is off by more than a second from the other voters': it does not lead");
+        tracing::error!(
+            "this node's clock differs from the other voters' by more than a second: handing over leadership"
+        );
         if let Err(kept) = self.lead_transfer(Some(heir)).await {
             tracing::warn!(?kept, "leadership could not be handed over");
         }

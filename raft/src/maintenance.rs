@@ -96,11 +96,11 @@ async fn snapshot_if_due(node: &Arc<Node>, gathered: &mut UnsavedChanges) {
             metrics::histogram!("quorate_raft_snapshot_seconds").record(began.elapsed().as_secs_f64());
             tracing::debug!(index = held.stored.index, bytes = held.stored.bytes, "snapshot");
             if node.engine.snapshot().await.is_err() {
-                tracing::debug!("raft has ended: the log is not cut");
+                tracing::debug!("raft has stopped: the log is not compacted");
             }
         }
-        Ok(Err(error)) => tracing::warn!(%error, "no snapshot could be written: the log is not cut"),
-        Err(error) => tracing::warn!(%error, "no snapshot could be written: the log is not cut"),
+        Ok(Err(error)) => tracing::warn!(%error, "no snapshot could be written: the log is not compacted"),
+        Err(error) => tracing::warn!(%error, "no snapshot could be written: the log is not compacted"),
     }
 }
 

@@ -548,7 +548,9 @@ impl Node {
                     // The new leader must have a session with this node to receive its goodbye.
                     self.wait_for_session(|session| session == SessionStatus::Open).await;
                 }
-                Err(why) => tracing::warn!(?why, "leadership could not be handed over: an election will"),
+                Err(why) => {
+                    tracing::warn!(?why, "leadership could not be handed over: the other voters will hold an election")
+                }
             }
         }
         // Give up the lease before the goodbye reports that it is given up.
@@ -617,7 +619,7 @@ fn open(folders: &Folders, environment: &Environment, expect_data: bool) -> Resu
         }
     };
     if store.torn_bytes() > 0 {
-        tracing::info!(bytes = store.torn_bytes(), "what was being written when this node ended is cut off the log");
+        tracing::info!(bytes = store.torn_bytes(), "an incomplete write from the last run was truncated from the log");
     }
     let (log, stepping) = match stepper {
         None => (RaftLog::new(store), None),

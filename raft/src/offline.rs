@@ -59,7 +59,9 @@ impl Recovered {
             let records = log.read(next..end, READ_BYTES_MAX).map_err(StateStoreError::from)?;
             if records.first().is_none_or(|record| record.index != next) {
                 let folder = folders.log.display();
-                return Err(StartError::Damaged(format!("{folder}: entry {next} is missing behind the newest state")));
+                return Err(StartError::Damaged(format!(
+                    "{folder}: entry {next} is missing after the newest stored state"
+                )));
             }
             for record in records {
                 let entry: EntryForm = codec::decode(&record.bytes).map_err(StateStoreError::from)?;

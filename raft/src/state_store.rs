@@ -314,7 +314,9 @@ fn newest(snapshots: &Snapshots) -> Result<Option<CurrentSnapshot>, StateStoreEr
         let head = snapshots.read(&stored).map_err(StateStoreError::from);
         match head.and_then(|reader| Ok(codec::decode::<LogPositionForm>(reader.head())?)) {
             Ok(place) => return Ok(Some(CurrentSnapshot { stored, place })),
-            Err(error) => tracing::warn!(%error, file = %stored.path.display(), "a snapshot file is passed over"),
+            Err(error) => {
+                tracing::warn!(%error, file = %stored.path.display(), "an unreadable snapshot file is skipped")
+            }
         }
     }
     Ok(None)

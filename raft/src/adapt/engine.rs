@@ -286,7 +286,7 @@ impl Engine {
     /// Shuts Raft down on this node.
     pub(crate) async fn stop(&self) {
         if let Err(error) = self.raft.shutdown().await {
-            tracing::warn!(%error, "raft has ended badly");
+            tracing::warn!(%error, "raft did not shut down cleanly");
         }
     }
 }

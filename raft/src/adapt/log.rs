@@ -269,7 +269,7 @@ fn decode_entry(index: u64, record: &Bytes) -> io::Result<LogEntry> {
     let form: EntryForm = codec::decode(record)
         .map_err(|error| io::Error::new(io::ErrorKind::InvalidData, format!("log entry {index}: {error}")))?;
     if form.id.index != index {
-        let what = format!("log entry {index} calls itself {}", form.id.index);
+        let what = format!("log entry {index} contains the index {}", form.id.index);
         return Err(io::Error::new(io::ErrorKind::InvalidData, what));
     }
     form.try_into()

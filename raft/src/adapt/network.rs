@@ -155,7 +155,7 @@ impl PeerClient {
     /// Rejects a response whose vote must not end this node's leadership.
     fn check_answer(&self, vote: VoteForm) -> Result<(), RpcFailure> {
         self.electorate.check_answer(self.target, vote).map_err(|why| {
-            tracing::warn!(why, "the answer of a peer is not believed");
+            tracing::warn!(why, "a peer's response was rejected");
             Unreachable::from_string(why).into()
         })
     }
@@ -357,7 +357,7 @@ impl NetSnapshot<TypeConfig> for PeerClient {
         _: RPCOption,
     ) -> Result<SnapshotResponse<TypeConfig>, StreamingError<TypeConfig>> {
         let IncomingSnapshot::Held(held) = snapshot.snapshot else {
-            let unreachable = Unreachable::from_string("the snapshot is still on its way in");
+            let unreachable = Unreachable::from_string("the snapshot is still being received");
             return Err(StreamingError::Unreachable(unreachable));
         };
         tokio::select! {

@@ -167,9 +167,9 @@ async fn blocking<T: Send + 'static>(on: Blocking, work: impl FnOnce() -> T + Se
 }
 
 fn full() -> Status {
-    disk("there is no room for what is not needed to vote")
+    disk("the remaining space is reserved for voting")
 }
 
 fn disk(error: impl std::fmt::Display) -> Status {
-    Status::resource_exhausted(format!("this disk refuses: {error}"))
+    Status::resource_exhausted(format!("this node cannot write to its disk: {error}"))
 }

@@ -352,7 +352,7 @@ pub(crate) async fn keep(
                     Arc::new(LeaderState::begin(leader_term, &last, heard(), &timing, Arc::clone(&clock)))
                 });
                 if next.is_none() {
-                    tracing::info!("this node leads no more");
+                    tracing::info!("this node is no longer the leader");
                 }
                 leader_state.send_replace(next);
             }

@@ -250,7 +250,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                 },
                 Ok(Some(said)) if !said.recalls.is_empty() => match codec::decode::<Vec<Recall>>(&said.recalls) {
                     Ok(recalls) => node.recalled(&recalls),
-                    Err(error) => return SessionEnd::Broken(format!("what the leader recalls: {error}")),
+                    Err(error) => return SessionEnd::Broken(format!("the leader's allowance recalls: {error}")),
                 },
                 // The reply to the one report in flight. Its lease counts from when that report was sent.
                 Ok(Some(said)) if said.sequence == sequence => {
@@ -275,7 +275,7 @@ async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
                 if let Some(pending) = pending
                     && send.try_send(asking(node.id, &pending)).is_err()
                 {
-                    return SessionEnd::Broken("the session takes nothing more".to_owned());
+                    return SessionEnd::Broken("the session's send queue is full or closed".to_owned());
                 }
             }
             _ = enforced.changed() => news = true,

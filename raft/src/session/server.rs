@@ -84,17 +84,18 @@ fn encode<T: serde::Serialize>(value: &T) -> Result<Bytes, Status> {
 /// itself.
 fn permit(node: &Node, caller: AuthenticatedNode, proposal: &Proposal) -> Result<(), Status> {
     if !node.is_eligible(caller.node) {
-        return Err(Status::permission_denied(format!("node {} has no vote and proposes nothing", caller.node)));
+        return Err(Status::permission_denied(format!("node {} has no vote and cannot propose", caller.node)));
     }
     if needs_vote(proposal) && !node.raft_status().voters.contains(&caller.node) {
-        let what = format!("node {} does not vote yet and speaks for no operator", caller.node);
+        let what = format!("node {} does not vote yet and cannot act for an operator", caller.node);
         return Err(Status::permission_denied(what));
     }
     match (&proposal.actor, &proposal.command) {
         (Actor::Operator(_), _) => Ok(()),
         (Actor::Node(actor), Command::AdmitMember { .. } | Command::CreateOperator { .. }) => caller.speaks_for(*actor),
         (Actor::Node(_) | Actor::Bootstrap, command) => {
-            let what = format!("{} is not for node {} to propose in that name", command.action(), caller.node);
+            let what =
+                format!("{} may not be proposed by node {} on behalf of that actor", command.action(), caller.node);
             Err(Status::permission_denied(what))
         }
     }
@@ -267,7 +268,7 @@ impl MemberSession {
                     return Ok(Some(Advice { recalls, ..Advice::default() }));
                 }
                 report = self.reports.message() => report?,
-                () = &mut over => return Err(Status::failed_precondition("this node leads no more")),
+                () = &mut over => return Err(Status::failed_precondition("this node is no longer the leader")),
             };
             let Some(report) = report else { return Ok(None) };
             self.take(report)?;
@@ -330,11 +331,11 @@ impl MemberSession {
 /// Serves a member's allowance request. A member may only request allowances for itself.
 fn serve(node: &Arc<Node>, member: NodeId, record: &[u8]) -> Result<PendingReply, Status> {
     if record.len() > ACQUIRE_BYTES_MAX {
-        return Err(Status::resource_exhausted(format!("a request for allowances of {} bytes", record.len())));
+        return Err(Status::resource_exhausted(format!("an allowance request of {} bytes is too large", record.len())));
     }
     let acquire: Acquire = decode(record)?;
     if acquire.node != member {
-        return Err(Status::permission_denied(format!("node {member} asks in the name of node {}", acquire.node)));
+        return Err(Status::permission_denied(format!("node {member} requests allowances for node {}", acquire.node)));
     }
     let (node, request, bytes) = (Arc::clone(node), acquire.request, record.len());
     Ok(Box::pin(async move {

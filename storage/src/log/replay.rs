@@ -170,7 +170,9 @@ impl SegmentReplay<'_> {
                     return Err(self.corrupt(offset, format!("an impossible range of entries: {first} to {last}")));
                 }
                 Some((first, last)) if self.contents.first().is_none() => self.contents.begin_unfound(first, last),
-                Some(_) => return Err(self.corrupt(offset, "what the segment began with stands behind its entries")),
+                Some(_) => {
+                    return Err(self.corrupt(offset, "the segment's initial range of entries comes after its entries"));
+                }
                 None => {}
             }
             return Ok(());

@@ -78,7 +78,7 @@ impl Segment {
         {
             // Remove the unfinished file, which is of no use.
             drop(fs.remove(&unfinished));
-            return Err(Error::io(&unfinished, "hold room for", error));
+            return Err(Error::io(&unfinished, "preallocate space for", error));
         }
         file.write_at(&bytes, 0).map_err(|error| Error::io(&unfinished, "write", error))?;
         file.sync().map_err(|error| Error::io(&unfinished, "sync", error))?;
@@ -95,7 +95,7 @@ impl Segment {
 
     /// Preallocates `bytes` bytes from `offset`.
     pub(crate) fn reserve(&self, offset: u64, bytes: u64) -> Result<(), Error> {
-        self.file.reserve(offset, bytes).map_err(|error| Error::io(&self.path, "hold room for", error))
+        self.file.reserve(offset, bytes).map_err(|error| Error::io(&self.path, "preallocate space for", error))
     }
 
     pub(crate) fn sync(&self) -> Result<(), Error> {
