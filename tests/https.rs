@@ -39,7 +39,7 @@ fn a_certificate_that_ends_soon_is_named_and_changed_under_open_connections() {
     let process = node.process.as_ref().unwrap();
     eventually("the log says that the certificate ends", || {
         let log = process.stderr();
-        if log.contains("ends soon") && log.contains("localhost") { Ok(()) } else { Err(log) }
+        if log.contains("expires soon") && log.contains("localhost") { Ok(()) } else { Err(log) }
     });
     let expires = |end: u64| {
         let text = node.ops().send(get("/metrics")).text();

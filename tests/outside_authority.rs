@@ -201,7 +201,7 @@ fn an_authority_outside_signs_a_whole_cluster() {
 
     eventually("a reminder", || {
         let log = nodes[1].process.as_ref().unwrap().stderr();
-        if log.contains("is to be renewed outside") { Ok(()) } else { Err(log) }
+        if log.contains("must be renewed by the external CA") { Ok(()) } else { Err(log) }
     });
 
     // A number that was reserved and never used is given back.
@@ -333,7 +333,7 @@ fn renew(authority: &Authority, nodes: &mut [Node], ctl: &Ctl, folder: &Path) {
     process.signal(Signal::HUP);
     eventually("it is refused", || {
         let log = process.stderr() + &process.stdout();
-        if log.contains("the node's certificate stays as it was") { Ok(()) } else { Err(log) }
+        if log.contains("the node's certificate could not be reloaded") { Ok(()) } else { Err(log) }
     });
     assert!(ends(2).contains("2091-01-01"));
     fs::write(&in_use, good).unwrap();

@@ -69,10 +69,10 @@ enum BackupError {
     #[error(transparent)]
     State(#[from] ReadError),
     /// The written backup failed verification.
-    #[error("the backup was removed, for it cannot be restored: {0}")]
+    #[error("the backup was removed because it cannot be restored: {0}")]
     Damaged(InspectError),
     /// The snapshot stream was truncated, or the backup's thread died.
-    #[error("the backup broke off: {0}")]
+    #[error("the backup was interrupted: {0}")]
     Broken(String),
 }
 
@@ -174,7 +174,7 @@ impl ScheduledBackups {
         let file = &saved.place;
         report(saved.file.made_ms(), saved.file.bytes);
         if self.failures > 0 {
-            tracing::info!(%file, "backups are made again");
+            tracing::info!(%file, "backups are succeeding again");
         } else {
             tracing::debug!(%file, bytes = saved.file.bytes, "a backup was made");
         }

@@ -133,14 +133,15 @@ pub enum BootError {
     #[error(transparent)]
     Gateway(#[from] gateway::GatewayStartError),
     /// The first log entry of a new cluster was rejected.
-    #[error("the new cluster could not be begun: {0}")]
+    #[error("the new cluster could not be initialized: {0}")]
     FirstEntry(String),
     /// Signals cannot be received.
     #[error("cannot receive signals: {0}")]
     Signals(std::io::Error),
     /// The node belongs to a pool, and was removed while it was down.
     #[error(
-        "the cluster has removed this node while it was away; its data directory is empty now: started again, it joins as a new node"
+        "the cluster has removed this node while it was away; its data directory is empty now: start it again to join \
+         as a new node"
     )]
     RemovedWhileAway,
     /// Consensus has failed while the node ran.
@@ -244,7 +245,7 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     let ended = tokio::select! {
         ended = end(&settings, ended, gateway, &raft, port) => ended,
         () = signals.again() => {
-            tracing::info!("told to stop twice: not waiting any longer");
+            tracing::info!("received a second stop signal: not waiting any longer");
             return Ok(());
         }
     };
@@ -309,7 +310,11 @@ fn open_certificates(files: &TlsListener) -> Result<CertificateStore, BootError>
         return Err(BootError::Certificates(errors));
     }
     for error in errors {
-        tracing::error!(%error, "a certificate of the HTTPS listener cannot be used, and clients that want its names fail: mend it and send SIGHUP");
+        tracing::error!(
+            %error,
+            "a certificate of the HTTPS listener cannot be used, and connections for its names fail: fix it and send \
+             SIGHUP"
+        );
     }
     Ok(store)
 }
@@ -559,8 +564,8 @@ fn load_trust(directory: &Directory, identity: &NodeIdentity, clock: SystemClock
     let own = CertificateSubject::Node { cluster: identity.cluster, id: identity.node };
     if speaker(&certificate.leaf) != Some(own) {
         return Err(mixed(format!(
-            "pki/node.pem is not the certificate of node {} of cluster {}: it is damaged, or the directory was put together from \
-             others",
+            "pki/node.pem is not the certificate of node {} of cluster {}: it is damaged, or the directory mixes \
+             files from different nodes",
             identity.node,
             hex::encode(identity.cluster)
         )));
@@ -606,7 +611,8 @@ fn refuse_mixed_data(raft: &raft::Handle, directory: &Directory, identity: &Node
         return Err(BootError::Mixed {
             folder: directory.path().to_owned(),
             message: format!(
-                "its data are of cluster {} and its identity is of cluster {}: the directory was put together from others",
+                "its data are of cluster {} but its identity is of cluster {}: the directory mixes files from \
+                 different nodes",
                 hex::encode(registry.cluster),
                 hex::encode(identity.cluster)
             ),
@@ -628,7 +634,7 @@ async fn begin_cluster(
                 Ok(Outcome::Refused(refusal)) => return Err(BootError::FirstEntry(refusal.to_string())),
                 Ok(Outcome::Done { .. } | Outcome::Admitted { .. }) => break,
                 Err(error) => {
-                    tracing::warn!(%error, "the new cluster has not begun yet: trying again");
+                    tracing::warn!(%error, "the new cluster is not initialized yet: retrying");
                     tokio::time::sleep(RETRY).await;
                 }
             }

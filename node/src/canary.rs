@@ -103,7 +103,7 @@ impl Canary {
             tracing::error!(
                 index = revoked.index,
                 nodes = differing.join(", "),
-                "nodes do not hold the state that the others hold: see docs/alerts.md#quoratestatesdiffer"
+                "the state of some nodes differs from that of the others: see docs/alerts.md#quoratestatesdiffer"
             );
         }
         if revoked.fence.iter().all(|(_, state)| *state != FenceState::Pending) {

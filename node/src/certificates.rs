@@ -287,7 +287,7 @@ impl CertificateOrders {
         }
         let (account, credentials) = authority.register(order).await?;
         self.seal(secret, &credentials).await.map_err(|error| failed(&error))?;
-        tracing::info!(directory = order.directory(), "the cluster has an account at an authority for certificates");
+        tracing::info!(directory = order.directory(), "registered an ACME account for the cluster");
         Ok(account)
     }
 
@@ -330,7 +330,12 @@ impl CertificateOrders {
                 let failures = before.map_or(0, |before| before.failures).saturating_add(1);
                 let wait = renewal::retry_after(failures).max(pause.min(Duration::from_secs(24 * 60 * 60)));
                 let error: String = error.message.chars().take(ERROR_CHARS_MAX).collect();
-                tracing::error!(certificate = %name, %error, again_in = ?wait, "a certificate could not be ordered: the one before stays in use");
+                tracing::error!(
+                    certificate = %name,
+                    %error,
+                    again_in = ?wait,
+                    "a certificate could not be ordered: the previous one stays in use"
+                );
                 failed.retain(|name, _| registry.document(Kind::Certificate, name).is_some());
                 while failed.len() >= FAILURES_MAX {
                     // Evict the entry with the earliest retry time.
@@ -344,7 +349,7 @@ impl CertificateOrders {
             }
         }
         if let Err(error) = self.note(FAILURES_NOTE, &failed, Fence::None).await {
-            tracing::warn!(%error, "it was not noted what came of an order for a certificate");
+            tracing::warn!(%error, "the result of a certificate order could not be recorded");
         }
     }
 
@@ -357,7 +362,7 @@ impl CertificateOrders {
         if !acme::challenge_answers(registry).is_empty()
             && let Err(error) = self.write_challenge_responses(&[], Fence::None).await
         {
-            tracing::debug!(%error, "answers for an authority are kept for longer than needed");
+            tracing::debug!(%error, "ACME challenge responses could not be removed");
         }
     }
 

@@ -327,7 +327,7 @@ pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
 
     let voters = written.voters.unwrap_or(3);
     if !matches!(voters, 1 | 3 | 5 | 7) {
-        return Err(setting("voters", format!("{voters} nodes cannot vote: it is 1, 3, 5 or 7")));
+        return Err(setting("voters", format!("{voters} is not a valid number of voters: use 1, 3, 5 or 7")));
     }
     let level = written.log_level.unwrap_or_else(|| "info".to_owned());
     if let Err(error) = level.parse::<tracing_subscriber::filter::Targets>() {
@@ -349,7 +349,7 @@ pub fn settle(written: WrittenSettings) -> Result<NodeConfig, ConfigError> {
     };
     let cluster = ListenerSettings { bind: cluster_bind, advertise: cluster_advertise };
     if cluster.bind.port() == 0 {
-        return Err(setting("cluster.bind", "needs a port: the other nodes remember it".to_owned()));
+        return Err(setting("cluster.bind", "needs a fixed port: the other nodes store this address".to_owned()));
     }
 
     let gateway = settle_gateway(written.gateway, written.gateway_tls, &cluster)?;
@@ -423,10 +423,10 @@ fn settle_login(written: written::WrittenOperatorLogin) -> Result<Option<LoginSe
         return Err(setting("operator_login.issuer", message));
     }
     let client_id = written.client_id.ok_or_else(|| {
-        setting("operator_login.client_id", "is needed: what the provider calls quoratectl".to_owned())
+        setting("operator_login.client_id", "is needed: the client id of quoratectl at the provider".to_owned())
     })?;
     if roles.iter().all(|(_, groups)| groups.is_empty()) {
-        let message = "or another role needs a group, else no login is of use".to_owned();
+        let message = "or another role needs a group: otherwise no operator can log in".to_owned();
         return Err(setting("operator_login.admins", message));
     }
     let expires = written.expires.map_or(Duration::from_secs(8 * 60 * 60), Span::duration);
@@ -482,7 +482,8 @@ fn settle_gateway(
         (None, ..) => {
             return Err(setting(
                 "gateway_tls.client_ca",
-                "is needed to judge certificates of clients: set it, or leave out what else is said of them".to_owned(),
+                "is needed to verify client certificates: set it, or leave out the other client certificate settings"
+                    .to_owned(),
             ));
         }
     };
@@ -494,8 +495,8 @@ fn settle_gateway(
     if tls_bind != Bind::Off && written.bind.is_none() && clients.as_ref().is_some_and(|clients| clients.required) {
         return Err(setting(
             "gateway.bind",
-            "must be set where clients need a certificate (gateway_tls.client_ca): plain HTTP asks for none; write \"off\", or the \
-             address on which it is served all the same"
+            "must be set where clients need a certificate (gateway_tls.client_ca): plain HTTP asks for none; write \
+             \"off\", or the address on which to serve plain HTTP anyway"
                 .to_owned(),
         ));
     }
@@ -546,7 +547,7 @@ fn settle_gateway(
     let trusted_proxies = written.trusted_proxies.unwrap_or_default();
     let proxy_protocol = written.proxy_protocol.unwrap_or(false);
     if proxy_protocol && trusted_proxies.is_empty() {
-        let message = "is spoken with trusted proxies alone: name them in gateway.trusted_proxies".to_owned();
+        let message = "is accepted only from trusted proxies: name them in gateway.trusted_proxies".to_owned();
         return Err(setting("gateway.proxy_protocol", message));
     }
     Ok(GatewaySettings {

@@ -60,19 +60,23 @@ pub fn obey(file: PathBuf) -> Result<(), InvalidFaults> {
     let faults = read(&file).map_err(invalid)?;
     let _ = AT_START.set(faults);
     take(faults);
-    tracing::warn!(file = %file.display(), ?faults, "--unsafe-test-faults: this node gets wrong what a test tells it to");
+    tracing::warn!(
+        file = %file.display(),
+        ?faults,
+        "--unsafe-test-faults: this node injects the faults that a test requests"
+    );
     let follow = move || {
         let mut last = faults;
         loop {
             thread::sleep(INTERVAL);
             match read(&file) {
                 Ok(faults) if faults != last => {
-                    tracing::warn!(?faults, "a test changes what this node gets wrong");
+                    tracing::warn!(?faults, "a test has changed the injected faults");
                     take(faults);
                     last = faults;
                 }
                 Ok(_) => {}
-                Err(why) => tracing::error!(why, "the file of faults cannot be read: they stay as they are"),
+                Err(why) => tracing::error!(why, "the faults file cannot be read: the injected faults are unchanged"),
             }
         }
     };
@@ -97,7 +101,7 @@ fn take(faults: Faults) {
 fn read(file: &Path) -> Result<Faults, String> {
     let text = |error: io::Error| error.to_string();
     if fs::metadata(file).map_err(text)?.len() > FILE_BYTES_MAX {
-        return Err("is larger than any file of faults".to_owned());
+        return Err("is too large for a faults file".to_owned());
     }
     toml::from_str(&fs::read_to_string(file).map_err(text)?).map_err(|error| error.to_string())
 }

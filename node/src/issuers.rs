@@ -165,7 +165,11 @@ impl IssuerKeys {
             }
             match result {
                 Err(error) if failures == 0 => {
-                    tracing::warn!(issuer = %name, %error, "the keys of an issuer cannot be fetched: those that are known stay in force");
+                    tracing::warn!(
+                        issuer = %name,
+                        %error,
+                        "the keys of an issuer cannot be fetched: the known keys stay in force"
+                    );
                 }
                 Ok(()) if failures > 0 => tracing::info!(issuer = %name, "the keys of an issuer can be fetched again"),
                 _ => {}

@@ -182,7 +182,7 @@ fn already(directory: &Directory, identity: &NodeIdentity, join: &Join) -> Resul
     let who = format!("node {} of cluster {}", identity.node, hex::encode(identity.cluster));
     if identity.origin == Origin::Init {
         return Err(not_ours(format!(
-            "it belongs to {who}, which began there: it cannot join a cluster; use another data_dir"
+            "it belongs to {who}, which was initialized there: it cannot join a cluster; use another data_dir"
         )));
     }
     let trusted = directory.store.trusted()?;

@@ -153,9 +153,11 @@ impl KeyNotices {
             self.registrar.raft().propose(request, Actor::Node(self.registrar.node), command, Fence::None).await;
         match written {
             Ok(written) if !matches!(written.outcome, Outcome::Refused(_)) => {}
-            Ok(written) => tracing::info!(outcome = ?written.outcome, "another leader has sent notices of keys too"),
+            Ok(written) => {
+                tracing::info!(outcome = ?written.outcome, "another leader has also sent key expiry notices")
+            }
             Err(error) => {
-                tracing::info!(%error, "it was not noted that notices of keys were sent: they may be sent again")
+                tracing::info!(%error, "sent key expiry notices could not be recorded: they may be sent again")
             }
         }
     }
@@ -205,7 +207,7 @@ impl KeyNotices {
     fn succeeded(&mut self) {
         counter!("quorate_key_notices_total", "result" => "sent").increment(1);
         if std::mem::take(&mut self.failures) > 0 {
-            tracing::info!(host = self.url.host(), "notices of keys that end are taken again");
+            tracing::info!(host = self.url.host(), "key expiry notices are being delivered again");
         }
     }
 
@@ -214,7 +216,7 @@ impl KeyNotices {
         counter!("quorate_key_notices_total", "result" => "failed").increment(1);
         if self.failures == 0 {
             // Only the host: the path of a webhook is often its secret.
-            tracing::warn!(host = self.url.host(), %error, "a notice of keys that end could not be sent: it is tried again");
+            tracing::warn!(host = self.url.host(), %error, "a key expiry notice could not be sent: retrying");
         }
         self.failures = self.failures.saturating_add(1);
         RETRY.saturating_mul(1 << self.failures.saturating_sub(1).min(12)).min(RETRY_MAX)

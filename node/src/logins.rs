@@ -96,7 +96,7 @@ impl OperatorLogins {
                 .iter()
                 .map(|member| member.address.clone())
                 .collect();
-            let message = "this node has no vote, and lets no operator in";
+            let message = "this node has no vote and cannot log operators in";
             return Err(Problem::new(Code::Unavailable, "learner", message).ask(voters));
         }
         self.settings.as_ref().ok_or_else(|| {
@@ -110,10 +110,7 @@ impl OperatorLogins {
         let (_, answer) = self.ask(Method::GET, &address, String::new()).await?;
         let found: ProviderEndpoints = read(&address, &answer)?;
         if found.issuer != settings.issuer {
-            return Err(format!(
-                "{address}: it is of the issuer {:?}: write it like that, to the letter",
-                found.issuer
-            ));
+            return Err(format!("{address}: it names the issuer {:?}: configure exactly that value", found.issuer));
         }
         Ok(found)
     }
@@ -192,7 +189,9 @@ impl OperatorLogins {
         let written =
             raft.propose(request, Actor::Node(self.registrar.node), command, Fence::Within(FENCE_TIMEOUT)).await?;
         if matches!(&written.outcome, Outcome::Refused(machine::ProposalRejection::AlreadyExists { .. })) {
-            return Err(refused(format!("the access of operator {name} was revoked, or an admin gave that name")));
+            return Err(refused(format!(
+                "the access of operator {name} was revoked, or an admin created an operator with that name"
+            )));
         }
         done(written.outcome, raft.time().wall)?;
         tracing::info!(operator = %name, role = role.as_str(), "an operator has logged in");

@@ -63,7 +63,8 @@ pub fn recover(settings: &NodeConfig, force: bool, clock: SystemClock) -> Result
     let registry = &recovered.state.registry;
     let Some(member) = registry.members.get(&identity.node) else {
         return Err(RecoverError::Unfit(format!(
-            "{folder}: this node is no member of its cluster any more, or never got its state: use another node's directory"
+            "{folder}: this node is no longer a member of its cluster, or never got its state: use another node's \
+             directory"
         )));
     };
     let active = registry.authorities.values().find(|authority| authority.phase == machine::authority::Phase::Active);

@@ -125,9 +125,9 @@ fn accept_loss(wish: &RestoreOptions<'_>, state: &State) -> Result<(), InitError
         return Ok(());
     }
     Err(InitError::Request(format!(
-        "{file} holds the cluster as it was at revision {revision}, {}. Whatever was changed after that is lost, and keys that were \
-         revoked after it are accepted again, but for those that a data directory given with --surviving knows of. If that is \
-         acceptable, say so: --accept-loss-after {revision}",
+        "{file} holds the cluster as it was at revision {revision}, {}. Whatever was changed after that is lost, and \
+         keys that were revoked after it are accepted again, except those that a data directory given with \
+         --surviving knows of. If that is acceptable, say so: --accept-loss-after {revision}",
         time(state.at.wall.0)
     )))
 }

@@ -50,7 +50,7 @@ impl NodeSecrets {
             return Err(allowed());
         }
         if !file.is_file() {
-            return Err("it is no file".to_owned());
+            return Err("it is not a regular file".to_owned());
         }
         let most = SECRET_BYTES_MAX + 3;
         let mut value = Zeroizing::new(Vec::with_capacity(most));
@@ -107,6 +107,6 @@ mod tests {
             assert!(error.contains("gateway.secret_files"), "{outside}: {error}");
         }
         assert!(value("missing").unwrap_err().contains("cannot be read"));
-        assert!(value("..data").unwrap_err().contains("no file"));
+        assert!(value("..data").unwrap_err().contains("not a regular file"));
     }
 }

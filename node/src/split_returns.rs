@@ -82,17 +82,17 @@ impl SplitReturns {
         let Ok(random) = pki::random() else { return };
         let request = RequestId { issued: Wall(self.registrar.now_ms()), random: u128::from_be_bytes(random) };
         tracing::warn!(%route, upstream = %evidence.upstream, requests = evidence.requests, failed = evidence.failed, late = evidence.late,
-            "the new upstream of a split fails: all requests go back");
+            "the new upstream of a split is failing: rolling back the split");
         let command = Command::ReturnSplit { route: route.clone(), revision: *revision, evidence };
         let actor = Actor::Node(self.registrar.node);
         // A failed proposal is retried in the next round, because the evidence is still there.
         match self.registrar.raft().propose(request, actor, command, Fence::None).await {
             Ok(written) => {
                 if let Outcome::Refused(refusal) = written.outcome {
-                    tracing::warn!(%route, %refusal, "a split does not go back");
+                    tracing::warn!(%route, %refusal, "the rollback of a split was rejected");
                 }
             }
-            Err(error) => tracing::warn!(%route, %error, "a split could not go back yet"),
+            Err(error) => tracing::warn!(%route, %error, "a split could not be rolled back yet"),
         }
     }
 }

@@ -100,7 +100,7 @@ pub async fn identify(address: &str, trust: &Trust, keys: &MemberKeys, timeout: 
     let PeerConnection { tls, .. } = connect(address, ANY_NODE.to_owned(), credentials, timeout).await?;
     let leaf = tls.get_ref().1.peer_certificates().and_then(<[_]>::first);
     let Some(CertificateSubject::Node { id, .. }) = leaf.and_then(speaker) else {
-        return Err(io::Error::other("shows no certificate of a node"));
+        return Err(io::Error::other("the peer did not present a node certificate"));
     };
     DialedMember { id, trust: trust.clone(), keys: keys.clone() }.verify(&tls).map(|_| id)
 }
@@ -221,7 +221,7 @@ impl AsyncRead for PeerConnection {
             self.outdated = Box::pin(std::future::ready(()));
             return Poll::Ready(Err(io::Error::new(
                 io::ErrorKind::ConnectionReset,
-                "the connection was made with what no longer holds: it is made again",
+                "the connection's credentials are outdated: reconnecting",
             )));
         }
         Pin::new(&mut self.tls).poll_read(cx, buf)

@@ -283,8 +283,8 @@ impl Registrar {
         if !self.signed_outside {
             return Ok(());
         }
-        let instead = "there is no key to exchange; a node's certificate is renewed on the node, with `quorate certificate \
-                       request` and `quorate certificate install`";
+        let instead = "there is no CA key to rotate; a node's certificate is renewed on the node, with `quorate \
+            certificate request` and `quorate certificate install`";
         Err(SignError::SignedOutside { instead: instead.to_owned() })
     }
 

@@ -109,7 +109,10 @@ impl NodeIdentity {
         let identity: Self = serde_json::from_slice(&bytes)
             .map_err(|error| damaged(format!("it is not the identity of a node: {error}")))?;
         if identity.format != FORMAT {
-            return Err(damaged(format!("it has form {}, and this release knows {FORMAT}", identity.format)));
+            return Err(damaged(format!(
+                "it has format {}, and this release supports format {FORMAT}",
+                identity.format
+            )));
         }
         Ok(Some(identity))
     }

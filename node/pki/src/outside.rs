@@ -117,7 +117,7 @@ impl Holder<'_> {
         }
         let validity = validity(leaf)?;
         if now_ms < validity.not_before_ms {
-            return wrong(format!("it is not good yet, only from {} on", time(validity.not_before_ms)));
+            return wrong(format!("it is not valid before {}", time(validity.not_before_ms)));
         }
         if now_ms >= validity.not_after_ms {
             return wrong(format!("it has expired at {}", time(validity.not_after_ms)));
@@ -224,7 +224,7 @@ pub fn authority_file(file: &Path, now_ms: u64) -> Result<TrustedAuthority, PkiE
     let validity = validity(&authority.certificate)?;
     if now_ms < validity.not_before_ms || now_ms >= validity.not_after_ms {
         return Err(damaged(format!(
-            "the authority is good from {} to {}, and not now",
+            "the CA certificate is valid only from {} to {}",
             time(validity.not_before_ms),
             time(validity.not_after_ms)
         )));

@@ -153,11 +153,11 @@ impl From<ProposalRejection> for Problem {
             ProposalRejection::AlreadyExists { object: ObjectKind::Member, .. } => (
                 Code::AlreadyExists,
                 "already_exists",
-                "if that node is gone for good, make room for its successor with `quoratectl members remove`",
+                "if that node is permanently gone, remove it first with `quoratectl members remove`",
             ),
             ProposalRejection::AlreadyExists { .. } => (Code::AlreadyExists, "already_exists", ""),
             ProposalRejection::Conflict { .. } => {
-                (Code::Aborted, "conflict", "read it again, and repeat the change on what you find")
+                (Code::Aborted, "conflict", "read the current version, then repeat the change")
             }
             ProposalRejection::CapReached { .. } => (Code::ResourceExhausted, "cap_reached", ""),
             ProposalRejection::OutOfBounds { .. } => (Code::InvalidArgument, "out_of_bounds", ""),
@@ -181,12 +181,14 @@ impl From<ProposalRejection> for Problem {
                 (Code::FailedPrecondition, "feature_level", "upgrade that node, or remove it, and try again")
             }
             ProposalRejection::NeedsFeatureLevel { .. } => (Code::FailedPrecondition, "feature_level", ""),
-            ProposalRejection::PoolFull { .. } => {
-                (Code::FailedPrecondition, "pool_full", "remove those that are gone, or make another token")
-            }
+            ProposalRejection::PoolFull { .. } => (
+                Code::FailedPrecondition,
+                "pool_full",
+                "remove the pool's nodes that are gone, or create another token",
+            ),
             ProposalRejection::LimitWithoutRule { .. } => (Code::InvalidArgument, "limit_without_rule", ""),
             ProposalRejection::AuthorityPhase => {
-                (Code::FailedPrecondition, "authority_phase", "`quoratectl ca status` shows where the rotation stands")
+                (Code::FailedPrecondition, "authority_phase", "`quoratectl ca status` shows the phase of the rotation")
             }
         };
         Self::new(code, kind, refusal.to_string()).hint(hint)
@@ -204,7 +206,7 @@ const fn where_to_look(object: ObjectKind) -> &'static str {
         ObjectKind::Operator => "`quoratectl operators list` lists them",
         ObjectKind::Member => "`quoratectl members list` lists them",
         ObjectKind::Secret => "`quoratectl secrets list` lists them",
-        ObjectKind::Suspension => "`quoratectl suspensions list` shows those that last",
+        ObjectKind::Suspension => "`quoratectl suspensions list` shows the active ones",
         ObjectKind::Document(Kind::Route) => "`quoratectl routes list` lists them",
         ObjectKind::Document(Kind::Upstream) => "`quoratectl upstreams list` lists them",
         ObjectKind::Document(Kind::Policy) => "`quoratectl policies list` lists them",

@@ -47,7 +47,7 @@ async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
             Ok(()) if is_candidate(&registrar, &view) => WITHOUT_VOTE,
             Ok(()) => EVERY,
             Err(error) => {
-                tracing::warn!(%error, "the node's certificate or the authority's key could not be renewed: trying again");
+                tracing::warn!(%error, "the node's certificate or the CA key could not be renewed: retrying");
                 AFTER_FAILURE
             }
         };
@@ -121,7 +121,8 @@ fn remind(registrar: &Registrar, reminded_ms: &mut Option<u64>) -> Result<(), Si
         *reminded_ms = Some(now_ms);
         tracing::warn!(
             ends = %time(shown.not_after_ms),
-            "the node's certificate is to be renewed outside: `quorate certificate request`, then `quorate certificate install`"
+            "the node's certificate must be renewed by the external CA: run `quorate certificate request`, then \
+             `quorate certificate install`"
         );
     }
     Ok(())
@@ -133,7 +134,7 @@ async fn give_up_if_others_hold(registrar: &Registrar, view: &View, sha256: &[u8
     }
     if registrar.ask_to_hold(sha256, registrar.voters(view)).await.iter().any(|(_, holds)| *holds) {
         registrar.give_up(sha256)?;
-        tracing::info!("this node does not vote any more and has given up the authority's key");
+        tracing::info!("this node is no longer a voter and has deleted the CA key");
     }
     Ok(())
 }

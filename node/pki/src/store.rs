@@ -102,7 +102,11 @@ impl Store {
             Err(source) => return Err(PkiError::File { file, source }),
         };
         Ok(read_all(&text).unwrap_or_else(|error| {
-            warn!(file = %file.display(), %error, "what other members say of this node is damaged; they are asked again");
+            warn!(
+                file = %file.display(),
+                %error,
+                "the stored endorsements of this node are damaged: requesting them again from the other members"
+            );
             Vec::new()
         }))
     }
@@ -167,7 +171,7 @@ impl Store {
         let file = self.authority_file(sha256);
         let Some(authority) = read_authority(&file)? else { return Ok(None) };
         if authority.sha256() != *sha256 {
-            return Err(PkiError::Damaged { file, what: "holds another authority than its name says".to_owned() });
+            return Err(PkiError::Damaged { file, what: "holds a CA that does not match the file name".to_owned() });
         }
         Ok(Some(Arc::new(authority)))
     }
@@ -235,7 +239,7 @@ impl Store {
             let bytes = text.lines().nth(1).and_then(|line| hex::decode(line).ok()).map(Zeroizing::new);
             let key = bytes.and_then(|bytes| SealingKey::from_bytes(&bytes)).filter(|key| hex::encode(key.id()) == id);
             let damaged =
-                || PkiError::Damaged { file, what: "holds another sealing key than its name says".to_owned() };
+                || PkiError::Damaged { file, what: "holds a sealing key that does not match the file name".to_owned() };
             keys.push((saved, key.ok_or_else(damaged)?));
         }
         keys.sort_by_key(|(saved, _)| *saved);

@@ -179,7 +179,7 @@ mod tests {
         let error = folder.save(backup(b"not a snapshot", 14), now_ms).unwrap_err();
         assert!(matches!(error, BackupError::Damaged(_)), "{error}");
         let error = folder.save(backup(b"half", 8), now_ms).unwrap_err();
-        assert_eq!(error.to_string(), "the backup broke off: 4 bytes of 8");
+        assert_eq!(error.to_string(), "the backup was interrupted: 4 bytes of 8");
         let left = [folder.names.write(&good).unwrap()];
         assert_eq!(names(place.path()), left, "older ones are removed only after a good one");
     }

@@ -25,9 +25,9 @@ pub(super) async fn warn_before_expiry(gateway: gateway::GatewayHandle, clock: S
         }
         for (certificate, days) in ending(&expiries, clock.utc_ms()) {
             if days < 0 {
-                tracing::error!(%certificate, "a certificate of the HTTPS listener has ended: clients refuse it");
+                tracing::error!(%certificate, "a certificate of the HTTPS listener has expired: clients reject it");
             } else {
-                tracing::warn!(%certificate, days, "a certificate of the HTTPS listener ends soon");
+                tracing::warn!(%certificate, days, "a certificate of the HTTPS listener expires soon");
             }
         }
         said = Some((expiries, tokio::time::Instant::now()));

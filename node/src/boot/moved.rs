@@ -62,8 +62,9 @@ pub(super) async fn find(named: Vec<String>, raft: raft::Handle, trust: Trust, k
             reminded_at = Some(Instant::now());
             tracing::warn!(
                 missing = missing.join(", "),
-                "there is no leader, and members do not answer where the cluster knows them: start them, or if their addresses have \
-                 changed, name the new ones in the setting cluster.peers (or with `quorate run --peer HOST:PORT`) on every node and restart it"
+                "there is no leader, and members do not answer at their registered addresses: start them, or if their \
+                 addresses have changed, name the new ones in the setting cluster.peers (or with `quorate run \
+                 --peer HOST:PORT`) on every node and restart it"
             );
         }
     }

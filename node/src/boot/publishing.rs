@@ -34,7 +34,10 @@ impl Publishing {
             let publishing = publishing.clone();
             Box::pin(async move {
                 if let Err(error) = publishing.trust.follow(&view) {
-                    tracing::error!(%error, "the cluster's authorities cannot be used: those before stay in force");
+                    tracing::error!(
+                        %error,
+                        "the cluster's CA certificates cannot be used: the previous ones stay in force"
+                    );
                 }
                 let gateway = {
                     let mut slot = publishing.slot.lock();

@@ -106,7 +106,9 @@ pub(super) async fn reload_on_hangup(
         systemd::reloading();
         match reload_own(&identity, &trust, clock) {
             Ok(()) => tracing::info!("the node's certificate has been read again"),
-            Err(error) => tracing::error!(%error, "the node's certificate stays as it was"),
+            Err(error) => {
+                tracing::error!(%error, "the node's certificate could not be reloaded: the previous one stays in use")
+            }
         }
         if let Some(certificates) = &mut files.certificates {
             reload_certificates(certificates, &gateway, console.as_ref(), clock);
@@ -128,7 +130,11 @@ fn reload_certificates(
 ) {
     let errors = store.read(clock.utc_ms());
     for error in &errors {
-        tracing::error!(%error, "a file of the HTTPS listener cannot be used: its last working version stays in force; mend it and send SIGHUP again");
+        tracing::error!(
+            %error,
+            "a file of the HTTPS listener cannot be used: its last working version stays in force; fix it and send \
+             SIGHUP again"
+        );
     }
     let Some(certificates) = store.certificates() else { return };
     if let (Some(console), Ok(config)) = (console, gateway::listen::server_config(&certificates)) {
@@ -136,7 +142,9 @@ fn reload_certificates(
     }
     match gateway.reload_certificates(certificates) {
         Ok(()) => tracing::info!(unusable = errors.len(), "the certificate files have been read again"),
-        Err(error) => tracing::error!(%error, "the gateway's certificates stay as they were"),
+        Err(error) => {
+            tracing::error!(%error, "the gateway's certificates could not be reloaded: the previous ones stay in use")
+        }
     }
 }
 
@@ -146,7 +154,11 @@ async fn reload_firewall(folder: PathBuf, gateway: &gateway::GatewayHandle) {
     let reading = tokio::task::spawn_blocking(move || firewall_rules(&folder).map_err(|error| error.to_string()));
     let rules = reading.await.unwrap_or_else(|error| Err(error.to_string()));
     if let Err(error) = &rules {
-        tracing::error!(%error, "the firewall's rules stay as they were: mend the file and send SIGHUP again");
+        tracing::error!(
+            %error,
+            "the firewall rules could not be reloaded, and the previous ones stay in use: fix the file and send \
+             SIGHUP again"
+        );
     }
     gateway.reload_firewall(rules).await;
 }

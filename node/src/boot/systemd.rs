@@ -47,7 +47,7 @@ fn counts_as_started(condition: Result<(), NotReady>, waits_since: &mut Option<I
 pub(super) fn reloading() {
     match NotifyState::monotonic_usec_now() {
         Ok(now) => notify(&[NotifyState::Reloading, now]),
-        Err(error) => tracing::debug!(%error, "systemd is not told of a reload"),
+        Err(error) => tracing::debug!(%error, "systemd could not be notified of a reload"),
     }
 }
 

@@ -119,7 +119,7 @@ async fn shake(
     trust: &Trust,
     state: &ConnectionState,
 ) -> io::Result<(TlsStream<TcpStream>, Option<PeerCertificate>)> {
-    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the handshake was not done in time");
+    let late = |_| io::Error::new(io::ErrorKind::TimedOut, "the TLS handshake timed out");
     stream.set_nodelay(true)?;
     timeout(FIRST_BYTES_TIMEOUT, stream.readable()).await.map_err(late)??;
     state.set(ConnectionPhase::Started);
@@ -135,7 +135,11 @@ async fn shake(
             chain: std::iter::once(leaf).chain(intermediates).map(|one| one.clone().into_owned()).collect(),
         },
     );
-    tracing::trace!(%address, certified = certificate.is_some(), "a connection to the cluster port has shaken hands");
+    tracing::trace!(
+        %address,
+        certified = certificate.is_some(),
+        "a connection to the cluster port completed its TLS handshake"
+    );
     Ok((io, certificate))
 }
 

@@ -98,7 +98,7 @@ impl Gate {
         let (view, now) = (self.view_for(Some(peer))?, self.raft.time().wall);
         match decide(Some(Method::ClusterStatus), Some(peer), &self.this, &view, now)? {
             Admitted::Operator(caller, _) => Ok(caller),
-            Admitted::Anonymous | Admitted::Node(_) => Err(not_permitted("this is for operators")),
+            Admitted::Anonymous | Admitted::Node(_) => Err(not_permitted("only operators may call this")),
         }
     }
 
@@ -193,7 +193,7 @@ fn decide(
         }
         Some(CertificateSubject::Operator { name }) => {
             let (Some(MethodAccess::Read(role)) | Some(MethodAccess::Write(role))) = access else {
-                return Err(not_permitted("an operator's certificate calls the admin services alone"));
+                return Err(not_permitted("an operator's certificate may call only the admin services"));
             };
             let operator = holder(name, certificate, &view.registry)
                 .ok_or_else(|| unknown("the cluster does not know this operator certificate"))?;
@@ -268,7 +268,7 @@ fn refuse_at_learner(view: &View, node: NodeId) -> Result<(), Problem> {
 
 fn ask_voters(view: &View, node: NodeId) -> Problem {
     let voters: Vec<String> = eligible(view, node).iter().map(|member| member.address.clone()).collect();
-    Problem::new(Code::Unavailable, "learner", format!("node {node} has no vote and changes nothing"))
+    Problem::new(Code::Unavailable, "learner", format!("node {node} has no vote and cannot make changes"))
         .hint(format!("ask a node that votes: {}", voters.join(", ")))
         .ask(voters)
 }

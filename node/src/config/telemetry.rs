@@ -66,7 +66,7 @@ pub(super) fn settle_telemetry(written: WrittenTelemetry) -> Result<Option<Telem
     let protocol = written.protocol.unwrap_or_default();
     if protocol == OtlpProtocol::Grpc && uri.path() != "/" {
         let message =
-            "has a path, which gRPC does not know: leave it out, or set telemetry.protocol = \"http/protobuf\"";
+            "has a path, which gRPC does not support: leave it out, or set telemetry.protocol = \"http/protobuf\"";
         return Err(setting("telemetry.endpoint", message.to_owned()));
     }
     let sample_ratio = written.sample_ratio.unwrap_or(0.01);

@@ -126,10 +126,10 @@ fn errors_name_the_line_and_column() {
 fn invalid_or_contradictory_settings_are_rejected() {
     let cases = [
         ("name = '-'", "name: a name is 1 to 128 characters"),
-        ("name = 'a'\nvoters = 2", "voters: 2 nodes cannot vote"),
+        ("name = 'a'\nvoters = 2", "voters: 2 is not a valid number of voters"),
         (
             "name = 'a'\n[gateway]\nproxy_protocol = true",
-            "gateway.proxy_protocol: is spoken with trusted proxies alone",
+            "gateway.proxy_protocol: is accepted only from trusted proxies",
         ),
         ("name = 'a'\nlog_level = 'a=b=c'", "log_level: \"a=b=c\" is not a level"),
         ("name = 'a'\n[cluster]\nbind = 'off'", "cluster.bind: the cluster listener cannot be off"),

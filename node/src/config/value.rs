@@ -190,7 +190,7 @@ impl FromStr for OtlpProtocol {
         match text {
             "grpc" => Ok(Self::Grpc),
             "http/protobuf" => Ok(Self::HttpProtobuf),
-            _ => Err(InvalidValue(format!("{text:?} is not spoken here: there are \"grpc\" and \"http/protobuf\""))),
+            _ => Err(InvalidValue(format!("{text:?} is not a supported protocol: use \"grpc\" or \"http/protobuf\""))),
         }
     }
 }
@@ -227,7 +227,7 @@ impl FromStr for SampleRule {
         match text {
             "ratio" => Ok(Self::Ratio),
             "parent" => Ok(Self::Parent),
-            _ => Err(InvalidValue(format!("{text:?} decides nothing: there are \"ratio\" and \"parent\""))),
+            _ => Err(InvalidValue(format!("{text:?} is not a sampling rule: use \"ratio\" or \"parent\""))),
         }
     }
 }

@@ -174,7 +174,7 @@ impl DevDirectory {
         let layout: Layout =
             serde_json::from_str(&text).map_err(|error| DevError::Options(format!("{}: {error}", file.display())))?;
         if layout.format != FORMAT || layout.nodes.is_empty() {
-            return Err(DevError::Options(format!("{}: of another release", file.display())));
+            return Err(DevError::Options(format!("{}: was written by another release", file.display())));
         }
         Ok(Some(layout))
     }

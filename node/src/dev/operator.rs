@@ -131,7 +131,8 @@ impl DevOperator {
             }
             if tokio::time::Instant::now() >= deadline {
                 return Err(DevError::Cluster(format!(
-                    "the cluster did not become whole in {} s: {there} of {nodes} nodes are up to date, {voting} of {voters} vote",
+                    "the cluster was not complete in {} s: {there} of {nodes} nodes are up to date, {voting} of \
+                     {voters} vote",
                     timeout.as_secs()
                 )));
             }

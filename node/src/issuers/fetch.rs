@@ -80,10 +80,7 @@ impl Fetcher {
         let found: Discovered = serde_json::from_slice(&answer)
             .map_err(|error| format!("{address}: it does not describe an issuer: {error}"))?;
         if found.issuer != issuer {
-            return Err(format!(
-                "{address}: it is of the issuer {:?}: write it like that, to the letter",
-                found.issuer
-            ));
+            return Err(format!("{address}: it names the issuer {:?}: configure exactly that value", found.issuer));
         }
         if issuer.starts_with("https://") && !found.jwks_uri.starts_with("https://") {
             return Err(format!("{address}: its jwks_uri {:?} is not secured by TLS", found.jwks_uri));

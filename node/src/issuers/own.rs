@@ -29,7 +29,7 @@ impl IssuerKeys {
                 let revision = view.registry.secrets.get(&name).map_or(0, |secret| secret.revision);
                 let precondition = Precondition::Revision(revision);
                 self.propose(Command::SetSecret { name, key: sealing.id(), sealed, precondition }).await?;
-                tracing::info!("the cluster has another key with which it signs tokens");
+                tracing::info!("the cluster has a new key for signing tokens");
                 keys
             }
         };

@@ -123,13 +123,16 @@ impl Collector {
                 Ok(rejected) => {
                     dropped.increment(rejected);
                     if self.is_failing.swap(false, Ordering::Relaxed) {
-                        tracing::info!("the OpenTelemetry collector takes what it is sent again");
+                        tracing::info!("the OpenTelemetry collector accepts data again");
                     }
                     return;
                 }
                 Err(error) => {
                     if !self.is_failing.swap(true, Ordering::Relaxed) {
-                        tracing::warn!(%error, "the OpenTelemetry collector does not take what it is sent: some of it will be dropped");
+                        tracing::warn!(
+                            %error,
+                            "the OpenTelemetry collector does not accept data: some will be dropped"
+                        );
                     }
                 }
             }
@@ -190,7 +193,7 @@ impl Collector {
 fn headers<'t>(fields: impl Iterator<Item = (&'t str, Cow<'t, str>)>, place: &str) -> Result<HeaderMap, String> {
     let mut headers = HeaderMap::new();
     for (number, (name, value)) in (1..).zip(fields) {
-        let wrong = || format!("{place}: header {number} is none: write its name and its value");
+        let wrong = || format!("{place}: header {number} is invalid: write its name and its value");
         let name: HeaderName = name.trim().parse().map_err(|_| wrong())?;
         let mut value = HeaderValue::from_str(value.trim()).map_err(|_| wrong())?;
         if value.is_empty() {
@@ -268,6 +271,6 @@ mod tests {
         assert_eq!(read["authorization"], "Bearer qwerty");
         assert!(!format!("{read:?}").contains("qwerty"));
         let error = headers([("a", "b".into()), ("x y", "qwerty".into())].into_iter(), "file").unwrap_err();
-        assert_eq!(error, "file: header 2 is none: write its name and its value");
+        assert_eq!(error, "file: header 2 is invalid: write its name and its value");
     }
 }

@@ -107,7 +107,7 @@ pub async fn join(
 pub async fn reserve(spec: &MemberSpec, store: &Store, join: &Join, clock: SystemClock) -> Result<Pending, JoinError> {
     let (begun, reply) = admission(spec, store, join, true, clock).await?;
     if !reply.certificate_pem.is_empty() {
-        return Err(JoinError::Answer("a certificate came with it".to_owned()));
+        return Err(JoinError::Answer("it holds a certificate, although none was requested".to_owned()));
     }
     authorities_from_pem(&reply.authorities_pem)?;
     let mut pending = Pending::new(identity(spec, &reply)?, reply.authorities_pem, &begun.key_pem);
@@ -238,8 +238,8 @@ async fn ask(peer: &str, token: &JoinToken, request: JoinRequest) -> Result<Join
     };
     if !token.proves(&statement, &reply.answer, &reply.proof) {
         return Err(JoinAttempt::Refused(format!(
-            "the node at {peer} is not a member of the cluster any more, or does not say what the cluster said: give --peer the \
-             address of another one"
+            "the node at {peer} is no longer a cluster member, or its response failed verification: give --peer the \
+             address of another node"
         )));
     }
     JoinAnswer::decode(reply.answer)

@@ -26,7 +26,7 @@ const AFTER_FAILURE: Duration = Duration::from_secs(5);
 #[derive(Debug, thiserror::Error)]
 pub enum SealingKeyError {
     /// The key could not be distributed to a majority of the voters.
-    #[error("only {holding} of {voters} voters could be given the key that opens secrets; a majority is needed")]
+    #[error("the key that opens secrets reached only {holding} of {voters} voters; a majority is needed")]
     TooFew {
         /// Number of voters that hold the key.
         holding: usize,
@@ -140,7 +140,7 @@ impl Registrar {
             match self.fetch_sealing_key(view, &id, None).await {
                 Ok(Some(_)) => came += 1,
                 Ok(None) => {}
-                Err(error) => tracing::error!(%error, "a key that opens secrets cannot be kept"),
+                Err(error) => tracing::error!(%error, "a sealing key for secrets could not be stored"),
             }
         }
         (came, came < count)

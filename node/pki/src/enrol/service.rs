@@ -57,13 +57,13 @@ impl EnrolService {
     fn member<T>(&self, request: &Request<T>, voter: bool) -> Result<NodeId, Problem> {
         let refused = |message: &str| Problem::new(Code::PermissionDenied, "not_permitted", message);
         let raft::PeerIdentity(id) =
-            request.extensions().get().copied().ok_or_else(|| refused("this is for members"))?;
+            request.extensions().get().copied().ok_or_else(|| refused("only cluster members may call this"))?;
         let view = self.registrar.raft().view();
         let standing = view.registry.members.get(&id).map(|member| member.standing);
         match standing {
-            None | Some(MemberStanding::Leaving) => Err(refused("this is for members")),
+            None | Some(MemberStanding::Leaving) => Err(refused("only cluster members may call this")),
             Some(_) if voter && !self.registrar.raft().voters().contains(&id) => {
-                Err(refused("this is for members that vote"))
+                Err(refused("only voters may call this"))
             }
             Some(MemberStanding::Eligible | MemberStanding::Learner) => Ok(id),
         }
@@ -111,7 +111,7 @@ impl EnrolService {
             ),
         };
         let spec: MemberSpec = serde_json::from_slice(&join.spec)
-            .map_err(|error| Problem::invalid(format!("what the node tells of itself cannot be read: {error}")))?;
+            .map_err(|error| Problem::invalid(format!("the joining node's description cannot be read: {error}")))?;
         let public_key = authority::requested_key(&join.certificate_request_pem)
             .map_err(|error| Problem::invalid(error.to_string()))?;
 
@@ -123,7 +123,7 @@ impl EnrolService {
         let may_admit = raft::Endorsed::by(&view, self.registrar.node).is_some();
         if !may_admit || (authority.is_none() && !self.registrar.signed_outside) {
             if forwarded {
-                return Err(Problem::new(Code::Unavailable, "no_key", "this node cannot let others in: ask a voter"));
+                return Err(Problem::new(Code::Unavailable, "no_key", "this node cannot admit new nodes: ask a voter"));
             }
             return self.forward(&view, request).await;
         }
@@ -250,7 +250,7 @@ impl Enrol for EnrolService {
         let view = self.registrar.raft().read().await.map_err(Problem::from)?;
         let is_registered = view.registry.authorities.contains_key(&sha256);
         let authority = self.registrar.held(&sha256).map_err(internal)?.filter(|_| is_registered).ok_or_else(no_key)?;
-        tracing::info!(node = id, authority = %hex::encode(sha256), "handing the authority's key to a voter");
+        tracing::info!(node = id, authority = %hex::encode(sha256), "sending the CA key to a voter");
         Ok(Response::new(AuthorityKeyReply { key_pem: authority.key_pem().to_string() }))
     }
 
@@ -262,7 +262,7 @@ impl Enrol for EnrolService {
         let sha256 = fingerprint(&request.get_ref().sha256)?;
         let holds = if self.registrar.raft().local().voter {
             let fetched = self.registrar.fetch(&sha256).await;
-            fetched.inspect_err(|error| tracing::warn!(%error, "the authority's key could not be fetched")).is_ok()
+            fetched.inspect_err(|error| tracing::warn!(%error, "the CA key could not be fetched")).is_ok()
         } else {
             false
         };
@@ -276,7 +276,7 @@ impl Enrol for EnrolService {
         let stays = view.registry.members.get(&id).is_some_and(|member| !member.is_leaving());
         let key = self.registrar.sealing().get(&sealing_id(&request.get_ref().id)?).filter(|_| stays);
         let key = key.ok_or_else(|| Problem::new(Code::NotFound, "no_key", "this node does not have that key"))?;
-        tracing::info!(node = id, "handing a key that opens secrets to a member");
+        tracing::info!(node = id, "sending a sealing key for secrets to a member");
         Ok(Response::new(SealingKeyReply { key: key.bytes().to_vec().into() }))
     }
 
@@ -323,7 +323,7 @@ impl Enrol for EnrolService {
         let view = self.registrar.raft().read().await.map_err(Problem::from)?;
         let vouched = self.registrar.vouch(&view, id, &request.get_ref().challenge).map_err(internal)?;
         let vouched = vouched.ok_or_else(|| {
-            Problem::new(Code::PermissionDenied, "not_permitted", format!("node {id} is no member that may vote"))
+            Problem::new(Code::PermissionDenied, "not_permitted", format!("node {id} is not a member that may vote"))
         })?;
         Ok(Response::new(vouched))
     }

@@ -106,7 +106,7 @@ fn certificates_with_wrong_validity_or_usage_are_rejected() {
     let error = outside.refusal(NODE, &key, |params| params.not_after = date_time_ymd(2027, 1, 2));
     assert!(error.contains("it has expired at 2027-01-02T00:00:00Z"), "{error}");
     let error = outside.refusal(NODE, &key, |params| params.not_before = date_time_ymd(2027, 12, 1));
-    assert!(error.contains("it is not good yet, only from 2027-12-01T00:00:00Z on"), "{error}");
+    assert!(error.contains("it is not valid before 2027-12-01T00:00:00Z"), "{error}");
     let only = |usage| move |params: &mut CertificateParams| params.extended_key_usages = vec![usage];
     let error = outside.refusal(NODE, &key, only(ExtendedKeyUsagePurpose::ServerAuth));
     assert!(error.contains("cannot be used as a client's certificate"), "{error}");
@@ -135,6 +135,6 @@ fn a_ca_file_must_hold_one_valid_self_signed_certificate() {
         let error = refusal(&text, NOW);
         assert!(error.contains("ca.pem: ") && error.contains(says), "{error}");
     }
-    assert!(refusal(good, NOW * 2).contains("and not now"));
+    assert!(refusal(good, NOW * 2).contains("is valid only from"));
     assert_eq!(authority_file(&file, NOW).unwrap().sha256, outside.0.sha256());
 }
