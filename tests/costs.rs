@@ -121,3 +121,40 @@ fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
     refused.problem(429, "rate-limited");
     assert!(refused.header("ratelimit-policy").unwrap().contains("qu=\"tokens\""), "{refused}");
 }
+
+#[test]
+fn metrics_count_tokens_charged_returned_and_owed() {
+    let upstream = Upstream::with(|seen| {
+        let cost = seen.target.trim_start_matches('/').to_owned();
+        Reply { headers: vec![("x-cost", cost)], ..Reply::default() }
+    });
+    let cluster = Cluster::start(1);
+    cluster.ctl().apply(&format!(
+        "defaults: {{ allowance_wait: 10s }}
+upstreams: {{ u: {{ targets: ['{}'] }} }}
+limits: {{ rows: {{ quota: {QUOTA}/month, per: route }} }}
+routes:
+  all:
+    paths: ['/{{cost}}']
+    upstream: u
+    authenticate: [none]
+    policies: off
+    limits: [rows]
+    cost: {{ reserve: 3, settle: 'header:x-cost' }}
+",
+        upstream.url()
+    ));
+    let mut totals = [("charged", 0), ("returned", 0), ("owed", 0)];
+    // The second round shows that a worker adds each call only once.
+    for _ in 0..2 {
+        for cost in [2_u64, 2, 7] {
+            cluster.node(1).client().send(call("GET", &format!("/{cost}"))).ok();
+        }
+        totals.iter_mut().zip([11, 2, 4]).for_each(|((_, total), more)| *total += more);
+        eventually("the workers report their sums", || {
+            let metrics = cluster.node(1).ops().send(call("GET", "/metrics")).ok().text();
+            let lines = totals.map(|(name, total)| format!("quorate_cost_{name}_total{{limit=\"rows\"}} {total}\n"));
+            lines.into_iter().find(|line| !metrics.contains(line)).map_or(Ok(()), Err)
+        });
+    }
+}
