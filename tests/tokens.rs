@@ -182,7 +182,7 @@ policies:
         client.send(call(&unseen)).problem(503, "identity-unavailable");
     }
     let explained = ctl.json(["explain", "--token", &unseen, "GET", "/orders"]);
-    assert!(text(&explained, "reason").contains("only its issuer can read the token"), "{explained}");
+    assert!(text(&explained, "reason").contains("the token needs introspection"), "{explained}");
     // A token says in whole seconds when it was issued.
     std::thread::sleep(Duration::from_secs(1));
     ctl.json(["tokens", "revoke", "--issuer", "opaque", "--issued-before", "0s"]);

@@ -46,13 +46,13 @@ pub enum Malformed {
     #[error("this is not a key of the form qk_<id>_<secret>")]
     Foreign,
     /// The text has the prefix, but its length, alphabet or checksum is wrong: it is mistyped or truncated.
-    #[error("this key is mistyped or cut off: its checksum does not fit")]
+    #[error("this key is mistyped or truncated: its checksum does not match")]
     Mistyped,
 }
 
 /// The system's source of random bytes failed.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
-#[error("the system gave no random bytes")]
+#[error("the system's random number generator failed")]
 pub struct NoRandomness;
 
 impl Credential {

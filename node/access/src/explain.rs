@@ -145,11 +145,11 @@ impl Explanation {
 fn permitted(view: &View, access: &Access<'_>, target: &RequestTarget<'_>, query: Option<&str>) -> Explanation {
     let mut reason = match (&access.identity, &access.policy) {
         (None, _) => "the route is open".to_owned(),
-        (Some(_), None) => "the route leaves out policies".to_owned(),
+        (Some(_), None) => "the route skips policies".to_owned(),
         (Some(_), Some(policy)) => format!("permitted by {}{}", policy.policies.join(", "), failures(policy)),
     };
     if let Some(answer) = own_answer(access.route, target, query) {
-        reason.push_str(&format!("; the gateway itself answers {answer}"));
+        reason.push_str(&format!("; the gateway itself responds with {answer}"));
     }
     Explanation {
         allowed: true,
@@ -186,11 +186,12 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
         (ProblemType::Unauthenticated, ..) if denied.token.is_some() => {
             denied.token.map_or_else(String::new, |error| format!(": {error}"))
         }
-        (ProblemType::NoRoute, ..) => format!(": no route takes {:?} of the host {:?}", target.path, target.host),
-        (ProblemType::MethodNotAllowed, ..) => format!(": the path is there for {}", rejection.allowed_methods()),
+        (ProblemType::NoRoute, ..) => format!(": no route matches {:?} on the host {:?}", target.path, target.host),
+        (ProblemType::MethodNotAllowed, ..) => format!(": the path allows only {}", rejection.allowed_methods()),
         (ProblemType::RouteUnavailable, _, Some(Err(reason))) => format!(": {reason}"),
         (ProblemType::Forbidden, Some(policy), _) if policy.is_of_other_environment => {
-            ": the caller is of another environment (`env`) than the route, and no policy with @from_environments permits it"
+            ": the caller's environment (`env`) differs from the route's, \
+             and no policy with @from_environments permits it"
                 .to_owned()
         }
         (ProblemType::Forbidden, Some(policy), _) if !policy.allowed && policy.policies.is_empty() => {
@@ -199,7 +200,7 @@ fn rejected(compiled: &Compiled, target: &RequestTarget<'_>, denied: Denied) -> 
         (ProblemType::Forbidden, Some(policy), _) if !policy.allowed => {
             format!(" by {}{}", policy.policies.join(", "), failures(policy))
         }
-        (ProblemType::Forbidden, ..) => ": the upstream may take the path for one that is not permitted".to_owned(),
+        (ProblemType::Forbidden, ..) => ": the upstream may interpret the path as one that is not permitted".to_owned(),
         _ if rejection.detail().is_empty() => format!(": {}", rejection.reason),
         _ => format!(": {}", rejection.detail()),
     };

@@ -110,7 +110,7 @@ fn consumers<'r>(before: &'r Registry, after: &'r Registry, notes: &mut Vec<Stri
     let step = count.div_ceil(CONSUMERS_MAX).max(1);
     if step > 1 {
         notes.push(format!(
-            "one in {step} of the {count} consumers was compared, in the order of their names, and each that changes itself"
+            "one in {step} of the {count} consumers was compared, in name order, plus every consumer that changes"
         ));
     }
     let sample = both().enumerate().filter(|(index, pair)| index % step == 0 || differs(pair));
@@ -346,7 +346,7 @@ policies:
         let impact = access_impact(&before, &changed(&before, permit), || false);
         assert_eq!(
             impact.notes,
-            ["one in 3 of the 2502 consumers was compared, in the order of their names, and each that changes itself"]
+            ["one in 3 of the 2502 consumers was compared, in name order, plus every consumer that changes"]
         );
         assert_eq!(impact.differences.len(), 834 - 1, "all of the sample but acme");
         assert!(access_impact(&before, &changed(&before, permit), || true).differences.is_empty());

@@ -124,7 +124,7 @@ fn check_framing(headers: &HeaderMap) -> Result<(), Rejection> {
                 return bad("framing", "both Transfer-Encoding and Content-Length are given");
             }
         }
-        _ => return bad("framing", "the only transfer encoding that is understood is chunked, once"),
+        _ => return bad("framing", "the only supported transfer encoding is chunked, given once"),
     }
     if headers.get_all(header::CONTENT_LENGTH).iter().count() > 1 {
         return bad("framing", "Content-Length is given twice");
@@ -161,7 +161,7 @@ fn check_expectation(headers: &HeaderMap) -> Result<(), Rejection> {
         return Ok(());
     }
     Err(Rejection::new(ProblemType::ExpectationFailed, "expect")
-        .telling("the only expectation that is met is 100-continue"))
+        .telling("the only supported Expect value is 100-continue"))
 }
 
 fn authority(parts: &Parts) -> Result<(HeaderValue, Cow<'_, str>), Rejection> {
@@ -172,7 +172,7 @@ fn authority(parts: &Parts) -> Result<(HeaderValue, Cow<'_, str>), Rejection> {
         return Err(bad("Host is given twice"));
     }
     let field_text = match field {
-        Some(field) => Some(field.to_str().map_err(|_| bad("Host is not a host"))?),
+        Some(field) => Some(field.to_str().map_err(|_| bad("Host is not a valid host"))?),
         None => None,
     };
     let text = match (parts.uri.authority(), field_text) {
@@ -187,12 +187,12 @@ fn authority(parts: &Parts) -> Result<(HeaderValue, Cow<'_, str>), Rejection> {
     };
     let value = match field {
         Some(field) => field.clone(),
-        None => HeaderValue::from_str(text).map_err(|_| bad("Host is not a host"))?,
+        None => HeaderValue::from_str(text).map_err(|_| bad("Host is not a valid host"))?,
     };
     if text.is_empty() && parts.version == Version::HTTP_10 {
         return Ok((value, Cow::Borrowed("")));
     }
-    Ok((value, host_of(text).ok_or_else(|| bad("Host is not a host"))?))
+    Ok((value, host_of(text).ok_or_else(|| bad("Host is not a valid host"))?))
 }
 
 /// The host of an authority: lower case, without the port and without a trailing dot.

@@ -87,7 +87,7 @@ pub fn who_could(past: &PastRegistry, at: Wall, route: &Name, stop: impl Fn() ->
         return Some(access);
     }
     if registry.consumers.len() > CONSUMERS_MAX {
-        access.notes.push(format!("only the first {CONSUMERS_MAX} consumers were judged, in the order of their names"));
+        access.notes.push(format!("only the first {CONSUMERS_MAX} consumers were evaluated, in name order"));
     }
     for consumer in registry.consumers.values().take(CONSUMERS_MAX) {
         if stop() {
@@ -144,7 +144,7 @@ fn tokens(
 ) -> Vec<(Option<Name>, MethodsAllowed)> {
     let mut subjects = subjects(side.authenticate(), past);
     if subjects.len() > SUBJECTS_MAX {
-        notes.push(format!("only {SUBJECTS_MAX} of the issuers and of the subjects that policies name were judged"));
+        notes.push(format!("only {SUBJECTS_MAX} of the issuers and of the subjects that policies name were evaluated"));
         subjects.truncate(SUBJECTS_MAX);
     }
     let judge = |role: Option<&Name>| {

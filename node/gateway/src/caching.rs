@@ -329,7 +329,7 @@ pub(crate) async fn find(
         };
         if wishes.only_if_cached {
             let nothing = Rejection::new(ProblemType::UpstreamTimeout, "only-if-cached");
-            return Err(nothing.telling("nothing is stored for it, and the upstream was not to be asked"));
+            return Err(nothing.telling("the response is not cached, and the request says only-if-cached"));
         }
         // A range of an uncached response is of no use to other requests.
         is_alone |= match &stale {

@@ -47,7 +47,11 @@ impl AcmeChallenges {
                 AcmeChallenge::TlsAlpn => match proof(&answer) {
                     Ok(proof) => drop(proofs.insert(answer.domain, Arc::new(proof))),
                     Err(error) => {
-                        tracing::error!(domain = %answer.domain, %error, "an authority cannot be shown whose a domain is");
+                        tracing::error!(
+                            domain = %answer.domain,
+                            %error,
+                            "cannot create the certificate for an ACME TLS-ALPN challenge"
+                        );
                     }
                 },
             }

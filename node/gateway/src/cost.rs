@@ -190,7 +190,7 @@ async fn assess_body(
 ) -> Result<UploadBody, Rejection> {
     let mut codings = headers.get_all(header::CONTENT_ENCODING).iter();
     if !costs.of_request.is_empty() && codings.any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"identity")) {
-        let detail = "the body tells what the request costs, and must not be compressed";
+        let detail = "the body determines the cost of the request, so it must not be compressed";
         return Err(Rejection::new(ProblemType::UnsupportedMediaType, "compressed").telling(detail));
     }
     let most = routed.route.body_bytes_max.unwrap_or(CHECKED_BYTES_DEFAULT).min(CHECKED_BYTES_MAX);
@@ -230,7 +230,7 @@ fn note(
             None => {
                 let prices = cost.prices(scanner)?;
                 let tokens = cost.told.reserve.value(prices.as_deref(), known).map_err(|term| {
-                    let detail = format!("the request must say what it may cost: {term}, a number");
+                    let detail = format!("the request must state its maximum cost: {term}, a number");
                     Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail)
                 })?;
                 (tokens, prices)
@@ -269,7 +269,7 @@ async fn read(
     match read_whole(context, &mut body, most, guard).await? {
         Ok(bytes) => Ok((body, bytes)),
         Err(fault) if fault.problem == ProblemType::RequestTooLarge => {
-            Err(fault.telling(format!("the body tells what the request costs, and may have {most} bytes")))
+            Err(fault.telling(format!("the body determines the cost of the request, so it is limited to {most} bytes")))
         }
         Err(fault) => Err(fault),
     }

@@ -70,7 +70,7 @@ pub(crate) async fn read(
     let body = incoming.take().filter(|_| is_form).ok_or_else(|| malformed("the body must be a form"))?;
     let patience = context.connection.worker.shared.settings.caps.header_read_timeout;
     let reading = timeout(patience, Limited::new(body, FORM_BYTES_MAX).collect()).await;
-    let body = reading.ok().and_then(Result::ok).ok_or_else(|| malformed("the form is too long, or came too late"))?;
+    let body = reading.ok().and_then(Result::ok).ok_or_else(|| malformed("the form is too long, or timed out"))?;
     let form = ExchangeForm::read(&Zeroizing::new(body.to_bytes().to_vec()))?;
 
     let route = context.route.and_then(|route| context.snapshot.plan.compiled.routes.get(route));
@@ -82,7 +82,7 @@ pub(crate) async fn read(
         SubjectKind::Key => {
             // Use a header that takes the key alone: `Basic` would also need a user name.
             let place = places.iter().find(|place| place.scheme.as_deref() != Some("basic"));
-            let KeyHeader { name, scheme } = place.ok_or_else(|| malformed("keys are not taken here"))?;
+            let KeyHeader { name, scheme } = place.ok_or_else(|| malformed("API keys are not accepted on this route"))?;
             (name.clone(), scheme.clone())
         }
         SubjectKind::Token => (header::AUTHORIZATION, Some("Bearer".to_owned())),
@@ -90,7 +90,7 @@ pub(crate) async fn read(
     };
     let scheme = scheme.map(|scheme| format!("{scheme} ")).unwrap_or_default();
     let shown = Zeroizing::new(format!("{scheme}{}", *form.subject));
-    let mut shown = HeaderValue::try_from(shown.as_str()).map_err(|_| malformed("subject_token is no credential"))?;
+    let mut shown = HeaderValue::try_from(shown.as_str()).map_err(|_| malformed("subject_token is malformed"))?;
     shown.set_sensitive(true);
     parts.headers.insert(name, shown);
     context.exchange = Some(Box::new(form.wish));
@@ -130,7 +130,7 @@ fn give(
     issuer: &TrustedIssuer,
     identity: Option<&Identity>,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let missing = || malformed("subject_token is missing: it is not taken from a header");
+    let missing = || malformed("subject_token is missing: it is not read from a header");
     let (wish, identity) = context.exchange.as_deref().zip(identity).ok_or_else(missing)?;
     let worker = &context.connection.worker;
     let keys = worker.shared.signing_keys.load_full();
@@ -172,7 +172,7 @@ pub(crate) fn find_keys(shared: &Shared, registry: &Registry) {
     let secret = shared.settings.secrets.value(registry, &SecretReference::Sealed(name));
     match secret.and_then(|secret| SigningKeys::read(&secret).map_err(|error| error.to_string())) {
         Ok(keys) => shared.signing_keys.store(Some(Arc::new(keys))),
-        Err(error) => tracing::warn!(%error, "the keys with which the cluster signs tokens cannot be had on this node"),
+        Err(error) => tracing::warn!(%error, "this node cannot load the cluster's token signing keys"),
     }
 }
 
@@ -194,12 +194,12 @@ enum SubjectKind {
 
 impl ExchangeForm {
     fn read(body: &[u8]) -> Result<Self, Rejection> {
-        let text = str::from_utf8(body).map_err(|_| malformed("the body is no text"))?;
+        let text = str::from_utf8(body).map_err(|_| malformed("the body is not UTF-8"))?;
         let (mut grant, mut subject, mut kind, mut wish) = (None, None, None, ExchangeOptions::default());
         for pair in text.split('&').filter(|pair| !pair.is_empty()) {
             let (name, value) = pair.split_once('=').unwrap_or((pair, ""));
             let value = value.replace('+', " ");
-            let value = percent_decode_str(&value).decode_utf8().map_err(|_| malformed("a parameter is no text"))?;
+            let value = percent_decode_str(&value).decode_utf8().map_err(|_| malformed("a parameter is not UTF-8"))?;
             let value = value.into_owned();
             let once = match name {
                 "grant_type" => grant.replace(value),
@@ -211,13 +211,13 @@ impl ExchangeForm {
                     None
                 }
                 "requested_token_type" if ![ACCESS_TOKEN, JWT].contains(&value.as_str()) => {
-                    return Err(malformed("requested_token_type is not one that is given here"));
+                    return Err(malformed("requested_token_type is not supported"));
                 }
                 "actor_token" | "resource" => return Err(malformed("actor_token and resource are not supported")),
                 _ => None,
             };
             if once.is_some() {
-                return Err(malformed("a parameter comes twice"));
+                return Err(malformed("a parameter is given twice"));
             }
         }
         if grant.as_deref() != Some(GRANT) {
@@ -233,7 +233,7 @@ impl ExchangeForm {
             API_KEY_TYPE => SubjectKind::Key,
             ACCESS_TOKEN | JWT => SubjectKind::Token,
             SAML => SubjectKind::Assertion,
-            _ => return Err(malformed("subject_token_type is not one that is taken here")),
+            _ => return Err(malformed("subject_token_type is not supported")),
         };
         Ok(Self { subject, kind, wish })
     }
@@ -262,10 +262,10 @@ mod tests {
         for (more, told) in [
             ("subject_token=a", "are needed"),
             ("subject_token=&subject_token_type=urn:ietf:params:oauth:token-type:jwt", "are needed"),
-            ("subject_token=a&subject_token_type=b", "is not one that is taken"),
+            ("subject_token=a&subject_token_type=b", "subject_token_type is not supported"),
             ("subject_token=a&subject_token=b&subject_token_type=urn:ietf:params:oauth:token-type:jwt", "twice"),
             ("grant_type=password&subject_token=a", "twice"),
-            ("subject_token=%ff", "no text"),
+            ("subject_token=%ff", "not UTF-8"),
             ("actor_token=a", "not supported"),
         ] {
             assert!(form(more).err().unwrap().contains(told), "{more}");

@@ -82,14 +82,20 @@ pub(crate) fn find_mask_keys(compiled: &Compiled, registry: &Registry, source: &
                 let is_long = key.len() >= HASH_KEY_BYTES_MIN;
                 is_long.then(|| Zeroizing::new(key.to_vec())).ok_or_else(|| {
                     format!(
-                        "it is too short: the least is {HASH_KEY_BYTES_MIN} bytes, such as `openssl rand -hex 32` gives"
+                        "it is too short: the minimum is {HASH_KEY_BYTES_MIN} bytes; \
+                         create one with `openssl rand -hex 32`"
                     )
                 })
             });
             let is_news = rules.set_key(rule, found.as_ref().ok().map(|key| key.as_slice()));
             if let (true, Err(reason)) = (is_news, found) {
                 let route = &route.name;
-                tracing::error!(%route, %reference, %reason, "the key of a mask cannot be had: its values are covered, not hashed");
+                tracing::error!(
+                    %route,
+                    %reference,
+                    %reason,
+                    "cannot load the hash key of a mask: its values are replaced by *** instead of hashed"
+                );
             }
         }
     }
@@ -263,7 +269,7 @@ impl FilteredBody {
             let pushed = data.map_or(Ok(()), |data| masker.push(&data, &mut out));
             let masked = pushed.and_then(|()| if is_last { masker.finish(&mut out) } else { Ok(()) });
             if let Err(error) = masked {
-                tracing::warn!(%error, "an answer cannot be masked, and is stopped");
+                tracing::warn!(%error, "a response cannot be masked and is aborted");
                 return Poll::Ready(Some(Err(FilterError::Unreadable)));
             }
             if !out.is_empty() {

@@ -162,7 +162,12 @@ pub(crate) fn look(worker: &Worker) {
                 "network"
             }
             Anomaly::Traffic(requests, usual) => {
-                tracing::warn!(%caller, requests, usual, "a caller sends ten times as many requests a minute as ever");
+                tracing::warn!(
+                    %caller,
+                    requests,
+                    usual,
+                    "a caller sends at least ten times its usual peak of requests per minute"
+                );
                 "traffic"
             }
         };

@@ -169,7 +169,10 @@ async fn close(admission: &Arc<ConnectionAdmission>, listener: TcpListener) {
     // From here on the kernel ignores new connection attempts. A client that retries after a second is refused, and
     // knows that the node has received nothing from it.
     if let Err(error) = socket2::SockRef::from(&listener).attach_filter(&NO_NEW_CONNECTIONS) {
-        tracing::warn!(%error, "a listener closes while clients may be connecting");
+        tracing::warn!(
+            %error,
+            "cannot block new connections before closing a listener: connecting clients may be reset"
+        );
     }
     let _ = timeout(ACCEPT_QUEUE_DRAIN_TIMEOUT, admission.admit_all(&listener)).await;
     let Ok(listener) = listener.into_std() else { return };
@@ -269,7 +272,7 @@ async fn secured(
     let handshake = accept_tls(Arc::clone(&tls.config), challenges, CoalescedWriter(stream));
     let failed = |reason: &'static str, error: &dyn fmt::Display| {
         counter!("quorate_tls_handshakes_failed_total", "reason" => reason).increment(1);
-        tracing::debug!(%peer, reason, %error, "no TLS with a client");
+        tracing::debug!(%peer, reason, %error, "the TLS handshake with a client failed");
     };
     let stream = patiently(place, patience, "handshake", handshake).await?;
     let mut stream = stream.map_err(|error| failed(tls::failure_reason(&error), &error)).ok()?;

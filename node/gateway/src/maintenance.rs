@@ -100,6 +100,6 @@ async fn end(worker: &Worker, cancelled: usize) {
     };
     connections.iter().for_each(|connection| connection.end());
     if timeout(END_TIMEOUT, worker.in_flight.gone()).await.is_err() {
-        tracing::error!("something in flight of an ended credential does not let go of its connection");
+        tracing::error!("a request or tunnel whose credential is no longer valid has not released its connection");
     }
 }

@@ -206,7 +206,7 @@ impl ResolverPermit {
         match answer {
             Ok(answer) => {
                 if shared.resolver.silent.lock().remove(issuer) {
-                    tracing::info!(%issuer, "an issuer answers again when it is asked about tokens");
+                    tracing::info!(%issuer, "token introspection at an issuer works again");
                 }
                 count("token", "done");
                 shared.resolver.known.record_introspection(question, &answer, shared.clock.time().wall);
@@ -214,7 +214,12 @@ impl ResolverPermit {
             }
             Err(error) => {
                 if shared.resolver.silent.lock().insert(issuer.clone()) {
-                    tracing::warn!(%issuer, url = %server.url, %error, "an issuer cannot be asked about tokens: those that are not known yet are refused");
+                    tracing::warn!(
+                        %issuer,
+                        url = %server.url,
+                        %error,
+                        "token introspection at an issuer failed: tokens that are not cached are rejected"
+                    );
                 }
                 count("token", "failed");
                 Err(Rejection::new(ProblemType::IdentityUnavailable, "issuer-silent"))

@@ -180,7 +180,7 @@ impl RoutedRequest<'_> {
         let bytes_max = self.bytes_max;
         let declared = headers.get(header::CONTENT_LENGTH).and_then(|value| value.to_str().ok()?.parse::<u64>().ok());
         if declared.or(incoming.size_hint().exact()).is_some_and(|length| length > bytes_max) {
-            let detail = format!("the most is {bytes_max} bytes");
+            let detail = format!("the maximum is {bytes_max} bytes");
             return Err(
                 Rejection::new(ProblemType::RequestTooLarge, "Content-Length is over the limit").telling(detail)
             );

@@ -110,7 +110,7 @@ fn translated(text: &[u8], to: BodyForm) -> Result<String, &'static str> {
 /// `{"a": 1, "b": ["x y", true], "c": null}` to `a=1&b=x+y&b=true&c=`. Numbers stay as they are written.
 fn form_of_json(text: &[u8]) -> Result<String, &'static str> {
     const FLAT: &str =
-        "the body must be a JSON object whose members are texts, numbers, true, false, null, or lists of these";
+        "the body must be a JSON object whose members are strings, numbers, true, false, null, or lists of these";
     let text = std::str::from_utf8(text).map_err(|_| FLAT)?;
     // Validate the JSON first: the code below only looks for where its parts begin.
     serde_json::from_str::<Value>(text).map_err(|_| FLAT)?;
@@ -120,7 +120,7 @@ fn form_of_json(text: &[u8]) -> Result<String, &'static str> {
         let Some((Value::String(name), _)) = name else { return Err(FLAT) };
         rest = rest.trim_start().strip_prefix(':').ok_or(FLAT)?.trim_start();
         if !names.insert(name.clone()) {
-            return Err("a member is there twice");
+            return Err("a member is given twice");
         }
         match rest.strip_prefix('[') {
             Some(list) => {

@@ -40,7 +40,7 @@ pub enum PathError {
     #[error("the path has a dot segment")]
     DotSegment,
     /// An upstream may read the path as one that belongs to another route.
-    #[error("the path could be taken for one of another route")]
+    #[error("the path is ambiguous: it could match another route")]
     OtherRoute,
     /// An ambiguous path exceeds the length limit for such paths.
     #[error("the path is too long for what it holds")]

@@ -51,10 +51,10 @@ pub enum ProofError {
     #[error("the key in the DPoP proof cannot be used: {0}")]
     Key(&'static str),
     /// The token is bound to another key, or to none.
-    #[error("the DPoP proof is signed with another key than the token is bound to")]
+    #[error("the DPoP proof is not signed with the key that the token is bound to")]
     OtherKey,
     /// The proof is for another method, URL or token.
-    #[error("the DPoP proof is for another request: its `{0}` does not fit")]
+    #[error("the DPoP proof is for another request: its `{0}` does not match")]
     OtherRequest(&'static str),
     /// The proof is too old, or from the future.
     #[error("the DPoP proof is too old or from the future")]
@@ -71,7 +71,7 @@ pub fn check(proof: &str, request: &Request<'_>, bound_to: &Confirmation, now: W
         return Err(ProofError::OtherType);
     }
     let members = jws.key.as_ref().and_then(serde_json::Value::as_object);
-    let key = members.ok_or("it is no object").and_then(VerifyingKey::read).map_err(ProofError::Key)?;
+    let key = members.ok_or("it is not a JSON object").and_then(VerifyingKey::read).map_err(ProofError::Key)?;
     let thumbprint = key.thumbprint();
     if *bound_to != Confirmation::Key(thumbprint) {
         return Err(ProofError::OtherKey);

@@ -7,7 +7,7 @@ pub enum TokenError {
     #[error("the token is longer than {} bytes", crate::TOKEN_BYTES_MAX)]
     TooLong,
     /// The token is not three dot-separated base64url parts.
-    #[error("the token is no signed JSON Web Token: it must be three parts of base64url without padding")]
+    #[error("the token is not a signed JSON Web Token: it must be three parts of base64url without padding")]
     Malformed,
     /// The token has the five parts of an encrypted token.
     #[error("the token is encrypted: have the issuer sign it and not encrypt it")]
@@ -19,7 +19,7 @@ pub enum TokenError {
     #[error("the claims of the token cannot be read")]
     Claims,
     /// The header or the claims have a duplicate member.
-    #[error("a member of the token's JSON comes twice: two readers could see two different tokens")]
+    #[error("the token's JSON has a duplicate member: two parsers could read it differently")]
     DuplicateMember,
     /// `alg` is `none`, in any letter case.
     #[error("the token is not signed: its algorithm is \"none\"")]
@@ -43,16 +43,16 @@ pub enum TokenError {
     #[error("`typ` says that this is another kind of token, which is not for this use")]
     OtherType,
     /// A claim that the gateway interprets has the wrong type or is out of range.
-    #[error("the claim `{0}` is not of the type that it must have")]
+    #[error("the claim `{0}` has the wrong type")]
     ClaimType(&'static str),
     /// A required claim is missing.
     #[error("the claim `{0}` is missing")]
     ClaimMissing(&'static str),
     /// A claim that the issuer's settings name has the wrong type.
-    #[error("a claim that the issuer's settings name (consumer, roles or scopes) holds something else than text")]
+    #[error("a claim named in the issuer's settings (consumer, roles or scopes) is not text")]
     MappedClaimType,
     /// `iss` is none of the trusted issuers.
-    #[error("the token is of an issuer that is not trusted here")]
+    #[error("the token's issuer is not trusted")]
     UnknownIssuer,
     /// `aud` names none of the issuer's audiences.
     #[error(
@@ -80,18 +80,18 @@ pub enum TokenError {
     #[error("the signature of the token is wrong")]
     Signature,
     /// Introspection reports that the token is unknown, expired or revoked (RFC 7662).
-    #[error("its issuer says that the token is not active: it has ended, was revoked, or is none")]
+    #[error("the issuer reports that the token is not active: it is expired, revoked or unknown")]
     Inactive,
     /// The token needs introspection, which is not done in this context.
     #[error(
-        "only its issuer can read the token, and is not asked for an explanation: send a request, and look into the access log"
+        "the token needs introspection, which explain does not perform: send a request and check the access log"
     )]
     Opaque,
     /// The token is bound to a key or certificate, and the request does not prove that the client holds it.
-    #[error("the token is bound to a key or certificate that the client did not prove to have")]
+    #[error("the token is bound to a key or certificate, and the client did not prove possession of it")]
     NotBound,
     /// The token is not bound, but the issuer's settings require a binding.
-    #[error("the token is bound to no key or certificate of its client, which the issuer's `bound_tokens` asks for")]
+    #[error("the token is not bound to a client key or certificate, which the issuer's `bound_tokens` requires")]
     Unbound,
 }
 

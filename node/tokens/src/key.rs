@@ -53,7 +53,7 @@ impl VerifyingKey {
             let text = text(name)?.ok_or("a part of the key is missing")?;
             URL_SAFE_NO_PAD.decode(text).map_err(|_| "a part of the key is not base64url")
         };
-        let kind = text("kty")?.ok_or("it does not say what kind of key it is")?;
+        let kind = text("kty")?.ok_or("its key type (`kty`) is missing")?;
         if kind == "oct" {
             return Err("it is a shared secret, which has been published");
         }
@@ -78,12 +78,12 @@ impl VerifyingKey {
                 let curve = Curve::from_name(name).ok_or("its curve is not known here")?;
                 let (x, y) = (bytes("x")?, bytes("y")?);
                 if x.len() != curve.bytes() || y.len() != curve.bytes() {
-                    return Err("its coordinates are not of its curve");
+                    return Err("its coordinates do not match its curve");
                 }
                 Material::Ec { curve, x, y }
             }
             ("OKP", Some("Ed25519")) => Material::Ed25519 { x: bytes("x")? },
-            _ => return Err("its kind is not known here"),
+            _ => return Err("its key type (`kty`) is not supported"),
         };
         let algorithm = match text("alg")? {
             None => None,
@@ -93,7 +93,7 @@ impl VerifyingKey {
         let verifiers: Vec<_> =
             wanted.into_iter().filter_map(|one| material.verifier(one).map(|verifier| (one, verifier))).collect();
         if verifiers.is_empty() {
-            return Err("it is no valid key for its algorithm");
+            return Err("it is not a valid key for its algorithm");
         }
         Ok(Self { id: id.map(Into::into), algorithm, material, verifiers })
     }
@@ -131,7 +131,7 @@ fn rsa(n: &[u8], e: &[u8]) -> Result<Material, &'static str> {
     }
     let is_odd = e.last().is_some_and(|last| last % 2 == 1);
     if !is_odd || e == [1] || e.len() > RSA_EXPONENT_BYTES_MAX {
-        return Err("its exponent is not a sound one");
+        return Err("its RSA exponent is not valid");
     }
     Ok(Material::Rsa { n, e })
 }

@@ -51,10 +51,10 @@ pub enum InvalidKeySet {
     #[error("the key set has more than {KEYS_MAX} keys, or long ones")]
     TooMany,
     /// The text is not a JSON Web Key Set.
-    #[error("this is no JSON Web Key Set: an object with a list of `keys`")]
+    #[error("this is not a JSON Web Key Set: expected an object with a list of `keys`")]
     Malformed,
     /// A member occurs twice.
-    #[error("a member of the key set comes twice")]
+    #[error("the key set has a duplicate member")]
     DuplicateMember,
     /// None of the keys can verify tokens.
     #[error("none of its keys can verify tokens")]
@@ -80,7 +80,7 @@ impl KeySet {
         }
         let (mut keys, mut skipped) = (Vec::new(), Vec::new());
         for (index, key) in published.iter().enumerate() {
-            match key.as_object().ok_or("it is no object").and_then(VerifyingKey::read) {
+            match key.as_object().ok_or("it is not a JSON object").and_then(VerifyingKey::read) {
                 Ok(key) => keys.push((key.json().to_string(), key)),
                 Err(reason) => skipped.push(Skipped { index, reason }),
             }

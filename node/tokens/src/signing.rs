@@ -56,7 +56,7 @@ struct StoredSigningKeys {
 #[derive(Clone, Copy, Debug, PartialEq, Eq, thiserror::Error)]
 pub enum SigningError {
     /// The stored secret is not a valid set of signing keys.
-    #[error("this is not what the cluster keeps its signing keys in")]
+    #[error("the secret is not a valid set of signing keys")]
     Malformed,
     /// The crypto library failed.
     #[error("a token could not be signed")]

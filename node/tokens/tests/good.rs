@@ -223,7 +223,7 @@ fn a_dpop_proof_is_bound_to_one_request_and_one_token() {
         Err(ProofError::Token(TokenError::Signature))
     );
     assert_eq!(judged(&client, json!({ "typ": "JWT" }), none()), Err(ProofError::OtherType));
-    assert_eq!(judged(&client, json!({ "jwk": "x" }), none()), Err(ProofError::Key("it is no object")));
+    assert_eq!(judged(&client, json!({ "jwk": "x" }), none()), Err(ProofError::Key("it is not a JSON object")));
     assert_eq!(judged(&client, none(), json!({ "htm": "POST" })), Err(ProofError::OtherRequest("htm")));
     assert_eq!(judged(&client, none(), json!({ "htu": "https://api.example/" })), Err(ProofError::OtherRequest("htu")));
     assert_eq!(judged(&client, none(), json!({ "ath": "x" })), Err(ProofError::OtherRequest("ath")));

@@ -104,7 +104,7 @@ impl BodySchema {
         if shape.applicators > APPLICATORS_MAX {
             let count = shape.applicators;
             return Err(SchemaError::whole(format!(
-                "{count} references and combinations are too many: the most is {APPLICATORS_MAX}"
+                "{count} references and combinations are too many: the maximum is {APPLICATORS_MAX}"
             )));
         }
         let options = jsonschema::options_for::<JsonText>()

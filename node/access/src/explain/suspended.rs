@@ -40,7 +40,8 @@ impl ExplainedCaller<'_> {
         let stage = if who.kind() == "ip" { Stage::Route } else { Stage::Authorize };
         let seconds = suspension.until.0.saturating_sub(now.0).div_ceil(1_000);
         let reason = format!(
-            "{} {}: the {} {who} is suspended by {} for another {seconds} s: `quoratectl suspensions lift {}` lets it in",
+            "{} {}: the {} {who} is suspended by {} for another {seconds} s: to lift it, \
+             run `quoratectl suspensions lift {}`",
             problem.status().as_u16(),
             problem.name(),
             who.kind(),

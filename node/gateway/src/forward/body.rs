@@ -108,17 +108,17 @@ pub(crate) enum WholeBody {
 pub(crate) enum BodyError {
     #[error("the request body is over its limit")]
     TooLarge,
-    #[error("the client's body broke off")]
+    #[error("the request body was interrupted")]
     Client,
-    #[error("the upstream's body broke off")]
+    #[error("the upstream's body was interrupted")]
     Upstream,
     #[error("the upstream's body cannot be masked")]
     Unreadable,
-    #[error("the answer has cost more than its request had reserved")]
+    #[error("the response cost more than its request had reserved")]
     Overrun,
-    #[error("the upstream's body came to a standstill")]
+    #[error("the upstream's body stalled")]
     Standstill,
-    #[error("the credential of the request holds no more")]
+    #[error("the credential of the request is no longer valid")]
     Cancelled,
 }
 

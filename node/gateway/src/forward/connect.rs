@@ -152,7 +152,7 @@ where
     let tls = target.tls.as_ref().ok_or("no-tls")?;
     let connector = TlsConnector::from(Arc::clone(config));
     connector.connect(tls.name.clone(), stream).await.map_err(|error| {
-        tracing::warn!(target = %target.text, %error, "no TLS with the target");
+        tracing::warn!(target = %target.text, %error, "the TLS handshake with the target failed");
         "tls-not-accepted"
     })
 }

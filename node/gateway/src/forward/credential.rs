@@ -57,13 +57,18 @@ impl UpstreamCredential {
                     self.value.store(Some(Arc::new(value)));
                 }
                 if missing.take().is_some() {
-                    tracing::info!(%upstream, %reference, "the credential of an upstream is there");
+                    tracing::info!(%upstream, %reference, "the credential of an upstream is available");
                 }
             }
             Err(reason) => {
                 self.value.store(None);
                 if missing.as_ref() != Some(&reason) {
-                    tracing::error!(%upstream, %reference, %reason, "the credential of an upstream cannot be had: its requests are refused");
+                    tracing::error!(
+                        %upstream,
+                        %reference,
+                        %reason,
+                        "cannot load the credential of an upstream: its requests are rejected"
+                    );
                     *missing = Some(reason);
                 }
             }
@@ -82,9 +87,14 @@ pub(super) fn find_certificate(
     let found = source.value(registry, reference);
     match identity.set(found.as_ref().map(|secret| secret.as_slice()).map_err(Clone::clone)) {
         None => {}
-        Some(Ok(())) => tracing::info!(%upstream, %reference, "the certificate for an upstream is there"),
+        Some(Ok(())) => tracing::info!(%upstream, %reference, "the client certificate for an upstream is available"),
         Some(Err(reason)) => {
-            tracing::error!(%upstream, %reference, %reason, "the certificate for an upstream cannot be had: it is not connected to");
+            tracing::error!(
+                %upstream,
+                %reference,
+                %reason,
+                "cannot load the client certificate for an upstream: no connections to it are opened"
+            );
         }
     }
 }
@@ -101,7 +111,7 @@ pub(crate) fn one_line(secret: &[u8]) -> Result<&[u8], String> {
     }
     // A multi-line secret is not a credential, and might be a private key of this machine.
     if secret.len() > SECRET_BYTES_MAX || secret.iter().any(u8::is_ascii_control) {
-        return Err(format!("it is no credential: it must be one line of at most {SECRET_BYTES_MAX} bytes"));
+        return Err(format!("it is not a valid credential: it must be one line of at most {SECRET_BYTES_MAX} bytes"));
     }
     Ok(secret)
 }
@@ -118,7 +128,7 @@ fn header_value(credentials: &Credentials, secret: &[u8]) -> Result<HeaderValue,
             Zeroizing::new(format!("Basic {}", *Zeroizing::new(STANDARD.encode(&*pair))).into_bytes())
         }
     };
-    let mut value = HeaderValue::from_bytes(&text).map_err(|_| "it cannot stand in a header".to_owned())?;
+    let mut value = HeaderValue::from_bytes(&text).map_err(|_| "it is not a valid header value".to_owned())?;
     value.set_sensitive(true);
     Ok(value)
 }

@@ -110,7 +110,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
         if has_names && resolver.is_none() {
             match self::resolver(&shared.settings.dns_servers) {
                 Ok(made) => resolver = Some(Arc::new(made)),
-                Err(error) => tracing::error!(%error, "names of upstreams cannot be asked for: no resolver"),
+                Err(error) => tracing::error!(%error, "cannot create a DNS resolver: upstream names are not resolved"),
             }
         }
         for question in names {
@@ -155,7 +155,7 @@ async fn follow(shared: Arc<Shared>, resolver: Arc<TokioResolver>, question: Dns
                 tracing::warn!(
                     name = question.1,
                     error,
-                    "a name of an upstream has no good answer: the last one is kept"
+                    "the DNS lookup for an upstream failed: the last result is kept"
                 );
                 counter!("quorate_dns_failures_total", "name" => question.1.clone()).increment(1);
                 let wait = retry;

@@ -322,7 +322,7 @@ impl UpstreamTargets {
     fn note_failure(&self, health: &TargetHealth, target: usize, reason: &'static str, now_us: u64) {
         health.away.lock().get_or_insert((reason, now_us));
         self.count();
-        tracing::warn!(upstream = %self.upstream.name, target = self.text(target), reason, "a target is passed over");
+        tracing::warn!(upstream = %self.upstream.name, target = self.text(target), reason, "a target is ejected");
     }
 
     fn note_return(&self, health: &TargetHealth, target: usize, now_us: u64) {
@@ -332,7 +332,7 @@ impl UpstreamTargets {
         health.back_since_us.store(now_us, Relaxed);
         *health.away.lock() = None;
         self.count();
-        tracing::info!(upstream = %self.upstream.name, target = self.text(target), "a target is back");
+        tracing::info!(upstream = %self.upstream.name, target = self.text(target), "a target is back in service");
     }
 
     fn text(&self, target: usize) -> &str {

@@ -191,7 +191,7 @@ impl Throttle {
         if let Some(counter) = self.rejections.get(priority as usize) {
             counter.increment(1);
         }
-        Rejection::new(ProblemType::Overloaded, REASON).telling("the upstream has as many requests as it can answer")
+        Rejection::new(ProblemType::Overloaded, REASON).telling("the upstream is at its limit of concurrent requests")
     }
 
     /// Frees a slot, and admits the next queued request.

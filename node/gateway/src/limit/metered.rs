@@ -239,5 +239,5 @@ pub(super) fn unfit(limits: &RouteLimits, place: usize, cost: u64) -> Rejection 
     let Some(limit) = limits.enforced.get(place).map(|limit| &limit.node.compiled) else { return rejection };
     let (name, most) = (&limit.name, limit.rule.burst());
     let what = if matches!(limit.rule, Rule::Rate(_)) { "at once" } else { "in a window" };
-    rejection.telling(format!("the request may cost {cost}, and the limit {name} never has more than {most} {what}"))
+    rejection.telling(format!("the request may cost {cost}, but the limit {name} allows at most {most} {what}"))
 }

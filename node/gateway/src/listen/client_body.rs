@@ -20,7 +20,7 @@ pub(crate) enum ClientBody {
 
 /// The body broke off: the client has gone, or sent malformed data.
 #[derive(Clone, Copy, Debug, thiserror::Error)]
-#[error("the client's body broke off")]
+#[error("the request body was interrupted")]
 pub(crate) struct BrokenBody;
 
 /// Polls an HTTP/2 body, and fails with `broken` if it breaks off. hyper reports `RST_STREAM(NO_ERROR)` as the end of

@@ -113,7 +113,7 @@ impl<S: AsyncRead + Unpin> AsyncRead for CountedFrames<S> {
         let come = buf.filled().get(before..).unwrap_or_default();
         if frames.count(come, || connection.worker.shared.clock.boot_us()).is_err() {
             counter!("quorate_http2_floods_total").increment(1);
-            return Poll::Ready(Err(io::Error::other("too many frames that ask for nothing")));
+            return Poll::Ready(Err(io::Error::other("too many HTTP/2 frames that carry no request")));
         }
         Poll::Ready(Ok(()))
     }

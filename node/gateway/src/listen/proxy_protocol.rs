@@ -29,14 +29,14 @@ const UNNAMED: SocketAddr = SocketAddr::new(IpAddr::V4(Ipv4Addr::UNSPECIFIED), 0
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ProxyProtocolError {
     #[error(
-        "it begins without a header of the PROXY protocol: the proxy must send one, or gateway.proxy_protocol be off"
+        "the PROXY protocol header is missing: the proxy must send one, or turn gateway.proxy_protocol off"
     )]
     Missing,
     #[error("the header of the PROXY protocol is too long")]
     TooLong,
     #[error("the header of the PROXY protocol cannot be read: {0}")]
     Malformed(proxy_header::Error),
-    #[error("the connection broke off: {0}")]
+    #[error("the connection was interrupted: {0}")]
     Broken(#[from] io::Error),
 }
 
@@ -137,9 +137,9 @@ mod tests {
     async fn missing_and_malformed_proxy_headers_are_rejected() {
         let long = [b"PROXY TCP4 ".as_slice(), &[b'1'; 200]].concat();
         for (sent, error) in [
-            (b"GET / HTTP/1.1\r\n\r\n".to_vec(), "without a header"),
-            (b"PROXY".to_vec(), "broke off"),
-            (b"PROXY TCP4 192.0.2.1 10.0.0.1 12345".to_vec(), "broke off"),
+            (b"GET / HTTP/1.1\r\n\r\n".to_vec(), "header is missing"),
+            (b"PROXY".to_vec(), "was interrupted"),
+            (b"PROXY TCP4 192.0.2.1 10.0.0.1 12345".to_vec(), "was interrupted"),
             (b"PROXY TCP4 elsewhere 10.0.0.1 1 2\r\n".to_vec(), "cannot be read"),
             (long, "too long"),
             (version_2(1, 0x11, &[0; 5000]), "too long"),

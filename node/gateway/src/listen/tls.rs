@@ -107,7 +107,7 @@ impl WorkerTls {
             identity.forget_common_name();
         }
         if identity.not_after < now {
-            return Err(unusable(&"it has ended since its session began"));
+            return Err(unusable(&"it has expired since its TLS session began"));
         }
         Ok(Some(identity))
     }

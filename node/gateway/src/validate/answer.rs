@@ -223,6 +223,15 @@ impl ResponseLabels {
         };
         let errors = serde_json::to_string(violations).unwrap_or_default();
         let status = status.as_u16();
-        tracing::warn!(route, %method, path, status, mode, reason, errors, "an answer is not what its API describes");
+        tracing::warn!(
+            route,
+            %method,
+            path,
+            status,
+            mode,
+            reason,
+            errors,
+            "a response does not match its API description"
+        );
     }
 }

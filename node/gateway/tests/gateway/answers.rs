@@ -72,7 +72,10 @@ async fn a_redirect_goes_only_to_the_configured_location() {
             client: None,
         };
         let explained = explain(&cluster.state.registry, Wall(NOW_MS), &request);
-        assert_eq!(explained.reason, format!("the route is open; the gateway itself answers {status} to {location}"));
+        assert_eq!(
+            explained.reason,
+            format!("the route is open; the gateway itself responds with {status} to {location}")
+        );
     }
     for path in ["/home/\\evil.example", "/home/%5Cevil.example", "/old/a%0D%0ASet-Cookie:b", "/home/../a"] {
         let text = raw(

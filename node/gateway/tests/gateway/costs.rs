@@ -163,7 +163,7 @@ async fn the_request_sets_the_reservation_and_the_model_the_price() {
 
     for (body, problem, told) in [
         (r#"{"model":"other"}"#, "400 invalid-body", "no price"),
-        (r#"{"model":"large","max_tokens":2000}"#, "429 rate-limited", "never has more than 1000"),
+        (r#"{"model":"large","max_tokens":2000}"#, "429 rate-limited", "allows at most 1000"),
         (r#"{"model":"large","max_tokens":1,"max_tokens":900}"#, "429 rate-limited", ""),
     ] {
         let reply = scene.post("/json", body).await;
@@ -172,7 +172,7 @@ async fn the_request_sets_the_reservation_and_the_model_the_price() {
         assert!(detail.contains(told), "{detail}");
         // A request above the limit's capacity gets no `Retry-After`, because a retry cannot succeed. It spends
         // nothing, and the client sees the remaining tokens.
-        let is_for_good = detail.contains("never has more");
+        let is_for_good = detail.contains("allows at most");
         assert_eq!(reply.headers.contains_key("retry-after"), problem.starts_with("429") && !is_for_good, "{detail}");
         assert!(!is_for_good || !reply.headers["ratelimit"].to_str().unwrap().contains("\"tokens\";r=0"), "{reply:?}");
     }

@@ -37,7 +37,7 @@ policies:
         ("GET", "/orders/1", key.as_str(), 200, "forward", "permitted by readers#1; could not be evaluated:"),
         ("PUT", "/orders/1", key.as_str(), 403, "authorize", "403 forbidden: no policy permits it; could not be"),
         ("GET", "/orders/13", key.as_str(), 403, "authorize", "403 forbidden by never"),
-        ("DELETE", "/orders/1", key.as_str(), 405, "route", "405 method-not-allowed: the path is there for GET, PUT"),
+        ("DELETE", "/orders/1", key.as_str(), 405, "route", "405 method-not-allowed: the path allows only GET, PUT"),
         ("GET", "/orders", key.as_str(), 404, "route", "404 no-route"),
         ("GET", "/orders/../x", key.as_str(), 400, "route", "400 bad-request"),
         ("GET", "/orders/1", "", 401, "identify", "401 unauthenticated: no-credential"),
@@ -45,7 +45,7 @@ policies:
         ("GET", "/orders/1", unknown.as_str(), 401, "identify", "401 unauthenticated: unknown-key"),
         ("GET", "/orders/1", &key[..50], 401, "identify", "401 unauthenticated: mistyped-key"),
         ("GET", "/open", "", 200, "forward", "the route is open"),
-        ("GET", "/free", key.as_str(), 200, "forward", "the route leaves out policies"),
+        ("GET", "/free", key.as_str(), 200, "forward", "the route skips policies"),
     ] {
         let credential = if shown.is_empty() { Presented::Nothing } else { Presented::Text(shown) };
         let url = format!("http://API.test:80{path}?query");

@@ -96,17 +96,17 @@ impl Fault {
     /// The explanation for the client.
     pub const fn detail(self) -> &'static str {
         match self {
-            Self::LineEnd => "a line ends with something else than CR LF",
+            Self::LineEnd => "a line does not end with CR LF",
             Self::ControlByte => "the head has a control character",
             Self::FoldedLine => "a header line begins with white space",
             Self::RequestLine => "the request line is not a method, a target and a version with one space between them",
             Self::Method => "the method is not an upper-case word of 32 characters at most",
-            Self::Target => "the request target has a form or a character that it must not have",
+            Self::Target => "the request target has an invalid form or character",
             Self::Version => "the version is neither HTTP/1.1 nor HTTP/1.0",
             Self::FieldName => "a header line does not begin with a name of 256 characters at most and a colon",
             Self::FieldValue => "the value of a header field begins or ends with white space",
             Self::ContentLength => "Content-Length is not one number, given once",
-            Self::TransferEncoding => "the only transfer encoding that is understood is chunked, once, in HTTP/1.1",
+            Self::TransferEncoding => "the only supported transfer encoding is chunked, given once, in HTTP/1.1",
             Self::TwoLengths => "both Transfer-Encoding and Content-Length are given",
             Self::TooManyFields => "there are too many header fields",
             Self::HeadTooLong => "the header fields have too many bytes",

@@ -331,7 +331,7 @@ impl ParameterStyle {
     fn json(&self, sent: &[SentValue<'_>], typed: bool, is_list_of_fields: bool) -> Result<String, Violation> {
         let one = || match sent {
             [(_, raw)] => Ok(*raw),
-            _ => Err(Violation::parameter("duplicate", "is there more than once")),
+            _ => Err(Violation::parameter("duplicate", "is given more than once")),
         };
         match self {
             Self::Scalar(types) => Ok(types.filter(typed).json(&one()?.readable()?)),

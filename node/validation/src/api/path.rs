@@ -91,7 +91,7 @@ impl ApiPathTemplate {
 
 /// Splits a segment such as `{id}:cancel` into its pieces.
 fn pieces(segment: &str) -> Result<Vec<PathPiece>, String> {
-    let wrong = || format!("{segment:?}: a parameter is {{name}}, and something stands between two of them");
+    let wrong = || format!("{segment:?}: write a parameter as {{name}}, and separate two parameters with other text");
     let mut pieces = Vec::new();
     let mut rest = segment;
     while !rest.is_empty() {
@@ -142,7 +142,7 @@ impl<T> PathTable<T> {
         }
         let Some(PathNode { templates, .. }) = self.nodes.get_mut(at) else { return Ok(()) };
         if templates.len() == ALIKE_MAX {
-            return Err(format!("more than {ALIKE_MAX} paths that differ within segments alone are too many"));
+            return Err(format!("more than {ALIKE_MAX} paths differ only within segments"));
         }
         let literals = |template: &ApiPathTemplate| -> Vec<Vec<Option<String>>> {
             let literal =
@@ -150,7 +150,7 @@ impl<T> PathTable<T> {
             template.segments.iter().map(|pieces| pieces.iter().map(literal).collect()).collect()
         };
         if let Some((other, _)) = templates.iter().find(|(other, _)| literals(other) == literals(&template)) {
-            return Err(format!("takes the same requests as {:?}", other.text));
+            return Err(format!("matches the same requests as {:?}", other.text));
         }
         let place = templates.partition_point(|(other, _)| other.literal_bytes() >= template.literal_bytes());
         templates.insert(place, (template, value));

@@ -74,7 +74,7 @@ impl<'d> DocumentNode<'d> {
                 None => return Ok(place),
             }
         }
-        Err(place.wrong("this reference leads in a circle"))
+        Err(place.wrong("this reference is circular"))
     }
 
     /// Resolves one reference found at this node.
@@ -82,7 +82,8 @@ impl<'d> DocumentNode<'d> {
         let wrong = |message| SchemaError { pointer: format!("{}/$ref", self.pointer), message };
         let Some(pointer) = reference.strip_prefix('#').filter(|rest| rest.is_empty() || rest.starts_with('/')) else {
             return Err(wrong(format!(
-                "{reference:?} is no place of the document (\"#/components/…\"), and nothing is fetched: bundle it into one file"
+                "{reference:?} is not a reference within the document (\"#/components/…\"), and nothing is fetched: \
+                 bundle it into one file"
             )));
         };
         // The pointer is a URI fragment, so it is percent-encoded.

@@ -111,7 +111,7 @@ impl<'d> SchemaCompiler<'d> {
         // Each definition needs a reference, and a schema with more references than this would not compile.
         if known.is_none() && self.definitions.len() > APPLICATORS_MAX {
             return Err(
-                place.wrong(format!("refers, with what that refers to, to more than {APPLICATORS_MAX} schemas"))
+                place.wrong(format!("refers, directly or indirectly, to more than {APPLICATORS_MAX} schemas"))
             );
         }
         let number = known.unwrap_or_else(|| {
@@ -145,7 +145,7 @@ impl<'d> SchemaCompiler<'d> {
                 name if NOTES.contains(&name) || name.starts_with("x-") => continue,
                 name if NAMING.contains(&name) => {
                     return Err(place.wrong(
-                        "is not supported here: refer to schemas by their place, as \"#/components/schemas/NAME\"",
+                        "is not supported here: refer to schemas by JSON pointer, as \"#/components/schemas/NAME\"",
                     ));
                 }
                 "properties" | "patternProperties" | "$defs" | "definitions" | "dependentSchemas" => {
@@ -180,7 +180,8 @@ impl<'d> SchemaCompiler<'d> {
     pub(super) fn count(&mut self, place: &DocumentNode<'_>) -> Result<(), SchemaError> {
         self.left = self.left.checked_sub(1).ok_or_else(|| {
             place.wrong(format!(
-                "the schemas of this document are too large: with what they refer to, the most is {VALUES_MAX} values"
+                "the schemas of this document are too large: the maximum is {VALUES_MAX} values, \
+                 including referenced schemas"
             ))
         })?;
         Ok(())

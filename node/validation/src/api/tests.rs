@@ -240,7 +240,7 @@ fn errors_in_a_document_report_their_location() {
         (
             &*format!("{order}/note"),
             json!({"$ref": "other.yaml#/Note"}),
-            &*format!("{order}/note/$ref \"other.yaml#/Note\" is no place"),
+            &*format!("{order}/note/$ref \"other.yaml#/Note\" is not a reference within"),
         ),
         (
             &*format!("{order}/note"),
@@ -259,7 +259,7 @@ fn errors_in_a_document_report_their_location() {
             json!({"parameters": [{"name": "a", "in": "query", "style": "matrix", "schema": {}}], "get": {}}),
             "/paths/~1files/parameters/0 values of style \"matrix\"",
         ),
-        ("/paths", json!({"/a/{b}": {}, "/a/{c}": {}}), "/paths/~1a~1{c} takes the same requests as \"/a/{b}\""),
+        ("/paths", json!({"/a/{b}": {}, "/a/{c}": {}}), "/paths/~1a~1{c} matches the same requests as \"/a/{b}\""),
         ("/paths", json!({"a": {}}), "/paths/a a path begins with '/'"),
         ("/servers/0/url", json!("a.example"), "/servers/0 \"a.example\" must be an address"),
         ("/servers/0/url", json!("/{host}".repeat(1_000)), "/servers/0 an address has at most"),

@@ -85,7 +85,10 @@ impl ListenerCertificates {
         if !self.tls.load().shows(&sources.chosen(now))
             && let Err(error) = self.show(&sources, now)
         {
-            tracing::error!(%error, "the certificates of the HTTPS listener stay as they were");
+            tracing::error!(
+                %error,
+                "cannot update the certificates of the HTTPS listener: the previous ones stay in use"
+            );
         }
     }
 
@@ -146,15 +149,19 @@ impl LastGoodCertificate {
                 if is_valid || (is_new && !has_valid()) {
                     self.certificate = Some(Arc::new(certificate));
                 }
-                (!is_valid).then(|| "it has ended, or is not valid yet: clients refuse it".to_owned())
+                (!is_valid).then(|| "it has expired or is not valid yet: clients reject it".to_owned())
             }
             Err(reason) => Some(reason),
         };
         match &problem {
             Some(reason) if self.problem != problem => {
-                tracing::error!(certificate = %name, %reason, "a certificate that the cluster keeps cannot be used: its last working version is shown");
+                tracing::error!(
+                    certificate = %name,
+                    %reason,
+                    "a certificate stored in the cluster cannot be used: its last working version is served"
+                );
             }
-            None => tracing::info!(certificate = %name, "a certificate that the cluster keeps is shown"),
+            None => tracing::info!(certificate = %name, "serving a certificate stored in the cluster"),
             Some(_) => {}
         }
         self.problem = problem;
@@ -176,7 +183,7 @@ fn read(document: &CertificateDocument, secret: &[u8]) -> Result<ServerCertifica
         CertificateDocument::Uploaded { chain, .. } => {
             let chain: Result<Vec<_>, _> = CertificateDer::pem_slice_iter(chain.as_bytes()).collect();
             let key = PrivateKeyDer::from_pem_slice(secret).map_err(|_| "its secret holds no private key in PEM")?;
-            (chain.map_err(|_| "its chain is no PEM")?, key)
+            (chain.map_err(|_| "its chain is not valid PEM")?, key)
         }
         CertificateDocument::Ordered(_) => {
             let issued = IssuedCertificate::read(secret).ok_or("a newer release has written it")?;

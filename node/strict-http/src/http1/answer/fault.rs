@@ -4,28 +4,28 @@
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
 pub enum AnswerFault {
     /// CR without LF, or LF without CR.
-    #[error("a line of the answer ends with something else than CR LF")]
+    #[error("a line of the response does not end with CR LF")]
     LineEnd,
     /// NUL or another control character.
-    #[error("the answer has a control character")]
+    #[error("the response has a control character")]
     ControlByte,
     /// The first line is not a supported version, a status code and an optional reason.
-    #[error("the answer does not begin with a status line of HTTP/1")]
+    #[error("the response does not begin with an HTTP/1 status line")]
     StatusLine,
     /// A header line does not start with a name and a colon.
-    #[error("a line of the answer is no header field")]
+    #[error("a header line of the response is malformed")]
     Field,
     /// `Content-Length` is present but not a single number.
-    #[error("the answer has a Content-Length that is not one number")]
+    #[error("the response has a Content-Length that is not one number")]
     ContentLength,
     /// `Transfer-Encoding` is anything but a single `chunked` in HTTP/1.1.
-    #[error("the answer has a Transfer-Encoding that was not asked for")]
+    #[error("the response has an unsupported Transfer-Encoding")]
     TransferEncoding,
     /// Too many headers, header bytes or interim responses.
-    #[error("the answer has too many header fields, or interim answers before it")]
+    #[error("the response has too many headers, or too many interim responses precede it")]
     TooMuch,
     /// A chunk has an invalid size, does not end at its declared size, or has too many framing bytes.
-    #[error("a chunk of the answer is malformed")]
+    #[error("a chunk of the response is malformed")]
     Chunk,
 }
 
