@@ -61,5 +61,5 @@ fn who_had_access_is_told_after_it_was_taken_away() {
     assert_eq!(callers[0]["keys"], serde_json::json!([corner.key_id]), "{then}");
     assert_eq!(list(&who(&with_access), "consumers").len(), 0, "without a key nothing could be called");
     let error = ctl.run_json(["audit", "who-could", "--at", "2001-01-01T00:00:00Z", &route]).refused(1);
-    assert!(text(&error, "message").contains("is known from 20"), "{error}");
+    assert!(text(&error, "message").contains("begins at 20"), "{error}");
 }

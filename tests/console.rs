@@ -152,7 +152,7 @@ fn a_session_may_what_its_operator_may_and_ends_with_it() {
     assert_eq!(at_each[1].confirm(&disable).status, 200);
     assert_ne!(dev().client(3).send(corner.guarded()).status, 200);
     let late = at_each[0].post("/change", &form);
-    assert!(late.status == 409 && late.text().contains("changed since you looked"), "{late}");
+    assert!(late.status == 409 && late.text().contains("It has changed since you opened it"), "{late}");
 
     // Nothing is waited for: when the command returns, no node knows the sessions.
     ctl().json(["operators", "revoke", "console-keeper"]);

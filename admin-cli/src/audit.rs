@@ -70,7 +70,7 @@ pub async fn read(session: &Session, audit: Audit) -> Result<CommandOutput, Fail
     let (mut rows, mut data) = (Vec::new(), Vec::new());
     while let Some(entry) = tokio::time::timeout(session.client.timeout(), entries.message())
         .await
-        .map_err(|_| Failure::new(Exit::Unreachable, "timed_out", "the entries broke off", "call it again"))?
+        .map_err(|_| Failure::new(Exit::Unreachable, "timed_out", "the audit stream stalled", "try again"))?
         .map_err(|status| session.client.failure(&status))?
     {
         rows.push(vec![

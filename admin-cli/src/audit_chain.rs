@@ -60,7 +60,7 @@ pub async fn verify_cluster(session: &Session, since: Option<String>) -> Result<
         session.client.read(async |channel| AuditClient::new(channel).read(request.clone()).await).await?;
     while let Some(entry) = tokio::time::timeout(session.client.timeout(), entries.message())
         .await
-        .map_err(|_| Failure::new(Exit::Unreachable, "timed_out", "the entries broke off", "call it again"))?
+        .map_err(|_| Failure::new(Exit::Unreachable, "timed_out", "the audit stream stalled", "try again"))?
         .map_err(|status| session.client.failure(&status))?
     {
         chain.add(entry)?;
@@ -99,7 +99,7 @@ impl VerifiedChain {
     fn add_all(&mut self, mut source: impl BufRead, name: &str) -> Result<(), Failure> {
         let malformed = |error: serde_json::Error| {
             Failure::usage(
-                format!("{name} is no audit log: {error}"),
+                format!("{name} is not an audit log: {error}"),
                 "give a backup, or the output of quoratectl audit -o json",
             )
         };
@@ -133,7 +133,7 @@ impl VerifiedChain {
         }
         let digest = digest_of(&entry);
         if entry.digest != digest {
-            return Err(broken(format!("entry {number} was changed: its digest is not that of what it says")));
+            return Err(broken(format!("entry {number} was changed: its digest does not match its content")));
         }
         if self.entries > 0 && entry.previous != self.digest {
             let before = number - 1;
@@ -224,7 +224,7 @@ fn digest_of(entry: &AuditEntry) -> String {
 
 fn broken(what: String) -> Failure {
     let hint = "find the last digest that you wrote down, and check backups from then on: docs/audit.md says how";
-    Failure::new(Exit::Refused, "audit_broken", format!("the audit log is not whole: {what}"), hint)
+    Failure::new(Exit::Refused, "audit_broken", format!("the audit log is not intact: {what}"), hint)
 }
 
 #[cfg(test)]
@@ -323,6 +323,6 @@ mod tests {
             assert_eq!((chain.entries, chain.digest), (3, log()[2].digest.clone()));
         }
         let failure = VerifiedChain::default().add_all("[1]".as_bytes(), "f").unwrap_err();
-        assert!(failure.message.starts_with("f is no audit log"), "{failure:?}");
+        assert!(failure.message.starts_with("f is not an audit log"), "{failure:?}");
     }
 }

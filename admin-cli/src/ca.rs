@@ -26,7 +26,7 @@ pub async fn run(session: &Session, verb: CaVerb) -> Result<CommandOutput, Failu
         }
         CaVerb::Rotate { finish: false, .. } => rotate(session, RotationStep::Begin).await,
         CaVerb::Rotate { finish: true, force } => {
-            session.confirm("Trust the authority before no more? What it signed is cut off.")?;
+            session.confirm("Stop trusting the previous CA? Certificates that it signed will be rejected.")?;
             rotate(session, RotationStep::Finish { force }).await
         }
     }
@@ -59,11 +59,11 @@ async fn rotate(session: &Session, step: RotationStep) -> Result<CommandOutput, 
         .await?;
     let (done, trust) = match step {
         RotationStep::Begin => (
-            "A new authority signs from now on, and nodes renew their certificates by it. The one before stays \
-             trusted until `quoratectl ca rotate --finish`.",
+            "A new CA signs from now on, and nodes renew their certificates with it. \
+             The previous CA stays trusted until `quoratectl ca rotate --finish`.",
             TrustChange::Also,
         ),
-        RotationStep::Finish { .. } => ("The authority before is trusted no more.", TrustChange::Only),
+        RotationStep::Finish { .. } => ("The previous CA is no longer trusted.", TrustChange::Only),
     };
     let written = Written::from_answer(reply.result)?;
     let notices = written.notices();
@@ -71,7 +71,7 @@ async fn rotate(session: &Session, step: RotationStep) -> Result<CommandOutput, 
     let updated = match session.context.trust(&reply.authorities_pem, trust) {
         Ok(updated) => updated.map(|path| path.display().to_string()),
         Err(failure) => {
-            let text = format!("warning: the context still trusts what it did before: {}", failure.message);
+            let text = format!("warning: the trusted CAs of the context were not updated: {}", failure.message);
             session.printer.notice(&text);
             None
         }
@@ -81,7 +81,7 @@ async fn rotate(session: &Session, step: RotationStep) -> Result<CommandOutput, 
     people.extend(tables(&status));
     if let Some(path) = &updated {
         people.push(Block::Text(format!(
-            "{path} now says what to trust. Other operators' contexts must be changed too, before --finish."
+            "The trusted CAs in {path} are updated. Other operators' contexts must be changed too, before --finish."
         )));
     }
     people.push(Block::Text(written.sentence()));
@@ -163,7 +163,7 @@ fn tables(reply: &CaStatusReply) -> Vec<Block> {
         })
         .collect();
     vec![
-        Block::Table(vec!["AUTHORITY", "PHASE", "ADDED", "EXPIRES"], authorities, "no authorities"),
+        Block::Table(vec!["AUTHORITY", "PHASE", "ADDED", "EXPIRES"], authorities, "no CAs"),
         Block::Table(vec!["NODE", "REACHABLE", "SIGNED BY", "CERTIFICATE EXPIRES"], nodes, "no nodes"),
     ]
 }

@@ -29,8 +29,8 @@ pub async fn run(session: &Session, verb: CacheVerb) -> Result<CommandOutput, Fa
         .await?;
     let written = Written::from(result);
     let what = match &path {
-        Some(path) => format!("The stored answers of {route} to {path}, and below it, are gone."),
-        None => format!("All stored answers of {route} are gone."),
+        Some(path) => format!("The cached responses of {route} for {path} and the paths below it are purged."),
+        None => format!("All cached responses of {route} are purged."),
     };
     let people = vec![Block::Text(format!("{what}\n{}", written.sentence())), written.table()];
     let notices = written.notices();

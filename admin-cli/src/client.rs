@@ -154,7 +154,7 @@ impl AdminClient {
         self.read(async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await).await?;
         match self.voters.borrow().len() {
             0 => {
-                Err(Failure::new(Exit::Refused, NOT_VOUCHED, "the node that answers cannot prove that it may vote", ""))
+                Err(Failure::new(Exit::Refused, NOT_VOUCHED, "the responding node cannot prove that it may vote", ""))
             }
             voters => Ok(voters),
         }
@@ -413,10 +413,11 @@ impl AdminClient {
                 Exit::Unreachable,
                 NOT_VOUCHED,
                 format!(
-                    "no voter that the context knows vouches for the nodes that answer, so nothing was asked of them{told}"
+                    "no voter that the context knows vouches for the responding nodes, \
+                     so the request was not sent{told}"
                 ),
-                "a removed node looks like this: take it out of the endpoints; if the cluster has replaced all voters that the context \
-                 knew: quoratectl cluster trust",
+                "if a node was removed, take it out of the endpoints; if the cluster has replaced all voters that the \
+                 context knew, run quoratectl cluster trust",
             );
         }
         if let Some(lost) = reasons.iter().find(|failure| failure.kind == NO_MAJORITY) {
@@ -454,7 +455,7 @@ fn new_request(request: Option<WriteId>) -> Result<WriteId, Failure> {
 }
 
 fn no_random_bytes() -> Failure {
-    Failure::local("this system gives no random bytes")
+    Failure::local("the system's random number generator failed")
 }
 
 fn told(reasons: &[Failure]) -> String {

@@ -48,7 +48,7 @@ struct TrustData {
 
 async fn trust(session: &Session) -> Result<CommandOutput, Failure> {
     let endpoints = session.client.endpoints().join(", ");
-    session.confirm(&format!("Trust whichever node of the cluster's authority answers at {endpoints}?"))?;
+    session.confirm(&format!("Trust any node with a certificate from the cluster's CA that answers at {endpoints}?"))?;
     let voters = session.client.trust_endpoints().await?;
     let noun = if voters == 1 { "voter" } else { "voters" };
     Ok(CommandOutput::new(TrustData { voters }, vec![Block::Text(format!("The context knows {voters} {noun} now."))]))
@@ -73,7 +73,8 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
     let reply = match session.client.read(ask).await {
         Err(failure) if failure.is_no_leader() => {
             notices.push(
-                "warning: without a majority no node can prove that it is one of the cluster: this is what the first one says that answers"
+                "warning: without a majority no node can prove its membership: \
+                 this status is from the first node that answered"
                     .into(),
             );
             session.client.read_unproved(ask).await?
@@ -113,7 +114,7 @@ async fn status(session: &Session) -> Result<CommandOutput, Failure> {
         );
     }
     if reply.feature_level < reply.feature_level_max && reply.feature_level > 0 {
-        notices.push("every node supports more: quoratectl cluster finalize-upgrade makes use of it".into());
+        notices.push("every node supports a higher feature level: run quoratectl cluster finalize-upgrade".into());
     }
     notices.extend(upgrade_waits_for(&reply.nodes));
     if reply.admins_end_ms != 0 && reply.admins_end_ms < moment::now_ms().saturating_add(ADMINS_END_MS) {
@@ -239,7 +240,7 @@ async fn finalize_upgrade(session: &Session) -> Result<CommandOutput, Failure> {
         #[serde(flatten)]
         written: Written,
     }
-    session.confirm("After this, no node can go back to the release before. Go on?")?;
+    session.confirm("After this, no node can be downgraded to the previous release. Go on?")?;
     let reply = session
         .client
         .write("quoratectl cluster status", async |channel, write| {

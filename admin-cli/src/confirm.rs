@@ -21,7 +21,7 @@ pub fn confirm(yes: bool, printer: &Printer, question: &str) -> Result<(), Failu
     if read.is_ok() && agrees(&answer) {
         return Ok(());
     }
-    Err(Failure::usage("not confirmed; nothing was done", "--yes goes on without asking"))
+    Err(Failure::usage("not confirmed; nothing was done", "pass --yes to skip the confirmation"))
 }
 
 fn agrees(answer: &str) -> bool {

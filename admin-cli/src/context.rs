@@ -290,7 +290,7 @@ fn find(chosen: Option<&str>, dir: Option<&Path>) -> Result<PathBuf, Failure> {
         [only] => Ok(dir.join(format!("{only}.toml"))),
         several if several.iter().any(|name| name == DEFAULT_NAME) => Ok(dir.join(format!("{DEFAULT_NAME}.toml"))),
         several => Err(Failure::usage(
-            "several contexts are there and none is given",
+            "several contexts exist and none is selected",
             format!("choose one with --context: {}", several.join(", ")),
         )),
     }

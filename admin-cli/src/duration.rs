@@ -23,7 +23,7 @@ pub fn parse_expiry(text: &str) -> Result<Duration, String> {
 /// Parses a duration that must be greater than zero.
 pub fn parse_positive(text: &str) -> Result<Duration, String> {
     match parse(text)? {
-        Duration::ZERO => Err("it must be longer than nothing".into()),
+        Duration::ZERO => Err("it must be greater than zero".into()),
         duration => Ok(duration),
     }
 }

@@ -45,7 +45,7 @@ fn answer(reply: FirewallRulesReply) -> CommandOutput {
         .iter()
         .filter(|node| !node.problem.is_empty())
         .map(|node| {
-            format!("node {}: the new rules cannot be read, and those before stay: {}", node.node, node.problem)
+            format!("node {}: the new rules cannot be read, so the old ones stay in force: {}", node.node, node.problem)
         })
         .collect();
     let digests: BTreeSet<&str> = nodes.iter().filter(|node| !node.unreachable).map(|node| &*node.digest).collect();

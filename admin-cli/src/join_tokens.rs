@@ -24,7 +24,7 @@ pub async fn run(session: &Session, verb: Option<JoinTokenVerb>, new: &NewJoinTo
 pub async fn create(session: &Session, new: &NewJoinToken) -> Result<CreateJoinTokenReply, Failure> {
     session
         .client
-        .write("a token that was made and not shown can do nothing; make another", async |channel, write| {
+        .write("a token that was created but not shown is harmless; create another", async |channel, write| {
             let request = CreateJoinTokenRequest {
                 write: Some(write),
                 ttl_ms: duration::millis(new.expires),
@@ -50,8 +50,8 @@ async fn make(session: &Session, new: &NewJoinToken) -> Result<CommandOutput, Fa
     let until = moment::text_or(reply.expires_at_ms, "it is used");
     let good_for = match new.nodes {
         Some(nodes) => format!(
-            "Up to {nodes} nodes at a time can be members by it, until {until}. They never vote, and each\n\
-             leaves the cluster when it stops. It is not shown again. To take it back:\n\n  \
+            "Up to {nodes} nodes at a time can be members with this token, until {until}. They never vote, and each\n\
+             leaves the cluster when it stops. The token is not shown again. To revoke it:\n\n  \
              quoratectl cluster join-token revoke {}",
             reply.id
         ),
@@ -109,5 +109,5 @@ async fn revoke(session: &Session, id: &str) -> Result<CommandOutput, Failure> {
             ClusterClient::new(channel).revoke_join_token(request).await
         })
         .await?;
-    Ok(Written::from(result).answer("No further node can join with it. Those that have stay: quoratectl members list"))
+    Ok(Written::from(result).answer("No further node can join with it. Joined nodes stay: quoratectl members list"))
 }

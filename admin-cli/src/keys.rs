@@ -99,8 +99,8 @@ fn chosen_password(is_there: bool) -> Result<String, Failure> {
     let password = text.strip_suffix('\n').unwrap_or(&text);
     let password = password.strip_suffix('\r').unwrap_or(password);
     if password.is_empty() {
-        let hint = "leave out --password-stdin to have one made";
-        return Err(Failure::usage("the password comes from standard input, and there is none", hint));
+        let hint = "omit --password-stdin to generate a password";
+        return Err(Failure::usage("expected the password on standard input, which is empty", hint));
     }
     Ok(password.to_owned())
 }
@@ -123,7 +123,7 @@ struct CreatedKeyData {
 async fn create(session: &Session, request: CreateKeyRequest) -> Result<CommandOutput, Failure> {
     let consumer = &request.consumer;
     let check =
-        format!("quoratectl keys list --consumer {consumer}; a key whose secret was not shown: rotate or revoke it");
+        format!("quoratectl keys list --consumer {consumer}; rotate or revoke any key whose secret was not shown");
     let reply = session
         .client
         .write(&check, async |channel, write| {
@@ -272,7 +272,7 @@ async fn show(session: &Session, id: String) -> Result<CommandOutput, Failure> {
         ("expires", key.expires_at.clone().unwrap_or_else(|| "never".into())),
     ];
     pairs.extend(key.revoked_at.clone().map(|at| ("revoked", at)));
-    pairs.extend(key.previous_expires_at.clone().map(|at| ("secret before good until", at)));
+    pairs.extend(key.previous_expires_at.clone().map(|at| ("previous secret valid until", at)));
     pairs.push(("revision", key.revision.to_string()));
     let uses = uses::ask(session, &id).await?;
     pairs.extend(uses.pairs());

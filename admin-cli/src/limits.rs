@@ -113,7 +113,7 @@ fn parts(limit: &str, per: &[String], written: Vec<String>) -> Result<Vec<String
     let counts = per.join(",");
     let hint = || format!("write --subject {}", example(per));
     if parts.is_empty() {
-        return Err(Failure::usage(format!("limit {limit} counts by {counts}: whose bucket is meant?"), hint()));
+        return Err(Failure::usage(format!("limit {limit} counts by {counts}: a subject is required"), hint()));
     }
     if parts.len() != wanted {
         let noun = if wanted == 1 { "part" } else { "parts" };
@@ -184,7 +184,7 @@ mod tests {
     #[test]
     fn a_wrong_number_of_subject_parts_is_reported() {
         for (per, written, says) in [
-            (vec!["route"], vec![], "limit plan counts by route: whose bucket is meant? (write --subject ROUTE)"),
+            (vec!["route"], vec![], "limit plan counts by route: a subject is required (write --subject ROUTE)"),
             (
                 vec!["key", "header:x-tenant"],
                 vec![ID],

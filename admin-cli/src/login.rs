@@ -92,7 +92,7 @@ impl LoginEndpoints {
                 let (channel, key) = connecting.await.map_err(|failure| (failure, true))?;
                 // Entering a code supplied by a removed node would log in that node instead of this machine.
                 if !self.context.voters.is_empty() && !self.context.voters.contains(&key) {
-                    let message = format!("{endpoint}: it is no voter that this context knows");
+                    let message = format!("{endpoint}: it is not a voter that this context knows");
                     return Err((Failure::new(Exit::Unreachable, "not_a_voter", message, ""), true));
                 }
                 call(channel).await.map(Response::into_inner).map_err(|status| {

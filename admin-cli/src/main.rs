@@ -204,7 +204,7 @@ fn tip(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> Option
             Some("it prints to standard output: quoratectl export > FILE")
         }
         ErrorKind::UnknownArgument if names(&["keys"]) && names(&["create"]) => {
-            Some("the consumer is named with --consumer, what people call the key with --name")
+            Some("name the consumer with --consumer and the key with --name")
         }
         _ => None,
     }

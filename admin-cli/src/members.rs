@@ -52,11 +52,11 @@ async fn replace(session: &Session, replace: &Replace) -> Result<CommandOutput, 
         return Err(Failure::new(Exit::Refused, "not_found", message, "quoratectl cluster join-token"));
     };
     if node.reachable && node.role != "leaving" {
-        let message = format!("node {} ({}) answers: a node that runs is not replaced", node.id, node.name);
-        return Err(Failure::new(Exit::Refused, "running", message, "if it is to go, stop it first"));
+        let message = format!("node {} ({}) answers: a running node cannot be replaced", node.id, node.name);
+        return Err(Failure::new(Exit::Refused, "running", message, "to replace it, stop it first"));
     }
     if session.asks() {
-        session.confirm(&format!("Replace {}? It is not to start again.", described(session, wanted).await?))?;
+        session.confirm(&format!("Replace {}? It must not be started again.", described(session, wanted).await?))?;
     }
     let learner = node.role == "learner";
     let token = join_tokens::create(session, &NewJoinToken { learner, nodes: None, expires: replace.expires }).await?;
@@ -99,8 +99,8 @@ pub fn zone_with_most_votes<'a>(nodes: impl Iterator<Item = (&'a str, &'a str)>)
     let (zone, most) = by_zone.into_iter().max_by_key(|(_, count)| *count)?;
     (votes > 1 && most * 2 > votes).then(|| {
         format!(
-            "warning: {most} of {votes} votes are in the zone {zone}: without it nothing can be changed; if nodes of other zones join that \
-             may vote, votes go there by themselves"
+            "warning: {most} of {votes} votes are in the zone {zone}: without it nothing can be changed; \
+             votes move automatically when eligible nodes join in other zones"
         )
     })
 }
@@ -216,9 +216,9 @@ async fn change(session: &Session, member: &MemberArg, change: MemberChange) -> 
     let result = write(session, &member.member, change).await?;
     session.client.follow_voters().await;
     let done = match change {
-        MemberChange::Promote => "may vote; it becomes a voter once it has caught up and there is room.",
-        MemberChange::Demote => "is to be a learner.",
-        MemberChange::Remove => "is leaving; it is forgotten once it can do no harm.",
+        MemberChange::Promote => "may vote; it becomes a voter once it has caught up and another voter is needed.",
+        MemberChange::Demote => "will be a learner.",
+        MemberChange::Remove => "is leaving; it is dropped from the member list once that is safe.",
     };
     Ok(Written::from(result).answer(format!("Node {} {done}", member.member)))
 }

@@ -59,7 +59,7 @@ struct CreatedOperatorData {
 /// be saved.
 fn new_file(name: &str, out: Option<PathBuf>) -> Result<(NewFile, PathBuf), Failure> {
     if out.is_none() && (name.is_empty() || name.contains(['/', '\0'])) {
-        return Err(Failure::usage(format!("`{name}` is no file name"), "name the context file with --out"));
+        return Err(Failure::usage(format!("`{name}` is not a valid file name"), "name the context file with --out"));
     }
     let path = out.unwrap_or_else(|| PathBuf::from(format!("{name}.toml")));
     Ok((NewFile::open(&path)?, path))

@@ -102,9 +102,9 @@ pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> 
     session.printer.answer(&CommandOutput::new(data, vec![Block::Text(lines.join("\n"))]).with_notices(warnings))?;
     match failed {
         0 => Ok(()),
-        1 => Err(Failure::new(Exit::Refused, "cases_failed", "one case is decided otherwise", "")),
+        1 => Err(Failure::new(Exit::Refused, "cases_failed", "one case failed", "")),
         several => {
-            Err(Failure::new(Exit::Refused, "cases_failed", format!("{several} cases are decided otherwise"), ""))
+            Err(Failure::new(Exit::Refused, "cases_failed", format!("{several} cases failed"), ""))
         }
     }
 }

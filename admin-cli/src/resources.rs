@@ -223,7 +223,7 @@ async fn list(session: &Session, kind: KindArg) -> Result<CommandOutput, Failure
         KindArg::Schema => "no schemas",
         KindArg::Api => "no APIs",
         KindArg::Suspension => "no rule suspends callers",
-        KindArg::Certificate => "no certificates beside the files of the nodes",
+        KindArg::Certificate => "no certificates other than the nodes' certificate files",
     };
     Ok(CommandOutput::new(found, vec![Block::Table(columns, rows, none)]))
 }

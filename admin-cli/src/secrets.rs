@@ -33,7 +33,7 @@ async fn set(session: &Session, name: String) -> Result<CommandOutput, Failure> 
     let value = value.strip_suffix('\r').unwrap_or(value);
     if value.is_empty() {
         let hint = format!("quoratectl secrets set {name} < FILE");
-        return Err(Failure::usage("the secret comes from standard input, and there is none", hint));
+        return Err(Failure::usage("expected the secret on standard input, which is empty", hint));
     }
     let result = session
         .client
@@ -81,14 +81,17 @@ fn answer(reply: ListSecretsReply) -> CommandOutput {
     let notices: Vec<String> = closed
         .map(|secret| {
             let name = &secret.name;
-            format!("warning: the node that answered cannot open {name}; if that stays so, set it again: quoratectl secrets set {name}")
+            format!(
+                "warning: the node that answered cannot decrypt {name}; if this persists, set it again: \
+                 quoratectl secrets set {name}"
+            )
         })
         .collect();
     CommandOutput::new(secrets, vec![table]).with_notices(notices)
 }
 
 async fn delete(session: &Session, name: String) -> Result<CommandOutput, Failure> {
-    session.confirm(&format!("Delete the secret {name}? Nobody can read it back."))?;
+    session.confirm(&format!("Delete the secret {name}? It cannot be recovered."))?;
     let result = session
         .client
         .write("quoratectl secrets list", async |channel, write| {

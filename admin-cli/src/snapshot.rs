@@ -32,7 +32,7 @@ pub async fn save(session: &Session, path: PathBuf) -> Result<CommandOutput, Fai
     // The timeout applies per chunk, so a snapshot of any size succeeds while data keeps arriving.
     while let Some(piece) = tokio::time::timeout(session.client.timeout(), pieces.message())
         .await
-        .map_err(|_| broken_off("nothing came for too long"))?
+        .map_err(|_| broken_off("no data arrived within the timeout"))?
         .map_err(|status| broken_off(&session.client.failure(&status).message))?
     {
         aside.write(&piece.data)?;
@@ -57,7 +57,7 @@ pub fn inspect(file: &Path, printer: Printer) -> Result<(), Failure> {
         return printer.raw(&said);
     }
     let data: serde_json::Value =
-        serde_json::from_str(&said).map_err(|_| Failure::malformed("what quorate says of the snapshot"))?;
+        serde_json::from_str(&said).map_err(|_| Failure::malformed("readable snapshot description"))?;
     printer.answer(&CommandOutput::new(data, Vec::new()))
 }
 
@@ -87,6 +87,6 @@ fn ask_quorate(verb: &[&str], file: &Path) -> Result<Vec<u8>, Failure> {
 }
 
 fn broken_off(why: &str) -> Failure {
-    let hint = "no file was written; call it again";
-    Failure::new(Exit::Unreachable, "broken_off", format!("the snapshot broke off: {why}"), hint)
+    let hint = "no file was written; run the command again";
+    Failure::new(Exit::Unreachable, "broken_off", format!("the snapshot download failed: {why}"), hint)
 }

@@ -49,14 +49,14 @@ const PROVIDER: &[Attribute] = &[
     Attribute {
         name: "context",
         kind: "\"string\"",
-        description: "A context file, or the name of one, as of `quoratectl --context`. Without it, $QUORATE_CONTEXT.",
+        description: "A context file or context name, as for `quoratectl --context`. Defaults to $QUORATE_CONTEXT.",
         value_source: AttributeSource::OptionalInConfiguration,
         is_sensitive: false,
     },
     Attribute {
         name: "endpoints",
         kind: "[\"list\",\"string\"]",
-        description: "Asks these nodes (HOST:PORT) instead of the context's.",
+        description: "Nodes (HOST:PORT) to use instead of the context's endpoints.",
         value_source: AttributeSource::OptionalInConfiguration,
         is_sensitive: false,
     },
@@ -165,8 +165,8 @@ impl Provider {
     async fn configure(&self, config: &Value) -> Result<(), Failure> {
         if !is_known(config) {
             return Err(Failure::usage(
-                "the provider's configuration depends on what is only known after the changes",
-                "name a context that is there already",
+                "the provider's configuration depends on values that are known only after apply",
+                "name a context that already exists",
             ));
         }
         let chosen = match text(config, "context") {

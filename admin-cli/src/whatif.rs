@@ -41,14 +41,14 @@ pub async fn run(session: &Session, lose: Vec<String>) -> Result<CommandOutput, 
     let pairs = sentences(&reply, &nodes);
     let rows = reply.limits.iter().map(row).collect();
     let columns = vec!["LIMIT", "BUCKETS", "TOKENS", "OF ONE BUCKET", "MISSING"];
-    let table = Block::Table(columns, rows, "No limit loses anything: these nodes hold nothing of any.");
+    let table = Block::Table(columns, rows, "No limit loses tokens: these nodes hold no allowances.");
     let mut notices = Vec::new();
     if reply.better_leader != 0 {
         let better = name(&nodes, reply.better_leader);
         notices.push(format!("{better} would reach more nodes: quoratectl cluster transfer-leader {better}"));
     }
     if reply.limits_left_out {
-        notices.push("there are too many buckets to look at all of them: limits may lose more".to_owned());
+        notices.push("there are too many buckets to check them all: limits may lose more".to_owned());
     }
     let data = WhatIfData {
         lost: names(&nodes, &reply.lost),
@@ -91,7 +91,7 @@ fn sentences(reply: &WhatIfReply, nodes: &[NodeStatus]) -> Vec<(&'static str, St
         let lease = about(reply.lease_ms);
         pairs.push((
             "first write",
-            format!("waits {lease} at most, until the lost nodes can admit nothing by the state before"),
+            format!("waits {lease} at most, until the leases of the lost nodes have expired"),
         ));
     }
     if !reply.isolated.is_empty() {
@@ -99,7 +99,7 @@ fn sentences(reply: &WhatIfReply, nodes: &[NodeStatus]) -> Vec<(&'static str, St
         let lease = about(reply.lease_ms);
         pairs.push((
             "isolated",
-            format!("{isolated}: without a lease after {lease}, but for routes with when_isolated: serve"),
+            format!("{isolated}: without a lease after {lease}, then serving only routes with when_isolated: serve"),
         ));
     }
     pairs

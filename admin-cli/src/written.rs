@@ -50,11 +50,11 @@ impl Written {
                 let what = match node.state.as_str() {
                     "applied" | "expired" => return None,
                     "pending" => {
-                        "has not confirmed in time and may still decide by the state before; \
-                         `quoratectl cluster status` shows how far it is"
+                        "has not confirmed in time and may still use the previous state; \
+                         `quoratectl cluster status` shows its progress"
                     }
                     "serving_isolated" => {
-                        "is cut off, and may still serve routes with `when_isolated: serve` by the state before"
+                        "is cut off, and may still serve routes with `when_isolated: serve` using the previous state"
                     }
                     other => return Some(format!("warning: node {} answered `{other}`", node.node)),
                 };
@@ -112,9 +112,10 @@ mod tests {
         assert_eq!(
             written(&["applied", "pending", "expired", "serving_isolated"]).notices(),
             [
-                "warning: node 2 has not confirmed in time and may still decide by the state before; \
-             `quoratectl cluster status` shows how far it is",
-                "warning: node 4 is cut off, and may still serve routes with `when_isolated: serve` by the state before",
+                "warning: node 2 has not confirmed in time and may still use the previous state; \
+             `quoratectl cluster status` shows its progress",
+                "warning: node 4 is cut off, and may still serve routes with `when_isolated: serve` \
+                 using the previous state",
             ]
         );
     }

@@ -270,7 +270,7 @@ async fn limits_usage_sends_subject_parts_but_no_key_secret() {
 
     let before = node.calls().len();
     for (line, says) in [
-        ("limits usage burst", "limit burst counts by consumer,header:x-tenant: whose bucket is meant?"),
+        ("limits usage burst", "limit burst counts by consumer,header:x-tenant: a subject is required"),
         ("limits usage burst --subject acme", "a subject of it has 2 parts, not 1"),
         ("limits usage plan --subject hunter2", "a part of --subject is neither the id of a key nor a whole key"),
     ] {
@@ -600,7 +600,7 @@ async fn a_rotation_changes_what_the_context_trusts() {
     assert_eq!(bench.run("cluster status").await.code, 0);
     let ran = bench.run("ca rotate --finish").await;
     assert_eq!(ran.code, 0);
-    assert!(ran.stdout.contains("context.toml now says what to trust"), "{}", ran.stdout);
+    assert!(ran.stdout.contains("context.toml are updated"), "{}", ran.stdout);
     assert_eq!(trusted(), 1);
     assert_eq!(bench.run("cluster status").await.code, 0);
 }

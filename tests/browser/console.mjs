@@ -112,7 +112,7 @@ async function healthy() {
   await page.getByRole("link", { name: key }).click();
   await look("key");
   await page.getByRole("link", { name: "Revoke…" }).click();
-  await sees("cannot be brought back");
+  await sees("cannot be undone");
   await page.getByRole("button", { name: `Revoke the key ${key}` }).click();
   await sees("Done on every node");
 

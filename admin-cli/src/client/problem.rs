@@ -152,7 +152,7 @@ pub fn certificate_refused(error: &(dyn Error + 'static)) -> Option<Failure> {
             let why = match alert {
                 Alert::CertificateExpired => "it has expired",
                 Alert::CertificateRevoked => "it is revoked",
-                Alert::UnknownCA => "its authority is not one of the cluster's",
+                Alert::UnknownCA => "it is not signed by a CA of the cluster",
                 Alert::BadCertificate
                 | Alert::CertificateUnknown
                 | Alert::UnsupportedCertificate

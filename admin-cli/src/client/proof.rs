@@ -42,19 +42,19 @@ pub fn check(
 ) -> Result<Voters, &'static str> {
     let signer = fingerprint(&proof.signer);
     if !known.is_empty() && !known.contains(&signer) {
-        return Err("who signs for it is no voter that this context knows");
+        return Err("its membership proof is not signed by a known voter");
     }
     // A node may sign for itself only if no other voter is known.
     if signer == node && known.iter().any(|voter| voter != node) {
-        return Err("no other voter signs for it");
+        return Err("its membership proof is not signed by another voter");
     }
     let signed = [MEMBERSHIP_LABEL, &proof.statement].concat();
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &proof.signer)
         .verify(&signed, &proof.signature)
-        .map_err(|_| "the signature for it is wrong")?;
-    let statement = MembershipStatement::decode(&*proof.statement).map_err(|_| "what was signed cannot be read")?;
+        .map_err(|_| "the signature of its membership proof is not valid")?;
+    let statement = MembershipStatement::decode(&*proof.statement).map_err(|_| "its membership proof cannot be read")?;
     if statement.challenge != challenge || statement.member != node {
-        return Err("what was signed is for another node or another moment");
+        return Err("its membership proof is for another node or another challenge");
     }
     let voters: Voters = statement.voters.into_iter().collect();
     if !voters.contains(node) || voters.len() > VOTERS_MAX {
@@ -91,14 +91,14 @@ mod tests {
         assert_eq!(check(&proof(&second, &first, &[&first, &second]), &first), Ok(now));
 
         let forged = proof(&removed, &removed, &[&removed]);
-        assert_eq!(check(&forged, &removed), Err("no other voter signs for it"));
+        assert_eq!(check(&forged, &removed), Err("its membership proof is not signed by another voter"));
         let invented = KeyPair::generate().unwrap();
         let forged = proof(&invented, &removed, &[&removed]);
-        assert_eq!(check(&forged, &removed), Err("who signs for it is no voter that this context knows"));
+        assert_eq!(check(&forged, &removed), Err("its membership proof is not signed by a known voter"));
         let forged = ProveMembershipReply { signer: second.subject_public_key_info(), ..forged };
-        assert_eq!(check(&forged, &removed), Err("the signature for it is wrong"));
+        assert_eq!(check(&forged, &removed), Err("the signature of its membership proof is not valid"));
         let passed_on = proof(&second, &first, &[&first, &second]);
-        assert_eq!(check(&passed_on, &removed), Err("what was signed is for another node or another moment"));
+        assert_eq!(check(&passed_on, &removed), Err("its membership proof is for another node or another challenge"));
         assert_eq!(check(&proof(&second, &removed, &[&first, &second]), &removed), Err("it may not vote"));
     }
 

@@ -27,7 +27,7 @@ const KEEP_ALIVE: Duration = Duration::from_secs(2);
 /// so immediately.
 const SERVER_PREFACE_TIMEOUT: Duration = Duration::from_secs(1);
 /// Replaces the cryptic error that rustls reports when the peer does not speak TLS.
-const NO_TLS: &str = "no TLS is spoken there: it must be the port of a node's cluster listener, by default 7400";
+const NO_TLS: &str = "the endpoint does not speak TLS: use the port of a node's cluster listener, by default 7400";
 /// Large because gRPC errors travel in headers and may list many positions in a file.
 const HEADER_BYTES_MAX: u32 = 1024 * 1024;
 
@@ -38,7 +38,7 @@ const CLUSTER_PORT: &str = "7400";
 pub fn endpoint(text: &str) -> Result<String, Failure> {
     if text.contains('/') || text.is_empty() {
         return Err(Failure::usage(
-            format!("`{text}` is no endpoint"),
+            format!("`{text}` is not an endpoint"),
             "write HOST:PORT, the address of a node's cluster listener, such as 10.0.0.1:7400",
         ));
     }
@@ -78,11 +78,11 @@ fn trusting(
     for authority in authorities {
         roots
             .add(authority.clone())
-            .map_err(|error| Failure::usage(format!("an authority of {name} is not usable: {error}"), ""))?;
+            .map_err(|error| Failure::usage(format!("a CA of {name} is not usable: {error}"), ""))?;
     }
     let verifier = WebPkiServerVerifier::builder_with_provider(Arc::new(roots), Arc::clone(&provider))
         .build()
-        .map_err(|error| Failure::usage(format!("the authorities of {name} are not usable: {error}"), ""))?;
+        .map_err(|error| Failure::usage(format!("the CAs of {name} are not usable: {error}"), ""))?;
     let config = ClientConfig::builder_with_provider(provider)
         .with_safe_default_protocol_versions()
         .map_err(|error| Failure::local(format!("TLS cannot be set up: {error}")))?;
@@ -104,7 +104,7 @@ pub async fn connect(address: &str, tls: &TlsConnector, within: Duration) -> Res
                 // The library reconnects automatically, but the membership proof holds only for this key.
                 let shown = key_of(&stream)?;
                 if *key.get_or_init(|| shown.clone()) != shown {
-                    return Err(io::Error::other("another node answers there than a moment ago"));
+                    return Err(io::Error::other("a different node now answers at this endpoint"));
                 }
                 Ok::<_, io::Error>(TokioIo::new(welcomed(stream).await?))
             }
@@ -127,7 +127,7 @@ pub async fn connect(address: &str, tls: &TlsConnector, within: Duration) -> Res
 /// The fingerprint of the node's public key.
 fn key_of(stream: &TlsStream<TcpStream>) -> io::Result<String> {
     let certificate = stream.get_ref().1.peer_certificates().and_then(|chain| chain.first());
-    let certificate = certificate.ok_or_else(|| io::Error::other("the node shows no certificate"))?;
+    let certificate = certificate.ok_or_else(|| io::Error::other("the node presented no certificate"))?;
     let key = ParsedCertificate::try_from(certificate).map_err(io::Error::other)?.subject_public_key_info();
     Ok(proof::fingerprint(&key))
 }

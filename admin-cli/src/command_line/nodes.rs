@@ -100,7 +100,7 @@ pub struct SettingsSet {
 fn voters(text: &str) -> Result<u32, String> {
     match text.parse() {
         Ok(voters @ (1 | 3 | 5 | 7)) => Ok(voters),
-        _ => Err("it must be 1, 3, 5 or 7: an even number of voters bears no more failures than one less".into()),
+        _ => Err("it must be 1, 3, 5 or 7: an even number of voters adds no fault tolerance".into()),
     }
 }
 

@@ -22,7 +22,7 @@ const BATCH_KEYS: usize = 2_000;
 /// Maximum errors reported at once. A file with more is probably in a different format.
 const PLACES_MAX: usize = 100;
 /// The hint for an interrupted import.
-const AGAIN: &str = "repeat the same import: keys that are there already are left as they are";
+const AGAIN: &str = "repeat the same import: existing keys are left unchanged";
 const COLUMNS: [&str; 5] = ["sha256", "consumer", "name", "scopes", "expires"];
 
 /// A key and its position in the file.
@@ -79,7 +79,7 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
     let written = last.ok_or_else(|| Failure::usage(format!("{name} holds no keys"), ""))?;
     let imported = ids.len().saturating_sub(existing);
     let there =
-        if existing == 0 { String::new() } else { format!(" There already, and left as they are: {existing}.") };
+        if existing == 0 { String::new() } else { format!(" Already present and unchanged: {existing}.") };
     let people = vec![Block::Text(format!("Keys imported: {imported}.{there}")), Block::Text(written.sentence())];
     let mut notices = written.notices();
     if revoked > 0 {

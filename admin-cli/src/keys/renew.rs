@@ -65,7 +65,7 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
     }
     if !imported.is_empty() {
         let message = format!(
-            "imported keys end soon and cannot be renewed: {}; other keys renewed: {renewed}",
+            "imported keys expire soon and cannot be renewed: {}; other keys renewed: {renewed}",
             imported.join(", ")
         );
         return Err(Failure::new(
@@ -76,7 +76,7 @@ pub(super) async fn run(session: &Session, which: RenewKeys) -> Result<CommandOu
         ));
     }
     let told = match renewed {
-        0 => "no key ends so soon".to_owned(),
+        0 => "no key expires that soon".to_owned(),
         1 => "1 key has a new secret".to_owned(),
         more => format!("{more} keys have new secrets"),
     };

@@ -38,7 +38,7 @@ pub(super) async fn run(session: &Session, text: &str, file: &str) -> Result<Com
         }
         session.client.restart();
         let check =
-            "repeat the same import: users who have a password keep it; one whose password was not shown: rotate it";
+            "repeat the same import: users who have a password keep it; rotate any password that was not shown";
         let request = CreateKeyRequest { basic_user, consumer, ..CreateKeyRequest::default() };
         let made_key = session.client.write(check, async |channel, write| {
             keys(channel).create(CreateKeyRequest { write: Some(write), ..request.clone() }).await
@@ -71,7 +71,7 @@ fn parse(text: &str, file: &str) -> Result<Vec<(String, String)>, Failure> {
         return Ok(users);
     }
     let places: Vec<Place> = places.into_iter().map(|place| Place { file: file.to_owned(), ..place }).collect();
-    let message = format!("{file} has lines that are no users");
+    let message = format!("{file} has lines that are not valid users");
     Err(Failure { places, ..Failure::new(Exit::Usage, "invalid", message, "no password was made") })
 }
 

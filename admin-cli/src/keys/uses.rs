@@ -50,7 +50,7 @@ impl ClusterKeyUses {
             (None, silent) => format!("unknown: no answer from {}", silent.join(", ")),
         };
         let mut pairs = vec![("last used", self.last_used_at.clone().unwrap_or(unused))];
-        pairs.extend(self.previous_last_used_at.clone().map(|at| ("secret before last used", at)));
+        pairs.extend(self.previous_last_used_at.clone().map(|at| ("previous secret last used", at)));
         pairs
     }
 }
@@ -81,7 +81,7 @@ pub(super) async fn finish_rotation(
     let unused_since = moment::text(reply.unused_since_ms);
     let done = match &unused_since {
         Some(since) => {
-            format!("The secret before the last rotation of key {id} has ended: unused on every node since {since}.")
+            format!("The previous secret of key {id} is no longer valid: unused on every node since {since}.")
         }
         None => format!("Key {id} has one secret."),
     };

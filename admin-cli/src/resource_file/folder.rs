@@ -33,7 +33,7 @@ fn add_folder(folder: &Path, depth: usize, files: &mut Vec<PathBuf>) -> Result<(
     let unreadable = |error| Failure::usage(format!("{} cannot be read: {error}", folder.display()), "");
     if depth == 0 {
         let hint = "does a link lead back to a folder above it?";
-        return Err(Failure::usage(format!("{} lies too deep", folder.display()), hint));
+        return Err(Failure::usage(format!("{} is nested too deeply", folder.display()), hint));
     }
     let entries = std::fs::read_dir(folder).map_err(unreadable)?;
     let mut paths = entries.map(|entry| Ok(entry?.path())).collect::<Result<Vec<_>, _>>().map_err(unreadable)?;

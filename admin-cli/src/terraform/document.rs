@@ -32,16 +32,16 @@ const fn kind(kind: &'static str, section: &'static str, description: &'static s
 /// All kinds.
 pub const KINDS: &[DocumentKind] = &[
     kind("consumer", "consumers", "A caller: its roles, attributes and certificates."),
-    kind("upstream", "upstreams", "Where requests go."),
-    kind("route", "routes", "Which requests go there."),
+    kind("upstream", "upstreams", "An upstream: the servers that requests are forwarded to."),
+    kind("route", "routes", "A route: which requests go to which upstream."),
     kind("policy", "policies", "Who may do what: the text of a Cedar policy."),
-    kind("limit", "limits", "How often callers may."),
-    kind("issuer", "issuers", "Whose tokens are trusted."),
-    kind("schema", "schemas", "What the bodies of requests look like: a JSON Schema."),
-    kind("api", "apis", "What the requests of a whole API look like: an OpenAPI document."),
-    kind("suspension", "suspensions", "Who is refused for a while, and after what."),
-    kind("certificate", "certificates", "What clients are shown who connect with TLS."),
-    DocumentKind { kind: DEFAULTS, section: DEFAULTS, description: "What routes inherit.", attributes: &[SPEC] },
+    kind("limit", "limits", "A rate limit or quota."),
+    kind("issuer", "issuers", "An issuer whose tokens are trusted."),
+    kind("schema", "schemas", "A JSON Schema for request bodies."),
+    kind("api", "apis", "An OpenAPI document that describes the requests of an API."),
+    kind("suspension", "suspensions", "A rule that temporarily suspends callers after too many rejected requests."),
+    kind("certificate", "certificates", "A certificate that is presented to TLS clients."),
+    DocumentKind { kind: DEFAULTS, section: DEFAULTS, description: "Defaults for routes.", attributes: &[SPEC] },
 ];
 
 /// The singleton kind, whose resource has no name.
@@ -50,14 +50,14 @@ const DEFAULTS: &str = "defaults";
 const SPEC: Attribute = Attribute {
     name: "spec",
     kind: "\"dynamic\"",
-    description: "As a resource file has it: docs/resources.md.",
+    description: "The definition, as in a resource file: docs/resources.md.",
     value_source: AttributeSource::Configuration,
     is_sensitive: false,
 };
 const NAME: Attribute = Attribute {
     name: "name",
     kind: "\"string\"",
-    description: "By which others refer to it.",
+    description: "The name by which other resources refer to it.",
     value_source: AttributeSource::Configuration,
     is_sensitive: false,
 };

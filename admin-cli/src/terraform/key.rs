@@ -11,7 +11,7 @@ use terraform::value::{object, text, texts, with};
 use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// The description in the provider's schema.
-pub const DESCRIPTION: &str = "An API key of a consumer. Whatever changes of it, another one is made.";
+pub const DESCRIPTION: &str = "An API key of a consumer. Any change replaces the key.";
 
 const fn attribute(
     name: &'static str,
@@ -24,16 +24,16 @@ const fn attribute(
 
 /// The attributes in the provider's schema.
 pub const ATTRIBUTES: &[Attribute] = &[
-    attribute("consumer", "\"string\"", AttributeSource::Configuration, "Who calls with it."),
-    attribute("name", "\"string\"", AttributeSource::OptionalInConfiguration, "What people call it."),
-    attribute("scopes", "[\"list\",\"string\"]", AttributeSource::OptionalInConfiguration, "What policies read of it."),
+    attribute("consumer", "\"string\"", AttributeSource::Configuration, "The consumer that owns the key."),
+    attribute("name", "\"string\"", AttributeSource::OptionalInConfiguration, "A display name for the key."),
+    attribute("scopes", "[\"list\",\"string\"]", AttributeSource::OptionalInConfiguration, "Scopes, for policies."),
     attribute(
         "lasts",
         "\"string\"",
         AttributeSource::OptionalInConfiguration,
         "How long it is valid: `90d`. Without it, until it is revoked.",
     ),
-    attribute("id", "\"string\"", AttributeSource::Provider, "By which the cluster names it."),
+    attribute("id", "\"string\"", AttributeSource::Provider, "The id of the key in the cluster."),
     Attribute {
         is_sensitive: true,
         ..attribute(
@@ -43,7 +43,7 @@ pub const ATTRIBUTES: &[Attribute] = &[
             "The credential. The cluster does not know it, so an imported key has none here.",
         )
     },
-    attribute("expires_at", "\"string\"", AttributeSource::Provider, "When it ends."),
+    attribute("expires_at", "\"string\"", AttributeSource::Provider, "When the key expires."),
 ];
 
 async fn find(session: &Session, id: &str) -> Result<Option<KeyInfo>, Failure> {
@@ -89,7 +89,7 @@ pub async fn create(session: &Session, planned: Value) -> Result<ProviderRespons
         KeysClient::new(channel).create(CreateKeyRequest { write: Some(write), ..request.clone() }).await
     };
     let check =
-        format!("quoratectl keys list --consumer {}; a key that Terraform does not know: revoke it", request.consumer);
+        format!("quoratectl keys list --consumer {}; revoke any key that Terraform does not know", request.consumer);
     let made = session.client.write(&check, call).await?;
     let state = with(planned, "id", made.id.into());
     let state = with(state, "key", made.key.into());

@@ -12,7 +12,7 @@ use terraform::{Attribute, AttributeSource, ProviderResponse, Value};
 
 /// The description in the provider's schema.
 pub const DESCRIPTION: &str =
-    "An operator. The cluster keeps the names of operators that are gone, so another one needs another name.";
+    "An operator. The names of former operators stay reserved, so a replacement needs a new name.";
 
 const fn text_attribute(name: &'static str, value_source: AttributeSource, description: &'static str) -> Attribute {
     Attribute { name, kind: "\"string\"", description, value_source, is_sensitive: false }
@@ -20,21 +20,21 @@ const fn text_attribute(name: &'static str, value_source: AttributeSource, descr
 
 /// The attributes in the provider's schema.
 pub const ATTRIBUTES: &[Attribute] = &[
-    text_attribute("name", AttributeSource::Configuration, "As the audit log shows it."),
+    text_attribute("name", AttributeSource::Configuration, "The operator's name, as shown in the audit log."),
     text_attribute("role", AttributeSource::Configuration, "viewer, operator or admin."),
     text_attribute(
         "certificate_request_pem",
         AttributeSource::Configuration,
-        "A request for a certificate, as `tls_cert_request` makes it.",
+        "A certificate signing request, such as `tls_cert_request` creates.",
     ),
     text_attribute(
         "lasts",
         AttributeSource::OptionalInConfiguration,
-        "How long the certificate is valid: `90d`, which is also what it is without this.",
+        "How long the certificate is valid. Defaults to `90d`.",
     ),
     text_attribute("certificate_pem", AttributeSource::Provider, "The certificate."),
-    text_attribute("authorities_pem", AttributeSource::Provider, "What the operator must trust."),
-    text_attribute("expires_at", AttributeSource::Provider, "When the certificate ends."),
+    text_attribute("authorities_pem", AttributeSource::Provider, "The CA certificates that the operator must trust."),
+    text_attribute("expires_at", AttributeSource::Provider, "When the certificate expires."),
 ];
 
 async fn find(session: &Session, name: &str) -> Result<Option<OperatorInfo>, Failure> {

@@ -16,14 +16,14 @@ pub const ATTRIBUTES: &[Attribute] = &[
     Attribute {
         name: "name",
         kind: "\"string\"",
-        description: "By which resources refer to it.",
+        description: "The name by which resources refer to the secret.",
         value_source: AttributeSource::Configuration,
         is_sensitive: false,
     },
     Attribute {
         name: "value",
         kind: "\"string\"",
-        description: "What it is. It stands in Terraform's state.",
+        description: "The secret's value. It is stored in Terraform's state.",
         value_source: AttributeSource::Configuration,
         is_sensitive: true,
     },

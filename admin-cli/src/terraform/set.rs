@@ -26,7 +26,7 @@ pub const ATTRIBUTES: &[Attribute] = &[
     Attribute {
         name: "resources",
         kind: "[\"map\",\"string\"]",
-        description: "What the cluster holds of them: by kind and name, in canonical JSON.",
+        description: "The resources as stored in the cluster, by kind and name, in canonical JSON.",
         value_source: AttributeSource::Provider,
         is_sensitive: false,
     },

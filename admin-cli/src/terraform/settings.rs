@@ -23,7 +23,7 @@ pub const ATTRIBUTES: &[Attribute] = &[
     Attribute {
         name: "learner_expiry",
         kind: "\"string\"",
-        description: "After how long a learner that has vanished is removed: `24h`.",
+        description: "How long a learner may be unreachable before it is removed: `24h`.",
         value_source: AttributeSource::Both,
         is_sensitive: false,
     },

@@ -36,7 +36,7 @@ pub fn live(picture: Option<&Picture>, trouble: Option<&str>, width: usize, heig
     let mut all = Vec::new();
     if let Some(trouble) = trouble {
         let said = trouble.lines().next().unwrap_or_default();
-        all.push(line(Tone::Bad, &format!("no answer, and what stands here is old: {said}"), width));
+        all.push(line(Tone::Bad, &format!("no answer, so the data shown is stale: {said}"), width));
     }
     let left = height.saturating_sub(all.len() + 1);
     match picture {

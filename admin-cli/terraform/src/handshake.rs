@@ -47,7 +47,7 @@ const STOP_TIMEOUT: Duration = Duration::from_secs(2);
 #[derive(Debug, thiserror::Error)]
 pub enum ServeError {
     /// Terraform passed no valid client certificate.
-    #[error("Terraform has given no certificate to know it by: this provider needs Terraform 0.15 or OpenTofu")]
+    #[error("Terraform passed no client certificate: this provider needs Terraform 0.15 or OpenTofu")]
     NoCertificate,
     /// Generating the provider's certificate failed.
     #[error("a certificate cannot be made: {0}")]

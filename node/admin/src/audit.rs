@@ -48,7 +48,7 @@ impl Audit for Admin {
         let (route, at) = (name(&route)?, Wall(at_ms));
         let view = self.read().await?;
         if at > now(&view, self.raft()).plus_ms(AHEAD_MAX_MS) {
-            return Err(Problem::invalid("the time is in the future: the log tells what was").into());
+            return Err(Problem::invalid("the time is in the future: the audit log covers only the past").into());
         }
         let past = self.raft().registry_at(at).map_err(unknown_past)?;
         let of = route.clone();
@@ -65,14 +65,15 @@ impl Audit for Admin {
 /// The error for a time earlier than the recorded history, with a hint on what to do.
 fn unknown_past(begins: Option<Wall>) -> Problem {
     let message = match begins {
-        Some(begins) => format!("what resources were is known from {} on", text(begins)),
+        Some(begins) => format!("the history of resources begins at {}", text(begins)),
         None => {
-            "what resources were is not known yet: the cluster keeps it from `quoratectl cluster finalize-upgrade` on"
+            "there is no history of resources yet: the cluster records it after `quoratectl cluster finalize-upgrade`"
                 .to_owned()
         }
     };
     Problem::refused("unknown_past", message).hint(
-        "a backup from between then and now may reach back further: restore it into an empty directory, and ask there",
+        "an earlier backup, taken after that time, may reach back further: \
+         restore it into an empty directory and query that cluster",
     )
 }
 

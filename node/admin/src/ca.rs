@@ -44,7 +44,7 @@ impl Ca for Admin {
             }
             return Err(Problem::refused(
                 "authority_phase",
-                "the rotation before this one is not finished: an authority is still retiring",
+                "the previous CA rotation is not finished: a CA is still retiring",
             )
             .hint("`quoratectl ca rotate --finish` ends it")
             .into());
@@ -59,7 +59,7 @@ impl Ca for Admin {
         self.spread_key(&incoming).await?;
         let command = Command::SetAuthorityPhase { sha256: incoming, phase: Phase::Active };
         let done = self.write(&caller, &write, command).await?;
-        tracing::info!(authority = %hex::encode(incoming), operator = %caller.name, "a new authority signs");
+        tracing::info!(authority = %hex::encode(incoming), operator = %caller.name, "the new CA is now signing");
         Ok(Response::new(self.reply(&done).await?))
     }
 
@@ -80,7 +80,7 @@ impl Ca for Admin {
                 return Ok(Response::new(self.reply(&done).await?));
             }
             return Err(
-                Problem::refused("authority_phase", "no authority is retiring: there is nothing to finish").into()
+                Problem::refused("authority_phase", "no CA is retiring: there is nothing to finish").into()
             );
         };
         if !request.force {
@@ -91,7 +91,7 @@ impl Ca for Admin {
             self.write(&caller, &step, Command::RemoveAuthority { sha256: *sha256 }).await?;
         }
         let done = self.write(&caller, &write, Command::RemoveAuthority { sha256: *last }).await?;
-        tracing::info!(operator = %caller.name, "the authority before is trusted no more");
+        tracing::info!(operator = %caller.name, "the previous CA is no longer trusted");
         Ok(Response::new(self.reply(&done).await?))
     }
 }
@@ -116,7 +116,7 @@ impl Admin {
         let prepared = authorities_from_pem(&certificate_pem)
             .ok()
             .and_then(|authorities| authorities.first().map(|authority| authority.sha256))
-            .ok_or_else(|| Problem::internal("the new authority cannot be read"))?;
+            .ok_or_else(|| Problem::internal("the new CA cannot be read"))?;
         let command = Command::AddAuthority { sha256: prepared, certificate_pem };
         let done = self.write(caller, &write.step("add"), command).await?;
         let view = self.applied(done.index).await?;
@@ -155,14 +155,14 @@ impl Admin {
         Err(Problem::new(
             Code::Unavailable,
             "authority_key",
-            format!("the new authority's key did not reach node {}", without.join(", ")),
+            format!("the new CA's key did not reach node {}", without.join(", ")),
         )
-        .hint("the new authority is trusted and does not sign yet: rotate again to go on"))
+        .hint("the new CA is trusted but does not sign yet: rotate again to continue"))
     }
 
     /// Fails while any node may still present a certificate from a CA that is about to be removed.
     async fn refuse_while_in_use(&self, view: &View) -> Result<(), Problem> {
-        let active = active_sha256(view).ok_or_else(|| Problem::internal("the cluster has no authority"))?;
+        let active = active_sha256(view).ok_or_else(|| Problem::internal("the cluster has no CA"))?;
         let observation = self.led(self.raft().observe()).await?;
         let behind: Vec<String> = view
             .registry
@@ -183,9 +183,9 @@ impl Admin {
         }
         Err(Problem::refused(
             "authority_in_use",
-            format!("not known to have a certificate of the new authority yet: node {}", behind.join(", ")),
+            format!("not yet known to have a certificate from the new CA: node {}", behind.join(", ")),
         )
-        .hint("nodes renew within a minute; one that is gone for good is to be removed first, or use --force"))
+        .hint("nodes renew within a minute; remove a permanently lost node first, or use --force"))
     }
 
     async fn reply(&self, done: &CompletedWrite) -> Result<CaRotateReply, Problem> {

@@ -32,7 +32,7 @@ impl Cache for Admin {
 fn canonical(asked: &str) -> Result<std::sync::Arc<str>, Problem> {
     let wrong = |reason: String| Problem::invalid(format!("the path {asked:?}: {reason}"));
     if asked.contains(['?', '#']) {
-        return Err(wrong("a path is purged with all its queries: leave them out".to_owned()));
+        return Err(wrong("a path is purged with all its query strings: omit the query".to_owned()));
     }
     path::canonical(asked).map(|canonical| canonical.path.into()).map_err(|error| wrong(error.to_string()))
 }
@@ -42,7 +42,7 @@ fn notice(registry: &Registry, route: &machine::Name) -> Option<String> {
     let document = registry.document(Kind::Route, route)?;
     match resource_set::stored(Kind::Route, route, document) {
         Ok(Resource::Route(stored)) if stored.cache.is_none() => {
-            Some(format!("the route {route} has no cache: nothing of it is stored"))
+            Some(format!("the route {route} has no cache: there is nothing to purge"))
         }
         _ => None,
     }

@@ -94,7 +94,7 @@ impl Cluster for Admin {
         if request.nodes > 0 {
             check_level(&view.registry)?;
         }
-        let authority = active_sha256(&view).ok_or_else(|| Problem::internal("the cluster has no authority"))?;
+        let authority = active_sha256(&view).ok_or_else(|| Problem::internal("the cluster has no CA"))?;
         let not_after = self.raft().time().wall.plus_ms(ttl_ms);
         for attempt in 0..ATTEMPTS_MAX {
             let token = JoinToken::create(authority).map_err(|error| Problem::internal(error.to_string()))?;
@@ -206,7 +206,7 @@ impl Cluster for Admin {
 /// The error for a write that conflicted with concurrent changes on every attempt.
 pub(super) fn crossed(object: ObjectKind) -> Problem {
     Problem::from(ProposalRejection::Conflict { object, expected: 0, actual: 0 })
-        .message(format!("the {object} changed again and again while this was being done: try again"))
+        .message(format!("the {object} was changed concurrently on every attempt: try again"))
 }
 
 /// A member's status as the leader sees it.

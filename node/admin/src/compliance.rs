@@ -23,7 +23,7 @@ impl Admin {
         request: AuditPolicyRequest,
     ) -> Result<AuditPolicyReply, Problem> {
         if request.rules.len() > RULES_BYTES_MAX {
-            return Err(Problem::invalid(format!("the rules are too long: the most is {RULES_BYTES_MAX} bytes")));
+            return Err(Problem::invalid(format!("the rules are too long: the maximum is {RULES_BYTES_MAX} bytes")));
         }
         let view = self.read().await?;
         let now = now(&view, self.raft());

@@ -67,7 +67,7 @@ impl Jobs {
             let _permits = (admitted, turn, running);
             work(&abandoned)
         });
-        job.await.map_err(|_| Problem::internal("this node could not do it: its log says why"))
+        job.await.map_err(|_| Problem::internal("the operation failed on this node: see its log"))
     }
 
     fn admit(&self, operator: &Name) -> Result<(OwnedSemaphorePermit, Arc<Semaphore>), Problem> {

@@ -173,7 +173,7 @@ fn unreadable(error: &(dyn std::error::Error + Send + Sync + 'static), most: usi
     if error.is::<http_body_util::LengthLimitError>() {
         return Problem::new(Code::OutOfRange, "too_large", format!("the request has more than {most} bytes"));
     }
-    Problem::new(Code::Cancelled, "cancelled", "the request broke off")
+    Problem::new(Code::Cancelled, "cancelled", "the request body was interrupted")
 }
 
 /// Gives a write a request id and timestamp if the client sent none. A client that wants safe retries must set them

@@ -105,7 +105,7 @@ fn previous(key: &Key, now: Wall) -> Option<&Secret> {
 
 /// Fails unless every node confirms that the secret has been unused for at least `wanted`.
 fn check_unused(nodes: &[NodeKeyUse], wanted: Duration) -> Result<(), Problem> {
-    const HINT: &str = "to end it all the same: --unused-for 0s";
+    const HINT: &str = "to end the old secret anyway: --unused-for 0s";
     for node in nodes {
         let minutes = |time: Duration| time.as_secs() / 60;
         let (name, unused) = (&node.name, node.unused());
@@ -113,7 +113,7 @@ fn check_unused(nodes: &[NodeKeyUse], wanted: Duration) -> Result<(), Problem> {
             (Some(unused), _) if unused >= wanted => {}
             (Some(unused), Some((known, _))) if unused < *known => {
                 let message = format!(
-                    "the secret before is still in use: it was shown to the node {name} {} min ago",
+                    "the previous secret is still in use: it was presented to the node {name} {} min ago",
                     minutes(unused)
                 );
                 return Err(Problem::refused("secret_in_use", message)
@@ -121,14 +121,14 @@ fn check_unused(nodes: &[NodeKeyUse], wanted: Duration) -> Result<(), Problem> {
             }
             (Some(known), _) => {
                 let message = format!(
-                    "the node {name} started {} min ago, and does not know of uses before that",
+                    "the node {name} started {} min ago and has no record of earlier uses",
                     minutes(known)
                 );
                 return Err(Problem::refused("unknown_use", message)
-                    .hint(format!("wait, or ask for less with --unused-for; {HINT}")));
+                    .hint(format!("wait, or pass a shorter --unused-for; {HINT}")));
             }
             (None, _) => {
-                let message = format!("the node {name} does not say whether the secret before is in use");
+                let message = format!("the node {name} did not report whether the previous secret is in use");
                 return Err(Problem::refused("unknown_use", message).hint(HINT));
             }
         }
@@ -155,6 +155,6 @@ mod tests {
         assert_eq!(check(&[Some((90, None)), Some((90, Some(61)))]), Ok(()));
         assert!(check(&[Some((90, None)), Some((90, Some(59)))]).unwrap_err().contains("n1 59 min ago"));
         assert!(check(&[Some((20, None))]).unwrap_err().contains("started 20 min ago"));
-        assert!(check(&[Some((90, None)), None]).unwrap_err().contains("does not say"));
+        assert!(check(&[Some((90, None)), None]).unwrap_err().contains("did not report"));
     }
 }

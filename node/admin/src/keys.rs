@@ -125,7 +125,7 @@ impl Keys for Admin {
         }
         let credential = match origin {
             Some(KeyOrigin::Password) => self.password(&caller, id, Zeroizing::new(request.password)).await?,
-            _ if !request.password.is_empty() => return Err(Problem::invalid("this key is no password").into()),
+            _ if !request.password.is_empty() => return Err(Problem::invalid("this key is not a password").into()),
             _ => NewSecret::Key(generate(id)?),
         };
         let command = Command::RotateKey {
@@ -140,9 +140,9 @@ impl Keys for Admin {
         if !holds(&view, &credential) {
             return Err(Problem::refused(
                 "unknown_secret",
-                "an earlier try of this request rotated the key, and the new secret was lost on the way",
+                "an earlier attempt of this request rotated the key, but the response with the new secret was lost",
             )
-            .hint("the secret before it stays valid while the rotation overlaps: rotate again, which ends it")
+            .hint("the previous secret stays valid during the overlap: rotate again, which ends it")
             .into());
         }
         Ok(Response::new(created(&done, &credential, &view)))
@@ -265,7 +265,7 @@ fn existing_import<'v>(view: &'v View, key: &ImportedKey) -> Result<Option<&'v K
         return Err(("consumer", Problem::invalid(message)));
     }
     if !scopes.eq(&key.scopes) {
-        let message = format!("this key is there already, as {}, with other scopes", there.id);
+        let message = format!("this key already exists as {}, with different scopes", there.id);
         return Err(("scopes", Problem::invalid(message)));
     }
     Ok(Some(there))
@@ -290,7 +290,7 @@ pub(super) fn parse_state(text: &str) -> Result<KeyState, Problem> {
         .find(|known| state(*known) == text)
         .ok_or_else(|| {
             Problem::invalid(format!(
-                "{text:?} is not a state of a key: there are active, rotating, expired and revoked"
+                "{text:?} is not a key state: the states are active, rotating, expired and revoked"
             ))
         })
 }

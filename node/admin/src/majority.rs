@@ -39,8 +39,8 @@ fn no_majority(view: &View, node: u64, NoMajority { silent, voters }: &NoMajorit
     );
     let needed = voters / 2 + 1;
     Problem::new(Code::Unavailable, "no_majority", message).hint(format!(
-        "start these nodes again, or mend the network between them: the cluster goes on by itself as soon as {needed} of \
-         {voters} voters reach each other"
+        "restart these nodes or repair the network between them: the cluster resumes as soon as {needed} of {voters} \
+         voters reach each other"
     ))
 }
 

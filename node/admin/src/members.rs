@@ -86,9 +86,8 @@ impl Admin {
         let had_key = self.raft().voters().contains(&id) || member.standing == MemberStanding::Eligible;
         if had_key && !self.registrar.signed_outside {
             notices.push(format!(
-                "node {id} may have held the key of the cluster's authority: if an outsider may have had access to \
-                 the node or its disk, replace the authority with `quoratectl ca rotate`, and then \
-                 `quoratectl ca rotate --finish`"
+                "node {id} may have held the key of the cluster's CA: if an outsider may have had access to the node \
+                 or its disk, replace the CA with `quoratectl ca rotate`, and then `quoratectl ca rotate --finish`"
             ));
         }
         notices

@@ -30,7 +30,7 @@ impl Operators for Admin {
         let name = name(&request.name)?;
         let role = Role::from_name(&request.role).ok_or_else(|| {
             let known = Role::ALL.map(Role::as_str).join(", ");
-            Problem::invalid(format!("{:?} is not a role: there are {known}", request.role))
+            Problem::invalid(format!("{:?} is not a role: the roles are {known}", request.role))
         })?;
         let signed = if request.certificate_pem.is_empty() {
             self.signed_here(&request, &name).await?
@@ -50,7 +50,7 @@ impl Operators for Admin {
             // A retry after a lost response: the first certificate is gone, and signing again gives a different one.
             return Err(Problem::refused(
                 "unknown_secret",
-                format!("an earlier try of this request made operator {name}, and its certificate was lost on the way"),
+                format!("an earlier attempt of this request created operator {name}, but its certificate was lost"),
             )
             .hint(format!("revoke {name}, and create another operator"))
             .into());
@@ -146,7 +146,7 @@ impl Operators for Admin {
             // A retry after a lost response: the first certificate is gone, and signing again gives a different one.
             return Err(Problem::refused(
                 "unknown_secret",
-                "an earlier try of this request was done, and its answer lost",
+                "an earlier attempt of this request succeeded, but its response was lost",
             )
             .into());
         }
@@ -183,7 +183,7 @@ impl Admin {
         let view = Self::read(self).await?;
         Holder::Operator(name)
             .take(certificate_pem, None, &authorities_pem(&view), self.registrar.now_ms())
-            .map_err(|error| Problem::invalid(format!("the certificate of operator {name} is of no use: {error}")))
+            .map_err(|error| Problem::invalid(format!("the certificate of operator {name} cannot be used: {error}")))
     }
 }
 

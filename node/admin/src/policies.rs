@@ -79,7 +79,7 @@ fn read_cases(cases: &[PolicyCase]) -> Result<Vec<AssumedRequest>, Problem> {
     }
     let bytes: usize = cases.iter().map(prost::Message::encoded_len).sum();
     if bytes > CASES_BYTES_MAX {
-        return Err(Problem::invalid(format!("the cases have {bytes} bytes: the most is {CASES_BYTES_MAX}")));
+        return Err(Problem::invalid(format!("the cases have {bytes} bytes: the maximum is {CASES_BYTES_MAX}")));
     }
     let read = |(index, case): (usize, &PolicyCase)| {
         read_case(case).map_err(|message| Problem::invalid(format!("case {}: {message}", index + 1)))
@@ -92,16 +92,17 @@ fn read_case(case: &PolicyCase) -> Result<AssumedRequest, String> {
     if url.is_empty() || url.len() > URL_BYTES_MAX || method.is_empty() {
         return Err("it needs a method and a URL of bounded length".to_owned());
     }
-    let named = |text: &str| name(text).map_err(|_| format!("{text:?} is no name"));
+    let named = |text: &str| name(text).map_err(|_| format!("{text:?} is not a valid name"));
     let token = if issuer.is_empty() {
         None
     } else {
-        let claims = serde_json::from_str(claims).map_err(|error| format!("the claims are no JSON object: {error}"))?;
+        let claims =
+            serde_json::from_str(claims).map_err(|error| format!("the claims are not a JSON object: {error}"))?;
         Some((named(issuer)?, claims))
     };
     let client = match client.as_str() {
         "" => None,
-        text => Some(text.parse().map_err(|_| format!("{text:?} is no IP address"))?),
+        text => Some(text.parse().map_err(|_| format!("{text:?} is not an IP address"))?),
     };
     let caller = AssumedCaller {
         consumer: (!consumer.is_empty()).then(|| named(consumer)).transpose()?,

@@ -194,7 +194,7 @@ impl Resources for Admin {
         };
         let client = match request.client.as_str() {
             "" => None,
-            text => Some(text.parse().map_err(|_| Problem::invalid(format!("{text:?} is no address")))?),
+            text => Some(text.parse().map_err(|_| Problem::invalid(format!("{text:?} is not an IP address")))?),
         };
         let explain = move |_: &_| {
             let certificate = certificate.as_ref();
@@ -305,7 +305,7 @@ impl Admin {
         let bytes: usize = files.iter().map(|file| file.text.len()).chain(attached).sum();
         let most = resources::TEXT_BYTES_MAX;
         if bytes > most {
-            return Err(Problem::invalid(format!("the files have {bytes} bytes: the most is {most}")));
+            return Err(Problem::invalid(format!("the files have {bytes} bytes: the maximum is {most}")));
         }
         let parse = move |abandoned: &CancellationToken| {
             let attached = |name: &str, path: &str| {
@@ -367,7 +367,7 @@ fn removal(prune: bool, delete: &[ResourceName]) -> Result<Removal, Problem> {
     match (prune, delete) {
         (false, []) => Ok(Removal::Nothing),
         (true, []) => Ok(Removal::Unnamed),
-        (true, _) => Err(Problem::invalid("either `prune` or `delete` says what goes, not both")),
+        (true, _) => Err(Problem::invalid("give either `prune` or `delete`, not both")),
         (false, these) => {
             let these = these.iter().map(|one| Ok((object(&one.kind)?, name(&one.name)?)));
             Ok(Removal::These(these.collect::<Result<_, Problem>>()?))
@@ -422,7 +422,7 @@ fn divide(changes: Vec<Change>) -> Vec<Vec<Change>> {
 
 fn wrong(places: Vec<resources::Diagnostic>) -> Problem {
     let message = match places.as_slice() {
-        [] => "the file is not in order".to_owned(),
+        [] => "the file is not valid".to_owned(),
         [only] => only.to_string(),
         [first, rest @ ..] => format!("{first} (and {} more)", rest.len()),
     };
@@ -449,7 +449,7 @@ fn deletes_most(plan: &ChangePlan) -> Problem {
     };
     Problem::refused(
         "deletes_most",
-        format!("nothing was changed: this deletes most of what is there: {} resources{keys}", plan.deletions()),
+        format!("nothing was changed: this deletes most of the configuration: {} resources{keys}", plan.deletions()),
     )
     .places(places.collect())
     .hint("if the files are complete, repeat it with --yes; `quoratectl diff --prune` shows everything that changes")

@@ -69,7 +69,7 @@ fn issuer(registry: &Registry, written: &str) -> Result<(Arc<str>, bool), Proble
         None => {
             let not_found = Problem::not_found(machine::outcome::ObjectKind::Document(Kind::Issuer), written);
             Err(not_found
-                .hint("`quoratectl issuers list` names them; one that is gone is named by the iss of its tokens"))
+                .hint("`quoratectl issuers list` lists them; for a deleted issuer, give the iss of its tokens"))
         }
     }
 }

@@ -124,7 +124,7 @@ fn own(name: Name) -> Result<Name, Problem> {
     if !resources::is_internal_secret(&name) {
         return Ok(name);
     }
-    let problem = Problem::refused("reserved", format!("the cluster keeps keys of its own in the secret {name}"));
+    let problem = Problem::refused("reserved", format!("the secret {name} is reserved for the cluster's own keys"));
     let signs = name.as_str() == resources::SIGNING_SECRET;
     Err(if signs { problem.hint("`quoratectl secrets reseal` replaces these keys") } else { problem })
 }

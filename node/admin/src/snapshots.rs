@@ -41,7 +41,7 @@ fn async_stream(
             Some((Err(error), _)) => Some((Err(Problem::from(error).into()), (pieces, total, true))),
             None if total != announced => {
                 let problem =
-                    Problem::internal(format!("the snapshot has {total} bytes of {announced}: it is no good"));
+                    Problem::internal(format!("the snapshot has {total} bytes instead of {announced}: it is unusable"));
                 Some((Err(problem.into()), (pieces, total, true)))
             }
             None => None,

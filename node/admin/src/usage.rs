@@ -118,7 +118,7 @@ pub(super) fn bucket_of(
     if request.overflow {
         if limit.max_subjects.is_none() {
             return Err(Problem::invalid(format!(
-                "the limit {name:?} has no max_subjects: everyone has a bucket of their own"
+                "the limit {name:?} has no max_subjects: every subject has its own bucket"
             )));
         }
         return Ok(Named { bytes: subject::OVERFLOW.to_vec(), text: OVERFLOW.to_owned() });

@@ -97,7 +97,7 @@ impl Outage {
             }
         }
         if loss == Self::default() {
-            return Err(Problem::invalid("say what is lost: a node, zone:NAME or link:A/B"));
+            return Err(Problem::invalid("name the loss to simulate: a node, zone:NAME or link:A/B"));
         }
         Ok(loss)
     }
@@ -121,7 +121,7 @@ fn nodes(registry: &Registry, text: &str) -> Result<NodeSet, Problem> {
         let known: Vec<&str> = zones.into_keys().collect();
         let problem = Problem::invalid(format!("no node is in the zone {zone:?}"));
         return Err(match known.is_empty() {
-            true => problem.hint("no node says in which zone it is: set `zone` in the settings of each"),
+            true => problem.hint("no node has a zone: set `zone` in the settings of each node"),
             false => problem.hint(format!("there are nodes in {}", known.join(", "))),
         });
     }

@@ -98,7 +98,7 @@ pub(crate) async fn read<T>(call: impl Future<Output = Result<Response<T>, Statu
 
 /// Awaits a write, for at most `WRITE_TIMEOUT`.
 pub(crate) async fn write<T>(call: impl Future<Output = Result<Response<T>, Status>>) -> Result<T, ApiFailure> {
-    let unknown = "It may have been done all the same. Send the form again: what it asks for is done once";
+    let unknown = "The change may have been applied anyway. Submit the form again: it is applied only once";
     within(WRITE_TIMEOUT, call, unknown).await
 }
 
@@ -146,7 +146,7 @@ impl ApiFailure {
         Self::new(
             StatusCode::NOT_FOUND,
             &format!("There is no {what}"),
-            "It may have been deleted: the audit log says by whom.",
+            "It may have been deleted: check the audit log.",
         )
     }
 

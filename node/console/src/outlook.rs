@@ -89,7 +89,7 @@ impl WriteOutlook {
         match self {
             Self::Flows => "Writes are enforced by every node at once.".to_owned(),
             Self::FlowsWithout(silent) => format!(
-                "Writes do not wait for {}: {} no lease left to admit requests by old rules.",
+                "Writes do not wait for {}: {} no lease left to admit requests under the old configuration.",
                 list(silent),
                 if silent.len() == 1 { "it has" } else { "they have" }
             ),
@@ -97,7 +97,8 @@ impl WriteOutlook {
                 .iter()
                 .map(|HeldBy { node, lease_ms }| match lease_ms {
                     Some(ms) => format!(
-                        "Writes wait for {node}, which does not answer: for {}.{} s more at most, until its lease is over.",
+                        "Writes wait for {node}, which does not answer: for at most {}.{} s more, \
+                         until its lease expires.",
                         ms / 1000,
                         ms % 1000 / 100
                     ),

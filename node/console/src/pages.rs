@@ -163,7 +163,7 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
             let missing = ApiFailure::new(
                 StatusCode::NOT_FOUND,
                 "There is no such page",
-                "The list of pages has all that there are.",
+                "Choose a page from the navigation.",
             );
             ("Not found", "", Box::pin(std::future::ready(Err(missing))) as PageFuture<'_>)
         }

@@ -127,7 +127,7 @@ async fn speak(
             let late = ApiFailure::new(
                 StatusCode::GATEWAY_TIMEOUT,
                 "This took too long",
-                "Nothing is known of what came of it.",
+                "The outcome is unknown.",
             );
             page(late.status, layout::outside(&late.to_html()))
         }))
@@ -203,7 +203,7 @@ async fn answer(request: Request<Incoming>, Console(console): &Console, origin: 
 fn refused(bad: BadRequest) -> ApiFailure {
     match bad {
         BadRequest::Method => {
-            ApiFailure::new(StatusCode::METHOD_NOT_ALLOWED, "Not served", "There are pages and forms here.")
+            ApiFailure::new(StatusCode::METHOD_NOT_ALLOWED, "Method not allowed", "Only pages and forms are served.")
         }
         BadRequest::Body => ApiFailure::new(
             StatusCode::PAYLOAD_TOO_LARGE,

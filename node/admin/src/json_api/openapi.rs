@@ -9,9 +9,9 @@ use serde_json::{Map, Value, json};
 use std::collections::BTreeMap;
 
 /// The top-level description of the API.
-const ABOUT: &str = "The admin API of a Quorate cluster, as JSON. Any node answers on its cluster port, by mutual TLS with an operator's \
-                     certificate. What changes something is a POST with JSON, and is done once the nodes enforce it; everything else is \
-                     a GET. Times are milliseconds since the Unix epoch.";
+const ABOUT: &str = "The admin API of a Quorate cluster, as JSON. Every node serves it on its cluster port, over \
+    mutual TLS with an operator certificate. A write is a POST with a JSON body, and completes once the nodes enforce \
+    it. Every other request is a GET. Times are milliseconds since the Unix epoch.";
 
 /// The complete OpenAPI document for these paths.
 pub(super) fn document(
@@ -167,30 +167,37 @@ fn problem() -> Value {
     let text = |description: &str| json!({ "type": "string", "description": description });
     json!({
         "type": "object",
-        "description": "Why a request was refused (RFC 9457).",
+        "description": "Problem details of a rejected request (RFC 9457).",
         "properties": {
             "type": text("Stable, for scripts: not_found, already_exists, conflict, invalid, not_permitted, no_leader…"),
-            "title": text("What the status says."),
+            "title": text("The reason phrase of the HTTP status."),
             "status": { "type": "integer" },
-            "detail": text("What is wrong."),
-            "hint": text("What to do about it."),
+            "detail": text("A description of the problem."),
+            "hint": text("A suggested remedy."),
             "places": {
                 "type": "array",
-                "description": "Places in resource files.",
+                "description": "The locations of errors in resource files.",
                 "items": {
                     "type": "object",
                     "properties": {
-                        "file": text("As the client named it."),
+                        "file": text("The file name, as the client sent it."),
                         "line": { "type": "integer" },
                         "column": { "type": "integer" },
                         "field": text("`routes.orders.upstream`"),
-                        "message": text("What is wrong there.")
+                        "message": text("The error at this location.")
                     },
                     "required": ["message"]
                 }
             },
-            "cluster_wall_ms": { "type": "integer", "description": "The cluster's clock, for a client whose own is wrong." },
-            "ask": { "type": "array", "items": { "type": "string" }, "description": "Nodes that do what this one does not." }
+            "cluster_wall_ms": {
+                "type": "integer",
+                "description": "The cluster's time, for a client whose own clock is wrong."
+            },
+            "ask": {
+                "type": "array",
+                "items": { "type": "string" },
+                "description": "Other nodes that can serve this request."
+            }
         },
         "required": ["type", "title", "status", "detail"]
     })

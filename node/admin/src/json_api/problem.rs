@@ -28,7 +28,7 @@ impl HttpProblem {
 
     /// The path does not exist.
     pub(super) fn no_path(document: &str) -> Self {
-        let hint = format!("GET {document} describes what there is; paths are like /v1/keys/create");
+        let hint = format!("GET {document} describes the API; paths look like /v1/keys/create");
         Self::new(StatusCode::NOT_FOUND, "no_such_path", "there is nothing at this path", hint)
     }
 

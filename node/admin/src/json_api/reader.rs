@@ -22,7 +22,7 @@ pub(super) fn from_json(description: &'static MessageDescription, text: &[u8]) -
     }
     let mut json = serde_json::Deserializer::from_slice(text);
     let read = MessageVisitor { description, into: &mut message }.deserialize(&mut json).and_then(|()| json.end());
-    read.map_err(|error| malformed(format!("the request is not as the API describes it: {error}")))?;
+    read.map_err(|error| malformed(format!("the request does not match the API description: {error}")))?;
     Ok(message)
 }
 
@@ -37,7 +37,7 @@ pub(super) fn from_query(description: &'static MessageDescription, query: &str) 
             return Err(malformed(unknown(description, &name)));
         };
         if !field.is_repeated && seen.contains(&field.number) {
-            return Err(malformed(format!("{name} is there twice")));
+            return Err(malformed(format!("{name} is given twice")));
         }
         seen.push(field.number);
         let wrong = |expected: &str| malformed(format!("{name} is {value:?}, expected {expected}"));
@@ -72,8 +72,8 @@ fn malformed(message: impl Into<String>) -> Problem {
 fn unknown(description: &MessageDescription, name: &str) -> String {
     let fields: Vec<&str> = description.fields.iter().map(|field| field.name).collect();
     match fields.as_slice() {
-        [] => format!("unknown field {name:?}: there are none"),
-        fields => format!("unknown field {name:?}: there are {}", fields.join(", ")),
+        [] => format!("unknown field {name:?}: no fields are expected"),
+        fields => format!("unknown field {name:?}: the fields are {}", fields.join(", ")),
     }
 }
 
@@ -132,7 +132,7 @@ impl<'de> Visitor<'de> for MessageVisitor<'_> {
                 return Err(A::Error::custom(unknown(self.description, &name)));
             };
             if seen.contains(&field.number) {
-                return Err(A::Error::custom(format_args!("{name} is there twice")));
+                return Err(A::Error::custom(format_args!("{name} is given twice")));
             }
             seen.push(field.number);
             let visitor = FieldVisitor { field, into: self.into, in_list: false };

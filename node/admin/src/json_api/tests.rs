@@ -68,7 +68,7 @@ fn json_that_violates_the_descriptor_is_rejected() {
     let refused =
         |text: &str| Status::from(reader::from_json(create, text.as_bytes()).unwrap_err()).message().to_owned();
     for (text, told) in [
-        (r#"{"consumr": "acme"}"#, "unknown field \"consumr\": there are write, consumer"),
+        (r#"{"consumr": "acme"}"#, "unknown field \"consumr\": the fields are write, consumer"),
         (r#"{"consumer": 5}"#, "consumer: invalid"),
         (r#"{"consumer": null}"#, "consumer: invalid"),
         (r#"{"consumer": ["acme"]}"#, "consumer: invalid"),
@@ -78,7 +78,7 @@ fn json_that_violates_the_descriptor_is_rejected() {
         (r#"{"ttl_ms": 1.5}"#, "ttl_ms: invalid"),
         (r#"{"ttl_ms": 18446744073709551616}"#, "ttl_ms: invalid"),
         (r#"{"write": {"request_random": "="}}"#, "write: request_random: invalid"),
-        (r#"{"name": "a", "name": "b"}"#, "name is there twice"),
+        (r#"{"name": "a", "name": "b"}"#, "name is given twice"),
         (r#"{} {}"#, "trailing"),
         ("[]", "an object"),
         ("{", "EOF"),

@@ -62,7 +62,8 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
                 consequence: match what {
                     "enable" => "Its keys are accepted again on every node.",
                     _ => {
-                        "All its keys are refused on every node when this is done. They stay as they are, and can be enabled again."
+                        "Every node rejects all its keys once this is applied. The keys are kept, \
+                         and work again if the consumer is enabled."
                     }
                 },
                 revision: Some(info.revision),
@@ -75,7 +76,7 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
             Proposed {
                 title: format!("Revoke the key {id}"),
                 diff: format!(" key: {id}\n consumer: {}\n-state: {}\n+state: revoked\n", key.consumer, key.state),
-                consequence: "It is refused on every node when this is done, and cannot be brought back.",
+                consequence: "Every node rejects the key once this is applied. This cannot be undone.",
                 revision: Some(key.revision),
                 path: "/keys",
                 query: ("id", id),
@@ -88,7 +89,7 @@ async fn propose(visit: &Visit) -> Result<Proposed, ApiFailure> {
             Proposed {
                 title: format!("Lift the suspension of {}", one.caller),
                 diff: format!(" {}: {}\n-suspended by: {}\n+let in again\n", one.kind, one.caller, one.rule),
-                consequence: "Every node lets the caller pass when this is done. The rule goes on counting.",
+                consequence: "Every node admits the caller again once this is applied. The rule keeps counting.",
                 revision: None,
                 path: "/suspensions",
                 query: ("id", String::new()),
@@ -131,7 +132,7 @@ pub(super) async fn make(visit: &Visit) -> Result<PageContent, ApiFailure> {
     match made {
         Ok(result) => Ok(PageContent::titled(title, html!("{}<p>{}</p>", done(visit, &result).await, back))),
         Err(trouble) if trouble.is_conflict => Err(ApiFailure {
-            hint: "It has changed since you looked, so nothing was done. Go back, look again, and decide.".to_owned(),
+            hint: "It has changed since you opened it, so nothing was done. Go back and review it again.".to_owned(),
             ..trouble
         }),
         Err(trouble) => Err(trouble),
@@ -151,7 +152,7 @@ pub(super) async fn done(visit: &Visit, result: &WriteResult) -> Html {
             "warn",
             &format!("Written, and {} may not know it yet", list(&pending)),
             &format!(
-                "Revision {}. The node holds a lease from before: see the overview for how long.",
+                "Revision {}. The node still holds an earlier lease: see the overview for how long.",
                 result.revision
             ),
         ),
@@ -170,8 +171,8 @@ pub(super) async fn done(visit: &Visit, result: &WriteResult) -> Html {
 fn fence_state(state: &str) -> &str {
     match state {
         "applied" => "enforces it",
-        "expired" => "did not answer; its lease is over, so it admits nothing by the old rules",
-        "serving_isolated" => "did not answer; it may serve routes that need no cluster by the old rules",
+        "expired" => "did not answer; its lease has expired, so it admits no requests under the old configuration",
+        "serving_isolated" => "did not answer; routes with when_isolated: serve may still use the old configuration",
         "pending" => "has not answered yet",
         other => other,
     }
@@ -181,6 +182,6 @@ fn fence_state(state: &str) -> &str {
 pub(super) fn request_random() -> Result<String, ApiFailure> {
     let mut random = [0; 16];
     aws_lc_rs::rand::fill(&mut random)
-        .map_err(|_| ApiFailure::new(StatusCode::INTERNAL_SERVER_ERROR, "The system gives no random bytes", ""))?;
+        .map_err(|_| ApiFailure::new(StatusCode::INTERNAL_SERVER_ERROR, "The random number generator failed", ""))?;
     Ok(hex::encode(random))
 }

@@ -20,7 +20,7 @@ const EXAMPLE: &str = "routes:\n  orders: { paths: [\"/orders/{*rest}\"], upstre
 pub(super) async fn edit(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let (kind, name) = (visit.fields.get("kind"), visit.fields.get("name"));
     if name.is_empty() {
-        let intro = "What the file names is made or changed. What it does not name stays as it is.";
+        let intro = "Resources in the file are created or updated. All others stay unchanged.";
         return Ok(PageContent::titled(
             "Apply a resource file",
             editor(visit, EXAMPLE, "", &html!("<p class=\"lead\">{}</p>", intro)),
@@ -74,7 +74,7 @@ pub(super) async fn review(visit: &Visit) -> Result<PageContent, ApiFailure> {
         }
     };
     if reply.changes.is_empty() {
-        let same = notice("idle", "This changes nothing", &"The cluster has all of it already.");
+        let same = notice("idle", "This changes nothing", &"The cluster already has this configuration.");
         return Ok(editor(visit, &text, visit.fields.get("seen"), &same).into());
     }
     let revision = reply.result.as_ref().map_or(0, |result| result.revision);
@@ -117,7 +117,7 @@ fn changes(reply: &ApplyReply) -> Html {
     let warnings: Html = reply.warnings.iter().map(place).collect();
     let warnings = match warnings.is_empty() {
         true => warnings,
-        false => notice("warn", "Allowed, and may be a mistake", &html!("<ul class=\"places\">{}</ul>", warnings)),
+        false => notice("warn", "Valid, but possibly a mistake", &html!("<ul class=\"places\">{}</ul>", warnings)),
     };
     let changes = reply.changes.iter().map(|change| {
         let what = match change.action.as_str() {

@@ -131,11 +131,11 @@ fn limit(used: &LimitUse) -> Vec<Html> {
 
 fn stage(stage: &str) -> &str {
     match stage {
-        "route" => "route: which one takes the request",
-        "identify" => "identify: who calls",
-        "authorize" => "authorize: may they",
-        "limit" => "limit: how often",
-        "forward" => "forward: on its way to the upstream",
+        "route" => "route: match the request to a route",
+        "identify" => "identify: authenticate the caller",
+        "authorize" => "authorize: evaluate policies",
+        "limit" => "limit: check rate limits",
+        "forward" => "forward: send to the upstream",
         other => other,
     }
 }

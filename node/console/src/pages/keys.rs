@@ -93,7 +93,7 @@ async fn one(visit: &Visit, id: &str) -> Result<PageContent, ApiFailure> {
         ("Made", ago(key.created_at_ms, now)),
         ("Ends", if key.expires_at_ms == 0 { html!("never") } else { ago(key.expires_at_ms, now) }),
         ("Revoked", ago(key.revoked_at_ms, now)),
-        ("Secret before ends", ago(key.previous_expires_at_ms, now)),
+        ("Previous secret expires", ago(key.previous_expires_at_ms, now)),
     ]);
     let revoke = match visit.operator.may_write && key.state != "revoked" {
         true => button("/change", &[("do", "revoke"), ("id", &key.id)], "Revoke…"),

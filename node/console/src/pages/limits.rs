@@ -87,7 +87,7 @@ fn left_of(reply: &LimitUsageReply) -> Html {
     let left = reply.available.saturating_add(held);
     let whole = reply.limit_value.max(left);
     html!(
-        "{}<p><b>{}</b> of {} left, {} of it with nodes that are ready to admit. <span class=\"quiet\">{}</span></p>",
+        "{}<p><b>{}</b> of {} left, of which nodes hold {} as allowances. <span class=\"quiet\">{}</span></p>",
         bar(&[("held", held), ("free", reply.available), ("used", whole - left)], whole),
         left,
         reply.limit_value,

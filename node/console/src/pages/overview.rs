@@ -74,7 +74,7 @@ fn own_concerns(visit: &Visit) -> Vec<Html> {
         concerns.push(notice("bad", &format!("Consensus has stopped on {}", visit.here.name), &text));
     }
     if visit.here.disk_low {
-        let text = "Admin writes are refused until there is more room.";
+        let text = "Admin writes are refused until disk space is freed.";
         concerns.push(notice("bad", &format!("The disk of {} is nearly full", visit.here.name), &text));
     }
     concerns
@@ -92,7 +92,7 @@ fn cut_off(visit: &Visit) -> Html {
         }
     };
     html!(
-        "<p>{} {}. It refuses requests, but for routes that may be served without the cluster.</p>",
+        "<p>{} {}. It refuses requests, except on routes that may be served without the cluster.</p>",
         visit.here.name,
         heard
     )
@@ -101,8 +101,12 @@ fn cut_off(visit: &Visit) -> Html {
 fn admins_end(status: &StatusReply, now_ms: u64) -> Option<Html> {
     let end = status.admins_end_ms;
     (end > 0 && end < now_ms + ADMINS_END_MS).then(|| {
-        let text = html!("The last one ends {}. After that no operator can change the cluster. <code>quoratectl operators create NAME --role admin</code> makes another one.", ago(end, now_ms));
-        notice("warn", "Admin certificates end soon", &text)
+        let text = html!(
+            "The last one expires {}. After that no operator can change the cluster. \
+             <code>quoratectl operators create NAME --role admin</code> creates another one.",
+            ago(end, now_ms)
+        );
+        notice("warn", "Admin certificates expire soon", &text)
     })
 }
 
@@ -125,7 +129,7 @@ fn nodes(visit: &Visit, status: Option<&Dated<StatusReply>>, outlook: &WriteOutl
     };
     let upgrade = if answer.feature_level < answer.feature_level_max && answer.feature_level > 0 {
         html!(
-            "<p>Every node supports more than the cluster uses: <code>quoratectl cluster finalize-upgrade</code>.</p>"
+            "<p>Every node supports a higher feature level: <code>quoratectl cluster finalize-upgrade</code>.</p>"
         )
     } else {
         upgrade_waits_for(&answer.nodes)
@@ -149,8 +153,8 @@ fn row(node: &NodeStatus, leader: u64, outlook: &WriteOutlook) -> Vec<Html> {
     let holds = matches!(outlook, WriteOutlook::Waits(held) if held.iter().any(|held| held.node == node.name));
     let state = match (node.reachable, holds) {
         (true, false) => badge("good", "Answers"),
-        (true, true) => badge("warn", "Answers, holds writes up"),
-        (false, true) => badge("bad", "No answer, holds writes up"),
+        (true, true) => badge("warn", "Answers, delays writes"),
+        (false, true) => badge("bad", "No answer, delays writes"),
         (false, false) => badge("bad", "No answer"),
     };
     let role = if node.id == leader { badge("leader", "Leader") } else { html!("{}", capital(&node.role)) };

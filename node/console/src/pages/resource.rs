@@ -50,7 +50,7 @@ const VIEWS: [ResourceView; 6] = [
         path: "/consumers",
         title: "Consumers",
         columns: &[("Roles", "roles")],
-        none: "A consumer is who calls: it has keys, and roles that policies read.",
+        none: "A consumer is an API client: it has keys, and roles that policies read.",
     },
     ResourceView {
         kind: "upstream",
@@ -73,7 +73,7 @@ const VIEWS: [ResourceView; 6] = [
             ("Scope", "scope"),
             ("Mode", "mode"),
         ],
-        none: "A limit says how often callers may, over all nodes together.",
+        none: "A limit caps how often callers may send requests, across all nodes.",
     },
     ResourceView {
         kind: "policy",
@@ -81,7 +81,7 @@ const VIEWS: [ResourceView; 6] = [
         path: "/policies",
         title: "Policies",
         columns: &[("Text", "")],
-        none: "Nothing is permitted by default: a policy in Cedar says who may what.",
+        none: "Nothing is permitted by default: a Cedar policy says which callers may send which requests.",
     },
     ResourceView {
         kind: "suspension",

@@ -80,13 +80,13 @@ fn health(reply: &UpstreamHealthReply, name: &str) -> Html {
         .collect();
     let none = empty(
         "No targets",
-        &"An upstream names the servers that requests go to. Nodes judge them once a route uses the upstream.",
+        &"An upstream names the servers that requests go to. Nodes track their health once a route uses the upstream.",
     );
     let silent: Vec<String> =
         reply.nodes.iter().filter(|node| node.unreachable).map(|node| node.name.clone()).collect();
     let silent = match silent.is_empty() {
         true => Html::default(),
-        false => html!("<p class=\"quiet\">Without {}: no answer.</p>", list(&silent)),
+        false => html!("<p class=\"quiet\">No answer from {}.</p>", list(&silent)),
     };
     html!("{}{}", table("Targets as the nodes see them", &["Target", "Upstream", "State", "Why"], &rows, &none), silent)
 }
@@ -112,7 +112,7 @@ fn in_words(reason: &str) -> &str {
         "connect-timeout" => "no connection in time",
         _ if reason.contains("timeout") => "no answer in time",
         _ if reason.contains("health") || reason.starts_with("status") => "its health check fails",
-        _ if reason.contains("tls") => "no TLS connection",
+        _ if reason.contains("tls") => "the TLS handshake fails",
         _ => "it failed",
     }
 }
