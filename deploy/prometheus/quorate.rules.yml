@@ -37,7 +37,7 @@ groups:
         for: 15s
         labels: { severity: critical }
         annotations:
-          summary: "no node has the consent of a majority: requests and admin writes are refused"
+          summary: "no node holds a lease from a majority: requests and admin writes are refused"
           runbook: docs/alerts.md#quoratenomajority
       - alert: QuorateNodeNotReady
         expr: quorate_ready == 0 or up{job="quorate"} == 0
@@ -81,13 +81,13 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "it is not certain that a key which is revoked now would be refused everywhere"
+          summary: "the canary is late: a key revoked now might not be rejected on every node"
           runbook: docs/alerts.md#quoratecanarylate
       - alert: QuorateStatesDiffer
         expr: max by (cluster) (quorate_states_differing) > 0
         labels: { severity: critical }
         annotations:
-          summary: "{{ $value }} nodes do not hold the state that the others hold"
+          summary: "{{ $value }} nodes have a different state than the other nodes"
           runbook: docs/alerts.md#quoratestatesdiffer
       - alert: QuorateClockOff
         expr: abs(quorate_clock_offset_seconds) > 1
@@ -141,19 +141,19 @@ groups:
         expr: quorate_certificate_expiry_timestamp_seconds - time() < 5 * 86400
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }}: the node's certificate ends in {{ $value | humanizeDuration }} and was not renewed"
+          summary: "{{ $labels.instance }}: the node's certificate expires in {{ $value | humanizeDuration }} and was not renewed"
           runbook: docs/alerts.md#quoratecertificateends
       - alert: QuorateAdminAccessEnds
         expr: max by (cluster) (quorate_admin_access_expiry_timestamp_seconds) - time() < 21 * 86400
         labels: { severity: warning }
         annotations:
-          summary: "the last admin's certificate ends in {{ $value | humanizeDuration }}"
+          summary: "the last admin's certificate expires in {{ $value | humanizeDuration }}"
           runbook: docs/alerts.md#quorateadminaccessends
       - alert: QuorateHttpsCertificateEnds
         expr: quorate_gateway_certificate_expiry_timestamp_seconds - time() < 14 * 86400
         labels: { severity: warning }
         annotations:
-          summary: "{{ $labels.instance }}: the certificate of {{ $labels.certificate }} ends in {{ $value | humanizeDuration }}"
+          summary: "{{ $labels.instance }}: the certificate of {{ $labels.certificate }} expires in {{ $value | humanizeDuration }}"
           runbook: docs/alerts.md#quoratehttpscertificateends
       - alert: QuorateHttpsCertificateUnusable
         expr: quorate_gateway_certificates_unusable > 0 or quorate_cluster_certificates_unusable > 0
@@ -179,7 +179,7 @@ groups:
         for: 1m
         labels: { severity: critical }
         annotations:
-          summary: "upstream {{ $labels.upstream }}: no node finds a target that is well"
+          summary: "upstream {{ $labels.upstream }}: no node sees a healthy target"
           runbook: docs/alerts.md#quorateupstreamdown
       - alert: QuorateTargetPassedOver
         expr: max by (cluster, upstream) (quorate_upstream_targets{state="passed_over"}) > 0
@@ -193,13 +193,13 @@ groups:
         for: 10m
         labels: { severity: warning }
         annotations:
-          summary: "upstream {{ $labels.upstream }}: {{ $value | humanize }} requests a second are more than it can answer"
+          summary: "upstream {{ $labels.upstream }}: {{ $value | humanize }} requests a second are shed because it is saturated"
           runbook: docs/alerts.md#quorateupstreamsaturated
       - alert: QuorateSplitReturned
         expr: max by (cluster) (quorate_split_returns) > 0
         labels: { severity: warning }
         annotations:
-          summary: "the splits of {{ $value }} routes have gone back: their new upstreams fail"
+          summary: "the splits of {{ $value }} routes were rolled back because their new upstreams fail"
           runbook: docs/alerts.md#quoratesplitreturned
       - alert: QuorateUpstreamFailing
         expr: >-
@@ -254,7 +254,7 @@ groups:
         for: 10m
         labels: { severity: info }
         annotations:
-          summary: "{{ $labels.instance }}: the OpenTelemetry collector does not take all {{ $labels.signal }}"
+          summary: "{{ $labels.instance }}: the OpenTelemetry collector does not accept all {{ $labels.signal }}"
           runbook: docs/alerts.md#quoratetelemetrydropped
 
   - name: quorate-limits
@@ -264,7 +264,7 @@ groups:
         for: 5m
         labels: { severity: critical }
         annotations:
-          summary: "limit {{ $labels.limit }}: requests are refused because no node learns in time whether it is used up"
+          summary: "limit {{ $labels.limit }}: requests are refused because its state is not available in time"
           runbook: docs/alerts.md#quoratelimitunavailable
       - alert: QuorateLimitOverflows
         expr: sum by (cluster, limit) (rate(quorate_limit_overflows_total[15m])) > 0.1
@@ -301,7 +301,7 @@ groups:
         expr: kind:quorate_unusual_callers:increase1h > 0
         labels: { severity: info }
         annotations:
-          summary: "{{ $value | humanize }} times in the last hour a caller did what it usually does not: {{ $labels.kind }}"
+          summary: "{{ $value | humanize }} times in the last hour a caller behaved unusually: {{ $labels.kind }}"
           runbook: docs/alerts.md#quorateunusualcallers
       - alert: QuorateTrafficChanged
         expr: route:quorate_requests:change1w > 5 or route:quorate_requests:change1w < 0.2

@@ -1,6 +1,6 @@
 # Nodes. The first `voters` of them vote; further ones serve just the same, and can be added and taken away at any time.
 replicas: 3
-# 1, 3 or 5. Read when the cluster begins; later change it here and with `quoratectl cluster settings set --voters`.
+# 1, 3 or 5. Read when the cluster is created; later change it here and with `quoratectl cluster settings set --voters`.
 voters: 3
 
 image:
@@ -14,7 +14,7 @@ image:
 # Settings of all nodes, by the names of docs/settings.md without QUORATE_, for example
 #   gateway_trusted_proxies: 10.0.0.0/8
 settings:
-  # Until all hosts know that a pod is going.
+  # Time for all hosts to learn that a pod is terminating.
   drain_delay: 10s
 
 storage:
@@ -30,7 +30,7 @@ resources:
   requests: { cpu: 500m, memory: 512Mi }
   limits: { memory: 2Gi }
 
-# What clients reach.
+# The Service that clients connect to.
 service:
   type: ClusterIP
   annotations: {}
@@ -48,7 +48,7 @@ spread:
   hosts: DoNotSchedule
   zones: ScheduleAnyway
 
-# Who reaches what, as `from` of a NetworkPolicy. An empty list is everyone.
+# Allowed sources for each listener, as `from` of a NetworkPolicy. An empty list allows all.
 networkPolicy:
   enabled: true
   gateway: []
@@ -64,7 +64,7 @@ serviceMonitor:
   enabled: false
   labels: {}
 
-# Adds and takes away nodes that do not vote. `replicas` is the least.
+# Adds and removes non-voting nodes. `replicas` is the minimum.
 autoscaling:
   enabled: false
   maxReplicas: 10

@@ -5,15 +5,15 @@ DOCUMENTATION = r"""
 module: key
 short_description: An API key of a Quorate cluster
 description:
-  - A consumer has an active key of this name, or none.
-  - The key itself is told once, when it is made. Set C(no_log) on the task, and put it where its client finds it.
+  - Ensures that a consumer has an active key of this name, or has none.
+  - The key is returned only once, when it is created. Set C(no_log) on the task, and store the key for its client.
 options:
   consumer:
-    description: Whose it is.
+    description: The consumer that owns the key.
     type: str
     required: true
   name:
-    description: What people call it. Names of keys are not unique; this module makes one only if there is none.
+    description: The key's name. Names are not unique; this module creates a key only if none has the name.
     type: str
     required: true
   state:
@@ -22,7 +22,7 @@ options:
     choices: [present, absent]
     default: present
   scopes:
-    description: What a new key may be used for.
+    description: The scopes of a new key.
     type: list
     elements: str
   expires:

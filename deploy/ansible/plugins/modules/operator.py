@@ -5,15 +5,15 @@ DOCUMENTATION = r"""
 module: operator
 short_description: An operator of a Quorate cluster
 description:
-  - An operator has access in this role, or none.
-  - The private key is made on the host, and stands in the context file.
+  - Ensures that an operator has access in this role, or has no access.
+  - The private key is generated on the host and stored in the context file.
 options:
   name:
     description: The operator's name.
     type: str
     required: true
   role:
-    description: What the operator may do. Needed for a new one.
+    description: The operator's role. Required for a new operator.
     type: str
     choices: [viewer, operator, security, admin]
   state:

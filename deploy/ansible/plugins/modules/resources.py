@@ -5,8 +5,8 @@ DOCUMENTATION = r"""
 module: resources
 short_description: Applies resources to a Quorate cluster
 description:
-  - Routes, upstreams, consumers, limits, policies and all else that a resource file can hold, in one revision, or nothing.
-  - What is not named stays, unless I(prune) is set.
+  - Applies routes, upstreams, consumers, limits, policies and all other resources atomically, in one revision.
+  - Unlisted resources are kept, unless I(prune) is set.
   - Run it on one host that has a context, such as the first node.
 options:
   resources:
@@ -17,11 +17,11 @@ options:
     type: list
     elements: path
   prune:
-    description: Delete what is not named. More than half of what is there is deleted only with I(force).
+    description: Delete unlisted resources. Deleting more than half of the resources requires I(force).
     type: bool
     default: false
   force:
-    description: Let I(prune) delete most of what is there.
+    description: Let I(prune) delete more than half of the resources.
     type: bool
     default: false
   context:

@@ -11,7 +11,7 @@ options:
     description: How many nodes vote.
     type: int
   learner_expiry:
-    description: After which time a node without a vote is removed that does not answer, such as C(36h).
+    description: How long a non-voting node may be unreachable before it is removed, such as C(36h).
     type: str
   audit_entries:
     description: How many entries the audit log keeps.
