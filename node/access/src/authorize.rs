@@ -3,6 +3,7 @@
 
 use crate::{
     decide::AccessRequest,
+    fingerprint::Fingerprint,
     identify::{Caller, CredentialRef, Identity},
 };
 use http::Method;
@@ -35,8 +36,8 @@ pub(crate) struct RequestFacts<'a> {
 #[derive(Default)]
 pub struct DecisionCache {
     by_consumer: HashMap<Name, Vec<CachedDecision>>,
-    /// Keyed by a digest of the token data that the decision read: [`KnownToken::read_by`].
-    by_token: HashMap<[u8; 32], Vec<CachedDecision>>,
+    /// Keyed by a fingerprint of the token data that the decision read: [`KnownToken::read_by`].
+    by_token: foldhash::HashMap<Fingerprint, Vec<CachedDecision>>,
     count: usize,
 }
 
@@ -142,13 +143,13 @@ impl DecisionCache {
     fn recall(
         &self,
         identity: &Identity,
-        of_token: Option<&[u8; 32]>,
+        of_token: Option<Fingerprint>,
         route: usize,
         method: &Method,
         scopes: Option<&Arc<BTreeSet<Name>>>,
     ) -> Option<bool> {
         let known = match of_token {
-            Some(read) => self.by_token.get(read),
+            Some(read) => self.by_token.get(&read),
             None => self.by_consumer.get(identity.caller.name()),
         };
         known?
@@ -165,12 +166,12 @@ impl DecisionCache {
             .map(|one| one.is_permitted)
     }
 
-    fn remember(&mut self, identity: &Identity, of_token: Option<&[u8; 32]>, decision: CachedDecision) {
+    fn remember(&mut self, identity: &Identity, of_token: Option<Fingerprint>, decision: CachedDecision) {
         if self.count >= REMEMBERED_MAX {
             *self = Self::default();
         }
         let known = match (of_token, identity.caller.consumer()) {
-            (Some(read), _) => self.by_token.entry(*read).or_default(),
+            (Some(read), _) => self.by_token.entry(read).or_default(),
             (None, Some(consumer)) => self.by_consumer.entry(consumer.clone()).or_default(),
             (None, None) => return,
         };
@@ -196,7 +197,6 @@ mod tests {
         table::RouteMatch,
     };
     use serde_json::json;
-    use sha2::Digest as _;
     use std::time::Duration;
     use tokens::{IssuerSettings, KeySet, TrustedIssuer};
 
@@ -259,7 +259,7 @@ policies:
         let issuer = TrustedIssuer { settings, keys: KeySet::default() };
         let known = KnownToken::new(
             tokens::assume(claims.clone(), &issuer, Wall(0)).unwrap(),
-            sha2::Sha256::digest(json!(claims).to_string()).into(),
+            Fingerprint::of([json!(claims).to_string()]),
         );
         let subject = known.subject().unwrap().clone();
         Identity { caller: Caller::Subject(subject), credential: CredentialRef::Token(Arc::new(known)) }

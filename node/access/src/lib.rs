@@ -11,6 +11,7 @@ pub mod credential;
 mod decide;
 pub mod explain;
 mod fields;
+mod fingerprint;
 mod identify;
 mod impact;
 pub mod password;

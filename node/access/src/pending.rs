@@ -5,7 +5,7 @@
 //! A recorded result does not mean that the credential is still valid. That is checked on every request, against the
 //! newest view.
 
-use crate::{credential::same, identify::KnownToken, password, recent::RecentMap};
+use crate::{credential::same, fingerprint::Fingerprint, identify::KnownToken, password, recent::RecentMap};
 use aws_lc_rs::rand;
 use machine::{
     Name, Wall,
@@ -186,9 +186,9 @@ impl ResolvedCredentials {
     pub fn record_introspection(&self, question: &TokenQuestion, answer: &[u8], now: Wall) {
         let TokenQuestion { introspection, digest, .. } = question;
         // Policy decisions are cached under this hash, and the issuer may report other claims for the same token later.
-        let sha256: [u8; 32] = Sha256::new().chain_update(digest).chain_update(answer).finalize().into();
+        let fingerprint = Fingerprint::of([digest.as_slice(), answer]);
         let said = tokens::introspected(answer, &introspection.issuer, now)
-            .map(|token| Arc::new(KnownToken::new(token, sha256)));
+            .map(|token| Arc::new(KnownToken::new(token, fingerprint)));
         let holds = if said.is_ok() { introspection.cache } else { REFUSED_FOR.min(introspection.cache) };
         let until = now.plus_ms(u64::try_from(holds.as_millis()).unwrap_or(u64::MAX));
         let bytes = if said.is_ok() { answer.len() + TOKEN_BYTES } else { TOKEN_BYTES };

@@ -2,13 +2,13 @@
 
 // The keys are digests, which no client can choose: a fast hash with a random seed is enough.
 use foldhash::HashMap;
-use std::mem;
+use std::{hash::Hash, mem};
 
 /// A cache keyed by digest, in two halves. When the newer half is full it becomes the older one, and the entries that
 /// remained in the previous older half are dropped. A lookup moves an entry to the newer half.
-pub(crate) struct RecentMap<V> {
-    newer: HashMap<[u8; 32], Weighed<V>>,
-    older: HashMap<[u8; 32], Weighed<V>>,
+pub(crate) struct RecentMap<V, K = [u8; 32]> {
+    newer: HashMap<K, Weighed<V>>,
+    older: HashMap<K, Weighed<V>>,
     newer_bytes: usize,
     /// The byte limit of each half.
     bytes_max: usize,
@@ -17,12 +17,12 @@ pub(crate) struct RecentMap<V> {
 /// A value and its size in bytes.
 struct Weighed<V>(V, usize);
 
-impl<V> RecentMap<V> {
+impl<V, K: Copy + Eq + Hash> RecentMap<V, K> {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { newer: HashMap::default(), older: HashMap::default(), newer_bytes: 0, bytes_max }
     }
 
-    pub(crate) fn get(&mut self, digest: &[u8; 32]) -> Option<&V> {
+    pub(crate) fn get(&mut self, digest: &K) -> Option<&V> {
         if !self.newer.contains_key(digest) {
             let Weighed(value, bytes) = self.older.remove(digest)?;
             self.insert(*digest, value, bytes);
@@ -30,7 +30,7 @@ impl<V> RecentMap<V> {
         self.newer.get(digest).map(|Weighed(value, _)| value)
     }
 
-    pub(crate) fn insert(&mut self, digest: [u8; 32], value: V, bytes: usize) {
+    pub(crate) fn insert(&mut self, digest: K, value: V, bytes: usize) {
         if self.newer_bytes + bytes > self.bytes_max {
             // Reuse the table's allocation, so that it need not grow again.
             mem::swap(&mut self.older, &mut self.newer);
@@ -42,10 +42,8 @@ impl<V> RecentMap<V> {
             self.newer_bytes -= before;
         }
     }
-}
 
-impl<V> RecentMap<V> {
-    pub(crate) fn remove(&mut self, digest: &[u8; 32]) {
+    pub(crate) fn remove(&mut self, digest: &K) {
         self.older.remove(digest);
         if let Some(Weighed(_, bytes)) = self.newer.remove(digest) {
             self.newer_bytes -= bytes;

@@ -196,7 +196,10 @@ mod tests {
     /// The holder of a token of the issuer `name` with these claims.
     fn bearer(name: &str, claims: Value) -> Identity {
         let Value::Object(claims) = claims else { panic!() };
-        let known = KnownToken::new(tokens::assume(claims, &issuer(name), NOW).unwrap(), [0; 32]);
+        let known = KnownToken::new(
+            tokens::assume(claims, &issuer(name), NOW).unwrap(),
+            crate::fingerprint::Fingerprint::of([""]),
+        );
         let subject = Arc::clone(known.subject().unwrap());
         Identity { caller: Caller::Subject(subject), credential: CredentialRef::Token(Arc::new(known)) }
     }

@@ -9,7 +9,6 @@ use machine::{
     Wall,
     cap::{REVOKED_TEXT_BYTES_MAX, TOKEN_LIFE_MAX_MS},
 };
-use memchr::memchr2_iter;
 use serde_json::{Map, Value};
 use std::{fmt, sync::OnceLock};
 
@@ -22,7 +21,10 @@ pub type Claims = Map<String, Value>;
 /// All claims of a verified token. They are kept as text and parsed on first access, which most tokens never see.
 #[derive(Clone, Debug, Default)]
 pub struct TokenClaims {
-    text: Vec<u8>,
+    /// JSON that has already been parsed successfully.
+    pub(crate) text: Vec<u8>,
+    /// One bit for the first letter of each claim's name.
+    initials: u64,
     members: OnceLock<Box<Claims>>,
 }
 
@@ -105,9 +107,10 @@ impl Object for Claims {
 }
 
 impl TokenClaims {
-    /// Wraps claims text that has already been parsed successfully.
-    pub(crate) fn new(text: Vec<u8>) -> Self {
-        Self { text, members: OnceLock::new() }
+    /// Notes which claims there are. Their `text` is moved in afterwards, because `claims` still borrows it.
+    pub(crate) fn without_text(claims: &Members<'_>) -> Self {
+        let initials = claims.names().fold(0, |initials, name| initials | initial(name));
+        Self { text: Vec::new(), initials, members: OnceLock::new() }
     }
 
     /// All claims.
@@ -118,14 +121,13 @@ impl TokenClaims {
     /// One claim, by name.
     #[must_use]
     pub fn get(&self, name: &str) -> Option<&Value> {
-        // The claim is usually absent, which a substring search shows without parsing. Only an escape could hide the
-        // name.
-        let first = name.bytes().next().unwrap_or(b'"');
-        let may_be_there = memchr2_iter(first, b'\\', &self.text)
-            .filter_map(|at| self.text.get(at..))
-            .any(|rest| rest.starts_with(name.as_bytes()) || rest.starts_with(b"\\"));
-        may_be_there.then(|| self.members().get(name)).flatten()
+        // The claim is usually absent, which its first letter mostly shows without parsing.
+        (self.initials & initial(name) != 0).then(|| self.members().get(name)).flatten()
     }
+}
+
+fn initial(name: &str) -> u64 {
+    1 << (name.bytes().next().unwrap_or(0) % 64)
 }
 
 impl fmt::Display for ClaimPath {

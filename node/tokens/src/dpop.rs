@@ -66,11 +66,11 @@ pub enum ProofError {
 /// # Errors
 /// [`ProofError`] gives the reason.
 pub fn check(proof: &str, request: &Request<'_>, bound_to: &Confirmation, now: Wall) -> Result<Proof, ProofError> {
-    let jws = Jws::parse(proof, PROOF_BYTES_MAX, EmbeddedKey::Expected)?;
-    if jws.media_type.as_deref() != Some("dpop+jwt") {
+    let jws = Jws::parse(proof, PROOF_BYTES_MAX, EmbeddedKey::Expected, &[])?;
+    if jws.header.media_type.as_deref() != Some("dpop+jwt") {
         return Err(ProofError::OtherType);
     }
-    let members = jws.key.as_ref().and_then(serde_json::Value::as_object);
+    let members = jws.header.key.as_ref().and_then(serde_json::Value::as_object);
     let key = members.ok_or("it is no object").and_then(VerifyingKey::read).map_err(ProofError::Key)?;
     let thumbprint = key.thumbprint();
     if *bound_to != Confirmation::Key(thumbprint) {
@@ -94,7 +94,7 @@ pub fn check(proof: &str, request: &Request<'_>, bound_to: &Confirmation, now: W
         return Err(ProofError::OtherRequest("ath"));
     }
     let id = text("jti")?;
-    verify(&jws, &key, jws.algorithm)?;
+    verify(&jws, &key, jws.header.algorithm)?;
     let mut digested = [0; 32];
     digested.copy_from_slice(digest(&SHA256, &[&thumbprint, id.as_bytes()].concat()).as_ref());
     Ok(Proof { id: digested })

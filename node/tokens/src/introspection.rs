@@ -2,8 +2,7 @@
 //! come directly from the issuer.
 
 use crate::{
-    TokenError, TrustedIssuer, VerifiedToken,
-    claims::{self, TokenClaims},
+    TokenError, TrustedIssuer, VerifiedToken, claims,
     json::{self, InvalidJson, Members},
     jws,
     verify::read_claims,
@@ -41,9 +40,10 @@ pub fn introspected(answer: &[u8], issuer: &TrustedIssuer, now: Wall) -> Result<
     if !settings.audiences.is_empty() {
         claims::check_audience(&claims, &settings.audiences)?;
     }
-    let token = read_claims(&claims, issuer, now)?;
+    let mut token = read_claims(&claims, issuer, now)?;
     token.check_bound(settings)?;
-    Ok(VerifiedToken { claims: TokenClaims::new(text), ..token })
+    token.claims.text = text;
+    Ok(token)
 }
 
 /// Rejects refresh tokens, which are also active but must grant no access. Issuers state a token's type in different

@@ -64,6 +64,10 @@ impl<'t> Members<'t> {
         self.0.iter().find(|(own, _)| is_same(own, name)).map(|(_, value)| value)
     }
 
+    pub(crate) fn names(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().map(|(name, _)| &**name)
+    }
+
     pub(crate) const fn len(&self) -> usize {
         self.0.len()
     }

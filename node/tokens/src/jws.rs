@@ -7,11 +7,21 @@ use crate::{
 };
 use base64::{Engine, engine::general_purpose};
 use serde_json::Value;
+use std::sync::Arc;
 
 /// A parsed token whose signature has not been verified.
 pub(crate) struct Jws<'a> {
     /// The signed bytes.
     pub(crate) message: &'a [u8],
+    pub(crate) header: Arc<JwsHeader>,
+    pub(crate) payload: Vec<u8>,
+    pub(crate) signature: Vec<u8>,
+}
+
+/// The parsed header of a token.
+pub(crate) struct JwsHeader {
+    /// The header as the token has it.
+    encoded: Box<[u8]>,
     pub(crate) algorithm: Algorithm,
     /// `kid`
     pub(crate) key_id: Option<Box<str>>,
@@ -19,8 +29,6 @@ pub(crate) struct Jws<'a> {
     pub(crate) media_type: Option<String>,
     /// `jwk`, where one is expected.
     pub(crate) key: Option<Value>,
-    pub(crate) payload: Vec<u8>,
-    pub(crate) signature: Vec<u8>,
 }
 
 /// Whether a header may contain the key that verifies it. A DPoP proof's header must, and any other must not.
@@ -31,7 +39,13 @@ pub(crate) enum EmbeddedKey {
 }
 
 impl<'a> Jws<'a> {
-    pub(crate) fn parse(text: &'a str, bytes_max: usize, embedded_key: EmbeddedKey) -> Result<Self, TokenError> {
+    /// Parses a token. `known` are headers that were parsed before, with the same `embedded_key`.
+    pub(crate) fn parse(
+        text: &'a str,
+        bytes_max: usize,
+        embedded_key: EmbeddedKey,
+        known: &[Arc<JwsHeader>],
+    ) -> Result<Self, TokenError> {
         if text.len() > bytes_max {
             return Err(TokenError::TooLong);
         }
@@ -44,7 +58,24 @@ impl<'a> Jws<'a> {
         let part = |range| text.as_bytes().get(range).unwrap_or_default();
         let [header, payload, signature, message] =
             [0..first, first + 1..second, second + 1..text.len(), 0..second].map(part);
-        let header = decode(header)?;
+        let header = match known.iter().find(|known| *known.encoded == *header) {
+            Some(known) => Arc::clone(known),
+            None => Arc::new(JwsHeader::parse(header, embedded_key)?),
+        };
+        Ok(Self { message, header, payload: decode(payload)?, signature: decode(signature)? })
+    }
+
+    pub(crate) fn claims(&self) -> Result<Members<'_>, TokenError> {
+        json::members(&self.payload).map_err(|invalid| match invalid {
+            InvalidJson::Duplicate => TokenError::DuplicateMember,
+            InvalidJson::Syntax | InvalidJson::NotAnObject => TokenError::Claims,
+        })
+    }
+}
+
+impl JwsHeader {
+    fn parse(encoded: &[u8], embedded_key: EmbeddedKey) -> Result<Self, TokenError> {
+        let header = decode(encoded)?;
         let header = json::members(&header).map_err(|invalid| match invalid {
             InvalidJson::Duplicate => TokenError::DuplicateMember,
             InvalidJson::Syntax | InvalidJson::NotAnObject => TokenError::Header,
@@ -53,20 +84,11 @@ impl<'a> Jws<'a> {
         check(&header, embedded_key)?;
         let text = |name| header.get(name).map(|value| value.as_text().ok_or(TokenError::Header)).transpose();
         Ok(Self {
-            message,
+            encoded: encoded.into(),
             algorithm,
             key_id: text("kid")?.map(Into::into),
             media_type: text("typ")?.map(media_type),
             key: header.get("jwk").map(Json::to_value),
-            payload: decode(payload)?,
-            signature: decode(signature)?,
-        })
-    }
-
-    pub(crate) fn claims(&self) -> Result<Members<'_>, TokenError> {
-        json::members(&self.payload).map_err(|invalid| match invalid {
-            InvalidJson::Duplicate => TokenError::DuplicateMember,
-            InvalidJson::Syntax | InvalidJson::NotAnObject => TokenError::Claims,
         })
     }
 }

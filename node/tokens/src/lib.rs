@@ -8,8 +8,8 @@
 //!
 //! [`SigningKeys`] are the keys with which the cluster signs its own tokens.
 //!
-//! Everything here is a function of its arguments. There is no network, clock or cache: the node fetches keys and
-//! caches verified tokens.
+//! Everything here is a function of its arguments. There is no network or clock: the node fetches keys and caches
+//! verified tokens.
 //!
 //! The signature library receives a key, an algorithm and bytes. This crate decides which keys and algorithms are
 //! acceptable, from the issuer's published keys and its settings, never from what the token requests.
@@ -35,7 +35,7 @@ pub use introspection::{claimed_issuer, introspected};
 pub use issuer::{IssuerSettings, TokenProfile, TrustedIssuer};
 pub use key_set::{Import, InvalidKeySet, KeySet, Skipped};
 pub use signing::{SIGNED_LIFE_MAX, SigningError, SigningKeys};
-pub use verify::{HashedToken, VerifiedToken, assume, verify};
+pub use verify::{TokenVerifier, VerifiedToken, assume, verify};
 
 /// Maximum bytes of a token. Large tokens list hundreds of groups, and a larger one would hardly fit in a request head.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1024;

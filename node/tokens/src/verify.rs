@@ -4,13 +4,15 @@ use crate::{
     Algorithm, ClaimPath, Confirmation, IssuerSettings, TOKEN_BYTES_MAX, TokenError, TokenProfile, TrustedIssuer,
     claims::{self, Claims, TokenClaims},
     json::{self, Members},
-    jws::{EmbeddedKey, Jws},
+    jws::{EmbeddedKey, Jws, JwsHeader},
 };
-use aws_lc_rs::digest::{Context, Digest, SHA256};
+use aws_lc_rs::digest::{SHA256, digest};
 use machine::{Name, Wall, revocation::RevocableToken};
-use memchr::memrchr;
 use serde_json::{Value, json};
 use std::sync::Arc;
+
+/// Maximum headers that a [`TokenVerifier`] remembers. An issuer uses one header for each of its keys.
+const HEADERS_MAX: usize = 16;
 
 /// A token that a trusted issuer signed, that is meant for this gateway and is currently valid.
 #[derive(Clone, Debug)]
@@ -51,56 +53,42 @@ pub fn verify<'i>(
     issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
     now: Wall,
 ) -> Result<VerifiedToken, TokenError> {
-    HashedToken::new(token).verify(issuers, now)
+    TokenVerifier::default().verify(token, issuers, now)
 }
 
-/// An unverified token and its SHA-256, by which a cache finds it. Most algorithms sign the SHA-256 of the text up to the
-/// last dot, so one pass over the text serves both the lookup and the signature check.
-pub struct HashedToken<'t> {
-    text: &'t str,
-    /// The state of the hash at the last dot.
-    message: Context,
-    sha256: [u8; 32],
+/// Verifies many tokens. Tokens that one key has signed share their header, so it is parsed only once.
+#[derive(Default)]
+pub struct TokenVerifier {
+    /// The headers of accepted tokens, oldest first. A forged token cannot evict one.
+    headers: Vec<Arc<JwsHeader>>,
 }
 
-impl<'t> HashedToken<'t> {
-    /// Hashes any text.
-    #[must_use]
-    pub fn new(text: &'t str) -> Self {
-        let (signed, rest) = text.as_bytes().split_at(memrchr(b'.', text.as_bytes()).unwrap_or(0));
-        let mut whole = Context::new(&SHA256);
-        whole.update(signed);
-        let message = whole.clone();
-        whole.update(rest);
-        let mut sha256 = [0; 32];
-        sha256.copy_from_slice(whole.finish().as_ref());
-        Self { text, message, sha256 }
-    }
-
-    /// The SHA-256 of the whole text.
-    #[must_use]
-    pub const fn sha256(&self) -> [u8; 32] {
-        self.sha256
-    }
-
-    /// Verifies the token against the trusted issuers.
+impl TokenVerifier {
+    /// Gives the same result as [`verify`].
     ///
     /// # Errors
     /// As [`verify`].
     pub fn verify<'i>(
-        self,
+        &mut self,
+        token: &str,
         issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
         now: Wall,
     ) -> Result<VerifiedToken, TokenError> {
-        let jws = Jws::parse(self.text, TOKEN_BYTES_MAX, EmbeddedKey::Refused)?;
-        let token = accepted(&jws, &self.message.finish(), &jws.claims()?, issuers, now)?;
-        Ok(VerifiedToken { claims: TokenClaims::new(jws.payload), ..token })
+        let jws = Jws::parse(token, TOKEN_BYTES_MAX, EmbeddedKey::Refused, &self.headers)?;
+        let mut token = accepted(&jws, &jws.claims()?, issuers, now)?;
+        token.claims.text = jws.payload;
+        if !self.headers.iter().any(|known| Arc::ptr_eq(known, &jws.header)) {
+            if self.headers.len() == HEADERS_MAX {
+                self.headers.remove(0);
+            }
+            self.headers.push(jws.header);
+        }
+        Ok(token)
     }
 }
 
 fn accepted<'i>(
     jws: &Jws<'_>,
-    message_sha256: &Digest,
     claims: &Members<'_>,
     issuers: impl IntoIterator<Item = &'i TrustedIssuer>,
     now: Wall,
@@ -109,7 +97,7 @@ fn accepted<'i>(
     let named = claims::text(claims, "iss")?.ok_or(TokenError::ClaimMissing("iss"))?;
     let mut refused = TokenError::UnknownIssuer;
     for issuer in issuers.into_iter().filter(|issuer| *issuer.settings.issuer == *named) {
-        match check(jws, message_sha256, claims, issuer, now) {
+        match check(jws, claims, issuer, now) {
             Ok(token) => return Ok(token),
             // This error triggers a fetch of the keys, so another issuer's error must not replace it.
             Err(_) if refused == TokenError::UnknownKey => {}
@@ -147,21 +135,16 @@ pub fn assume(mut claims: Claims, issuer: &TrustedIssuer, now: Wall) -> Result<V
     if !settings.audiences.is_empty() {
         claims::check_audience(&claims, &settings.audiences)?;
     }
-    let token = read_claims(&claims, issuer, now)?;
-    Ok(VerifiedToken { claims: TokenClaims::new(text), ..token })
+    let mut token = read_claims(&claims, issuer, now)?;
+    token.claims.text = text;
+    Ok(token)
 }
 
-/// Verifies a token against one issuer. Leaves `claims` empty: the caller moves the text in once the token is accepted.
-fn check(
-    jws: &Jws<'_>,
-    message_sha256: &Digest,
-    claims: &Members<'_>,
-    issuer: &TrustedIssuer,
-    now: Wall,
-) -> Result<VerifiedToken, TokenError> {
-    let settings = &issuer.settings;
+/// Verifies a token against one issuer. The caller moves the text of the claims in once the token is accepted.
+fn check(jws: &Jws<'_>, claims: &Members<'_>, issuer: &TrustedIssuer, now: Wall) -> Result<VerifiedToken, TokenError> {
+    let (header, settings) = (&jws.header, &issuer.settings);
     // A token for another purpose, such as a logout token or a DPoP proof, may have the right issuer and audience.
-    let typ = jws.media_type.as_deref();
+    let typ = header.media_type.as_deref();
     let is_access_token = match settings.profile {
         TokenProfile::Any => matches!(typ, None | Some("jwt" | "at+jwt")),
         TokenProfile::Rfc9068 => typ == Some("at+jwt"),
@@ -169,23 +152,24 @@ fn check(
     if !is_access_token {
         return Err(TokenError::OtherType);
     }
-    if !settings.allows(jws.algorithm) {
+    if !settings.allows(header.algorithm) {
         return Err(TokenError::AlgorithmNotAllowed);
     }
     claims::check_audience(claims, &settings.audiences)?;
     let token = read_claims(claims, issuer, now)?;
     token.check_bound(settings)?;
-    let mut keys = issuer.keys.candidates(jws.key_id.as_deref(), jws.algorithm)?;
-    let is_signed = keys.any(|key| match jws.algorithm {
+    let mut keys = issuer.keys.candidates(header.key_id.as_deref(), header.algorithm)?;
+    let is_signed = keys.any(|key| match header.algorithm {
+        // Hashing separately spares the library a digest context on the heap.
         Algorithm::Rs256 | Algorithm::Ps256 | Algorithm::Es256 => {
-            key.verify_digest_sig(message_sha256, &jws.signature).is_ok()
+            key.verify_digest_sig(&digest(&SHA256, jws.message), &jws.signature).is_ok()
         }
         _ => key.verify_sig(jws.message, &jws.signature).is_ok(),
     });
-    if is_signed { Ok(token) } else { Err(issuer.keys.error_for(jws.key_id.as_deref(), TokenError::Signature)) }
+    if is_signed { Ok(token) } else { Err(issuer.keys.error_for(header.key_id.as_deref(), TokenError::Signature)) }
 }
 
-/// Checks the claims and extracts the token's fields. Leaves `claims` empty.
+/// Checks the claims and extracts the token's fields. The caller must move the text of the claims in.
 pub(crate) fn read_claims(
     claims: &Members<'_>,
     issuer: &TrustedIssuer,
@@ -206,7 +190,7 @@ pub(crate) fn read_claims(
         roles: claims::roles(claims, settings)?,
         scopes: claims::scopes(claims, settings)?,
         confirmation: claims::confirmation(claims)?,
-        claims: TokenClaims::default(),
+        claims: TokenClaims::without_text(claims),
     })
 }
 

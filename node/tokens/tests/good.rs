@@ -107,12 +107,22 @@ fn one_issuer_may_stand_twice_with_other_audiences() {
     assert_eq!(verified.issuer.as_str(), "billing");
 }
 
-/// A cache that finds tokens by this hash must not take one with another signature for a verified one.
 #[test]
-fn the_hash_of_a_token_covers_its_whole_text() {
-    for text in [SIGNER.sign(Algorithm::Es256, &claims()).as_str(), "opaque", "a.", ""] {
-        let whole = aws_lc_rs::digest::digest(&aws_lc_rs::digest::SHA256, text.as_bytes());
-        assert_eq!(tokens::HashedToken::new(text).sha256(), whole.as_ref(), "{text}");
+fn remembered_headers_change_no_result() {
+    let issuer = corp(&SIGNER.key_set());
+    let mut verifier = tokens::TokenVerifier::default();
+    let mut verdict = |token: &str| verifier.verify(token, [&issuer], Wall(NOW * 1_000)).map(|token| token.subject);
+    // More headers than a verifier remembers, each with a twin of the same length that must be rejected.
+    for number in (10..50).chain(10..50) {
+        let sign = |typ: &str| {
+            let header = json!({ "alg": "ES256", "kid": Signer::key_id(Algorithm::Es256), "n": number, "typ": typ });
+            SIGNER.sign_text(Algorithm::Es256, &header.to_string(), &claims().to_string())
+        };
+        let good = sign("jwt");
+        assert_eq!(verdict(&good), Ok(Some("alice".into())));
+        assert_eq!(verdict(&sign("xyz")), Err(TokenError::OtherType));
+        let forged = format!("{}.{}", good.rsplit_once('.').unwrap().0, base64([1; 64]));
+        assert_eq!(verdict(&forged), Err(TokenError::Signature));
     }
 }
 

@@ -5,18 +5,19 @@
 use super::{Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, introspected, reason};
 use crate::{
     decide::{AccessRequest, Rules},
+    fingerprint::Fingerprint,
     recent::RecentMap,
     traded::ExchangeSource,
 };
 use http::{HeaderMap, header};
 use machine::{Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
+use parking_lot::Mutex;
 use policy::ContextUse;
-use sha2::{Digest, Sha256};
 use std::{
     str,
     sync::{Arc, OnceLock},
 };
-use tokens::{Confirmation, HashedToken, TokenError, TrustedIssuer, VerifiedToken, certificate, dpop};
+use tokens::{Confirmation, TokenError, TokenVerifier, TrustedIssuer, VerifiedToken, certificate, dpop};
 
 /// Bytes of token text in each half of a [`TokenCache`]. A parsed token takes about three times as much memory as its
 /// text.
@@ -27,10 +28,10 @@ const CACHED_BYTES_MAX: usize = 8 << 20;
 pub struct KnownToken {
     /// The token's contents.
     pub token: VerifiedToken,
-    /// SHA-256 of the token's text, and of its introspection response if it has one. It does not reveal the token.
-    pub(crate) sha256: [u8; 32],
-    /// SHA-256 of the token's issuer, subject, consumer and roles.
-    named: [u8; 32],
+    /// The fingerprint of the token's text, and of its introspection response if it has one.
+    fingerprint: Fingerprint,
+    /// The fingerprint of the token's issuer, subject, consumer and roles.
+    named: Fingerprint,
     /// `corp/alice`, if it has a subject.
     subject: Option<Arc<str>>,
     /// The consumer that the token names.
@@ -41,8 +42,11 @@ pub struct KnownToken {
     sources: Vec<ExchangeSource>,
 }
 
-/// The tokens that one worker has verified, by the SHA-256 of their text.
-pub struct TokenCache(RecentMap<CachedToken>);
+/// The tokens that one worker has verified, by the fingerprint of their text.
+pub struct TokenCache {
+    tokens: RecentMap<CachedToken, Fingerprint>,
+    verifier: TokenVerifier,
+}
 
 struct CachedToken {
     /// The keys and settings that verified the token. Other keys or settings, even of the same issuer, may reject it.
@@ -153,16 +157,20 @@ fn known<'r>(
     issuers: impl Iterator<Item = &'r Arc<TrustedIssuer>> + Clone,
     now: Wall,
 ) -> Result<Arc<KnownToken>, Unidentified> {
-    let hashed = HashedToken::new(text);
-    let sha256 = hashed.sha256();
-    if let Some(known) = rules.tokens.and_then(|cache| cache.lock().recall(&sha256, issuers.clone())) {
+    let fingerprint = Fingerprint::of([text]);
+    let mut cache = rules.tokens.map(Mutex::lock);
+    if let Some(known) = cache.as_mut().and_then(|cache| cache.recall(fingerprint, issuers.clone())) {
         return Ok(known);
     }
     let asked = &rules.compiled.introspections;
     // Issuers that use introspection have no keys.
     let is_asked = |issuer: &Arc<TrustedIssuer>| asked.iter().any(|one| Arc::ptr_eq(&one.issuer, issuer));
-    let verifying = issuers.clone().filter(|issuer| !is_asked(issuer));
-    let token = match hashed.verify(verifying.map(|issuer| &**issuer), now) {
+    let verifying = issuers.clone().filter(|issuer| !is_asked(issuer)).map(|issuer| &**issuer);
+    let verified = match &mut cache {
+        Some(cache) => cache.verifier.verify(text, verifying, now),
+        None => tokens::verify(text, verifying, now),
+    };
+    let token = match verified {
         Ok(token) => token,
         // The token is not from any issuer with local keys.
         Err(
@@ -178,10 +186,10 @@ fn known<'r>(
     };
     let issuer =
         issuers.clone().find(|issuer| issuer.settings.name == token.issuer).ok_or(TokenError::UnknownIssuer)?;
-    let known = Arc::new(KnownToken::new(token, sha256));
-    if let Some(cache) = rules.tokens {
+    let known = Arc::new(KnownToken::new(token, fingerprint));
+    if let Some(cache) = &mut cache {
         let (issuer, known) = (Arc::clone(issuer), Arc::clone(&known));
-        cache.lock().0.insert(sha256, CachedToken { issuer, known }, text.len());
+        cache.tokens.insert(fingerprint, CachedToken { issuer, known }, text.len());
     }
     Ok(known)
 }
@@ -208,7 +216,7 @@ pub(super) fn still_holds(view: &View, known: &KnownToken, now: Wall) -> bool {
 }
 
 impl KnownToken {
-    pub(crate) fn new(token: VerifiedToken, sha256: [u8; 32]) -> Self {
+    pub(crate) fn new(token: VerifiedToken, fingerprint: Fingerprint) -> Self {
         let subject = token.subject.as_ref().map(|subject| [token.issuer.as_str(), "/", subject].concat().into());
         // An invalid consumer name is ignored.
         let consumer = token.consumer.as_ref().and_then(|name| Name::new(name).ok());
@@ -216,15 +224,15 @@ impl KnownToken {
         // Unreadable sources are replaced by a key that does not exist, so the token is rejected.
         let sources =
             ExchangeSource::read(&token.claims).unwrap_or_else(|()| vec![ExchangeSource::Key(KeyId([0; 10]), None)]);
-        Self { named: named(&token), token, sha256, subject, consumer, revocable, sources }
+        Self { named: named(&token), token, fingerprint, subject, consumer, revocable, sources }
     }
 
-    /// A digest of everything that policies read from the token. A caller's tokens differ each time but mostly carry
+    /// A fingerprint of everything that policies read from the token. A caller's tokens differ each time but mostly carry
     /// the same identity.
-    pub(crate) const fn read_by(&self, context: ContextUse) -> &[u8; 32] {
+    pub(crate) const fn read_by(&self, context: ContextUse) -> Fingerprint {
         match context {
-            ContextUse::Nothing => &self.named,
-            ContextUse::Credential | ContextUse::Request => &self.sha256,
+            ContextUse::Nothing => self.named,
+            ContextUse::Credential | ContextUse::Request => self.fingerprint,
         }
     }
 
@@ -250,39 +258,34 @@ impl KnownToken {
 }
 
 /// Tokens with the same consumer, subject and roles are the same to policies that read nothing else.
-fn named(token: &VerifiedToken) -> [u8; 32] {
+fn named(token: &VerifiedToken) -> Fingerprint {
     let names = [Some(token.issuer.as_str()), token.subject.as_deref(), token.consumer.as_deref()];
-    let mut digest = Sha256::new();
-    for text in names.into_iter().map(Option::unwrap_or_default).chain(token.roles.iter().map(|role| &**role)) {
-        digest.update(text.len().to_le_bytes());
-        digest.update(text);
-    }
-    digest.finalize().into()
+    Fingerprint::of(names.into_iter().map(Option::unwrap_or_default).chain(token.roles.iter().map(|role| &**role)))
 }
 
 impl TokenCache {
     /// Creates a cache that holds one unsigned token, for explaining hypothetical requests.
     pub(crate) fn assuming(text: &str, issuer: &Arc<TrustedIssuer>, token: VerifiedToken) -> Self {
         let mut cache = Self::default();
-        let sha256 = HashedToken::new(text).sha256();
-        let known = Arc::new(KnownToken::new(token, sha256));
-        cache.0.insert(sha256, CachedToken { issuer: Arc::clone(issuer), known }, text.len());
+        let fingerprint = Fingerprint::of([text]);
+        let known = Arc::new(KnownToken::new(token, fingerprint));
+        cache.tokens.insert(fingerprint, CachedToken { issuer: Arc::clone(issuer), known }, text.len());
         cache
     }
 
     fn recall<'i>(
         &mut self,
-        sha256: &[u8; 32],
+        fingerprint: Fingerprint,
         mut issuers: impl Iterator<Item = &'i Arc<TrustedIssuer>>,
     ) -> Option<Arc<KnownToken>> {
-        let cached = self.0.get(sha256)?;
+        let cached = self.tokens.get(&fingerprint)?;
         issuers.any(|issuer| Arc::ptr_eq(issuer, &cached.issuer)).then(|| Arc::clone(&cached.known))
     }
 }
 
 impl Default for TokenCache {
     fn default() -> Self {
-        Self(RecentMap::new(CACHED_BYTES_MAX))
+        Self { tokens: RecentMap::new(CACHED_BYTES_MAX), verifier: TokenVerifier::default() }
     }
 }
 
