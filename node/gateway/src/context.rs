@@ -87,8 +87,8 @@ pub(crate) struct RequestContext {
     pub(crate) firewall: Option<Box<str>>,
     /// The route's masks that apply to the caller.
     pub(crate) masks: ActiveMasks,
-    /// The metering state, if the route has metered costs.
-    pub(crate) call: Option<Box<MeteredCall>>,
+    /// The metering state, if the route has metered costs. Not boxed: allocating would cost more than settling.
+    pub(crate) call: Option<MeteredCall>,
     /// The limits on WebSocket messages, if the route counts messages.
     pub(crate) messages: Option<Box<MessageLimits>>,
     pub(crate) upload: Option<Arc<Upload>>,

@@ -6,8 +6,17 @@
 //! reach the upstream costs nothing, and neither does an upstream error (400 and above) that reports no cost.
 
 use crate::{
-    caching::CacheUse, context::RequestContext, filter, forward::UploadBody, in_flight::RevocationGuard,
-    limit::HeldCosts, listen::client_body::ClientBody, memory, routed::RoutedRequest, upload, validate::read_whole,
+    caching::CacheUse,
+    context::RequestContext,
+    filter,
+    forward::UploadBody,
+    in_flight::RevocationGuard,
+    limit::{HeldCosts, WorkerLimit},
+    listen::client_body::ClientBody,
+    record::CostMeter,
+    routed::RoutedRequest,
+    upload,
+    validate::read_whole,
     worker::Worker,
 };
 use access::{
@@ -18,8 +27,6 @@ use bytes::Bytes;
 use costs::{AnswerScanner, Decimal, FoundValue, PriceTable, Quantity, ValuePath, ValueScanner};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body::Body as _;
-use machine::Name;
-use metrics::{Counter, counter};
 use resources::{
     compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX},
     document::{Cost, MeteredCost, OnOverrun},
@@ -30,13 +37,13 @@ use strict_http::http1::answer::FieldLines;
 
 /// The metered costs of a route, compiled for use on each request.
 pub(crate) struct RouteCosts {
-    costs: Vec<LimitCost>,
+    costs: SmallVec<[LimitCost; 1]>,
     /// The JSON fields to read from request bodies.
     of_request: Vec<ValuePath>,
     /// The JSON fields to read from response bodies.
     of_answer: Vec<ValuePath>,
     /// The response headers and trailers to read.
-    of_head: Vec<Quantity>,
+    of_head: SmallVec<[Quantity; 1]>,
     /// Whether the content or length of the request body is needed.
     reads_request: bool,
     /// Whether the response body must be parsed. `counts_answer` is also set if only its length is needed.
@@ -58,9 +65,7 @@ struct LimitCost {
     /// Index into [`RouteCosts::of_head`], if a single header or trailer gives the whole cost.
     sole_field: Option<usize>,
     model: Option<ValuePath>,
-    charged: Counter,
-    returned: Counter,
-    owed: Counter,
+    meter: Arc<CostMeter>,
 }
 
 /// The metering state of one call.
@@ -94,16 +99,16 @@ struct SeenAnswer {
 
 impl RouteCosts {
     /// Returns `None` if all costs are fixed numbers. `enforced` lists the route's limits that can reject a request.
-    pub(crate) fn of<'l>(cost: &Cost, enforced: impl Iterator<Item = &'l Name>) -> Option<Arc<Self>> {
+    pub(crate) fn of(cost: &Cost, enforced: &[Arc<WorkerLimit>]) -> Option<Arc<Self>> {
         if cost.told().is_empty() {
             return None;
         }
         let is_number = |quantity: &Quantity| matches!(quantity, Quantity::Number(_));
         let is_fixed = |told: &MeteredCost| told.prices.is_none() && told.reserve.quantities().all(is_number);
-        let one = |(place, name): (usize, &Name)| {
+        let one = |(place, limit): (usize, &Arc<WorkerLimit>)| {
+            let name = limit.name();
             let told = cost.of(name)?.clone();
             let model = told.prices.is_some().then(|| told.model.clone().or_else(|| MeteredCost::MODEL.parse().ok()));
-            let of = || name.to_string();
             Some(LimitCost {
                 place,
                 // A limit name needs no escaping.
@@ -112,18 +117,16 @@ impl RouteCosts {
                 told,
                 sole_field: None,
                 model: model.flatten(),
-                charged: counter!("quorate_cost_charged_total", "limit" => of()),
-                returned: counter!("quorate_cost_returned_total", "limit" => of()),
-                owed: counter!("quorate_cost_owed_total", "limit" => of()),
+                meter: limit.cost_meter(),
             })
         };
-        let mut costs: Vec<LimitCost> = enforced.enumerate().filter_map(one).collect();
+        let mut costs: SmallVec<[LimitCost; 1]> = enforced.iter().enumerate().filter_map(one).collect();
         let of_request: Vec<ValuePath> =
             costs.iter().flat_map(|cost| cost.told.reserve.fields().chain(&cost.model)).cloned().collect();
         let of_answer: Vec<ValuePath> = costs.iter().flat_map(|cost| cost.told.settle.fields()).cloned().collect();
         let settled = costs.iter().flat_map(|cost| cost.told.settle.quantities());
         let is_of_head = |quantity: &&Quantity| matches!(quantity, Quantity::Header(_) | Quantity::Trailer(_));
-        let of_head: Vec<Quantity> = settled.filter(is_of_head).cloned().collect();
+        let of_head: SmallVec<[Quantity; 1]> = settled.filter(is_of_head).cloned().collect();
         for cost in costs.iter_mut().filter(|cost| cost.told.prices.is_none()) {
             cost.sole_field = of_head.iter().position(|field| cost.told.settle.quantities().eq([field]));
         }
@@ -221,9 +224,8 @@ fn note(
         Quantity::Bytes(per) => Some(Quantity::length(length, *per)),
         _ => None,
     };
-    let shared = Arc::clone(costs);
-    let mut call =
-        memory::boxed(|| MeteredCall { costs: shared, reserved: SmallVec::new(), held: SmallVec::new(), answer: None });
+    let call = MeteredCall { costs: Arc::clone(costs), reserved: SmallVec::new(), held: SmallVec::new(), answer: None };
+    let call = context.call.insert(call);
     for cost in &costs.costs {
         let (tokens, prices) = match cost.reserves {
             Some(tokens) => (tokens, None),
@@ -238,7 +240,6 @@ fn note(
         };
         call.reserved.push(ReservedCost { place: cost.place, tokens: tokens.max(1), used: None, prices });
     }
-    context.call = Some(call);
     Ok(())
 }
 
@@ -405,12 +406,7 @@ impl MeteredCall {
                 }
                 _ => tokens,
             };
-            cost.charged.increment(used);
-            match used.checked_sub(tokens) {
-                None => cost.returned.increment(tokens - used),
-                Some(0) => {}
-                Some(owed) => cost.owed.increment(owed),
-            }
+            cost.meter.count(tokens, used);
             reserved.used = Some(used);
             held.settle(used, worker, now_us);
         }

@@ -20,7 +20,7 @@ mod slots;
 mod subjects;
 
 pub(crate) use fields::{RateLimitStatus, is_rate_limit_field};
-pub(crate) use kept::{NodeLimits, RouteLimits, WorkerLimits};
+pub(crate) use kept::{NodeLimits, RouteLimits, WorkerLimit, WorkerLimits};
 pub(crate) use messages::MessageLimits;
 pub(crate) use metered::HeldCosts;
 

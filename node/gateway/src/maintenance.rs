@@ -58,7 +58,9 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
 fn let_go(worker: &Worker, count: u64) {
     habits::look(worker);
     let now_us = worker.shared.clock.boot_us();
-    for pool in &worker.snapshot().plan.pools {
+    let plan = &worker.snapshot().plan;
+    plan.limits.flush_costs();
+    for pool in &plan.pools {
         pool.show_in_flight();
         pool.close_idle(now_us);
     }

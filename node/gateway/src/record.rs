@@ -5,7 +5,7 @@ mod log;
 mod meter;
 
 pub(crate) use log::{LogBuffer, LogWriter, scrubbed_path};
-pub(crate) use meter::{CacheMeter, LimitMeter, RouteMeter, StageMeters, UpstreamMeter};
+pub(crate) use meter::{CacheMeter, CostMeter, LimitMeter, RouteMeter, StageMeters, UpstreamMeter};
 
 use super::{context::RequestContext, traces};
 use std::sync::atomic::Ordering;

@@ -8,7 +8,11 @@ use super::{
     slots::{Entries, SlotCharge, Slots},
     subjects::Subjects,
 };
-use crate::{cost::RouteCosts, record::LimitMeter, worker::Worker};
+use crate::{
+    cost::RouteCosts,
+    record::{CostMeter, LimitMeter},
+    worker::Worker,
+};
 use allowances::{Slot, TokenResult};
 use machine::{Name, Wall, allowance::BucketId, limit::Rule};
 use resources::{
@@ -19,7 +23,7 @@ use resources::{
 use std::{
     cmp::Reverse,
     collections::HashMap,
-    sync::{Arc, atomic::Ordering},
+    sync::{Arc, OnceLock, atomic::Ordering},
     time::Duration,
 };
 
@@ -48,6 +52,8 @@ pub(crate) struct WorkerLimit {
     pub(super) node: Arc<NodeLimit>,
     /// The cached slots, used only by cluster limits.
     pub(super) slots: Slots,
+    /// Created for the first route that meters its calls against the limit.
+    costs: OnceLock<Arc<CostMeter>>,
 }
 
 /// The limits of one worker, by name.
@@ -75,6 +81,14 @@ pub(crate) struct RouteLimits {
 }
 
 impl WorkerLimit {
+    pub(crate) fn name(&self) -> &Name {
+        &self.node.compiled.name
+    }
+
+    pub(crate) fn cost_meter(&self) -> Arc<CostMeter> {
+        Arc::clone(self.costs.get_or_init(|| Arc::new(CostMeter::new(self.name().as_str()))))
+    }
+
     /// Gets and caches the slot of a subject that is new to this worker. `None` if the node has its maximum of slots.
     #[cold]
     pub(super) fn fetch(&self, worker: &Worker, subject: &[u8]) -> Option<Arc<Slot>> {
@@ -176,7 +190,8 @@ impl WorkerLimits {
     pub(crate) fn of(limits: &NodeLimits, before: Option<&Self>) -> Self {
         let keep = |(name, node): (&Name, &Arc<NodeLimit>)| {
             let known = before.and_then(|before| before.0.get(name)).filter(|known| Arc::ptr_eq(&known.node, node));
-            let new = || Arc::new(WorkerLimit { node: Arc::clone(node), slots: Slots::default() });
+            let new =
+                || Arc::new(WorkerLimit { node: Arc::clone(node), slots: Slots::default(), costs: OnceLock::new() });
             (name.clone(), known.cloned().unwrap_or_else(new))
         };
         let kept: HashMap<_, _> = limits.0.iter().map(keep).collect();
@@ -185,6 +200,7 @@ impl WorkerLimits {
         for (name, limit) in before.iter().flat_map(|before| &before.0) {
             if !kept.get(name).is_some_and(|kept| Arc::ptr_eq(kept, limit)) {
                 limit.slots.clear();
+                limit.costs.get().into_iter().for_each(|meter| meter.flush());
             }
         }
         Self(kept)
@@ -192,6 +208,11 @@ impl WorkerLimits {
 
     pub(super) fn get(&self, name: &Name) -> Option<&Arc<WorkerLimit>> {
         self.0.get(name)
+    }
+
+    /// Adds the costs that this worker has counted to the node's metrics.
+    pub(crate) fn flush_costs(&self) {
+        self.0.values().filter_map(|limit| limit.costs.get()).for_each(|meter| meter.flush());
     }
 
     /// Evicts the slots that were not used since the last call, and returns them for the caller to drop.
@@ -215,7 +236,7 @@ impl RouteLimits {
         let (locals, shared) = (0..enforced.len())
             .partition(|place| enforced.get(*place).is_some_and(|limit| limit.node.locals.is_some()));
         let fields = RateLimitFields::of(enforced.iter().map(|limit| &*limit.node.compiled));
-        let told = RouteCosts::of(route.metered_costs(), enforced.iter().map(|limit| &limit.node.compiled.name));
+        let told = RouteCosts::of(route.metered_costs(), &enforced);
         let (cost, wait, of_messages) = (route.cost, route.allowance_wait, route.limits_messages());
         Self { enforced, locals, shared, shadow, fields, cost, told, wait, of_messages }
     }

@@ -6,6 +6,7 @@ use crate::{caching::CacheUse, context::RequestContext};
 use http::StatusCode;
 use metrics::{Counter, Gauge, Histogram, counter, gauge, histogram};
 use parking_lot::Mutex;
+use std::sync::atomic::{AtomicU64, Ordering::Relaxed};
 
 /// Counts the requests of one route.
 pub(crate) struct RouteMeter {
@@ -145,6 +146,47 @@ impl LimitMeter {
             unavailable: counter!("quorate_limit_unavailable_total", "limit" => of(), "mode" => mode),
             overflowed: counter!("quorate_limit_overflows_total", "limit" => of()),
         }
+    }
+}
+
+/// One worker's sums of the metered costs of one limit. The worker adds them to the node's counters once a second,
+/// because updating shared counters for each call would cost as much as settling it.
+pub(crate) struct CostMeter {
+    /// Tokens charged, returned and owed since the last flush. Only the worker touches them.
+    sums: [AtomicU64; 3],
+    counters: [Counter; 3],
+}
+
+impl CostMeter {
+    pub(crate) fn new(limit: &str) -> Self {
+        let counters = [
+            counter!("quorate_cost_charged_total", "limit" => limit.to_owned()),
+            counter!("quorate_cost_returned_total", "limit" => limit.to_owned()),
+            counter!("quorate_cost_owed_total", "limit" => limit.to_owned()),
+        ];
+        Self { sums: Default::default(), counters }
+    }
+
+    /// Counts a call that reserved `reserved` tokens and cost `used`.
+    #[inline]
+    pub(crate) fn count(&self, reserved: u64, used: u64) {
+        for (sum, tokens) in self.sums.iter().zip([used, reserved.saturating_sub(used), used.saturating_sub(reserved)])
+        {
+            sum.store(sum.load(Relaxed).wrapping_add(tokens), Relaxed);
+        }
+    }
+
+    pub(crate) fn flush(&self) {
+        for (sum, counter) in self.sums.iter().zip(&self.counters) {
+            counter.increment(sum.swap(0, Relaxed));
+        }
+    }
+}
+
+impl Drop for CostMeter {
+    /// Flushes the calls that ended after their limit was replaced.
+    fn drop(&mut self) {
+        self.flush();
     }
 }
 
