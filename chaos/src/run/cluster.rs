@@ -57,6 +57,8 @@ pub struct Cluster {
     pub size: usize,
     /// Violations that the faults themselves detected.
     pub broken: Vec<String>,
+    /// Names of nodes whose joins failed, and that may still be members.
+    pub abandoned: Vec<String>,
     folder: PathBuf,
     quorate: PathBuf,
     /// The binary of an older release, if any.
@@ -79,7 +81,7 @@ pub struct Node {
     pub process: Option<Process>,
     /// The fault that holds the node's process or disk, if any. No other fault may touch them meanwhile.
     pub held_by: Option<String>,
-    /// Whether a fault may cause the node to exit. Otherwise an exit is a finding.
+    /// Whether the fault that holds the node may cause it to exit. Otherwise an exit is a finding.
     pub may_end: bool,
     /// Whether the node was removed from the cluster, and will therefore exit.
     pub removed: bool,
@@ -169,6 +171,7 @@ impl Cluster {
             operator: Operator::new(Path::new(""), &[]),
             size: wanted.nodes,
             broken: Vec::new(),
+            abandoned: Vec::new(),
             folder: wanted.folder.to_owned(),
             quorate: wanted.quorate.to_owned(),
             older: wanted.older.map(Path::to_owned),
@@ -508,7 +511,8 @@ impl Cluster {
         for node in &mut self.nodes {
             let Some(process) = &mut node.process else { continue };
             if let Some(status) = process.ended() {
-                let expected = node.may_end || node.removed;
+                // At a wrong date the node's certificate may be invalid, and a restart then fails.
+                let expected = node.may_end || node.removed || node.utc_ahead_ms != 0;
                 ended.push((node.id, expected, format!("{} ended: {status}\n{}", node.name, process.tail())));
                 node.process = None;
             }

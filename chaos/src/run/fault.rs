@@ -6,7 +6,7 @@ mod cut;
 mod disk;
 mod kill;
 mod loss;
-mod member;
+pub(super) mod member;
 mod pause;
 mod renewal;
 mod restore;

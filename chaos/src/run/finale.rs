@@ -44,6 +44,8 @@ pub fn upgrade(cluster: &mut Cluster, broken: &mut Vec<String>) {
     let began = Instant::now();
     let patience = Duration::from_secs(5);
     loop {
+        // Such a member would hold up the upgrade.
+        super::fault::member::remove_abandoned(cluster);
         let place = cluster.members().first().copied().unwrap_or_default();
         let asked = cluster.operator.ask(place, patience, async |channel| {
             let message = FinalizeUpgradeRequest { write: Some(::tests::admin::write_options()) };

@@ -21,7 +21,7 @@ const BOUT_FAULTS_MAX: u64 = 4;
 /// The retry interval for installing or healing a fault.
 const AGAIN: Duration = Duration::from_millis(500);
 /// Extra time after the last bout, for faults that are still waiting or that need a healthy cluster to be healed.
-const TAIL_PATIENCE: Duration = Duration::from_secs(60);
+const TAIL_PATIENCE: Duration = Duration::from_secs(180);
 
 /// A scheduled fault.
 pub struct Planned {
@@ -171,8 +171,9 @@ impl Schedule {
             }
             let busy = |fault: &Planned| matches!(fault.life, Life::Active(..));
             if !self.planned.iter().any(busy) {
-                let waiting = self.planned.iter_mut().find(|fault| matches!(fault.life, Life::Waits(_)));
-                let Some(fault) = waiting else { return };
+                // A failed attempt postpones a fault, so the waiting ones take turns.
+                let waiting = self.planned.iter_mut().filter(|fault| matches!(fault.life, Life::Waits(_)));
+                let Some(fault) = waiting.min_by_key(|fault| fault.at) else { return };
                 fault.install(now, cluster, recorder);
                 // Let the fault run on its own.
                 std::thread::sleep(fault.lasts.min(Duration::from_secs(3)));

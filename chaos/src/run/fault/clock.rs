@@ -112,11 +112,6 @@ impl Fault for Calendar {
             }
             seen.push(offset.to_string());
         }
-        // The node's certificate may be invalid at this date. If another fault restarts the node, it then fails to
-        // start.
-        if let Ok(node) = cluster.node_mut(place) {
-            node.may_end = true;
-        }
         Took::Installed {
             nodes: cluster.ids(&[place]),
             proof: format!("its calendar was ahead by {} ms", seen.join(", ")),
@@ -127,9 +122,6 @@ impl Fault for Calendar {
         let Some(place) = self.at else { return Healing::Healed };
         if let Err(error) = cluster.tell(place, |node| node.utc_ahead_ms = 0) {
             return Healing::NotYet(format!("{error:#}"));
-        }
-        if let Ok(node) = cluster.node_mut(place) {
-            node.may_end = false;
         }
         // Restart the node if the wrong date made it exit.
         if let Err(error) = cluster.run_if_ended(place) {

@@ -121,9 +121,7 @@ impl Change {
                 }
             }
             Err(error) => {
-                // The cluster may have admitted the node even though the response was lost.
-                let name = cluster.nodes.get(place).map(|node| node.name.clone()).unwrap_or_default();
-                let _ = let_go(cluster, &name);
+                abandon(cluster, place);
                 Took::NotNow(format!("{error:#}"))
             }
         }
@@ -152,13 +150,13 @@ impl Change {
             if cluster.members().len() < cluster.size {
                 return Took::NotNow("there are fewer members than at the start already".to_owned());
             }
-            if self.how == How::Replace {
-                if !all_vote(cluster) {
-                    return Took::NotNow("not as many vote as at the start".to_owned());
-                }
-                if let Err(error) = cluster.kill(place) {
-                    return Took::unknown(&error);
-                }
+            if !all_vote(cluster) {
+                return Took::NotNow("not as many vote as at the start".to_owned());
+            }
+            if self.how == How::Replace
+                && let Err(error) = cluster.kill(place)
+            {
+                return Took::unknown(&error);
             }
             self.at = Some(place);
             self.hold(cluster, place);
@@ -194,6 +192,21 @@ impl Change {
         let _ = cluster.kill(place);
         false
     }
+}
+
+/// Removes a node whose join failed, because the cluster may have admitted it even though the response was lost.
+fn abandon(cluster: &mut Cluster, place: usize) {
+    if let Some(node) = cluster.nodes.get(place) {
+        cluster.abandoned.push(node.name.clone());
+    }
+    remove_abandoned(cluster);
+}
+
+/// Removes the nodes whose joins failed. Those that cannot be removed now are kept for the next call.
+pub(in super::super) fn remove_abandoned(cluster: &mut Cluster) {
+    let mut names = std::mem::take(&mut cluster.abandoned);
+    names.retain(|name| let_go(cluster, name).is_err());
+    cluster.abandoned = names;
 }
 
 impl Fault for Change {
@@ -249,8 +262,7 @@ impl Fault for Change {
         if self.how != How::Add {
             let held = self.name();
             if let Err(error) = cluster.join(place, PATIENCE) {
-                let name = cluster.nodes.get(place).map(|node| node.name.clone()).unwrap_or_default();
-                let _ = let_go(cluster, &name);
+                abandon(cluster, place);
                 if let Ok(node) = cluster.node_mut(place) {
                     node.held_by = Some(held);
                 }

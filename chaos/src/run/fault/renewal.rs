@@ -89,6 +89,11 @@ impl Renewal {
         let text = |error: anyhow::Error| format!("{error:#}");
         let Some((asked, authorities)) = &self.asked else { return Ok(()) };
         let place = cluster.leader().ok_or("there is no leader")?;
+        // A read makes the new leader apply the entry that created the operator.
+        let read = cluster.operator.ask(place, PATIENCE, async |channel| {
+            MembersClient::new(channel).list(within(ListMembersRequest::default(), PATIENCE)).await
+        });
+        read.map_err(|failure| failure.to_string())?;
         let (key, certificate_request) = request().map_err(text)?;
         let certificate = renew(asked, place, certificate_request).map_err(|failure| {
             if let Failure::Refused(..) = failure {

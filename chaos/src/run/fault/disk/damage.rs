@@ -183,7 +183,8 @@ impl Damage {
 /// Whether a refusal names the file, or at least its folder.
 fn names(said: &str, file: &str) -> bool {
     let folder = Path::new(file).parent().and_then(Path::to_str).filter(|folder| !folder.is_empty());
-    said.contains(file) || folder.is_some_and(|folder| said.contains(&format!("data/{folder}")))
+    // Damage that leaves `node.json` valid makes the whole data directory look like another node's.
+    said.contains(file) || said.contains(&folder.map_or("/data:".to_owned(), |folder| format!("data/{folder}")))
 }
 
 fn files(folder: &Path) -> anyhow::Result<Vec<PathBuf>> {
