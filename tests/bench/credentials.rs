@@ -43,7 +43,7 @@ use tests::{
     upstream::Reply,
 };
 
-const ROUNDS: usize = 60;
+const ROUNDS: usize = 200;
 /// Requests per row and round.
 const REQUESTS: usize = 64;
 /// The issuer of the tokens that are signed here.
@@ -162,11 +162,15 @@ fn compare(process: u32, rows: &[(&str, &Client, Shown<'_>)], at_a_time: usize) 
     let mut rounds: Vec<Vec<(f64, f64)>> = Vec::new();
     for _ in 0..ROUNDS {
         let prepared: Vec<_> = rows.iter().map(|(_, _, shown)| shown.prepare()).collect();
-        let round = connections.iter_mut().zip(prepared).map(|(connections, (calls, bare_us))| {
-            // Warm up the node and the connections, so that every row starts from the same state.
-            rounds::worker_us(process, connections, rows[0].2.prepare().0.split_off(REQUESTS - at_a_time));
-            (rounds::worker_us(process, connections, calls), bare_us)
-        });
+        let round =
+            connections.iter_mut().zip(prepared).zip(rows).map(|((connections, (calls, tokens)), (_, _, shown))| {
+                // The machine's speed changes within a round, so the bare check runs just before and just after the row.
+                let bare_us = || if let Shown::New(signer) = shown { signer.check_us(&tokens) } else { 0.0 };
+                let before_us = bare_us();
+                // Warm up the node and the connections, so that every row starts from the same state.
+                rounds::worker_us(process, connections, rows[0].2.prepare().0.split_off(REQUESTS - at_a_time));
+                (rounds::worker_us(process, connections, calls), f64::midpoint(before_us, bare_us()))
+            });
         rounds.push(round.collect());
     }
     println!(
@@ -186,13 +190,13 @@ fn compare(process: u32, rows: &[(&str, &Client, Shown<'_>)], at_a_time: usize) 
 }
 
 impl Shown<'_> {
-    /// The requests of one round, and the time in µs for bare verification of one signature.
-    fn prepare(&self) -> (Vec<Call>, f64) {
+    /// The requests of one round, and their tokens if they are new.
+    fn prepare(&self) -> (Vec<Call>, Vec<SignedToken>) {
         match self {
-            Self::Same(call) => ((0..REQUESTS).map(|_| call()).collect(), 0.0),
+            Self::Same(call) => ((0..REQUESTS).map(|_| call()).collect(), Vec::new()),
             Self::New(signer) => {
                 let tokens: Vec<SignedToken> = (0..REQUESTS).map(|_| signer.sign()).collect();
-                (tokens.iter().map(|token| bearer(&token.text())).collect(), signer.check_us(&tokens))
+                (tokens.iter().map(|token| bearer(&token.text())).collect(), tokens)
             }
         }
     }
