@@ -56,7 +56,7 @@ pub(crate) fn of_upstream(
         }
     };
     context.guard = guard;
-    if let Some(call) = &mut context.call {
+    if let Some(mut call) = context.metering() {
         call.answered(answer.response.status(), answer.response.headers());
     }
     if answer.response.status() == StatusCode::SWITCHING_PROTOCOLS {
@@ -115,7 +115,7 @@ pub(crate) fn passed(
 ) -> Response<ResponseBody> {
     let UpstreamResponse { response: upstream, fields, .. } = answer;
     context.guard = routed.guard.take();
-    if let Some(call) = &mut context.call {
+    if let Some(mut call) = context.metering() {
         call.answered(upstream.status(), fields);
     }
     let is_limited = !context.limited.statuses().is_empty();

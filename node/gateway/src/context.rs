@@ -3,7 +3,7 @@
 
 use super::{
     caching::CacheUse,
-    cost::{self, MeteredCall},
+    cost::{self, MeteredCall, Metering},
     filter::ActiveMasks,
     forward::{
         Upload,
@@ -276,6 +276,12 @@ impl RequestContext {
         self.route.and_then(|route| self.snapshot.plan.route_states.get(route)).map(|route_state| &route_state.limits)
     }
 
+    /// The metering of the call, if its route has metered costs.
+    #[inline]
+    pub(crate) fn metering(&mut self) -> Option<Metering<'_>> {
+        Metering::of(self.call.as_mut(), &self.snapshot, self.route)
+    }
+
     /// Records when the request was admitted, by this machine's clock and the cluster's. Both are read here and not
     /// later, because the access log is the evidence of which caller was admitted when.
     pub(crate) fn decide(&mut self, worker: &Worker) {
@@ -301,7 +307,7 @@ impl Drop for RequestContext {
         }
         let now_us = self.connection.worker.shared.clock.boot_us();
         let reached = self.call.is_some() && cost::may_have_reached(self);
-        if let Some(call) = &mut self.call {
+        if let Some(mut call) = Metering::of(self.call.as_mut(), &self.snapshot, self.route) {
             call.settle(&self.connection.worker, reached, now_us);
         }
         record::record(self, now_us);

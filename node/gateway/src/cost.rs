@@ -17,7 +17,7 @@ use crate::{
     routed::RoutedRequest,
     upload,
     validate::read_whole,
-    worker::Worker,
+    worker::{Snapshot, Worker},
 };
 use access::{
     Stage,
@@ -69,12 +69,18 @@ struct LimitCost {
 }
 
 /// The metering state of one call.
+#[derive(Default)]
 pub(crate) struct MeteredCall {
-    costs: Arc<RouteCosts>,
     /// In the same order as the route's costs.
     reserved: SmallVec<[ReservedCost; 1]>,
     pub(crate) held: HeldCosts,
     answer: Option<SeenAnswer>,
+}
+
+/// A call together with the costs of its route. The call does not own them, which saves it a reference count.
+pub(crate) struct Metering<'c> {
+    costs: &'c RouteCosts,
+    call: &'c mut MeteredCall,
 }
 
 /// A call's reservation against one limit.
@@ -99,7 +105,7 @@ struct SeenAnswer {
 
 impl RouteCosts {
     /// Returns `None` if all costs are fixed numbers. `enforced` lists the route's limits that can reject a request.
-    pub(crate) fn of(cost: &Cost, enforced: &[Arc<WorkerLimit>]) -> Option<Arc<Self>> {
+    pub(crate) fn of(cost: &Cost, enforced: &[Arc<WorkerLimit>]) -> Option<Box<Self>> {
         if cost.told().is_empty() {
             return None;
         }
@@ -134,7 +140,7 @@ impl RouteCosts {
         let reads_answer = !of_answer.is_empty() || settles_by(|quantity| matches!(quantity, Quantity::Events));
         let is_length = |quantity: &Quantity| matches!(quantity, Quantity::Bytes(_));
         let counts_request = costs.iter().any(|cost| cost.told.reserve.quantities().any(is_length));
-        Some(Arc::new(Self {
+        Some(Box::new(Self {
             reads_request: counts_request || !of_request.is_empty(),
             of_request,
             of_answer,
@@ -145,6 +151,17 @@ impl RouteCosts {
             may_cut: costs.iter().any(|cost| cost.told.on_overrun == OnOverrun::Cut),
             costs,
         }))
+    }
+
+    /// Sets request headers so that the cost can be read from the upstream's response.
+    pub(crate) fn ask(&self, headers: &mut HeaderMap) {
+        if self.reads_answer {
+            filter::ask_for_readable(headers);
+        }
+        if self.reads_trailers {
+            headers.insert(header::TE, HeaderValue::from_static("trailers"));
+            headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
+        }
     }
 
     /// Creates the scanner for the body of a response with these headers.
@@ -171,7 +188,7 @@ impl RouteCosts {
 /// If the request does not state its cost, or its body cannot be buffered.
 pub(crate) async fn assess(
     context: &mut RequestContext,
-    costs: &Arc<RouteCosts>,
+    costs: &RouteCosts,
     routed: &RoutedRequest<'_>,
     headers: &HeaderMap,
     incoming: &mut Option<ClientBody>,
@@ -186,7 +203,7 @@ pub(crate) async fn assess(
 
 async fn assess_body(
     context: &mut RequestContext,
-    costs: &Arc<RouteCosts>,
+    costs: &RouteCosts,
     routed: &RoutedRequest<'_>,
     headers: &HeaderMap,
     incoming: &mut Option<ClientBody>,
@@ -213,7 +230,7 @@ async fn assess_body(
 /// the length of the body.
 fn note(
     context: &mut RequestContext,
-    costs: &Arc<RouteCosts>,
+    costs: &RouteCosts,
     headers: &HeaderMap,
     scanner: Option<&ValueScanner>,
     length: u64,
@@ -224,8 +241,7 @@ fn note(
         Quantity::Bytes(per) => Some(Quantity::length(length, *per)),
         _ => None,
     };
-    let call = MeteredCall { costs: Arc::clone(costs), reserved: SmallVec::new(), held: SmallVec::new(), answer: None };
-    let call = context.call.insert(call);
+    let call = context.call.insert(MeteredCall::default());
     for cost in &costs.costs {
         let (tokens, prices) = match cost.reserves {
             Some(tokens) => (tokens, None),
@@ -319,15 +335,22 @@ impl MeteredCall {
         }
     }
 
-    /// Sets request headers so that the cost can be read from the upstream's response.
-    pub(crate) fn ask(&self, headers: &mut HeaderMap) {
-        if self.costs.reads_answer {
-            filter::ask_for_readable(headers);
-        }
-        if self.costs.reads_trailers {
-            headers.insert(header::TE, HeaderValue::from_static("trailers"));
-            headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
-        }
+    /// The actual cost for each limit, labelled with the limit's name as a JSON key. Empty until the call has ended,
+    /// and if it was not admitted.
+    pub(crate) fn used<'c>(&'c self, costs: &'c RouteCosts) -> impl Iterator<Item = (&'c str, u64)> {
+        costs
+            .costs
+            .iter()
+            .zip(&self.reserved)
+            .filter_map(|(cost, reserved)| Some((cost.label.as_str(), reserved.used?)))
+    }
+}
+
+impl<'c> Metering<'c> {
+    /// `None` unless the request is a metered call. `route` is the index of its route in `snapshot`.
+    #[inline]
+    pub(crate) fn of(call: Option<&'c mut MeteredCall>, snapshot: &'c Snapshot, route: Option<usize>) -> Option<Self> {
+        Some(Self { call: call?, costs: snapshot.plan.route_states.get(route?)?.limits.told.as_deref()? })
     }
 
     /// Called with the status and headers of the upstream's response.
@@ -338,13 +361,13 @@ impl MeteredCall {
         }
         let scanner = self.costs.counts_answer.then(|| self.costs.scanner(fields));
         let answer = SeenAnswer { scanner, is_error: status.as_u16() >= 400, fields: SmallVec::new() };
-        self.answer.insert(answer).note(&self.costs, fields, false);
+        self.call.answer.insert(answer).note(self.costs, fields, false);
     }
 
     /// Scans a chunk of the response body. Returns whether the response may continue.
     #[inline]
     pub(crate) fn see(&mut self, data: &Bytes) -> bool {
-        let Some(answer) = &mut self.answer else { return true };
+        let Some(answer) = &mut self.call.answer else { return true };
         if let Some(scanner) = &mut answer.scanner {
             scanner.push(data);
         }
@@ -353,54 +376,44 @@ impl MeteredCall {
 
     /// Whether the cost so far exceeds the reservation on a limit that cuts the response on overrun.
     fn is_overrun(&self) -> bool {
-        let Some(answer) = &self.answer else { return false };
-        self.costs.costs.iter().zip(&self.reserved).any(|(cost, reserved)| {
+        let Some(answer) = &self.call.answer else { return false };
+        self.costs.costs.iter().zip(&self.call.reserved).any(|(cost, reserved)| {
             let so_far =
-                || cost.told.settle.so_far(reserved.prices.as_deref(), |quantity| answer.known(&self.costs, quantity));
+                || cost.told.settle.so_far(reserved.prices.as_deref(), |quantity| answer.known(self.costs, quantity));
             cost.told.on_overrun == OnOverrun::Cut && so_far() > reserved.tokens
         })
     }
 
     /// Reads costs from the response trailers.
     pub(crate) fn see_trailers(&mut self, trailers: &HeaderMap) {
-        if let Some(answer) = &mut self.answer {
-            answer.note(&self.costs, trailers, true);
+        if let Some(answer) = &mut self.call.answer {
+            answer.note(self.costs, trailers, true);
         }
-    }
-
-    /// The actual cost for each limit, labelled with the limit's name as a JSON key. Empty until the call has ended,
-    /// and if it was not admitted.
-    pub(crate) fn used(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.costs
-            .costs
-            .iter()
-            .zip(&self.reserved)
-            .filter_map(|(cost, reserved)| Some((cost.label.as_str(), reserved.used?)))
     }
 
     /// Settles a call that ended before boot clock time `now_us`. `reached` is set if any part of the request may have
     /// reached the upstream.
     pub(crate) fn settle(&mut self, worker: &Worker, reached: bool, now_us: u64) {
-        if self.held.is_empty() {
+        if self.call.held.is_empty() {
             return;
         }
-        if let Some(scanner) = self.answer.as_mut().and_then(|answer| answer.scanner.as_mut()) {
+        if let Some(scanner) = self.call.answer.as_mut().and_then(|answer| answer.scanner.as_mut()) {
             scanner.finish();
         }
-        while let Some(held) = self.held.pop() {
-            let mut told = self.costs.costs.iter().zip(&mut self.reserved);
+        while let Some(held) = self.call.held.pop() {
+            let mut told = self.costs.costs.iter().zip(&mut self.call.reserved);
             let Some((cost, reserved)) = told.find(|(cost, _)| cost.place == held.place) else {
                 // A fixed cost of a call that was never admitted, because the client disconnected while it waited.
                 held.settle(0, worker, now_us);
                 continue;
             };
             let (tokens, prices) = (reserved.tokens, reserved.prices.as_deref());
-            let used = match &self.answer {
+            let used = match &self.call.answer {
                 None if !reached => 0,
                 Some(answer) if !cost.told.settle.0.is_empty() => {
                     let told = match cost.sole_field {
                         Some(place) => answer.field(|other| other == place).map(Decimal::rounded_up),
-                        None => cost.told.settle.value(prices, |quantity| answer.known(&self.costs, quantity)).ok(),
+                        None => cost.told.settle.value(prices, |quantity| answer.known(self.costs, quantity)).ok(),
                     };
                     told.unwrap_or(if answer.is_error { 0 } else { tokens })
                 }

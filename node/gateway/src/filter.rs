@@ -4,7 +4,7 @@
 use crate::{
     SecretSource,
     caching::FillingBody,
-    cost::MeteredCall,
+    cost::Metering,
     forward::{ContinuedBody, UpstreamBody, credential::one_line},
     validate::AnswerCheck,
 };
@@ -228,7 +228,7 @@ impl FilteredBody {
     pub(crate) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
-        mut call: Option<&mut MeteredCall>,
+        mut call: Option<Metering<'_>>,
     ) -> Poll<Option<Result<Frame<Bytes>, FilterError>>> {
         loop {
             let frame = match ready!(Pin::new(&mut self.incoming).poll_frame(cx)) {

@@ -70,8 +70,8 @@ pub(crate) fn write_head(
         filter::ask_for_readable(&mut parts.headers);
     }
     judged::ask_for_readable(route, &mut parts.headers);
-    if let Some(call) = &context.call {
-        call.ask(&mut parts.headers);
+    if let Some(costs) = &routed.state.limits.told {
+        costs.ask(&mut parts.headers);
     }
     if let Some(credential) = pool.targets().credential() {
         credential.write(&mut parts.headers)?;

@@ -74,7 +74,7 @@ pub(crate) struct RouteLimits {
     fields: RateLimitFields,
     pub(super) cost: u64,
     /// The metered costs, if the route has any.
-    pub(crate) told: Option<Arc<RouteCosts>>,
+    pub(crate) told: Option<Box<RouteCosts>>,
     pub(super) wait: Duration,
     /// Whether each WebSocket message counts as a request.
     pub(super) of_messages: bool,

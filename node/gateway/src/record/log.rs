@@ -277,8 +277,10 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
         line.extend_from_slice(found.as_bytes());
     }
     limits(line, context);
-    if let Some(call) = &context.call {
-        costs(line, call.used());
+    if let Some(call) = &context.call
+        && let Some(told) = context.limits().and_then(|limits| limits.told.as_deref())
+    {
+        costs(line, call.used(told));
     }
     match &context.upstream {
         Some(upstream) => text(line, r#","upstream":"#, upstream),
