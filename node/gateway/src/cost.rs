@@ -6,9 +6,18 @@
 //! reach the upstream costs nothing, and neither does an upstream error (400 and above) that reports no cost.
 
 use crate::{
-    caching::CacheUse, context::RequestContext, filter, forward::UploadBody, in_flight::RevocationGuard,
-    limit::HeldCosts, listen::client_body::ClientBody, memory, routed::RoutedRequest, upload, validate::read_whole,
-    worker::Worker,
+    caching::CacheUse,
+    context::RequestContext,
+    filter,
+    forward::UploadBody,
+    in_flight::RevocationGuard,
+    limit::{HeldCosts, WorkerLimit},
+    listen::client_body::ClientBody,
+    record::CostMeter,
+    routed::RoutedRequest,
+    upload,
+    validate::read_whole,
+    worker::{Snapshot, Worker},
 };
 use access::{
     Stage,
@@ -18,8 +27,6 @@ use bytes::Bytes;
 use costs::{AnswerScanner, Decimal, FoundValue, PriceTable, Quantity, ValuePath, ValueScanner};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body::Body as _;
-use machine::Name;
-use metrics::{Counter, counter};
 use resources::{
     compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX},
     document::{Cost, MeteredCost, OnOverrun},
@@ -30,13 +37,13 @@ use strict_http::http1::answer::FieldLines;
 
 /// The metered costs of a route, compiled for use on each request.
 pub(crate) struct RouteCosts {
-    costs: Vec<LimitCost>,
+    costs: SmallVec<[LimitCost; 1]>,
     /// The JSON fields to read from request bodies.
     of_request: Vec<ValuePath>,
     /// The JSON fields to read from response bodies.
     of_answer: Vec<ValuePath>,
     /// The response headers and trailers to read.
-    of_head: Vec<Quantity>,
+    of_head: SmallVec<[Quantity; 1]>,
     /// Whether the content or length of the request body is needed.
     reads_request: bool,
     /// Whether the response body must be parsed. `counts_answer` is also set if only its length is needed.
@@ -58,18 +65,22 @@ struct LimitCost {
     /// Index into [`RouteCosts::of_head`], if a single header or trailer gives the whole cost.
     sole_field: Option<usize>,
     model: Option<ValuePath>,
-    charged: Counter,
-    returned: Counter,
-    owed: Counter,
+    meter: Arc<CostMeter>,
 }
 
 /// The metering state of one call.
+#[derive(Default)]
 pub(crate) struct MeteredCall {
-    costs: Arc<RouteCosts>,
     /// In the same order as the route's costs.
     reserved: SmallVec<[ReservedCost; 1]>,
     pub(crate) held: HeldCosts,
     answer: Option<SeenAnswer>,
+}
+
+/// A call together with the costs of its route. The call does not own them, which saves it a reference count.
+pub(crate) struct Metering<'c> {
+    costs: &'c RouteCosts,
+    call: &'c mut MeteredCall,
 }
 
 /// A call's reservation against one limit.
@@ -94,16 +105,16 @@ struct SeenAnswer {
 
 impl RouteCosts {
     /// Returns `None` if all costs are fixed numbers. `enforced` lists the route's limits that can reject a request.
-    pub(crate) fn of<'l>(cost: &Cost, enforced: impl Iterator<Item = &'l Name>) -> Option<Arc<Self>> {
+    pub(crate) fn of(cost: &Cost, enforced: &[Arc<WorkerLimit>]) -> Option<Box<Self>> {
         if cost.told().is_empty() {
             return None;
         }
         let is_number = |quantity: &Quantity| matches!(quantity, Quantity::Number(_));
         let is_fixed = |told: &MeteredCost| told.prices.is_none() && told.reserve.quantities().all(is_number);
-        let one = |(place, name): (usize, &Name)| {
+        let one = |(place, limit): (usize, &Arc<WorkerLimit>)| {
+            let name = limit.name();
             let told = cost.of(name)?.clone();
             let model = told.prices.is_some().then(|| told.model.clone().or_else(|| MeteredCost::MODEL.parse().ok()));
-            let of = || name.to_string();
             Some(LimitCost {
                 place,
                 // A limit name needs no escaping.
@@ -112,18 +123,16 @@ impl RouteCosts {
                 told,
                 sole_field: None,
                 model: model.flatten(),
-                charged: counter!("quorate_cost_charged_total", "limit" => of()),
-                returned: counter!("quorate_cost_returned_total", "limit" => of()),
-                owed: counter!("quorate_cost_owed_total", "limit" => of()),
+                meter: limit.cost_meter(),
             })
         };
-        let mut costs: Vec<LimitCost> = enforced.enumerate().filter_map(one).collect();
+        let mut costs: SmallVec<[LimitCost; 1]> = enforced.iter().enumerate().filter_map(one).collect();
         let of_request: Vec<ValuePath> =
             costs.iter().flat_map(|cost| cost.told.reserve.fields().chain(&cost.model)).cloned().collect();
         let of_answer: Vec<ValuePath> = costs.iter().flat_map(|cost| cost.told.settle.fields()).cloned().collect();
         let settled = costs.iter().flat_map(|cost| cost.told.settle.quantities());
         let is_of_head = |quantity: &&Quantity| matches!(quantity, Quantity::Header(_) | Quantity::Trailer(_));
-        let of_head: Vec<Quantity> = settled.filter(is_of_head).cloned().collect();
+        let of_head: SmallVec<[Quantity; 1]> = settled.filter(is_of_head).cloned().collect();
         for cost in costs.iter_mut().filter(|cost| cost.told.prices.is_none()) {
             cost.sole_field = of_head.iter().position(|field| cost.told.settle.quantities().eq([field]));
         }
@@ -131,7 +140,7 @@ impl RouteCosts {
         let reads_answer = !of_answer.is_empty() || settles_by(|quantity| matches!(quantity, Quantity::Events));
         let is_length = |quantity: &Quantity| matches!(quantity, Quantity::Bytes(_));
         let counts_request = costs.iter().any(|cost| cost.told.reserve.quantities().any(is_length));
-        Some(Arc::new(Self {
+        Some(Box::new(Self {
             reads_request: counts_request || !of_request.is_empty(),
             of_request,
             of_answer,
@@ -142,6 +151,17 @@ impl RouteCosts {
             may_cut: costs.iter().any(|cost| cost.told.on_overrun == OnOverrun::Cut),
             costs,
         }))
+    }
+
+    /// Sets request headers so that the cost can be read from the upstream's response.
+    pub(crate) fn ask(&self, headers: &mut HeaderMap) {
+        if self.reads_answer {
+            filter::ask_for_readable(headers);
+        }
+        if self.reads_trailers {
+            headers.insert(header::TE, HeaderValue::from_static("trailers"));
+            headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
+        }
     }
 
     /// Creates the scanner for the body of a response with these headers.
@@ -168,7 +188,7 @@ impl RouteCosts {
 /// If the request does not state its cost, or its body cannot be buffered.
 pub(crate) async fn assess(
     context: &mut RequestContext,
-    costs: &Arc<RouteCosts>,
+    costs: &RouteCosts,
     routed: &RoutedRequest<'_>,
     headers: &HeaderMap,
     incoming: &mut Option<ClientBody>,
@@ -183,7 +203,7 @@ pub(crate) async fn assess(
 
 async fn assess_body(
     context: &mut RequestContext,
-    costs: &Arc<RouteCosts>,
+    costs: &RouteCosts,
     routed: &RoutedRequest<'_>,
     headers: &HeaderMap,
     incoming: &mut Option<ClientBody>,
@@ -210,7 +230,7 @@ async fn assess_body(
 /// the length of the body.
 fn note(
     context: &mut RequestContext,
-    costs: &Arc<RouteCosts>,
+    costs: &RouteCosts,
     headers: &HeaderMap,
     scanner: Option<&ValueScanner>,
     length: u64,
@@ -221,9 +241,7 @@ fn note(
         Quantity::Bytes(per) => Some(Quantity::length(length, *per)),
         _ => None,
     };
-    let shared = Arc::clone(costs);
-    let mut call =
-        memory::boxed(|| MeteredCall { costs: shared, reserved: SmallVec::new(), held: SmallVec::new(), answer: None });
+    let call = context.call.insert(MeteredCall::default());
     for cost in &costs.costs {
         let (tokens, prices) = match cost.reserves {
             Some(tokens) => (tokens, None),
@@ -238,7 +256,6 @@ fn note(
         };
         call.reserved.push(ReservedCost { place: cost.place, tokens: tokens.max(1), used: None, prices });
     }
-    context.call = Some(call);
     Ok(())
 }
 
@@ -318,15 +335,22 @@ impl MeteredCall {
         }
     }
 
-    /// Sets request headers so that the cost can be read from the upstream's response.
-    pub(crate) fn ask(&self, headers: &mut HeaderMap) {
-        if self.costs.reads_answer {
-            filter::ask_for_readable(headers);
-        }
-        if self.costs.reads_trailers {
-            headers.insert(header::TE, HeaderValue::from_static("trailers"));
-            headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
-        }
+    /// The actual cost for each limit, labelled with the limit's name as a JSON key. Empty until the call has ended,
+    /// and if it was not admitted.
+    pub(crate) fn used<'c>(&'c self, costs: &'c RouteCosts) -> impl Iterator<Item = (&'c str, u64)> {
+        costs
+            .costs
+            .iter()
+            .zip(&self.reserved)
+            .filter_map(|(cost, reserved)| Some((cost.label.as_str(), reserved.used?)))
+    }
+}
+
+impl<'c> Metering<'c> {
+    /// `None` unless the request is a metered call. `route` is the index of its route in `snapshot`.
+    #[inline]
+    pub(crate) fn of(call: Option<&'c mut MeteredCall>, snapshot: &'c Snapshot, route: Option<usize>) -> Option<Self> {
+        Some(Self { call: call?, costs: snapshot.plan.route_states.get(route?)?.limits.told.as_deref()? })
     }
 
     /// Called with the status and headers of the upstream's response.
@@ -337,13 +361,13 @@ impl MeteredCall {
         }
         let scanner = self.costs.counts_answer.then(|| self.costs.scanner(fields));
         let answer = SeenAnswer { scanner, is_error: status.as_u16() >= 400, fields: SmallVec::new() };
-        self.answer.insert(answer).note(&self.costs, fields, false);
+        self.call.answer.insert(answer).note(self.costs, fields, false);
     }
 
     /// Scans a chunk of the response body. Returns whether the response may continue.
     #[inline]
     pub(crate) fn see(&mut self, data: &Bytes) -> bool {
-        let Some(answer) = &mut self.answer else { return true };
+        let Some(answer) = &mut self.call.answer else { return true };
         if let Some(scanner) = &mut answer.scanner {
             scanner.push(data);
         }
@@ -352,65 +376,50 @@ impl MeteredCall {
 
     /// Whether the cost so far exceeds the reservation on a limit that cuts the response on overrun.
     fn is_overrun(&self) -> bool {
-        let Some(answer) = &self.answer else { return false };
-        self.costs.costs.iter().zip(&self.reserved).any(|(cost, reserved)| {
+        let Some(answer) = &self.call.answer else { return false };
+        self.costs.costs.iter().zip(&self.call.reserved).any(|(cost, reserved)| {
             let so_far =
-                || cost.told.settle.so_far(reserved.prices.as_deref(), |quantity| answer.known(&self.costs, quantity));
+                || cost.told.settle.so_far(reserved.prices.as_deref(), |quantity| answer.known(self.costs, quantity));
             cost.told.on_overrun == OnOverrun::Cut && so_far() > reserved.tokens
         })
     }
 
     /// Reads costs from the response trailers.
     pub(crate) fn see_trailers(&mut self, trailers: &HeaderMap) {
-        if let Some(answer) = &mut self.answer {
-            answer.note(&self.costs, trailers, true);
+        if let Some(answer) = &mut self.call.answer {
+            answer.note(self.costs, trailers, true);
         }
-    }
-
-    /// The actual cost for each limit, labelled with the limit's name as a JSON key. Empty until the call has ended,
-    /// and if it was not admitted.
-    pub(crate) fn used(&self) -> impl Iterator<Item = (&str, u64)> {
-        self.costs
-            .costs
-            .iter()
-            .zip(&self.reserved)
-            .filter_map(|(cost, reserved)| Some((cost.label.as_str(), reserved.used?)))
     }
 
     /// Settles a call that ended before boot clock time `now_us`. `reached` is set if any part of the request may have
     /// reached the upstream.
     pub(crate) fn settle(&mut self, worker: &Worker, reached: bool, now_us: u64) {
-        if self.held.is_empty() {
+        if self.call.held.is_empty() {
             return;
         }
-        if let Some(scanner) = self.answer.as_mut().and_then(|answer| answer.scanner.as_mut()) {
+        if let Some(scanner) = self.call.answer.as_mut().and_then(|answer| answer.scanner.as_mut()) {
             scanner.finish();
         }
-        while let Some(held) = self.held.pop() {
-            let mut told = self.costs.costs.iter().zip(&mut self.reserved);
+        while let Some(held) = self.call.held.pop() {
+            let mut told = self.costs.costs.iter().zip(&mut self.call.reserved);
             let Some((cost, reserved)) = told.find(|(cost, _)| cost.place == held.place) else {
                 // A fixed cost of a call that was never admitted, because the client disconnected while it waited.
                 held.settle(0, worker, now_us);
                 continue;
             };
             let (tokens, prices) = (reserved.tokens, reserved.prices.as_deref());
-            let used = match &self.answer {
+            let used = match &self.call.answer {
                 None if !reached => 0,
                 Some(answer) if !cost.told.settle.0.is_empty() => {
                     let told = match cost.sole_field {
                         Some(place) => answer.field(|other| other == place).map(Decimal::rounded_up),
-                        None => cost.told.settle.value(prices, |quantity| answer.known(&self.costs, quantity)).ok(),
+                        None => cost.told.settle.value(prices, |quantity| answer.known(self.costs, quantity)).ok(),
                     };
                     told.unwrap_or(if answer.is_error { 0 } else { tokens })
                 }
                 _ => tokens,
             };
-            cost.charged.increment(used);
-            match used.checked_sub(tokens) {
-                None => cost.returned.increment(tokens - used),
-                Some(0) => {}
-                Some(owed) => cost.owed.increment(owed),
-            }
+            cost.meter.count(tokens, used);
             reserved.used = Some(used);
             held.settle(used, worker, now_us);
         }
