@@ -153,9 +153,7 @@ impl AdminClient {
         self.elsewhere();
         self.read(async |channel| ClusterClient::new(channel).get_settings(GetSettingsRequest {}).await).await?;
         match self.voters.borrow().len() {
-            0 => {
-                Err(Failure::new(Exit::Refused, NOT_VOUCHED, "the responding node cannot prove that it may vote", ""))
-            }
+            0 => Err(Failure::new(Exit::Refused, NOT_VOUCHED, "the responding node cannot prove that it may vote", "")),
             voters => Ok(voters),
         }
     }

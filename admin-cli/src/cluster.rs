@@ -48,7 +48,8 @@ struct TrustData {
 
 async fn trust(session: &Session) -> Result<CommandOutput, Failure> {
     let endpoints = session.client.endpoints().join(", ");
-    session.confirm(&format!("Trust any node with a certificate from the cluster's CA that answers at {endpoints}?"))?;
+    session
+        .confirm(&format!("Trust any node with a certificate from the cluster's CA that answers at {endpoints}?"))?;
     let voters = session.client.trust_endpoints().await?;
     let noun = if voters == 1 { "voter" } else { "voters" };
     Ok(CommandOutput::new(TrustData { voters }, vec![Block::Text(format!("The context knows {voters} {noun} now."))]))

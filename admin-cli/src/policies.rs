@@ -103,9 +103,7 @@ pub async fn test(session: &Session, test: PoliciesTest) -> Result<(), Failure> 
     match failed {
         0 => Ok(()),
         1 => Err(Failure::new(Exit::Refused, "cases_failed", "one case failed", "")),
-        several => {
-            Err(Failure::new(Exit::Refused, "cases_failed", format!("{several} cases failed"), ""))
-        }
+        several => Err(Failure::new(Exit::Refused, "cases_failed", format!("{several} cases failed"), "")),
     }
 }
 

@@ -89,10 +89,7 @@ fn sentences(reply: &WhatIfReply, nodes: &[NodeStatus]) -> Vec<(&'static str, St
     let mut pairs = vec![("lost", list(nodes, &reply.lost)), ("writes", writes)];
     if leader != 0 && reply.lease_ms > 0 {
         let lease = about(reply.lease_ms);
-        pairs.push((
-            "first write",
-            format!("waits {lease} at most, until the leases of the lost nodes have expired"),
-        ));
+        pairs.push(("first write", format!("waits {lease} at most, until the leases of the lost nodes have expired")));
     }
     if !reply.isolated.is_empty() {
         let isolated = list(nodes, &reply.isolated);

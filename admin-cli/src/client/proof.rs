@@ -52,7 +52,8 @@ pub fn check(
     UnparsedPublicKey::new(&ECDSA_P256_SHA256_ASN1, &proof.signer)
         .verify(&signed, &proof.signature)
         .map_err(|_| "the signature of its membership proof is not valid")?;
-    let statement = MembershipStatement::decode(&*proof.statement).map_err(|_| "its membership proof cannot be read")?;
+    let statement =
+        MembershipStatement::decode(&*proof.statement).map_err(|_| "its membership proof cannot be read")?;
     if statement.challenge != challenge || statement.member != node {
         return Err("its membership proof is for another node or another challenge");
     }

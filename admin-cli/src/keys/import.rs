@@ -78,8 +78,7 @@ pub async fn run(session: &Session, path: &Path) -> Result<CommandOutput, Failur
     }
     let written = last.ok_or_else(|| Failure::usage(format!("{name} holds no keys"), ""))?;
     let imported = ids.len().saturating_sub(existing);
-    let there =
-        if existing == 0 { String::new() } else { format!(" Already present and unchanged: {existing}.") };
+    let there = if existing == 0 { String::new() } else { format!(" Already present and unchanged: {existing}.") };
     let people = vec![Block::Text(format!("Keys imported: {imported}.{there}")), Block::Text(written.sentence())];
     let mut notices = written.notices();
     if revoked > 0 {

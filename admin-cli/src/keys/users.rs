@@ -37,8 +37,7 @@ pub(super) async fn run(session: &Session, text: &str, file: &str) -> Result<Com
             continue;
         }
         session.client.restart();
-        let check =
-            "repeat the same import: users who have a password keep it; rotate any password that was not shown";
+        let check = "repeat the same import: users who have a password keep it; rotate any password that was not shown";
         let request = CreateKeyRequest { basic_user, consumer, ..CreateKeyRequest::default() };
         let made_key = session.client.write(check, async |channel, write| {
             keys(channel).create(CreateKeyRequest { write: Some(write), ..request.clone() }).await

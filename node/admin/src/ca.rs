@@ -79,9 +79,7 @@ impl Ca for Admin {
             if let Ok(done) = self.write(&caller, &write, Command::RemoveAuthority { sha256: NO_AUTHORITY }).await {
                 return Ok(Response::new(self.reply(&done).await?));
             }
-            return Err(
-                Problem::refused("authority_phase", "no CA is retiring: there is nothing to finish").into()
-            );
+            return Err(Problem::refused("authority_phase", "no CA is retiring: there is nothing to finish").into());
         };
         if !request.force {
             self.refuse_while_in_use(&view).await?;

@@ -120,10 +120,8 @@ fn check_unused(nodes: &[NodeKeyUse], wanted: Duration) -> Result<(), Problem> {
                     .hint(format!("give its clients the new secret first, or wait; {HINT}")));
             }
             (Some(known), _) => {
-                let message = format!(
-                    "the node {name} started {} min ago and has no record of earlier uses",
-                    minutes(known)
-                );
+                let message =
+                    format!("the node {name} started {} min ago and has no record of earlier uses", minutes(known));
                 return Err(Problem::refused("unknown_use", message)
                     .hint(format!("wait, or pass a shorter --unused-for; {HINT}")));
             }

@@ -107,7 +107,10 @@ impl WriteOutlook {
                 .collect::<Vec<_>>()
                 .join(" "),
             Self::Impossible { silent, voters } if silent.is_empty() => {
-                format!("Nothing can be changed until {} of {voters} voters agree on a leader. This takes about a second.", voters / 2 + 1)
+                format!(
+                    "Nothing can be changed until {} of {voters} voters agree on a leader. This takes about a second.",
+                    voters / 2 + 1
+                )
             }
             Self::Impossible { silent, voters } => format!(
                 "Nothing can be changed: {} of {voters} voters must answer, and {} {}. Start {} again, or bring back the network between the nodes.",

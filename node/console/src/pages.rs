@@ -160,11 +160,8 @@ pub(crate) async fn answer(visit: Visit, path: &str) -> PageResponse {
     let (title, place, content) = match found {
         Some((title, place, show)) => (title, place, show(&visit)),
         None => {
-            let missing = ApiFailure::new(
-                StatusCode::NOT_FOUND,
-                "There is no such page",
-                "Choose a page from the navigation.",
-            );
+            let missing =
+                ApiFailure::new(StatusCode::NOT_FOUND, "There is no such page", "Choose a page from the navigation.");
             ("Not found", "", Box::pin(std::future::ready(Err(missing))) as PageFuture<'_>)
         }
     };

@@ -124,11 +124,7 @@ async fn speak(
         let answered = timeout(REQUEST_TIMEOUT, answer(request, console, origin)).await;
         state.set(ConnectionPhase::Idle);
         Ok::<_, Infallible>(answered.unwrap_or_else(|_| {
-            let late = ApiFailure::new(
-                StatusCode::GATEWAY_TIMEOUT,
-                "This took too long",
-                "The outcome is unknown.",
-            );
+            let late = ApiFailure::new(StatusCode::GATEWAY_TIMEOUT, "This took too long", "The outcome is unknown.");
             page(late.status, layout::outside(&late.to_html()))
         }))
     });

@@ -82,7 +82,8 @@ pub(crate) async fn read(
         SubjectKind::Key => {
             // Use a header that takes the key alone: `Basic` would also need a user name.
             let place = places.iter().find(|place| place.scheme.as_deref() != Some("basic"));
-            let KeyHeader { name, scheme } = place.ok_or_else(|| malformed("API keys are not accepted on this route"))?;
+            let KeyHeader { name, scheme } =
+                place.ok_or_else(|| malformed("API keys are not accepted on this route"))?;
             (name.clone(), scheme.clone())
         }
         SubjectKind::Token => (header::AUTHORIZATION, Some("Bearer".to_owned())),

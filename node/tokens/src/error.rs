@@ -83,9 +83,7 @@ pub enum TokenError {
     #[error("the issuer reports that the token is not active: it is expired, revoked or unknown")]
     Inactive,
     /// The token needs introspection, which is not done in this context.
-    #[error(
-        "the token needs introspection, which explain does not perform: send a request and check the access log"
-    )]
+    #[error("the token needs introspection, which explain does not perform: send a request and check the access log")]
     Opaque,
     /// The token is bound to a key or certificate, and the request does not prove that the client holds it.
     #[error("the token is bound to a key or certificate, and the client did not prove possession of it")]

@@ -128,9 +128,7 @@ fn nodes(visit: &Visit, status: Option<&Dated<StatusReply>>, outlook: &WriteOutl
         )
     };
     let upgrade = if answer.feature_level < answer.feature_level_max && answer.feature_level > 0 {
-        html!(
-            "<p>Every node supports a higher feature level: <code>quoratectl cluster finalize-upgrade</code>.</p>"
-        )
+        html!("<p>Every node supports a higher feature level: <code>quoratectl cluster finalize-upgrade</code>.</p>")
     } else {
         upgrade_waits_for(&answer.nodes)
     };

@@ -110,9 +110,7 @@ impl<'d> SchemaCompiler<'d> {
         let known = self.definitions.iter().position(|known| known.pointer == target.pointer);
         // Each definition needs a reference, and a schema with more references than this would not compile.
         if known.is_none() && self.definitions.len() > APPLICATORS_MAX {
-            return Err(
-                place.wrong(format!("refers, directly or indirectly, to more than {APPLICATORS_MAX} schemas"))
-            );
+            return Err(place.wrong(format!("refers, directly or indirectly, to more than {APPLICATORS_MAX} schemas")));
         }
         let number = known.unwrap_or_else(|| {
             self.definitions.push(target);
