@@ -508,7 +508,7 @@ mod tests {
     fn a_policy_that_applies_to_no_request_is_a_warning() {
         let found = when("resource has paid && resource.paid == \"yes\"");
         assert_eq!(found.len(), 1, "{found:?}");
-        assert!(found[0].starts_with("? permit(princip: applies to no request"), "{found:?}");
+        assert!(found[0].starts_with("? permit(princip: currently applies to no request"), "{found:?}");
     }
 
     #[test]
