@@ -64,6 +64,20 @@ fn request() -> (KeyPair, String) {
 }
 
 #[test]
+fn a_voter_replaces_its_damaged_ca_key() {
+    let mut cluster = Cluster::first("");
+    cluster.add(&[]);
+    let voter = cluster.node_mut(2);
+    voter.wait_for_authority_key();
+    voter.stop();
+    let file = authority_files(voter).pop().unwrap();
+    let sound = fs::read(&file).unwrap();
+    fs::write(&file, &sound[..sound.len() / 2]).unwrap();
+    voter.run();
+    eventually("the key is fetched again", || if fs::read(&file).unwrap() == sound { Ok(()) } else { Err("damaged") });
+}
+
+#[test]
 fn a_removed_node_and_the_key_it_kept_open_nothing() {
     let mut cluster = Cluster::first("");
     cluster.add(&[]);

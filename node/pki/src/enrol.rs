@@ -288,13 +288,16 @@ impl Registrar {
         Err(SignError::SignedOutside { instead: instead.to_owned() })
     }
 
-    /// Fetches a CA key from a member that holds it, unless this node already has it.
+    /// Fetches a CA key from a member that holds it, unless this node already has it. A damaged file is replaced once
+    /// the key has arrived, and not before, because it may be the last copy.
     ///
     /// # Errors
     /// [`SignError`].
     pub async fn fetch(&self, sha256: &[u8; 32]) -> Result<Arc<SigningAuthority>, SignError> {
-        if let Some(authority) = self.held(sha256)? {
-            return Ok(authority);
+        match self.held(sha256) {
+            Ok(Some(authority)) => return Ok(authority),
+            Ok(None) => {}
+            Err(error) => tracing::warn!(%error, "the CA key cannot be read: fetching it from another voter"),
         }
         let view = self.raft.view();
         let registered = view

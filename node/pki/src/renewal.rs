@@ -129,7 +129,8 @@ fn remind(registrar: &Registrar, reminded_ms: &mut Option<u64>) -> Result<(), Si
 }
 
 async fn give_up_if_others_hold(registrar: &Registrar, view: &View, sha256: &[u8; 32]) -> Result<(), SignError> {
-    if registrar.held(sha256)?.is_none() {
+    // A damaged file is deleted too: the key in it may be intact.
+    if matches!(registrar.held(sha256), Ok(None)) {
         return Ok(());
     }
     if registrar.ask_to_hold(sha256, registrar.voters(view)).await.iter().any(|(_, holds)| *holds) {

@@ -100,7 +100,7 @@ impl Damage {
         fs::create_dir(&kept)?;
         copy(&data, &kept)?;
         self.kept = Some(kept);
-        let file = self.pick(&data)?;
+        let file = self.pick(&data, cluster.node(place)?.is_older)?;
         let name = file.strip_prefix(&data).unwrap_or(&file).display().to_string();
         let what = self.change(&file, file_is_newest_segment(&data, &file)?)?;
         let became = self.start(cluster, place, &name)?;
@@ -108,12 +108,18 @@ impl Damage {
     }
 
     /// Picks a file. Each part of the data directory is equally likely, however many files it has.
-    fn pick(&mut self, data: &Path) -> anyhow::Result<PathBuf> {
+    fn pick(&mut self, data: &Path, is_older: bool) -> anyhow::Result<PathBuf> {
         let mut parts: Vec<Vec<PathBuf>> = Vec::new();
         for part in ["log", "checkpoint", "snapshots", "pki"] {
             parts.push(files(&data.join(part))?);
         }
         parts.push(["node.json", "VERSION"].map(|name| data.join(name)).to_vec());
+        if is_older {
+            // Release 0.2.0 never replaces a damaged CA key.
+            for files in &mut parts {
+                files.retain(|file| !file.to_string_lossy().contains("/pki/authority-"));
+            }
+        }
         parts.retain(|files| !files.is_empty());
         let part = self.random.pick(&parts).context("there are files")?;
         self.random.pick(part).cloned().context("there is a file")
