@@ -146,19 +146,66 @@ fn a_request_that_was_answered_twice_is_one() {
 
 #[test]
 fn what_takes_too_long_is_not_held() {
-    // Twenty writes that may have been done, and a read of a value that was never written.
-    let values: Vec<String> = (0..20).map(|value| value.to_string()).collect();
-    let mut rows: Vec<_> = values.iter().map(|value| (0, 1, put("a", value), unknown())).collect();
-    // The edit expects a revision that no response mentions.
-    rows.push((0, 1, read("a"), found("0", 7)));
-    rows.push((2, 3, change("a", "20", Some(50)), done(60)));
-    rows.push((4, 5, read("a"), found("nobody's", 90)));
+    // Every subset of the concurrent reads is tried before the last read is known to be impossible.
+    let mut rows = vec![(0, 1, read("a"), found("1", 5)); 22];
+    rows.push((2, 3, read("a"), none()));
     match script(&rows).check(&LinearizableAdmin) {
         Verdict::Undecided { why } => {
             assert!(why.contains("23 operations"), "{why}");
         }
         other => panic!("{other}"),
     }
+}
+
+#[test]
+fn in_doubt_writes_do_not_hide_a_violation() {
+    // Twenty writes that may have been done, and a read of a value that was never written.
+    let values: Vec<String> = (0..20).map(|value| value.to_string()).collect();
+    let mut rows: Vec<_> = values.iter().map(|value| (0, 1, put("a", value), unknown())).collect();
+    // The edit expects a revision that no response mentions.
+    rows.push((0, 1, read("a"), found("0", 7)));
+    rows.push((2, 3, change("a", "20", Some(50)), done(60)));
+    holds(&rows);
+    rows.push((4, 5, read("a"), found("never written", 90)));
+    is_violated(&rows);
+}
+
+#[test]
+fn each_unread_write_explains_one_new_revision() {
+    let lost = |at, value| (at, at + 1, put("a", value), unknown());
+    let stale = |at, actual| (at, at + 1, change("a", "9", Some(5)), conflict(actual));
+    let with = |row| [(0, 1, put("a", "1"), done(5)), lost(2, "2"), stale(4, 7), stale(6, 9), row];
+    holds(&with(lost(6, "3")));
+    // The second write starts too late.
+    is_violated(&with(lost(8, "3")));
+    // The second write would be a no-op.
+    is_violated(&with(lost(6, "2")));
+}
+
+#[test]
+fn hundreds_of_in_doubt_writes_are_judged() {
+    let mut rows = Vec::new();
+    for round in 0..200_u64 {
+        let (at, revision) = (round * 100, round * 100 + 10);
+        let [lost, first, second] = ["lost", "first", "second"].map(|name| format!("{name} {round}"));
+        rows.extend([
+            (at, at + 1, put("a", &lost), unknown()),
+            (at, at + 1, delete("a"), unknown()),
+            // These two take effect in the opposite order of their starts, so the search must backtrack.
+            (at + 1, at + 5, put("a", &second), done(revision + 1)),
+            (at + 2, at + 5, put("a", &first), done(revision)),
+            (at + 6, at + 7, read("a"), found(&second, revision + 1)),
+            // This needs an in-doubt deletion, and the next one needs an in-doubt put.
+            (at + 8, at + 9, delete("a"), refused(Refused::NotFound)),
+            (at + 10, at + 11, delete("a"), done(revision + 4)),
+        ]);
+    }
+    holds(&rows);
+    // Every in-doubt put is needed above, so none is left to create the object again.
+    rows.push((20_000, 20_001, delete("a"), done(30_000)));
+    is_violated(&rows);
+    rows.push((0, 1, put("a", "spare"), unknown()));
+    holds(&rows);
 }
 
 #[test]
@@ -222,6 +269,18 @@ fn plain_row() -> impl Strategy<Value = Row> {
     row().prop_map(|row| Row { deed: if row.deed % 2 == 0 { 0 } else { 2 }, value: row.value % 2, expected: 0, ..row })
 }
 
+/// Half of the writes are in doubt. The other operations are short, so they often need one of those.
+fn doubtful_row() -> impl Strategy<Value = Row> {
+    (row(), any::<bool>(), 0..3_u64).prop_map(|(row, lost, spread)| Row {
+        began: if lost { row.began / 2 } else { row.began },
+        length: row.length / 4,
+        answer: if lost { 4 } else { row.answer },
+        expected: if spread == 0 { row.expected } else { 0 },
+        revision: row.began / 2 + row.revision,
+        ..row
+    })
+}
+
 fn operation<'a>(row: &Row, versions: &'a [Version]) -> Timed<'a> {
     let value = VALUES[usize::from(row.value)];
     let expected = (row.expected > 1).then_some(u64::from(row.expected));
@@ -259,7 +318,7 @@ fn by_hand(operations: &[Timed<'_>], placed: &mut Vec<usize>, object: Object<'_>
         if rest.iter().any(waits) {
             return false;
         }
-        let Some(object) = object.after(next.deed, next.answer, false) else { return false };
+        let Some(object) = object.after(next.deed, next.answer, next.loose) else { return false };
         placed.push(*place);
         let found = by_hand(operations, placed, object);
         placed.pop();
@@ -327,8 +386,35 @@ proptest! {
         let mut fewer = operations.clone();
         doubt::settle(&mut fewer);
         doubt::forget(&mut fewer);
+        doubt::anonymize(&mut fewer);
         prop_assert_eq!(search(&fewer, STEPS_MAX) == Found::Order, found);
         prop_assert_eq!(found, by_hand(&operations, &mut Vec::new(), Object::UNSEEN));
+    }
+
+    /// Symmetry, dominance and anonymous values give the same result as trying every order of the original operations.
+    #[test]
+    fn pruning_in_doubt_writes_keeps_the_verdict(
+        rows in prop::collection::vec((doubtful_row(), any::<bool>()), 3..9),
+        loose in prop::bool::weighted(0.1),
+    ) {
+        let versions: Vec<Version> = (1..10)
+            .flat_map(|revision| VALUES.map(|value| Version { revision, value: value.to_owned() }))
+            .collect();
+        let mut operations = Vec::new();
+        for ((row, unique), own) in rows.iter().zip(["a", "b", "c", "d", "e", "f", "g", "h"]) {
+            let mut timed = Timed { loose, ..operation(row, &versions) };
+            if let Deed::Create { value } | Deed::Put { value, .. } | Deed::Change { value, .. } = &mut timed.deed
+                && *unique
+            {
+                *value = own;
+            }
+            operations.push(timed);
+        }
+        operations.sort_by_key(|operation| operation.began_us);
+        let expected = by_hand(&operations, &mut Vec::new(), Object::UNSEEN);
+        prop_assert_eq!(search(&operations, STEPS_MAX) == Found::Order, expected);
+        doubt::anonymize(&mut operations);
+        prop_assert_eq!(search(&operations, STEPS_MAX) == Found::Order, expected);
     }
 
     /// A real register's history is linearizable, even with widened intervals and some lost responses. Adding one
