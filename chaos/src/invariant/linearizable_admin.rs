@@ -84,6 +84,7 @@ fn by_object(history: &History) -> BTreeMap<&str, Vec<Timed<'_>>> {
         doubt::loosen(operations);
         doubt::settle(operations);
         doubt::forget(operations);
+        doubt::anonymize(operations);
     }
     objects
 }

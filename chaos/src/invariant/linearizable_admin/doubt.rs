@@ -1,11 +1,12 @@
 //! Prunes in-doubt operations (those with an unknown outcome), each of which would double the search space. One is
 //! resolved if other responses show whether and when it took effect, and dropped if no response could depend on it.
+//! Those that remain are made equal where no response can tell them apart.
 
 use super::{
-    object::{Answer, Deed},
+    object::{Answer, Deed, UNREAD},
     search::Timed,
 };
-use crate::history::Refused;
+use crate::history::{REVOKED, Refused};
 use std::collections::{BTreeSet, HashMap};
 
 /// Marks an object's revisions as unreliable if its creation was retried. A retried key creation may return the
@@ -96,6 +97,25 @@ pub(super) fn forget(operations: &mut Vec<Timed<'_>>) {
         let in_doubt = operation.answer == Answer::Unknown && replaces;
         !in_doubt || operation.deed.value().is_some_and(|value| seen.contains(value))
     });
+}
+
+/// Replaces the value of an in-doubt write with [`UNREAD`] if no other operation reads or writes that value. Such
+/// writes then differ only in their start, so the search need not try each of them.
+pub(super) fn anonymize(operations: &mut [Timed<'_>]) {
+    let mut mentions: HashMap<&str, u32> = HashMap::new();
+    for operation in operations.iter() {
+        if let Some(value) = version_of(operation).map(|(value, _)| value).or_else(|| operation.deed.value()) {
+            *mentions.entry(value).or_default() += 1;
+        }
+    }
+    for operation in operations.iter_mut().filter(|operation| operation.answer == Answer::Unknown) {
+        if let Deed::Create { value } | Deed::Put { value, .. } | Deed::Change { value, .. } = &mut operation.deed
+            && *value != REVOKED
+            && mentions.get(*value) == Some(&1)
+        {
+            *value = UNREAD;
+        }
+    }
 }
 
 /// The value and revision that an operation shows. For a no-op write, the revision is not the object's.

@@ -3,6 +3,9 @@
 
 use crate::history::{REVOKED, Refused, Version};
 
+/// Stands for a value that only one in-doubt write mentions. It differs from every value, even from another `UNREAD`.
+pub(super) const UNREAD: &str = "\0unread";
+
 /// The action that an operation requests.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
 pub(super) enum Deed<'a> {
@@ -81,6 +84,20 @@ impl<'a> Object<'a> {
             Answer::Unknown => self.perhaps(deed),
         };
         if loose { next.map(Self::loosened) } else { next }
+    }
+
+    /// Whether every sequence of responses that is possible after `other` is also possible after this state.
+    ///
+    /// INVARIANT: a lower floor or a wider range of revisions never makes `after` fail, and its results cover each
+    /// other in the same way (`pruning_in_doubt_writes_keeps_the_verdict`).
+    pub(super) fn covers(self, other: Self) -> bool {
+        let includes = match (self.there, other.there) {
+            (Present { value, low, high }, Present { value: its_value, low: its_low, high: its_high }) => {
+                value == its_value && low <= its_low && its_high <= high
+            }
+            (mine, its) => mine == its,
+        };
+        includes && self.floor <= other.floor
     }
 
     fn loosened(self) -> Self {
@@ -193,7 +210,7 @@ impl<'a> Object<'a> {
             (Deed::Delete { .. }, Anything | Present { .. }) => Some(Self { there: Absent, floor }),
             // A no-op is the same as never having taken effect.
             (Deed::Put { value, .. } | Deed::Change { value, .. }, Present { value: Some(before), .. })
-                if before == value || before == REVOKED =>
+                if (before == value && value != UNREAD) || before == REVOKED =>
             {
                 None
             }
