@@ -27,7 +27,8 @@ const CALLS: usize = 100;
 
 fn resources(upstream: &str) -> String {
     format!(
-        "upstreams: {{ llm: {{ targets: ['{upstream}'], connections_max: 256 }} }}
+        "defaults: {{ allowance_wait: 10s }}
+upstreams: {{ llm: {{ targets: ['{upstream}'], connections_max: 256 }} }}
 consumers: {{ acme: {{}} }}
 limits:
   tokens: {{ quota: {QUOTA}/month, per: consumer, unit: tokens }}

@@ -8,11 +8,11 @@ use chaos::{
     invariant::{self, Verdict},
     mutations,
     run::{self, Options},
-    sim::{self, Mutation, Outcome, Scenario, Steady},
     soak,
 };
 use clap::{Args, Parser, Subcommand};
 use machine::limit::Rate;
+use sim::{Mutation, Outcome, Scenario, Steady};
 use std::{
     path::{Path, PathBuf},
     process::ExitCode,

@@ -10,12 +10,13 @@ pub mod load;
 pub mod sample;
 pub mod verdict;
 
-use crate::{run::report::say, sim::random::Random};
+use crate::run::report::say;
 use anyhow::{Context as _, ensure};
 use load::{Load, Targets};
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use sample::Sampler;
 use sha2::{Digest as _, Sha256};
+use sim::random::Random;
 use std::{
     fs,
     io::Write as _,

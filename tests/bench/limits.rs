@@ -457,7 +457,7 @@ fn cold() {
 
 /// A call that reserves and settles by a header, compared with the same call under a plain limit, on a busy node.
 fn settle() {
-    const PAIRS: usize = 4_000;
+    const PAIRS: usize = 20_000;
     const CALLS: usize = 64;
     let tells_cost = |_: &_| Reply { headers: vec![("x-cost", "2".to_owned())], ..Reply::default() };
     let upstream = Upstream::at([127, 0, 0, 1].into(), 0, tells_cost);

@@ -16,7 +16,7 @@ mod storm;
 mod upgrade;
 
 use super::cluster::Cluster;
-use crate::sim::random::Random;
+use sim::random::Random;
 
 /// A fault generated from a seed. It is installed once and healed once.
 pub trait Fault: Send {

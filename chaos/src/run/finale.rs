@@ -6,15 +6,13 @@ use super::{
     operator::within,
     workload::{Shared, attempt::Asker, client::Line, credentials::Shown, rules},
 };
-use crate::{
-    history::{Audited, FullRate, Logged, What},
-    sim::random::Random,
-};
+use crate::history::{Audited, FullRate, Logged, What};
 use ::tests::client::{Client, get};
 use anyhow::Context as _;
 use proto::admin::{FinalizeUpgradeRequest, cluster_client::ClusterClient};
 use rustix::process::Signal;
 use serde_json::Value;
+use sim::random::Random;
 use std::{
     fs,
     io::{BufRead as _, BufReader},

@@ -8,10 +8,8 @@ use super::{
     cluster::Cluster,
     fault::{Fault, Healing, Kind, Took, shuffled},
 };
-use crate::{
-    history::{Fault as Step, Phase, Recorder, What},
-    sim::random::Random,
-};
+use crate::history::{Fault as Step, Phase, Recorder, What};
+use sim::random::Random;
 use std::time::{Duration, Instant};
 
 /// The delay before the first fault, to warm up keys and leases.

@@ -11,11 +11,12 @@ use super::{
     cluster::{Cluster, Seats},
     operator::Operator,
 };
-use crate::{history::Recorder, sim::random::Random};
+use crate::history::Recorder;
 use anyhow::{Context as _, ensure};
 use attempt::{Asker, timed};
 use credentials::Credentials;
 use proto::admin::{ApplyRequest, ResourceFile, resources_client::ResourcesClient};
+use sim::random::Random;
 use std::{
     collections::BTreeMap,
     sync::{

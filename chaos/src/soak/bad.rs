@@ -2,7 +2,7 @@
 //! each of these connections in bounded time, without affecting other clients.
 
 use super::load::connect;
-use crate::sim::random::Random;
+use sim::random::Random;
 use std::{
     collections::BTreeMap,
     io,

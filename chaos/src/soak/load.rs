@@ -1,7 +1,7 @@
 //! Well-behaved clients. Each keeps one connection and sends periodic requests, with a random key each time. They
 //! implement minimal HTTP/1.1, so that ten thousand of them use less CPU than the nodes.
 
-use crate::sim::random::Random;
+use sim::random::Random;
 use std::{
     collections::BTreeMap,
     io,

@@ -1,8 +1,8 @@
 //! A node's simulated disk, which has latency and loses unsynced data.
 
 use super::{Mutation, seat::lock};
-use chaos::sim::random::Random;
 use raft::{DiskPause, Environment, SimulatedEnvironment as Stands};
+use sim::random::Random;
 use std::{
     io,
     path::Path,

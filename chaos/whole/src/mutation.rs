@@ -1,7 +1,7 @@
 //! Bugs that can be injected at the boundary between product and simulation, one at a time, to prove that the checkers
 //! find them. Bugs in the protocol itself are injected in the simulation of the pure core.
 
-chaos::bugs! {
+sim::bugs! {
     /// The disk reports a sync without performing it.
     SyncLeftOut = "sync-left-out",
     /// A node restarts with a disk image from a few seconds earlier.

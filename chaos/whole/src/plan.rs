@@ -1,8 +1,8 @@
 //! The plan derived from a seed: the number of nodes, network and disk behaviour, and the fault schedule.
 
 use super::{Mutation, record::Figures};
-use chaos::sim::random::Random;
 use machine::member::MemberStanding;
+use sim::random::Random;
 use storage::fs::Loss;
 
 /// The minimum duration of the work and fault phase.

@@ -2,8 +2,9 @@
 //! cluster.
 
 use super::{Mutation, clock::NodeClock, disk::Disk, record::Record};
-use chaos::{history::Operation, sim::random::Random};
+use chaos::history::Operation;
 use machine::{Command, RequestId, key::KeyId, member::MemberStanding};
+use sim::random::Random;
 use std::{
     collections::VecDeque,
     sync::{

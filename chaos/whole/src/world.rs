@@ -10,10 +10,8 @@ use super::{
     run,
     seat::{Cluster, Order, Phase, Seat, lock},
 };
-use chaos::{
-    history::{FullRate, Run, Text, What},
-    sim::random::Random,
-};
+use chaos::history::{FullRate, Run, Text, What};
+use sim::random::Random;
 use std::{
     collections::{BTreeMap, btree_map::Entry},
     sync::{

@@ -9,7 +9,7 @@ use crate::{
     caching::CacheUse,
     context::RequestContext,
     filter,
-    forward::UploadBody,
+    forward::{NO_ANSWER_IN_TIME, UploadBody},
     in_flight::RevocationGuard,
     limit::{HeldCosts, WorkerLimit},
     listen::client_body::ClientBody,
@@ -460,7 +460,7 @@ pub(crate) fn may_have_reached(context: &RequestContext) -> bool {
         && match context.problem {
             Some(ProblemType::Overloaded | ProblemType::UpstreamUnavailable { sent: false }) => false,
             // A timeout with any other reason is a connect timeout.
-            Some(ProblemType::UpstreamTimeout) => context.reason == "no-answer-in-time",
+            Some(ProblemType::UpstreamTimeout) => context.reason == NO_ANSWER_IN_TIME,
             _ => true,
         }
 }

@@ -39,6 +39,7 @@ use metrics::gauge;
 use parking_lot::Mutex;
 use resources::compile::Compiled;
 use std::{
+    borrow::Borrow,
     sync::{
         Arc,
         atomic::{AtomicU64, AtomicUsize, Ordering},
@@ -58,7 +59,11 @@ const LAST_CALL: Duration = Duration::from_secs(2);
 
 /// A handle to the running data plane. Clones share it, and it stops when the last one is dropped.
 #[derive(Clone)]
-pub struct GatewayHandle(Arc<RunningGateway>);
+pub struct GatewayHandle(
+    // A trait object, so that the compiler need not walk every type of the data plane to prove that a handle is `Send`.
+    // It repeats that walk in each `async_trait` method (rust-lang/rust#87012), at ten seconds per method.
+    Arc<dyn Borrow<Arc<RunningGateway>> + Send + Sync>,
+);
 
 struct RunningGateway {
     shared: Arc<Shared>,
@@ -201,7 +206,7 @@ pub fn start(
         running.workers.push(worker);
         running.threads.lock().push(thread);
     }
-    Ok(GatewayHandle(Arc::new(running)))
+    Ok(GatewayHandle(Arc::new(Arc::new(running))))
 }
 
 /// Runs one worker on a thread of its own.
@@ -236,10 +241,14 @@ fn run(
 }
 
 impl GatewayHandle {
+    fn running(&self) -> &Arc<RunningGateway> {
+        (*self.0).borrow()
+    }
+
     /// Publishes a view. Once the future resolves, every new request on every worker is decided by this view or a later
     /// one. Must be called in the order of the views.
     pub fn publish(&self, view: Arc<View>) -> BoxFuture<'static, ()> {
-        let running = Arc::clone(&self.0);
+        let running = Arc::clone(self.running());
         Box::pin(async move {
             let _turn = running.turn.lock().await;
             let before = running.shared.published.load_full();
@@ -288,7 +297,7 @@ impl GatewayHandle {
     /// Reloads upstream credentials, mask keys and certificates. A file may have changed, or the key that opens sealed
     /// secrets may have arrived.
     pub fn refresh_credentials(&self) -> BoxFuture<'static, ()> {
-        let running = Arc::clone(&self.0);
+        let running = Arc::clone(self.running());
         Box::pin(async move {
             let _turn = running.turn.lock().await;
             let published = running.shared.published.load_full();
@@ -299,7 +308,7 @@ impl GatewayHandle {
     /// Replaces the firewall rules. If the new rules could not be read, the previous ones stay and [`Self::firewall`]
     /// reports why.
     pub fn reload_firewall(&self, rules: Result<FirewallRules, String>) -> BoxFuture<'static, ()> {
-        let running = Arc::clone(&self.0);
+        let running = Arc::clone(self.running());
         Box::pin(async move {
             let _turn = running.turn.lock().await;
             let shared = &running.shared;
@@ -327,7 +336,7 @@ impl GatewayHandle {
     /// The status of this node's firewall rules.
     #[must_use]
     pub fn firewall(&self) -> FirewallStatus {
-        let shared = &self.0.shared;
+        let shared = &self.running().shared;
         let published = shared.published.load();
         let rules = published.firewall.as_ref();
         FirewallStatus {
@@ -339,38 +348,38 @@ impl GatewayHandle {
 
     /// Waits for URLs whose cached responses were invalidated by writes, to be sent to the other nodes.
     pub fn outdated(&self) -> BoxFuture<'static, Vec<OutdatedUrl>> {
-        let running = Arc::clone(&self.0);
+        let running = Arc::clone(self.running());
         Box::pin(async move { running.shared.cache.invalidations.next().await })
     }
 
     /// Invalidates this node's cached responses for URLs that were written through another node.
     pub fn outdate(&self, urls: &[OutdatedUrl]) {
-        urls.iter().for_each(|url| self.0.shared.cache.outdate_url(url));
+        urls.iter().for_each(|url| self.running().shared.cache.outdate_url(url));
     }
 
     /// The log index of the view that the workers decide by.
     #[must_use]
     pub fn decides_by(&self) -> u64 {
-        self.0.shared.published.load().view.index
+        self.running().shared.published.load().view.index
     }
 
     /// Whether the view that the workers decide by accepts `text` as the cluster's canary key.
     #[must_use]
     pub fn accepts_canary(&self, text: &str) -> bool {
-        let shared = &self.0.shared;
+        let shared = &self.running().shared;
         access::accepts_canary(&shared.published.load().view, text, shared.clock.time().wall)
     }
 
     /// The listener addresses, with the ports that the system chose.
     #[must_use]
     pub fn addresses(&self) -> ListenerAddresses {
-        self.0.addresses
+        self.running().addresses
     }
 
     /// Asks clients to move to other nodes while still serving everything, including new connections. Resolves after
     /// `delay`.
     pub fn leave(&self, delay: Duration) -> BoxFuture<'static, ()> {
-        let running = Arc::clone(&self.0);
+        let running = Arc::clone(self.running());
         Box::pin(async move {
             running.shared.draining.reach(DrainStage::Leaving);
             tokio::time::sleep(delay / 2).await;
@@ -383,7 +392,7 @@ impl GatewayHandle {
     /// gateway cannot be restarted. Unless [`GatewayHandle::leave`] was called first, idle connections close without
     /// notice.
     pub fn drain(&self, at_most: Duration) -> BoxFuture<'static, ()> {
-        let running = Arc::clone(&self.0);
+        let running = Arc::clone(self.running());
         Box::pin(async move {
             let shared = &running.shared;
             let announced = shared.draining.stage() > DrainStage::Serving;
@@ -403,8 +412,8 @@ impl GatewayHandle {
     /// # Errors
     /// If the certificates cannot be used. The previous ones stay.
     pub fn reload_certificates(&self, certificates: Certificates) -> Result<(), CertificateError> {
-        match &self.0.certificates {
-            Some(shown) => shown.reload(certificates, self.0.shared.clock.time().wall),
+        match &self.running().certificates {
+            Some(shown) => shown.reload(certificates, self.running().shared.clock.time().wall),
             None => Ok(()),
         }
     }
@@ -412,39 +421,39 @@ impl GatewayHandle {
     /// When the listener's certificates expire.
     #[must_use]
     pub fn expiries(&self) -> Vec<Expiry> {
-        self.0.certificates.as_ref().map(|shown| shown.tls.load().expiries()).unwrap_or_default()
+        self.running().certificates.as_ref().map(|shown| shown.tls.load().expiries()).unwrap_or_default()
     }
 
     /// Reopens the file of the access log, after a rotation has renamed it.
     pub fn reopen_access_log(&self) {
-        self.0.log.reopen();
+        self.running().log.reopen();
     }
 
     /// Every target of every upstream, as this node sees it.
     #[must_use]
     pub fn targets(&self) -> Vec<TargetStatus> {
-        let shared = &self.0.shared;
+        let shared = &self.running().shared;
         shared.published.load().targets.status(shared.clock.boot_us())
     }
 
     /// When these key secrets were last presented to this node.
     #[must_use]
     pub fn key_uses(&self, secrets: &[SecretHash]) -> KeyUseReport {
-        let shared = &self.0.shared;
+        let shared = &self.running().shared;
         shared.key_uses.report(secrets, shared.clock.boot_us())
     }
 
     /// The load of each throttled upstream.
     #[must_use]
     pub fn loads(&self) -> Vec<UpstreamLoad> {
-        self.0.shared.published.load().targets.loads()
+        self.running().shared.published.load().targets.loads()
     }
 
     /// The request counts of the splits that can be rolled back (`split_return`).
     #[must_use]
     pub fn splits(&self) -> Vec<SplitStatus> {
         let mut all = Vec::new();
-        for worker in &self.0.workers {
+        for worker in &self.running().workers {
             let snapshot = worker.snapshot();
             let meters = snapshot.plan.route_states.iter().filter_map(|route_state| route_state.split_meter.as_ref());
             meters.for_each(|meter| meter.add_to(&mut all));
@@ -455,7 +464,7 @@ impl GatewayHandle {
     /// The current status of the data plane.
     #[must_use]
     pub fn status(&self) -> Status {
-        let shared = &self.0.shared;
+        let shared = &self.running().shared;
         let published = shared.published.load();
         Status {
             enforced: published.view.index,

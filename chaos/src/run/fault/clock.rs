@@ -3,7 +3,8 @@
 //! node reads its clocks, and proved by the node's status.
 
 use super::{Fault, Healing, Took, Whom};
-use crate::{run::cluster::Cluster, sim::random::Random};
+use crate::run::cluster::Cluster;
+use sim::random::Random;
 use std::time::{Duration, Instant};
 
 /// Timeout for a node to reload the faults file.

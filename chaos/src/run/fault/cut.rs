@@ -2,10 +2,8 @@
 //! Proved by a connection attempt that times out and by the packet filter's drop counter.
 
 use super::{Fault, Healing, Took, shuffled};
-use crate::{
-    run::{cluster::Cluster, network::Bridge},
-    sim::random::Random,
-};
+use crate::run::{cluster::Cluster, network::Bridge};
+use sim::random::Random;
 use std::{collections::BTreeMap, net::SocketAddr, time::Duration};
 
 /// Long enough for a handshake on one machine.

@@ -11,8 +11,9 @@ pub(super) mod read_only;
 pub(super) mod sync;
 
 use super::{Fault, Healing, Took, Whom};
-use crate::{run::cluster::Cluster, sim::random::Random};
+use crate::run::cluster::Cluster;
 use anyhow::{Context as _, bail, ensure};
+use sim::random::Random;
 use std::{
     fs,
     path::{Path, PathBuf},

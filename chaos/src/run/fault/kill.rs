@@ -1,7 +1,8 @@
 //! SIGKILL and a later restart, for one node, the leader, or all nodes at once.
 
 use super::{Fault, Healing, Took, Whom};
-use crate::{run::cluster::Cluster, sim::random::Random};
+use crate::run::cluster::Cluster;
+use sim::random::Random;
 
 struct Kill {
     whom: Option<Whom>,

@@ -1,10 +1,8 @@
 //! Random packet loss between one node and all others, in both directions. Proved by the filter's drop counter.
 
 use super::{Fault, Healing, Took, counted, shuffled};
-use crate::{
-    run::{cluster::Cluster, network::Bridge},
-    sim::random::Random,
-};
+use crate::run::{cluster::Cluster, network::Bridge};
+use sim::random::Random;
 use std::time::{Duration, Instant};
 
 /// Timeout for the first dropped packet. Live nodes send several times per second.

@@ -2,14 +2,12 @@
 //! and is replaced. Proved by the member list and by the state of the processes.
 
 use super::{Fault, Healing, Took, Whom};
-use crate::{
-    run::{
-        cluster::Cluster,
-        operator::{Failure, within},
-    },
-    sim::random::Random,
+use crate::run::{
+    cluster::Cluster,
+    operator::{Failure, within},
 };
 use proto::admin::{ListMembersRequest, MemberRequest, members_client::MembersClient};
+use sim::random::Random;
 use std::time::{Duration, Instant};
 
 /// Timeout for one step, during which no other fault is installed or healed.

@@ -1,7 +1,8 @@
 //! SIGSTOP and SIGCONT: freezes a node without its knowledge, for less or more than one lease.
 
 use super::{Fault, Healing, Took, Whom};
-use crate::{run::cluster::Cluster, sim::random::Random};
+use crate::run::cluster::Cluster;
+use sim::random::Random;
 use std::time::Duration;
 
 /// Maximum lease duration, including drift.

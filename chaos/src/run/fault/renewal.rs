@@ -2,18 +2,16 @@
 //! not be locked out: the old certificate must still obtain a new one, and the new one must work.
 
 use super::{Fault, Healing, Took, kill};
-use crate::{
-    run::{
-        cluster::Cluster,
-        operator::{Failure, Operator, within},
-    },
-    sim::random::Random,
+use crate::run::{
+    cluster::Cluster,
+    operator::{Failure, Operator, within},
 };
 use proto::admin::{
     CreateOperatorRequest, ListMembersRequest, RenewOperatorRequest, members_client::MembersClient,
     operators_client::OperatorsClient,
 };
 use rcgen::{CertificateParams, KeyPair};
+use sim::random::Random;
 use std::{fs, path::Path, time::Duration};
 use tests::admin::write_options;
 

@@ -2,16 +2,14 @@
 //! that cluster becoming ready, and by its own backup having the same object counts as the first.
 
 use super::{Fault, Healing, Took};
-use crate::{
-    run::{
-        cluster::Cluster,
-        operator::{Failure, Operator, within},
-    },
-    sim::random::Random,
+use crate::run::{
+    cluster::Cluster,
+    operator::{Failure, Operator, within},
 };
 use anyhow::{Context as _, ensure};
 use proto::admin::{SaveSnapshotRequest, snapshots_client::SnapshotsClient};
 use serde_json::Value;
+use sim::random::Random;
 use std::{
     fs,
     path::{Path, PathBuf},

@@ -2,10 +2,8 @@
 //! through relays in the harness. Proved by the number of bytes relayed.
 
 use super::{Fault, Healing, Took, counted, shuffled};
-use crate::{
-    run::{cluster::Cluster, network::Bridge, relay::Relay},
-    sim::random::Random,
-};
+use crate::run::{cluster::Cluster, network::Bridge, relay::Relay};
+use sim::random::Random;
 use std::{
     collections::BTreeMap,
     net::SocketAddr,

@@ -2,11 +2,9 @@
 //! logs. Proved by a non-empty backup and by a node that has a newer snapshot than before.
 
 use super::{Fault, Healing, Took};
-use crate::{
-    run::{cluster::Cluster, operator::within},
-    sim::random::Random,
-};
+use crate::run::{cluster::Cluster, operator::within};
 use proto::admin::{SaveSnapshotRequest, snapshots_client::SnapshotsClient};
+use sim::random::Random;
 use std::{collections::BTreeMap, time::Duration};
 
 const PATIENCE: Duration = Duration::from_secs(6);

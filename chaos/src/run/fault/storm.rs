@@ -1,14 +1,12 @@
 //! Repeated leadership transfers to random nodes. Proved by a new term with another leader.
 
 use super::{Fault, Healing, Took};
-use crate::{
-    run::{
-        cluster::{Cluster, Seats},
-        operator::{Operator, within},
-    },
-    sim::random::Random,
+use crate::run::{
+    cluster::{Cluster, Seats},
+    operator::{Operator, within},
 };
 use proto::admin::{TransferLeaderReply, TransferLeaderRequest, cluster_client::ClusterClient};
+use sim::random::Random;
 use std::{
     sync::{
         Arc,

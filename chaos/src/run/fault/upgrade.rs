@@ -2,7 +2,8 @@
 //! stays on it, so the cluster has mixed versions for most of a run. Proved by the version that responds.
 
 use super::{Fault, Healing, Took, Whom, cut};
-use crate::{run::cluster::Cluster, sim::random::Random};
+use crate::run::cluster::Cluster;
+use sim::random::Random;
 
 struct Upgrade {
     random: Random,

@@ -5,9 +5,9 @@ use super::Shared;
 use crate::{
     history::{Admin, AdminOutcome, Fenced, Operation, Refused, Text, Version, What},
     run::operator::{Failure, Operator, within},
-    sim::random::Random,
 };
 use proto::admin::{WriteOptions, WriteResult};
+use sim::random::Random;
 use std::{
     fmt::Write as _,
     time::{Duration, Instant},

@@ -1,10 +1,8 @@
 //! A client of one node. It sends paced requests continuously, each with a unique request id.
 
 use super::{Shared, credentials::Shown, rules};
-use crate::{
-    history::{Request, RequestOutcome, What},
-    sim::random::Random,
-};
+use crate::history::{Request, RequestOutcome, What};
+use sim::random::Random;
 use std::{sync::atomic::Ordering, time::Duration};
 use tests::{
     Connection,

@@ -1,9 +1,7 @@
 //! The keys of a run: the credentials that clients can present, both live and revoked.
 
-use crate::{
-    history::{Credential, Recorder, Secret, Text, What},
-    sim::random::Random,
-};
+use crate::history::{Credential, Recorder, Secret, Text, What};
+use sim::random::Random;
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 
 /// Every key of a run. Clones share the same list.

@@ -7,14 +7,12 @@
 //! simulated by appending bytes.
 
 use super::{aside, copy, give_back, is_up, stop, take};
-use crate::{
-    run::{
-        cluster::Cluster,
-        fault::{Fault, Healing, Took},
-    },
-    sim::random::Random,
+use crate::run::{
+    cluster::Cluster,
+    fault::{Fault, Healing, Took},
 };
 use anyhow::{Context as _, bail};
+use sim::random::Random;
 use std::{
     fs,
     path::{Path, PathBuf},

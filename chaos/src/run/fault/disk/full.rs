@@ -2,10 +2,8 @@
 //! and recover when space is freed.
 
 use super::{Disk, Harm, Harmed};
-use crate::{
-    run::{cluster::Cluster, fault::Fault},
-    sim::random::Random,
-};
+use crate::run::{cluster::Cluster, fault::Fault};
+use sim::random::Random;
 use std::{fs, io::Write as _};
 
 struct Full;

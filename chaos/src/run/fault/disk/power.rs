@@ -2,11 +2,9 @@
 //! acknowledged write must be present after the restart.
 
 use super::{Disk, Harm, Harmed, run};
-use crate::{
-    run::{cluster::Cluster, fault::Fault},
-    sim::random::Random,
-};
+use crate::run::{cluster::Cluster, fault::Fault};
 use anyhow::ensure;
+use sim::random::Random;
 use std::{
     fs,
     time::{Duration, Instant},

@@ -2,11 +2,9 @@
 //! acknowledge writes, and everything it acknowledged earlier must be present once the disk is repaired.
 
 use super::{Disk, Harm, Harmed, run};
-use crate::{
-    run::{cluster::Cluster, fault::Fault},
-    sim::random::Random,
-};
+use crate::run::{cluster::Cluster, fault::Fault};
 use anyhow::{Context as _, ensure};
+use sim::random::Random;
 use std::{fs, process::Command};
 
 struct ReadOnly;

@@ -6,14 +6,12 @@
 //! is discarded, and the log still has everything.
 
 use super::{give_back, stop, take};
-use crate::{
-    run::{
-        cluster::Cluster,
-        fault::{Fault, Healing, Took},
-    },
-    sim::random::Random,
+use crate::run::{
+    cluster::Cluster,
+    fault::{Fault, Healing, Took},
 };
 use anyhow::bail;
+use sim::random::Random;
 use std::time::{Duration, Instant};
 
 /// Timeout for the first sync. A node that receives writes syncs many times per second.

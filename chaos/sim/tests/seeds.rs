@@ -2,7 +2,7 @@
 
 #![allow(clippy::panic, reason = "a test fails by panicking")]
 
-use chaos::sim::{Mutation, Scenario, repeat_line, run};
+use sim::{Mutation, Scenario, repeat_line, run};
 
 /// Enough seeds to exercise each guarantee in several ways, and few enough to run in every build.
 const SEEDS: std::ops::RangeInclusive<u64> = 1..=120;

@@ -3,11 +3,11 @@
 
 #![allow(clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use chaos::sim::{
+use machine::limit::Rate;
+use sim::{
     Steady,
     figures::{Figures, steady},
 };
-use machine::limit::Rate;
 
 fn load(tokens: u64, burst: u64, per_second: u64) -> Steady {
     Steady { rate: Rate { tokens, period_us: 1_000_000, burst }, per_second, crashes: false }

@@ -8,6 +8,7 @@
 
 mod accounts;
 mod adversary;
+mod bugs;
 mod consensus;
 mod costs;
 mod endings;
