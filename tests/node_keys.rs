@@ -78,6 +78,24 @@ fn a_voter_replaces_its_damaged_ca_key() {
 }
 
 #[test]
+fn a_voter_gets_the_ca_key_from_a_former_voter() {
+    let mut cluster = Cluster::first("");
+    cluster.add(&[]);
+    cluster.node(2).wait_for_authority_key();
+    let file = authority_files(cluster.node(1)).pop().unwrap();
+    let key = fs::read(&file).unwrap();
+    cluster.ctl().json_soon(&["cluster", "transfer-leader", "n2"]);
+    cluster.ctl().json_soon(&["members", "demote", "n1"]);
+    eventually("the former voter gives up the key", || if file.exists() { Err("it is there") } else { Ok(()) });
+    // Recreate the state in which the vote moved before the key did.
+    cluster.node_mut(2).stop();
+    fs::remove_file(authority_files(cluster.node(2)).pop().unwrap()).unwrap();
+    fs::write(&file, key).unwrap();
+    cluster.node_mut(2).run();
+    cluster.node(2).wait_for_authority_key();
+}
+
+#[test]
 fn a_removed_node_and_the_key_it_kept_open_nothing() {
     let mut cluster = Cluster::first("");
     cluster.add(&[]);

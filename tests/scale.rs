@@ -172,6 +172,7 @@ policies:
         cluster.ctl().json_soon(&["members", "demote", name]);
     }
     wait_for_voters(&cluster, &["n4", "n5", "n6"]);
+    cluster.nodes[3..].iter().for_each(Node::wait_for_authority_key);
     cluster.ctl().json(["cluster", "settings", "set", "--voters", "3"]);
     let mut old: Vec<Node> = cluster.nodes.drain(..3).collect();
     old.iter_mut().for_each(|node| node.process.as_mut().unwrap().signal(rustix::process::Signal::TERM));

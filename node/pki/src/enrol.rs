@@ -193,7 +193,7 @@ impl Registrar {
             return Ok(authority.sign_node(request_pem, self.cluster, self.node, self.now_ms())?.pem);
         }
         let request = RenewRequest { certificate_request_pem: request_pem.to_owned() };
-        self.ask_signers(&view, move |mut client| {
+        self.ask_signers(self.voters(&view), move |mut client| {
             let request = request.clone();
             Box::pin(async move { Ok(client.renew(request).await?.into_inner().certificate_pem) })
         })
@@ -223,7 +223,7 @@ impl Registrar {
             has_fixed_end: matches!(life, OperatorLife::Fixed(_)),
         };
         let pem = self
-            .ask_signers(&view, move |mut client| {
+            .ask_signers(self.voters(&view), move |mut client| {
                 let request = request.clone();
                 Box::pin(async move { Ok(client.sign_operator(request).await?.into_inner().certificate_pem) })
             })
@@ -267,7 +267,7 @@ impl Registrar {
         if let Some(active) = self.active(&view)? {
             return Ok(self.prepare(&view, &active)?.certificates_pem().to_owned());
         }
-        self.ask_signers(&view, |mut client| {
+        self.ask_signers(self.voters(&view), |mut client| {
             Box::pin(async move {
                 Ok(client.prepare_authority(PrepareAuthorityRequest {}).await?.into_inner().certificate_pem)
             })
@@ -306,8 +306,12 @@ impl Registrar {
             .get(sha256)
             .ok_or_else(|| SignError::Request("the cluster does not know this authority".to_owned()))?;
         let request = AuthorityKeyRequest { sha256: sha256.to_vec().into() };
+        // Voters first. If all votes moved at once, only a former voter has the key, and it may be leaving.
+        let voters = self.raft.voters();
+        let mut members: Vec<_> = view.registry.members.values().filter(|one| one.id != self.node).cloned().collect();
+        members.sort_by_key(|member| !voters.contains(&member.id));
         let key = self
-            .ask_signers(&view, move |mut client| {
+            .ask_signers(members, move |mut client| {
                 let request = request.clone();
                 Box::pin(async move { Ok(Zeroizing::new(client.authority_key(request).await?.into_inner().key_pem)) })
             })
@@ -353,14 +357,14 @@ impl Registrar {
         others(view, self.node).filter(|member| voters.contains(&member.id)).cloned().collect()
     }
 
-    /// Tries the other voters in turn until one succeeds or rejects the request as invalid.
+    /// Tries these members in turn until one succeeds or rejects the request as invalid.
     async fn ask_signers<T>(
         &self,
-        view: &View,
+        members: Vec<Arc<Member>>,
         ask: impl Fn(EnrolClient<Channel>) -> BoxFuture<'static, Result<T, Status>> + Send,
     ) -> Result<T, SignError> {
         let mut why = "there is no other voter".to_owned();
-        for member in self.voters(view) {
+        for member in members {
             let dialed = (self.dial)(member.id, member.address.clone());
             let asked = async {
                 let channel = dialed.await.map_err(|error| Status::unavailable(error.to_string()))?;
