@@ -17,7 +17,7 @@ use std::{
 const LINES_MAX: usize = 700;
 
 /// What a crate must not depend on, by the manifest: each foreign world is known by one crate.
-const NEVER: [(&str, &[&str]); 27] = [
+const NEVER: [(&str, &[&str]); 28] = [
     (
         "raft/machine",
         &[
@@ -25,6 +25,7 @@ const NEVER: [(&str, &[&str]); 27] = [
             "proto",
         ],
     ),
+    ("chaos/sim", &["tokio", "tonic", "hyper", "openraft", "raft", "clock", "tests"]),
     ("storage", &["openraft", "machine", "raft", "proto", "tokio", "tonic", "hyper", "clap"]),
     ("proto", &["machine", "raft", "storage", "quorate", "hyper", "clap", "openraft", "sled"]),
     ("raft", &["hyper", "clap", "sled", "quorate", "rustls", "cedar-policy"]),
