@@ -225,7 +225,8 @@ fn build() -> anyhow::Result<PathBuf> {
     // Next to the `chaos` binary, or one folder above its test binaries.
     let folder = this.ancestors().skip(1).find(|folder| !folder.ends_with("deps")).context("target/<profile>")?;
     let profile = match folder.file_name().and_then(|name| name.to_str()) {
-        Some("debug") | None => "dev",
+        // Unoptimised, idle nodes would take most of a small machine.
+        Some("debug") | None => "test",
         Some(profile) => profile,
     };
     let status = Command::new(std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into()))

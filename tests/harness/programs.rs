@@ -57,7 +57,7 @@ fn build() -> PathBuf {
     let test = std::env::current_exe().expect("the path of this program");
     let directory = test.ancestors().nth(2).expect("target/<profile>/deps/<program>").to_path_buf();
     let profile = match directory.file_name().and_then(|name| name.to_str()) {
-        Some("debug") | None => "dev",
+        Some("debug") | None => "test",
         Some(profile) => profile,
     };
     let cargo = std::env::var_os("CARGO").unwrap_or_else(|| "cargo".into());

@@ -138,6 +138,8 @@ fn quoratectl() -> String {
             let here = std::env::current_dir().unwrap_or_default();
             program.strip_prefix(&here).unwrap_or(&program).display().to_string()
         }
+        // In this program's profile, which has compiled what the two share.
+        None if cfg!(debug_assertions) => "cargo run -q --bin quoratectl --".to_owned(),
         None => "cargo run -q --release --bin quoratectl --".to_owned(),
     }
 }
