@@ -5,6 +5,7 @@ use std::{path::Path, process::Command};
 use tests::{
     Answer, Client, Ctl, Dev, DevOptions, Upstream,
     client::{Call, call, get},
+    eventually,
     json::text,
     programs,
 };
@@ -210,10 +211,14 @@ fn a_newcomer_finds_the_answers_in_a_browser() {
         let ran = command.output().expect("node runs");
         assert!(ran.status.success(), "{part}: {}", String::from_utf8_lossy(&ran.stderr));
     };
-    // Each node has judged the targets once it has served the route.
+    // Each node has judged the targets once it has served the route. A request that a limit rejects, because its first
+    // allowance took more than 250 ms, reaches no target.
     for id in 1..=3 {
         for _ in 0..4 {
-            dev.client(id).send(get("/orders/1").key(text(&made, "key")));
+            eventually("the node serves the route", || {
+                let answer = dev.client(id).send(get("/orders/1").key(text(&made, "key")));
+                if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
+            });
         }
     }
     walk("healthy");

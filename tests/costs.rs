@@ -5,7 +5,7 @@ use rustix::process::Signal;
 use std::{
     collections::BTreeMap,
     sync::{
-        Arc, Mutex,
+        Arc, Condvar, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -13,6 +13,7 @@ use std::{
 use tests::{
     Cluster, Upstream,
     client::{Call, call},
+    cluster::PATIENT,
     eventually,
     json::text,
     process::signal,
@@ -66,11 +67,35 @@ fn together(cluster: &Cluster, nodes: &[usize], asked: &Call) -> BTreeMap<u16, u
     answers.into_inner().unwrap()
 }
 
+/// Holds calls at the upstream until all of them are in flight.
+#[derive(Default)]
+struct Gate {
+    arrived: Mutex<usize>,
+    opened: Condvar,
+}
+
+impl Gate {
+    /// Blocks until [`CALLS`] calls have arrived, or for 20 s, which is less than the timeouts of gateway and client.
+    fn wait(&self) {
+        let mut arrived = self.arrived.lock().unwrap();
+        *arrived += 1;
+        if *arrived == CALLS {
+            self.opened.notify_all();
+        }
+        drop(self.opened.wait_timeout_while(arrived, Duration::from_secs(20), |arrived| *arrived < CALLS).unwrap());
+    }
+}
+
 #[test]
 fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
     let used: Arc<[AtomicU64; 2]> = Arc::default();
     let log = Arc::clone(&used);
+    let gate = Gate::default();
     let upstream = Upstream::with(move |seen| {
+        // An early answer would leave a debt that rejects later calls, and some node could end up owing less than the quota.
+        if seen.target == "/afterwards" {
+            tokio::task::block_in_place(|| gate.wait());
+        }
         log[usize::from(seen.target == "/afterwards")].fetch_add(USED, Ordering::SeqCst);
         Reply {
             headers: vec![("content-type", "application/json".to_owned())],
@@ -79,7 +104,7 @@ fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
             ..Reply::default()
         }
     });
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[PATIENT]);
     cluster.ctl().apply(&resources(&upstream.url()));
     let made = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
     let ask = |path: &str| {

@@ -20,6 +20,7 @@ use tests::{
     Client, Cluster, Upstream,
     balancer::Balancer,
     client::get,
+    cluster::PATIENT,
     eventually,
     json::text,
     load::Load,
@@ -27,9 +28,6 @@ use tests::{
     streams::{Backend, PIECES, Talker, upload_in_pieces},
     upstream::{Reply, Seen},
 };
-
-/// A machine that is busy with other tests isolates no node.
-const PATIENT: (&str, &str) = ("QUORATE_TIMING", "wan");
 
 /// Clients of one node, each going on until the node can be reached no more.
 struct Clients {
@@ -340,13 +338,15 @@ routes:
         backends[place % 2].restart();
         services[place % 2].restart();
         everything_flows();
+        // The access log survives the restart, so only later lines count.
+        let logged = cluster.node(place).access_log().len();
         cluster.node_mut(place).run();
         cluster.node_mut(place).wait_ready();
-        // The balancers take it in before the next one goes: two checks.
-        let seen = upstream.seen().len();
+        // Both balancers must use the node before the next one stops. Each of these routes is reached through one.
         eventually("the node is used again", || {
             let log = cluster.node(place).access_log();
-            if log.len() > 20 && upstream.seen().len() > seen { Ok(()) } else { Err("it is not") }
+            let is_used = |route: &str| log.iter().skip(logged).any(|line| line["route"] == route);
+            ["open", "backends"].into_iter().find(|route| !is_used(route)).map_or(Ok(()), Err)
         });
     }
     for (what, load, _) in loads {

@@ -46,9 +46,10 @@ fn the_leader_of_dev_is_killed() {
     let report = load.stop();
     assert!(report.failures.is_empty(), "{} answered, these failed: {:#?}", report.done, report.failures);
 
-    let status = eventually("the dead node shows as unreachable", || {
+    let status = eventually("there is a leader, and the dead node shows as unreachable", || {
         let status = dev.ctl_at(others[0]).json(["cluster", "status"]);
-        if node_status(&status, leader)["reachable"] == false { Ok(status) } else { Err(status.to_string()) }
+        let is_settled = !status["leader"].is_null() && node_status(&status, leader)["reachable"] == false;
+        if is_settled { Ok(status) } else { Err(status.to_string()) }
     });
     assert!(others.contains(&number(&status, "leader")), "{status}");
 }

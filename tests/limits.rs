@@ -164,6 +164,9 @@ fn a_long_tail_of_callers_costs_few_log_entries_and_a_burst_of_one_keeps_its_lim
     const CALLERS: u64 = 1_000;
     let limit = "rate: 50/s, burst: 60, per: 'header:x-caller', max_subjects: 10000";
     let (mut cluster, witness, key) = three(&[("tail", limit)]);
+    // The first round must leave a share of each bucket on each node. A request that gave up after the default 250 ms
+    // could leave its log entry to the rounds that are counted.
+    cluster.ctl().apply("defaults: { allowance_wait: 10s }");
     let of = |caller: u64| call("tail", &key).header("x-caller", &caller.to_string());
     let everybody_calls_every_node = || {
         std::thread::scope(|scope| {

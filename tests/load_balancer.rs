@@ -5,6 +5,7 @@ use tests::{
     Client, Cluster, Upstream,
     balancer::Balancer,
     client::{call, get},
+    cluster::PATIENT,
     eventually,
     json::text,
     load::Load,
@@ -57,7 +58,7 @@ fn no_request_fails(cluster: &mut Cluster, balancer: &Balancer) {
 #[test]
 fn haproxy_before_three_nodes() {
     let upstream = Upstream::echo();
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[PATIENT]);
     let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };
     cluster.apply_example(&upstream.url());
     no_request_fails(&mut cluster, &balancer);
@@ -66,7 +67,7 @@ fn haproxy_before_three_nodes() {
 #[test]
 fn nginx_before_three_nodes() {
     let upstream = Upstream::echo();
-    let mut cluster = Cluster::start(3);
+    let mut cluster = Cluster::start_with(3, &[PATIENT]);
     let Some(balancer) = Balancer::nginx(&cluster.nodes) else { return };
     cluster.apply_example(&upstream.url());
     no_request_fails(&mut cluster, &balancer);

@@ -14,6 +14,7 @@ use std::{
 use tests::{
     Client, Cluster, Upstream,
     client::{call, get},
+    cluster::PATIENT,
     eventually,
     free_port::free_port,
     json::text,
@@ -53,7 +54,7 @@ fn a_new_release_that_dies_costs_no_request() {
 #[test]
 fn splits_go_back_and_names_are_followed() {
     let dns = free_port();
-    let cluster = Cluster::start_with(3, &[("QUORATE_GATEWAY_DNS_SERVERS", &format!("127.0.0.1:{dns}"))]);
+    let cluster = Cluster::start_with(3, &[PATIENT, ("QUORATE_GATEWAY_DNS_SERVERS", &format!("127.0.0.1:{dns}"))]);
     a_split_goes_back_once(&cluster);
     if let Some(dnsmasq) = programs::installed("dnsmasq") {
         names_are_followed(&cluster, &dnsmasq, dns);
@@ -93,7 +94,10 @@ routes:
     assert!(returns().is_empty());
     status.store(500, Ordering::SeqCst);
     eventually("the split has gone back", || {
-        ask();
+        // The leader judges the last minute. With one request per audit query, a slow CLI would starve it of samples.
+        for _ in 0..10 {
+            ask();
+        }
         let returns = returns();
         if returns.len() == 1 { Ok(()) } else { Err(format!("{returns:?}")) }
     });

@@ -17,6 +17,8 @@ mod pki;
 mod renewal;
 #[path = "cli/resource_file.rs"]
 mod resource_file;
+#[path = "cli/timeouts.rs"]
+mod timeouts;
 
 use node::{Act, EXPORT, NOW_MS, Node, problem};
 use pki::{Authority, fingerprint, know, known};
@@ -421,30 +423,6 @@ async fn an_outdated_request_is_retried_once_with_the_clusters_time() {
     assert_eq!(ran.code, 1);
     assert!(ran.stderr.contains("may have taken effect"), "{}", ran.stderr);
     assert_eq!(id(&node.calls()[0].write), id(&node.calls()[1].write));
-}
-
-#[tokio::test(flavor = "multi_thread")]
-async fn a_timed_out_write_reports_an_unknown_outcome() {
-    let bench = Bench::new();
-    for act in [Act::Hang, problem(Code::DeadlineExceeded, "unknown", "no majority answered").into()] {
-        let node = bench.node([act, Act::Hang]).await;
-        bench.context(&[&node.address]);
-        let ran = bench.run("keys create --consumer acme --timeout 1s").await;
-        assert_eq!(ran.code, 3);
-        assert!(ran.stderr.contains("it may have happened"), "{}", ran.stderr);
-        assert!(ran.stderr.contains("quoratectl keys list --consumer acme"), "{}", ran.stderr);
-        assert!(ran.stdout.is_empty());
-    }
-    let node = bench.node([Act::Hang]).await;
-    bench.context(&[&node.address]);
-    let ran = bench.run("keys revoke k1 --timeout 1s -o json").await;
-    assert_eq!((ran.code, &ran.error()["type"]), (3, &"outcome_unknown".into()));
-    assert!(ran.error()["hint"].as_str().unwrap().contains("quoratectl keys show k1"));
-    // A read cannot have changed anything, so it reports a plain timeout.
-    let node = bench.node([Act::Hang]).await;
-    bench.context(&[&node.address]);
-    let ran = bench.run("keys list --timeout 1s -o json").await;
-    assert_eq!((ran.code, &ran.error()["type"]), (3, &"timed_out".into()));
 }
 
 #[tokio::test(flavor = "multi_thread")]

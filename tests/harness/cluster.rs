@@ -20,6 +20,10 @@ use std::{
 };
 use tempfile::TempDir;
 
+/// The `wan` timing profile, for tests that need every node to keep its lease. With `lan`, an election must end within
+/// the lease of 2 s, which a busy machine does not guarantee. With `wan`, the lease is 9.5 s.
+pub const PATIENT: (&str, &str) = ("QUORATE_TIMING", "wan");
+
 /// Nodes on this machine, and the first operator's context. Dropping it stops the nodes.
 #[derive(Debug)]
 pub struct Cluster {
@@ -334,10 +338,11 @@ impl Node {
         Client::new(&self.ops)
     }
 
-    /// The lines of its access log so far.
+    /// The complete lines of its access log so far. The node may be in the middle of writing another.
     pub fn access_log(&self) -> Vec<Value> {
         let text = fs::read_to_string(self.directory.join("access.log")).unwrap_or_default();
-        text.lines().map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
+        let lines = text.split_inclusive('\n').filter(|line| line.ends_with('\n'));
+        lines.map(|line| serde_json::from_str(line).unwrap_or_else(|error| panic!("{error}: {line}"))).collect()
     }
 }
 

@@ -21,14 +21,15 @@ class Service(http.server.BaseHTTPRequestHandler):
     """All services: which one is asked, the address tells."""
 
     protocol_version = "HTTP/1.1"
-    # The provider's keys. It is down when they have been fetched.
+    # The provider's keys. It is down while there are none.
     keys = None
 
     def do_GET(self):
         name = SERVICES[int(self.connection.getsockname()[0].split(".")[-1]) - 10]
         status, kind, body = 200, "application/json", json.dumps(ANSWERS.get(name), separators=(",", ":"))
         if name == "id":
-            status, body, Service.keys = (200, json.dumps(self.keys), None) if self.keys else (503, "", None)
+            keys = Service.keys
+            status, body = (200, json.dumps(keys)) if keys else (503, "")
         elif name not in ANSWERS:
             kind, body = "text/plain", f"{name}.internal\n"
         self.rfile.read(int(self.headers.get("Content-Length", 0)))
@@ -85,6 +86,8 @@ try:
     follow(page, commands[start + 2 : tokens], shells)
     step("the last recipe is left")
     until("the leader has fetched the provider's keys", lambda: shells[""][0](commands[tokens].command)[1].strip() == "200")
+    # The outage starts only now: a leader may fetch the keys and lose its leadership before it has stored them.
+    Service.keys = None
     follow(page, commands[tokens:], shells)
 except BaseException:
     print((work / "dev.log").read_text()[-3000:])

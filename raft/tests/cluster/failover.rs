@@ -62,7 +62,9 @@ async fn a_leader_that_vanishes_is_replaced_and_comes_back_as_a_follower() {
 async fn late_responses_do_not_confirm_a_leader() {
     let cluster = Cluster::of(3).await;
     let pause = || tokio::time::sleep(Duration::from_millis(20));
-    for round in 0..20 {
+    // On a busy machine the read may fail while the links are held. That confirms nothing, but such a round does not count.
+    let mut conclusive = 0;
+    for round in 0..100 {
         let leader = cluster.leader().await;
         let [one, other] = [1, 2, 3].into_iter().filter(|id| *id != leader).collect::<Vec<_>>()[..] else { panic!() };
         let asked = cluster.node(leader);
@@ -88,10 +90,16 @@ async fn late_responses_do_not_confirm_a_leader() {
         pause().await;
         cluster.links.hold([Held::CallsOf(leader)]);
         pause().await;
-        assert!(!reading.is_finished(), "round {round}: no follower has confirmed the leader yet");
+        let ended_early = reading.is_finished();
         cluster.links.hold([]);
-        let _ = (reading.await.unwrap(), writing.await.unwrap());
+        let (read, _) = (reading.await.unwrap(), writing.await.unwrap());
+        assert!(!(ended_early && read.is_ok()), "round {round}: no follower has confirmed the leader yet");
+        conclusive += u32::from(!ended_early);
+        if conclusive == 20 {
+            return;
+        }
     }
+    panic!("the read waited for a confirmation in only {conclusive} of 100 rounds");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
