@@ -305,19 +305,35 @@ impl Registrar {
             .authorities
             .get(sha256)
             .ok_or_else(|| SignError::Request("the cluster does not know this authority".to_owned()))?;
-        let request = AuthorityKeyRequest { sha256: sha256.to_vec().into() };
         // Voters first. If all votes moved at once, only a former voter has the key, and it may be leaving.
         let voters = self.raft.voters();
         let mut members: Vec<_> = view.registry.members.values().filter(|one| one.id != self.node).cloned().collect();
         members.sort_by_key(|member| !voters.contains(&member.id));
-        let key = self
-            .ask_signers(members, move |mut client| {
-                let request = request.clone();
-                Box::pin(async move { Ok(Zeroizing::new(client.authority_key(request).await?.into_inner().key_pem)) })
-            })
-            .await?;
-        let authority = SigningAuthority::from_pem(&registered.certificate_pem, &key)?;
-        Ok(self.hold(authority)?)
+        // Every failure moves on to the next member. Otherwise one damaged or hostile member could block the handover.
+        let mut why = "there is no other member".to_owned();
+        for member in members {
+            match self.ask_for_key(&member, sha256).await {
+                Ok(key) => match SigningAuthority::from_pem(&registered.certificate_pem, &key) {
+                    Ok(authority) => return Ok(self.hold(authority)?),
+                    Err(error) => {
+                        tracing::warn!(node = member.id, %error, "the CA key that a member sent is rejected");
+                        why = format!("node {}: {error}", member.id);
+                    }
+                },
+                Err(status) => why = format!("node {}: {}", member.id, status.message()),
+            }
+        }
+        Err(SignError::Unreachable(why))
+    }
+
+    /// Asks one member for a CA key. Returns its answer in PEM, which the caller must check.
+    async fn ask_for_key(&self, member: &Member, sha256: &[u8; 32]) -> Result<Zeroizing<String>, Status> {
+        let request = AuthorityKeyRequest { sha256: sha256.to_vec().into() };
+        let asked = async {
+            let mut client = EnrolClient::new(self.dial(member).await?).max_decoding_message_size(MESSAGE_BYTES_MAX);
+            Ok::<_, Status>(Zeroizing::new(client.authority_key(request).await?.into_inner().key_pem))
+        };
+        tokio::time::timeout(PATIENCE, asked).await.map_err(|_| Status::deadline_exceeded("no answer in time"))?
     }
 
     /// Asks these members to fetch a CA key if they lack it. Returns whether each one reports that it holds the key.
