@@ -40,8 +40,8 @@ enum What {
         /// Inject this known bug, which must make runs fail. `list` prints all names.
         #[arg(long)]
         mutation: Option<String>,
-        /// Scenario to run: chance, late-answers, unknown-commit or slow-clock.
-        #[arg(long, default_value = "chance")]
+        /// Scenario to run.
+        #[arg(long, default_value = "chance", value_parser = Scenario::ALL.map(Scenario::as_str))]
         scenario: String,
     },
     /// Inject faults into a cluster of real processes and check its guarantees. Exit codes: 0 all checks passed, 1 a
