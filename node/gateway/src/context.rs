@@ -37,6 +37,16 @@ use std::{
 };
 use tokens::TokenError;
 
+/// Whether the gateway admits a request. Only `Admitted` counts as admitted when the request ends.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum RequestDecision {
+    /// The request has not passed the checks on its head, or was rejected by one of them.
+    NotAdmitted,
+    /// The head passed, but content inspection began and the request has not been cleared for forwarding since.
+    Withheld,
+    Admitted,
+}
+
 /// The state of one request and its response.
 pub(crate) struct RequestContext {
     pub(crate) connection: Arc<Connection>,
@@ -45,7 +55,9 @@ pub(crate) struct RequestContext {
     pub(crate) snapshot: Arc<Snapshot>,
     /// Whether the node held a valid lease when the request began. The view was read after this check.
     pub(crate) has_lease: bool,
+    /// The last stage that the request entered. See [`Self::is_admitted`] for the outcome.
     pub(crate) stage: Stage,
+    decision: RequestDecision,
     /// Whether the request is a gRPC call, which needs rejections in gRPC's format.
     pub(crate) is_grpc: bool,
     /// Which headers of interest the request arrived with.
@@ -150,6 +162,7 @@ impl RequestContext {
             snapshot,
             has_lease,
             stage: Stage::Route,
+            decision: RequestDecision::NotAdmitted,
             is_grpc,
             seen,
             request_id,
@@ -282,9 +295,10 @@ impl RequestContext {
         Metering::of(self.call.as_mut(), &self.snapshot, self.route)
     }
 
-    /// Records when the request was admitted, by this machine's clock and the cluster's. Both are read here and not
+    /// Admits the request and records when, by this machine's clock and the cluster's. Both are read here and not
     /// later, because the access log is the evidence of which caller was admitted when.
-    pub(crate) fn decide(&mut self, worker: &Worker) {
+    pub(crate) fn admit(&mut self, worker: &Worker) {
+        self.confirm_admission();
         self.decided_us = match self.limited.admitted_us {
             0 => worker.shared.clock.boot_us(),
             // The limit stage has just read the clock.
@@ -293,9 +307,22 @@ impl RequestContext {
         self.decided = worker.log.is_kept().then(|| worker.shared.clock.time());
     }
 
+    /// Enters a stage that inspects the content. A request that ends before [`Self::confirm_admission`] is recorded as
+    /// denied, whether it was rejected or its client disconnected.
+    pub(crate) fn withhold_admission(&mut self, stage: Stage) {
+        self.stage = stage;
+        self.decision = RequestDecision::Withheld;
+    }
+
+    /// Marks the request as admitted, without changing the time of the decision.
+    pub(crate) fn confirm_admission(&mut self) {
+        self.stage = Stage::Forward;
+        self.decision = RequestDecision::Admitted;
+    }
+
     /// Whether the gateway admitted the request.
     pub(crate) fn is_admitted(&self) -> bool {
-        self.stage == Stage::Forward
+        self.decision == RequestDecision::Admitted
     }
 }
 

@@ -3,7 +3,7 @@
 
 use crate::{context::RequestContext, forward::ResponseBody};
 use access::{
-    FieldsSeen, Stage,
+    FieldsSeen,
     target::{self, RequestTarget},
 };
 use bytes::Bytes;
@@ -42,8 +42,7 @@ pub(crate) fn preflight(
     let (index, cors) = policy(&plan.compiled, target, &method)?;
     context.route = Some(index);
     context.reason = PREFLIGHT;
-    context.stage = Stage::Forward;
-    context.decide(&Arc::clone(&context.connection.worker));
+    context.admit(&Arc::clone(&context.connection.worker));
 
     let mut response = Response::new(ResponseBody::text(Bytes::new()));
     *response.status_mut() = StatusCode::NO_CONTENT;

@@ -19,10 +19,7 @@ use crate::{
     validate::read_whole,
     worker::{Snapshot, Worker},
 };
-use access::{
-    Stage,
-    problem::{ProblemType, Rejection},
-};
+use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use costs::{AnswerScanner, Decimal, FoundValue, PriceTable, Quantity, ValuePath, ValueScanner};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
@@ -455,7 +452,7 @@ impl SeenAnswer {
 
 /// Whether any part of a request that got no response may have reached the upstream.
 pub(crate) fn may_have_reached(context: &RequestContext) -> bool {
-    context.stage == Stage::Forward
+    context.is_admitted()
         && !matches!(context.cached, Some(CacheUse::Hit | CacheUse::Stale))
         && match context.problem {
             Some(ProblemType::Overloaded | ProblemType::UpstreamUnavailable { sent: false }) => false,

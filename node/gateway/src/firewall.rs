@@ -131,7 +131,7 @@ pub(crate) async fn inspect(
     is_grpc: bool,
     request: RequestBody<'_>,
 ) -> Result<UploadBody, Rejection> {
-    context.stage = Stage::Firewall;
+    context.withhold_admission(Stage::Firewall);
     context.enter(TracedStage::Firewall);
     let firewall = firewall.as_ref().map_err(Rejection::clone)?;
     let RequestBody { parts, incoming, read, bytes_max, guard } = request;

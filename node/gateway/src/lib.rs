@@ -64,7 +64,7 @@ pub use traces::{RequestSpan, RequestTrace, SpanSide, SpanValue, TraceOptions};
 use worker::Worker;
 
 use crate::listen::client_body::ClientBody;
-use access::{PendingCredential, Stage, problem::Rejection};
+use access::{PendingCredential, problem::Rejection};
 use caching::CacheDecision;
 use context::RequestContext;
 use forward::{ResponseBody, headers};
@@ -132,8 +132,7 @@ async fn pass(
         let traits = routed.traits(context, &parts.headers);
         limit::limit(context, &connection.worker, &routed.state.limits, &traits, routed.guard.as_ref()).await?;
     }
-    context.stage = Stage::Forward;
-    context.decide(&connection.worker);
+    context.admit(&connection.worker);
     let Some(pool) = routed.pool else {
         let exchanged = exchange::answer(context, routed.route, routed.identity.as_ref());
         return exchanged.unwrap_or_else(|| respond::answer(routed.route, &target, parts.uri.query()));

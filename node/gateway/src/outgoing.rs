@@ -11,7 +11,7 @@ use crate::{
     routed::RoutedRequest,
     tunnel,
 };
-use access::{CDN_LOOP, CredentialLocation, Identity, Stage, problem::Rejection};
+use access::{CDN_LOOP, CredentialLocation, Identity, problem::Rejection};
 use http::request::Parts;
 
 /// Initial capacity for the header lines that the gateway adds, with some to spare.
@@ -39,7 +39,7 @@ pub(crate) fn write_head(
     parts: &mut Parts,
     has_body: bool,
 ) -> Result<Outgoing, Rejection> {
-    context.stage = Stage::Forward;
+    context.confirm_admission();
     let (route, seen) = (routed.route, context.seen);
     // WebSocket messages can be neither masked nor validated.
     let wants_websocket =

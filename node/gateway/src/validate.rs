@@ -54,7 +54,7 @@ pub(crate) async fn validate(
     validation: &Arc<RouteValidation>,
     request: RequestBody<'_>,
 ) -> Result<UploadBody, Rejection> {
-    context.stage = Stage::Validate;
+    context.withhold_admission(Stage::Validate);
     let RequestBody { parts, incoming, read, bytes_max, guard } = request;
     let has_body = match &read {
         Some(read) => !read.is_empty(),
