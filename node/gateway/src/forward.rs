@@ -41,7 +41,7 @@ pub(crate) use pool::UpstreamPool;
 pub use throttle::UpstreamLoad;
 pub(crate) use upstream_body::UpstreamBody;
 
-use super::{Worker, batch, context::RequestContext, overload, traces::TracedStage};
+use super::{Worker, batch, context::RequestContext, limit::LimitsPassed, overload, traces::TracedStage};
 use access::problem::{ProblemType, Rejection};
 use begun::BufferedBodyPrefix;
 use connect::{ConnectError, ConnectOptions};
@@ -126,6 +126,7 @@ pub(crate) async fn forward(
     context: &mut RequestContext,
     pool: &Arc<UpstreamPool>,
     request: &mut UpstreamRequest<'_>,
+    _: LimitsPassed,
 ) -> Result<UpstreamResponse, Rejection> {
     let UpstreamRequest { has_host, logs_in, affinity, response_timeout, is_timeout_shortened, .. } = *request;
     let UpstreamRequest { head, body, mirrored, .. } = request;

@@ -128,10 +128,13 @@ async fn pass(
         Some(costs) => cost::assess(context, costs, &routed, &parts.headers, incoming).await?,
         None => None,
     };
-    if !routed.state.limits.is_empty() {
-        let traits = routed.traits(context, &parts.headers);
-        limit::limit(context, &connection.worker, &routed.state.limits, &traits, routed.guard.as_ref()).await?;
-    }
+    let passed = match limit::unlimited(&routed.state.limits) {
+        Some(passed) => passed,
+        None => {
+            let traits = routed.traits(context, &parts.headers);
+            limit::limit(context, &connection.worker, &routed.state.limits, &traits, routed.guard.as_ref()).await?
+        }
+    };
     context.admit(&connection.worker);
     let Some(pool) = routed.pool else {
         let exchanged = exchange::answer(context, routed.route, routed.identity.as_ref());
@@ -147,7 +150,7 @@ async fn pass(
     };
 
     // Get the response from the cache or from the upstream.
-    let outgoing = outgoing::write_head(context, &routed, pool, parts, !body.is_empty())?;
+    let outgoing = outgoing::write_head(context, &routed, pool, parts, !body.is_empty(), passed)?;
     if !headers::count_hop(&mut parts.headers, &parts.method) {
         context.leaves_unread = context.is_uploading();
         return Ok(respond::nothing());
@@ -167,7 +170,7 @@ async fn pass(
     let mut answered = {
         let mut request = outgoing.request(context, &routed, pool, parts, (body, affinity));
         is_timeout_shortened = request.is_timeout_shortened;
-        let forwarding = pin!(forward::forward(context, pool, &mut request));
+        let forwarding = pin!(forward::forward(context, pool, &mut request, passed));
         in_flight::unless_cancelled(routed.guard.as_ref(), forwarding).await.and_then(|answered| answered)
     };
     // These are now the headers sent to the upstream, and may contain its credential.

@@ -42,6 +42,10 @@ use slots::SlotCharge;
 use smallvec::SmallVec;
 use std::{cell::Cell, slice};
 
+/// Proof that a request passed the limit stage. Only this module can create one, and forwarding requires one.
+#[derive(Clone, Copy)]
+pub(crate) struct LimitsPassed(());
+
 /// The rate limit state of one request.
 #[derive(Default)]
 pub(crate) struct LimitState {
@@ -81,6 +85,11 @@ enum ChargeResult {
     },
 }
 
+/// Passes a request whose route has no limits. `None` if the route has any: the request must then pass [`limit`].
+pub(crate) fn unlimited(limits: &RouteLimits) -> Option<LimitsPassed> {
+    limits.is_empty().then_some(LimitsPassed(()))
+}
+
 /// Charges a request to its limits, or rejects it. `guard` cancels the wait if the credential becomes invalid.
 pub(crate) async fn limit(
     context: &mut RequestContext,
@@ -88,16 +97,17 @@ pub(crate) async fn limit(
     limits: &RouteLimits,
     traits: &SubjectInputs<'_>,
     guard: Option<&RevocationGuard>,
-) -> Result<(), Rejection> {
+) -> Result<LimitsPassed, Rejection> {
     context.stage = Stage::Limit;
     if context.call.is_some() {
-        return match metered::reserve(context, worker, limits, traits) {
+        let reserved = match metered::reserve(context, worker, limits, traits) {
             ReserveAttempt::Decided(decided) => decided,
             // Boxed so that the future stays small for requests that do not wait.
             ReserveAttempt::Waits(parts) => {
                 Box::pin(metered::wait(context, worker, limits, traits, parts, guard)).await
             }
         };
+        return reserved.map(LimitsPassed);
     }
     let limited = &mut context.limited;
     let mut attempt = Attempt { worker, limits, traits, held: SmallVec::new(), admitted_us: Cell::new(0) };
@@ -119,7 +129,7 @@ pub(crate) async fn limit(
         if limits.of_messages {
             context.messages = Some(MessageLimits::new(limits, traits));
         }
-        return Ok(());
+        return Ok(LimitsPassed(()));
     }
     Err(refuse(&mut attempt, spent, limited))
 }

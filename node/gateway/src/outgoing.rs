@@ -8,6 +8,7 @@ use crate::{
         headers::{self, OwnFields},
     },
     grpc, judged,
+    limit::LimitsPassed,
     routed::RoutedRequest,
     tunnel,
 };
@@ -38,6 +39,7 @@ pub(crate) fn write_head(
     pool: &UpstreamPool,
     parts: &mut Parts,
     has_body: bool,
+    _: LimitsPassed,
 ) -> Result<Outgoing, Rejection> {
     context.confirm_admission();
     let (route, seen) = (routed.route, context.seen);
