@@ -1,10 +1,5 @@
-//! Forwards a request and returns the response: connection choice, timeouts, retries and error reporting. Balancing,
-//! retries by policy and upgrades belong here and in the submodules.
-//!
-//! A request is resent if none of it was sent, or if it is idempotent, has no body and got no response. It is charged
-//! to its limits once, however often it is sent. A missing response on an idle connection that the upstream has just
-//! closed is not a failure. Any other resend after a missing response counts against the retry budget
-//! ([`UpstreamPool::may_retry`]).
+//! Forwards a request and returns the response: connection choice, timeouts and error reporting. Balancing and upgrades
+//! belong here and in the submodules. [`retry`] decides whether a request is sent again.
 
 mod addresses;
 mod background;
@@ -25,6 +20,7 @@ mod mirror;
 mod pinned;
 mod pool;
 mod proxy_protocol;
+mod retry;
 mod shared_upload;
 mod throttle;
 mod upstream_body;
@@ -46,15 +42,13 @@ use access::problem::{ProblemType, Rejection};
 use begun::BufferedBodyPrefix;
 use connect::{ConnectError, ConnectOptions};
 use deadline::Watch;
-use http::{HeaderMap, Method, Response, Uri, header, request::Parts};
-use pool::{PoolCheckout, PoolRequest, PooledConnection, SendFailure, TargetSet};
+use http::{HeaderMap, Method, Response, StatusCode, Uri, header, request::Parts};
+use pool::{PoolCheckout, PoolRequest, PooledConnection, SendFailure};
+use retry::{CLOSED_WITHOUT_ANSWER, RetryState};
 use std::{sync::Arc, task::Poll, time::Duration};
 use strict_http::http1::answer::FieldLines;
+use throttle::ThrottlePermit;
 
-/// Maximum attempts per request, counting both targets tried and idle connections found dead.
-const ATTEMPTS_MAX: usize = 6;
-/// Idle connections that one request tries before it opens a new one.
-const IDLE_ATTEMPTS_MAX: usize = 2;
 /// The reason for a request that was sent and got no response within its timeout.
 pub(crate) const NO_ANSWER_IN_TIME: &str = "no-answer-in-time";
 
@@ -131,9 +125,8 @@ pub(crate) async fn forward(
     let UpstreamRequest { has_host, logs_in, affinity, response_timeout, is_timeout_shortened, .. } = *request;
     let UpstreamRequest { head, body, mirrored, .. } = request;
     let worker = Arc::clone(&context.connection.worker);
-    let may_be_link_local = worker.shared.settings.link_local_upstreams;
     let watch = worker.deadlines.watch(response_timeout);
-    let may_repeat = head.method.is_idempotent() && body.is_empty();
+    let mut retry = RetryState::new(head.method, !body.is_empty());
     let found = if pool.upstream().targets.is_empty() {
         // Boxed because it is rare: the upstream's names were applied only a moment ago.
         Box::pin(discovery::found(&worker, Arc::clone(&context.snapshot), context.route, pool)).await
@@ -145,12 +138,7 @@ pub(crate) async fn forward(
     // A connection that is tied to one client's identity must serve no other client.
     let logs_in = logs_in || upstream.proxy_protocol.is_some();
     let may_share = pool.can_share() && !logs_in && !head.headers.contains_key(header::UPGRADE);
-    // Smaller than a whole `Rejection`, which matters because it lives as long as the request waits.
-    let mut failure = (ProblemType::UpstreamUnavailable { sent: false }, "no-target");
     let mut has_waited = false;
-    let mut retries: u8 = 0;
-    // Nearly always `None`.
-    let mut tried: Option<Box<TargetSet>> = None;
     overload::shed_for_upstream(&worker, || pool.busy())?;
     // A gRPC call may expect a response to its first message, so its body is not buffered.
     if let Some(upload) = context.upload.as_ref().filter(|_| !(context.is_grpc && may_share)) {
@@ -177,19 +165,16 @@ pub(crate) async fn forward(
         mirrored.send(context, head.method, head.uri, body);
     }
 
-    for attempt in 0..ATTEMPTS_MAX {
-        if attempt > 0 {
-            pool.repeated.increment(1);
-        }
+    while retry.begin_attempt(pool) {
         context.enter(TracedStage::Upstream);
-        let now_us = if attempt == 0 && !has_waited { context.decided_us } else { worker.shared.clock.boot_us() };
+        let now_us =
+            if retry.is_first_attempt() && !has_waited { context.decided_us } else { worker.shared.clock.boot_us() };
         let pinned = context.connection.pinned.take(pool);
         let is_pinned = logs_in || pinned.is_some();
         let taken = match pinned {
             Some(pooled) => PoolCheckout::Idle(pooled),
             None => {
-                let (fresh, client) = (attempt >= IDLE_ATTEMPTS_MAX, context.counted_client());
-                let tried = tried.as_deref().copied().unwrap_or_default();
+                let (client, fresh, tried) = (context.counted_client(), retry.wants_new_connection(), retry.tried());
                 pool.take(now_us, PoolRequest { client, fresh, may_share, affinity, tried })
             }
         };
@@ -199,9 +184,7 @@ pub(crate) async fn forward(
                 // Boxed: the handshake state would make every request's future several times larger, and that future
                 // gets moved.
                 let connecting = {
-                    let ends_us = now_us.saturating_add(upstream.connection_age_us(worker.random.next()));
-                    let client = context.client;
-                    let options = ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client };
+                    let options = connect_options(context, pool, may_share, now_us);
                     Box::pin(connect::connect(permit, upstream.connect_timeout, options))
                 };
                 let connected = connecting.await;
@@ -212,8 +195,8 @@ pub(crate) async fn forward(
                         pooled
                     }
                     Err(error) => {
-                        tried.get_or_insert_default().insert(error.target);
-                        failure = not_connected(context, pool, &error);
+                        not_connected(context, pool, &error);
+                        retry.not_connected(&error);
                         continue;
                     }
                 }
@@ -224,85 +207,129 @@ pub(crate) async fn forward(
         if is_pinned {
             pooled.pin_to(&context.connection);
         }
-        let target = upstream.targets.get(pooled.target());
-        context.upstream = target.map(|target| target.text.clone());
-        if let Some(target) = target.filter(|_| !upstream.keeps_host || !has_host) {
-            head.headers.insert(header::HOST, target.authority.clone());
-        }
-        context.trace_attempt(&upstream.name, head.headers);
-        pooled.begin(head, std::mem::replace(body, UploadBody::empty()), target);
+        begin_request(context, pool, &mut pooled, head, body, has_host);
         if !pooled.is_shared() {
             batch::join().await;
         }
         match wait_for_answer(&mut pooled, &watch, context.upload.as_deref(), response_timeout).await {
             Ok(response) => {
-                context.answered_us = worker.shared.clock.boot_us();
-                context.trace_answer(response.status());
-                // A fast error must not make the upstream look idle.
-                if let Some(place) = place.take().filter(|_| !response.status().is_server_error()) {
-                    place.answered(&worker.shared);
-                }
-                pool.targets().answered(pooled.target(), now_us);
-                pool.note_answer(pooled.target(), response.status(), context.answered_us.saturating_sub(now_us));
+                record_answer(context, pool, pooled.target(), &mut place, response.status(), now_us);
                 let body = UpstreamBody::new(pooled, watch, upstream.idle_timeout, context.answered_us);
                 return Ok(UpstreamResponse::new(response, body));
             }
             Err(SendFailure::NotSent(unsent)) => *body = unsent,
             Err(SendFailure::TimedOut) => {
-                pooled.give_up();
-                if is_timeout_shortened {
-                    // A caller can choose a deadline that no upstream meets, so this says nothing about the target.
-                    pool.meter.unanswered();
-                } else {
-                    if let Some(place) = place.take() {
-                        place.answered(&worker.shared);
-                    }
-                    no_answer(&worker, pool, pooled.target(), NO_ANSWER_IN_TIME);
-                }
-                return Err(Rejection::new(ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME));
+                return Err(timed_out(&worker, pool, &pooled, &mut place, is_timeout_shortened));
             }
             Err(SendFailure::Malformed(reason)) => {
                 return Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason));
             }
             Err(SendFailure::Broken) => {
-                if let Some(rejection) = context.upload.as_ref().and_then(|upload| upload.rejection()) {
-                    return Err(rejection);
+                check_caller_fault(context, pool, is_timeout_shortened.then_some(response_timeout), now_us)?;
+                let was_stale = pooled.may_have_been_closed();
+                if !was_stale {
+                    no_answer(&worker, pool, pooled.target(), CLOSED_WITHOUT_ANSWER);
                 }
-                // The upstream knows the caller's deadline too, and may reset the stream before `watch` fires.
-                let waited = Duration::from_micros(worker.shared.clock.boot_us().saturating_sub(now_us));
-                if is_timeout_shortened && waited >= response_timeout {
-                    pool.meter.unanswered();
-                    return Err(Rejection::new(ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME));
-                }
-                let may_go_on = pooled.may_have_been_closed() || {
-                    no_answer(&worker, pool, pooled.target(), "closed-without-answer");
-                    failure = (ProblemType::UpstreamUnavailable { sent: true }, "closed-without-answer");
-                    if upstream.targets.len() > 1 {
-                        tried.get_or_insert_default().insert(pooled.target());
-                    }
-                    retries += 1;
-                    u32::from(retries) <= upstream.retries && pool.may_retry()
-                };
-                if !may_repeat || !may_go_on {
-                    let problem = ProblemType::UpstreamUnavailable { sent: true };
-                    return Err(Rejection::new(problem, "closed-without-answer"));
-                }
-                context.leave_failed("closed-without-answer");
+                retry.closed(pool, pooled.target(), was_stale)?;
+                context.leave_failed(CLOSED_WITHOUT_ANSWER);
             }
         }
     }
-    let (problem, reason) = failure;
-    Err(Rejection::new(problem, reason))
+    Err(retry.rejection())
 }
 
-/// Records that a target was unreachable. Returns the problem and reason to report if no other target is reachable.
-#[cold]
-fn not_connected(
+/// The options for a connection that is opened for this request.
+fn connect_options(context: &RequestContext, pool: &UpstreamPool, may_share: bool, now_us: u64) -> ConnectOptions {
+    let worker = &context.connection.worker;
+    let ends_us = now_us.saturating_add(pool.upstream().connection_age_us(worker.random.next()));
+    let may_be_link_local = worker.shared.settings.link_local_upstreams;
+    ConnectOptions { may_share, now_us, ends_us, may_be_link_local, client: context.client }
+}
+
+/// Addresses the request to the connection's target, and moves the body to the connection.
+fn begin_request(
     context: &mut RequestContext,
     pool: &UpstreamPool,
-    error: &ConnectError,
-) -> (ProblemType, &'static str) {
-    let ConnectError { target, timed_out, reason } = *error;
+    pooled: &mut PooledConnection,
+    head: &mut UpstreamHead<'_>,
+    body: &mut UploadBody,
+    has_host: bool,
+) {
+    let upstream = pool.upstream();
+    let target = upstream.targets.get(pooled.target());
+    context.upstream = target.map(|target| target.text.clone());
+    if let Some(target) = target.filter(|_| !upstream.keeps_host || !has_host) {
+        head.headers.insert(header::HOST, target.authority.clone());
+    }
+    context.trace_attempt(&upstream.name, head.headers);
+    pooled.begin(head, std::mem::replace(body, UploadBody::empty()), target);
+}
+
+/// Records that a target responded to the attempt that began at `began_us`.
+fn record_answer(
+    context: &mut RequestContext,
+    pool: &UpstreamPool,
+    target: usize,
+    place: &mut Option<ThrottlePermit>,
+    status: StatusCode,
+    began_us: u64,
+) {
+    context.answered_us = context.connection.worker.shared.clock.boot_us();
+    context.trace_answer(status);
+    // A fast error must not make the upstream look idle.
+    if let Some(place) = place.take().filter(|_| !status.is_server_error()) {
+        place.answered(&context.connection.worker.shared);
+    }
+    pool.targets().answered(target, began_us);
+    pool.note_answer(target, status, context.answered_us.saturating_sub(began_us));
+}
+
+/// Records that no response began in time, and returns the rejection.
+#[cold]
+fn timed_out(
+    worker: &Worker,
+    pool: &UpstreamPool,
+    pooled: &PooledConnection,
+    place: &mut Option<ThrottlePermit>,
+    is_timeout_shortened: bool,
+) -> Rejection {
+    pooled.give_up();
+    if is_timeout_shortened {
+        // A caller can choose a deadline that no upstream meets, so this says nothing about the target.
+        pool.meter.unanswered();
+    } else {
+        if let Some(place) = place.take() {
+            place.answered(&worker.shared);
+        }
+        no_answer(worker, pool, pooled.target(), NO_ANSWER_IN_TIME);
+    }
+    Rejection::new(ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME)
+}
+
+/// Rejects a request whose attempt broke because of the caller: its upload failed, or its own `deadline` passed.
+#[cold]
+fn check_caller_fault(
+    context: &RequestContext,
+    pool: &UpstreamPool,
+    deadline: Option<Duration>,
+    began_us: u64,
+) -> Result<(), Rejection> {
+    if let Some(rejection) = context.upload.as_ref().and_then(|upload| upload.rejection()) {
+        return Err(rejection);
+    }
+    // The upstream knows the caller's deadline too, and may reset the stream before the gateway's timer fires.
+    let waited = Duration::from_micros(context.connection.worker.shared.clock.boot_us().saturating_sub(began_us));
+    if deadline.is_some_and(|deadline| waited >= deadline) {
+        pool.meter.unanswered();
+        return Err(Rejection::new(ProblemType::UpstreamTimeout, NO_ANSWER_IN_TIME));
+    }
+    Ok(())
+}
+
+/// Records that a target was unreachable.
+#[cold]
+fn not_connected(context: &mut RequestContext, pool: &UpstreamPool, error: &ConnectError) {
+    let ConnectError { target, reason, .. } = *error;
     let shared = &context.connection.worker.shared;
     pool.refused.increment(1);
     if pool.targets().unreachable(target, reason, shared.clock.boot_us()) {
@@ -310,7 +337,6 @@ fn not_connected(
     }
     context.upstream = pool.upstream().targets.get(target).map(|target| target.text.clone());
     context.leave_failed(reason);
-    (if timed_out { ProblemType::UpstreamTimeout } else { ProblemType::UpstreamUnavailable { sent: false } }, reason)
 }
 
 /// Records that a target accepted a request and did not respond.

@@ -10,6 +10,7 @@ use super::{
     health::UpstreamTargets,
     http1::Http1Connection,
     http2::{SharedConnections, SharedSender},
+    retry::RetryBudget,
     shared_upload::SharedUpload,
 };
 use crate::record::UpstreamMeter;
@@ -25,10 +26,6 @@ use std::{net::IpAddr, sync::Arc};
 
 /// Idle connections are kept for 50 s, less than the 60 s or more that servers commonly allow.
 const IDLE_MAX_US: u64 = 50_000_000;
-/// Requests that earn one retry, so that retries add at most a fifth to the load of a failing upstream.
-const REQUESTS_PER_RETRY: u32 = 5;
-/// Maximum retries that can be saved up, for when a target dies with requests in flight.
-const RETRIES_SAVED_MAX: u32 = 100;
 
 /// A client may hold at most this many times as many connections to a target as are still free. So a new client always
 /// finds some, even if many others take all they can. A single client gets four fifths of the total.
@@ -55,8 +52,7 @@ struct PoolState {
     /// The turn of the target picked last. Earlier turns are raised to it, so that a target that was unused for a while
     /// does not get all following requests.
     turn: u64,
-    /// The retry budget, in requests not yet spent on retries.
-    earned: u32,
+    retry_budget: RetryBudget,
 }
 
 #[derive(Default)]
@@ -136,7 +132,6 @@ impl UpstreamPool {
         });
         let name = upstream.name.to_string();
         let connects = |outcome: &'static str| counter!("quorate_upstream_connects_total", "upstream" => name.clone(), "outcome" => outcome);
-        let earned = RETRIES_SAVED_MAX * REQUESTS_PER_RETRY;
         let can_share = upstream.protocol != UpstreamProtocol::Http1;
         let handshakes = if can_share { upstream.targets.len() } else { 0 };
         Self {
@@ -145,7 +140,7 @@ impl UpstreamPool {
             repeated: counter!("quorate_upstream_repeats_total", "upstream" => name.clone()),
             meter: UpstreamMeter::new(&name, worker),
             handshakes: (0..handshakes).map(|_| tokio::sync::Mutex::default()).collect(),
-            state: Mutex::new(PoolState { targets: pooled.collect(), turn: 0, earned }),
+            state: Mutex::new(PoolState { targets: pooled.collect(), turn: 0, retry_budget: RetryBudget::FULL }),
             targets,
         }
     }
@@ -203,7 +198,7 @@ impl UpstreamPool {
         let PoolRequest { client, fresh, tried, may_share, .. } = wanted;
         let connections_max = self.upstream().connections_max;
         let mut state = self.state.lock();
-        state.earned = (state.earned + 1).min(RETRIES_SAVED_MAX * REQUESTS_PER_RETRY);
+        state.retry_budget.earn();
         let mut full = None;
         let mut passed = tried;
         for _ in 0..state.targets.len() {
@@ -277,14 +272,9 @@ impl UpstreamPool {
         }
     }
 
-    /// Takes one retry from the budget, for a request that may already have been sent. The budget keeps retries from
-    /// worsening an outage.
-    pub(super) fn may_retry(&self) -> bool {
-        let mut state = self.state.lock();
-        // Plus one, because the retry itself earns one back.
-        let left = state.earned.checked_sub(REQUESTS_PER_RETRY + 1);
-        state.earned = left.unwrap_or(state.earned);
-        left.is_some()
+    /// Takes one retry from the [`RetryBudget`]. Returns `false` if it has none.
+    pub(super) fn spend_retry(&self) -> bool {
+        self.state.lock().retry_budget.spend()
     }
 
     /// Records the time to the response head. Slower targets get fewer requests.

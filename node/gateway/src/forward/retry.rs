@@ -1,0 +1,140 @@
+//! The retry policy: whether a request is sent again, and the budget for that. Choosing a target, recording its health
+//! and sending are not done here.
+//!
+//! A request is resent if none of it was sent, or if it is idempotent, has no body and got no response. It is charged
+//! to its limits once, however often it is sent. A missing response on an idle connection that the upstream has just
+//! closed is not a failure. Any other resend after a missing response counts against the [`RetryBudget`].
+
+use super::{
+    connect::ConnectError,
+    pool::{TargetSet, UpstreamPool},
+};
+use access::problem::{ProblemType, Rejection};
+use http::Method;
+
+/// Maximum attempts per request, counting both targets tried and idle connections found dead.
+const ATTEMPTS_MAX: u8 = 6;
+/// Idle connections that one request tries before it opens a new one.
+const IDLE_ATTEMPTS_MAX: u8 = 2;
+/// Requests that earn one retry, so that retries add at most a fifth to the load of a failing upstream.
+const REQUESTS_PER_RETRY: u32 = 5;
+/// Maximum retries that can be saved up, for when a target dies with requests in flight.
+const RETRIES_SAVED_MAX: u32 = 100;
+/// The reason for a request whose connection closed before a response began.
+pub(super) const CLOSED_WITHOUT_ANSWER: &str = "closed-without-answer";
+
+/// The attempts that one request has made.
+pub(super) struct RetryState {
+    /// Whether the request may be resent after the upstream may have received it.
+    may_repeat: bool,
+    /// Attempts begun, including the current one.
+    attempts: u8,
+    /// Attempts that a target accepted and did not respond to.
+    unanswered: u8,
+    /// The targets that failed. Nearly always `None`.
+    tried: Option<Box<TargetSet>>,
+    /// The last failure. Smaller than a whole `Rejection`, which matters because it lives as long as the request waits.
+    problem: ProblemType,
+    reason: &'static str,
+}
+
+impl RetryState {
+    pub(super) fn new(method: &Method, has_body: bool) -> Self {
+        Self {
+            may_repeat: method.is_idempotent() && !has_body,
+            attempts: 0,
+            unanswered: 0,
+            tried: None,
+            problem: ProblemType::UpstreamUnavailable { sent: false },
+            reason: "no-target",
+        }
+    }
+
+    /// Counts the next attempt. Returns `false` if the request has none left.
+    pub(super) fn begin_attempt(&mut self, pool: &UpstreamPool) -> bool {
+        if self.attempts >= ATTEMPTS_MAX {
+            return false;
+        }
+        if self.attempts > 0 {
+            pool.repeated.increment(1);
+        }
+        self.attempts += 1;
+        true
+    }
+
+    pub(super) const fn is_first_attempt(&self) -> bool {
+        self.attempts == 1
+    }
+
+    /// Whether the current attempt should prefer a new connection to an idle one.
+    pub(super) const fn wants_new_connection(&self) -> bool {
+        self.attempts > IDLE_ATTEMPTS_MAX
+    }
+
+    /// The targets that the current attempt must skip.
+    pub(super) fn tried(&self) -> TargetSet {
+        self.tried.as_deref().copied().unwrap_or_default()
+    }
+
+    /// Notes that a target was unreachable. Nothing was sent, so any request may try another target.
+    #[cold]
+    pub(super) fn not_connected(&mut self, error: &ConnectError) {
+        self.tried.get_or_insert_default().insert(error.target);
+        self.problem = if error.timed_out {
+            ProblemType::UpstreamTimeout
+        } else {
+            ProblemType::UpstreamUnavailable { sent: false }
+        };
+        self.reason = error.reason;
+    }
+
+    /// Decides whether to resend a request whose connection closed without a response. `was_stale` says whether the
+    /// upstream may have closed the connection while it was idle.
+    ///
+    /// # Errors
+    /// If the request must not be resent.
+    #[cold]
+    pub(super) fn closed(&mut self, pool: &UpstreamPool, target: usize, was_stale: bool) -> Result<(), Rejection> {
+        let problem = ProblemType::UpstreamUnavailable { sent: true };
+        let may_go_on = was_stale || {
+            let upstream = pool.upstream();
+            self.problem = problem;
+            self.reason = CLOSED_WITHOUT_ANSWER;
+            if upstream.targets.len() > 1 {
+                self.tried.get_or_insert_default().insert(target);
+            }
+            self.unanswered += 1;
+            u32::from(self.unanswered) <= upstream.retries && pool.spend_retry()
+        };
+        if self.may_repeat && may_go_on { Ok(()) } else { Err(Rejection::new(problem, CLOSED_WITHOUT_ANSWER)) }
+    }
+
+    /// The rejection for a request that has no attempt or no target left.
+    pub(super) fn rejection(&self) -> Rejection {
+        Rejection::new(self.problem, self.reason)
+    }
+}
+
+/// One worker's budget for resending requests that an upstream may already have received. It keeps retries from
+/// worsening an outage. The pool stores it, under the lock that every attempt takes anyway.
+pub(super) struct RetryBudget {
+    /// Requests not yet spent on retries.
+    earned: u32,
+}
+
+impl RetryBudget {
+    pub(super) const FULL: Self = Self { earned: RETRIES_SAVED_MAX * REQUESTS_PER_RETRY };
+
+    /// Credits one request.
+    pub(super) fn earn(&mut self) {
+        self.earned = (self.earned + 1).min(Self::FULL.earned);
+    }
+
+    /// Takes one retry. Returns `false` if the budget has none.
+    pub(super) fn spend(&mut self) -> bool {
+        // Plus one, because the retry itself earns one back.
+        let left = self.earned.checked_sub(REQUESTS_PER_RETRY + 1);
+        self.earned = left.unwrap_or(self.earned);
+        left.is_some()
+    }
+}
