@@ -6,7 +6,7 @@ use machine::{Name, Registry, consumer::Consumer, resource::Kind};
 use policy::{Outlook, PolicyOutlook, Principal, document_of};
 use resources::{
     compile::{Compiled, CompiledRoute},
-    document::{Authenticate, Method, Resource, Route},
+    document::{Authenticate, Method, RequiredCredential, Resource, Route},
     resource_set,
 };
 use std::{
@@ -253,9 +253,9 @@ impl RouteVersion {
     /// can name it.
     fn identifies(&self, consumer: &Consumer) -> bool {
         let authenticate = &self.route.authenticate;
-        let can_show = |method: &Method| match method {
-            Method::ClientCertificate => !consumer.certificates.is_empty(),
-            _ => true,
+        let can_show = |method: &Method| match method.requires() {
+            RequiredCredential::Certificate => !consumer.certificates.is_empty(),
+            RequiredCredential::Key | RequiredCredential::Password | RequiredCredential::Nothing => true,
         };
         authenticate.is_open()
             || consumer.enabled && authenticate.methods().iter().any(|method| method.each().iter().all(can_show))

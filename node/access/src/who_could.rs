@@ -13,7 +13,7 @@ use machine::{
 use policy::{Outlook, Principal};
 use resources::{
     compile::Compiled,
-    document::{Authenticate, Method, Resource},
+    document::{Authenticate, Method, RequiredCredential, Resource},
     resource_set,
 };
 use std::collections::BTreeSet;
@@ -125,11 +125,11 @@ fn was_good(key: &Key, at: Wall) -> bool {
 
 /// The route's authentication methods that a consumer could satisfy. Assumes that a token can name the consumer.
 fn ways(authenticate: &Authenticate, consumer: &Consumer, keys: &[&Key], is_deleted: bool) -> Vec<String> {
-    let has = |method: &Method| match method {
-        Method::ApiKey => is_deleted || keys.iter().any(|key| key.origin != KeyOrigin::Password),
-        Method::Basic => is_deleted || keys.iter().any(|key| key.origin == KeyOrigin::Password),
-        Method::ClientCertificate => !consumer.certificates.is_empty(),
-        _ => true,
+    let has = |method: &Method| match method.requires() {
+        RequiredCredential::Key => is_deleted || keys.iter().any(|key| key.origin != KeyOrigin::Password),
+        RequiredCredential::Password => is_deleted || keys.iter().any(|key| key.origin == KeyOrigin::Password),
+        RequiredCredential::Certificate => !consumer.certificates.is_empty(),
+        RequiredCredential::Nothing => true,
     };
     let ways = authenticate.methods().iter().filter(|method| method.each().iter().all(has));
     ways.map(ToString::to_string).collect()

@@ -13,6 +13,7 @@ mod firewall;
 mod forwarding;
 mod introspection;
 mod mask;
+mod method;
 mod priority;
 mod suspension;
 mod upstream;
@@ -33,6 +34,7 @@ pub use forwarding::{
 };
 pub use introspection::Introspection;
 pub use mask::Mask;
+pub use method::{Method, RequiredCredential};
 pub use priority::Priority;
 pub use suspension::{RejectionKind, SuspendedBy, SuspensionDocument, SuspensionExceptions, UnusualCallers};
 pub use upstream::{
@@ -176,21 +178,6 @@ pub struct Route {
 /// A route's authentication methods. The first that succeeds identifies the caller. Empty on an open route.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Authenticate(Vec<Method>);
-
-/// An authentication method.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub enum Method {
-    /// An API key.
-    ApiKey,
-    /// A token of this issuer, or of any issuer if `None`.
-    Token(Option<Name>),
-    /// The client certificate of the TLS connection.
-    ClientCertificate,
-    /// A user name and password.
-    Basic,
-    /// All of these methods together. The first identifies the caller.
-    All(Vec<Method>),
-}
 
 /// The `jwks_url` value of an issuer whose tokens the cluster signs itself.
 pub const OWN_KEYS: &str = "cluster";
@@ -528,41 +515,6 @@ impl Default for Authenticate {
 impl Serialize for Authenticate {
     fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
         if self.is_open() { FlowSeq(["none"]).serialize(serializer) } else { FlowSeq(&self.0).serialize(serializer) }
-    }
-}
-
-impl Method {
-    /// The members of an `All`, or just this method.
-    pub fn each(&self) -> &[Self] {
-        match self {
-            Self::All(methods) => methods,
-            one => std::slice::from_ref(one),
-        }
-    }
-}
-
-impl Serialize for Method {
-    fn serialize<S: Serializer>(&self, serializer: S) -> Result<S::Ok, S::Error> {
-        let Self::All(methods) = self else { return serializer.collect_str(self) };
-        let mut map = serializer.serialize_map(Some(1))?;
-        map.serialize_entry("all", &FlowSeq(methods))?;
-        map.end()
-    }
-}
-
-impl fmt::Display for Method {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        match self {
-            Self::ApiKey => f.write_str("api_key"),
-            Self::Token(None) => f.write_str("token"),
-            Self::Token(Some(issuer)) => write!(f, "token:{issuer}"),
-            Self::ClientCertificate => f.write_str("client_certificate"),
-            Self::Basic => f.write_str("basic"),
-            Self::All(methods) => {
-                let methods: Vec<String> = methods.iter().map(ToString::to_string).collect();
-                write!(f, "all of {}", methods.join(", "))
-            }
-        }
     }
 }
 

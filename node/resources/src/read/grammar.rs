@@ -26,8 +26,6 @@ use validation::{ApiRules, BodySchema};
 
 /// Maximum limits per route. All or none of them admit a request, in one log entry.
 const ROUTE_LIMITS_MAX: usize = cap::PARTS_PER_WANT_MAX;
-/// The authentication methods, for error messages.
-const METHODS: &str = "there are api_key, token, token:ISSUER, client_certificate, basic and none";
 /// The longest configurable wait for an allowance. Beyond it, rejecting the request is better.
 const ALLOWANCE_WAIT_MAX: Span = Span::from_ms(10_000);
 
@@ -308,7 +306,7 @@ impl DocumentReader<'_> {
         let methods = self.list(node, path, |reader, node, path| match &node.value {
             Value::Map(_) => reader.all_of(node, path).map(Some),
             Value::Text(text) if text == "none" => Some(None),
-            _ => reader.parsed(node, path, authentication_method).map(Some),
+            _ => reader.parsed(node, path, Method::parse).map(Some),
         })?;
         self.reject_duplicates(node, path, &methods, |method| match method {
             Some(method) => method.to_string(),
@@ -329,7 +327,7 @@ impl DocumentReader<'_> {
     fn all_of(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Method> {
         let fields = self.fields(node, path, &["all"])?;
         let methods = self.required(&fields, node, path, "all", |reader, node, path| {
-            reader.list(node, path, |reader, node, path| reader.parsed(node, path, authentication_method))
+            reader.list(node, path, |reader, node, path| reader.parsed(node, path, Method::parse))
         })?;
         // Only one method may use headers, because keys and tokens can share the same header.
         let in_headers = methods.iter().filter(|method| **method != Method::ClientCertificate).count();
@@ -426,22 +424,6 @@ impl DocumentReader<'_> {
             }
             if count == 0 { Err("holds no PEM certificate".to_owned()) } else { Ok(text.to_owned()) }
         })
-    }
-}
-
-fn authentication_method(text: &str) -> Result<Method, String> {
-    match text.split_once(':') {
-        None if text == "api_key" => Ok(Method::ApiKey),
-        None if text == "token" => Ok(Method::Token(None)),
-        None if text == "client_certificate" => Ok(Method::ClientCertificate),
-        None if text == "basic" => Ok(Method::Basic),
-        Some(("token", issuer)) => {
-            let issuer = Name::new(issuer).map_err(|error| format!("the name of an issuer: {error}"))?;
-            Ok(Method::Token(Some(issuer)))
-        }
-        None if matches!(text, "jwt" | "oidc" | "bearer") => Err(format!("{text} is called token here")),
-        None if matches!(text, "mtls" | "certificate") => Err(format!("{text} is called client_certificate here")),
-        _ => Err(format!("{text:?} is not an authentication method: {METHODS}")),
     }
 }
 

@@ -9,7 +9,7 @@ issuers:
   claims: { issuer: "https://id.example.com", audiences: a, consumer: "", clock_skew: 1h, ca: x }
   asked: { issuer: x, introspection: { url: x, client_id: "", client_secret: plain, cache: 0s }, profile: rfc9068 }
 routes:
-  r: { paths: [/a], upstream: u, authenticate: [token, "token:a b", "mtls:x", api_key, api_key] }
+  r: { paths: [/a], upstream: u, authenticate: [token, "token:a b", "mtls", api_key, api_key] }
 # --- step
 issuers:
   corp: { issuer: "https://id.example.com", audiences: [orders] }
