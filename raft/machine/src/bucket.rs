@@ -14,7 +14,8 @@ mod meter;
 mod shares;
 
 pub use allowances::AllowanceList;
-pub use shares::{Share, Shares};
+pub use meter::Meter;
+pub use shares::{Share, Shares, WHOLE_RATE};
 
 use crate::{
     allowance::Tenancies,
@@ -23,7 +24,6 @@ use crate::{
     member::NodeId,
     time::{At, Tick, Wall},
 };
-use meter::Meter;
 use serde::{Deserialize, Serialize};
 
 /// The id of an allowance. Never reused within a cluster.

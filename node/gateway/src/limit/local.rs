@@ -1,14 +1,18 @@
 //! One bucket of a limit with `scope: node`: this node's count for one subject. It is a plain value, and the time is
 //! passed in. [`super::locals`] stores the buckets.
 //!
+//! The arithmetic is that of cluster limits: [`Meter`]. This file adds reservations and debts. Only a change of rule is
+//! handled differently: a new rate keeps whole tokens only, and a new kind of rule or window starts full.
+//!
 //! INVARIANT: for a rate, `available + reserved <= burst` at all times, so that any interval of length d admits at most
 //! `burst + rate·d` (watched by `no_interval_admits_more_than_burst_plus_rate` below). Tokens are reserved until it is
 //! known whether the cluster limits also admit the request. A reserved token still takes up capacity in the bucket.
 //! Otherwise the bucket could fill up meanwhile, and returning the token would exceed the burst.
 
 use machine::{
-    Wall,
-    limit::{Quota, Rate, Rule},
+    At, Tick, Wall,
+    bucket::{Meter, WHOLE_RATE},
+    limit::Rule,
 };
 
 /// The time of an operation, by the boot clock and by the cluster's wall clock.
@@ -18,23 +22,22 @@ pub(crate) struct Now {
     pub(crate) wall: Wall,
 }
 
+impl Now {
+    /// The time for a [`Meter`]. A local meter never leaves this node, so the boot clock serves as its tick.
+    fn at(self) -> At {
+        At { tick: Tick(self.us), wall: self.wall }
+    }
+}
+
 /// The token bucket or quota counter of one subject.
 #[derive(Clone, Debug)]
 pub(crate) struct LocalBucket {
-    level: BucketLevel,
+    /// Reserved tokens are already taken from it.
+    meter: Meter,
     /// Tokens of requests that are not decided yet, or whose cost is not known yet.
     reserved: u64,
     /// Unpaid tokens that calls have used beyond their reservations.
     owed: u64,
-}
-
-#[derive(Clone, Debug)]
-enum BucketLevel {
-    /// `available` counts fractions of a token, `period_us` of them per token, so that refills lose nothing to
-    /// rounding.
-    Rate { rate: Rate, available: u128, updated_us: u64 },
-    /// `used` includes the reserved tokens.
-    Quota { quota: Quota, used: u64, ends: Wall },
 }
 
 /// The remaining tokens, and the microseconds until more are available.
@@ -47,7 +50,7 @@ pub(crate) struct RemainingTokens {
 impl LocalBucket {
     /// Creates a full bucket, which is equivalent to an absent one.
     pub(crate) fn full(rule: Rule, now: Now) -> Self {
-        Self { level: BucketLevel::full(rule, 0, now), reserved: 0, owed: 0 }
+        Self { meter: Meter::full(rule, now.at()), reserved: 0, owed: 0 }
     }
 
     /// Reserves tokens for a request that is not decided yet. [`Self::settle`] must follow. The rule may have changed
@@ -57,27 +60,15 @@ impl LocalBucket {
     /// The microseconds until enough tokens may be available. Nothing was reserved.
     pub(crate) fn reserve(&mut self, rule: Rule, cost: u64, now: Now) -> Result<(), u64> {
         self.apply_rule(rule, now);
-        match &mut self.level {
-            BucketLevel::Rate { rate, available, .. } => {
-                let price = parts(cost, *rate);
-                match available.checked_sub(price) {
-                    Some(rest) => *available = rest,
-                    // A cost above the burst can never be met, so its wait is capped at the time until the bucket is
-                    // full.
-                    None => {
-                        let missing = price.min(parts(rate.burst, *rate)).saturating_sub(*available);
-                        return Err(time_of(missing.max(1), *rate));
-                    }
-                }
-            }
-            BucketLevel::Quota { quota, used, ends } => {
-                let rest = quota.amount.saturating_sub(*used);
-                if cost > rest {
-                    return Err(until(*ends, now).max(1));
-                }
-                *used = used.saturating_add(cost);
-            }
+        if !self.meter.has(cost) {
+            // A cost above the burst can never be met, so its wait is capped at the time until the bucket is full.
+            let wanted = match rule {
+                Rule::Rate(rate) => cost.min(rate.burst),
+                Rule::Quota(_) => cost,
+            };
+            return Err(self.wait_us(wanted, now).max(1));
         }
+        self.meter.take(cost);
         self.reserved = self.reserved.saturating_add(cost);
         Ok(())
     }
@@ -90,42 +81,28 @@ impl LocalBucket {
         if spent >= reserved {
             self.owed = self.owed.saturating_add(spent - reserved);
             self.pay();
-            return;
-        }
-        let cost = reserved - spent;
-        match &mut self.level {
-            BucketLevel::Rate { rate, available, .. } => {
-                let room = parts(rate.burst.saturating_sub(self.reserved), *rate);
-                *available = available.saturating_add(parts(cost, *rate)).min(room.max(*available));
-            }
-            BucketLevel::Quota { used, .. } => *used = used.saturating_sub(cost),
+        } else {
+            self.meter.give_back(reserved - spent, self.reserved);
         }
     }
 
     /// The remaining tokens at `now`.
     pub(crate) fn left(&mut self, now: Now) -> RemainingTokens {
         self.advance(now);
-        match &self.level {
-            BucketLevel::Rate { rate, available, .. } => {
-                let period = u128::from(rate.period_us.max(1));
-                let tokens = u64::try_from(available / period).unwrap_or(u64::MAX);
-                RemainingTokens { tokens, more_us: time_of(period - available % period, *rate) }
-            }
-            BucketLevel::Quota { quota, used, ends } => {
-                RemainingTokens { tokens: quota.amount.saturating_sub(*used), more_us: until(*ends, now) }
-            }
-        }
+        let tokens = self.meter.available();
+        RemainingTokens { tokens, more_us: self.wait_us(tokens.saturating_add(1), now) }
     }
 
     /// Whether the bucket is equivalent to an absent one: full, with nothing reserved or owed.
     pub(crate) fn is_absent(&mut self, now: Now) -> bool {
         self.advance(now);
-        self.reserved == 0
-            && self.owed == 0
-            && match &self.level {
-                BucketLevel::Rate { rate, available, .. } => *available >= parts(rate.burst, *rate),
-                BucketLevel::Quota { used, .. } => *used == 0,
-            }
+        self.reserved == 0 && self.owed == 0 && self.meter.is_full()
+    }
+
+    /// The microseconds until a rate has refilled to `tokens`, or until a quota's window ends.
+    fn wait_us(&self, tokens: u64, now: Now) -> u64 {
+        let until_window_end = || self.meter.window_end().0.saturating_sub(now.wall.0).saturating_mul(1_000);
+        self.meter.missing_us(tokens).unwrap_or_else(until_window_end)
     }
 
     /// Pays off owed tokens from the available ones, as far as they suffice.
@@ -133,92 +110,46 @@ impl LocalBucket {
         if self.owed == 0 {
             return;
         }
-        let paid = match &mut self.level {
-            BucketLevel::Rate { rate, available, .. } => {
-                let whole = u64::try_from(*available / parts(1, *rate)).unwrap_or(u64::MAX);
-                *available -= parts(whole.min(self.owed), *rate);
-                whole.min(self.owed)
-            }
-            BucketLevel::Quota { quota, used, .. } => {
-                let paid = quota.amount.saturating_sub(*used).min(self.owed);
-                *used += paid;
-                paid
-            }
-        };
+        let paid = self.meter.available().min(self.owed);
+        self.meter.take(paid);
         self.owed -= paid;
     }
 
     fn advance(&mut self, now: Now) {
-        self.pass_time(now);
-        self.pay();
-    }
-
-    fn pass_time(&mut self, now: Now) {
-        match &mut self.level {
-            BucketLevel::Rate { rate, available, updated_us } => {
-                let elapsed_us = now.us.saturating_sub(*updated_us);
-                *updated_us = now.us.max(*updated_us);
-                let room = parts(rate.burst.saturating_sub(self.reserved), *rate);
-                let credit = u128::from(elapsed_us).saturating_mul(u128::from(rate.tokens));
-                *available = available.saturating_add(credit).min(room);
-            }
-            BucketLevel::Quota { quota, used, ends } => {
-                if now.wall >= *ends {
-                    // An open reservation counts in the window in which it is settled.
-                    *used = self.reserved;
-                    *ends = quota.window.end(now.wall);
-                }
-            }
+        self.meter.credit(Tick(now.us), self.reserved, WHOLE_RATE);
+        if now.wall >= self.meter.window_end() {
+            // An open reservation counts in the window in which it is settled.
+            self.meter.begin_window(now.at(), self.reserved);
         }
+        self.pay();
     }
 
     /// Advances the bucket under its old rule, then switches to `rule` and carries the level over. This never grants
     /// more than the larger of the two rules would have.
     fn apply_rule(&mut self, rule: Rule, now: Now) {
         self.advance(now);
-        match (&mut self.level, rule) {
-            (BucketLevel::Rate { rate, available, .. }, Rule::Rate(new)) => {
-                if *rate != new {
-                    let whole = u64::try_from(*available / u128::from(rate.period_us.max(1))).unwrap_or(u64::MAX);
-                    *available = parts(whole.min(new.burst.saturating_sub(self.reserved)), new);
-                    *rate = new;
+        match (&mut self.meter, rule) {
+            (Meter::Rate { rule: old, updated, .. }, Rule::Rate(new)) => {
+                if *old != new {
+                    let at = At { tick: *updated, wall: now.wall };
+                    let tokens = self.meter.available();
+                    self.meter = Meter::spent(rule, at);
+                    self.meter.give_back(tokens, self.reserved);
                 }
             }
-            (BucketLevel::Quota { quota, .. }, Rule::Quota(new)) if quota.window == new.window => *quota = new,
-            (level, rule) => *level = BucketLevel::full(rule, self.reserved, now),
-        }
-    }
-}
-
-impl BucketLevel {
-    fn full(rule: Rule, reserved: u64, now: Now) -> Self {
-        match rule {
-            Rule::Rate(rate) => {
-                let available = parts(rate.burst.saturating_sub(reserved), rate);
-                Self::Rate { rate, available, updated_us: now.us }
+            (Meter::Quota { rule: old, .. }, Rule::Quota(new)) if old.window == new.window => *old = new,
+            _ => {
+                self.meter = Meter::full(rule, now.at());
+                self.meter.take(self.reserved);
             }
-            Rule::Quota(quota) => Self::Quota { quota, used: reserved, ends: quota.window.end(now.wall) },
         }
     }
-}
-
-fn parts(tokens: u64, rate: Rate) -> u128 {
-    u128::from(tokens).saturating_mul(u128::from(rate.period_us.max(1)))
-}
-
-/// The microseconds that the rate needs to refill this many fractions of a token.
-fn time_of(parts: u128, rate: Rate) -> u64 {
-    u64::try_from(parts.div_ceil(u128::from(rate.tokens.max(1)))).unwrap_or(u64::MAX)
-}
-
-fn until(end: Wall, now: Now) -> u64 {
-    end.0.saturating_sub(now.wall.0).saturating_mul(1_000)
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
-    use machine::limit::Window;
+    use machine::limit::{Quota, Rate, Window};
     use proptest::prelude::*;
 
     fn rate(tokens: u64, period_us: u64, burst: u64) -> Rule {

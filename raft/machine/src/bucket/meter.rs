@@ -1,5 +1,6 @@
 //! A bucket's token count under its rule: the level of a token bucket, or the amount granted in a quota's window. The
-//! meter does not know whether nodes have spent what they were granted.
+//! meter does not know whether nodes have spent what they were granted. The gateway also uses it, for limits with
+//! `scope: node`.
 
 use super::shares::WHOLE_RATE;
 use crate::{
@@ -11,7 +12,7 @@ use serde::{Deserialize, Serialize};
 
 /// A bucket's token count.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub(super) enum Meter {
+pub enum Meter {
     /// A token bucket.
     Rate {
         /// Its rule.
@@ -36,7 +37,7 @@ pub(super) enum Meter {
 
 impl Meter {
     /// A full meter.
-    pub(super) fn full(rule: Rule, at: At) -> Self {
+    pub fn full(rule: Rule, at: At) -> Self {
         match rule {
             Rule::Rate(rule) => Self::Rate { rule, level: parts(rule.burst, &rule), updated: at.tick },
             Rule::Quota(rule) => Self::Quota { rule, used: 0, window_end: rule.window.end(at.wall) },
@@ -44,7 +45,7 @@ impl Meter {
     }
 
     /// An exhausted meter.
-    pub(super) fn spent(rule: Rule, at: At) -> Self {
+    pub fn spent(rule: Rule, at: At) -> Self {
         match rule {
             Rule::Rate(rule) => Self::Rate { rule, level: 0, updated: at.tick },
             Rule::Quota(rule) => Self::Quota { rule, used: rule.amount, window_end: rule.window.end(at.wall) },
@@ -58,7 +59,8 @@ impl Meter {
         }
     }
 
-    pub(super) const fn window_end(&self) -> Wall {
+    /// The end of a quota's current window. A rate has no window, so it never ends.
+    pub const fn window_end(&self) -> Wall {
         match self {
             Self::Rate { .. } => Wall(u64::MAX),
             Self::Quota { window_end, .. } => *window_end,
@@ -66,14 +68,23 @@ impl Meter {
     }
 
     /// Whole tokens available.
-    pub(super) fn available(&self) -> u64 {
+    pub fn available(&self) -> u64 {
         match self {
             Self::Rate { rule, level, .. } => u64::try_from(level / part(rule)).unwrap_or(u64::MAX),
             Self::Quota { rule, used, .. } => rule.amount.saturating_sub(*used),
         }
     }
 
-    pub(super) fn is_full(&self) -> bool {
+    /// Whether at least `tokens` are available. Unlike [`Self::available`], this needs no division.
+    pub fn has(&self, tokens: u64) -> bool {
+        match self {
+            Self::Rate { rule, level, .. } => parts(tokens, rule) <= *level,
+            Self::Quota { .. } => tokens <= self.available(),
+        }
+    }
+
+    /// Whether the whole burst or amount is available.
+    pub fn is_full(&self) -> bool {
         match self {
             Self::Rate { rule, level, .. } => *level == parts(rule.burst, rule),
             Self::Quota { used, .. } => *used == 0,
@@ -98,7 +109,7 @@ impl Meter {
 
     /// Refills up to the time `until`, at the fraction `rate` of [`WHOLE_RATE`]. The level is capped at the burst minus
     /// the `held` tokens.
-    pub(super) fn credit(&mut self, until: Tick, held: u64, rate: u64) {
+    pub fn credit(&mut self, until: Tick, held: u64, rate: u64) {
         let Self::Rate { rule, level, updated } = self else { return };
         let elapsed_us = until.0.saturating_sub(updated.0);
         *updated = until.max(*updated);
@@ -144,7 +155,8 @@ impl Meter {
         }
     }
 
-    pub(super) fn take(&mut self, tokens: u64) {
+    /// Removes tokens. A rate's level stops at 0.
+    pub fn take(&mut self, tokens: u64) {
         match self {
             Self::Rate { rule, level, .. } => *level = level.saturating_sub(parts(tokens, rule)),
             Self::Quota { used, .. } => *used = used.saturating_add(tokens),
@@ -153,7 +165,7 @@ impl Meter {
 
     /// Takes back unspent tokens. `outstanding` is what nodes still hold. If a rate's limit was lowered since the
     /// grant, not all of them may fit.
-    pub(super) fn give_back(&mut self, tokens: u64, outstanding: u64) {
+    pub fn give_back(&mut self, tokens: u64, outstanding: u64) {
         match self {
             Self::Rate { rule, level, .. } => {
                 *level = level.saturating_add(parts(tokens, rule)).min(room(rule, outstanding));
@@ -163,7 +175,7 @@ impl Meter {
     }
 
     /// Starts the window that contains `at`. The `held` tokens, which nodes may still spend, count as used in it.
-    pub(super) fn begin_window(&mut self, at: At, held: u64) {
+    pub fn begin_window(&mut self, at: At, held: u64) {
         if let Self::Quota { rule, used, window_end } = self {
             *used = held;
             *window_end = rule.window.end(at.wall);
@@ -172,7 +184,7 @@ impl Meter {
 
     /// Microseconds until refill alone makes `tokens` available; `None` for a quota, which does not refill within its
     /// window.
-    pub(super) fn missing_us(&self, tokens: u64) -> Option<u64> {
+    pub fn missing_us(&self, tokens: u64) -> Option<u64> {
         let Self::Rate { rule, level, .. } = self else { return None };
         let missing = parts(tokens, rule).saturating_sub(*level);
         Some(u64::try_from(missing.div_ceil(u128::from(rule.tokens.max(1)))).unwrap_or(u64::MAX))

@@ -42,7 +42,7 @@ pub struct Shares {
 }
 
 /// The fixed-point value of a limit's whole rate. Fractions of the rate are counted against it.
-pub(super) const WHOLE_RATE: u64 = 1 << 24;
+pub const WHOLE_RATE: u64 = 1 << 24;
 
 impl FromIterator<Share> for Shares {
     fn from_iter<T: IntoIterator<Item = Share>>(shares: T) -> Self {
