@@ -88,6 +88,7 @@ pub(crate) struct Node {
     request_queue: RequestQueue,
     leader_state: watch::Sender<Option<Arc<LeaderState>>>,
     spec: watch::Sender<MemberSpec>,
+    /// Not a `CancellationToken`: [`Node::stop`] must set it and learn in one step whether it was set already.
     stopping: watch::Sender<bool>,
     heard: Arc<Mutex<LeaderContact>>,
     pub(crate) disk: Arc<Disk>,
