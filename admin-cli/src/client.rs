@@ -307,7 +307,7 @@ impl AdminClient {
         let request = ProveMembershipRequest { challenge: challenge.to_vec(), voters: known.iter().cloned().collect() };
         let mut client = ClusterClient::new(channel.clone());
         let answer = tokio::time::timeout(self.remaining(), client.prove_membership(request)).await;
-        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no answer in time")));
+        let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
         let proof = answer.map_err(|status| self.unproved(&status))?.into_inner();
         let voters = proof::check(&proof, &challenge, key, known).map_err(|why| Unusable {
             failure: Failure::new(Exit::Unreachable, NOT_VOUCHED, format!("{}: {why}", self.endpoint()), ""),
@@ -386,7 +386,7 @@ impl AdminClient {
 
     fn refusal(&self, failure: Failure, doubt: bool) -> Failure {
         if doubt {
-            failure.with_hint("an earlier attempt of this command got no answer and may have taken effect")
+            failure.with_hint("an earlier attempt of this command got no response and may have taken effect")
         } else {
             failure
         }
@@ -399,7 +399,7 @@ impl AdminClient {
             return Failure::new(
                 Exit::Unreachable,
                 "outcome_unknown",
-                format!("the write was sent, but no answer came: it may have happened, or may yet happen{told}"),
+                format!("the write was sent, but no response came: it may have happened, or may yet happen{told}"),
                 format!("check before you repeat it: {check}"),
             );
         }
@@ -438,7 +438,7 @@ impl AdminClient {
             );
         }
         let timeout = duration::text(duration::millis(self.timeout));
-        Failure::new(Exit::Unreachable, "timed_out", format!("no answer within {timeout}{told}"), "")
+        Failure::new(Exit::Unreachable, "timed_out", format!("no response within {timeout}{told}"), "")
     }
 }
 

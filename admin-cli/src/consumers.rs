@@ -13,7 +13,7 @@ pub async fn run(session: &Session, verb: ConsumersVerb) -> Result<CommandOutput
     match verb {
         ConsumersVerb::Resource(verb) => resources::run(session, KindArg::Consumer, verb).await,
         ConsumersVerb::Disable { name } => {
-            session.confirm(&format!("Disable consumer {name} and refuse all its keys?"))?;
+            session.confirm(&format!("Disable consumer {name} and reject all its keys?"))?;
             enable(session, name, false).await
         }
         ConsumersVerb::Enable { name } => enable(session, name, true).await,

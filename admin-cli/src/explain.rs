@@ -71,7 +71,7 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
         })
         .collect();
     let columns = vec!["LIMIT", "RULE", "PER", "SUBJECT", "COST", "MODE", "SCOPE"];
-    let none = if reply.allowed { "no limit counts it" } else { "no limit counts a request refused earlier" };
+    let none = if reply.allowed { "no limit counts it" } else { "no limit counts a request rejected earlier" };
     let data = ExplanationData {
         allowed: reply.allowed,
         stage: reply.stage,

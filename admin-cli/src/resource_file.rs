@@ -120,7 +120,7 @@ pub async fn export(session: &Session) -> Result<(), Failure> {
         }
         let revision = reply.revision;
         return session.printer.raw(&format!(
-            "# The resources at revision {revision}. Applied with --if-revision {revision}, this file is refused if they have changed \
+            "# The resources at revision {revision}. Applied with --if-revision {revision}, this file is rejected if they have changed \
              since.\n{}",
             reply.text
         ));

@@ -164,7 +164,7 @@ pub fn certificate_refused(error: &(dyn Error + 'static)) -> Option<Failure> {
             return Some(Failure::new(
                 Exit::NotPermitted,
                 "certificate_refused",
-                format!("the cluster refuses this operator's certificate: {why}"),
+                format!("the cluster rejects this operator's certificate: {why}"),
                 "an admin can make a new one: quoratectl operators create NAME --role ROLE",
             ));
         }

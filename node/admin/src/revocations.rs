@@ -34,7 +34,7 @@ impl Revocations for Admin {
         if !is_trusted {
             result
                 .notices
-                .push(format!("no issuer of the resource files has the iss {issuer}: its tokens are refused anyway"));
+                .push(format!("no issuer of the resource files has the iss {issuer}: its tokens are rejected anyway"));
         }
         Ok(Response::new(RevokeTokensReply { result: Some(result), issuer: issuer.to_string() }))
     }
