@@ -1,5 +1,5 @@
-//! The admin API as JSON over HTTP: the same calls, roles, preconditions and refusals as of `quoratectl`, asked with curl as in the docs, and
-//! with requests that schemathesis makes up from the API's own description.
+//! The admin API as JSON over HTTP has the same calls, roles, preconditions and errors as `quoratectl`. It is tested
+//! with curl, as in the docs, and with requests that schemathesis generates from the OpenAPI description.
 
 use std::{
     fs,
@@ -21,7 +21,7 @@ struct Identity {
 }
 
 impl Identity {
-    /// A context has its certificates in files, or in itself.
+    /// A context either refers to PEM files or embeds the PEM text. Embedded text is written to files in `folder`.
     fn of(ctl: &Ctl, folder: &Path) -> Self {
         let context: toml::Table = fs::read_to_string(ctl.context()).unwrap().parse().unwrap();
         let file = |name: &str| match context.get(name).and_then(toml::Value::as_str) {
@@ -41,7 +41,7 @@ struct Api {
     identity: Identity,
 }
 
-/// A status, the type of the body, and the body.
+/// The status code, the content type and the body.
 type Reply = (u16, String, Vec<u8>);
 
 impl Api {
@@ -92,7 +92,7 @@ fn refused((status, kind, body): Reply, expected: u16, name: &str) -> Value {
     problem
 }
 
-/// Another operator, with a context in a file.
+/// Creates an operator with this role, and writes its context file into `folder`.
 fn operator(ctl: &Ctl, folder: &Path, role: &str) -> Ctl {
     let context = folder.join(format!("{role}.toml"));
     ctl.json(["operators", "create", role, "--role", role, "--out", context.to_str().unwrap()]);
@@ -111,12 +111,12 @@ fn the_admin_api_is_there_as_json_for_the_same_operators() {
     };
     let admin = api(&ctl, "first");
 
-    // What is asked is what `quoratectl` tells, by either version of HTTP.
+    // The API reports the same leader as `quoratectl`, and works over both HTTP/2 and HTTP/1.1.
     let status = admin.get("/v1/cluster/status");
     assert_eq!(number(&status, "leader"), number(&cluster.status(), "leader"));
     done("HTTP/1.1", admin.curl("/v1/cluster/status", &["--http1.1"]));
 
-    // A write is in force when it is answered, once for one id, and only if the thing is still what the client knows.
+    // A write is applied before its response, is idempotent per request ID, and fails if `if_revision` is stale.
     let files =
         serde_json::json!({ "files": [{ "name": "a.yaml", "text": "consumers: { acme: { roles: [reader] } }" }] });
     let applied = done("apply", admin.post("/v1/resources/apply", &files));
@@ -132,7 +132,7 @@ fn the_admin_api_is_there_as_json_for_the_same_operators() {
     let late = serde_json::json!({ "write": { "if_revision": 1 }, "name": "acme", "enabled": false });
     refused(admin.post("/v1/resources/set-consumer-enabled", &late), 409, "conflict");
 
-    // Files and what goes are one change; what the files name stays.
+    // Files and deletions are applied as one change. A resource that the files define is not deleted.
     let change = serde_json::json!({
         "files": [{ "text": "consumers: { acme: {}, other: {} }" }],
         "delete": [{ "kind": "consumer", "name": "acme" }, { "kind": "route", "name": "never-there" }],
@@ -146,7 +146,7 @@ fn the_admin_api_is_there_as_json_for_the_same_operators() {
     let changes = list(&applied, "changes").iter().map(|change| (text(change, "action"), text(change, "name")));
     assert_eq!(changes.collect::<Vec<_>>(), [("delete", "other")]);
 
-    // Refusals are those of gRPC, with their hints and places.
+    // Errors are the same as over gRPC, including their hints and source positions.
     let problem =
         refused(admin.post("/v1/keys/create", &serde_json::json!({ "consumer": "missing" })), 404, "not_found");
     assert!(text(&problem, "hint").contains("consumers"), "{problem}");
@@ -159,13 +159,13 @@ fn the_admin_api_is_there_as_json_for_the_same_operators() {
     refused(admin.curl("/v1/keys/list?limit=many", &[]), 400, "malformed");
     refused(admin.curl("/v1/keys/create", &[]), 405, "method_not_allowed");
     refused(admin.curl("/v1/nothing", &[]), 404, "no_such_path");
-    // What a page of another site can have a browser send.
+    // CSRF protection: a form POST, which a cross-site page can make a browser send, is rejected.
     refused(admin.curl("/v1/ca/rotate", &["--data", "{}"]), 415, "unsupported_media_type");
-    // The same with a body that comes after the refusal is decided.
+    // The same request, but its body arrives after the node has decided to reject it.
     let late = ["--header", "Expect: 100-continue", "--expect100-timeout", "0.2", "--data", "{}"];
     refused(admin.curl("/v1/ca/rotate", &late), 415, "unsupported_media_type");
 
-    // A file comes as it is, a log line by line.
+    // A snapshot is returned as raw bytes, and the audit log as newline-delimited JSON.
     let (status, kind, snapshot) = admin.curl("/v1/snapshots/save", &[]);
     assert_eq!((status, kind.as_str()), (200, "application/octet-stream"));
     let file = folder.path().join("snapshot");
@@ -177,7 +177,7 @@ fn the_admin_api_is_there_as_json_for_the_same_operators() {
     let actions: Vec<Value> = lines.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert!(actions.iter().any(|entry| text(entry, "action") == "key.create"), "{lines}");
 
-    // Roles and revocation are the same, and without a certificate there is nothing.
+    // Roles and revocation apply as over gRPC. A request without a client certificate gets 401.
     let (viewer, other) = (operator(&ctl, folder.path(), "viewer"), operator(&ctl, folder.path(), "operator"));
     let (viewer, other) = (api(&viewer, "second"), api(&other, "third"));
     viewer.get("/v1/keys/list");
@@ -191,7 +191,7 @@ fn the_admin_api_is_there_as_json_for_the_same_operators() {
     schemathesis(&other);
 }
 
-/// Has requests made up from the description, right ones and wrong ones.
+/// Runs schemathesis, which generates valid and invalid requests from the OpenAPI description.
 fn schemathesis(api: &Api) {
     let Some(program) = programs::installed("schemathesis") else { return };
     let ran = Command::new(program)

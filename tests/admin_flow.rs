@@ -1,5 +1,5 @@
-//! Keys, consumers, operators and the audit log, as an operator works with them: what a command says is true on every node from the
-//! next request on.
+//! Operator workflows for keys, consumers, operators and the audit log. Once a command returns, every node enforces its
+//! change from the next request on.
 
 use crate::shared::{Corner, ctl, dev};
 use std::fs;
@@ -13,7 +13,7 @@ use tests::{
 
 const NODES: [u64; 3] = [1, 2, 3];
 
-/// Checks what every write answers: a revision, and each node's part in the fence.
+/// Asserts that the response to a write has a revision, and that its fence reports `applied` for every node.
 fn assert_enforced_everywhere(written: &Value) {
     assert!(number(written, "revision") > 0, "{written}");
     assert!(written["elapsed_ms"].is_u64(), "{written}");
@@ -57,7 +57,7 @@ fn a_revoked_key_is_refused_by_every_node_on_the_next_request() {
         }
         let shown = dev().ctl_at(from).json(["keys", "show", id]);
         assert_eq!(text(&shown, "state"), "revoked");
-        // For good: a revoked key cannot be rotated back to life.
+        // Revocation is permanent: a revoked key cannot be rotated.
         ctl().run_json(["keys", "rotate", id, "--overlap", "1h"]).refused(1);
     }
 }
@@ -134,7 +134,7 @@ fn keys_of_another_gateway_are_taken_in_as_hashes() {
     std::fs::write(&file, format!("sha256,consumer,name,scopes,expires\n{digest},{},old,,\n", corner.name)).unwrap();
     let import = || ctl().run_json(["keys".as_ref(), "import".as_ref(), file.as_os_str()]);
     assert_enforced_everywhere(&import().done());
-    // Interrupted or not, it can be repeated: what is there stays as it is, and what is new comes along.
+    // An import can be repeated, for example after an interruption: existing keys are kept and new keys are added.
     let person = "alice+gateway@example.com";
     ctl().apply(&format!("consumers:\n  {person}: {{ roles: [{}-caller] }}\n", corner.name));
     let more = format!("sha256,consumer\n{digest},{}\n{},{person}\n", corner.name, sha256("of-a-person"));
@@ -144,7 +144,7 @@ fn keys_of_another_gateway_are_taken_in_as_hashes() {
     assert_enforced_everywhere(&again);
     let answer = dev().client(1).send(corner.guarded_with("of-a-person")).ok();
     assert!(answer.text().contains(person), "{answer}");
-    // A row that the cluster refuses is named by its place, and nothing of the file is imported.
+    // The error gives the line and column of the rejected row, and nothing from the file is imported.
     std::fs::write(&file, format!("{more}{},nobody\n", sha256("of-nobody"))).unwrap();
     let refused = import().refused(1);
     let place = &list(&refused, "places")[0];
@@ -155,7 +155,7 @@ fn keys_of_another_gateway_are_taken_in_as_hashes() {
     }
 }
 
-/// By the machine's own program: the tests carry no digests of their own.
+/// Calls the system's `sha256sum`, so that the tests need no SHA-256 implementation.
 fn sha256(text: &str) -> String {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("text");
@@ -226,7 +226,8 @@ fn a_request_from_long_ago_is_refused_with_the_clusters_time() {
     assert!(problem.cluster_wall_ms.abs_diff(admin::now_ms()) < 60_000, "{problem:?}");
 }
 
-/// So short a certificate is always in the last third of its life: certificates are dated back by an hour.
+/// Certificates are backdated by an hour, so a 20-minute certificate is always in the last third of its lifetime, when
+/// it is due for renewal.
 #[test]
 fn an_operators_certificate_is_renewed_while_it_is_used() {
     let directory = tempfile::tempdir().unwrap();
@@ -255,7 +256,8 @@ fn an_operators_certificate_is_renewed_while_it_is_used() {
     };
     let first = fingerprint();
 
-    // The old certificate is good until it ends: a copy of the context works, renews too, and takes nothing from the first one.
+    // The old certificate stays valid until it expires. A copy of the context still works and also renews, without
+    // invalidating the original context.
     let ran = copy.run(["keys", "list"]);
     assert!(ran.code == 0 && ran.stderr.is_empty(), "{ran}");
     assert_ne!(fingerprint(), first);
@@ -279,7 +281,7 @@ fn an_operators_access_can_end() {
     let ran = Ctl::new(&context).run(["keys", "list"]);
     assert!(ran.code == 0 && ran.stderr.is_empty(), "{ran}");
     assert_eq!(fs::read_to_string(&context).unwrap(), before, "nothing was renewed");
-    // The node refuses it too, whatever a client asks for.
+    // The node also rejects a renewal that is requested directly through the API.
     let status = runtime().block_on(async move {
         let channel = admin::connect(&context, &dev().node(2).cluster).await;
         let mut client = proto::admin::operators_client::OperatorsClient::new(channel);
@@ -436,7 +438,7 @@ fn settings_are_read_and_changed() {
 
 #[test]
 fn a_stranger_gets_nowhere() {
-    // Plain HTTP, and TLS without a certificate, at the cluster listener.
+    // Tries plain HTTP, then TLS without a client certificate, on the cluster listener.
     let answer = tests::client::raw(&dev().node(1).cluster, b"GET / HTTP/1.1\r\nhost: x\r\n\r\n");
     assert!(!answer.contains("200"), "{answer}");
     let stranger = tests::Client::new(&dev().node(1).cluster).tls(&dev().ready().ca).http2();

@@ -1,4 +1,4 @@
-//! The audit log as evidence: nothing in it was changed, and it tells who had access at a time of the past.
+//! The audit log as evidence: tampering is detected, and the log shows who had access at a given time in the past.
 
 use crate::shared::{Corner, ctl};
 use std::fs;
@@ -48,7 +48,7 @@ fn who_had_access_is_told_after_it_was_taken_away() {
     let disabled = change_of("consumer.disable");
     ctl.json(["policies", "delete", &corner.name]);
 
-    // The key was made after the resources.
+    // The key was created after the resources were applied.
     let then = who(&disabled);
     assert_eq!(list(&then, "consumers").len(), 0, "{then}");
     ctl.json(["consumers", "enable", &corner.name]);

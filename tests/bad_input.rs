@@ -1,10 +1,9 @@
-//! What is wrong is refused with a text that says what, where and what to do; and nothing is lost by it.
+//! Invalid input is rejected with a message that says what is wrong, where, and how to fix it. No state is lost.
 
 use crate::shared::{Corner, ctl, dev, dev_echo};
 use tests::{Cluster, cluster, json::text};
 
-/// Applies a file that must be refused; the message must hold all of these words. Checks that `validate` agrees and that nothing
-/// changed.
+/// Asserts that `validate`, `diff` and `apply` all reject the file, each with a message that contains all `words`.
 fn refuse(file: &str, words: &[&str]) {
     for verb in ["validate", "diff", "apply"] {
         let ran = ctl().run_file(verb, file, &[]);
@@ -27,10 +26,10 @@ fn mistakes_in_a_resource_file_are_named_by_file_line_and_field() {
     refuse("upstreams: [", &["resources.yaml"]);
     refuse("routes:\n  a: { paths: [\"no-slash\"], upstream: x }\n", &["resources.yaml:2", "paths"]);
     refuse(&good.replace("http://127", "ftp://127"), &["resources.yaml", "targets"]);
-    // Where clouds give the credentials of machines away.
+    // The cloud metadata endpoint, which serves instance credentials.
     let metadata = "upstreams:\n  m: { targets: [\"http://169.254.169.254\"] }\n";
     refuse(metadata, &["resources.yaml:2", "upstreams.m.targets[0]", "link_local_upstreams"]);
-    // Routes and what they name must be unique.
+    // A duplicate top-level key.
     refuse(&format!("{good}\nupstreams: {{}}\n"), &["resources.yaml", "upstreams"]);
     // Limits: an invalid rate, a limit that does not exist, and one that counts by key on an open route.
     refuse("limits:\n  burst: { rate: 0.5/s, per: consumer }\n", &["resources.yaml:2", "limits.burst.rate", "30/min"]);
@@ -38,7 +37,7 @@ fn mistakes_in_a_resource_file_are_named_by_file_line_and_field() {
     refuse(&limited, &["resources.yaml", "limits[0]", "there is no limit"]);
     let open = good.replace("authenticate: [none]", "authenticate: [none], limits: [burst]");
     refuse(&format!("{open}\nlimits: {{ burst: {{ rate: 5/s, per: key }} }}\n"), &["limits[0]", "counts by key"]);
-    // Deeper than what reads it could go: it would end the node.
+    // Nesting this deep would overflow the parser's stack and crash the node.
     let (open, close) = ("(".repeat(2_000), ")".repeat(2_000));
     let deep = format!("policies:\n  p: \"permit(principal, action, resource) when {{ {open}true{close} }};\"\n");
     refuse(&deep, &["resources.yaml:2", "policies.p", "64 deep"]);
@@ -92,7 +91,7 @@ fn check_reads_settings_and_resource_files_offline() {
 fn directories_that_are_something_else_already() {
     let mut first = Cluster::first("");
 
-    // init where a node runs; where one has run; and with other settings.
+    // `init` and `run` fail on the data directory of a running node. Once the node has stopped, `init` succeeds.
     let living = first.node(1).quorate("init", &[]);
     assert_ne!(living.code, 0, "{living}");
     assert!(living.stderr.contains("data"), "names the directory: {living}");
@@ -104,13 +103,13 @@ fn directories_that_are_something_else_already() {
     first.node_mut(1).run();
     first.node_mut(1).wait_ready();
 
-    // A node that was never prepared.
+    // A node that has run neither `init` nor `join`.
     let bare = first.prepare("bare");
     let run = bare.quorate("run", &[]);
     assert_ne!(run.code, 0, "{run}");
     assert!(run.stderr.contains("join") && run.stderr.contains("init"), "says what to do: {run}");
 
-    // A member of this cluster asked to join another one.
+    // A member of this cluster tries to join another cluster.
     let second = Cluster::first_beside("");
     let (token, peer) = (second.token(), second.peer());
     let member = first.add(&[]);
@@ -125,7 +124,7 @@ fn directories_that_are_something_else_already() {
     first.node_mut(2).run();
     first.node_mut(2).wait_ready();
 
-    // The operator of one cluster at another.
+    // An operator of one cluster connects to another cluster.
     let stranger = first.ctl().at(&[&second.node(1).cluster]).run_json(["--timeout", "5s", "cluster", "status"]);
     assert!(matches!(stranger.code, 3 | 4), "{stranger}");
 }
@@ -149,20 +148,20 @@ fn tokens_that_are_wrong_used_or_expired() {
         for word in words {
             assert!(ran.stderr.contains(word), "{word:?} is not in {ran}");
         }
-        // The token's secret must not be repeated into logs.
+        // The token's secret must not appear in the error output.
         assert!(token.len() < 20 || !ran.stderr.contains(token), "{ran}");
     };
     refused(&used, &["already used"]);
     refused("nonsense", &["token"]);
     refused(&used[..used.len() - 1], &["token"]);
-    // A typing error is found before a node is asked.
+    // A typo in the token is detected locally, before any node is contacted.
     let at = used.len() / 3;
     let other_letter = if used.as_bytes()[at] == b'A' { "B" } else { "A" };
     refused(&format!("{}{other_letter}{}", &used[..at], &used[at + 1..]), &["this is not a join token"]);
     let another = tempfile::tempdir().unwrap();
     let init = tests::cluster::Node::prepare(another.path(), "n1", "").quorate("init", &[]);
     refused(&tests::cluster::printed_token(&init), &["authority", "another cluster"]);
-    // The successor of a node that died, before that one was removed.
+    // A replacement node cannot join under the name of a member that has not been removed yet.
     let successor = tests::cluster::Node::prepare(another.path(), "n2", "");
     let ran = successor.quorate("join", &["--peer", &peer, "--token", &cluster.token()]);
     assert!(ran.stderr.contains("already exists") && ran.stderr.contains("quoratectl members remove"), "{ran}");

@@ -1,5 +1,5 @@
-//! Client certificates that must open nothing, made with openssl and shown to a real node, each with its reason.
-//! `docs/hostile-certificates.md` lists them; `UPDATE_GOLDEN=1` writes it.
+//! Client certificates that must be rejected. Each is created with openssl and presented to a real node, which must
+//! report the expected reason. `docs/hostile-certificates.md` lists them; `UPDATE_GOLDEN=1` regenerates it.
 
 use crate::https;
 use std::{
@@ -19,32 +19,33 @@ use tests::{
     openssl::{Openssl, Signing},
 };
 
-/// The names that the consumer lists.
+/// The certificate identities that are configured for the consumer.
 const LISTED: &str = "'uri:spiffe://prod/orders', 'dns:orders.internal', 'cn:orders'";
 const LISTED_URI: &str = "subjectAltName=URI:spiffe://prod/orders\n";
 const AUTHORITY: &str = "basicConstraints=critical,CA:TRUE\n";
-/// Without any extension a certificate would be one of X.509 version 1.
+/// Extensions without a subject alternative name. With no extension at all, the certificate would be X.509 v1.
 const NO_NAMES: &str = "keyUsage=critical,digitalSignature\n";
 
-/// What a client shows.
+/// What a client presents, and the expected reason for rejecting it.
 struct Case {
     what: &'static str,
-    /// Its certificate, and those above it.
+    /// The leaf certificate, followed by its issuers.
     chain: Vec<String>,
-    /// The key that it has.
+    /// The name of the client's private key.
     key: &'static str,
     reason: &'static str,
 }
 
-/// A certificate of a client, signed by an authority that is trusted, of a key that it has.
+/// A valid client certificate: issued by the trusted root CA for the client's own key.
 const CLIENT: Signing<'static> =
     Signing { key: "client", by: "root", signing_key: None, subject: "/CN=client", extensions: LISTED_URI, more: &[] };
 
-/// An authority between the trusted one and a client. All of them have one name and one key, so what one has signed is good under each.
+/// An intermediate CA. Its variants share one subject and one key, so the signature on a leaf that one of them issued
+/// verifies under all of them.
 const BETWEEN: Signing<'static> =
     Signing { key: "between", by: "root", signing_key: None, subject: "/CN=between", extensions: AUTHORITY, more: &[] };
 
-/// Signs all that is needed for [`cases`].
+/// Creates the keys and certificates that [`cases`] needs.
 fn prepare(openssl: &Openssl) {
     for name in ["root", "client", "between", "top", "other", "unlisted"] {
         openssl.key(name, None);
@@ -57,7 +58,7 @@ fn prepare(openssl: &Openssl) {
     root("root", "/CN=clients");
     root("old", "/CN=old clients");
     root("unlisted", "/CN=clients without a list");
-    // A stranger, who also poses as the trusted authority.
+    // An untrusted CA with the same subject as the trusted root. Its key is also used for the CA `stranger`.
     root("other", "/CN=clients");
     openssl.sign(
         "stranger",
@@ -78,7 +79,7 @@ fn prepare(openssl: &Openssl) {
     openssl.sign("under-by-name", Signing { by: "between", subject: "/CN=orders", extensions: NO_NAMES, ..CLIENT });
 }
 
-/// The cases so far.
+/// Collects the test cases.
 struct Cases<'o> {
     openssl: &'o Openssl,
     made: usize,
@@ -86,7 +87,7 @@ struct Cases<'o> {
 }
 
 impl Cases<'_> {
-    /// Signs a certificate, and gives its name.
+    /// Issues a certificate and returns its name.
     fn make(&mut self, signing: Signing<'_>) -> String {
         self.made += 1;
         let name = format!("made-{}", self.made);
@@ -94,20 +95,20 @@ impl Cases<'_> {
         name
     }
 
-    /// A client that shows these certificates, and has the key of the first.
+    /// Adds a case in which the client presents `chain` and holds the key `client`.
     fn add(&mut self, what: &'static str, reason: &'static str, chain: &[&str]) {
         let chain = chain.iter().map(|name| self.openssl.read(&format!("{name}.pem"))).collect();
         self.all.push(Case { what, chain, key: "client", reason });
     }
 
-    /// A client that shows this certificate.
+    /// Issues a leaf certificate, adds a case that presents only that certificate, and returns its name.
     fn client(&mut self, what: &'static str, reason: &'static str, signing: Signing<'_>) -> String {
         let name = self.make(signing);
         self.add(what, reason, &[&name]);
         name
     }
 
-    /// A client under this authority.
+    /// Issues the intermediate CA `between`, and adds a case that presents it with `leaf`.
     fn under(&mut self, what: &'static str, reason: &'static str, leaf: &str, between: Signing<'_>) {
         let between = self.make(between);
         self.add(what, reason, &[leaf, &between]);
@@ -128,7 +129,7 @@ fn cases(openssl: &Openssl) -> Vec<Case> {
     cases.all
 }
 
-/// Time, purpose and signature of the certificate itself.
+/// Defects in the validity period, key usage or signature of the leaf certificate.
 fn add_certificates(cases: &mut Cases<'_>) {
     const LONG_AGO: &[&str] = &["-enddate", "20210101000000Z"];
     const LATER: &[&str] = &["-startdate", "20390101000000Z"];
@@ -166,7 +167,7 @@ fn add_certificates(cases: &mut Cases<'_>) {
     cases.add("of an unknown authority, which is sent along", "unknown-authority", &[&by_stranger, "stranger"]);
 }
 
-/// What stands in the certificate where the consumer lists something like it.
+/// Names that resemble the consumer's configured identities but must not match them.
 fn add_names(cases: &mut Cases<'_>) {
     const SEVENTEEN: &str = "DNS:a,DNS:b,DNS:c,DNS:d,DNS:e,DNS:f,DNS:g,DNS:h,DNS:i,DNS:j,DNS:k,DNS:l,DNS:m,DNS:n,DNS:o,DNS:p,\
                              DNS:orders.internal";
@@ -192,7 +193,7 @@ fn add_names(cases: &mut Cases<'_>) {
     }
 }
 
-/// Authorities between the trusted one and the client.
+/// Defects in intermediate CAs.
 fn add_authorities(cases: &mut Cases<'_>) {
     const LONG_AGO: &[&str] = &["-enddate", "20210101000000Z"];
     for (what, reason, extensions) in [
@@ -252,14 +253,14 @@ fn add_revoked(cases: &mut Cases<'_>) {
     cases.client("no revocation list is about it, and there are some", "no-revocation-list", by_unlisted);
 }
 
-/// A DNS name as bytes, because openssl reads none with a zero byte.
+/// Encodes a DNS subject alternative name as DER, because openssl's text syntax cannot express a NUL byte.
 fn zero_byte(name: &str) -> String {
     let length = u8::try_from(name.len()).unwrap();
     let bytes = [0x30, length + 2, 0x82, length].into_iter().chain(name.bytes());
     format!("DER:{}", bytes.map(|byte| format!("{byte:02x}")).collect::<Vec<_>>().join(":"))
 }
 
-/// How often the node has refused a client, by the counter's name and labels.
+/// The node's counters of failed handshakes and rejected requests, keyed by metric name and labels.
 fn refusals(node: &Node) -> BTreeMap<String, u64> {
     let metrics = node.ops().send(get("/metrics")).text();
     let is_refusal = |line: &&str| {
@@ -323,7 +324,7 @@ routes: {{ orders: {{ paths: [/orders], upstream: u, authenticate: [client_certi
         })
     };
 
-    // What is good in every way, also under an authority in between.
+    // Valid certificates are accepted, including those issued by an intermediate CA.
     let pem = |names: &[&str]| names.iter().map(|name| openssl.read(&format!("{name}.pem"))).collect::<String>();
     for good in [&["good"][..], &["under", "between"], &["under-by-name", "between"]] {
         assert_eq!(reason(&pem(good), "client"), "taken", "{good:?}");
@@ -363,7 +364,7 @@ routes: {{ orders: {{ paths: [/orders], upstream: u, authenticate: [client_certi
     assert_eq!(fs::read_to_string(&file).unwrap_or_default(), text, "run again with UPDATE_GOLDEN=1");
 }
 
-/// What openssl says of a client that wants to become another one over TLS 1.2, where that was possible.
+/// Attempts a TLS 1.2 renegotiation, which would let a client switch certificates. Returns openssl's error.
 fn renegotiated(openssl: &Openssl, address: &str) -> String {
     let [certificate, key] = ["good.pem", "client.key"].map(|name| openssl.path(name));
     let mut client = Command::new("timeout")
@@ -379,7 +380,7 @@ fn renegotiated(openssl: &Openssl, address: &str) -> String {
         .stderr(Stdio::piped())
         .spawn()
         .unwrap();
-    // It asks for another handshake at this line, as long as its input is open.
+    // The line `R` makes `s_client` renegotiate. Its stdin must stay open, or it exits early.
     let mut input = client.stdin.take().unwrap();
     input.write_all(b"R\n").unwrap();
     let mut said = String::new();

@@ -1,4 +1,4 @@
-//! The programs' own texts and habits, where users and scripts rely on them.
+//! Command-line output and behaviour that users and scripts rely on.
 
 use crate::shared::{ctl, dev};
 use std::{path::Path, process::Command};
@@ -19,7 +19,8 @@ fn both_programs_say_what_they_are() {
     }
 }
 
-/// The build script of both programs, run as cargo runs it: the programs of tests are not optimised, so they do not say it.
+/// Runs the build script of both programs the way cargo does. The test binaries cannot be used for this: they are debug
+/// builds, whose version omits the commit.
 #[test]
 fn releases_say_which_commit_they_are_made_from() {
     let folder = tempfile::tempdir().unwrap();

@@ -1,10 +1,10 @@
-//! `quoratectl audit policy`: the configuration held against rules, as a gate and as a report.
+//! `quoratectl audit policy` checks the configuration against compliance rules, as a pass/fail gate and as a report.
 
 use crate::shared::{Corner, ctl};
 use std::fs;
 use tests::json::{Value, find, list, number, text};
 
-/// The arguments, with files in a folder that lasts as long.
+/// Runs `audit policy`. Each `(option, content)` in `files` is written to `folder` and passed as that option.
 fn audit(folder: &tempfile::TempDir, files: &[(&str, &str)], more: &[&str]) -> tests::Ran {
     let mut arguments = vec!["audit".to_owned(), "policy".to_owned()];
     for (option, content) in files {
@@ -25,7 +25,7 @@ fn broken_rules_fail_the_audit_and_show_what_they_read() {
     let corner = Corner::make("complied");
     let folder = tempfile::tempdir().unwrap();
 
-    // By the shipped rules: this file is not applied, the corner is.
+    // The built-in rules check both the file, which is not applied, and the corner's resources, which are.
     let file = "routes: { complied-more: { hosts: [complied.test], paths: [/more], upstream: complied, attributes: { sensitive: personal } } }";
     let ran = audit(&folder, &[("--file", file)], &[]);
     assert_eq!(ran.code, 1, "{ran}");
@@ -41,7 +41,7 @@ fn broken_rules_fail_the_audit_and_show_what_they_read() {
     assert_eq!((text(open, "kind"), &open["evidence"]["open"]), ("Route", &Value::Bool(true)), "{open}");
     assert!(number(&found, "revision") > 0 && text(&found, "at").starts_with("20"), "{found}");
 
-    // By rules of one's own: a warning does not fail it, and a mistake is named by its line.
+    // Custom rules: a warning does not fail the audit, and a syntax error is reported with its line number.
     let rule =
         |rest: &str| format!("@id(\"mine\") {rest} forbid(principal, action, resource == Route::\"complied-open\");");
     let ran = audit(&folder, &[("--rules", &rule("@severity(\"warning\")"))], &[]);

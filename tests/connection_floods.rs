@@ -1,4 +1,5 @@
-//! Strangers open connections to every port of the nodes and keep them. Clients with requests must still be served.
+//! Unauthenticated clients flood the nodes' ports with connections and hold them open. Legitimate clients must still be
+//! served.
 
 use rustix::process::{Resource, Rlimit, getrlimit, setrlimit};
 use std::fs;
@@ -12,7 +13,7 @@ use tests::{
     load::Load,
 };
 
-/// Against each port; fewer where this process may not open as many files.
+/// Connections per port. Fewer are used if this process's open-file limit is too low.
 const CONNECTIONS: usize = 1_000;
 /// Ports that are flooded at once.
 const PORTS: usize = 6;
@@ -38,9 +39,9 @@ fn a_flood_of_connections_closes_no_port_even_while_the_leader_dies() {
             ("QUORATE_GATEWAY_TLS_CERTIFICATES", format!("{}:{}", chain.display(), key.display())),
             ("QUORATE_GATEWAY_TLS_HANDSHAKES_MAX", (connections / 4).to_string()),
             ("QUORATE_GATEWAY_CONNECTIONS_MAX", connections.to_string()),
-            // Floods take time of the machine too, and it is not the elections that are tested here.
+            // The floods use CPU time and this test is not about elections, so use the longer timeouts.
             ("QUORATE_TIMING", "wan".to_owned()),
-            // The test's own clients must be limited like any others, so their address is no trusted proxy.
+            // The test's clients must be subject to the connection limits, so their address is not a trusted proxy.
             ("QUORATE_GATEWAY_TRUSTED_PROXIES", "127.0.0.200/32".to_owned()),
         ];
     });

@@ -1,4 +1,4 @@
-//! The web console: who gets in and for how long, what other sites cannot do, and a walk through it in a real browser.
+//! The web console: sign-in, session lifetime, CSRF protection, and an end-to-end test in a real browser.
 
 use crate::shared::{Corner, ctl, dev};
 use std::{path::Path, process::Command};
@@ -10,7 +10,7 @@ use tests::{
     programs,
 };
 
-/// A browser that has signed in, or not yet.
+/// A simulated browser. Its cookie is empty until it signs in.
 struct Browser {
     client: Client,
     host: String,
@@ -23,7 +23,7 @@ impl Browser {
         Self { client: Client::new(&host), host, cookie: String::new() }
     }
 
-    /// Signed in at a node by what `quoratectl console` prints there.
+    /// Signs in at a node with the code that `quoratectl console` prints for that node.
     fn signed_in(ctl: &Ctl, node: u64) -> Self {
         let mut browser = Self::at(node);
         let answer = browser.sign_in(&code(ctl, node));
@@ -48,7 +48,7 @@ impl Browser {
         self.send(get(path))
     }
 
-    /// As a form of the console sends it.
+    /// Posts a form with the console's own origin.
     fn post(&self, path: &str, form: &str) -> Answer {
         self.post_from(&format!("http://{}", self.host), path, form)
     }
@@ -58,7 +58,7 @@ impl Browser {
         self.send(if origin.is_empty() { call } else { call.header("origin", origin) })
     }
 
-    /// Presses the button of a page that asks first.
+    /// Loads a confirmation page and submits its form.
     fn confirm(&self, path: &str) -> Answer {
         let page = self.get(path);
         assert_eq!(page.status, 200, "{page}");
@@ -125,7 +125,7 @@ fn what_another_site_sends_changes_nothing() {
         assert_eq!(answer.status, 403, "{origin:?}: {answer}");
     }
     assert_eq!(key_state(&corner.key_id), "active");
-    // The same form from the console itself; sent twice, it does its work once.
+    // The same form is accepted from the console's own origin. Submitting it twice applies the change once.
     for _ in 0..2 {
         let answer = browser.post("/change", &form);
         assert!(answer.status == 200 && answer.text().contains("Done on every node"), "{answer}");
@@ -155,7 +155,7 @@ fn a_session_may_what_its_operator_may_and_ends_with_it() {
     let late = at_each[0].post("/change", &form);
     assert!(late.status == 409 && late.text().contains("It has changed since you opened it"), "{late}");
 
-    // Nothing is waited for: when the command returns, no node knows the sessions.
+    // No polling is needed: once the command returns, every node rejects the operator's sessions.
     ctl().json(["operators", "revoke", "console-keeper"]);
     for browser in &at_each {
         let answer = browser.get("/keys");
@@ -163,7 +163,7 @@ fn a_session_may_what_its_operator_may_and_ends_with_it() {
     }
 }
 
-/// An upstream of which one target is down, and a key that may read orders and not write them.
+/// Resources with an upstream that has one target down, and a consumer that may read orders but not write them.
 fn shop(upstream: &str) -> String {
     format!(
         r#"
@@ -190,8 +190,8 @@ suspensions:
     )
 }
 
-/// Why a key gets 403, which target is sick, who has changed a route, and which nodes hold a write up: found by what stands
-/// on the pages, the last with two of three nodes dead.
+/// Uses only the console's pages to find out why a key gets 403, which target is unhealthy, who changed a route, and
+/// which nodes block a write. For the last question, two of the three nodes are killed.
 #[test]
 fn a_newcomer_finds_the_answers_in_a_browser() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("browser");
@@ -211,8 +211,8 @@ fn a_newcomer_finds_the_answers_in_a_browser() {
         let ran = command.output().expect("node runs");
         assert!(ran.status.success(), "{part}: {}", String::from_utf8_lossy(&ran.stderr));
     };
-    // Each node has judged the targets once it has served the route. A request that a limit rejects, because its first
-    // allowance took more than 250 ms, reaches no target.
+    // A node knows the health of the targets once it has served the route. Requests are retried, because a limit
+    // rejects them before they reach a target if its first allowance takes more than 250 ms.
     for id in 1..=3 {
         for _ in 0..4 {
             eventually("the node serves the route", || {

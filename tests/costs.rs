@@ -1,5 +1,5 @@
-//! Limits whose cost only the answer tells, with real nodes: a hundred parallel calls against the last thousand tokens, while the
-//! leader dies; beside it the same calls where costs are only counted afterwards.
+//! Limits whose cost is known only from the response, on real nodes. 100 parallel calls compete for 1,000 tokens while
+//! the leader is killed. For comparison, the same calls run on a route that charges almost all of the cost afterwards.
 
 use rustix::process::Signal;
 use std::{
@@ -20,7 +20,7 @@ use tests::{
     upstream::Reply,
 };
 
-/// What one call uses, and what it reserves.
+/// The tokens that one call uses, and the tokens that it reserves.
 const USED: u64 = 40;
 const RESERVED: u64 = 100;
 const QUOTA: u64 = 1_000;
@@ -51,7 +51,8 @@ routes:
     )
 }
 
-/// Sends a call from each of a hundred clients at once, spread over these nodes. The statuses of the answers; 0 for none.
+/// Sends the call from 100 concurrent clients, spread over `nodes`. Returns the number of responses per status code;
+/// status 0 means no response.
 fn together(cluster: &Cluster, nodes: &[usize], asked: &Call) -> BTreeMap<u16, usize> {
     let answers: Mutex<BTreeMap<u16, usize>> = Mutex::default();
     std::thread::scope(|scope| {
@@ -92,7 +93,7 @@ fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
     let log = Arc::clone(&used);
     let gate = Gate::default();
     let upstream = Upstream::with(move |seen| {
-        // An early answer would leave a debt that rejects later calls, and some node could end up owing less than the quota.
+        // An early response would leave a debt that rejects later calls, so some node could owe less than the quota.
         if seen.target == "/afterwards" {
             tokio::task::block_in_place(|| gate.wait());
         }
@@ -114,14 +115,15 @@ fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
     let reserved = together(&cluster, &[1, 2, 3], &ask("/reserved"));
     assert!(reserved.contains_key(&200) && reserved.contains_key(&429), "{reserved:?}");
 
-    // If no call returned what it did not use, the quota would admit this much and no more.
+    // If unused reservations were not refunded, at most this many tokens could be used.
     let without_returns = QUOTA * USED / RESERVED;
     eventually("what these calls did not use is there for others", || {
         let answers = together(&cluster, &[1, 2, 3], &ask("/reserved"));
         if used[0].load(Ordering::SeqCst) > without_returns { Ok(()) } else { Err(format!("{answers:?}")) }
     });
 
-    // Calls are in flight on all nodes when the leader dies; the others go on until nothing is left. What the leader held is lost.
+    // The leader is killed while calls are sent to all nodes, and its allowance is lost. The other nodes keep admitting
+    // calls until the quota is exhausted.
     let leader = cluster.leader();
     std::thread::scope(|scope| {
         let (calls, cluster) = (ask("/reserved"), &cluster);
@@ -142,7 +144,7 @@ fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
     assert!(tokens <= QUOTA, "{tokens}");
     assert!(counted > QUOTA, "{counted}: this is what reservations are for");
 
-    // What was used beyond the limit is owed: nothing passes, though the limit has counted each answer once.
+    // Usage beyond the quota is recorded as debt, so further calls are rejected.
     let refused = cluster.node(living[0]).client().send(ask("/afterwards"));
     refused.problem(429, "rate-limited");
     assert!(refused.header("ratelimit-policy").unwrap().contains("qu=\"tokens\""), "{refused}");

@@ -1,5 +1,5 @@
-//! Backups that the cluster makes by itself are good for a new cluster. What else is done when a cluster cannot help itself is on the page
-//! docs/recover.md, which `packages.rs` has typed on machines.
+//! A new cluster can be restored from an automatic backup. The other recovery procedures are in docs/recover.md, whose
+//! commands `packages.rs` runs.
 
 use std::fs;
 use tests::{
@@ -23,7 +23,7 @@ fn a_backup_that_the_cluster_made_by_itself_can_be_restored() {
     let mut cluster = Cluster::start_with(1, &settings);
     cluster.apply_example(&upstream.url());
     let made = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
-    // The name says which revision a file holds; the last by name is the newest.
+    // A backup's file name contains its revision, and the newest backup sorts last.
     let newest = || {
         let names = fs::read_dir(folder.path()).unwrap().map(|file| file.unwrap().file_name().into_string().unwrap());
         let newest = names.filter(|name| name.starts_with("quorate-")).max().ok_or("there is none")?;
@@ -40,7 +40,7 @@ fn a_backup_that_the_cluster_made_by_itself_can_be_restored() {
         if is_told { Ok(()) } else { Err(metrics) }
     });
 
-    // The same into a bucket, from which the others are removed.
+    // Back up to an object store bucket, where old backups must be pruned.
     let credentials = folder.path().join("credentials");
     fs::write(&credentials, "[default]\naws_access_key_id = test\naws_secret_access_key = test\n").unwrap();
     let node = cluster.node_mut(1);

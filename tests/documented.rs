@@ -1,4 +1,4 @@
-//! The documentation names what there is: settings, metrics, commands. Its recipes work, and its links lead somewhere.
+//! The documentation covers every setting, metric and command. Its recipes work, and it has no broken links.
 
 use crate::{
     packages::live,
@@ -12,7 +12,7 @@ fn page(name: &str) -> String {
     std::fs::read_to_string(&file).unwrap_or_else(|error| panic!("{}: {error}", file.display()))
 }
 
-/// Words that begin with this.
+/// The words in `text` that have the prefix `beginning`.
 fn words<'a>(text: &'a str, beginning: &str) -> BTreeSet<&'a str> {
     text.split(|letter: char| !(letter.is_ascii_alphanumeric() || letter == '_'))
         .filter(|word| word.starts_with(beginning) && word.len() > beginning.len())
@@ -75,7 +75,7 @@ fn the_documentation_is_a_site_without_broken_links() {
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/site/build.py");
     let built = Command::new(script).arg(site.path()).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
-    // Every page of the folder is in it.
+    // The site must contain every Markdown page in `docs`.
     for page in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")).unwrap() {
         let page = page.unwrap().path();
         if page.extension().is_some_and(|extension| extension == "md") {

@@ -1,6 +1,7 @@
-//! Nodes that stop in good order while they are used: no request is lost. Lost is whatever was written and not answered, also on a
-//! connection that was only just made; a client may go elsewhere after `connection: close`, a GOAWAY, or a refused connection.
-//! A stream that a GOAWAY says was not taken up is the client's to repeat (RFC 9113, 6.8), if that is true.
+//! A graceful shutdown under load loses no request. A request is lost if it was written but not answered, even on a
+//! newly opened connection. A client may switch nodes after `connection: close`, a GOAWAY or a refused connection. If a
+//! GOAWAY reports a stream as unprocessed, the client may retry it (RFC 9113, 6.8), so it must not have reached the
+//! upstream.
 
 use crate::grpc;
 use http_body_util::{BodyExt, Full};
@@ -29,24 +30,24 @@ use tests::{
     upstream::{Reply, Seen},
 };
 
-/// Clients of one node, each going on until the node can be reached no more.
+/// Clients of one node. Each sends requests until it can no longer connect.
 struct Clients {
     tally: Arc<Tally>,
     threads: Vec<JoinHandle<()>>,
 }
 
-/// Requests over HTTP/2 so far, in all scenes and to all nodes: each has a path of its own.
+/// Counts HTTP/2 requests across all tests and nodes, to give each request a unique path.
 static ASKED: AtomicU64 = AtomicU64::new(0);
 
 #[derive(Default)]
 struct Tally {
     answered: AtomicU64,
-    /// Answers that said that they are the last ones.
+    /// Responses with `connection: close`.
     announced: AtomicU64,
     lost: Mutex<Vec<String>>,
-    /// Targets of which the node said that it did not take them up.
+    /// Request targets that a GOAWAY reported as unprocessed.
     not_taken_up: Mutex<Vec<String>>,
-    /// From now on the node may be gone.
+    /// Set just before the node is stopped. From then on, connection failures are expected.
     may_end: AtomicBool,
 }
 
@@ -55,8 +56,9 @@ impl Tally {
         self.lost.lock().unwrap().push(what);
     }
 
-    /// A request over HTTP/2 that was sent. A GOAWAY ends a stream in the client only where its number says that the node did not
-    /// take the stream up: the last of its two can cross a request that the client writes behind its answer to the ping between.
+    /// Records an HTTP/2 request that was sent but not answered. A graceful GOAWAY fails only streams above its last
+    /// stream ID, which the node did not process, so they do not count as lost. This happens when the node's second
+    /// GOAWAY races with a request that the client sends after acknowledging the PING between the two GOAWAYs.
     fn not_answered(&self, target: String, error: &hyper::Error) {
         let reason = std::error::Error::source(error).and_then(|source| source.downcast_ref::<h2::Error>());
         match reason {
@@ -67,7 +69,7 @@ impl Tally {
         }
     }
 
-    /// What a client does that cannot connect: whether it is done.
+    /// Handles a failed connect, which counts as a loss before the shutdown. Returns `true`: the client stops.
     fn is_gone(&self, error: &std::io::Error) -> bool {
         if !self.may_end.load(Ordering::SeqCst) {
             self.lost(format!("connecting before the stop: {error}"));
@@ -100,14 +102,15 @@ impl Clients {
         });
     }
 
-    /// Waits until each client has found the node gone.
+    /// Waits until every client has failed to connect and stopped.
     fn end(self) -> Arc<Tally> {
         self.threads.into_iter().for_each(|thread| thread.join().unwrap());
         self.tally
     }
 }
 
-/// HTTP/1.1 by hand, because nothing may be repeated or forgiven: on kept connections, or on a new one for each request.
+/// A hand-written HTTP/1.1 client, so that no retry hides a failure. It uses keep-alive connections if `keeps` is set,
+/// and otherwise a new connection for each request.
 fn one(address: &str, tally: &Tally, target: &str, keeps: bool) {
     loop {
         let stream = match TcpStream::connect(address) {
@@ -137,7 +140,7 @@ fn one(address: &str, tally: &Tally, target: &str, keeps: bool) {
     }
 }
 
-/// Whether the answer says that it is the connection's last.
+/// Sends one request. Returns whether the response has `connection: close`.
 fn ask(reader: &mut BufReader<TcpStream>, target: &str, keeps: bool) -> Result<bool, String> {
     let closes = if keeps { "" } else { "connection: close\r\n" };
     let request = format!("GET {target} HTTP/1.1\r\nhost: localhost\r\n{closes}\r\n");
@@ -178,7 +181,7 @@ fn two(address: &str, tally: &Arc<Tally>, target: &'static str) {
             let (sender, connection) =
                 match http2::handshake::<_, _, Full<bytes::Bytes>>(TokioExecutor::new(), TokioIo::new(stream)).await {
                     Ok(made) => made,
-                    // Nothing was asked.
+                    // No request was sent, so none was lost.
                     Err(_) => continue,
                 };
             let connection = tokio::spawn(connection);
@@ -193,7 +196,7 @@ fn two(address: &str, tally: &Arc<Tally>, target: &'static str) {
     });
 }
 
-/// Asks one after the other until the connection takes no more.
+/// Sends requests one after another until the connection accepts no new streams.
 async fn stream_of(mut sender: http2::SendRequest<Full<bytes::Bytes>>, tally: Arc<Tally>, path: &str) {
     while sender.ready().await.is_ok() {
         let target = format!("{path}/{}", ASKED.fetch_add(1, Ordering::SeqCst));
@@ -201,7 +204,7 @@ async fn stream_of(mut sender: http2::SendRequest<Full<bytes::Bytes>>, tally: Ar
         let answer = match sender.try_send_request(request).await {
             Ok(answer) => answer,
             Err(mut error) => {
-                // What is given back was never sent.
+                // If hyper returns the request, it was never sent.
                 if error.take_message().is_none() {
                     tally.not_answered(target, &error.into_error());
                 }
@@ -250,14 +253,14 @@ fn a_node_that_stops_loses_no_request() {
     }
 }
 
-/// Nodes and backends restart one after the other under everything that a gateway carries. HAProxy repeats only what it could not send:
-/// connections that were refused. Answers that stay away would be seen, and a stream may end only as its protocol says.
+/// Restarts nodes and backends one at a time under every kind of traffic that the gateway supports. HAProxy retries
+/// only refused connections, so a missing response fails the test. A stream may end only as its protocol specifies.
 #[test]
 fn a_rolling_restart_behind_haproxy_fails_no_request_and_no_stream() {
     let upstream = upstream();
     let (mut backends, mut services) =
         ([Backend::start(), Backend::start()], [grpc::Service::start(), grpc::Service::start()]);
-    // Longer than the balancers take to notice: two checks, half a second apart.
+    // The drain delay exceeds the balancers' detection time: two health checks, 0.5 s apart.
     let mut cluster = Cluster::start_with(3, &[PATIENT, ("QUORATE_DRAIN_DELAY", "3s")]);
     let Some(balancer) = Balancer::haproxy_that_repeats_connections_alone(&cluster.nodes) else { return };
     let Some(for_streams) = Balancer::haproxy_speaking_http2(&cluster.nodes) else { return };
@@ -297,7 +300,7 @@ routes:
                 None => client.connect()?,
             };
             let answer = open.try_send(get(target))?;
-            // The balancer passes on what the node says of itself only to itself.
+            // A node's `connection: close` is hop-by-hop. Reconnect only if the balancer itself sends it.
             if answer.header("connection").is_none_or(|value| !value.eq_ignore_ascii_case("close")) {
                 connection = Some(open);
             }
@@ -342,7 +345,7 @@ routes:
         let logged = cluster.node(place).access_log().len();
         cluster.node_mut(place).run();
         cluster.node_mut(place).wait_ready();
-        // Both balancers must use the node before the next one stops. Each of these routes is reached through one.
+        // Both balancers must use the node before the next node stops. Each route below goes through one balancer.
         eventually("the node is used again", || {
             let log = cluster.node(place).access_log();
             let is_used = |route: &str| log.iter().skip(logged).any(|line| line["route"] == route);

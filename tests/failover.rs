@@ -1,4 +1,4 @@
-//! A node dies: the others serve and accept admin writes, and it comes back.
+//! When a node fails, the others keep serving requests and accepting admin writes, and the node can rejoin.
 
 use tests::{
     Cluster, Dev, Upstream,
@@ -20,7 +20,7 @@ fn the_leader_of_dev_is_killed() {
     let leader = dev.leader();
     let others: Vec<u64> = (1..=3).filter(|id| *id != leader).collect();
 
-    // The others answer all the time: every request, not most of them.
+    // The surviving nodes must answer every request throughout the failover.
     let load = Load::start(2, |place| {
         let (client, key) = (dev.client(others[place]), key.clone());
         move || {
@@ -31,7 +31,7 @@ fn the_leader_of_dev_is_killed() {
     load.wait_for_more(50);
     dev.kill_node(leader);
 
-    // Writes come back by themselves, through either of the others.
+    // Writes resume without intervention, through either surviving node.
     for other in &others {
         let made = dev.ctl_at(*other).json_soon(&["keys", "create", "--consumer", "survivor"]);
         for node in &others {
@@ -79,7 +79,7 @@ fn a_killed_leader_comes_back_and_catches_up() {
     let made = cluster.ctl().json_soon(&["keys", "create", "--consumer", "acme"]);
     cluster.node_mut(leader).run();
     cluster.node_mut(leader).wait_ready();
-    // Ready means caught up: what was acknowledged while it was away is known.
+    // A ready node has caught up: it has the writes that were acknowledged while it was down.
     let client = cluster.node(leader).client();
     client.send(get("/guarded/x").key(text(&made, "key"))).ok();
     let revoked = cluster.ctl_at(leader).json_soon(&["keys", "revoke", text(&made, "id")]);

@@ -1,4 +1,4 @@
-//! Attacks in requests: what firewall rules deny, report and leave out, and what the operator learns of it.
+//! The web application firewall: how rules block, report and exclude attacks, and what the logs and metrics show.
 
 use crate::{shared, tours};
 use rustix::process::Signal;
@@ -12,7 +12,8 @@ use tests::{
     upstream::Reply,
 };
 
-/// A rule set like the Core Rule Set, with one rule. The whole one is held against its own tests in the crate `firewall`.
+/// A minimal rule set in the style of the Core Rule Set: one detection rule and the score threshold. The crate
+/// `firewall` runs the full Core Rule Set against that set's own tests.
 const RULES: &str = r#"
 SecRule ARGS "@detectSQLi" \
     "id:942100,phase:2,block,t:none,t:urlDecodeUni,msg:'SQL injection',tag:'attack-sqli',\
@@ -20,7 +21,8 @@ SecRule ARGS "@detectSQLi" \
 SecRule TX:blocking_inbound_anomaly_score "@ge 5" "id:949110,phase:2,deny,t:none,msg:'Score exceeded'"
 "#;
 
-/// Of the whole one what the tours of the documentation meet: the configuration, addresses as hosts, SQL, and the sum of it.
+/// The Core Rule Set files that the documentation's tours need: initialization, protocol enforcement (IP addresses as
+/// hosts), SQL injection, and anomaly score evaluation.
 const TOUR_FILES: [&str; 4] = [
     "rules/REQUEST-901-INITIALIZATION.conf",
     "rules/REQUEST-920-PROTOCOL-ENFORCEMENT.conf",
@@ -58,7 +60,7 @@ fn attacks_do_not_reach_the_upstream() {
     let dev = Dev::start_with(DevOptions { arguments, ..DevOptions::default() });
     tours::type_all(&dev);
 
-    // Other rules are taken over while requests go on.
+    // SIGHUP reloads the rules without a restart.
     let rules = |check: &dyn Fn(&Value) -> bool| {
         signal(dev.node(1).pid, Signal::HUP);
         eventually("the rules have been read again", || {
@@ -83,7 +85,7 @@ fn attacks_do_not_reach_the_upstream() {
     let post = |path: &str, body: &str| -> Answer {
         dev.client(1).send(call("POST", path).header("content-type", "application/json").body(body.to_owned()))
     };
-    // Short requests are searched by the worker that has them, long ones on a thread beside the workers.
+    // Small requests are inspected on the worker that received them, large ones on a separate thread.
     for padding in [0, 40_000] {
         let padding = " ".repeat(padding);
         post("/blocked", &format!(r#"{{"note": "{ATTACK}"{padding}}}"#)).problem(403, "forbidden");
@@ -125,7 +127,7 @@ fn attacks_do_not_reach_the_upstream() {
         assert!(!lines.contains("OR '1'"), "it holds what the client sent: {lines}");
         if of("blocked", 403) && of("reported", 200) { Ok(()) } else { Err(lines) }
     });
-    // Broken rules are not taken over, and the operator hears why.
+    // If the new rules are invalid, the old ones stay in use and the error is reported to the operator.
     fs::write(&file, "this is no rule").unwrap();
     let broken = rules(&|node| node.get("problem").is_some());
     assert!(

@@ -1,4 +1,4 @@
-//! A disk that runs full.
+//! How a node behaves when its disk fills up.
 
 use std::{
     fs,
@@ -18,8 +18,9 @@ use tests::{
     programs::{self, skip},
 };
 
-/// A node whose data lies on a small file system of its own: admin writes are refused before anything stops, reads and traffic go on,
-/// and writes come back with the space. First it fills slowly, then from one instant to the next, under writes.
+/// A node's data is on a small, dedicated file system. When it fills up, admin writes are rejected but the node keeps
+/// serving reads and traffic. Writes resume once space is freed. The disk is filled first in steps, then all at once
+/// during concurrent writes.
 #[test]
 fn a_disk_that_is_full() {
     if !can_mount() {
@@ -32,11 +33,11 @@ fn a_disk_that_is_full() {
 
     let ctl = cluster.ctl();
     let before = text(&ctl.json_soon(&["keys", "create", "--consumer", "acme"]), "key").to_owned();
-    // Below the watermark the very next write is refused.
+    // Once free space is below `disk_free_min`, the next write is rejected.
     fill(&filler, 16 * 1024 * 1024);
     let refused = ctl.run_json(["keys", "create", "--consumer", "acme"]);
     assert_eq!(text(&refused.refused(1), "type"), "disk_full", "{refused}");
-    // To the last byte: traffic and reads go on.
+    // With no free space at all, traffic and reads still work.
     fill(&filler, 0);
     ctl.run_json(["keys", "create", "--consumer", "acme"]).refused(1);
     let client = cluster.node(1).client();
@@ -46,7 +47,7 @@ fn a_disk_that_is_full() {
     let after = ctl.json_soon(&["keys", "create", "--consumer", "acme"]);
     client.send(get("/guarded/x").key(text(&after, "key"))).ok();
 
-    // Several times, because it matters what the node is doing just then.
+    // Repeated, because the outcome depends on what the node is doing when the disk fills up.
     for _ in 0..3 {
         let made = fill_under_writes(&cluster, &filler);
         for key in &made {
@@ -58,8 +59,8 @@ fn a_disk_that_is_full() {
     assert!(cluster.node_mut(1).process.as_mut().unwrap().ended().is_none());
 }
 
-/// Writes by several clients, while the disk fills as fast as memory does. Ends when they are refused; gives the keys that were
-/// acknowledged.
+/// Fills the disk at full speed while three clients create keys, until a write is rejected. Returns the keys whose
+/// creation was acknowledged.
 fn fill_under_writes(cluster: &Cluster, filler: &Path) -> Vec<String> {
     let refused = AtomicBool::new(false);
     std::thread::scope(|scope| {
@@ -85,7 +86,8 @@ fn fill_under_writes(cluster: &Cluster, filler: &Path) -> Vec<String> {
     })
 }
 
-/// A follower whose disk is full takes no entries, and stays: the others go on, and it catches up once there is room.
+/// A follower with a full disk stops appending log entries but keeps running. The other nodes make progress, and the
+/// follower catches up once space is freed.
 #[test]
 fn a_follower_whose_disk_is_full() {
     if !can_mount() {
@@ -98,12 +100,13 @@ fn a_follower_whose_disk_is_full() {
     let ctl = cluster.ctl();
     ctl.apply("consumers: {acme: {}}");
     let keys = cluster.node(1).directory.join("keys.csv");
-    // In all more than the reserve: each time some 3 MiB of other keys.
+    // Each round imports about 3 MiB of new keys. The total exceeds the node's reserved disk space.
     for round in 0..10 {
         let name = "x".repeat(1000);
         let rows: String = (0..3_000).map(|row| format!("{:064x},acme,{name}\n", round * 3_000 + row)).collect();
         fs::write(&keys, format!("sha256,consumer,name\n{rows}")).unwrap();
-        // On a starved machine such an entry can cost a leader its heartbeats; importing a file again changes nothing more.
+        // On an overloaded machine, so large an entry can delay heartbeats and cause an election. Retrying is safe
+        // because imports are idempotent.
         ctl.json_soon(&["keys", "import", "--no-wait", keys.to_str().unwrap()]);
     }
     let name = cluster.node(place).name.clone();
@@ -120,8 +123,8 @@ fn a_follower_whose_disk_is_full() {
     });
 }
 
-/// Moves the data of a node to a file system of 240 MiB that only its process sees and that goes away with it, and starts it there.
-/// Returns the place of a file on it, as seen from here.
+/// Restarts the node with its data on a 240 MiB tmpfs in a private mount namespace, which ends with the process.
+/// Returns the path through which the test can write a filler file on that tmpfs.
 fn on_a_small_disk(node: &mut Node) -> PathBuf {
     if node.process.is_some() {
         node.stop();
@@ -145,7 +148,7 @@ fn can_mount() -> bool {
     command.status().is_ok_and(|status| status.success())
 }
 
-/// Writes until the file system has no more free bytes than this.
+/// Appends to `file` until the file system has at most `leave` bytes free.
 fn fill(file: &Path, leave: u64) {
     let mut file =
         fs::File::options().create(true).append(true).open(file).expect("the node's file system is in sight");

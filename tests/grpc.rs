@@ -1,5 +1,5 @@
-//! gRPC through the gateway: a client and a server as people build them, and all four kinds of calls. The services are two of the
-//! product's own, because their descriptions are here; what they answer is the test's.
+//! gRPC through the gateway, with a standard tonic client and server and all four kinds of calls. The test reuses two
+//! of the product's service definitions, because they are already available, and gives them its own implementations.
 
 use crate::shared::{ctl, dev};
 use futures::{
@@ -37,7 +37,7 @@ struct Backend;
 impl Raft for Backend {
     type AppendStream = Answers<Message>;
 
-    /// Each message comes back at once.
+    /// Echoes each message immediately.
     async fn append(&self, request: Request<Streaming<Message>>) -> Result<Response<Self::AppendStream>, Status> {
         Ok(Response::new(request.into_inner().boxed()))
     }
@@ -51,7 +51,7 @@ impl Raft for Backend {
         Err(Status::with_details(Code::DataLoss, "gone, 100 % of it", "details".into()))
     }
 
-    /// The sum of what has come.
+    /// Returns the total number of bytes received.
     async fn snapshot(&self, request: Request<Streaming<SnapshotPiece>>) -> Result<Response<Message>, Status> {
         let mut pieces = request.into_inner();
         let mut bytes = 0;
@@ -66,7 +66,7 @@ impl Raft for Backend {
 impl Audit for Backend {
     type ReadStream = Answers<AuditEntry>;
 
-    /// As many entries as were asked for.
+    /// Streams as many entries as the request's `after` field says.
     async fn read(&self, request: Request<ReadAuditRequest>) -> Result<Response<Self::ReadStream>, Status> {
         let numbers = 1..=request.into_inner().after;
         let entries = numbers.map(|number| Ok(AuditEntry { number, actor: "x".repeat(1000), ..AuditEntry::default() }));
@@ -88,10 +88,10 @@ impl Audit for Backend {
     }
 }
 
-/// The backend at an address of its own. Dropped, it takes no new stream, and ends when those that are there have ended.
+/// The gRPC backend on its own port. When dropped, it accepts no new streams and exits once the open ones have ended.
 pub struct Service {
     address: SocketAddr,
-    /// Ends it when dropped.
+    /// Dropping this sender shuts the server down.
     stop: Option<oneshot::Sender<()>>,
     served: Option<JoinHandle<()>>,
 }
@@ -117,7 +117,7 @@ impl Service {
         format!("http://{}", self.address)
     }
 
-    /// Stops in good order and starts again at the same address.
+    /// Shuts down gracefully and starts again at the same address.
     pub fn restart(&mut self) {
         drop(self.stop.take());
         runtime().block_on(self.served.take().unwrap()).unwrap();
@@ -128,7 +128,7 @@ impl Service {
 /// A client that keeps its connection.
 pub struct Caller(RaftClient<InterceptedService<Channel, WithKey>>);
 
-/// Shows a key with each call.
+/// Adds an API key to each call.
 #[derive(Clone)]
 struct WithKey(MetadataValue<Ascii>);
 
@@ -148,7 +148,7 @@ impl Caller {
         Self(RaftClient::with_interceptor(channel, WithKey(format!("Bearer {key}").parse().unwrap())))
     }
 
-    /// Ten messages there and back, a while apart, and the end of the stream.
+    /// Sends ten messages 50 ms apart and checks each echo, then checks that the stream ends cleanly.
     pub fn converse(&mut self) -> Result<(), String> {
         let conversation = async {
             let (mut messages, coming) = mpsc::unbounded();
@@ -216,19 +216,19 @@ routes:
             (1..=3_000).collect::<Vec<_>>()
         );
 
-        // What the server says of an error is for the client.
+        // The backend's error status reaches the client unchanged.
         let status = raft.transfer_leader(Message::default()).await.unwrap_err();
         assert_eq!(
             (status.code(), status.message(), status.details()),
             (Code::DataLoss, "gone, 100 % of it", &b"details"[..])
         );
 
-        // What the gateway refuses is told in the same way.
+        // The gateway's own rejections also arrive as a gRPC status.
         let mut stranger = RaftClient::new(channel(3).await);
         let refused = stranger.vote(Message::default()).await.unwrap_err();
         assert_eq!((refused.code(), refused.message()), (Code::Unauthenticated, "A valid credential is required"));
 
-        // A conversation goes on for as long as its key holds.
+        // A bidirectional stream stays open until its key is revoked.
         let (mut messages, coming) = mpsc::unbounded();
         messages.start_send(Message { body: "1".into() }).unwrap();
         let mut answers = raft.append(coming).await.unwrap().into_inner();

@@ -1,5 +1,5 @@
-//! Stored answers on a whole cluster: the suite of the authors of RFC 9111, and a purge that holds on every node when it is
-//! acknowledged.
+//! The HTTP cache on a cluster: it passes the test suite by the authors of RFC 9111, and an acknowledged purge is in
+//! effect on every node.
 
 use crate::shared::{ctl, dev};
 use std::{
@@ -17,7 +17,7 @@ use tests::{
     upstream::Reply,
 };
 
-/// Counts its answers, which are fresh for a day.
+/// An upstream whose response body is a counter. Its responses are fresh for a day.
 fn counting() -> Upstream {
     let count = AtomicUsize::new(0);
     Upstream::with(move |_| Reply {

@@ -1,4 +1,4 @@
-//! The HTTPS listener of a node: certificates that end, and that are changed while it runs.
+//! A node's HTTPS listener: certificate expiry warnings, and certificate reloads without a restart.
 
 use rcgen::{CertificateParams, KeyPair, date_time_ymd};
 use rustix::process::Signal;
@@ -7,7 +7,7 @@ use tests::{Client, Cluster, Upstream, admin::now_ms, client::get, eventually, f
 
 const DAY: Duration = Duration::from_secs(24 * 60 * 60);
 
-/// Writes a certificate of `localhost` that signs itself, and its key; says when it ends, in seconds since 1970.
+/// Writes a self-signed certificate for `localhost` and its key. Returns its expiry as a Unix time in seconds.
 pub fn write(folder: &Path, days: u32) -> u64 {
     let end = Duration::from_secs(now_ms() / 1000) + DAY * days;
     let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
@@ -60,7 +60,7 @@ fn a_certificate_that_ends_soon_is_named_and_changed_under_open_connections() {
     // New connections see the new certificate: a client that trusts only that one is served.
     let client = Client::new(&address).tls(&chain);
     client.send(get("/open/x")).ok();
-    // So does a browser at the console, which others than this machine reach over TLS alone.
+    // The console uses the new certificate too. It is bound to a non-loopback address, so it requires TLS.
     let browser = Client::new(&format!("127.0.0.1:{console}"));
     assert_eq!(browser.clone().tls(&chain).send(get("/")).status, 401);
     assert!(browser.try_send(get("/")).is_err(), "plain HTTP");

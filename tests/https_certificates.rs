@@ -1,5 +1,5 @@
-//! Certificates that the cluster keeps for its HTTPS listeners: uploaded, or ordered at a real authority, which asks any node whose a
-//! domain is. No node has a certificate of its own here.
+//! Certificates that the cluster stores for its HTTPS listeners: uploaded, or ordered from a real ACME server, which
+//! may send its challenge to any node. In this test, no node has a local certificate.
 
 use crate::secrets::files_with;
 use rcgen::{CertificateParams, KeyPair};
@@ -31,7 +31,7 @@ use tests::{
     load::Load,
 };
 
-/// A load balancer of one port: it holds connections back until it is told which node gets them.
+/// A TCP load balancer on one port. It holds connections until a target node is set.
 #[derive(Clone, Default)]
 struct Balancer {
     node: Arc<Mutex<Option<String>>>,
@@ -76,7 +76,7 @@ impl Balancer {
     }
 }
 
-/// Looks at certificates, and does not judge them.
+/// Accepts any server certificate, so that the test can inspect it.
 #[derive(Debug)]
 struct AnyCertificate;
 
@@ -115,7 +115,7 @@ impl ServerCertVerifier for AnyCertificate {
     }
 }
 
-/// The certificate that a listener shows for a name.
+/// The leaf certificate that a listener presents for an SNI name.
 fn shown(address: &str, name: &str) -> Result<Vec<u8>, String> {
     let builder = ClientConfig::builder_with_provider(Arc::new(aws_lc_rs::default_provider()));
     let config = builder
@@ -133,13 +133,13 @@ fn shown(address: &str, name: &str) -> Result<Vec<u8>, String> {
     Ok(session.peer_certificates().unwrap()[0].to_vec())
 }
 
-/// Whether a client that judges the certificate is served.
+/// Checks that a client that verifies the certificate gets a 200.
 fn served(client: &Client) -> Result<(), String> {
     let answer = client.try_send(get("/open/x"))?;
     if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
 }
 
-/// A certificate and its key, as an operator has them.
+/// Creates a self-signed certificate. Returns it as DER and as PEM, and its private key as PEM.
 fn made(name: &str) -> (Vec<u8>, String, String) {
     let key = KeyPair::generate().unwrap();
     let certificate = CertificateParams::new([name.to_owned()]).unwrap().self_signed(&key).unwrap();
@@ -164,7 +164,7 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     let ctl = cluster.ctl();
     assert!(shown(&listeners[0], "shop.test").is_err(), "there is no certificate yet");
 
-    // Uploaded: every node shows it when the command returns.
+    // Upload: every node presents the certificate as soon as the command returns.
     let set = |key: &str| ctl.run_with_input(["-o", "json", "secrets", "set", "shop"], key).done();
     let upload = |chain: &str| {
         let chain = serde_json::json!(chain);
@@ -179,7 +179,7 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     set(&first.2);
     upload(&first.1);
     everywhere("shop.test", &first.0);
-    // With a key that is not the certificate's the one before stays, until both have come.
+    // While the new key does not match the certificate, the old pair stays in use.
     set(&second.2);
     everywhere("shop.test", &first.0);
     upload(&second.1);
@@ -188,7 +188,7 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     assert_eq!(listed[0]["certificate"]["names"][0], "shop.test", "{listed}");
     assert!(!ctl.run(["export"]).stdout.contains("PRIVATE KEY"));
 
-    // Ordered: a node that does not lead is asked by the authority, over HTTP for one and in a TLS handshake for the other.
+    // ACME order: the challenges go to a follower, HTTP-01 for one certificate and TLS-ALPN-01 for the other.
     let leader = cluster.leader();
     let other = leader % 3;
     plain.to(Some(&cluster.node(other + 1).gateway));
@@ -207,7 +207,7 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     }
     assert!(plain.asked.load(Ordering::SeqCst) > 0 && encrypted.asked.load(Ordering::SeqCst) > 0);
 
-    // Renewed while clients connect again and again. Each of them judges what it is shown.
+    // Renewal: clients keep reconnecting meanwhile, and each verifies the certificate that it gets.
     let load = Load::start(3, |place| {
         let client = client(&authority, &listeners[place], "file.test");
         move || {
@@ -227,7 +227,7 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     let report = load.stop();
     assert!(report.failures.is_empty(), "{:?}", report.failures);
 
-    // The authority is gone: what there is stays in use, and every node says that orders fail.
+    // The ACME server is down: the current certificate stays in use, and every node reports the failed order.
     let order = by_file(&authority, &["file.test", "more.test"]);
     drop(authority);
     let before = shown(&listeners[0], "file.test").unwrap();
@@ -244,7 +244,7 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     let failed = find(list(&listed, ""), "name", "by-file").unwrap();
     assert!(text(&failed["certificate"], "problem").contains("Connection refused"), "{listed}");
 
-    // The leader dies while another authority looks at the domains: the next leader gets the certificate.
+    // The leader is killed while a new ACME server validates the domains. The next leader obtains the certificate.
     let authority = AcmeAuthority::start(ports.0, ports.1, Duration::from_secs(24 * 60 * 60)).unwrap();
     plain.to(None);
     let asked = plain.asked.load(Ordering::SeqCst);

@@ -1,4 +1,4 @@
-//! The life of a key: notice before its end, a new secret, and the end of the old one once no client uses it.
+//! The lifecycle of a key: expiry notice, rotation, and retirement of the old secret once no client uses it.
 
 use std::fs;
 use tests::{
@@ -18,7 +18,7 @@ fn told(message: &Seen) -> Vec<String> {
 #[test]
 fn a_key_is_announced_replaced_and_ended() {
     let upstream = Upstream::echo();
-    // Takes nothing that it was not sent before.
+    // The webhook fails the first delivery of each message with 500, and accepts the retry.
     let refused = std::sync::Mutex::new(std::collections::BTreeSet::new());
     let webhook = Upstream::with(move |seen| {
         let id = seen.headers["webhook-id"].to_str().unwrap().to_owned();
@@ -33,7 +33,7 @@ fn a_key_is_announced_replaced_and_ended() {
         &[
             ("QUORATE_KEY_NOTICES_URL", &format!("{}/hook", webhook.url())),
             ("QUORATE_KEY_NOTICES_SECRET_FILE", secret.to_str().unwrap()),
-            // One second after a key for an hour was made.
+            // The notice is due 1 s after a key with a lifetime of 1 h is created.
             ("QUORATE_KEY_NOTICES_BEFORE", "3599s"),
         ],
     );
@@ -44,7 +44,7 @@ fn a_key_is_announced_replaced_and_ended() {
     let (id, old) = (text(&first, "id"), text(&first, "key"));
     let call = |place: usize, key: &str| cluster.node(place).client().send(get("/guarded/x").key(key));
 
-    // The first try was refused, so there is another one with the same id.
+    // The first delivery failed, so it is retried with the same `webhook-id`.
     let messages = eventually("the webhook is told", || match webhook.seen() {
         seen if seen.len() >= 2 => Ok(seen),
         seen => Err(format!("{seen:?}")),
@@ -56,7 +56,7 @@ fn a_key_is_announced_replaced_and_ended() {
     assert!(answer.header("x-quorate-key-expires").is_some_and(|end| end.ends_with(" GMT")), "{answer}");
     assert_eq!(call(1, text(&lasting, "key")).ok().header("x-quorate-key-expires"), None);
 
-    // While some node was shown the secret before, it does not end by mistake.
+    // `--finish` refuses to retire the old secret if any node has seen it within the `--unused-for` period.
     let rotated = ctl.json(["keys", "rotate", id, "--overlap", "30min", "--expires", "90d"]);
     let new = text(&rotated, "key");
     call(2, old).ok();
@@ -74,7 +74,7 @@ fn a_key_is_announced_replaced_and_ended() {
         call(place, new).ok();
     }
 
-    // Another leader goes on where the one before was: each key is announced once.
+    // A new leader continues where the old one stopped, so each key is announced only once.
     let leader = cluster.leader();
     cluster.node_mut(leader).kill();
     let second = cluster.ctl().json_soon(&["keys", "create", "--consumer", "acme", "--expires", "1h"]);
@@ -86,7 +86,7 @@ fn a_key_is_announced_replaced_and_ended() {
     let of_first = messages.iter().filter(|message| told(message).contains(&id.to_owned())).count();
     assert_eq!(of_first, 2, "{messages:?}");
 
-    // What a schedule does: all keys that end soon get new secrets, each printed on a line.
+    // As a scheduled job would: rotate all keys that expire soon. Each new secret is printed on its own line.
     let renew = ["-o", "json", "keys", "renew", "--ending-within", "2h", "--expires", "90d", "--no-wait"];
     let renewed = cluster.ctl().run(renew);
     assert_eq!(renewed.code, 0, "{renewed}");

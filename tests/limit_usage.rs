@@ -1,4 +1,4 @@
-//! What an operator sees of a limit: what is left of a bucket, and which limits would count a request.
+//! What an operator can see of a limit: the tokens left in a bucket, and which limits apply to a request.
 
 use crate::shared::{Corner, ctl, dev, dev_echo};
 use tests::{
@@ -6,7 +6,7 @@ use tests::{
     json::{Value, list, number, text},
 };
 
-/// A route of a corner with three limits.
+/// Creates a `Corner` with an extra route that has three limits.
 fn limited(name: &str) -> Corner {
     let corner = Corner::make(name);
     let file = format!(

@@ -1,4 +1,5 @@
-//! Global limits, counted at the upstream: what three nodes let through together, whatever happens to them meanwhile.
+//! Cluster-wide limits, measured at the upstream: how many requests three nodes admit in total, including while nodes
+//! are paused or killed.
 
 use rustix::process::Signal;
 use tests::{
@@ -9,7 +10,7 @@ use tests::{
     witness::Witness,
 };
 
-/// A route for each limit, all of them to the witness, open to the consumer `acme`.
+/// Resources with one route per limit. Every route forwards to the witness and permits the consumer `acme`.
 fn resources(upstream: &str, limits: &[(&str, &str)]) -> String {
     let mut text = format!(
         "upstreams: {{ witness: {{ targets: ['{upstream}'], connections_max: 256 }} }}\n\
@@ -27,7 +28,7 @@ fn resources(upstream: &str, limits: &[(&str, &str)]) -> String {
     text
 }
 
-/// Three nodes under these limits, a witness behind them, and a key.
+/// Starts three nodes with these limits and a witness as their upstream, and creates a key.
 fn three(limits: &[(&str, &str)]) -> (Cluster, Witness, String) {
     let witness = Witness::new();
     let cluster = Cluster::start(3);
@@ -99,7 +100,7 @@ fn a_dead_holder_costs_what_it_held_and_no_more() {
     let id = cluster.id(&cluster.node(dead).name);
     let crowd = witness.crowd(clients(&cluster, 1), &call("plan", &key));
     eventually("traffic on all nodes", || if witness.admitted() >= 600 { Ok(()) } else { Err(witness.admitted()) });
-    // While it is stopped it neither spends nor asks for more. Asked at once: what it holds expires after two seconds.
+    // A paused node neither spends nor requests tokens. Query the usage immediately: its allowance expires after 2 s.
     cluster.node_mut(dead).process.as_mut().unwrap().signal(Signal::STOP);
     let usage = cluster.ctl_at(leader).json_soon(&["limits", "usage", "plan", "--subject", key_id(&key)]);
     let held =
@@ -108,7 +109,7 @@ fn a_dead_holder_costs_what_it_held_and_no_more() {
     drop(crowd);
     let living = clients(&cluster, 1).into_iter().enumerate().filter(|(place, _)| place + 1 != dead);
     let crowd = witness.crowd(living.map(|(_, client)| client).collect(), &call("plan", &key));
-    // What a living node gives back unspent is found by the others some seconds later.
+    // Unspent tokens that a surviving node returns become available to the others a few seconds later.
     eventually("all but what the dead node held", || {
         let admitted = witness.admitted();
         if admitted + held >= 2_000 { Ok(()) } else { Err(format!("{admitted} admitted and {held} held")) }
@@ -164,8 +165,8 @@ fn a_long_tail_of_callers_costs_few_log_entries_and_a_burst_of_one_keeps_its_lim
     const CALLERS: u64 = 1_000;
     let limit = "rate: 50/s, burst: 60, per: 'header:x-caller', max_subjects: 10000";
     let (mut cluster, witness, key) = three(&[("tail", limit)]);
-    // The first round must leave a share of each bucket on each node. A request that gave up after the default 250 ms
-    // could leave its log entry to the rounds that are counted.
+    // The first round must leave a share of each bucket on each node. If a request timed out after the default 250 ms,
+    // its log entry could be written during the measured rounds.
     cluster.ctl().apply("defaults: { allowance_wait: 10s }");
     let of = |caller: u64| call("tail", &key).header("x-caller", &caller.to_string());
     let everybody_calls_every_node = || {
@@ -190,7 +191,7 @@ fn a_long_tail_of_callers_costs_few_log_entries_and_a_burst_of_one_keeps_its_lim
     let written = entries() - before;
     assert!(written <= CALLERS * 6 / 50, "{written} log entries for {} requests", CALLERS * 6);
 
-    // One of them calls all nodes at once, each of which holds a share of its bucket, and the leader dies.
+    // One caller floods all nodes, each of which holds a share of its bucket, and the leader is killed.
     witness.forget();
     let crowd = witness.crowd(clients(&cluster, 2), &of(0));
     let goes_on = |more: u64| {
@@ -214,7 +215,7 @@ fn a_lowered_limit_holds_once_it_is_acknowledged_and_what_was_out_is_gone() {
     let crowd = witness.crowd(clients(&cluster, 1), &call("plan", &key));
     crowd.wait_until_refused(5);
     assert_eq!(witness.admitted(), 100);
-    // More, while everybody is refused from memory: the refusals are forgotten.
+    // Raise the quota while the nodes reject requests from cached denials. The change must invalidate those denials.
     cluster.ctl().apply("limits: { plan: { quota: 150/month, per: key } }");
     eventually(
         "the new ones are admitted",

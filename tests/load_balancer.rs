@@ -1,5 +1,5 @@
-//! Load balancers of the machine, with the configurations that we deploy, in front of a real cluster: a node dies, and no client
-//! notices.
+//! The locally installed HAProxy and nginx, with the shipped configurations, in front of a real cluster. A node failure
+//! must not be visible to clients.
 
 use tests::{
     Client, Cluster, Upstream,
@@ -12,7 +12,7 @@ use tests::{
     streams::{Backend, Talker},
 };
 
-/// Kills the leader under steady load through the balancer, brings it back, and stops another node in good order.
+/// Kills the leader under steady load through the balancer, restarts it, and stops another node gracefully.
 fn no_request_fails(cluster: &mut Cluster, balancer: &Balancer) {
     let made = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
     let key = text(&made, "key").to_owned();
@@ -73,8 +73,8 @@ fn nginx_before_three_nodes() {
     no_request_fails(&mut cluster, &balancer);
 }
 
-/// If a node reset the connections of refused uploads, nginx would count it as failed and send it no requests for a
-/// while, not even those of other clients.
+/// If a node reset the connections of rejected uploads, nginx would mark it as failed and temporarily send it no
+/// requests, including those of other clients.
 #[test]
 fn refused_uploads_through_nginx_do_not_affect_other_clients() {
     let upstream = Upstream::echo();
@@ -133,7 +133,7 @@ fn websockets_pass_through_nginx() {
     eventually("a message is echoed", || talker.talk());
 }
 
-/// The nodes trust the balancer, so it must not pass on what a client claims in the headers of proxies.
+/// The nodes trust the balancer, so it must strip proxy headers that a client sends.
 #[test]
 fn balancers_drop_proxy_headers_that_clients_send() {
     let upstream = Upstream::echo();
@@ -152,7 +152,7 @@ fn balancers_drop_proxy_headers_that_clients_send() {
     }
 }
 
-/// HAProxy forwards TCP and says by the PROXY protocol, in both versions, whose connection it is.
+/// HAProxy forwards TCP and passes the client's address with the PROXY protocol, versions 1 and 2.
 #[test]
 fn haproxy_says_whose_connections_it_forwards() {
     let upstream = Upstream::echo();
@@ -175,7 +175,8 @@ fn haproxy_says_whose_connections_it_forwards() {
     });
 }
 
-/// Two of three nodes are gone: the last one is isolated, and the balancer's second tier still takes what may be answered so.
+/// With two of three nodes down, the last one is isolated. The balancer falls back to it because `/serving` is 200. It
+/// still serves routes with `when_isolated: serve`.
 #[test]
 fn haproxy_falls_back_to_an_isolated_node_for_what_it_may_serve() {
     let upstream = Upstream::echo();
