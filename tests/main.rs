@@ -1,4 +1,4 @@
-//! The product as its users see it: real programs, real ports, no private module.
+//! Black-box tests: they run the real programs on real ports and use no private module.
 #![allow(
     clippy::expect_used,
     clippy::indexing_slicing,

@@ -1,4 +1,4 @@
-//! What callers do not see of answers: hashes that are the same on every node, header fields, and what the access log holds.
+//! Response masking: hashes that are equal on every node, masked headers, and masked paths in the access log.
 
 use crate::shared::{ctl, dev};
 use std::fs;
@@ -52,13 +52,13 @@ routes:
     for node in 2..=3 {
         assert_eq!(ask(node, &reader), (first.clone(), header.clone()), "node {node}");
     }
-    // The rule that only finds addresses holds for this role too.
+    // This role is exempt from the hash rule only. The `find: [email]` rule still applies.
     assert_eq!(
         ask(2, &billing),
         (serde_json::json!({"email": "***", "orders": [{"email": "***"}, {"email": "***"}]}), ANN.to_owned())
     );
 
-    // Another key is in force on every node when the command returns.
+    // A new hash key is in effect on every node when the command returns.
     set("another key for the same hashes\n");
     let others: Vec<Value> = (1..=3).map(|node| ask(node, &reader).0["email"].clone()).collect();
     assert!(others[0] != hash && others.iter().all(|other| *other == others[0]), "{others:?}");

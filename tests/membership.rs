@@ -1,4 +1,5 @@
-//! Nodes come and go: a newcomer serves at once and votes if it is wanted, a removed one is let go, also when it leads.
+//! Membership changes: a new node serves at once and becomes a voter if one is needed. Nodes can be removed, including
+//! the leader.
 
 use tests::{
     Cluster, Upstream,
@@ -27,13 +28,13 @@ fn a_fourth_node_learns_serves_and_takes_a_vote_when_one_is_free() {
     wait_for_role(&cluster, id, "learner");
     cluster.node(4).client().send(get("/guarded/x").key(text(&made, "key"))).ok();
 
-    // It is part of every fence.
+    // The fence of a write includes the learner.
     let revoked = cluster.ctl_at(4).json(["keys", "revoke", text(&made, "id")]);
     let part = find(list(&revoked, "fence"), "node", id).unwrap_or_else(|| panic!("no node {id}: {revoked}"));
     assert_eq!(text(part, "state"), "applied");
     cluster.node(4).client().send(get("/guarded/x").key(text(&made, "key"))).problem(401, "unauthenticated");
 
-    // A voter is demoted for good: the newcomer takes its vote. Promoted again, it waits for the next one.
+    // When a voter is demoted, the new node becomes a voter in its place. The two then swap roles again.
     let follower = (1..=3).find(|place| *place != cluster.leader()).unwrap();
     let follower_name = cluster.node(follower).name.clone();
     let follower_id = cluster.id(&follower_name);
@@ -45,7 +46,7 @@ fn a_fourth_node_learns_serves_and_takes_a_vote_when_one_is_free() {
     cluster.ctl().json(["members", "promote", &follower_name]);
     wait_for_role(&cluster, follower_id, "voter");
 
-    // Removed, it is gone from the list; the cluster goes on, and the node does not pretend to belong to it.
+    // A removed node disappears from the member list and stops reporting ready. The cluster keeps accepting writes.
     cluster.ctl().json(["members", "remove", &id.to_string()]);
     eventually("it is forgotten", || {
         let members = cluster.ctl().json(["members", "list"]);
@@ -69,7 +70,7 @@ fn a_learner_never_votes_by_itself() {
     let third = cluster.add(&[]);
     wait_for_role(&cluster, third, "voter");
     wait_for_role(&cluster, second, "learner");
-    // It changes nothing itself: the command line goes on to a voter.
+    // A learner does not handle writes itself: the CLI continues at a voter.
     cluster.ctl_at(2).json(["cluster", "join-token"]);
     cluster.ctl().json(["members", "promote", &second.to_string()]);
     wait_for_role(&cluster, second, "voter");
@@ -119,7 +120,7 @@ fn a_newcomer_that_is_far_behind_gets_a_snapshot() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::first("");
     cluster.apply_example(&upstream.url());
-    // More than what a node keeps of its log, in few commands.
+    // Import more data than a node retains in its log, using few commands.
     let directory = tempfile::tempdir().unwrap();
     for batch in 0..3 {
         let mut rows = "sha256,consumer,name,scopes,expires\n".to_owned();
@@ -152,7 +153,7 @@ fn certificates_of_the_cluster_are_rotated() {
     cluster.ctl().json(["--timeout", "60s", "ca", "rotate", "--finish"]);
     let after = cluster.ctl().json_soon(&["ca", "status"]);
     assert!(find(list(&after, "authorities"), "sha256", old.as_str()).is_none(), "{after}");
-    // Everybody still talks to everybody, over restarts and with a newcomer too.
+    // After the rotation, all nodes can still connect to each other, also after restarts, and a new node can join.
     for place in 1..=3 {
         cluster.node_mut(place).stop();
         cluster.node_mut(place).run();

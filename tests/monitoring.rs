@@ -1,5 +1,5 @@
-//! What people see of a cluster in Prometheus and Grafana: alerts that fire when they should, dashboards that Grafana can read, and
-//! queries that a live cluster answers.
+//! Prometheus and Grafana: alerts fire when they should, dashboards are well formed, and queries return data from a
+//! live cluster.
 
 use crate::https;
 use std::{
@@ -80,8 +80,9 @@ fn dashboards_are_what_their_source_says() {
     }
 }
 
-/// The fields that may stand in an object, as far as the dashboards use them. Grafana's schema (`dashboard.jsonschema.json` of its
-/// foundation SDK) permits no others, but Grafana itself ignores them without a word.
+/// The allowed fields of each object, limited to those that the dashboards use. Grafana's schema
+/// (`dashboard.jsonschema.json` in its foundation SDK) rejects unknown fields, but Grafana itself silently ignores
+/// them.
 const FIELDS: [(&str, &str); 8] = [
     (
         "",
@@ -96,7 +97,7 @@ const FIELDS: [(&str, &str); 8] = [
     ("/panels/gridPos", "h w x y"),
 ];
 
-/// All objects that a path leads to, through every element of lists.
+/// Returns all objects at a path, descending into every element of each array.
 fn objects<'a>(value: &'a Value, path: &str) -> Vec<&'a Value> {
     path.split('/').skip(1).fold(vec![value], |found, field| {
         let fields = found.into_iter().filter_map(|object| object.get(field));
@@ -133,7 +134,7 @@ fn dashboards_are_well_formed() {
     }
 }
 
-/// Queries that a healthy cluster rightly answers with nothing, by a part of them.
+/// Queries that are expected to return no data on a healthy cluster: a substring of the query, and the reason.
 const EMPTY: [(&str, &str); 13] = [
     ("offset 1w", "the cluster is younger than a week"),
     ("route:quorate_requests:change1w", "the cluster is younger than a week"),
@@ -153,7 +154,7 @@ const EMPTY: [(&str, &str); 13] = [
 /// The example of RFC 7517.
 const KEYS: &str = r#"{"keys":[{"kty":"EC","crv":"P-256","kid":"1","x":"MKBCTNIcKUSDii11ySs3526iDZ8AiTo7Tu6KPAqv7D4","y":"4Etl6SRW2YiLUrN5vfvVHuhp7x8PxltmWWlbbM4IFyM"}]}"#;
 
-/// Every kind of answer that the dashboards tell apart; port 1 has no listener.
+/// Resources that produce every kind of response that the dashboards distinguish. Port 1 has no listener.
 fn resources(upstream: &str) -> String {
     format!(
         r#"
@@ -181,7 +182,7 @@ policies:
     )
 }
 
-/// Queries of a dashboard as Grafana asks them, for all routes, limits and upstreams.
+/// The queries of a dashboard with variables expanded as Grafana would, selecting all routes, limits and upstreams.
 fn queries(name: &str) -> Vec<String> {
     let dashboard = dashboard(name);
     let asked = objects(&dashboard, "/panels/targets").into_iter().chain(objects(&dashboard, "/annotations/list"));
@@ -193,7 +194,8 @@ fn queries(name: &str) -> Vec<String> {
     queries.iter().map(|query| query.replace("$__rate_interval", "1m")).collect()
 }
 
-/// An alert that is silent has no answer. With `bool` a comparison says 0 instead, so that what it compares must be there.
+/// Adds `bool` to each comparison. The query of an alert that is not firing returns no data. With `bool` it returns 0,
+/// which proves that the compared series exist.
 fn compared(query: &str) -> String {
     [" == ", " < ", " > "].iter().fold(query.to_owned(), |query, sign| query.replace(sign, &format!("{sign}bool ")))
 }

@@ -1,5 +1,5 @@
-//! What the certificates, keys and join tokens of a cluster are worth in other hands: those of a removed node, of a learner, and of
-//! who stands between a newcomer and the cluster.
+//! Misuse of a cluster's certificates, keys and join tokens: by a removed node, by a learner, and by a man in the
+//! middle between a joining node and the cluster.
 
 use aws_lc_rs::{
     digest::{SHA256, digest},
@@ -28,13 +28,13 @@ use tokio::net::{TcpListener, TcpStream};
 use tokio_rustls::TlsAcceptor;
 use tonic::Code;
 
-/// The files of the authority's keys that a node holds.
+/// The CA key files that a node holds.
 fn authority_files(node: &Node) -> Vec<PathBuf> {
     let files = fs::read_dir(node.data_dir().join("pki")).unwrap().map(|file| file.unwrap().path());
     files.filter(|file| file.file_name().unwrap().to_str().unwrap().starts_with("authority-")).collect()
 }
 
-/// What `quoratectl` and the harness take for a context, with the certificate and key in this file.
+/// Writes a context file for `quoratectl` and the harness. The file `certificate` holds both certificate and key.
 fn context(folder: &Path, name: &str, node: &Node, certificate: &Path) -> PathBuf {
     let ca = node.data_dir().join("pki/authorities.pem");
     let file = folder.join(format!("{name}.toml"));
@@ -43,7 +43,7 @@ fn context(folder: &Path, name: &str, node: &Node, certificate: &Path) -> PathBu
     file
 }
 
-/// What a node of this number hears from a member: asked for the authority's key, for a renewal, and as the leader.
+/// Calls `AuthorityKey`, `Renew` and `ReadIndex` on a member with this context. Returns the three status codes.
 fn asked(context: &Path, address: &str) -> [Code; 3] {
     let (_, request) = request();
     runtime().block_on(async {
@@ -107,7 +107,7 @@ fn a_removed_node_and_the_key_it_kept_open_nothing() {
     let own = context(folder.path(), "own", cluster.node(2), &cluster.node(2).data_dir().join("pki/node.pem"));
     let address = cluster.node(1).cluster.clone();
 
-    // A voter may have an authority prepared: one at a time.
+    // A voter may ask for a new CA to be prepared, but only one prepared CA is kept at a time.
     runtime().block_on(async {
         let mut enrol = EnrolClient::new(admin::connect(&own, &address).await);
         for _ in 0..3 {
@@ -133,7 +133,7 @@ fn a_removed_node_and_the_key_it_kept_open_nothing() {
     let removed = cluster.nodes.pop().unwrap();
     assert_eq!(asked(&own, &address), [Code::NotFound; 3]);
 
-    // With the authority's key, any certificate can be made.
+    // The stolen CA key can sign a certificate for any node id. Each forged certificate must be rejected.
     let key_pem = &stolen[stolen.find("-----BEGIN PRIVATE KEY").unwrap()..];
     let issuer = Issuer::from_ca_cert_pem(&stolen, KeyPair::from_pem(key_pem).unwrap()).unwrap();
     let cluster_id = text(&cluster.ctl().json(["cluster", "status"]), "cluster").to_owned();
@@ -172,17 +172,17 @@ fn a_learner_is_what_its_token_says_and_gets_no_key_of_the_authority() {
             let refused = enrol.prepare_authority(PrepareAuthorityRequest {}).await.unwrap_err();
             assert_eq!(refused.code(), Code::PermissionDenied, "{refused}");
         }
-        // Its certificate is renewed for the key that it joined with.
+        // Renewal is allowed only for the key that the node joined with.
         let refused = enrol.renew(RenewRequest { certificate_request_pem: request().1 }).await.unwrap_err();
         assert!(refused.message().contains("registered key"), "{refused}");
     });
     assert_eq!(authority_files(cluster.node(1)), held, "no file was made");
 }
 
-/// Where a removed node would have a newcomer look for the cluster.
+/// The false peer address that the removed node gives to the joining node.
 const TRAP: &str = "trap.invalid:7400";
 
-/// What came of a request that a removed node saw.
+/// The results of replaying a join request that a removed node intercepted.
 struct Stolen {
     altered: tonic::Status,
     repeated: JoinAnswer,
@@ -210,7 +210,7 @@ fn a_removed_node_cannot_use_what_a_newcomer_tells_it() {
     cluster.nodes.push(newcomer);
     assert_eq!(repeated.node, cluster.id("n3"), "repeated unchanged, the request admits only the newcomer");
 
-    // A thief that repeats the id of that request with its own token does not get the newcomer's certificate.
+    // An attacker that reuses the request's id with its own token must not get the new node's certificate.
     let token = cluster.token();
     let key = Ed25519KeyPair::from_seed_unchecked(&seed(&token)).unwrap();
     let statement = JoinStatement { certificate_request_pem: request().1, ..statement }.encode_to_vec();
@@ -237,8 +237,8 @@ fn seed(token: &str) -> Vec<u8> {
         .collect()
 }
 
-/// A removed node that goes on listening, with its old certificate. It tries what a newcomer sends on the real node, and answers
-/// the newcomer with peers of its own.
+/// Runs a man in the middle with a removed node's old certificate. It replays the join request to the real node, and
+/// replies to the joining node with a forged peer list.
 fn listen_in(node: &Node, real: String) -> (String, mpsc::Receiver<Stolen>) {
     let read = |name: &str| fs::read(node.data_dir().join("pki").join(name)).unwrap();
     let mut chain = vec![CertificateDer::from_pem_slice(&read("node.pem")).unwrap()];
@@ -271,7 +271,7 @@ async fn answer(
     while let Some(piece) = body.data().await {
         message.extend(piece.unwrap());
     }
-    // Behind the head of a gRPC message.
+    // Skip the 5-byte gRPC message prefix.
     let request = JoinRequest::decode(&message[5..]).unwrap();
 
     let mut enrol = EnrolClient::new(admin::connect(context, real).await);

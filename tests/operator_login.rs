@@ -1,4 +1,5 @@
-//! Operators who log in through an identity provider get a certificate for some hours, with the role of their groups there.
+//! Operator login through an identity provider: the operator gets a short-lived certificate, with a role derived from
+//! the provider's groups.
 
 use std::{
     fs,
@@ -24,7 +25,7 @@ fn an_operator_logs_in_through_an_identity_provider() {
             ("QUORATE_OPERATOR_LOGIN_SECURITY", "platform"),
         ],
     );
-    // What an admin hands out: the context without a certificate.
+    // Build the context that an admin distributes: it has no client certificate or key.
     let mut context: toml::Table = toml::from_str(&fs::read_to_string(cluster.ctl().context()).unwrap()).unwrap();
     for secret in ["operator", "certificate", "key", "certificate_pem", "key_pem"] {
         context.remove(secret);
@@ -53,7 +54,7 @@ fn an_operator_logs_in_through_an_identity_provider() {
     let done: Value = serde_json::from_slice(&done.stdout).unwrap_or_else(|error| panic!("{error}: {done:?}"));
     assert_eq!((text(&done, "operator"), text(&done, "role")), ("ada@example.com", "security"), "{done}");
 
-    // From there on like any other operator: the role decides, the audit log has the name, and a revocation shuts out.
+    // As for any other operator, the role is enforced, the audit log records the name, and revocation ends access.
     let ada = Ctl::new(&file);
     ada.apply("consumers: { acme: {} }");
     assert_eq!(ada.run_json(["operators", "create", "eve", "--role", "viewer"]).code, 4);

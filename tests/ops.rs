@@ -1,4 +1,4 @@
-//! The ops listener and the access log: what a load balancer, a scraper and a reader of logs see.
+//! The ops listener and the access log, as used by load balancers, metrics scrapers and log readers.
 
 use crate::shared::{Corner, dev};
 use std::{
@@ -13,8 +13,8 @@ use tests::{
     process::own_bytes,
 };
 
-/// What a node that has just started may hold in memory, the program itself not counted. Twice of what it does hold, for other
-/// machines.
+/// The memory limit for a freshly started node, excluding the executable. It is twice the measured value, to leave a
+/// margin for other machines.
 const OWN_BYTES_MAX: u64 = 24 << 20;
 
 #[test]
@@ -27,7 +27,7 @@ fn health_and_status() {
         let status = ops.send(get("/status")).ok().json();
         assert_eq!(status["id"], node.id, "{status}");
         assert_eq!(ops.send(get("/nothing")).status, 404);
-        // Whole states are read for it: only a node of a test says this.
+        // This endpoint reads the whole state, so only test nodes serve it.
         assert_eq!(ops.send(get("/debug/state")).status, 404);
     }
 }
@@ -62,7 +62,7 @@ fn the_leader_revokes_a_canary_key_that_operators_never_see() {
     let before = visible();
     assert!(!before.2.to_string().contains("canary"), "{}", before.2);
 
-    // A new leader begins with a round, and this one has all three nodes to ask.
+    // A new leader starts a canary round at once. Transfer leadership to get a round that covers all three nodes.
     let next = cluster.leader() % 3 + 1;
     cluster.ctl().json(["cluster", "transfer-leader", &cluster.id(&cluster.node(next).name).to_string()]);
     let gauge = |name: &str| {
@@ -78,7 +78,7 @@ fn the_leader_revokes_a_canary_key_that_operators_never_see() {
     assert_eq!(visible(), before);
 }
 
-/// Waits until systemd is told this.
+/// Waits for a systemd notification that contains `what`.
 fn hears(systemd: &UnixDatagram, what: &str) {
     systemd.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let mut message = [0; 4096];
@@ -101,7 +101,7 @@ fn a_node_tells_systemd_and_drains_on_sigterm() {
     let systemd = UnixDatagram::bind(&socket).unwrap();
     let mut cluster = Cluster::start_with(1, &[("NOTIFY_SOCKET", socket.to_str().unwrap())]);
     hears(&systemd, "READY=1");
-    // A node that no client has used yet holds nothing for what could be used.
+    // A node that has served no client must not have preallocated memory for traffic.
     let own = own_bytes(cluster.node(1).process.as_ref().unwrap().pid());
     assert!(own < OWN_BYTES_MAX, "{own} bytes");
     cluster.node_mut(1).process.as_mut().unwrap().signal(rustix::process::Signal::HUP);

@@ -1,4 +1,4 @@
-//! A cluster whose certificates are signed outside: its authority's key is in this test and nowhere else.
+//! Clusters with an external CA: only the test holds the CA key.
 
 use rcgen::{
     BasicConstraints, CertificateParams, CertificateSigningRequestParams, DnType, IsCa, Issuer, KeyPair,
@@ -19,7 +19,7 @@ use tests::{
     permit::Permit,
 };
 
-/// An authority, which signs whatever a request asks for.
+/// A CA that signs any certificate signing request (CSR).
 struct Authority {
     issuer: Issuer<'static, KeyPair>,
     pem: String,
@@ -38,7 +38,7 @@ impl Authority {
         Self { issuer: Issuer::new(params, key), pem, key_pem }
     }
 
-    /// Signs the request in a file, changed in some way; the certificate is beside it.
+    /// Signs the CSR in a file after applying `change`. Writes the certificate next to it and returns its path.
     fn sign_changed(&self, request: &Path, change: impl FnOnce(&mut CertificateSigningRequestParams)) -> PathBuf {
         let text = fs::read_to_string(request).unwrap_or_else(|error| panic!("{}: {error}", request.display()));
         let mut wanted = CertificateSigningRequestParams::from_pem(&text).unwrap();
@@ -64,7 +64,7 @@ fn refused(ran: &Ran, says: &str) {
     assert!(ran.stderr.contains(says), "{says:?} is not in {ran}");
 }
 
-/// Each certificate in turn that is wrong in its own way, and what is said of it.
+/// Passes several kinds of invalid certificate to `give`, and checks the error message for each.
 fn refuse_each(authority: &Authority, request: &Path, subject: &str, give: impl Fn(&Path) -> Ran) {
     let stranger = Authority::new("a stranger");
     let another = request.with_file_name("another.csr");
@@ -145,7 +145,7 @@ fn an_authority_outside_signs_a_whole_cluster() {
     let ctl = Ctl::new(&context).at(&[&peer]);
     ctl.apply(&example(&upstream.url()));
 
-    // Two more, one of them after all that can go wrong.
+    // Two more nodes join. For n3, the error cases are tried first.
     let mut nodes = vec![first];
     for name in ["n2", "n3"] {
         let mut node = Node::prepare(folder.path(), name, "");
@@ -162,14 +162,14 @@ fn an_authority_outside_signs_a_whole_cluster() {
         if name == "n3" {
             assert_eq!(reserve().stdout, reserved.stdout, "done again, it is the same node");
             refuse_each(&authority, &request, "CN=node-3", finish);
-            // A number that is reserved does not hold up the others.
+            // A reserved node id must not block writes on the other nodes.
             let made = ctl.json_soon(&["keys", "create", "--consumer", "acme"]);
             let revoked = ctl.json_soon(&["keys", "revoke", text(&made, "id")]);
             let part = find(list(&revoked, "fence"), "node", 3);
             assert!(part.is_none_or(|part| text(part, "state") == "expired"), "{revoked}");
             assert!(!node.data_dir().join("node.json").exists() && !node.data_dir().join("pki/node.pem").exists());
         }
-        // It is time to renew this one in this decade and the next.
+        // This certificate is valid until 2040 but already due for renewal, so the node logs a reminder.
         let old = |wanted: &mut CertificateSigningRequestParams| {
             wanted.params.not_before = date_time_ymd(1990, 1, 1);
             wanted.params.not_after = date_time_ymd(2040, 1, 1);
@@ -188,13 +188,13 @@ fn an_authority_outside_signs_a_whole_cluster() {
         if voting == 3 { Ok(()) } else { Err(status.to_string()) }
     });
 
-    // It is a cluster like any other.
+    // The cluster serves requests normally.
     let made = ctl.json(["keys", "create", "--consumer", "acme"]);
     for node in &nodes {
         node.client().send(get("/guarded/x").key(text(&made, "key"))).ok();
         let kept = fs::read_dir(node.data_dir().join("pki")).unwrap().map(|file| file.unwrap().file_name());
         let kept: Vec<_> = kept.collect();
-        // None of them is an authority's key.
+        // None of these files is a CA key.
         let known = ["node.pem", "authorities.pem", "endorsements.pem"];
         assert!(kept.iter().all(|name| known.iter().any(|known| name == known)), "{kept:?}");
     }
@@ -204,7 +204,7 @@ fn an_authority_outside_signs_a_whole_cluster() {
         if log.contains("must be renewed by the external CA") { Ok(()) } else { Err(log) }
     });
 
-    // A number that was reserved and never used is given back.
+    // A node id that was reserved but never used can be removed.
     let fourth = Node::prepare(folder.path(), "n4", "");
     let token = text(&ctl.json_soon(&["cluster", "join-token"]), "token").to_owned();
     let csr = file("n4.csr");
@@ -254,7 +254,7 @@ fn a_cluster_that_signs_itself_wants_nothing_signed_but_takes_operators() {
     register_an_operator(&authority, &ctl, folder.path());
 }
 
-/// An operator whose key and certificate were made elsewhere.
+/// Registers an operator whose key and certificate were created outside the cluster.
 fn register_an_operator(authority: &Authority, ctl: &Ctl, folder: &Path) {
     let key = KeyPair::generate().unwrap();
     let mut params = CertificateParams::default();
@@ -298,7 +298,7 @@ fn certificate(node: &Node, verb: &str, arguments: &[&str]) -> Ran {
     quorate(&[&["certificate", verb, "--config", path(&config)], arguments].concat())
 }
 
-/// A running node gets another certificate, and one that is no good changes nothing.
+/// Renews the certificate of a running node. An invalid certificate must change nothing.
 fn renew(authority: &Authority, nodes: &mut [Node], ctl: &Ctl, folder: &Path) {
     let request = folder.join("renewal.csr");
     let node = &nodes[1];
@@ -324,7 +324,7 @@ fn renew(authority: &Authority, nodes: &mut [Node], ctl: &Ctl, folder: &Path) {
         if ends.contains("2091-01-01") { Ok(()) } else { Err(ends) }
     });
 
-    // A file that another hand has put there is not taken.
+    // A reload must reject another node's certificate that was copied over the file.
     let other = fs::read(nodes[2].data_dir().join("pki/node.pem")).unwrap();
     let good = fs::read(&in_use).unwrap();
     let in_use = nodes[1].data_dir().join("pki/node.pem");

@@ -1,10 +1,10 @@
-//! The Debian package with the pages that lead from it to a cluster and through its disasters, Ansible, and the pods of the Helm chart. The scripts in `tests/packages` play
-//! the machines with systemd and Kubernetes.
+//! Packaging: the Debian package with its setup and disaster recovery guides, Ansible, and the Helm chart's pods. The
+//! scripts in `tests/packages` simulate the systemd hosts and Kubernetes.
 
 use std::{path::Path, process::Command};
 use tests::{permit::Permit, programs};
 
-/// Runs a script with the programs under test, if what it needs is there.
+/// Runs a script against the programs under test. Skips it without root or if a required tool is missing.
 pub fn live(script: &str, needs: &[&str]) {
     if needs.iter().any(|program| programs::installed(program).is_none()) {
         return;

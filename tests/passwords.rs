@@ -1,4 +1,5 @@
-//! User names and passwords for clients that can show nothing better: made, rotated and revoked as keys are, on every node.
+//! HTTP Basic credentials for clients that support nothing stronger. They are created, rotated and revoked like keys,
+//! on every node.
 
 use base64::{Engine, engine::general_purpose::STANDARD};
 use std::{fs, path::Path};
@@ -15,7 +16,7 @@ fn call(user: &str, password: &str) -> Call {
     get("/till").header("authorization", &format!("Basic {}", STANDARD.encode(format!("{user}:{password}"))))
 }
 
-/// Whether a file below a folder holds a text.
+/// Whether any file under `folder` contains `text`.
 fn holds(folder: &Path, text: &str) -> bool {
     fs::read_dir(folder).unwrap().map(|entry| entry.unwrap().path()).any(|path| {
         if path.is_dir() {
@@ -72,7 +73,7 @@ routes: {{ till: {{ paths: [/till], upstream: u, authenticate: [basic], policies
     let key = find(listed.as_array().unwrap(), "id", id).unwrap();
     assert_eq!((text(key, "name"), text(key, "state"), &key["basic"]), ("till-7", "revoked", &true.into()), "{listed}");
 
-    // The users of a password file of nginx get new passwords, once.
+    // Users imported from an nginx htpasswd file get new passwords, on the first import only.
     let folder = tempfile::tempdir().unwrap();
     let [file, resources, users] =
         ["staff.htpasswd", "staff.yaml", "staff.csv"].map(|name| folder.path().join(name).to_str().unwrap().to_owned());

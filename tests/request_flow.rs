@@ -1,4 +1,4 @@
-//! A request through the gateway: routing, identity, permission, headers, bodies, protocols, refusals.
+//! The request path: routing, authentication, authorization, headers, bodies, protocols and rejections.
 
 use crate::shared::{Corner, ctl, dev, dev_echo};
 use std::collections::BTreeMap;
@@ -8,7 +8,7 @@ use tests::{
     json::{Value, list},
 };
 
-/// The headers that the echo saw, by lower-case name; several values of one name are joined.
+/// The headers that the echo upstream received, by lower-case name. Values of a repeated header are joined.
 fn echoed(answer: &Answer) -> BTreeMap<String, String> {
     let mut headers: BTreeMap<String, String> = BTreeMap::new();
     for pair in list(&answer.json(), "headers") {
@@ -63,7 +63,7 @@ fn refusals_do_not_say_whether_a_key_exists() {
         documents.push(client.send(corner.guarded_with(key)).problem(401, "unauthenticated"));
     }
     client.send(get(&format!("/guarded/x?api_key={}", corner.key)).host(&corner.host)).problem(401, "unauthenticated");
-    // What differs between two refusals must not depend on the key that was shown.
+    // The rejection must be the same for every invalid key.
     let stripped: Vec<Value> = documents[1..]
         .iter()
         .map(|document| {
@@ -189,7 +189,7 @@ fn forwarded_headers_tell_the_truth() {
     assert_eq!((seen["x-forwarded-for"].as_str(), seen["x-forwarded-proto"].as_str()), ("127.0.0.1", "http"));
     assert_eq!(seen["x-forwarded-host"], "plain.test");
 
-    // A client that is no trusted proxy is not believed.
+    // Forwarded headers from a client that is not a trusted proxy are ignored.
     let node = cluster.node_mut(1);
     node.stop();
     node.run_with(|command| {
@@ -378,7 +378,7 @@ fn a_body_over_the_routes_own_limit() {
     let post = |bytes: usize| call("POST", "/open/x").host("small-bodies.test").body(vec![b'x'; bytes]);
     dev().client(1).send(post(1024)).ok();
     dev().client(1).send(post(1025)).problem(413, "request-too-large");
-    // Without a length in front, the limit is found out on the way.
+    // Without `Content-Length`, the limit is enforced while the body streams.
     let text = format!(
         "POST /open/x HTTP/1.1\r\nhost: small-bodies.test\r\ntransfer-encoding: chunked\r\n\r\n800\r\n{}\r\n0\r\n\r\n",
         "x".repeat(2048)

@@ -1,4 +1,4 @@
-//! Resource files: applied as a whole or not at all, compared, exported, checked; and errors that name file, line and field.
+//! Resource files: atomic apply, diff, export and validation, with errors that name the file, line and field.
 
 use tests::{
     Dev,
@@ -7,7 +7,7 @@ use tests::{
     json::{find, list, number, text},
 };
 
-/// One cluster for the file, used by one test: what it prunes and re-applies would disturb others.
+/// Uses its own cluster, because pruning and re-applying would disturb other tests.
 #[test]
 fn a_file_is_applied_compared_and_exported() {
     let dev = Dev::start();
@@ -15,7 +15,7 @@ fn a_file_is_applied_compared_and_exported() {
     let echo = format!("http://{}", dev.ready().echo.as_deref().unwrap());
     let file = crate::shared::Corner::resources("shop", &echo);
 
-    // diff says what apply would do, and does nothing.
+    // `diff` reports what `apply` would do, and changes nothing.
     let before = number(&ctl.json(["cluster", "status"]), "revision");
     let diff = ctl.run_file("diff", &file, &[]).done();
     let changes = list(&diff, "changes");
@@ -28,7 +28,7 @@ fn a_file_is_applied_compared_and_exported() {
     assert_eq!(number(&applied, "revision"), before + 1, "{applied}");
     assert_eq!(list(&applied, "changes").len(), changes.len());
 
-    // The same file again, and what is exported, change nothing.
+    // Applying the same file again, or the exported resources, changes nothing.
     let again = ctl.apply(&file);
     assert!(list(&again, "changes").is_empty(), "{again}");
     let exported = ctl.run(["export"]);
@@ -44,7 +44,7 @@ fn a_file_is_applied_compared_and_exported() {
     let json = format!(r#"{{"upstreams": {{"from-json": {{"targets": ["{echo}"]}}}}}}"#);
     assert_eq!(list(&ctl.apply(&json), "changes").len(), 1);
 
-    // What a file does not name stays, unless it is pruned.
+    // Resources that the file omits are kept, unless `--prune` is given.
     let edited = file.replace("methods: [GET, POST]", "methods: [GET]");
     let updated = ctl.apply(&edited);
     let [change] = list(&updated, "changes") else { panic!("one change: {updated}") };
@@ -53,7 +53,7 @@ fn a_file_is_applied_compared_and_exported() {
     let gone = find(list(&pruned, "changes"), "name", "from-json").expect("pruned");
     assert_eq!(text(gone, "action"), "delete");
     assert_eq!(list(&ctl.json(["upstreams", "list"]), "").len(), 1);
-    // What a node that gets no processor for a moment refuses is not what this is about.
+    // Retry, because a node that is briefly starved of CPU may reject requests.
     let serves = |id| {
         eventually("the route is served", || match dev.client(id).send(get("/open/x").host("shop.test")) {
             answer if answer.status == 200 => Ok(()),
@@ -67,13 +67,13 @@ fn a_file_is_applied_compared_and_exported() {
     assert!(!list(&dry, "changes").is_empty(), "{dry}");
     serves(1);
 
-    // What is referred to cannot go.
+    // A resource that another resource refers to cannot be deleted.
     let refused = ctl.run_json(["upstreams", "delete", "shop"]).refused(1);
     assert!(text(&refused, "message").contains("shop"), "{refused}");
     assert_eq!(ctl.json(["routes", "get", "shop-open"])["name"], "shop-open");
     ctl.run_json(["routes", "get", "nothing"]).refused(1);
 
-    // What comes out of a template or a checkout that failed deletes nothing.
+    // An empty file, such as the output of a failed template or checkout, must not prune anything.
     let key = text(&ctl.json(["keys", "create", "--consumer", "shop"]), "key").to_owned();
     for nothing in ["", "# generated\n", "routes: {}\nupstreams:\n"] {
         let refused = ctl.run_file("apply", nothing, &["--prune"]).refused(1);
@@ -90,7 +90,7 @@ fn a_file_is_applied_compared_and_exported() {
     ctl.run_file("apply", &other, &["--if-revision", &stale]).refused(5);
     dev.client(1).send(get("/open/x").host("other.test")).problem(404, "no-route");
 
-    // One file for each team, in a folder: together they are what the cluster shall hold.
+    // A folder with one file per team: together the files define the desired state.
     let folder = tempfile::tempdir().unwrap();
     let path = |name: &str| folder.path().join(name);
     std::fs::write(path("shop.yaml"), &file).unwrap();
@@ -109,7 +109,7 @@ fn a_file_is_applied_compared_and_exported() {
     assert!(text(place, "file").ends_with("shop.yaml") && text(place, "message").contains("again.yaml:3"), "{refused}");
     std::fs::remove_file(path("again.yaml")).unwrap();
 
-    // More than one log entry takes is applied in one revision all the same: an export is how a cluster is restored.
+    // A change larger than one log entry still applies as one revision. Restoring from an export depends on this.
     let comment = format!("    // {}\n", "x".repeat(100)).repeat(2_000);
     let policies: String = (0..12)
         .map(|number| {
@@ -118,7 +118,7 @@ fn a_file_is_applied_compared_and_exported() {
         .collect();
     std::fs::write(path("long.yaml"), format!("policies:\n{policies}")).unwrap();
     let before = number(&ctl.json(["cluster", "status"]), "revision");
-    // On a busy machine it can take longer than a command waits; then it is repeated, as the error says.
+    // On a busy machine the command can time out. Retry it, as the error message advises.
     let until_done = |run: &dyn Fn() -> tests::ctl::Ran| {
         eventually("a large change is applied", || {
             let ran = run();
@@ -132,7 +132,7 @@ fn a_file_is_applied_compared_and_exported() {
     ctl.run_file("apply", "{}", &["--prune", "--yes"]).done();
     dev.client(1).send(get("/open/x").host("shop.test")).problem(404, "no-route");
     until_done(&|| ctl.run_file("apply", &exported, &[]));
-    // So much work can keep a node from its cluster for a moment.
+    // A change this large can briefly isolate a node from the cluster.
     eventually("the route is back", || match dev.client(1).send(get("/open/x").host("shop.test")) {
         answer if answer.status == 503 => Err(answer.to_string()),
         answer => Ok(answer.ok()),

@@ -1,5 +1,5 @@
-//! Everything dies at once: what was acknowledged is there afterwards, in whatever order the nodes come back, and without what may be
-//! rebuilt.
+//! Crash recovery: acknowledged writes survive when all nodes are killed at once, in any restart order, and even if
+//! checkpoints are lost.
 
 use std::sync::{Arc, Mutex};
 use tests::{
@@ -21,7 +21,7 @@ fn dev_resumes_what_was_acknowledged() {
     let example_key = dev.key().to_owned();
     dev.client(1).send(get("/echo/hello").key(&example_key)).ok();
 
-    // Keys are made, one after the other, up to the instant of death: each one that was acknowledged must be there.
+    // Create keys continuously until the nodes are killed. Every acknowledged key must survive.
     let acknowledged = Arc::new(Mutex::new(Vec::new()));
     let load = Load::start(2, |place| {
         let (ctl, log) = (dev.ctl_at(place as u64 + 1), Arc::clone(&acknowledged));
@@ -55,7 +55,7 @@ fn dev_resumes_what_was_acknowledged() {
             }
         }
     }
-    // And it goes on.
+    // The cluster accepts new writes.
     let made = dev.ctl().json_soon(&["keys", "create", "--consumer", "kept"]);
     dev.client(3).send(get("/guarded/x").host("kept.test").key(text(&made, "key"))).ok();
 }
@@ -91,7 +91,7 @@ fn all_nodes_restart_in_any_order() {
         }
         assert_eq!(number(&cluster.status(), "revision"), revision, "nothing more, nothing less");
     }
-    // In good order as well.
+    // The cluster also recovers from a graceful shutdown.
     for place in 1..=3 {
         assert_eq!(cluster.node_mut(place).stop(), Some(0));
     }
@@ -111,7 +111,7 @@ fn all_nodes_restart_in_any_order() {
         let is_told = log.contains("cluster.peers") && log.contains("n2 at 127.0.0.1:");
         if is_told { Ok(()) } else { Err(log) }
     });
-    // All are told: only a node whose log is up to date can lead, and that may be any of them.
+    // Give every node the new addresses: only a node with an up-to-date log can lead, and that may be any of them.
     let peers = cluster.nodes.iter().map(|node| node.cluster.clone()).collect::<Vec<_>>().join(",");
     for node in &mut cluster.nodes {
         node.stop();
@@ -121,7 +121,7 @@ fn all_nodes_restart_in_any_order() {
     for place in 1..=3 {
         cluster.node_mut(place).wait_ready();
     }
-    // Now the cluster knows, and it is not needed any more.
+    // The cluster has now stored the new addresses, so the setting is no longer needed.
     for node in &mut cluster.nodes {
         node.environment.clear();
         node.kill();
@@ -158,7 +158,7 @@ fn a_lost_or_damaged_checkpoint_is_rebuilt() {
         cluster.node_mut(place).wait_ready();
         cluster.node(place).client().send(get("/guarded/x").key(&key)).ok();
     }
-    // All of them at once: the log alone is the truth.
+    // Delete the checkpoints of all nodes at once: the state must be rebuilt from the log alone.
     for place in 1..=3 {
         cluster.node_mut(place).kill();
         let _ = std::fs::remove_dir_all(cluster.node(place).data_dir().join("checkpoint"));
@@ -182,7 +182,7 @@ fn a_damaged_log_stops_the_node_by_name_and_offset() {
     segments.sort_by_key(|file| std::cmp::Reverse(std::fs::metadata(file).unwrap().len()));
     let largest = &segments[0];
     let mut bytes = std::fs::read(largest).unwrap();
-    // In the middle of what is written, not in its tail: nothing that a crash could have done.
+    // Corrupt a byte well before the tail of the log, so that the damage cannot be a torn write.
     let used = bytes.iter().rposition(|byte| *byte != 0).unwrap();
     bytes[used / 4] ^= 0xff;
     std::fs::write(largest, bytes).unwrap();
@@ -190,7 +190,7 @@ fn a_damaged_log_stops_the_node_by_name_and_offset() {
     assert_ne!(run.code, 0, "{run}");
     let name = largest.file_name().unwrap().to_str().unwrap();
     assert!(run.stderr.contains(name), "the damaged file {name} is not named: {run}");
-    // The others do not care.
+    // The other two nodes still accept writes.
     cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
 }
 

@@ -1,5 +1,5 @@
-//! A key that was revoked is refused everywhere, also by a node that was stopped in the middle of everything when it happened and wakes
-//! up later with what it knew.
+//! A revoked key is rejected on every node, including a node that was paused during the revocation and resumes with
+//! stale state.
 
 use rustix::process::Signal;
 use std::sync::{Arc, OnceLock};
@@ -12,7 +12,7 @@ use tests::{
     load::Load,
 };
 
-/// Pauses a node, revokes a key through another one, and wakes the node with requests that have waited for it.
+/// Pauses a node, revokes a key through another node, then resumes the paused node with requests already queued.
 fn revoke_while_paused(pick: impl FnOnce(&Cluster) -> usize) {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
@@ -35,7 +35,7 @@ fn revoke_while_paused(pick: impl FnOnce(&Cluster) -> usize) {
         cluster.node(place).client().send(call()).problem(401, "unauthenticated");
     }
 
-    // They reach a process that does not run, on connections that it has.
+    // Send requests to the paused process on connections that are already open.
     let waiting: Vec<_> = connections
         .into_iter()
         .map(|mut connection| {
@@ -66,7 +66,7 @@ fn no_request_that_starts_after_the_answer_is_admitted_on_any_node() {
     let upstream = Upstream::echo();
     let cluster = Cluster::start(3);
     cluster.apply_example(&upstream.url());
-    // Through each node in turn, under load on all of them.
+    // Revoke through each node in turn, with load on all nodes.
     for through in 1..=3 {
         let made = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
         let key = text(&made, "key").to_owned();
@@ -85,7 +85,7 @@ fn no_request_that_starts_after_the_answer_is_admitted_on_any_node() {
                 match answer.status {
                     200 if revoked => Err(format!("admitted after it was revoked: {answer}")),
                     401 if revoked => Ok(()),
-                    // The write is on its way.
+                    // The revocation was not yet acknowledged, so both results are valid.
                     200 | 401 => Ok(()),
                     _ => Err(answer.to_string()),
                 }
@@ -121,7 +121,7 @@ fn a_node_that_died_holds_a_write_up_for_a_lease_at_most() {
     cluster.node_mut(dead).kill();
     let written = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
     assert_eq!(state(&written, id), "expired", "{written}");
-    // Where routes may be served without a lease, the answer says what that can mean.
+    // If a route may be served without a lease, the fence reports that the dead node may still be serving.
     cluster.ctl().apply("routes: { open: { paths: ['/open/{*rest}'], upstream: backend, authenticate: [none], policies: off, when_isolated: serve } }");
     let written = cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
     assert_eq!(state(&written, id), "serving_isolated", "{written}");

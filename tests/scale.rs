@@ -1,5 +1,5 @@
-//! Nodes are replaced, get other addresses, come and go, until no machine of the first ones is left; requests run all the time. None fails,
-//! and no limit is exceeded. docs/scale.md shows the same steps.
+//! Nodes are replaced, readdressed, added and removed under load, until no original machine is left. No request may
+//! fail and no limit may be exceeded. docs/scale.md shows the same steps.
 
 use std::{collections::BTreeSet, path::Path, sync::Arc, thread::sleep, time::Duration};
 use tests::{
@@ -13,14 +13,14 @@ use tests::{
     witness::Witness,
 };
 
-/// What the limit of the test allows.
+/// The rate (per second) and the burst of the limit under test.
 const RATE: u64 = 10;
 const BURST: u64 = 5;
 
-/// A machine that is busy with other tests isolates no node.
+/// Longer timeouts, so that load from other tests does not isolate a node.
 const PATIENT: (&str, &str) = ("QUORATE_TIMING", "wan");
 
-/// Settings of one more machine: the name of its node, and its zone.
+/// Prepares an additional node with the given name and zone.
 fn machine(folder: &Path, name: &str, zone: &str) -> Node {
     let mut node = Node::prepare(folder, name, "");
     node.environment = environment(zone);
@@ -31,14 +31,14 @@ fn environment(zone: &str) -> Vec<(&'static str, String)> {
     vec![("QUORATE_ZONE", zone.to_owned()), (PATIENT.0, PATIENT.1.to_owned())]
 }
 
-/// Joins with a token of its own, and runs.
+/// Joins the node to the cluster with `token` and starts it.
 fn join(cluster: &Cluster, node: &mut Node, token: &str) {
     let join = node.quorate("join", &["--peer", &cluster.peer(), "--token", token]);
     assert_eq!(join.code, 0, "{join}");
     node.run();
 }
 
-/// Waits until these nodes vote, and none is on its way out.
+/// Waits until exactly these nodes are voters and no node is leaving.
 fn wait_for_voters(cluster: &Cluster, names: &[&str]) {
     let wanted: BTreeSet<&str> = names.iter().copied().collect();
     eventually("the voters", || {
@@ -71,7 +71,7 @@ fn every_machine_of_a_cluster_is_replaced_under_load() {
     let machines = [("n3", "west"), ("n4", "east"), ("n5", "west"), ("n6", "north"), ("p1", "east"), ("p2", "west")];
     let [mut third, mut fourth, mut fifth, mut sixth, mut first_of_pool, mut second_of_pool] =
         machines.map(|(name, zone)| machine(folder.path(), name, zone));
-    // The load balancer knows the machines beforehand, and uses each while it is ready.
+    // The load balancer is configured with all machines up front, and routes to those that are ready.
     let spare = [&third, &fourth, &fifth, &sixth, &first_of_pool, &second_of_pool];
     let nodes: Vec<&Node> = cluster.nodes.iter().chain(spare).collect();
     let Some(balancer) = Balancer::haproxy_before(&nodes) else { return };
@@ -101,9 +101,9 @@ policies:
     let load = Load::start(2, |_| {
         let (client, key, witness) = (client.clone(), key.clone(), Arc::clone(&witness));
         move || {
-            // The machine has other things to do too.
+            // Throttle the load to leave CPU for other tests.
             sleep(Duration::from_millis(50));
-            // There is always less left than is asked for, and while no node leads there may be nothing to say about it.
+            // The load exceeds the rate limit, so 429 is expected. Without a leader, `limit-unavailable` is too.
             let limited = witness.try_send(&client, get("/paced").key(&key))?;
             let is_told = matches!(limited.status, 200 | 429) || limited.text().contains("limit-unavailable");
             let answer = client.try_send(get("/guarded/x").key(&key))?;
@@ -112,7 +112,7 @@ policies:
     });
     load.wait_for_more(10);
 
-    // What a loss would cost, before there is one.
+    // `status` and `whatif` report the impact of losing a zone or a node before it happens.
     let status = cluster.ctl().run(["cluster", "status"]);
     assert!(status.stderr.contains("2 of 3 votes are in the zone east"), "{status}");
     let told = cluster.ctl().json(["cluster", "whatif", "--lose", "zone:east"]);
@@ -124,7 +124,7 @@ policies:
         if find(list(&told, "limits"), "limit", "plan").is_some() { Ok(()) } else { Err(told.to_string()) }
     });
 
-    // A node that runs is not replaced; one that is dead is, under its name.
+    // Replacing a running node is refused. A dead node can be replaced, and the new node keeps its name.
     cluster.ctl().run_json(["members", "replace", "n3"]).refused(1);
     let before = cluster.id("n3");
     cluster.node_mut(3).kill();
@@ -166,7 +166,7 @@ policies:
         if voters == 5 { Ok(()) } else { Err(status.to_string()) }
     });
 
-    // And three again, all of them on other machines. The first ones serve until they are stopped.
+    // Shrink to three voters, all on new machines. The original nodes serve until they are stopped.
     cluster.ctl().json(["cluster", "transfer-leader", "n6"]);
     for name in ["n1", "n2", "n3"] {
         cluster.ctl().json_soon(&["members", "demote", name]);
@@ -177,14 +177,14 @@ policies:
     let mut old: Vec<Node> = cluster.nodes.drain(..3).collect();
     old.iter_mut().for_each(|node| node.process.as_mut().unwrap().signal(rustix::process::Signal::TERM));
     for node in &mut old {
-        // A second signal would tell it not to wait for its requests.
+        // Only wait here: a second signal would make the node exit without draining its requests.
         assert_eq!(node.process.as_mut().unwrap().exit_code(), Some(0));
         cluster.ctl().json_soon(&["members", "remove", &node.name]);
         wait_until_forgotten(&cluster, &node.name);
     }
     load.wait_for_more(10);
 
-    // Nodes of a pool come by one token, and each leaves without a trace when it stops.
+    // Pool nodes share one join token. Each leaves the cluster and deletes its identity when it stops.
     let made = cluster.ctl().json(["cluster", "join-token", "--nodes", "2"]);
     for node in [&mut first_of_pool, &mut second_of_pool] {
         node.environment.push(("QUORATE_JOIN_TOKEN", text(&made, "token").to_owned()));
@@ -199,7 +199,8 @@ policies:
     wait_until_forgotten(&cluster, "p1");
     assert!(!first_of_pool.data_dir().join("node.json").exists(), "it would come back as a node that is removed");
 
-    // One that dies goes when it has been silent for long enough. If it starts again after all, it joins as a new one.
+    // A killed pool node is removed after the learner expiry. Its next start fails, and the one after that joins as a
+    // new node.
     let before = cluster.id("p2");
     second_of_pool.kill();
     cluster.ctl().json(["cluster", "settings", "set", "--learner-expiry", "1s"]);
@@ -210,7 +211,7 @@ policies:
     second_of_pool.run();
     second_of_pool.wait_ready();
     assert_ne!(cluster.id("p2"), before);
-    // Without the token no further one comes.
+    // After the token is revoked, no further node can join with it.
     cluster.ctl().json(["cluster", "join-token", "revoke", text(&made, "id")]);
     let late = first_of_pool.quorate("join", &["--peer", &cluster.peer(), "--token", text(&made, "token")]);
     assert!(late.code != 0 && late.stderr.contains("join token"), "{late}");

@@ -1,4 +1,5 @@
-//! Secrets that resources refer to: sealed in the cluster, never shown again, and sent to upstreams as the gateway's own credentials.
+//! Secrets that resources refer to: they are stored encrypted, never shown again, and sent to upstreams as the
+//! gateway's own credentials.
 
 use std::{fs, path::Path, thread};
 use tests::{
@@ -17,7 +18,7 @@ fn set(ctl: &Ctl, name: &str, value: &str) -> Value {
     ctl.run_with_input(["-o", "json", "secrets", "set", name], &format!("{value}\n")).done()
 }
 
-/// What an upstream got in a header, each time that it stood there.
+/// Sends a request with forged credentials. Returns every value of `header` that the upstream received.
 fn received(client: &Client, path: &str, header: &str) -> Vec<String> {
     let call = get(path).header("x-upstream-key", "forged").header("authorization", "Basic Zm9yZ2Vk");
     let echo: Value = serde_json::from_str(&client.send(call).ok().text()).unwrap();
@@ -25,7 +26,7 @@ fn received(client: &Client, path: &str, header: &str) -> Vec<String> {
     of_name.map(|field| field[1].as_str().unwrap().to_owned()).collect()
 }
 
-/// The files below a folder that hold a text.
+/// The files under `folder` that contain `text`.
 pub fn files_with(folder: &Path, text: &str) -> Vec<String> {
     let mut found = Vec::new();
     for entry in fs::read_dir(folder).unwrap() {
@@ -63,7 +64,7 @@ routes:
         url = upstream.url()
     );
 
-    // What cannot be resolved refuses the file, by its place; and what may be a secret is not repeated.
+    // An unresolved reference rejects the file, and the error names the field. Errors never echo a possible secret.
     let refused = ctl.run_file("apply", &resources, &[]);
     let told = refused.refused(1).to_string();
     assert!(
@@ -82,13 +83,13 @@ routes:
         assert_eq!(received(&client, "/stock", "authorization"), ["Bearer from-the-environment"]);
     }
 
-    // Another value is in force everywhere once the command returns; it may be set at any voter.
+    // A new value is in effect on every node when the command returns. Any voter can set it.
     set(&cluster.ctl_at(3), "orders", SECOND);
     for place in 1..=3 {
         assert_eq!(received(&cluster.node(place).client(), "/orders", "x-upstream-key"), [SECOND], "node {place}");
     }
 
-    // A node that joins opens it from its first request on, also one that never votes; and any node after a restart.
+    // A new node, even a learner, can decrypt the secret from its first request on, and again after a restart.
     cluster.add(&["--learner"]);
     assert_eq!(received(&cluster.node(4).client(), "/orders", "x-upstream-key"), [SECOND]);
     assert_eq!(cluster.node_mut(4).stop(), Some(0));
@@ -97,7 +98,7 @@ routes:
     let client = cluster.node(4).client();
     assert_eq!(received(&client, "/orders", "x-upstream-key"), [SECOND]);
 
-    // A file that changes is read again; without it no request goes out.
+    // A changed secret file is reloaded. If the file is missing, requests are not forwarded.
     fs::write(&file, "changed").unwrap();
     eventually("the changed file is read", || match received(&client, "/billing", "authorization") {
         changed if changed == ["Basic Z2F0ZXdheTpjaGFuZ2Vk"] => Ok(()),
@@ -114,12 +115,12 @@ routes:
     assert_eq!(orders["used_by"][0], "upstreams.orders.credentials.header.value", "{listed}");
     let refused = ctl.run_json(["secrets", "delete", "orders"]).refused(1);
     assert!(text(&refused, "message").contains("upstreams.orders"), "{refused}");
-    // Each of these makes the resources newer than what the others have looked through.
+    // Concurrent deletes must all succeed, although each one makes the others' check for references stale.
     let unused = ["a", "b", "c", "d", "e", "f"];
     unused.iter().for_each(|name| drop(set(&ctl, name, FIRST)));
     thread::scope(|scope| unused.map(|name| scope.spawn(|| ctl.json(["secrets", "delete", name]))).map(drop));
 
-    // Neither logs, nor the data of any node, nor a backup, nor what commands print hold a value.
+    // No secret value may appear in logs, data directories, backups or command output.
     let backup = files.path().join("backup.quorate");
     ctl.json(["snapshot", "save", backup.to_str().unwrap()]);
     for command in [&["export"][..], &["audit"], &["secrets", "list"], &["upstreams", "get", "orders"]] {

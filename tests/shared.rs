@@ -1,5 +1,5 @@
-//! The one development cluster that all harmless tests share, and a corner of it for each of them: a host name, a consumer, a key
-//! and routes of its own.
+//! The development cluster that all non-destructive tests share. Each test gets a [`Corner`] of it: its own host name,
+//! consumer, key and routes.
 
 use std::sync::OnceLock;
 use tests::{Ctl, Dev, DevOptions, json::text};
@@ -10,9 +10,9 @@ pub fn dev() -> &'static Dev {
     DEV.get_or_init(|| Dev::start_beside(DevOptions::default()))
 }
 
-/// A corner of the shared cluster.
+/// One test's own resources in the shared cluster.
 pub struct Corner {
-    /// Its name: the consumer, the upstream, the beginning of each route's name.
+    /// The name of the consumer and the upstream, and the prefix of each route name.
     pub name: String,
     /// Its host name.
     pub host: String,
@@ -23,7 +23,7 @@ pub struct Corner {
 }
 
 impl Corner {
-    /// Makes a corner with the routes of [`Corner::resources`]; the name must be its own.
+    /// Creates a corner with the routes of [`Corner::resources`]. The name must be unique among the tests.
     pub fn make(name: &str) -> Self {
         let ctl = dev().ctl();
         ctl.apply(&Self::resources(name, &dev_echo()));
@@ -60,7 +60,7 @@ policies:
         self.guarded_with(&self.key)
     }
 
-    /// A GET below `/guarded/` with some key.
+    /// A GET below `/guarded/` with the given key.
     pub fn guarded_with(&self, key: &str) -> tests::client::Call {
         tests::client::get("/guarded/x").host(&self.host).key(key)
     }
@@ -71,12 +71,12 @@ policies:
     }
 }
 
-/// The operator's command line of the shared cluster.
+/// The `quoratectl` client for the shared cluster.
 pub fn ctl() -> Ctl {
     dev().ctl()
 }
 
-/// The echo's URL, as a resource file names it.
+/// The URL of the echo upstream, for use in a resource file.
 pub fn dev_echo() -> String {
     format!("http://{}", dev().ready().echo.as_deref().expect("dev runs an echo"))
 }

@@ -1,4 +1,4 @@
-//! Backups: saving one, and looking into one without a cluster.
+//! Backups: saving one, and inspecting one without a cluster.
 
 use crate::shared::{Corner, dev};
 use std::fs;
@@ -28,14 +28,14 @@ fn a_backup_says_what_it_holds_and_whether_it_is_whole() {
     let members = list(&found, "members");
     assert_eq!(members.len(), list(&status, "nodes").len(), "{found}");
     assert!(members.iter().all(|member| member["voter"] == true), "{found}");
-    // By the admin's program as well, for people and for programs; and it holds no secret.
+    // `quoratectl` can inspect it too, as JSON and as text. The text must not contain the key.
     assert_eq!(ctl.json(["snapshot", "inspect", path]), found);
     let shown = ctl.run(["snapshot", "inspect", path]);
     assert_eq!(shown.code, 0, "{shown}");
     assert!(shown.stdout.contains(text(&found, "cluster")) && shown.stdout.contains("voter"), "{shown}");
     assert!(!shown.stdout.contains(&corner.key), "{shown}");
 
-    // One bit, somewhere in the middle: by file and offset.
+    // Flip one bit in the middle: the error must name the file and the offset.
     let whole = fs::read(&file).unwrap();
     let mut damaged = whole.clone();
     let middle = damaged.len() / 2;
@@ -46,7 +46,7 @@ fn a_backup_says_what_it_holds_and_whether_it_is_whole() {
     assert!(ran.stdout.is_empty() && ran.stderr.contains(path) && ran.stderr.contains("damaged at byte"), "{ran}");
     let error = ctl.run_json(["snapshot", "inspect", path]).refused(1);
     assert!(text(&error, "message").contains("damaged at byte"), "{error}");
-    // Cut short, and something else altogether.
+    // A truncated file and a file that is not a snapshot are both rejected.
     for bytes in [&whole[..whole.len() - 1], b"not a snapshot, although it is long enough to be one"] {
         fs::write(&file, bytes).unwrap();
         assert_eq!(quorate(&["snapshot", "inspect", path]).code, 1);

@@ -1,10 +1,11 @@
-//! Suites and clients that others wrote, through the gateway: Autobahn's cases for WebSockets, and gRPC as Python speaks it.
+//! Third-party test suites and clients, run through the gateway: Autobahn for WebSockets, and Python's gRPC client.
 
 use crate::shared::{ctl, dev};
 use std::{net::TcpStream, path::PathBuf, process::Command};
 use tests::{eventually, free_port::free_port, json::text, process::Process, programs};
 
-/// A script of the suites, if Python has what it imports (`tests/suites/install.sh`).
+/// The paths of Python and of a suite script, or `None` if Python or `package` is missing (see
+/// `tests/suites/install.sh`).
 fn script(name: &str, package: &str) -> Option<(PathBuf, PathBuf)> {
     let python = programs::installed("python3")?;
     let has_package =
@@ -16,7 +17,7 @@ fn script(name: &str, package: &str) -> Option<(PathBuf, PathBuf)> {
     Some((python, PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("suites").join(name)))
 }
 
-/// Its server, which listens.
+/// Starts the script's server and waits until it listens. Returns the process and its port.
 fn serve((python, script): &(PathBuf, PathBuf), folder: &tempfile::TempDir) -> (Process, u16) {
     let port = free_port();
     let mut command = Command::new(python);

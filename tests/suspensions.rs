@@ -1,4 +1,5 @@
-//! Callers who are refused too often: shut out by all nodes together, alone, and let in again when the command returns.
+//! Suspensions: a caller that is rejected too often is blocked on all nodes, without affecting other callers. Lifting a
+//! suspension takes effect before the command returns.
 
 use std::{collections::BTreeSet, fs, time::Instant};
 use tests::{
@@ -14,8 +15,8 @@ suspensions:
   scanners: { after: 20/min, of: [forbidden], per: key, for: 1h }
 ";
 
-/// Goes round the nodes with calls that are refused, until each of them says that the caller is suspended. How often it was
-/// refused for another reason.
+/// Sends failing requests to the nodes in turn, until every node reports the caller as suspended. Returns how many
+/// requests were rejected with the status `refused`.
 fn provoke(cluster: &Cluster, refused: u16, mut next: impl FnMut(usize) -> Call) -> usize {
     let (mut refusals, mut count) = (0, 0);
     let mut suspended_by = BTreeSet::new();
@@ -53,7 +54,7 @@ fn who_is_refused_too_often_is_suspended_on_every_node_until_it_is_lifted() {
     let (scanner, neighbour) = (make(), make());
     let at_each = |check: &dyn Fn(usize)| (1..=3).for_each(check);
 
-    // By key: the neighbour has the same address, and the same consumer.
+    // Suspension by key: another key with the same address and consumer is not affected.
     let refusals = provoke(&cluster, 403, |_| call("POST", "/guarded/x").key(&scanner));
     assert!(refusals >= 20, "{refusals}");
     at_each(&|place| {
@@ -61,7 +62,7 @@ fn who_is_refused_too_often_is_suspended_on_every_node_until_it_is_lifted() {
         cluster.node(place).client().send(get("/guarded/x").key(&neighbour)).ok();
     });
 
-    // By address: what a client behind a proxy does falls back on that client alone.
+    // Suspension by address: other clients behind the same proxy are not affected.
     let from = |client: &str, key: &str| get("/guarded/x").key(key).header("x-forwarded-for", client);
     let refusals = provoke(&cluster, 401, |count| from("192.0.2.1", &format!("guess {count}")));
     assert!(refusals >= 20, "{refusals}");
@@ -80,7 +81,7 @@ fn who_is_refused_too_often_is_suspended_on_every_node_until_it_is_lifted() {
     let begun = list(&audit, "").iter().filter(|entry| entry["action"] == "suspension.begin").count();
     assert_eq!(begun, 2, "one entry for each, and not for each refusal: {audit}");
 
-    // Lifted when the command returns, not soon after.
+    // The suspension must already be lifted on every node when the command returns.
     for one in list(&listed, "") {
         let id = number(one, "id").to_string();
         let lifted = cluster.ctl().json(["suspensions", "lift", &id]);
@@ -96,7 +97,7 @@ fn who_is_refused_too_often_is_suspended_on_every_node_until_it_is_lifted() {
     reports_a_new_network(cluster, &neighbour);
 }
 
-/// A node whose callers have a habit after 100 ms, and not after a day, tells of one that calls from elsewhere.
+/// Checks that a node reports a caller from a new network. The learning period is shortened from a day to 100 ms.
 fn reports_a_new_network(mut cluster: Cluster, key: &str) {
     cluster.ctl().apply("defaults: { unusual_callers: report }");
     let node = cluster.node_mut(3);
@@ -109,7 +110,7 @@ fn reports_a_new_network(mut cluster: Cluster, key: &str) {
     node.wait_ready();
     let begun = Instant::now();
     eventually("a new network is told", || {
-        // What it begins with is what it usually does. It goes on from another network every two seconds, in which the node learns.
+        // The first network becomes the baseline. Switch networks every 2 s, which gives the node time to learn.
         let client = format!("198.51.{}.7", begun.elapsed().as_secs() / 2);
         node.client().send(get("/guarded/x").key(key).header("x-forwarded-for", &client)).ok();
         let metrics = node.ops().send(get("/metrics")).ok().text();

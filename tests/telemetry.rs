@@ -1,5 +1,5 @@
-//! What an OpenTelemetry collector is told: traces of requests, metrics and the node's log, by a receiver that looks into them and by a
-//! collector that others have written.
+//! OpenTelemetry export of request traces, metrics and logs. It is tested against an in-process receiver that inspects
+//! the data, and against a third-party collector.
 
 use opentelemetry_proto::tonic::{
     collector::{
@@ -37,7 +37,7 @@ use tonic::{
     transport::{Server, server::TcpIncoming},
 };
 
-/// What has come, and with which credentials.
+/// An OTLP receiver that records the exported data and the credentials sent with it.
 #[derive(Clone, Default)]
 struct Collector(Arc<Mutex<Received>>);
 
@@ -45,14 +45,14 @@ struct Collector(Arc<Mutex<Received>>);
 struct Received {
     spans: Vec<Span>,
     metrics: Vec<String>,
-    /// The traces that metrics name as examples.
+    /// The trace ids of the metrics' exemplars.
     examples: Vec<String>,
     logs: Vec<String>,
     authorization: Vec<String>,
 }
 
 impl Collector {
-    /// On a runtime of its own, with which its connections end.
+    /// Serves on its own runtime, so that shutting the runtime down closes all connections.
     fn serve(&self, address: &str) -> Runtime {
         let runtime = Builder::new_multi_thread().worker_threads(1).enable_all().build().unwrap();
         let inside = runtime.enter();
@@ -184,8 +184,8 @@ fn a_collector_is_told_and_holds_nothing_up() {
         tests::client::call(method, "/orders/7?token=s3cret").header("traceparent", &parent).header("tracestate", "a=b")
     };
 
-    // The client says what is recorded, and no other request is.
-    // Of three that two workers have, one goes to the target first that is not there.
+    // Only requests that the client marks as sampled are traced. With three requests on two workers, round-robin sends
+    // at least one to the unreachable target first.
     for _ in 0..3 {
         client.send(traced("GET", "01").key(&key)).ok();
     }
@@ -218,7 +218,7 @@ fn a_collector_is_told_and_holds_nothing_up() {
     assert_eq!((of["http.response.status_code"].as_str(), of["quorate.reason"].as_str()), ("403", "not-permitted"));
     let answered: Vec<_> = servers.iter().filter(|span| span.name == "GET /orders/{id}").collect();
     assert!(answered.iter().all(|span| attributes(span)["quorate.limit"] == "calls"), "{answered:#?}");
-    // Each attempt is a child of its request, and the upstream continues the one that reached it.
+    // Each attempt is a child span of its request. The upstream receives the successful attempt's span as its parent.
     let attempts: Vec<&Span> = spans.iter().filter(|span| span.kind == 3).collect();
     assert!(attempts.iter().all(|span| answered.iter().any(|of| of.span_id == span.parent_span_id)), "{attempts:#?}");
     let failed: Vec<_> = attempts.iter().filter(|span| attributes(span).contains_key("error.type")).collect();
@@ -231,7 +231,7 @@ fn a_collector_is_told_and_holds_nothing_up() {
     let all = format!("{spans:?}");
     assert!(!all.contains("s3cret") && !all.contains(&key), "{all}");
 
-    // While the collector is away, requests are answered, and what it misses is counted.
+    // While the collector is down, requests are still served, and dropped spans are counted.
     serving.shutdown_background();
     fs::write(&headers, "Authorization: Bearer second\n").unwrap();
     client.send(traced("GET", "01").key(&key)).ok();
@@ -243,7 +243,7 @@ fn a_collector_is_told_and_holds_nothing_up() {
         if dropped.is_some_and(|line| !line.ends_with(" 0")) { Ok(()) } else { Err(format!("{dropped:?}")) }
     });
 
-    // A node that ends sends what it has.
+    // A node flushes its telemetry on shutdown.
     let serving = collector.serve(&address);
     cluster.node_mut(1).stop();
     {
@@ -262,7 +262,7 @@ fn a_collector_is_told_and_holds_nothing_up() {
     told_to_a_real_collector(&mut cluster, &key);
 }
 
-/// Over both protocols, to a collector that was not written for this test.
+/// Exports to a third-party collector, over both gRPC and HTTP.
 fn told_to_a_real_collector(cluster: &mut Cluster, key: &str) {
     let Some(program) = programs::installed("rotel-agent") else { return };
     let folder = tempfile::tempdir().unwrap();

@@ -1,4 +1,4 @@
-//! The provider for Terraform through the whole life of a cluster's resources, driven by the real program.
+//! The Terraform provider over the whole lifecycle of a cluster's resources, driven by the real OpenTofu binary.
 
 use std::{
     fs,
@@ -14,7 +14,7 @@ use tests::{
     programs,
 };
 
-/// Every kind of resource, some by themselves, some in files.
+/// Every kind of resource: some as individual Terraform resources, some in resource files.
 const CONFIGURATION: &str = r#"
 terraform {
   required_providers {
@@ -115,7 +115,7 @@ output "key" {
 }
 "#;
 
-/// A folder with a configuration, and who works on it.
+/// A Terraform working directory, with the binary, context and variables used to run it.
 struct Terraform {
     program: PathBuf,
     folder: tempfile::TempDir,
@@ -127,7 +127,7 @@ struct Terraform {
 impl Terraform {
     fn new(program: PathBuf, cluster: &Cluster, variables: &[(&'static str, String)]) -> Self {
         let folder = tempfile::tempdir().unwrap();
-        // Where the Debian package has it below /usr/share.
+        // The same plugin layout that the Debian package installs under /usr/share.
         for registry in ["registry.terraform.io", "registry.opentofu.org"] {
             let provider = folder.path().join(format!("plugins/{registry}/quorate/quorate/0.1.0/linux_amd64"));
             fs::create_dir_all(&provider).unwrap();
@@ -170,7 +170,7 @@ impl Terraform {
         self.run(&["apply", "-no-color", "-auto-approve"])
     }
 
-    /// What a plan would do: each resource that changes, with how, and how it will be.
+    /// Runs `plan`. Returns the address, actions and change details of each resource that would change.
     fn plan(&self) -> Vec<(String, String, Value)> {
         self.run(&["plan", "-no-color", "-out=plan"]);
         let shown: Value = serde_json::from_str(&self.run(&["show", "-json", "plan"])).unwrap();
@@ -191,7 +191,7 @@ fn revision(ctl: &Ctl) -> u64 {
     ctl.json(["cluster", "status"])["revision"].as_u64().unwrap()
 }
 
-/// A request for a certificate, whose key is thrown away.
+/// A certificate signing request. Its private key is discarded.
 fn certificate_request() -> String {
     let key = rcgen::KeyPair::generate().unwrap();
     let mut parameters = rcgen::CertificateParams::default();
@@ -213,7 +213,7 @@ fn terraform_makes_changes_and_unmakes_the_resources_of_a_cluster() {
         [("upstream", upstream.url()), ("password", "s3cr3t-1".to_owned()), ("request", certificate_request())];
     let mut terraform = Terraform::new(program, &cluster, &variables);
 
-    // All of it is made at once, works, and is what the configuration says.
+    // One apply creates everything. The resources work, and the next plan is empty.
     let told = terraform.apply();
     assert!(!told.contains("s3cr3t") && !told.contains("qk_"), "{told}");
     let key = terraform.run(&["output", "-raw", "key"]);
@@ -223,7 +223,7 @@ fn terraform_makes_changes_and_unmakes_the_resources_of_a_cluster() {
     client.send(get("/stock")).ok();
     assert_eq!(terraform.changes(), []);
 
-    // What others changed is seen and put right.
+    // Drift is detected and corrected.
     ctl.apply("limits: { burst: { rate: 5/s, per: consumer } }");
     ctl.json(["routes", "delete", "billing"]);
     ctl.run_with_input(["secrets", "set", "orders"], "another\n");
@@ -242,7 +242,8 @@ fn terraform_makes_changes_and_unmakes_the_resources_of_a_cluster() {
     client.send(get("/orders/1").key(&key)).problem(401, "unauthenticated");
     let key = terraform.run(&["output", "-raw", "key"]);
 
-    // The same said in another way is no change, as for `quoratectl diff`; a mistake is found by the plan, with its place.
+    // An equivalent value is not a change, as in `quoratectl diff`. An invalid value fails the plan, and the error
+    // names the field.
     terraform.set("pause", "600s");
     let file = "suspensions: { guessers: { after: 1000/min, of: [unauthenticated], per: ip, for: 600s } }";
     assert!(list(&ctl.run_file("diff", file, &[]).done(), "changes").is_empty());
@@ -252,7 +253,7 @@ fn terraform_makes_changes_and_unmakes_the_resources_of_a_cluster() {
     assert!(!is_done && told.contains("limits.burst.rate"), "{told}");
     terraform.set("rate", "100/s");
 
-    // Files change in one revision: what they no longer name goes with what is new.
+    // A change to resource files is one revision, which includes both deletions and additions.
     terraform.set("internal", r#"["stock", "returns"]"#);
     let plan = terraform.plan();
     let [(address, _, change)] = plan.as_slice() else { panic!("{plan:?}") };
@@ -265,7 +266,8 @@ fn terraform_makes_changes_and_unmakes_the_resources_of_a_cluster() {
     client.send(get("/returns")).ok();
     client.send(get("/billing")).problem(404, "no-route");
 
-    // What is there already is taken over. What the cluster does not tell is taken from the configuration, in place.
+    // Import existing resources. Attributes that the cluster does not return are updated in place from the
+    // configuration.
     let id = text(find(list(&ctl.json(["keys", "list"]), ""), "state", "active").unwrap(), "id").to_owned();
     let imports = [
         ("quorate_route.orders", "orders"),
@@ -284,7 +286,7 @@ fn terraform_makes_changes_and_unmakes_the_resources_of_a_cluster() {
     assert_eq!(terraform.changes(), []);
     client.send(get("/orders/1").key(&key)).ok();
 
-    // Nothing is left, but the names of operators that were.
+    // `destroy` removes everything, except that operators stay listed as revoked.
     terraform.run(&["destroy", "-no-color", "-auto-approve"]);
     let after = ctl.run(["export"]).stdout.split_once('\n').map(|(_, text)| text.to_owned());
     assert_eq!(after, before);
@@ -294,7 +296,8 @@ fn terraform_makes_changes_and_unmakes_the_resources_of_a_cluster() {
     client.send(get("/orders/1").key(&key)).problem(404, "no-route");
 }
 
-/// The provider knows every kind of thing that a resource file can hold: the cluster's own list is in its refusal.
+/// The provider supports every kind that a resource file can hold. The list of kinds comes from the parser's error
+/// message for an unknown kind.
 #[test]
 fn every_kind_of_resource_has_one_in_terraform() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/resources/src/lib.rs");

@@ -1,5 +1,5 @@
-//! Tokens of a real identity provider on a real cluster: what it signs is taken on every node whether or not it runs, and what is
-//! revoked is refused on every node when the command returns.
+//! Tokens from a real identity provider on a real cluster. Every node accepts its tokens even while the provider is
+//! down, and rejects a revoked token by the time the command returns.
 
 use aws_lc_rs::{
     digest::{SHA256, digest},
@@ -42,7 +42,7 @@ fn is_taken(answer: &Answer) -> Result<(), String> {
     if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
 }
 
-/// The token as if it were signed with a key that does not exist.
+/// Returns the token with a header whose `kid` names a key that does not exist.
 fn unknown_key(token: &str, number: u64) -> String {
     let (_, rest) = token.split_once('.').expect("a token");
     let header = format!(r#"{{"alg":"ES256","typ":"at+jwt","kid":"{number}"}}"#);
@@ -57,7 +57,7 @@ impl KeyHolder {
         Self(EcdsaKeyPair::generate(&ECDSA_P256_SHA256_FIXED_SIGNING).unwrap())
     }
 
-    /// Proves for one request that the client has the key.
+    /// Creates a DPoP proof of key possession for one request.
     fn proof(&self, method: &str, url: &str, token: Option<&str>) -> String {
         let (x, y) = self.0.public_key().as_ref()[1..].split_at(32);
         let jwk =
@@ -90,7 +90,7 @@ fn a_provider_is_needed_for_new_keys_alone() {
     }
     assert_eq!(provider.fetched(), 1, "the leader fetches for all");
 
-    // A token that is bound to a key is of no use without it.
+    // A DPoP-bound token is accepted only with a fresh proof.
     let holder = KeyHolder::new();
     let bound = provider.bound_token(&holder.proof("POST", &provider.token_url(), None));
     let client = cluster.node(1).client();
@@ -102,7 +102,7 @@ fn a_provider_is_needed_for_new_keys_alone() {
     client.send(proven).problem(401, "unauthenticated");
     client.send(call(&bound)).problem(401, "unauthenticated");
 
-    // Signed with a key that no node has heard of: whichever sees it first has the leader look.
+    // Rotate the signing key. The first node that sees an unknown key asks the leader to fetch the keys.
     provider.rotate();
     let token = provider.token("ES256");
     let follower = cluster.leader() % 3 + 1;
@@ -111,7 +111,7 @@ fn a_provider_is_needed_for_new_keys_alone() {
         eventually("and everywhere", || is_taken(&cluster.node(place).client().send(call(&token))));
     }
 
-    // Keys that are made up do not become a flood at the provider.
+    // Tokens with made-up key ids must not flood the provider with key fetches.
     let (before, began) = (provider.fetched(), Instant::now());
     let load = Load::start(3, |place| {
         let (client, token, mut number) = (cluster.node(place + 1).client(), token.clone(), 0);
@@ -183,7 +183,7 @@ policies:
     }
     let explained = ctl.json(["explain", "--token", &unseen, "GET", "/orders"]);
     assert!(text(&explained, "reason").contains("the token needs introspection"), "{explained}");
-    // A token says in whole seconds when it was issued.
+    // A token's issue time (`iat`) has a resolution of 1 s, so wait for the next second.
     std::thread::sleep(Duration::from_secs(1));
     ctl.json(["tokens", "revoke", "--issuer", "opaque", "--issued-before", "0s"]);
     for place in 1..=3 {
@@ -201,7 +201,7 @@ fn a_token_is_revoked_on_every_node_when_the_command_returns() {
     for place in 1..=3 {
         eventually("a token is taken", || is_taken(&cluster.node(place).client().send(call(&token))));
     }
-    // A token says in whole seconds when it was issued.
+    // A token's issue time (`iat`) has a resolution of 1 s, so wait for the next second.
     std::thread::sleep(Duration::from_secs(1));
     let paused = cluster.leader() % 3 + 1;
     let id = cluster.id(&cluster.node(paused).name);
@@ -214,7 +214,7 @@ fn a_token_is_revoked_on_every_node_when_the_command_returns() {
     for place in (1..=3).filter(|place| *place != paused) {
         cluster.node(place).client().send(call(&token)).problem(401, "unauthenticated");
     }
-    // It reaches a process that does not run, and is decided by what holds when it does.
+    // Send a request to the paused process. When it resumes, it must not decide on its stale state.
     let waiting = std::thread::spawn({
         let call = call(&token);
         move || connection.send(call)
@@ -230,7 +230,7 @@ fn a_token_is_revoked_on_every_node_when_the_command_returns() {
     }
 }
 
-/// Trades a credential for a token of the cluster (RFC 8693).
+/// Exchanges a credential for a token that the cluster issues (RFC 8693).
 fn exchange(node: &tests::Client, path: &str, kind: &str, credential: &str) -> Answer {
     let form = format!(
         "grant_type=urn:ietf:params:oauth:grant-type:token-exchange&subject_token={credential}&subject_token_type={kind}"
@@ -238,7 +238,7 @@ fn exchange(node: &tests::Client, path: &str, kind: &str, credential: &str) -> A
     node.send(client::call("POST", path).header("content-type", "application/x-www-form-urlencoded").body(form))
 }
 
-/// What a token says that is signed with this key.
+/// Verifies the token's signature with `key` and returns its claims.
 fn signed(token: &str, key: &Value) -> Value {
     let decode = |text: &str| URL_SAFE_NO_PAD.decode(text).unwrap();
     let (message, signature) = token.rsplit_once('.').unwrap();
@@ -247,7 +247,8 @@ fn signed(token: &str, key: &Value) -> Value {
     serde_json::from_slice(&decode(message.split('.').nth(1).unwrap())).unwrap()
 }
 
-/// Trades the assertion of a SAML provider, and tries what attackers make of one. Gives the token; none where no provider is installed.
+/// Exchanges a SAML assertion for a token, and checks that forged and invalid assertions are rejected. Returns the
+/// token, or `None` if no SAML provider is installed.
 fn trade_assertion(cluster: &Cluster) -> Option<String> {
     const SAML: &str = "urn:ietf:params:oauth:token-type:saml2";
     let provider = SamlProvider::new()?;
@@ -294,13 +295,13 @@ routes:
             assert_eq!(answer.status, 401, "{what}, on node {place}: {answer}");
         }
     }
-    // In a header it means nothing.
+    // An assertion in the `Authorization` header must be rejected.
     let shown = get("/orders").header("authorization", &format!("Saml {good}"));
     cluster.node(1).client().send(shown).problem(401, "unauthenticated");
 
     let token = text(&trade(2, &good).ok().json(), "access_token").to_owned();
     for place in 1..=3 {
-        // Once in the whole cluster.
+        // An assertion can be exchanged only once in the whole cluster.
         trade(place, &good).problem(429, "rate-limited");
         eventually("its token is taken", || is_taken(&cluster.node(place).client().send(call(&token))));
     }
@@ -350,7 +351,7 @@ policies:
                 let answer = client.send(call(token));
                 is_taken(&answer).map(|()| answer.json())
             });
-            // The upstream is told who calls in a way that it can check, and with which it cannot call itself.
+            // The upstream gets a signed identity token that it can verify, but cannot use to call the gateway.
             let told = list(&told, "headers").iter().find(|header| header[0] == "x-quorate-identity").unwrap();
             let told = told[1].as_str().unwrap();
             let claims = signed(told, &published["keys"][0]);
@@ -358,7 +359,7 @@ policies:
             assert!(said.iter().all(|(name, value)| claims[*name] == *value), "{claims}");
             client.send(call(told)).problem(401, "unauthenticated");
         }
-        // What is no good credential is traded for nothing, and a good one only out of the body.
+        // An invalid credential must be rejected. A valid one is accepted only in the request body.
         exchange(&client, "/token", KEY, "qk_made_up").problem(401, "unauthenticated");
         exchange(&client, "/token", "urn:ietf:params:oauth:token-type:saml2", "PHNhbWw+")
             .problem(401, "unauthenticated");
@@ -367,9 +368,9 @@ policies:
 
     let of_assertion = trade_assertion(&cluster);
 
-    // A revocation reaches what was given for the credential, on every node when the command returns.
+    // Revoking a credential also revokes the tokens issued for it, on every node, before the command returns.
     ctl.json(["keys", "revoke", text(&key, "id")]);
-    // A token says in whole seconds when it was issued.
+    // A token's issue time (`iat`) has a resolution of 1 s, so wait for the next second.
     std::thread::sleep(Duration::from_secs(1));
     ctl.json(["tokens", "revoke", "--issuer", "corp", "--issued-before", "0s"]);
     if of_assertion.is_some() {
@@ -382,7 +383,7 @@ policies:
         }
     }
 
-    // Sealing the secrets again replaces the keys: a node that was lost may know them.
+    // Resealing the secrets also replaces the signing keys, because a lost node may know them.
     let another = ctl.json(["keys", "create", "--consumer", "acme"]);
     let before = traded(KEY, text(&another, "key"));
     let refused = ctl.run_with_input(["-o", "json", "secrets", "set", "cluster.signing-keys"], "forged").refused(1);

@@ -1,4 +1,4 @@
-//! `quoratectl top`: the cluster as it is now, also with half of it down.
+//! `quoratectl top`: the live view of the cluster, with and without a quorum.
 
 use tests::{
     Cluster, Upstream,
@@ -28,7 +28,7 @@ fn one_frame_says_what_is_wrong_with_and_without_a_majority() {
     let upstream = Upstream::echo();
     cluster.ctl().apply(&resources(&upstream.url()));
     let (client, first) = (cluster.node(1).client(), cluster.node(1).name.clone());
-    // Requests go on while two looks are taken, because rates are what lies between.
+    // Keep sending requests while `top` runs, because it computes rates from the difference between two samples.
     let seen = eventually("the frame shows traffic, refusals, the limit and the target", || {
         let ctl = cluster.ctl();
         let asked = std::thread::spawn(move || ctl.json(["top"]));
@@ -49,7 +49,7 @@ fn one_frame_says_what_is_wrong_with_and_without_a_majority() {
     assert!(node["requests_per_second"].as_f64().is_some_and(|rate| rate > 0.0), "{seen}");
     assert_eq!(find(list(&seen, "routes"), "route", "sick").unwrap()["refused_per_second"], 0.0, "{seen}");
 
-    // Half the cluster is down: that is when it is looked at.
+    // `top` must also work without a quorum, when operators need it most.
     for place in [2, 3] {
         cluster.node_mut(place).kill();
     }

@@ -1,13 +1,14 @@
-//! The tours of the documentation, typed as a reader would type them: what `docs/` shows is what the commands print.
+//! Runs the tours in `docs/` as a reader would, and checks that the commands print what the pages show.
 //!
-//! A tour is a section with blocks that begin with `$ `: a command, and below it what it prints. `…` there stands for anything. `$ cat FILE`
-//! shows a file that the reader writes first. Ports are those of `quorate dev --base-port 18080`, and `$KEY` is the key that it prints.
+//! A tour is a section with code blocks. A line that starts with `$ ` is a command, and the lines below it are its
+//! expected output, in which `…` matches anything. `$ cat FILE` shows a file that the reader creates first. The ports
+//! are those of `quorate dev --base-port 18080`, and `$KEY` is the key that it prints.
 
 use regex::Regex;
 use std::{fmt::Write, fs, path::Path, process::Command, sync::LazyLock};
 use tests::{Dev, programs};
 
-/// Pages and sections. In this order none meets what another has left behind.
+/// The page and heading of each tour, ordered so that no tour is affected by state from an earlier one.
 const TOURS: [(&str, &str); 6] = [
     ("compliance.md", "# Compliance"),
     ("cache.md", "## Example"),
@@ -16,9 +17,9 @@ const TOURS: [(&str, &str); 6] = [
     ("firewall.md", "## Example"),
     ("suspensions.md", "## Example"),
 ];
-/// Stands between what two commands print.
+/// Separates the outputs of two commands.
 const SEPARATOR: char = '\x1e';
-/// What is different each time.
+/// Matches output that differs between runs.
 static CHANGING: LazyLock<Regex> = LazyLock::new(|| {
     let patterns = [
         r"\d{4}-\d\d-\d\dT[0-9:.]+Z",
@@ -38,13 +39,13 @@ static CHANGING: LazyLock<Regex> = LazyLock::new(|| {
     Regex::new(&patterns.join("|")).unwrap()
 });
 
-/// A command, and what the page says that it prints.
+/// A command and its documented output.
 struct Step {
     command: String,
     prints: String,
 }
 
-/// Types all tours. The cluster must be a fresh one of three nodes that has the Core Rule Set.
+/// Runs all tours. Requires a fresh three-node cluster with the Core Rule Set.
 pub fn type_all(dev: &Dev) {
     for program in ["curl", "jq"] {
         if programs::installed(program).is_none() {
@@ -96,7 +97,7 @@ fn steps(page: &str, heading: &str) -> Vec<Step> {
     steps
 }
 
-/// Types them into one shell. What each of them prints.
+/// Runs the steps in one shell and returns the output of each.
 fn type_steps(dev: &Dev, steps: &[Step]) -> Vec<String> {
     let ready = dev.ready();
     let addresses = ready.nodes.iter().map(|node| &node.gateway).chain(&ready.echo);
@@ -108,7 +109,7 @@ fn type_steps(dev: &Dev, steps: &[Step]) -> Vec<String> {
             Some(file) => write!(script, "cat > {file} <<'END'\n{}\nEND\ncat {file}", prints.trim_end()).unwrap(),
             None => script.push_str(command),
         }
-        // The next command may ask how this one has ended.
+        // Preserve the exit status, because the next command may read `$?`.
         write!(script, "\nstatus=$?; printf '{SEPARATOR}'; (exit $status)\n").unwrap();
     }
     for (shown, real) in &ports {
@@ -130,7 +131,7 @@ fn type_steps(dev: &Dev, steps: &[Step]) -> Vec<String> {
     printed
 }
 
-/// Whether what a command prints is what the page says, but for what is different each time and the width of columns.
+/// Whether the output matches the page, ignoring column widths and values that differ between runs.
 fn is_like(page: &str, printed: &str) -> bool {
     let plain = |text: &str| {
         let text = CHANGING.replace_all(text, "#").into_owned();

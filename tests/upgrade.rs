@@ -1,5 +1,5 @@
-//! Upgrades: what older releases have written opens, and nodes of two releases are one cluster, there and back. The long test builds the
-//! release before from the history, which takes minutes:
+//! Upgrades: data from older releases stays readable, and a mixed-version cluster works during upgrade and rollback.
+//! The long test builds the previous release from git history, which takes minutes:
 //!
 //!     cargo test -p tests --test cluster upgrade -- --ignored
 
@@ -24,7 +24,7 @@ use tests::{
     witness::Witness,
 };
 
-/// Something of most kinds that the first release knew. Port 1 has no listener.
+/// Resources of most kinds that the first release supported. Port 1 has no listener.
 const RESOURCES: &str = r#"
 upstreams:
   backend: { targets: ["http://127.0.0.1:1"], credentials: { header: { name: X-Upstream-Key, value: "secret:backend" } } }
@@ -56,7 +56,7 @@ fn releases() -> PathBuf {
     root().join("tests/releases")
 }
 
-/// What the releases have left, one file for each.
+/// The data archives of past releases, one per release.
 fn archives() -> Vec<PathBuf> {
     let mut found = files(&releases());
     found.sort();
@@ -69,8 +69,8 @@ fn tar(arguments: &[&str], folder: &Path, archive: &Path) {
     assert!(ran.expect("tar runs").success(), "tar {arguments:?} {}", archive.display());
 }
 
-/// Writes what all later releases must open: a data directory, a backup, and what is in them. To be run once for each release, when the
-/// changelog names its commit.
+/// Writes the archive that all later releases must be able to read: a data directory, a backup, and a description of
+/// their contents. Run it once per release, after the changelog names the release's commit.
 #[test]
 #[ignore = "writes a file of the repository"]
 fn the_last_release_leaves_its_data() {
@@ -95,16 +95,16 @@ fn the_last_release_leaves_its_data() {
         cluster.node(1).directory.join("bob.toml").to_str().unwrap(),
     ]);
     ctl.json(["cache", "purge", "guarded"]);
-    // The node asks for an allowance, which is in the log and the state then.
+    // A request makes the node ask for an allowance, so that the log and the state contain one.
     eventually("a request is admitted", || {
         let answer = cluster.node(1).client().try_send(get("/guarded/x").key(text(&kept, "key")))?;
-        // There is no upstream; the limits come before that.
+        // The upstream is unreachable, but an upstream error proves that the request passed the limits.
         if answer.text().contains("upstream-") { Ok(()) } else { Err(answer.to_string()) }
     });
     let folder = tempfile::tempdir().unwrap();
     let backup = folder.path().join("backup.quorate");
     ctl.json(["snapshot", "save", backup.to_str().unwrap()]);
-    // Behind the backup, so that the data directory has more than that.
+    // Create this key after the backup, so that only the data directory contains it.
     let last = ctl.json(create);
     let facts = json!({
         "version": release.version,
@@ -126,7 +126,7 @@ fn the_last_release_leaves_its_data() {
     tar(&["--sparse", "--xz", "-c", "data", "backup.quorate", "facts.json", "formats"], folder.path(), &archive);
 }
 
-/// Where the repository says how nodes write to disks and to each other.
+/// The folders that define the on-disk and wire formats.
 const FORMATS: [&str; 5] =
     ["proto/admin", "proto/peer", "raft/machine/tests/frozen", "raft/tests/frozen", "storage/tests/frozen"];
 
@@ -167,7 +167,7 @@ fn what_every_release_says_is_understood() {
                     assert!(gone.is_empty(), "{} of {}: {gone:#?}", name.display(), archive.display());
                     fields += then.len();
                 }
-                // The values that the frozen bytes stand for: more come with each release.
+                // Rust sources hold the expected values of the frozen fixtures, and grow with each release.
                 Some("rs") => {}
                 _ => assert!(then == now, "{} is not what it was in {}", name.display(), archive.display()),
             }
@@ -176,7 +176,7 @@ fn what_every_release_says_is_understood() {
     }
 }
 
-/// The same node, with other addresses; the upstream is there now.
+/// Checks that the node has the archived resources, keys, password and secret, using a live upstream.
 fn holds_everything(node: &Node, ctl: &Ctl, facts: &Value, upstream: &str) {
     let resources = text(facts, "resources");
     let diff = ctl.run_file("diff", resources, &["--prune"]).done();
@@ -190,7 +190,7 @@ fn holds_everything(node: &Node, ctl: &Ctl, facts: &Value, upstream: &str) {
     client.send(get("/till").header("authorization", &format!("Basic {basic}"))).ok();
 }
 
-/// An admin, made on the machine of the node: the first operator's certificate ends some day, this test does not.
+/// Creates an admin locally on the node, because the archived operator certificate will eventually expire.
 fn admin(node: &Node) -> Ctl {
     let (config, folder) = (node.config(), node.directory.join("rescue"));
     let made = quorate(&[
@@ -222,7 +222,7 @@ fn what_every_release_has_written_opens() {
         holds_everything(&node, &ctl, &facts, &upstream.url());
         node.client().send(get("/guarded/x").key(text(&facts, "last"))).ok();
 
-        // What is new in this release is written into the old data, and all of it opens again.
+        // Write data that needs the new feature level on top of the old data. The node must still restart.
         let raised = ctl.json(["cluster", "finalize-upgrade", "--yes"]);
         assert!(number(&raised, "feature_level") >= 8, "{raised}");
         ctl.json([
@@ -253,7 +253,7 @@ fn what_every_release_has_written_opens() {
             node.data_dir().to_str().unwrap(),
             "--accept-loss-after",
             &number(&found, "revision").to_string(),
-            // Otherwise they count as used up.
+            // Without this flag, quotas count as exhausted after a restore.
             "--reset-quotas",
         ]);
         assert_eq!(ran.code, 0, "{ran}");
@@ -264,7 +264,7 @@ fn what_every_release_has_written_opens() {
     }
 }
 
-/// Stops a node in good order and starts it with this program. All nodes end what is revoked then, and traffic flows.
+/// Gracefully restarts a node with `program`. Then checks that revocation works on all nodes and that traffic flows.
 fn change(cluster: &mut Cluster, place: usize, program: &Path, loads: &[Load]) {
     assert_eq!(cluster.node_mut(place).stop(), Some(0));
     cluster.node_mut(place).program = program.to_owned();
@@ -285,7 +285,7 @@ fn a_rolling_upgrade_and_its_way_back_fail_no_request() {
     let older = release.quorate();
     let mut cluster = Cluster::start_changed(3, |node| {
         node.program.clone_from(&older);
-        // A machine that is busy with other things isolates no node.
+        // Longer timeouts, so that a busy machine does not isolate a node.
         node.environment.push(("QUORATE_TIMING", "wan".to_owned()));
     });
     let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };
@@ -315,7 +315,7 @@ policies:
         if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
     });
 
-    // First a quota that is used up; it stays so under every leader.
+    // First exhaust a quota. It must stay exhausted across leader changes.
     let direct: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
     let crowd = witness.crowd(direct.clone(), &get("/planned").key(&key));
     crowd.wait_until_refused(20);
@@ -346,7 +346,7 @@ policies:
     loads.iter().for_each(|load| load.wait_for_more(10));
 
     change(&mut cluster, 1, today, &loads);
-    // A node of the release before knows no more than its own level.
+    // The upgrade cannot be finalized yet: nodes of the previous release do not support the new feature level.
     let told = cluster.ctl_at(1).run(["cluster", "status"]);
     println!("{told}");
     assert!(told.stderr.contains(&format!("the upgrade waits for n2 ({0}), n3 ({0})", release.version)), "{told}");
@@ -354,7 +354,7 @@ policies:
     assert!(early.code != 0 && early.stderr.contains("feature_level"), "{early}");
     change(&mut cluster, 2, today, &loads);
     change(&mut cluster, 3, today, &loads);
-    // And back again, and to the end.
+    // Roll all nodes back, then upgrade them again and finalize.
     for program in [older.as_path(), today] {
         for place in [3, 1, 2] {
             change(&mut cluster, place, program, &loads);

@@ -1,4 +1,4 @@
-//! Upstreams as a cluster sees them: splits that go back by themselves, and servers that are found by their names at a real DNS server.
+//! Upstreams in a cluster: automatic rollback of traffic splits, and service discovery through a real DNS server.
 
 use crate::shared::{ctl, dev};
 use std::{
@@ -23,12 +23,12 @@ use tests::{
     upstream::Reply,
 };
 
-/// What the tour of `quorate dev` shows.
+/// The scenario that the tour of `quorate dev` shows.
 #[test]
 fn a_new_release_that_dies_costs_no_request() {
     let client = dev().client(1);
     let server = || {
-        // A busy machine can keep a node from its cluster for a moment.
+        // On a busy machine, a node can be briefly isolated from the cluster.
         let answer = eventually("an answer of an upstream", || {
             let answer = client.send(get("/shop"));
             if answer.text().contains("isolated") { Err(answer.to_string()) } else { Ok(answer) }
@@ -44,7 +44,7 @@ fn a_new_release_that_dies_costs_no_request() {
     assert_eq!(next.send(call("POST", "/die")).status, 200);
     eventually("the node has noticed", || {
         (0..20).for_each(|_| drop(server()));
-        // It comes back before a busy machine has asked it.
+        // Kill it again: on a busy machine it may recover before the node has sent it a request.
         let _ = next.try_send(call("POST", "/die"));
         let health = ctl().json(["upstreams", "health", "echo-next"]).to_string();
         if health.contains("passed_over") { Ok(()) } else { Err(health) }
@@ -80,7 +80,7 @@ routes:
     };
     cluster.ctl().apply(&resources(50));
     let clients: Vec<_> = (1..=3).map(|place| cluster.node(place).client()).collect();
-    // How many nodes sent a request to what has failed.
+    // Sends one request to each node, and counts those that reached the failing upstream.
     let ask = || clients.iter().filter(|client| client.send(get("/shop")).status == 500).count();
     let returns = || {
         let audit = cluster.ctl().json(["audit"]);
@@ -103,7 +103,7 @@ routes:
     });
     assert!(returns()[0].contains("requests to new"), "{:?}", returns());
     eventually("every node knows it", || if (0..20).map(|_| ask()).sum::<usize>() == 0 { Ok(()) } else { Err("500") });
-    // Who applies the same file again does not send requests to what has failed.
+    // Re-applying the same file must not send traffic to the failed upstream again.
     cluster.ctl().apply(&resources(50));
     assert_eq!((0..20).map(|_| ask()).sum::<usize>(), 0);
     status.store(200, Ordering::SeqCst);
@@ -116,7 +116,7 @@ routes:
     assert_eq!(returns().len(), 1);
 }
 
-/// A DNS server that knows where a service is; for a second at a time.
+/// Starts a DNS server with an SRV record for each of `servers`. The TTL is 1 s.
 fn start(dnsmasq: &Path, folder: &Path, port: u16, servers: &[&Upstream]) -> Process {
     let mut records = "host-record=server.test,127.0.0.1,1\n".to_owned();
     for server in servers {
@@ -150,7 +150,7 @@ routes:
         port_of(&first)
     ));
     let client = cluster.node(1).client();
-    // The first request waits for the first answer.
+    // The first request waits for the first DNS response.
     assert_eq!(client.send(get("/service")).status, 200);
     assert_eq!(client.send(get("/addresses")).status, 200);
     assert_eq!(first.seen().last().unwrap().headers["host"], format!("server.test:{}", port_of(&first)));

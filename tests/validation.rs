@@ -1,4 +1,4 @@
-//! Requests that a schema describes: what passes, what is refused and what is only reported, on every node of a cluster.
+//! Schema validation of requests: which are accepted, rejected or only reported, on every node of a cluster.
 
 use crate::shared::{ctl, dev};
 use std::process::Command;
@@ -9,10 +9,10 @@ use tests::{
     upstream::Reply,
 };
 
-/// What a client must never see again.
+/// A sensitive value that error responses must never echo.
 const PRIVATE: &str = "4111-1111";
 
-/// Answers with the body that it got.
+/// An upstream that echoes the request body.
 fn mirror() -> Upstream {
     Upstream::with(|seen| Reply {
         headers: vec![("content-type", "application/json".into())],
@@ -50,7 +50,7 @@ fn only_bodies_that_the_schema_permits_reach_the_upstream() {
     ctl().apply(&resources(&upstream));
     let json = "application/json";
     for node in 1..=3 {
-        // Short bodies are checked by the worker that has them, long ones on a thread beside the workers.
+        // Small bodies are validated on the worker thread, large ones on a separate thread.
         for padding in [0, 40_000] {
             let body = format!("{{ \"id\" :7.0e0,\"tags\":[ \"\\u00e9\"{} ] }}\n", " ".repeat(padding));
             assert_eq!(post(node, "/strict", json, &body).ok().text(), body, "node {node}");
@@ -63,7 +63,7 @@ fn only_bodies_that_the_schema_permits_reach_the_upstream() {
     }
     let seen = upstream.seen().len();
 
-    // Two readers could take either of two members of one name.
+    // Duplicate JSON keys are rejected, because two parsers could pick different values.
     let rule = |body: &str| post(1, "/strict", json, body).problem(400, "invalid-body")["errors"][0]["rule"].clone();
     assert_eq!(rule(r#"{"id": 7, "\u0069d": 8}"#), "duplicate");
     assert_eq!(rule(&format!("{{\"id\": 7, \"tags\": {}", "[".repeat(500_000))), "depth");
@@ -181,7 +181,7 @@ routes:
         send("GET", "/v1/customers", "").problem(404, "no-route");
         assert_eq!(send("DELETE", "/v1/orders/7", "").header("allow"), Some("GET, PUT"));
     }
-    // The upstream answers with what it got, so what it answers can be made right and wrong.
+    // The upstream echoes the request body, so the test can produce both valid and invalid responses.
     let described = |responses: &str| {
         let text = std::fs::read_to_string(&file).unwrap();
         let text =
@@ -210,7 +210,7 @@ routes:
         assert!(!refused.text().contains("text"), "{refused}");
     }
 
-    // What is exported holds the document itself.
+    // The stored resource contains the OpenAPI document itself, not the file name.
     let exported = ctl().run(["apis", "get", "described"]);
     assert!(exported.stdout.contains("maximum: 100"), "{exported}");
 
@@ -219,7 +219,7 @@ routes:
     assert!(refused.code == 1 && refused.stderr.contains("openapi.yaml:12:"), "{refused}");
 }
 
-/// What schemathesis has to get past: every place of a request, and most words of schemas.
+/// The API for schemathesis: it has path, query, header and body inputs, and uses most schema keywords.
 const CATALOGUE: &str = r##"
 openapi: 3.1.0
 info: { title: Catalogue, version: "1" }
@@ -257,7 +257,7 @@ components:
     Part: { type: object, minProperties: 1, additionalProperties: false, properties: { price: { type: [number, "null"] } } }
 "##;
 
-/// A program of others reads the same document, and makes requests that it permits and requests that it does not.
+/// Schemathesis, a third-party tool, generates valid and invalid requests from the same OpenAPI document.
 #[test]
 fn schemathesis_finds_no_request_that_is_judged_wrong() {
     let Some(program) = programs::installed("schemathesis") else { return };
@@ -278,7 +278,7 @@ routes:
     std::fs::write(&file, resources).unwrap();
     ctl().json(["apply", "-f", file.to_str().unwrap()]);
     let ran = Command::new(&program)
-        // Its modules are beside it, and no others.
+        // Point Python at the modules that are installed with schemathesis.
         .env("PYTHONPATH", program.ancestors().nth(2).unwrap())
         .args(["run", "--url", &format!("http://{}/catalogue", dev().ready().nodes[0].gateway)])
         .args(["--checks", "not_a_server_error,negative_data_rejection,positive_data_acceptance,missing_required_header,unsupported_method"])

@@ -1,4 +1,4 @@
-//! A machine whose date is wrong for a while: it costs the cluster nothing, and the machine itself no more than that while.
+//! A node with a temporarily wrong date: the cluster is not affected, and the node recovers once its date is correct.
 
 use std::fs;
 use tests::{Cluster, cluster::Node, eventually, json::text};
@@ -6,7 +6,7 @@ use tests::{Cluster, cluster::Node, eventually, json::text};
 /// Five years.
 const AHEAD_MS: u64 = 5 * 365 * 24 * 60 * 60 * 1000;
 
-/// What a node is told to get wrong.
+/// Sets the clock offset in the node's fault injection file.
 fn tell(node: &Node, utc_offset_ms: u64) {
     let file = node.directory.join("faults.toml");
     fs::write(file.with_extension("new"), format!("utc_offset_ms = {utc_offset_ms}\n")).unwrap();
@@ -20,7 +20,7 @@ fn run(node: &mut Node) {
     });
 }
 
-/// The ends of the certificates that the nodes show.
+/// The expiry time of each node's certificate.
 fn ends(cluster: &Cluster) -> Vec<u64> {
     (1..=3)
         .map(|place| {
@@ -35,7 +35,7 @@ fn a_node_whose_date_was_wrong_comes_back_when_it_is_right() {
     let mut cluster = Cluster::start(3);
     let before = ends(&cluster);
     cluster.node(2).wait_for_authority_key();
-    // The node starts with the wrong date and knows no other. It signs a certificate that no other node accepts.
+    // The node starts with the wrong date and cannot detect it. It signs a certificate that no other node accepts.
     let node = cluster.node_mut(2);
     tell(node, AHEAD_MS);
     node.kill();
@@ -45,7 +45,7 @@ fn a_node_whose_date_was_wrong_comes_back_when_it_is_right() {
         if log.contains("it has signed a new one") { Ok(()) } else { Err(log) }
     });
 
-    // With the right date it signs another one, and is with the others again.
+    // Once the date is correct, the node signs a new certificate and reconnects to the cluster.
     tell(cluster.node(2), 0);
     cluster.node_mut(2).wait_ready();
     assert!(ends(&cluster)[1] < before[1] + AHEAD_MS / 2);
