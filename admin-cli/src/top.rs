@@ -48,9 +48,9 @@ pub async fn run(session: &Session, top: Top) -> Result<(), Failure> {
 
 async fn once(session: &Session) -> Result<(), Failure> {
     let mut proved = true;
-    let first = look(session, &mut proved).await?;
+    let first = take_sample(session, &mut proved).await?;
     tokio::time::sleep(ONCE_INTERVAL).await;
-    let second = look(session, &mut proved).await?;
+    let second = take_sample(session, &mut proved).await?;
     let picture = second.picture(&first);
     let width = screen::size().map_or(WIDTH, |(width, _)| width);
     let lines = frame::lines(&picture, usize::from(width), usize::MAX);
@@ -63,14 +63,14 @@ async fn live(session: &Session, interval: Duration) -> Result<(), Failure> {
     let (mut before, mut shown): (Option<ClusterSample>, Option<Picture>) = (None, None);
     let mut proved = true;
     loop {
-        let looked = tokio::select! {
-            looked = look(session, &mut proved) => looked,
+        let sampled = tokio::select! {
+            sampled = take_sample(session, &mut proved) => sampled,
             pressed = screen.pressed() => match pressed {
                 UserInput::Quit => return Ok(()),
                 UserInput::Other => continue,
             },
         };
-        let trouble = match looked {
+        let trouble = match sampled {
             Ok(new) => {
                 shown = Some(new.picture(before.as_ref().unwrap_or(&new)));
                 before = Some(new);
@@ -94,17 +94,17 @@ async fn live(session: &Session, interval: Duration) -> Result<(), Failure> {
 
 /// Takes a sample from one node over one connection. Without a majority no node can prove its membership, yet that is
 /// when this view is needed. The first node that responds is then trusted until there is a leader again.
-async fn look(session: &Session, proved: &mut bool) -> Result<ClusterSample, Failure> {
+async fn take_sample(session: &Session, proved: &mut bool) -> Result<ClusterSample, Failure> {
     session.client.restart();
     if *proved {
         match session.client.read(ask).await {
             Err(failure) if failure.is_no_leader() => *proved = false,
-            looked => return looked,
+            sampled => return sampled,
         }
     }
-    let look = session.client.read_unproved(ask).await?;
-    *proved = look.status.leader != 0;
-    Ok(look)
+    let sample = session.client.read_unproved(ask).await?;
+    *proved = sample.status.leader != 0;
+    Ok(sample)
 }
 
 async fn ask(channel: Channel) -> Result<Response<ClusterSample>, Status> {

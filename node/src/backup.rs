@@ -111,7 +111,7 @@ impl ScheduledBackups {
         // Start the counter at 0: Prometheus only detects an increase in a series that already exists.
         counter!("quorate_backup_failures_total").increment(0);
         // Check on every node, so that an unusable location is found before that node becomes the leader.
-        if let Err(error) = self.look().await {
+        if let Err(error) = self.check().await {
             self.failed(&error);
         }
         // When the next backup is due, in cluster time. Only set while this node is the leader.
@@ -126,7 +126,7 @@ impl ScheduledBackups {
             let due = match due_ms {
                 Some(due) => due,
                 // If the location cannot be listed, a backup is due now, and its failure is reported.
-                None => *due_ms.insert(next_due(&self.look().await.unwrap_or_default(), now_ms, self.interval_ms)),
+                None => *due_ms.insert(next_due(&self.check().await.unwrap_or_default(), now_ms, self.interval_ms)),
             };
             if now_ms < due {
                 continue;
@@ -148,7 +148,7 @@ impl ScheduledBackups {
     }
 
     /// Lists the existing backups, oldest first, and updates the metrics. Also checks that a folder is writable.
-    async fn look(&self) -> Result<Vec<BackupFile>, BackupError> {
+    async fn check(&self) -> Result<Vec<BackupFile>, BackupError> {
         let files = match self.store.clone() {
             BackupStore::Folder(folder) => {
                 blocking(move || folder.prove_writable().and_then(|()| folder.list())).await?

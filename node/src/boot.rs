@@ -12,6 +12,7 @@ mod systemd;
 
 use crate::{
     backup::ScheduledBackups,
+    cache_invalidation::CacheInvalidation,
     certificate_files::CertificateStore,
     certificates::CertificateOrders,
     cluster_port::{ClusterPort, Gate},
@@ -23,8 +24,7 @@ use crate::{
     load,
     logins::OperatorLogins,
     ops, secrets,
-    split_returns::SplitReturns,
-    stored_answers::CacheInvalidation,
+    split_rollback::SplitReturns,
     telemetry::Telemetry,
     upstream_health::UpstreamHealth,
     web_console,

@@ -24,7 +24,7 @@ use pki::{certificate, enrol::Registrar, sha256};
 use raft::{Fence, RaftRole};
 use renewal::{CertificateLife, RenewalWindow};
 use resources::{
-    acme::{self, ACCOUNT_SECRETS, CHALLENGES_NOTE, ChallengeAnswer, FAILURES_NOTE, FailedOrder, IssuedCertificate},
+    acme::{self, ACCOUNT_SECRETS, CHALLENGES_NOTE, ChallengeResponse, FAILURES_NOTE, FailedOrder, IssuedCertificate},
     document::{CertificateDocument, CertificateOrder, Resource},
     resource_set,
 };
@@ -40,7 +40,7 @@ use zeroize::Zeroizing;
 /// How often the leader checks whether an order is due.
 const TICK: Duration = Duration::from_secs(1);
 /// Maximum time between full checks while the state is unchanged.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Timeout for an order. CAs validate from several locations, and some do so repeatedly.
 const ORDER_TIMEOUT: Duration = Duration::from_secs(10 * 60);
 /// How long the nodes may take to apply the challenge responses. A slower node is not waited for, because it may be
@@ -63,7 +63,7 @@ pub(crate) struct CertificateOrders {
     /// The stored certificates, by name.
     known: HashMap<Name, ManagedCertificate>,
     /// The last state in which nothing was due, and until when that result is valid.
-    looked: Option<(Arc<View>, Instant)>,
+    checked: Option<(Arc<View>, Instant)>,
     /// The certificates whose failures this node currently reports in its metrics.
     shown: BTreeSet<Name>,
 }
@@ -102,7 +102,7 @@ impl CertificateOrders {
             registrar,
             fetcher: Fetcher::new(link_local),
             known: HashMap::new(),
-            looked: None,
+            checked: None,
             shown: BTreeSet::new(),
         }
     }
@@ -119,7 +119,7 @@ impl CertificateOrders {
             self.show_failures(&view.registry);
             if !self.leads() || view.registry.feature_level < CERTIFICATES_LEVEL {
                 self.known.clear();
-                self.looked = None;
+                self.checked = None;
                 continue;
             }
             let Some(due) = self.next_due(&view).await else {
@@ -166,7 +166,7 @@ impl CertificateOrders {
                 && then.secrets.ptr_eq(&registry.secrets)
                 && then.notes.ptr_eq(&registry.notes)
         };
-        if self.looked.as_ref().is_some_and(|(then, until)| Instant::now() < *until && is_same(&then.registry)) {
+        if self.checked.as_ref().is_some_and(|(then, until)| Instant::now() < *until && is_same(&then.registry)) {
             return None;
         }
         let now_ms = self.registrar.raft().time().wall.0;
@@ -183,7 +183,7 @@ impl CertificateOrders {
             let Ok(Resource::Certificate(CertificateDocument::Ordered(order))) = document_read else { continue };
             let kept = secret::of_certificate(name).and_then(|secret| registry.secrets.get(&secret));
             if let Some(kept) = kept {
-                self.look_at(view, name, kept).await;
+                self.check_certificate(view, name, kept).await;
             }
             // At most one query per round: an unresponsive CA must not delay orders that are due.
             if !has_asked && self.issued(name).is_some_and(|issued| issued.ask_at <= Instant::now()) {
@@ -202,8 +202,8 @@ impl CertificateOrders {
             };
             return Some(DueOrder { name: name.clone(), revision: document.revision, order, replaces });
         }
-        let pause = Duration::from_millis(next_ms.saturating_sub(now_ms)).min(LOOK_INTERVAL);
-        self.looked = (!has_asked).then(|| (Arc::clone(view), Instant::now() + pause));
+        let pause = Duration::from_millis(next_ms.saturating_sub(now_ms)).min(CHECK_INTERVAL);
+        self.checked = (!has_asked).then(|| (Arc::clone(view), Instant::now() + pause));
         None
     }
 
@@ -212,7 +212,7 @@ impl CertificateOrders {
     }
 
     /// Unseals a certificate that is new or could not be unsealed before.
-    async fn look_at(&mut self, view: &Arc<View>, name: &Name, kept: &StoredSecret) {
+    async fn check_certificate(&mut self, view: &Arc<View>, name: &Name, kept: &StoredSecret) {
         let before = self.known.remove(name).filter(|known| known.revision == kept.revision);
         let known = match before {
             Some(known) if known.issued.is_ok() => known,
@@ -353,7 +353,7 @@ impl CertificateOrders {
         }
     }
 
-    async fn write_challenge_responses(&self, answers: &[ChallengeAnswer], fence: Fence) -> Result<(), String> {
+    async fn write_challenge_responses(&self, answers: &[ChallengeResponse], fence: Fence) -> Result<(), String> {
         self.note(CHALLENGES_NOTE, answers, fence).await
     }
 

@@ -181,9 +181,9 @@ async fn serve(
         ready.write(file)?;
     }
     say(&ready.text(home, &operator.status().await?));
-    let looked_after = look_after(options, home, &layout, children, &mut ready).await;
+    let supervised = supervise(options, home, &layout, children, &mut ready).await;
     drop((echo, echo_next));
-    looked_after
+    supervised
 }
 
 /// Creates a new cluster: node 1 with `init`, the others with `join`.
@@ -225,7 +225,7 @@ async fn resume(home: &DevDirectory, layout: &Layout, children: &mut Children) -
 }
 
 /// Reports when a node's process exits, and restarts it if `--restart` was given. Returns when no node is left.
-async fn look_after(
+async fn supervise(
     options: &command_line::Dev,
     home: &DevDirectory,
     layout: &Layout,

@@ -4,9 +4,9 @@
 
 pub use admin::fuzzing::{ADMIN_VERBS, admin_command};
 
-use gateway::rules;
+use gateway::head_invariants;
 use strict_http::{
-    http1::{Bounds, answer, oracle},
+    http1::{Bounds, oracle, response},
     path,
     path::ambiguity,
 };
@@ -30,7 +30,7 @@ pub fn answers(bytes: &[u8]) {
     let (pieces, stream) = rest.split_at(rest.len().min(usize::from(first % 16)));
     let pieces: Vec<usize> = pieces.iter().map(|length| usize::from(*length)).collect();
     if let Ok(runtime) = tokio::runtime::Builder::new_current_thread().build() {
-        runtime.block_on(answer::oracle::check(stream, first & 0x80 != 0, &pieces));
+        runtime.block_on(response::oracle::check(stream, first & 0x80 != 0, &pieces));
     }
 }
 
@@ -60,10 +60,10 @@ pub fn path(bytes: &[u8]) {
 
 /// Fuzzes extracting the request target from a head that passed the HTTP/1 parser or arrived over HTTP/2.
 pub fn asked(bytes: &[u8]) {
-    rules::asked(bytes);
+    head_invariants::asked(bytes);
 }
 
 /// Fuzzes the headers that are forwarded to an upstream.
 pub fn forwarded(bytes: &[u8]) {
-    rules::forwarded(bytes);
+    head_invariants::forwarded(bytes);
 }

@@ -99,18 +99,18 @@ impl KeyNotices {
         counter!("quorate_key_notices_total", "result" => "failed").increment(0);
         let mut pause = TICK;
         // The view that was last scanned, and when the next notice is due.
-        let mut looked: Option<(Arc<View>, u64)> = None;
+        let mut checked: Option<(Arc<View>, u64)> = None;
         loop {
             sleep(pause).await;
             pause = TICK;
             let raft = self.registrar.raft();
             let view = raft.view();
             if raft.local().role != RaftRole::Leader || view.registry.feature_level < NOTES_LEVEL {
-                looked = None;
+                checked = None;
                 continue;
             }
             let now_ms = raft.time().wall.0;
-            if looked
+            if checked
                 .as_ref()
                 .is_some_and(|(then, next_ms)| now_ms < *next_ms && then.registry.keys.ptr_eq(&view.registry.keys))
             {
@@ -123,7 +123,7 @@ impl KeyNotices {
             let Ok(due) = scanning.await else { continue };
             pause = TICK.max(began.elapsed() * SCAN_PART);
             let Some(last) = due.keys.last().copied() else {
-                looked = Some((view, due.next_ms));
+                checked = Some((view, due.next_ms));
                 continue;
             };
             match self.send(&view.registry, &due.keys).await {

@@ -4,6 +4,7 @@
 mod attached;
 mod backup;
 pub mod boot;
+pub mod cache_invalidation;
 pub mod canary;
 pub mod certificate_files;
 mod certificates;
@@ -31,8 +32,7 @@ pub mod recover;
 pub mod renew;
 pub mod restore;
 pub mod secrets;
-pub mod split_returns;
-pub mod stored_answers;
+pub mod split_rollback;
 pub mod telemetry;
 mod traffic;
 pub mod upstream_health;

@@ -7,7 +7,7 @@ use std::{collections::VecDeque, time::Duration};
 /// How often CPU time is sampled.
 const EVERY: Duration = Duration::from_secs(5);
 /// Samples in the averaging window. They span 30 s, so that a burst of a few seconds does not start a node.
-const LOOKS: usize = 7;
+const SAMPLES: usize = 7;
 /// The target CPU utilization of a node. The rest is headroom for bursts and for the load of a failed node.
 const TARGET_PERCENT: f64 = 60.0;
 
@@ -17,14 +17,14 @@ type CpuSample = (u64, u64);
 /// Measures until the node stops. Counts at most one CPU for each data plane worker.
 pub(crate) async fn measure(workers: usize, clock: SystemClock) {
     let processors = std::thread::available_parallelism().map_or(1, usize::from).min(workers);
-    let mut looks = VecDeque::from([(clock.boot_us(), clock.processor_us())]);
+    let mut samples = VecDeque::from([(clock.boot_us(), clock.processor_us())]);
     loop {
         tokio::time::sleep(EVERY).await;
-        looks.push_back((clock.boot_us(), clock.processor_us()));
-        while looks.len() > LOOKS {
-            looks.pop_front();
+        samples.push_back((clock.boot_us(), clock.processor_us()));
+        while samples.len() > SAMPLES {
+            samples.pop_front();
         }
-        if let (Some(first), Some(last)) = (looks.front(), looks.back()) {
+        if let (Some(first), Some(last)) = (samples.front(), samples.back()) {
             metrics::gauge!("quorate_nodes_wanted").set(nodes_wanted(*first, *last, processors));
         }
     }
@@ -46,8 +46,8 @@ mod tests {
     fn nodes_wanted_is_one_at_the_target_utilization() {
         const SECOND: u64 = 1_000_000;
         let wanted = |used_s: u64, processors| {
-            let looks = ((5 * SECOND, SECOND), (35 * SECOND, (1 + used_s) * SECOND));
-            (nodes_wanted(looks.0, looks.1, processors) * 100.0).round() / 100.0
+            let samples = ((5 * SECOND, SECOND), (35 * SECOND, (1 + used_s) * SECOND));
+            (nodes_wanted(samples.0, samples.1, processors) * 100.0).round() / 100.0
         };
         assert_eq!(wanted(0, 2), 0.0);
         assert_eq!(wanted(36, 2), 1.0, "36 of 60 seconds");

@@ -54,7 +54,7 @@ pub(crate) const PROPOSAL_BYTES_MAX: usize = 8 * 1024 * 1024;
 const ACQUIRES_PAUSE: Duration = Duration::from_micros(2_500);
 
 /// How often a new leader checks whether it knows the cluster's time yet.
-const TIME_LOOK: Duration = Duration::from_millis(10);
+const TIME_CHECK_INTERVAL: Duration = Duration::from_millis(10);
 
 /// Why the leader has no outcome for a proposal.
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -186,7 +186,7 @@ pub(crate) async fn run(
         };
         // Checked for every entry, because the disk can fill up between any two. Acquires, which traffic depends on,
         // continue until the disk is completely full.
-        let low = disk.look();
+        let low = disk.check();
         let gathered = if low {
             decline(gathered.into_iter().map(|pending| pending.answer), BatchError::DiskFull);
             Vec::new()
@@ -235,7 +235,7 @@ fn gather(
 async fn knows_time(leads: &LeaderState, raft_status: &watch::Receiver<Arc<RaftStatus>>) {
     let voters = raft_status.borrow().voters.clone();
     while !leads.knows_time(&voters) {
-        tokio::time::sleep(TIME_LOOK).await;
+        tokio::time::sleep(TIME_CHECK_INTERVAL).await;
     }
 }
 

@@ -27,7 +27,7 @@ impl Disk {
 
     /// Measures the free space now and returns whether it is low. This takes about a microsecond, and a disk can fill
     /// up between any two checks.
-    pub(crate) fn look(&self) -> bool {
+    pub(crate) fn check(&self) -> bool {
         let Some(dir) = &self.dir else { return self.is_low() };
         let free = match storage::free_bytes(dir) {
             Ok(free) => free,

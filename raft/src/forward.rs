@@ -219,7 +219,7 @@ impl Node {
 
     fn usage_here(&self, state: &State, id: &BucketId) -> Usage {
         let at = state.at.max(self.time());
-        let Some(bucket) = state.buckets.look(&state.registry.limits, at, id) else { return Usage::default() };
+        let Some(bucket) = state.buckets.peek(&state.registry.limits, at, id) else { return Usage::default() };
         let mut outstanding: BTreeMap<NodeId, u64> = BTreeMap::new();
         for allowance in bucket.allowances().values().filter(|allowance| !allowance.expired) {
             let of_node = outstanding.entry(allowance.node).or_default();

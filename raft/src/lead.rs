@@ -257,7 +257,7 @@ impl Node {
         if !standing.voters.contains(&to) {
             return Err(format!("node {to} has no vote"));
         }
-        if !leader_state.look(|table, now_us| table.reachable(to, now_us)) {
+        if !leader_state.with_table(|table, now_us| table.reachable(to, now_us)) {
             return Err(format!("node {to} is not reachable"));
         }
         let behind = standing.last_index.saturating_sub(standing.matched.get(&to).copied().unwrap_or(0));
@@ -324,7 +324,7 @@ impl Node {
 
 fn observe(leader_state: &Arc<LeaderState>, node: NodeId, voter: bool, at: At) -> Observed {
     let heard = leader_state.heard(node);
-    let (reachable, now_us) = leader_state.look(|table, now_us| (table.reachable(node, now_us), now_us));
+    let (reachable, now_us) = leader_state.with_table(|table, now_us| (table.reachable(node, now_us), now_us));
     let authority_ms = leader_state.lease_left_us(node).map(|us| us / 1000);
     let Some(heard) = heard else { return Observed { node, voter, authority_ms, ..Observed::default() } };
     let silent_us = now_us.saturating_sub(heard.at_us);

@@ -7,13 +7,13 @@ use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
 /// Interval of the maintenance loop.
-const LOOK: Duration = Duration::from_millis(500);
+const CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Interval between checks of free disk space.
-const DISK_LOOK: Duration = Duration::from_secs(2);
+const DISK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Interval at which a leader checks its own UTC against the other voters'.
-const CLOCK_LOOK: Duration = Duration::from_secs(2);
+const CLOCK_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// The log's byte count at the last checkpoint and the last snapshot, and the time of the last checkpoint.
 struct UnsavedChanges {
@@ -27,14 +27,14 @@ pub(crate) async fn keep(node: Arc<Node>) {
     let mut stopping = node.watch_stopping();
     let mut gathered = UnsavedChanges { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0 };
     let (mut disk_at, mut clock_at) = (Instant::now(), Instant::now());
-    node.disk.look();
+    node.disk.check();
     while !*stopping.borrow_and_update() {
         tokio::select! {
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
             changed = stopping.changed() => if changed.is_err() { return },
         }
-        if disk_at.elapsed() >= DISK_LOOK {
-            node.disk.look();
+        if disk_at.elapsed() >= DISK_CHECK_INTERVAL {
+            node.disk.check();
             disk_at = Instant::now();
         }
         if !node.disk_low() {
@@ -42,7 +42,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
             snapshot_if_due(&node, &mut gathered).await;
         }
         gauge(&node);
-        if clock_at.elapsed() >= CLOCK_LOOK {
+        if clock_at.elapsed() >= CLOCK_CHECK_INTERVAL {
             node.step_down_if_clock_off().await;
             clock_at = Instant::now();
         }

@@ -9,7 +9,7 @@ use std::time::Duration;
 use tonic::Code;
 
 /// How often to check whether this node still has a lease.
-const LOOK: Duration = Duration::from_millis(50);
+const CHECK_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Timeout for a voter's response. A paused process accepts connections but never responds.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -30,7 +30,7 @@ impl Node {
         let is_isolated = || self.lease().remaining_us(self.clock.boot_us()) == 0;
         loop {
             if !is_isolated() {
-                tokio::time::sleep(LOOK).await;
+                tokio::time::sleep(CHECK_INTERVAL).await;
                 continue;
             }
             // Nodes that have only just started need this long to elect a leader.

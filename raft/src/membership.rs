@@ -18,7 +18,7 @@ use std::{
 
 /// Planning interval. The loop polls instead of reacting to entries: most entries do not concern membership, and
 /// members go silent or catch up without any entry.
-const LOOK: Duration = Duration::from_millis(100);
+const CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Delay after a successful step, so that its effect is visible before the next one is planned.
 const SETTLE: Duration = Duration::from_millis(20);
@@ -84,7 +84,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
     loop {
         let leader_state: Option<Arc<LeaderState>> = leader_states.borrow_and_update().clone();
-        let mut pause = LOOK;
+        let mut pause = CHECK_INTERVAL;
         if let Some(leader_state) = leader_state {
             let cluster = cluster(&node, &leader_state);
             match plan(&cluster) {
@@ -119,7 +119,7 @@ fn cluster(node: &Node, leader_state: &LeaderState) -> ClusterView {
     let registry = &node.view().registry;
     let members: BTreeSet<NodeId> = registry.members.keys().chain(standing.peers.keys()).copied().collect();
     leader_state.set_members(&members);
-    let (reachable, silent_ms) = leader_state.look(|table, now_us| {
+    let (reachable, silent_ms) = leader_state.with_table(|table, now_us| {
         let reachable = members.iter().copied().filter(|id| *id == node.id || table.reachable(*id, now_us)).collect();
         let silent = members.iter().map(|id| (*id, table.silent_us(*id, now_us) / 1000)).collect();
         (reachable, silent)

@@ -6,7 +6,7 @@ use machine::{Actor, Command, Entry, Proposal, member::NodeId};
 use std::{sync::Arc, time::Duration};
 
 /// Check interval. Ending a tenancy late only leaves part of some limits unused for longer.
-const LOOK: Duration = Duration::from_millis(200);
+const CHECK_INTERVAL: Duration = Duration::from_millis(200);
 
 /// Watches the leases until Raft stops.
 pub(crate) async fn follow(node: Arc<Node>) {
@@ -21,7 +21,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
         }
         tokio::select! {
             changed = leader_states.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(LOOK) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL) => {}
         }
     }
 }

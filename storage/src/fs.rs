@@ -48,7 +48,7 @@ pub trait File: Debug + Send + Sync {
     /// The length in bytes.
     fn len(&self) -> io::Result<u64>;
     /// Truncates the file durably. Space reserved beyond the new end is released.
-    fn cut(&self, len: u64) -> io::Result<()>;
+    fn truncate(&self, len: u64) -> io::Result<()>;
     /// Preallocates `bytes` bytes from `offset`, so that writing them cannot fail on a full disk. The file's length
     /// does not change. Not every file system supports this.
     fn reserve(&self, offset: u64, bytes: u64) -> io::Result<()>;

@@ -76,7 +76,7 @@ fn flipped_bytes_are_reported_with_offsets_and_truncation_is_detected() {
         disk.damage(&large.path, offset, 1).unwrap();
     }
     for length in (0..small.bytes).rev() {
-        disk.open(&small.path).unwrap().cut(length).unwrap();
+        disk.open(&small.path).unwrap().truncate(length).unwrap();
         let result = snapshots.read(&small).and_then(Reader::verify);
         assert!(matches!(result, Err(Error::Corrupt { .. })), "{length}: {result:?}");
     }

@@ -307,7 +307,7 @@ impl Node {
     pub fn available(&self, id: &BucketId, real_us: u64) -> u64 {
         let Some(clock) = self.leading.as_ref().and_then(|leading| leading.clock.as_ref()) else { return 0 };
         let at = clock.now(self.clock.local(real_us));
-        self.replica.buckets.look(&self.replica.limits, at, id).map_or(0, |bucket| bucket.available())
+        self.replica.buckets.peek(&self.replica.limits, at, id).map_or(0, |bucket| bucket.available())
     }
 
     /// Whether it leads and is about to end a node's tenancy.

@@ -139,8 +139,8 @@ impl File for LyingFile {
     fn len(&self) -> io::Result<u64> {
         self.0.len()
     }
-    fn cut(&self, len: u64) -> io::Result<()> {
-        self.0.cut(len)
+    fn truncate(&self, len: u64) -> io::Result<()> {
+        self.0.truncate(len)
     }
     fn reserve(&self, offset: u64, bytes: u64) -> io::Result<()> {
         self.0.reserve(offset, bytes)

@@ -7,7 +7,7 @@ use http::{HeaderMap, HeaderValue, StatusCode, header};
 
 /// A response to one request, served from the cache.
 #[derive(Clone, Debug)]
-pub struct CachedAnswer {
+pub struct ServedResponse {
     /// The status code.
     pub status: StatusCode,
     /// The headers, with the current `Age`.
@@ -29,7 +29,7 @@ enum RequestedRange {
 impl CachedResponse {
     /// Returns a 304 if the client already has this response, otherwise `None`. Does not need the body.
     #[must_use]
-    pub fn answer_if_known(&self, conditions: &HeaderMap, now_ms: u64) -> Option<CachedAnswer> {
+    pub fn answer_if_known(&self, conditions: &HeaderMap, now_ms: u64) -> Option<ServedResponse> {
         let is_known = self.status == StatusCode::OK && self.is_known(conditions);
         is_known.then(|| self.answer(Some(conditions), now_ms))
     }
@@ -37,24 +37,24 @@ impl CachedResponse {
     /// Builds the response to a request. `conditions` are the client's conditional and range headers; with `None` the
     /// client gets the whole response.
     #[must_use]
-    pub fn answer(&self, conditions: Option<&HeaderMap>, now_ms: u64) -> CachedAnswer {
+    pub fn answer(&self, conditions: Option<&HeaderMap>, now_ms: u64) -> ServedResponse {
         let mut headers = self.headers.clone();
         // Round to the nearest second: the cluster clock is occasionally corrected by a few milliseconds.
         headers.insert(header::AGE, HeaderValue::from(self.lifetime.age_ms(now_ms).saturating_add(500) / 1000));
         let (mut status, mut body) = (self.status, self.body.clone());
         let Some(conditions) = conditions.filter(|_| status == StatusCode::OK) else {
-            return CachedAnswer { status, headers, body };
+            return ServedResponse { status, headers, body };
         };
         if self.is_known(conditions) {
             for name in [header::CONTENT_ENCODING, header::CONTENT_LENGTH, header::CONTENT_RANGE, header::CONTENT_TYPE]
             {
                 headers.remove(name);
             }
-            return CachedAnswer { status: StatusCode::NOT_MODIFIED, headers, body: Bytes::new() };
+            return ServedResponse { status: StatusCode::NOT_MODIFIED, headers, body: Bytes::new() };
         }
         let length = body.len();
         let range = match self.wanted(conditions) {
-            RequestedRange::Whole => return CachedAnswer { status, headers, body },
+            RequestedRange::Whole => return ServedResponse { status, headers, body },
             RequestedRange::Part(from, to) => {
                 status = StatusCode::PARTIAL_CONTENT;
                 body = body.slice(from..to);
@@ -70,7 +70,7 @@ impl CachedResponse {
         if let Ok(range) = HeaderValue::from_str(&range) {
             headers.insert(header::CONTENT_RANGE, range);
         }
-        CachedAnswer { status, headers, body }
+        ServedResponse { status, headers, body }
     }
 
     /// Whether the client already has this response. If it sends entity tags, they alone decide.

@@ -19,7 +19,7 @@ mod response;
 mod store;
 mod vary;
 
-pub use answer::CachedAnswer;
+pub use answer::ServedResponse;
 pub use control::RequestDirectives;
 pub use freshness::CacheCondition;
 pub use invalidation::{InvalidatedTarget, invalidated_by};

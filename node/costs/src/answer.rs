@@ -11,15 +11,15 @@ const DATA: &[u8] = b"data:";
 
 /// Collects the quantities of a response that can determine its cost.
 #[derive(Clone, Debug)]
-pub struct AnswerScanner {
+pub struct ResponseScanner {
     scanner: ValueScanner,
-    form: AnswerFormat,
+    form: ResponseFormat,
     bytes: u64,
     events: u64,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
-enum AnswerFormat {
+enum ResponseFormat {
     Json,
     Events(EventPosition),
     /// Only the length is counted.
@@ -40,17 +40,17 @@ struct EventPosition {
 
 const BEGIN: EventPosition = EventPosition { matched: Some(0), has_data: false, is_begun: false, after_cr: false };
 
-impl AnswerScanner {
+impl ResponseScanner {
     /// Creates a scanner for the values at `paths`. If the response is compressed or is neither JSON nor an event
     /// stream, only its length is counted.
     pub fn new<'p>(paths: impl IntoIterator<Item = &'p ValuePath>, content_type: &str, is_readable: bool) -> Self {
         let essence = content_type.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
         let form = match essence.as_str() {
-            _ if !is_readable => AnswerFormat::Opaque,
-            "text/event-stream" => AnswerFormat::Events(BEGIN),
-            "application/json" | "text/json" | "application/x-ndjson" | "application/jsonl" => AnswerFormat::Json,
-            other if other.ends_with("+json") => AnswerFormat::Json,
-            _ => AnswerFormat::Opaque,
+            _ if !is_readable => ResponseFormat::Opaque,
+            "text/event-stream" => ResponseFormat::Events(BEGIN),
+            "application/json" | "text/json" | "application/x-ndjson" | "application/jsonl" => ResponseFormat::Json,
+            other if other.ends_with("+json") => ResponseFormat::Json,
+            _ => ResponseFormat::Opaque,
         };
         Self { scanner: ValueScanner::new(paths), form, bytes: 0, events: 0 }
     }
@@ -59,9 +59,9 @@ impl AnswerScanner {
     pub fn push(&mut self, piece: &[u8]) {
         self.bytes = self.bytes.saturating_add(piece.len() as u64);
         match self.form {
-            AnswerFormat::Json => self.scanner.push(piece),
-            AnswerFormat::Events(line) => self.form = AnswerFormat::Events(self.push_events(piece, line)),
-            AnswerFormat::Opaque => {}
+            ResponseFormat::Json => self.scanner.push(piece),
+            ResponseFormat::Events(line) => self.form = ResponseFormat::Events(self.push_events(piece, line)),
+            ResponseFormat::Opaque => {}
         }
     }
 
@@ -77,7 +77,7 @@ impl AnswerScanner {
             Quantity::Number(number) => Some(Decimal::whole(*number)),
             Quantity::Field(path) => self.scanner.number(path),
             Quantity::Bytes(per) => Some(Quantity::length(self.bytes, *per)),
-            Quantity::Events => matches!(self.form, AnswerFormat::Events(_)).then(|| Decimal::whole(self.events)),
+            Quantity::Events => matches!(self.form, ResponseFormat::Events(_)).then(|| Decimal::whole(self.events)),
             Quantity::Header(_) | Quantity::Trailer(_) => None,
         }
     }
@@ -132,17 +132,17 @@ impl AnswerScanner {
 mod tests {
     use super::*;
 
-    fn scanned(text: &str, content_type: &str, piece: usize) -> AnswerScanner {
+    fn scanned(text: &str, content_type: &str, piece: usize) -> ResponseScanner {
         let paths: Vec<ValuePath> = ["usage.total_tokens", "usage.output_tokens", "message.usage.input_tokens"]
             .map(|text| text.parse().unwrap())
             .into();
-        let mut scanner = AnswerScanner::new(&paths, content_type, true);
+        let mut scanner = ResponseScanner::new(&paths, content_type, true);
         text.as_bytes().chunks(piece).for_each(|piece| scanner.push(piece));
         scanner.finish();
         scanner
     }
 
-    fn known(scanner: &AnswerScanner, quantity: &str) -> Option<u64> {
+    fn known(scanner: &ResponseScanner, quantity: &str) -> Option<u64> {
         scanner.known(&quantity.parse().unwrap()).map(Decimal::rounded_up)
     }
 

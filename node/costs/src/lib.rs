@@ -3,7 +3,7 @@
 //! response settles.
 //!
 //! [`Amount`] is the expression in a route, [`PriceTable`] converts it to money, [`ValueScanner`] finds fields in
-//! streaming JSON, and [`AnswerScanner`] applies that to responses, including event streams. This crate knows nothing
+//! streaming JSON, and [`ResponseScanner`] applies that to responses, including event streams. This crate knows nothing
 //! of requests or limits.
 
 mod amount;
@@ -12,6 +12,6 @@ mod price;
 mod scan;
 
 pub use amount::{Amount, Quantity, Term, ValuePath};
-pub use answer::AnswerScanner;
+pub use answer::ResponseScanner;
 pub use price::{Decimal, PriceTable};
 pub use scan::{FoundValue, ValueScanner};

@@ -25,7 +25,7 @@ pub use invalidations::OutdatedUrl;
 
 use crate::{
     context::RequestContext,
-    filter::AnswerBody,
+    filter::ResponseSource,
     forward::{UpstreamBody, UpstreamPool, UpstreamResponse},
     in_flight::{RevocationGuard, unless_cancelled},
     traces::TracedStage,
@@ -40,8 +40,8 @@ use access::{
 use aws_lc_rs::rand;
 use bytes::Bytes;
 use cache::{
-    CacheCondition, CacheKey, CacheKeys, CacheRules, CachedAnswer, CachedResponse, FetchedResponse, RequestDirectives,
-    ResponseStore, TargetDigest, invalidated_by, remove_conditions,
+    CacheCondition, CacheKey, CacheKeys, CacheRules, CachedResponse, FetchedResponse, RequestDirectives, ResponseStore,
+    ServedResponse, TargetDigest, invalidated_by, remove_conditions,
 };
 use flights::{FetchGuard, FetchProgress, FlightResult, FlightRole, Flights};
 use http::{HeaderMap, HeaderName, HeaderValue, Method, Response, StatusCode, Uri, header};
@@ -123,7 +123,7 @@ impl CacheTarget {
 /// The result of a cache lookup.
 pub(crate) enum CacheDecision {
     /// Send this response to the client.
-    Answer(Box<Response<AnswerBody>>),
+    Answer(Box<Response<ResponseSource>>),
     /// Forward the request, and pass the response to [`CacheFetch::settle`].
     Fetch(Box<CacheFetch>),
 }
@@ -131,7 +131,7 @@ pub(crate) enum CacheDecision {
 /// The result of passing an upstream response through the cache.
 pub(crate) enum CacheOutcome {
     /// Send this response to the client.
-    Answer(Response<AnswerBody>),
+    Answer(Response<ResponseSource>),
     /// The upstream response continues unchanged.
     Direct(UpstreamResponse),
 }
@@ -384,7 +384,7 @@ fn serve_stale_on_error(
     stale: &CachedResponse,
     conditions: Option<&HeaderMap>,
     now_ms: u64,
-) -> Option<Response<AnswerBody>> {
+) -> Option<Response<ResponseSource>> {
     stale.may_replace_error(now_ms).then(|| {
         context.cached = Some(CacheUse::Stale);
         answer(stale.answer(conditions, now_ms), &format!("quorate; hit; ttl={}; detail=error", stale.ttl_s(now_ms)))
@@ -392,9 +392,9 @@ fn serve_stale_on_error(
 }
 
 /// Builds the client's response from a cached one, with `Cache-Status` (RFC 9211).
-fn answer(answer: CachedAnswer, status: &str) -> Response<AnswerBody> {
-    let CachedAnswer { status: code, headers, body } = answer;
-    let mut response = Response::new(AnswerBody::Stored(body));
+fn answer(answer: ServedResponse, status: &str) -> Response<ResponseSource> {
+    let ServedResponse { status: code, headers, body } = answer;
+    let mut response = Response::new(ResponseSource::Stored(body));
     *response.status_mut() = code;
     *response.headers_mut() = headers;
     say(response.headers_mut(), status);
@@ -410,7 +410,11 @@ pub(crate) fn say(headers: &mut HeaderMap, status: &str) {
 
 impl CacheFetch {
     /// Handles an upstream failure. Returns a stale response to serve in place of the error, if there is one.
-    pub(crate) fn failed(self, context: &mut RequestContext, rejection: &Rejection) -> Option<Response<AnswerBody>> {
+    pub(crate) fn failed(
+        self,
+        context: &mut RequestContext,
+        rejection: &Rejection,
+    ) -> Option<Response<ResponseSource>> {
         let is_of_upstream =
             matches!(rejection.problem, ProblemType::UpstreamUnavailable { .. } | ProblemType::UpstreamTimeout);
         if !is_of_upstream {
@@ -536,13 +540,13 @@ impl CacheFetch {
             if let Some(fetching) = fetching {
                 fetching.tell(FetchProgress::Stored);
             }
-            let answer = Response::from_parts(head, AnswerBody::Stored(Bytes::new()));
+            let answer = Response::from_parts(head, ResponseSource::Stored(Bytes::new()));
             return StoreResult::Stored(Box::new(response), Box::new(answer));
         }
         let (body, source) = filling::pipe(incoming, held, bytes_max);
         let key = question.place(&response);
         tokio::spawn(store(Arc::clone(&worker.shared), source, key, question, response.clone(), fetching));
-        StoreResult::Stored(Box::new(response), Box::new(Response::from_parts(head, AnswerBody::Filling(body))))
+        StoreResult::Stored(Box::new(response), Box::new(Response::from_parts(head, ResponseSource::Filling(body))))
     }
 }
 
@@ -551,7 +555,7 @@ enum StoreResult {
     /// The cached response is still valid. The flag says whether the renewed version was stored.
     Renewed(Box<CachedResponse>, bool),
     /// The response will be stored once its body has arrived.
-    Stored(Box<CachedResponse>, Box<Response<AnswerBody>>),
+    Stored(Box<CachedResponse>, Box<Response<ResponseSource>>),
     /// Not stored, with a one-word reason. The reason is empty if storing was ruled out before the fetch.
     Nothing(&'static str, Box<UpstreamResponse>),
 }

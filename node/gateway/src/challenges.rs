@@ -8,7 +8,7 @@ use http::{HeaderValue, Response, header};
 use machine::Registry;
 use rcgen::{CertificateParams, CustomExtension, DistinguishedName, KeyPair};
 use resources::{
-    acme::{self, ChallengeAnswer},
+    acme::{self, ChallengeResponse},
     document::AcmeChallenge,
 };
 use rustls::{
@@ -88,7 +88,7 @@ impl ResolvesServerCert for Proofs {
 
 /// Creates a certificate for the domain that holds a digest of the key authorization. Each node creates its own,
 /// because the CA checks only the digest.
-fn proof(answer: &ChallengeAnswer) -> Result<CertifiedKey, String> {
+fn proof(answer: &ChallengeResponse) -> Result<CertifiedKey, String> {
     let digest = ::aws_lc_rs::digest::digest(&::aws_lc_rs::digest::SHA256, answer.key_authorization.as_bytes());
     let mut params = CertificateParams::new([answer.domain.clone()]).map_err(|error| error.to_string())?;
     params.distinguished_name = DistinguishedName::new();

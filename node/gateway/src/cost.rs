@@ -21,7 +21,7 @@ use crate::{
 };
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
-use costs::{AnswerScanner, Decimal, FoundValue, PriceTable, Quantity, ValuePath, ValueScanner};
+use costs::{Decimal, FoundValue, PriceTable, Quantity, ResponseScanner, ValuePath, ValueScanner};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body::Body as _;
 use resources::{
@@ -30,7 +30,7 @@ use resources::{
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
-use strict_http::http1::answer::FieldLines;
+use strict_http::http1::response::FieldLines;
 
 /// The metered costs of a route, compiled for use on each request.
 pub(crate) struct RouteCosts {
@@ -71,7 +71,7 @@ pub(crate) struct MeteredCall {
     /// In the same order as the route's costs.
     reserved: SmallVec<[ReservedCost; 1]>,
     pub(crate) held: HeldCosts,
-    answer: Option<SeenAnswer>,
+    answer: Option<SeenResponse>,
 }
 
 /// A call together with the costs of its route. The call does not own them, which saves it a reference count.
@@ -92,9 +92,9 @@ struct ReservedCost {
 }
 
 /// The metering data collected from a response.
-struct SeenAnswer {
+struct SeenResponse {
     /// `None` if the body is not needed.
-    scanner: Option<Box<AnswerScanner>>,
+    scanner: Option<Box<ResponseScanner>>,
     is_error: bool,
     /// The numbers found in headers and trailers, each with its index into [`RouteCosts::of_head`].
     fields: SmallVec<[(usize, Decimal); 1]>,
@@ -163,11 +163,11 @@ impl RouteCosts {
 
     /// Creates the scanner for the body of a response with these headers.
     #[inline(never)]
-    fn scanner(&self, fields: &impl FieldValues) -> Box<AnswerScanner> {
+    fn scanner(&self, fields: &impl FieldValues) -> Box<ResponseScanner> {
         let (media, coding) = (header::CONTENT_TYPE, header::CONTENT_ENCODING);
         let media = fields.named(&media).next().and_then(|media| str::from_utf8(media).ok());
         let is_readable = fields.named(&coding).next().is_none_or(|coding| coding == b"identity");
-        Box::new(AnswerScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable))
+        Box::new(ResponseScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable))
     }
 
     /// The length of the request body, or 0 if it is not needed. `None` if the body must be read to compute the cost.
@@ -357,7 +357,7 @@ impl<'c> Metering<'c> {
             return;
         }
         let scanner = self.costs.counts_answer.then(|| self.costs.scanner(fields));
-        let answer = SeenAnswer { scanner, is_error: status.as_u16() >= 400, fields: SmallVec::new() };
+        let answer = SeenResponse { scanner, is_error: status.as_u16() >= 400, fields: SmallVec::new() };
         self.call.answer.insert(answer).note(self.costs, fields, false);
     }
 
@@ -423,7 +423,7 @@ impl<'c> Metering<'c> {
     }
 }
 
-impl SeenAnswer {
+impl SeenResponse {
     #[inline]
     fn known(&self, costs: &RouteCosts, quantity: &Quantity) -> Option<Decimal> {
         let field = || self.field(|place| costs.of_head.get(place) == Some(quantity));

@@ -6,7 +6,7 @@ use crate::{
     caching::FillingBody,
     cost::Metering,
     forward::{ContinuedBody, UpstreamBody, credential::one_line},
-    validate::AnswerCheck,
+    validate::ResponseCheck,
 };
 use access::{
     AccessRequest, Identity,
@@ -143,7 +143,7 @@ pub(crate) fn masker<B: Body>(
 const PIECE_BYTES: usize = 64 * 1024;
 
 /// The source of a response body.
-pub(crate) enum AnswerBody {
+pub(crate) enum ResponseSource {
     /// The upstream.
     Upstream(UpstreamBody),
     /// The upstream, after the start of the body has already been read.
@@ -154,7 +154,7 @@ pub(crate) enum AnswerBody {
     Stored(Bytes),
 }
 
-impl Body for AnswerBody {
+impl Body for ResponseSource {
     type Data = Bytes;
     type Error = FilterError;
 
@@ -189,18 +189,18 @@ impl Body for AnswerBody {
 
 /// The filters that a response body passes through.
 #[derive(Default)]
-pub(crate) struct AnswerFilters {
+pub(crate) struct ResponseFilters {
     /// Masks the body.
     pub(crate) masker: Option<Masker>,
     /// Validates the body.
-    pub(crate) check: Option<Box<AnswerCheck>>,
+    pub(crate) check: Option<Box<ResponseCheck>>,
 }
 
 /// The body of an upstream response, masked where required.
 pub(crate) struct FilteredBody {
-    incoming: AnswerBody,
+    incoming: ResponseSource,
     masker: Option<Box<Masker>>,
-    check: Option<Box<AnswerCheck>>,
+    check: Option<Box<ResponseCheck>>,
 }
 
 /// Why a body ends early.
@@ -218,7 +218,7 @@ pub(crate) enum FilterError {
 
 impl FilteredBody {
     #[inline]
-    pub(crate) fn new(incoming: AnswerBody, filters: AnswerFilters) -> Self {
+    pub(crate) fn new(incoming: ResponseSource, filters: ResponseFilters) -> Self {
         Self { incoming, masker: filters.masker.map(Box::new), check: filters.check }
     }
 

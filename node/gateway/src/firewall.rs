@@ -164,8 +164,9 @@ pub(crate) async fn inspect(
             let head: usize = sent.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
             let target = sent.uri.path_and_query().map_or(0, |target| target.as_str().len());
             let length = head + target + sent.body.len();
-            let look = move |firewall: &RouteFirewall, is_over: &dyn Fn() -> bool| firewall.search(&sent, is_over);
-            let searching = search(&context.connection.worker.shared, firewall, length, look);
+            let run_search =
+                move |firewall: &RouteFirewall, is_over: &dyn Fn() -> bool| firewall.search(&sent, is_over);
+            let searching = search(&context.connection.worker.shared, firewall, length, run_search);
             let verdict = unless_cancelled(guard, pin!(searching)).await?;
             verdict.and_then(|verdict| judge(context, &verdict, false)).err()
         }
@@ -197,13 +198,13 @@ pub(crate) async fn search_answer(
     let (body, _) = answer.read_body_prefix(ANSWER_BYTES_MAX, held).await?;
     let (status, headers) = (answer.response.status().as_u16(), answer.response.headers().clone());
     let length = body.len();
-    let look = move |firewall: &RouteFirewall, is_over: &dyn Fn() -> bool| {
+    let run_search = move |firewall: &RouteFirewall, is_over: &dyn Fn() -> bool| {
         let headers: Vec<(&[u8], &[u8])> =
             headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())).collect();
         let response = SearchedResponse { status, headers: &headers, body: &body };
         firewall.rules.inspect_response(&firewall.profile, &response, &SearchBudget { cost_max: COST_MAX, is_over })
     };
-    let verdict = search(&shared, firewall, length, look).await;
+    let verdict = search(&shared, firewall, length, run_search).await;
     let Err(fault) = verdict.and_then(|verdict| judge(context, &verdict, true)) else { return Ok(()) };
     let reason = if fault.problem == ProblemType::Forbidden { "answer-firewall" } else { fault.reason };
     count(context, firewall, reason);
@@ -229,10 +230,10 @@ async fn search(
     shared: &Arc<Shared>,
     firewall: &Arc<RouteFirewall>,
     length: usize,
-    look: impl FnOnce(&RouteFirewall, &dyn Fn() -> bool) -> SearchResult + Send + 'static,
+    run_search: impl FnOnce(&RouteFirewall, &dyn Fn() -> bool) -> SearchResult + Send + 'static,
 ) -> Result<SearchResult, Rejection> {
     if length <= SHORT_BYTES_MAX {
-        return Ok(look(firewall, &|| false));
+        return Ok(run_search(firewall, &|| false));
     }
     let unsearched = || Rejection::new(ProblemType::Overloaded, "search-failed");
     let permit = Arc::clone(&shared.validations).acquire_owned().await.map_err(|_| unsearched())?;
@@ -240,7 +241,7 @@ async fn search(
     // The search continues if the client disconnects, so it owns the permit.
     let searching = tokio::task::spawn_blocking(move || {
         let end_us = shared.clock.boot_us().saturating_add(SEARCH_US_MAX);
-        let verdict = look(&firewall, &|| shared.clock.boot_us() > end_us);
+        let verdict = run_search(&firewall, &|| shared.clock.boot_us() > end_us);
         drop(permit);
         verdict
     });

@@ -46,7 +46,7 @@ use http::{HeaderMap, Method, Response, StatusCode, Uri, header, request::Parts}
 use pool::{PoolCheckout, PoolRequest, PooledConnection, SendFailure};
 use retry::{CLOSED_WITHOUT_ANSWER, RetryState};
 use std::{sync::Arc, task::Poll, time::Duration};
-use strict_http::http1::answer::FieldLines;
+use strict_http::http1::response::FieldLines;
 use throttle::ThrottlePermit;
 
 /// The reason for a request that was sent and got no response within its timeout.

@@ -3,11 +3,11 @@
 //! none.
 //!
 //! [`pass`] lists the stages of a request: [`screen`], authentication and authorization ([`routed`]), [`limit`],
-//! content inspection ([`firewall`], [`validate`]), [`caching`], [`forward`], [`answer`], [`record`]. The stages share
-//! a [`context::RequestContext`]. [`worker`] has the state that a thread keeps between requests, and [`running`]
+//! content inspection ([`firewall`], [`validate`]), [`caching`], [`forward`], [`response`], [`record`]. The stages
+//! share a [`context::RequestContext`]. [`worker`] has the state that a thread keeps between requests, and [`running`]
 //! manages the threads.
 
-mod answer;
+mod anomalies;
 mod batch;
 mod caching;
 mod challenges;
@@ -16,15 +16,14 @@ mod context;
 mod cors;
 mod cost;
 mod draining;
-mod exchange;
 mod filter;
 mod firewall;
 mod forward;
 mod gathered_writer;
 mod grpc;
-mod habits;
+#[cfg(any(test, feature = "fuzzing"))]
+pub mod head_invariants;
 mod in_flight;
-mod judged;
 mod key_use;
 mod limit;
 pub mod listen;
@@ -38,13 +37,14 @@ mod random;
 mod record;
 mod resolve;
 mod respond;
+mod response;
+mod response_checks;
 mod routed;
-#[cfg(any(test, feature = "fuzzing"))]
-pub mod rules;
 mod running;
 mod screen;
 mod splits;
 mod suspension;
+mod token_exchange;
 mod traces;
 mod translate;
 mod tunnel;
@@ -84,7 +84,7 @@ pub(crate) async fn handle(
     let mut incoming = Some(body);
     let mut response = match pass(&mut context, parts, &mut incoming).await {
         Ok(response) => response,
-        Err(rejection) => answer::of_rejection(&mut context, parts, rejection),
+        Err(rejection) => response::of_rejection(&mut context, parts, rejection),
     };
     if let Some(rest) = incoming.filter(|_| context.stream.is_none()) {
         context.leaves_unread = !unread::discard(rest, &parts.headers, &context.connection.worker.deadlines).await;
@@ -92,7 +92,7 @@ pub(crate) async fn handle(
     if context.snapshot.plan.has_cors {
         cors::write(&context, parts, context.seen, response.headers_mut());
     }
-    answer::finish(context, &mut response);
+    response::finish(context, &mut response);
     response
 }
 
@@ -137,7 +137,7 @@ async fn pass(
     };
     context.admit(&connection.worker);
     let Some(pool) = routed.pool else {
-        let exchanged = exchange::answer(context, routed.route, routed.identity.as_ref());
+        let exchanged = token_exchange::answer(context, routed.route, routed.identity.as_ref());
         return exchanged.unwrap_or_else(|| respond::answer(routed.route, &target, parts.uri.query()));
     };
 
@@ -162,7 +162,7 @@ async fn pass(
             CacheDecision::Fetch(found) => fetch = Some(found),
             CacheDecision::Answer(stored) => {
                 context.guard = routed.guard.take();
-                return answer::stored(context, routed.route, *stored);
+                return response::stored(context, routed.route, *stored);
             }
         }
     }
@@ -176,17 +176,19 @@ async fn pass(
     // These are now the headers sent to the upstream, and may contain its credential.
     parts.headers.clear();
     if let Ok(answer) = &mut answered {
-        if !wants_websocket && answer::may_pass(context, &routed, answer) {
-            return Ok(answer::passed(context, &mut routed, answer));
+        if !wants_websocket && response::may_pass(context, &routed, answer) {
+            return Ok(response::passed(context, &mut routed, answer));
         }
         answer.read_fields();
     }
     let answered = match answered {
         // Boxed so that the future stays small on routes that do not check responses.
-        Ok(answer) if judged::checks_responses(routed.route) => Box::pin(judged::judge(context, &routed, answer)).await,
+        Ok(answer) if response_checks::checks_responses(routed.route) => {
+            Box::pin(response_checks::judge(context, &routed, answer)).await
+        }
         answered => answered,
     };
-    answer::of_upstream(context, &mut routed, parts, answered, fetch, wants_websocket, is_timeout_shortened)
+    response::of_upstream(context, &mut routed, parts, answered, fetch, wants_websocket, is_timeout_shortened)
 }
 
 /// Resolves the credential, then takes the request through its stages again with the view that is current by then.
@@ -212,7 +214,7 @@ fn pass_exchanging<'r>(
     incoming: &'r mut Option<ClientBody>,
 ) -> BoxFuture<'r, Result<Response<ResponseBody>, Rejection>> {
     Box::pin(async move {
-        exchange::read(context, parts, incoming).await?;
+        token_exchange::read(context, parts, incoming).await?;
         context.renew();
         pass(context, parts, incoming).await
     })

@@ -1,7 +1,7 @@
 //! A worker's background task. It cancels in-flight requests whose credential is no longer valid: immediately on
 //! request, and once a second for expired credentials. It also evicts unused limit state.
 
-use super::{Worker, habits, suspension, worker::RevocationCheck};
+use super::{Worker, anomalies, suspension, worker::RevocationCheck};
 use crate::listen::connection::Connection;
 use metrics::{counter, gauge};
 use std::{
@@ -56,7 +56,7 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
 
 /// Periodic cleanup, including eviction of unused limit state. Worker 0 also handles the state that all workers share.
 fn let_go(worker: &Worker, count: u64) {
-    habits::look(worker);
+    anomalies::check(worker);
     let now_us = worker.shared.clock.boot_us();
     let plan = &worker.snapshot().plan;
     plan.limits.flush_costs();

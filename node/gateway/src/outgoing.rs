@@ -7,8 +7,9 @@ use crate::{
         self, MirroredRequest, UploadBody, UpstreamHead, UpstreamPool, UpstreamRequest,
         headers::{self, OwnFields},
     },
-    grpc, judged,
+    grpc,
     limit::LimitsPassed,
+    response_checks,
     routed::RoutedRequest,
     tunnel,
 };
@@ -71,7 +72,7 @@ pub(crate) fn write_head(
     if context.masks.bodies != 0 {
         filter::ask_for_readable(&mut parts.headers);
     }
-    judged::ask_for_readable(route, &mut parts.headers);
+    response_checks::ask_for_readable(route, &mut parts.headers);
     if let Some(costs) = &routed.state.limits.told {
         costs.ask(&mut parts.headers);
     }

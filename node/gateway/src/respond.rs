@@ -79,7 +79,7 @@ pub(crate) fn answer(
             *response.status_mut() = redirect.status;
             response.headers_mut().insert(header::LOCATION, location.ok_or(unwritable)?);
         }
-        // Exchange and key set responses depend on the current view: see [`crate::exchange`].
+        // Exchange and key set responses depend on the current view: see [`crate::token_exchange`].
         Destination::Upstream(_) | Destination::Split(_) | Destination::Exchange(_) | Destination::KeySet(_) => {
             return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no answer of its own"));
         }

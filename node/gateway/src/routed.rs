@@ -1,16 +1,15 @@
 //! The second stage: routing, authentication and authorization. Its result is a routed request.
 
 use crate::{
+    anomalies,
     caching::{CacheLookup, CacheTarget},
     context::RequestContext,
-    exchange,
     filter::ActiveMasks,
     firewall,
     forward::{self, Upload, UploadBody, UpstreamPool},
-    habits,
     in_flight::RevocationGuard,
     listen::{client_body::ClientBody, connection::Connection},
-    suspension, translate,
+    suspension, token_exchange, translate,
     validate::{self, RequestBody},
     worker::{RouteState, Snapshot, Worker},
 };
@@ -104,7 +103,7 @@ pub(crate) fn authorize<'s>(
             let rejection = context.denied(*denied);
             return Err(match pending {
                 Some(pending) => Unauthorized::Unresolved(pending),
-                None if exchange::brings_credential(context, &rejection) => Unauthorized::Unread,
+                None if token_exchange::brings_credential(context, &rejection) => Unauthorized::Unread,
                 None => Unauthorized::Rejected(suspension::check_caller(context).err().unwrap_or(rejection)),
             });
         }
@@ -116,7 +115,7 @@ pub(crate) fn authorize<'s>(
         context.identified(identity);
         suspension::check_caller(context)?;
         if snapshot.plan.compiled.watches_callers {
-            habits::note(context);
+            anomalies::note(context);
         }
     }
     // From here on, every revocation check on this worker finds the request. There is no await between reading the view

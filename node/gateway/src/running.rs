@@ -5,7 +5,7 @@ use super::{
     caching::{NodeCache, OutdatedUrl},
     challenges::AcmeChallenges,
     draining::{DrainStage, Draining},
-    exchange, filter,
+    filter,
     forward::{
         UpstreamLoad,
         discovery::{self, Discovery},
@@ -19,7 +19,7 @@ use super::{
     resolve::CredentialResolver,
     splits,
     splits::SplitStatus,
-    suspension,
+    suspension, token_exchange,
     validate::HeldBodies,
     worker::{Published, RevocationCheck, Shared},
 };
@@ -184,7 +184,7 @@ pub fn start(
     first.targets.find_credentials(&first.view.registry, &*shared.settings.secrets);
     filter::find_mask_keys(&first.compiled, &first.view.registry, &*shared.settings.secrets);
     if first.compiled.signs_tokens() {
-        exchange::find_keys(&shared, &first.view.registry);
+        token_exchange::find_keys(&shared, &first.view.registry);
     }
     if let Some(certificates) = &certificates {
         let now = shared.clock.time().wall;
@@ -222,7 +222,7 @@ fn run(
     let thread = thread::Builder::new().name(format!("worker-{}", worker.index)).stack_size(policy::STACK_BYTES);
     thread.spawn(move || {
         runtime.block_on(async {
-            tokio::spawn(Arc::clone(&worker.deadlines).look());
+            tokio::spawn(Arc::clone(&worker.deadlines).check());
             tokio::spawn(overload::probe(Arc::clone(&worker)));
             tokio::spawn(maintenance::run(Arc::clone(&worker), asked));
             if worker.index == 0 {
@@ -287,9 +287,9 @@ impl GatewayHandle {
             let firewall = before.firewall.clone();
             running.shared.published.store(Arc::new(Published { view, compiled, limits, targets, firewall }));
             running.shared.target_checks.notify_one();
-            running.shared.discovery.look();
+            running.shared.discovery.check();
             if may_end {
-                running.cut().await;
+                running.cancel_revoked().await;
             }
         })
     }
@@ -481,16 +481,16 @@ impl GatewayHandle {
 impl RunningGateway {
     /// Has every worker check its requests in flight, and waits until none with an invalid credential is left. A worker
     /// that has stopped has nothing in flight.
-    async fn cut(&self) {
+    async fn cancel_revoked(&self) {
         let mut checks = Vec::new();
         for worker in &self.workers {
-            let (done, look) = oneshot::channel();
+            let (done, check) = oneshot::channel();
             if worker.checks.send(done).await.is_ok() {
-                checks.push(look);
+                checks.push(check);
             }
         }
-        for look in checks {
-            let _ = look.await;
+        for check in checks {
+            let _ = check.await;
         }
     }
 
@@ -505,7 +505,7 @@ impl RunningGateway {
                 targets.find_credentials(&view.registry, &*shared.settings.secrets);
                 filter::find_mask_keys(&compiled, &view.registry, &*shared.settings.secrets);
                 if signs {
-                    exchange::find_keys(&shared, &view.registry);
+                    token_exchange::find_keys(&shared, &view.registry);
                 }
                 if let Some(certificates) = certificates {
                     let now = shared.clock.time().wall;

@@ -8,7 +8,7 @@
 mod answer;
 mod held;
 
-pub(crate) use answer::{AnswerCheck, check_answer, observe};
+pub(crate) use answer::{ResponseCheck, check_answer, observe};
 pub(crate) use held::{HeldBodies, HeldBytes};
 
 use crate::{

@@ -6,12 +6,12 @@
 
 use super::{
     GatewayClock, GatewayOptions,
+    anomalies::{self, Habits},
     caching::NodeCache,
     challenges::AcmeChallenges,
     draining::Draining,
     firewall::RouteFirewall,
     forward::{Deadlines, Mirror, UpstreamPool, discovery::Discovery, health::NodeTargets},
-    habits::{self, Habits},
     in_flight::RequestsInFlight,
     key_use::KeyUses,
     limit::{NodeLimits, RouteLimits, WorkerLimits},
@@ -124,7 +124,7 @@ pub(crate) struct Worker {
     pub(crate) date: DateField,
     pub(crate) random: Random,
     /// Recent callers, if anomaly detection is on.
-    pub(crate) seen: Mutex<habits::SeenCallers>,
+    pub(crate) seen: Mutex<anomalies::SeenCallers>,
     /// Tokens that this worker has verified.
     pub(crate) tokens: Mutex<TokenCache>,
     /// The tokens that identify callers to upstreams.

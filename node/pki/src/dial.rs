@@ -37,7 +37,7 @@ const STREAM_WINDOW: u32 = 1024 * 1024;
 const CONNECTION_WINDOW: u32 = 4 * 1024 * 1024;
 
 /// How often to check whether an unknown peer has appeared in the registry.
-const LOOK: Duration = Duration::from_secs(1);
+const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Dials members with this node's certificate. The peer must prove that it is the requested node, both by its
 /// certificate and by the key registered for that node.
@@ -164,7 +164,7 @@ impl DialedMember {
             KeyCheck::Member => Ok(std::future::pending().boxed()),
             KeyCheck::NotYetKnown => Ok(async move {
                 while self.check(&key) == KeyCheck::NotYetKnown {
-                    tokio::time::sleep(LOOK).await;
+                    tokio::time::sleep(CHECK_INTERVAL).await;
                 }
             }
             .boxed()),

@@ -38,12 +38,12 @@ async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
     let mut reminded_ms = None;
     loop {
         let view = Arc::clone(&views.borrow_and_update());
-        let looked = if registrar.signed_outside {
+        let checked = if registrar.signed_outside {
             remind(&registrar, &mut reminded_ms)
         } else {
-            look(&registrar, &view, &mut known).await
+            check(&registrar, &view, &mut known).await
         };
-        let wait = match looked {
+        let wait = match checked {
             Ok(()) if is_candidate(&registrar, &view) => WITHOUT_VOTE,
             Ok(()) => EVERY,
             Err(error) => {
@@ -78,7 +78,7 @@ fn concerns(registrar: &Registrar, view: &View) -> (Option<MemberStanding>, Vec<
     (standing, authorities)
 }
 
-async fn look(registrar: &Registrar, view: &View, known: &mut BTreeSet<[u8; 32]>) -> Result<(), SignError> {
+async fn check(registrar: &Registrar, view: &View, known: &mut BTreeSet<[u8; 32]>) -> Result<(), SignError> {
     let Some(member) = view.registry.members.get(&registrar.node) else { return Ok(()) };
     // A CA that is no longer registered has been retired. Only an attacker could still use its key.
     let registered: BTreeSet<[u8; 32]> = view.registry.authorities.keys().copied().collect();

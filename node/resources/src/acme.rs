@@ -8,7 +8,7 @@ use serde::{Deserialize, Serialize, de::DeserializeOwned};
 use std::collections::BTreeMap;
 use zeroize::Zeroizing;
 
-/// The note that holds challenge responses: [`ChallengeAnswer`].
+/// The note that holds challenge responses: [`ChallengeResponse`].
 pub const CHALLENGES_NOTE: &str = "acme-challenges";
 /// The note that holds failed orders: [`FailedOrder`], keyed by certificate name.
 pub const FAILURES_NOTE: &str = "acme-failures";
@@ -27,7 +27,7 @@ pub struct IssuedCertificate {
 
 /// The response to a challenge by which a CA verifies that the cluster controls a domain.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ChallengeAnswer {
+pub struct ChallengeResponse {
     /// The challenge type.
     pub challenge: AcmeChallenge,
     /// The domain being validated.
@@ -107,7 +107,7 @@ impl IssuedCertificate {
 
 /// The responses to the currently open challenges.
 #[must_use]
-pub fn challenge_answers(registry: &Registry) -> Vec<ChallengeAnswer> {
+pub fn challenge_answers(registry: &Registry) -> Vec<ChallengeResponse> {
     noted(registry, CHALLENGES_NOTE)
 }
 

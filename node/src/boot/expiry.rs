@@ -11,14 +11,14 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1000;
 /// How often the warning is repeated.
 const INTERVAL: Duration = Duration::from_secs(24 * 60 * 60);
 /// How often to check for changed certificates.
-const LOOK_INTERVAL: Duration = Duration::from_secs(5);
+const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Warns once a day, and immediately when the certificates change. Runs until aborted.
 pub(super) async fn warn_before_expiry(gateway: gateway::GatewayHandle, clock: SystemClock) {
     let mut said: Option<(Vec<Expiry>, tokio::time::Instant)> = None;
-    let mut looks = tokio::time::interval(LOOK_INTERVAL);
+    let mut checks = tokio::time::interval(CHECK_INTERVAL);
     loop {
-        looks.tick().await;
+        checks.tick().await;
         let expiries = gateway.expiries();
         if said.as_ref().is_some_and(|(known, at)| *known == expiries && at.elapsed() < INTERVAL) {
             continue;

@@ -11,7 +11,7 @@ use instant_acme::{
     Error, HttpClient, Identifier, NewAccount, NewOrder, Order, OrderStatus, RetryPolicy,
 };
 use resources::{
-    acme::{ChallengeAnswer, IssuedCertificate},
+    acme::{ChallengeResponse, IssuedCertificate},
     compile::CompiledTarget,
     document::{AcmeChallenge, CertificateOrder, Target},
 };
@@ -118,7 +118,7 @@ pub(super) struct PendingOrder {
     order: Order,
     challenge: ChallengeType,
     /// The challenge responses that the CA will ask for. Empty if the domains are already validated.
-    pub(super) answers: Vec<ChallengeAnswer>,
+    pub(super) answers: Vec<ChallengeResponse>,
 }
 
 impl PendingOrder {
@@ -153,7 +153,7 @@ impl PendingOrder {
             let domain = authorization.identifier().to_string();
             let not_offered = || OrderError::new(format!("{domain}: the authority does not offer this challenge"));
             let asked = authorization.challenge(challenge.clone()).ok_or_else(not_offered)?;
-            answers.push(ChallengeAnswer {
+            answers.push(ChallengeResponse {
                 challenge: wish.challenge,
                 token: asked.token.clone(),
                 key_authorization: asked.key_authorization().as_str().to_owned(),

@@ -7,7 +7,7 @@ use super::{
     access::{MethodAccess, access},
 };
 use crate::{
-    boot, issuers::IssuerKeys, logins::OperatorLogins, stored_answers::CacheInvalidation,
+    boot, cache_invalidation::CacheInvalidation, issuers::IssuerKeys, logins::OperatorLogins,
     upstream_health::UpstreamHealth, web_console,
 };
 use bytes::{Buf, BufMut};

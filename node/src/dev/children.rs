@@ -16,7 +16,7 @@ use tokio::{
 /// How long nodes get to stop gracefully.
 const STOP_TIMEOUT: Duration = Duration::from_millis(2_500);
 /// The delay between readiness checks.
-const LOOK_PAUSE: Duration = Duration::from_millis(50);
+const CHECK_PAUSE: Duration = Duration::from_millis(50);
 /// Timeout for one readiness check.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(2);
 /// Lines shown from the end of a failed node's log.
@@ -145,7 +145,7 @@ impl Children {
                 Ok(Ok(Readiness::NotReady(why))) => last = why,
                 Ok(Err(_)) | Err(_) => {}
             }
-            tokio::time::sleep(LOOK_PAUSE).await;
+            tokio::time::sleep(CHECK_PAUSE).await;
         }
         let message = format!("it was not ready in {} s: {last}\n{}", timeout.as_secs(), self.end_of_log(node));
         Err(DevError::Node { node, message })

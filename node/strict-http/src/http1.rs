@@ -6,7 +6,6 @@
 //! The caller buffers the received bytes. [`RequestReader`] takes a head from the buffer once it is complete, and
 //! [`BodyReader`] takes the available part of a body. Neither copies the data.
 
-pub mod answer;
 mod body;
 mod chunked;
 mod fault;
@@ -14,6 +13,7 @@ mod head;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod oracle;
 mod request;
+pub mod response;
 pub mod write;
 
 pub use body::{BodyPiece, BodyReader};

@@ -55,9 +55,9 @@ impl Violation {
     fn new(pointer: &str, rule: &str, detail: String) -> Self {
         Self {
             parameter: None,
-            pointer: cut(pointer.to_owned(), POINTER_BYTES_MAX),
+            pointer: truncated(pointer.to_owned(), POINTER_BYTES_MAX),
             rule: rule.to_owned(),
-            detail: cut(detail, DETAIL_BYTES_MAX),
+            detail: truncated(detail, DETAIL_BYTES_MAX),
         }
     }
 
@@ -126,7 +126,7 @@ fn detail(kind: &ValidationErrorKind) -> String {
     }
 }
 
-fn cut(mut text: String, bytes_max: usize) -> String {
+fn truncated(mut text: String, bytes_max: usize) -> String {
     if text.len() > bytes_max {
         let end = (0..=bytes_max).rev().find(|end| text.is_char_boundary(*end)).unwrap_or(0);
         text.truncate(end);

@@ -96,7 +96,7 @@ fn calls_in_flight_keep_their_tokens_and_bucket_capacity() {
             let mut acquire = ask(1, request, if spent.is_none() { vec![want(&["l"], 50, 0)] } else { Vec::new() });
             acquire.reports.extend(spent.map(|spent| (id("l"), spent)));
             buckets.acquire(&limits, at(us), TERMS, &[acquire]);
-            let bucket = buckets.look(&limits, at(us), &id("l")).unwrap();
+            let bucket = buckets.peek(&limits, at(us), &id("l")).unwrap();
             (bucket.available(), bucket.outstanding())
         };
         assert_eq!(say(None, 0), (50, 50));

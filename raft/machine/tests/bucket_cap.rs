@@ -145,7 +145,7 @@ fn expired_allowances_kept_per_quota_are_capped() {
     let close = |allowance| (bucket.clone(), Spent { allowance, spent: 0, close: true });
     let closing = Acquire { reports: (0..count).map(close).collect(), ..ask(1, count + 1, Vec::new()) };
     buckets.acquire(&limits(), at(5_000_000), TERMS, &[closing]);
-    let left = buckets.look(&limits(), at(5_000_000), &bucket).unwrap().available();
+    let left = buckets.peek(&limits(), at(5_000_000), &bucket).unwrap().available();
     assert_eq!(left, 1_000_000 - 3 * 10, "of the oldest three, what was left stays spent");
 }
 

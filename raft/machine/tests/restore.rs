@@ -66,7 +66,7 @@ fn restored(quotas_are_spent: bool) -> State {
 fn available(state: &State, limit: &str, wall: Wall) -> u64 {
     let id = BucketId { limit: name(limit), subject: b"acme".as_slice().into() };
     let at = At { tick: Tick(2), wall };
-    state.buckets.look(&state.registry.limits, at, &id).unwrap().available()
+    state.buckets.peek(&state.registry.limits, at, &id).unwrap().available()
 }
 
 #[test]

@@ -193,7 +193,7 @@ impl Ledger {
         let mut account = Account::new(Arc::clone(&slot), now_us);
         account.may_hold = self.may_hold;
         self.accounts.insert(number, account);
-        self.look_again(number, now_us);
+        self.schedule_check(number, now_us);
         slot
     }
 
@@ -257,7 +257,7 @@ impl Ledger {
             let Some(account) = self.accounts.get_mut(&number) else { continue };
             if account.slot.share.load().as_ref().is_some_and(|share| share.generation < generation) {
                 account.close_share(now_us);
-                self.look_again(number, now_us);
+                self.schedule_check(number, now_us);
             }
             let Some(account) = self.accounts.get_mut(&number) else { continue };
             account.slot.refused_until_us.store(0, Ordering::Release);
@@ -317,7 +317,7 @@ impl Ledger {
                     account.closes.push((share, u64::MAX));
                 }
             }
-            self.look_again(number, now_us);
+            self.schedule_check(number, now_us);
         }
     }
 
@@ -328,13 +328,13 @@ impl Ledger {
         if let Some(under_way) = &self.under_way {
             return Some(under_way.sent_us.saturating_add(self.pace.patience_us));
         }
-        let looks_us = self.due.first().map(|(due_us, _)| *due_us);
+        let checks_us = self.due.first().map(|(due_us, _)| *due_us);
         if self.waiting.is_empty() {
-            return looks_us.map(|due_us| due_us.max(self.next_cycle_us()));
+            return checks_us.map(|due_us| due_us.max(self.next_cycle_us()));
         }
         let next_us =
             self.waiting.iter().map(|(parts, waiting)| self.may_ask_us(parts).max(waiting.not_before_us)).min();
-        next_us.into_iter().chain(looks_us.map(|due_us| due_us.max(self.next_cycle_us()))).min()
+        next_us.into_iter().chain(checks_us.map(|due_us| due_us.max(self.next_cycle_us()))).min()
     }
 
     /// The earliest time for the next regular request: one cycle after the last.
@@ -427,7 +427,7 @@ impl Ledger {
         numbers.sort_unstable();
         numbers.dedup();
         for number in &numbers {
-            self.look(*number, now_us, true, WAITING_REPORTS_MAX, draft);
+            self.check(*number, now_us, true, WAITING_REPORTS_MAX, draft);
             // `NO_SHARE` goes after the closes, so that a share with an unacknowledged close returns its tokens.
             if self.wants_share(*number) && draft.reports.len() < WAITING_REPORTS_MAX {
                 let Some(account) = self.accounts.get(number) else { continue };
@@ -466,15 +466,15 @@ impl Ledger {
         let due: Vec<u64> =
             self.due.range(..=(now_us, u64::MAX)).map(|(_, number)| *number).take(REPORTS_PER_ACQUIRE_MAX).collect();
         for number in due {
-            self.look(number, now_us, false, REPORTS_PER_ACQUIRE_MAX, draft);
+            self.check(number, now_us, false, REPORTS_PER_ACQUIRE_MAX, draft);
         }
     }
 
     /// Checks an account: adds its reports and wants to the draft as far as they fit, and schedules the next check.
     /// Removes the account if it is no longer needed.
-    fn look(&mut self, number: u64, now_us: u64, is_waited_for: bool, reports_max: usize, draft: &mut AcquireBuilder) {
+    fn check(&mut self, number: u64, now_us: u64, is_waited_for: bool, reports_max: usize, draft: &mut AcquireBuilder) {
         let Some(account) = self.accounts.get_mut(&number) else { return };
-        account.look(now_us, self.pace);
+        account.check(now_us, self.pace);
         if account.is_over(now_us, self.pace) {
             let (id, due_us) = (account.slot.id().clone(), account.due_us);
             self.due.remove(&(due_us, number));
@@ -508,11 +508,11 @@ impl Ledger {
             }
         }
         // An account that did not fit keeps its position in the schedule.
-        let due_us = if has_room { account.next_look_us(now_us, self.pace) } else { account.due_us };
-        self.look_again(number, due_us);
+        let due_us = if has_room { account.next_check_us(now_us, self.pace) } else { account.due_us };
+        self.schedule_check(number, due_us);
     }
 
-    fn look_again(&mut self, number: u64, due_us: u64) {
+    fn schedule_check(&mut self, number: u64, due_us: u64) {
         if let Some(account) = self.accounts.get_mut(&number) {
             self.due.remove(&(account.due_us, number));
             account.due_us = due_us;
@@ -612,10 +612,10 @@ impl Ledger {
             }
         }
         for number in granted {
-            let Some(due_us) = self.accounts.get(&number).map(|account| account.next_look_us(now_us, pace)) else {
+            let Some(due_us) = self.accounts.get(&number).map(|account| account.next_check_us(now_us, pace)) else {
                 continue;
             };
-            self.look_again(number, due_us);
+            self.schedule_check(number, due_us);
         }
         self.answer_recalls(now_us);
         true
@@ -650,7 +650,7 @@ impl Ledger {
             if let Some(account) = self.accounts.get_mut(&number) {
                 account.closes.push((id, spent));
             }
-            self.look_again(number, now_us);
+            self.schedule_check(number, now_us);
         }
     }
 

@@ -40,7 +40,7 @@ const TIME_QUORUM_WAIT_US: u64 = 1_000_000;
 
 /// Maximum interval between a fence's checks. Timers do not count time during which the machine was suspended, but
 /// leases do.
-const FENCE_LOOK: Duration = Duration::from_millis(100);
+const FENCE_CHECK_INTERVAL: Duration = Duration::from_millis(100);
 
 /// Maximum recall messages queued for a session. Overflow is harmless, because a recall is repeated for as long as it
 /// is needed.
@@ -172,10 +172,10 @@ impl LeaderState {
         inner.led || inner.table.open_us(self.clock.boot_us()) > TIME_QUORUM_WAIT_US
     }
 
-    /// Calls `look` with the member table and the current boot clock time.
-    pub(crate) fn look<T>(&self, look: impl FnOnce(&MemberTable, u64) -> T) -> T {
+    /// Calls `read` with the member table and the current boot clock time.
+    pub(crate) fn with_table<T>(&self, read: impl FnOnce(&MemberTable, u64) -> T) -> T {
         let now_us = self.clock.boot_us();
-        look(&lock(&self.inner).table, now_us)
+        read(&lock(&self.inner).table, now_us)
     }
 
     /// A member's last report.
@@ -297,10 +297,10 @@ impl LeaderState {
                 return fence.states().map(|(node, state)| (node, state.into())).collect();
             }
             let over_us = fence.next_us().map_or(u64::MAX, |over_us| over_us.saturating_sub(now_us));
-            let look = FENCE_LOOK.min(Duration::from_micros(over_us.saturating_add(1)));
-            let look_again = deadline.min(Instant::now() + look);
+            let pause = FENCE_CHECK_INTERVAL.min(Duration::from_micros(over_us.saturating_add(1)));
+            let next_check = deadline.min(Instant::now() + pause);
             // `self` holds the sender, so only a change or the timeout ends the wait.
-            let _: Result<_, _> = tokio::time::timeout_at(look_again, news.changed()).await;
+            let _: Result<_, _> = tokio::time::timeout_at(next_check, news.changed()).await;
         }
     }
 }

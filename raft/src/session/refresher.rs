@@ -17,7 +17,7 @@ use tokio::{
 use tokio_util::sync::CancellationToken;
 
 /// Minimum interval between two passes that find nothing to request.
-const LOOK_MIN: Duration = Duration::from_millis(1);
+const CHECK_PAUSE_MIN: Duration = Duration::from_millis(1);
 
 /// After each pass the refresher rests for this multiple of the pass's duration. A pass takes longer with more buckets
 /// in use, and blocks workers that encounter a new bucket.
@@ -28,7 +28,7 @@ const REST: u32 = 4;
 const CLOSE_TIMEOUT: Duration = Duration::from_millis(500);
 
 /// How often a stopping node checks for the reply.
-const CLOSE_LOOK: Duration = Duration::from_millis(5);
+const CLOSE_CHECK_INTERVAL: Duration = Duration::from_millis(5);
 
 /// A request to the leader.
 #[derive(Debug)]
@@ -100,7 +100,7 @@ pub(crate) async fn ask(node: Arc<Node>) {
             request_queue.put(acquire);
         }
         let (next_us, asking) = (allowances.next_us(), allowances.is_asking());
-        let pause = Duration::from_micros(next_us.unwrap_or(0).saturating_sub(now_us)).max(LOOK_MIN);
+        let pause = Duration::from_micros(next_us.unwrap_or(0).saturating_sub(now_us)).max(CHECK_PAUSE_MIN);
         tokio::select! {
             () = tokio::time::sleep(pause), if next_us.is_some() => {}
             // Demand that arises while a request is in flight goes into the next request.
@@ -130,7 +130,7 @@ pub(crate) async fn give_back(node: &Node) {
 
 async fn answered(allowances: &Allowances, until: Instant) -> bool {
     while allowances.is_asking() && Instant::now() < until {
-        tokio::time::sleep(CLOSE_LOOK).await;
+        tokio::time::sleep(CLOSE_CHECK_INTERVAL).await;
     }
     !allowances.is_asking()
 }

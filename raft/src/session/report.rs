@@ -327,7 +327,7 @@ fn said(node: &Node) -> MemberReport {
         authority_sha256: certificate.authority_sha256,
         not_after_ms: certificate.not_after_ms,
         endorsed_at: certificate.endorsed_at,
-        disk_low: node.disk.look(),
+        disk_low: node.disk.check(),
         leaving: node.is_stopping(),
     }
 }

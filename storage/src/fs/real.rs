@@ -95,7 +95,7 @@ impl File for RealFile {
         Ok(self.0.metadata()?.len())
     }
 
-    fn cut(&self, len: u64) -> io::Result<()> {
+    fn truncate(&self, len: u64) -> io::Result<()> {
         self.0.set_len(len)?;
         before_sync()?;
         self.0.sync_all()

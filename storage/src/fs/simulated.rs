@@ -380,7 +380,7 @@ impl File for SimulatedFile {
         Ok(disk.contents(self.id)?.now.len() as u64)
     }
 
-    fn cut(&self, len: u64) -> io::Result<()> {
+    fn truncate(&self, len: u64) -> io::Result<()> {
         let mut disk = self.disk.disk();
         disk.step()?;
         let contents = disk.contents(self.id)?;

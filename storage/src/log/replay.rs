@@ -72,7 +72,7 @@ pub(crate) fn replay(fs: &dyn Fs, dir: &Path) -> Result<Replayed, Error> {
         let highest = reading.highest;
         if end < bytes.len() as u64 {
             torn_bytes = bytes.len() as u64 - end;
-            segment.file.cut(end).map_err(|error| Error::io(&segment.path, "cut the torn tail of", error))?;
+            segment.file.truncate(end).map_err(|error| Error::io(&segment.path, "cut the torn tail of", error))?;
         }
         segments.push(ReplayedSegment { segment, bytes: end, highest });
     }

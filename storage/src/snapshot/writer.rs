@@ -114,7 +114,7 @@ impl Incoming {
 
     /// Starts over, with nothing received.
     pub fn restart(&mut self) -> Result<(), Error> {
-        self.aside.file.cut(0).map_err(|error| Error::io(&self.aside.path, "cut", error))?;
+        self.aside.file.truncate(0).map_err(|error| Error::io(&self.aside.path, "cut", error))?;
         self.aside.end = 0;
         Ok(())
     }

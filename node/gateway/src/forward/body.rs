@@ -3,7 +3,7 @@
 use super::{UpstreamResponse, buffer::BodyBuffer, headers::clean_trailers};
 use crate::{
     context::RequestContext,
-    filter::{AnswerBody, AnswerFilters, FilterError, FilteredBody},
+    filter::{FilterError, FilteredBody, ResponseFilters, ResponseSource},
     in_flight,
     in_flight::RevocationGuard,
     listen::{client_body::ClientBody, connection::Connection, stream::Stream},
@@ -421,12 +421,12 @@ impl ResponseBody {
 
 impl UpstreamResponse {
     /// Converts this into the client's response. Does not change the headers.
-    pub(crate) fn into_response(self, filters: AnswerFilters) -> http::Response<ResponseBody> {
+    pub(crate) fn into_response(self, filters: ResponseFilters) -> http::Response<ResponseBody> {
         let Self { response, begun, .. } = self;
         response.map(|incoming| {
             let body = match begun {
-                Some(begun) => AnswerBody::Continued(Box::new(begun.followed_by(incoming))),
-                None => AnswerBody::Upstream(incoming),
+                Some(begun) => ResponseSource::Continued(Box::new(begun.followed_by(incoming))),
+                None => ResponseSource::Upstream(incoming),
             };
             let is_over = body.is_end_stream();
             let content =

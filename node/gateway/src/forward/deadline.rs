@@ -14,7 +14,7 @@ use tokio::{
 };
 
 /// How often the list is scanned: one tick.
-const LOOK_INTERVAL: Duration = Duration::from_millis(25);
+const CHECK_INTERVAL: Duration = Duration::from_millis(25);
 
 /// The deadlines of one worker.
 pub(crate) struct Deadlines {
@@ -76,11 +76,11 @@ impl Deadlines {
     }
 
     /// Scans the list periodically, until the worker stops.
-    pub(crate) async fn look(self: Arc<Self>) {
-        let mut looks = interval(LOOK_INTERVAL);
-        looks.set_missed_tick_behavior(MissedTickBehavior::Delay);
+    pub(crate) async fn check(self: Arc<Self>) {
+        let mut checks = interval(CHECK_INTERVAL);
+        checks.set_missed_tick_behavior(MissedTickBehavior::Delay);
         loop {
-            looks.tick().await;
+            checks.tick().await;
             let rests = {
                 let mut list = self.list.lock();
                 list.now = self.now();
@@ -103,16 +103,16 @@ impl Deadlines {
 
     /// The current tick. Derived from the clock, not by counting scans, because a busy worker scans less often.
     fn now(&self) -> u64 {
-        let looks = self.began.elapsed().as_millis() / LOOK_INTERVAL.as_millis();
-        u64::try_from(looks).unwrap_or(NEVER - 1)
+        let checks = self.began.elapsed().as_millis() / CHECK_INTERVAL.as_millis();
+        u64::try_from(checks).unwrap_or(NEVER - 1)
     }
 }
 
 impl DeadlineList {
     fn due(&self, after: Duration) -> u64 {
-        let looks = u64::try_from(after.as_millis()).unwrap_or(NEVER).div_ceil(LOOK_INTERVAL.as_millis() as u64);
+        let checks = u64::try_from(after.as_millis()).unwrap_or(NEVER).div_ceil(CHECK_INTERVAL.as_millis() as u64);
         // The current tick began up to one interval ago.
-        self.now.saturating_add(looks).saturating_add(1).min(NEVER - 1)
+        self.now.saturating_add(checks).saturating_add(1).min(NEVER - 1)
     }
 }
 
@@ -160,23 +160,23 @@ mod tests {
     #[tokio::test]
     async fn a_deadline_fires_and_never_early() {
         let deadlines = Arc::new(Deadlines::new());
-        let look = tokio::spawn(deadlines.clone().look());
+        let check = tokio::spawn(deadlines.clone().check());
         for ms in [0, 1, 24, 25, 26, 120, 1] {
             // With no deadline set, scanning pauses.
-            tokio::time::sleep(3 * LOOK_INTERVAL).await;
+            tokio::time::sleep(3 * CHECK_INTERVAL).await;
             let after = Duration::from_millis(ms);
             let began = Instant::now();
             let watch = deadlines.watch(after);
             std::future::poll_fn(|cx| watch.poll(cx)).await;
             assert!(began.elapsed() >= after, "{ms} ms took {:?}", began.elapsed());
         }
-        look.abort();
+        check.abort();
     }
 
     #[tokio::test]
     async fn slots_are_reused_and_deadlines_can_be_rearmed() {
         let deadlines = Arc::new(Deadlines::new());
-        let _look = tokio::spawn(deadlines.clone().look());
+        let _check = tokio::spawn(deadlines.clone().check());
         for _ in 0..100 {
             let _one = deadlines.watch(Duration::from_secs(1));
             let _two = deadlines.watch(Duration::from_secs(1));

@@ -84,7 +84,7 @@ impl Discovery {
     }
 
     /// Triggers a new check of which names are in use.
-    pub(crate) fn look(&self) {
+    pub(crate) fn check(&self) {
         self.names.notify_one();
     }
 }

@@ -59,7 +59,7 @@ const SLOW_START_US: u64 = 10_000_000;
 /// Maximum concurrent checks; the others wait.
 const CHECKS_MAX: usize = 64;
 /// Minimum pause between scans for due checks. With thousands of targets, one is always due.
-const LOOK_MIN: Duration = Duration::from_millis(20);
+const CHECK_PAUSE_MIN: Duration = Duration::from_millis(20);
 /// The due time while a check is running or none is scheduled.
 const NOT_DUE: u64 = u64::MAX;
 /// The standard gRPC health check (<https://grpc.io/docs/guides/health-checking/>). An empty message asks about the
@@ -397,7 +397,7 @@ pub(crate) async fn run(shared: Arc<Shared>) {
             () = sleep(wait), if next_us != NOT_DUE => {}
             () = shared.target_checks.notified() => {}
         }
-        sleep(LOOK_MIN).await;
+        sleep(CHECK_PAUSE_MIN).await;
     }
 }
 

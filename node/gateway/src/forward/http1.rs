@@ -31,7 +31,7 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
-use strict_http::http1::answer::{AnswerBodyReader, AnswerHead, AnswerPiece, AnswerReader, FieldLines};
+use strict_http::http1::response::{FieldLines, ResponseBodyReader, ResponseHead, ResponsePiece, ResponseReader};
 
 /// A connection to a target. It is closed when it is dropped.
 pub(crate) struct Http1Connection {
@@ -40,8 +40,8 @@ pub(crate) struct Http1Connection {
     /// Whether the response has no body regardless of its headers, as for HEAD.
     is_bare: bool,
     inbox: Inbox,
-    answer: AnswerReader,
-    body: AnswerBodyReader,
+    answer: ResponseReader,
+    body: ResponseBodyReader,
     /// Whether the connection may be reused after the last response.
     keeps_alive: bool,
 }
@@ -54,8 +54,8 @@ impl Http1Connection {
             request: RequestWriter::new(title_case),
             is_bare: false,
             inbox: Inbox::default(),
-            answer: AnswerReader::default(),
-            body: AnswerBodyReader::default(),
+            answer: ResponseReader::default(),
+            body: ResponseBodyReader::default(),
             keeps_alive: false,
         }
     }
@@ -91,8 +91,8 @@ impl Http1Connection {
         }
     }
 
-    fn answered(&mut self, head: AnswerHead) -> Response<FieldLines> {
-        let AnswerHead { version, status, reason, fields, body, keeps_alive } = head;
+    fn answered(&mut self, head: ResponseHead) -> Response<FieldLines> {
+        let ResponseHead { version, status, reason, fields, body, keeps_alive } = head;
         self.body = body;
         self.keeps_alive = keeps_alive && self.request.keeps_alive();
         let mut response = Response::new(fields);
@@ -120,25 +120,25 @@ impl Http1Connection {
             return Some(Bytes::new());
         }
         (self.body.bytes_left()? == self.inbox.come.len() as u64).then(|| {
-            self.body = AnswerBodyReader::default();
+            self.body = ResponseBodyReader::default();
             std::mem::take(&mut self.inbox.come)
         })
     }
 
     /// Polls the next frame of the response body.
-    pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BrokenAnswer>>> {
+    pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BrokenResponse>>> {
         loop {
             match self.body.read(&mut self.inbox.come) {
-                Ok(Some(AnswerPiece::Data(data))) => return Poll::Ready(Some(Ok(Frame::data(data)))),
-                Ok(Some(AnswerPiece::Trailers(trailers))) => return Poll::Ready(Some(Ok(Frame::trailers(trailers)))),
+                Ok(Some(ResponsePiece::Data(data))) => return Poll::Ready(Some(Ok(Frame::data(data)))),
+                Ok(Some(ResponsePiece::Trailers(trailers))) => return Poll::Ready(Some(Ok(Frame::trailers(trailers)))),
                 Ok(None) if self.body.is_over() => return Poll::Ready(None),
                 Ok(None) => {}
-                Err(_) => return Poll::Ready(Some(Err(BrokenAnswer))),
+                Err(_) => return Poll::Ready(Some(Err(BrokenResponse))),
             }
             match ready!(self.inbox.poll_fill(&mut self.stream, cx)) {
                 Ok(true) => {}
                 Ok(false) if self.body.close() => return Poll::Ready(None),
-                Ok(false) | Err(_) => return Poll::Ready(Some(Err(BrokenAnswer))),
+                Ok(false) | Err(_) => return Poll::Ready(Some(Err(BrokenResponse))),
             }
         }
     }
@@ -175,4 +175,4 @@ impl Http1Connection {
 
 /// A response that broke off before its end.
 #[derive(Clone, Copy, Debug)]
-pub(super) struct BrokenAnswer;
+pub(super) struct BrokenResponse;

@@ -4,7 +4,7 @@
 use super::{
     UpstreamHead,
     body::UploadBody,
-    http1::BrokenAnswer,
+    http1::BrokenResponse,
     pool::SendFailure,
     shared_upload::{SharedUpload, UploadHandle},
 };
@@ -138,9 +138,9 @@ impl StreamSender {
         })
     }
 
-    pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BrokenAnswer>>> {
+    pub(super) fn poll_frame(&mut self, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, BrokenResponse>>> {
         let Some(answer) = &mut self.answer else { return Poll::Ready(None) };
-        let next = ready!(poll_http2(answer, cx, BrokenAnswer));
+        let next = ready!(poll_http2(answer, cx, BrokenResponse));
         if next.is_none() {
             self.answer = None;
         }

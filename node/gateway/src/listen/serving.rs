@@ -119,7 +119,7 @@ pub(super) async fn attend<F: Future>(
                 return Poll::Pending;
             }
             let now = Instant::now();
-            match watch.look(connection, now) {
+            match watch.check(connection, now) {
                 ConnectionHealth::Fine => {}
                 ConnectionHealth::Silent => connection.mark_idle(),
                 ConnectionHealth::Idle if is_shut_down => return Poll::Ready(()),

@@ -83,7 +83,7 @@ impl ConnectionWatch {
         self.interval = self.interval.min(interval(last_call));
     }
 
-    pub(super) fn look(&mut self, connection: &Connection, now: Instant) -> ConnectionHealth {
+    pub(super) fn check(&mut self, connection: &Connection, now: Instant) -> ConnectionHealth {
         let counts = connection.counts();
         let is_busy = counts.in_flight > 0;
         let is_http1 = self.protocol == Protocol::Http1;

@@ -36,7 +36,7 @@ struct ResponseLabels {
 }
 
 /// Validates a response as it streams through.
-pub(crate) struct AnswerCheck {
+pub(crate) struct ResponseCheck {
     place: ResponseLabels,
     schema: Arc<BodySchema>,
     body: Vec<u8>,
@@ -51,7 +51,7 @@ pub(crate) fn observe<B: Body>(
     context: &RequestContext,
     route: &CompiledRoute,
     answer: &Response<B>,
-) -> Option<Box<AnswerCheck>> {
+) -> Option<Box<ResponseCheck>> {
     let validation = route.validation.as_ref().filter(|one| one.answers.as_ref().is_some_and(|one| one.reports))?;
     if matches!(context.cached, Some(CacheUse::Hit | CacheUse::Stale | CacheUse::Revalidated)) {
         return None;
@@ -68,7 +68,7 @@ pub(crate) fn observe<B: Body>(
             let length = answer.headers().get(header::CONTENT_LENGTH);
             let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
             let bytes_max = usize::try_from(validation.bytes_max).unwrap_or(usize::MAX);
-            Some(Box::new(AnswerCheck { place, schema, body: Vec::new(), held, bytes_max, length }))
+            Some(Box::new(ResponseCheck { place, schema, body: Vec::new(), held, bytes_max, length }))
         }
     }
 }
@@ -164,7 +164,7 @@ async fn check(shared: &Arc<Shared>, schema: Arc<BodySchema>, body: Bytes) -> Op
     checking.await.ok()
 }
 
-impl AnswerCheck {
+impl ResponseCheck {
     /// Buffers the next chunk as the upstream sent it. Returns `None` if the check needs no more of the response.
     pub(crate) fn see(mut self: Box<Self>, data: &[u8]) -> Option<Box<Self>> {
         if self.body.len() + data.len() > self.bytes_max {

@@ -71,7 +71,7 @@ pub fn readings(path: &str) -> Vec<String> {
     let mut readings = vec![path.to_owned()];
     let mut next = 0;
     while let Some(reading) = readings.get(next) {
-        for other in [decode_slashes(reading), cut_parameters(reading), merge_slashes(reading)] {
+        for other in [decode_slashes(reading), strip_parameters(reading), merge_slashes(reading)] {
             if !readings.contains(&other) {
                 readings.push(other);
             }
@@ -86,7 +86,7 @@ fn decode_slashes(path: &str) -> String {
     path.replace("%2F", "/")
 }
 
-fn cut_parameters(path: &str) -> String {
+fn strip_parameters(path: &str) -> String {
     let names: Vec<&str> = path.split('/').map(|segment| segment.split(';').next().unwrap_or_default()).collect();
     names.join("/")
 }

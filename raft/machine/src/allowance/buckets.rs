@@ -165,7 +165,7 @@ impl Buckets {
 
     /// A copy of a bucket brought up to `at`, for display; `None` if its limit does not exist.
     #[must_use]
-    pub fn look(&self, limits: &OrdMap<Name, Limit>, at: At, id: &BucketId) -> Option<Bucket> {
+    pub fn peek(&self, limits: &OrdMap<Name, Limit>, at: At, id: &BucketId) -> Option<Bucket> {
         let limit = limits.get(&id.limit)?;
         let now = |bucket: &Arc<Bucket>| refilled_and_expired(bucket, limit, at, &self.tenancies);
         Some(self.buckets.get(id).map_or_else(|| Bucket::full(limit, at), now))
@@ -184,9 +184,9 @@ impl Buckets {
     ) -> Option<BucketId> {
         use std::ops::Bound::{Excluded, Unbounded};
         let from = after.map_or(Unbounded, |id| Excluded(id.clone()));
-        let looked: Vec<(BucketId, Arc<Bucket>)> =
+        let checked: Vec<(BucketId, Arc<Bucket>)> =
             self.buckets.range((from, Unbounded)).take(most).map(|(id, bucket)| (id.clone(), bucket.clone())).collect();
-        for (id, bucket) in &looked {
+        for (id, bucket) in &checked {
             let (now, is_over) = match limits.get(&id.limit) {
                 Some(limit) => {
                     let now = refilled_and_expired(bucket, limit, at, &self.tenancies);
@@ -211,7 +211,7 @@ impl Buckets {
                 self.buckets.insert(id.clone(), Arc::new(now));
             }
         }
-        (looked.len() == most).then(|| looked.into_iter().last().map(|(id, _)| id)).flatten()
+        (checked.len() == most).then(|| checked.into_iter().last().map(|(id, _)| id)).flatten()
     }
 
     /// Forgets a node that can no longer hold a lease. This ends its shares; its allowances expire on their own.

@@ -166,7 +166,7 @@ pub(crate) fn show(state: &State, part: &str, out: &mut String) -> Result<(), St
         }),
         "buckets" => state.buckets.buckets.keys().for_each(|id| {
             // The bucket as it would be served now. The stored bucket may be older.
-            let Some(bucket) = state.buckets.look(&registry.limits, state.at, id) else {
+            let Some(bucket) = state.buckets.peek(&registry.limits, state.at, id) else {
                 return line(out, format_args!("{} without a limit", bucket_id(id)));
             };
             let (available, burst) = (bucket.available(), bucket.rule().burst());

@@ -15,7 +15,7 @@ use std::{
 };
 
 /// The shortest interval over which demand is measured, and the longest between checks of a slot that holds allowances.
-const LOOK_US: u64 = 50_000;
+const CHECK_INTERVAL_US: u64 = 50_000;
 /// How often to check whether a worker still refers to an unused slot.
 const UNUSED_SLOT_CHECK_US: u64 = 5_000_000;
 
@@ -63,8 +63,8 @@ pub(super) struct Account {
     /// Tokens spent from allowances that are no longer in the slot.
     spent_before: u64,
     /// The time of the last demand measurement, and the total spent by then.
-    looked_us: u64,
-    looked_spent: u64,
+    checked_us: u64,
+    checked_spent: u64,
     /// Smoothed demand, in tokens per second.
     demand: u64,
     /// When spending was last seen, or tokens last arrived.
@@ -113,8 +113,8 @@ impl Account {
             in_flight: Vec::new(),
             may_hold: false,
             spent_before: 0,
-            looked_us: now_us,
-            looked_spent: 0,
+            checked_us: now_us,
+            checked_spent: 0,
             demand: 0,
             used_us: now_us,
             spent_us: now_us,
@@ -127,21 +127,21 @@ impl Account {
     }
 
     /// Measures demand, and closes expired and idle allowances.
-    pub(super) fn look(&mut self, now_us: u64, pace: RefreshSettings) {
-        self.look_at_share(now_us, pace);
+    pub(super) fn check(&mut self, now_us: u64, pace: RefreshSettings) {
+        self.check_share(now_us, pace);
         if self.slot.owed() > 0 {
             self.slot.pay(now_us, now_us);
         }
         let holdings = self.slot.holdings.load_full();
         let spent = holdings.iter().map(|holding| holding.spent()).fold(self.spent_before, u64::saturating_add);
-        let elapsed_us = now_us.saturating_sub(self.looked_us);
-        let new = spent.saturating_sub(self.looked_spent);
+        let elapsed_us = now_us.saturating_sub(self.checked_us);
+        let new = spent.saturating_sub(self.checked_spent);
         if spent > self.used_spent {
             (self.used_us, self.spent_us, self.used_spent) = (now_us, now_us, spent);
         }
         // A few requests give a poor estimate of the rate, but new demand should be detected quickly.
         let telling = self.one_request.max(1).saturating_mul(if self.demand == 0 { 2 } else { 8 });
-        if elapsed_us >= pace.idle_us || (elapsed_us >= LOOK_US && new >= telling) {
+        if elapsed_us >= pace.idle_us || (elapsed_us >= CHECK_INTERVAL_US && new >= telling) {
             let rate = u128::from(new) * 1_000_000 / u128::from(elapsed_us.max(1));
             let rate = u64::try_from(rate).unwrap_or(u64::MAX);
             // A single request is not demand: with a million keys and one request each, no prefetched token would be
@@ -149,8 +149,8 @@ impl Account {
             let is_lone = self.demand == 0 && new <= self.one_request;
             let rate = if is_lone { 0 } else { rate };
             self.demand = if rate > self.demand { rate } else { self.demand / 2 + rate / 2 };
-            self.looked_us = now_us;
-            self.looked_spent = spent;
+            self.checked_us = now_us;
+            self.checked_spent = spent;
         }
         if holdings.iter().any(|holding| holding.deadline_us <= now_us) {
             // A quota takes back unspent tokens if its window is still open. A token bucket has counted them as spent.
@@ -167,7 +167,7 @@ impl Account {
     }
 
     /// Closes the standing share if it is idle, or about to expire with its window.
-    fn look_at_share(&mut self, now_us: u64, pace: RefreshSettings) {
+    fn check_share(&mut self, now_us: u64, pace: RefreshSettings) {
         let share = self.slot.share.load_full();
         let Some(share) = share else { return };
         if share.used() != self.share_used {
@@ -311,7 +311,7 @@ impl Account {
         }
         // Back off after getting nothing, or the node would ask in every cycle.
         let got_nothing = self.is_tight && self.topped_up == 0;
-        if got_nothing && self.asked_us.is_some_and(|asked_us| now_us < asked_us.saturating_add(LOOK_US)) {
+        if got_nothing && self.asked_us.is_some_and(|asked_us| now_us < asked_us.saturating_add(CHECK_INTERVAL_US)) {
             return 0;
         }
         let lasting = self.slot.remaining(now_us.saturating_add(pace.election_us));
@@ -433,30 +433,30 @@ impl Account {
     }
 
     /// When to check the account next.
-    pub(super) fn next_look_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {
+    pub(super) fn next_check_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {
         if self.must_report_closes() {
             return now_us.saturating_add(1);
         }
-        let next_us = self.next_look_at_tokens_us(now_us, pace);
+        let next_us = self.next_token_check_us(now_us, pace);
         // Check again soon: calls in flight may have ended, and the holds of the others must be renewed.
         if self.in_flight.is_empty() { next_us } else { next_us.min(now_us.saturating_add(pace.return_us.max(1))) }
     }
 
-    fn next_look_at_tokens_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {
+    fn next_token_check_us(&self, now_us: u64, pace: RefreshSettings) -> u64 {
         let holdings = self.slot.holdings.load();
         if let Some(share) = self.slot.share.load().as_ref()
             && holdings.is_empty()
             && self.closes.is_empty()
         {
-            let look_us = (pace.share_idle_us / SHARE_CHECKS_PER_IDLE).max(1);
-            let together_us = now_us.saturating_add(1).next_multiple_of(look_us);
+            let check_us = (pace.share_idle_us / SHARE_CHECKS_PER_IDLE).max(1);
+            let together_us = now_us.saturating_add(1).next_multiple_of(check_us);
             return together_us.min(share.deadline_us.saturating_sub(pace.return_us)).max(now_us.saturating_add(1));
         }
         if holdings.is_empty() {
             let forgotten_us = self.used_us.saturating_add(pace.idle_us.saturating_mul(2));
             return if forgotten_us > now_us { forgotten_us } else { now_us.saturating_add(UNUSED_SLOT_CHECK_US) };
         }
-        let mut next_us = now_us.saturating_add(LOOK_US).min(self.used_us.saturating_add(pace.idle_us));
+        let mut next_us = now_us.saturating_add(CHECK_INTERVAL_US).min(self.used_us.saturating_add(pace.idle_us));
         if self.demand > 0 {
             // Assuming twice the measured demand, find when the slot must request more or report its spending.
             let lasting = self.slot.remaining(now_us.saturating_add(pace.election_us));
@@ -495,15 +495,15 @@ mod tests {
         for _ in 0..500 {
             super::super::admit(&parts, 10);
         }
-        account.look(100_000, pace);
+        account.check(100_000, pace);
         assert!(account.ahead(100_000, pace) > 0);
         account.hold(2, 9_000, 2_000_000, 500_000);
-        account.look(599_999, pace);
+        account.check(599_999, pace);
         assert!(account.demand > 0);
-        account.look(600_000, pace);
+        account.check(600_000, pace);
         assert_eq!(account.ahead(600_000, pace), 0);
         assert_eq!(account.closes, [], "held a while yet");
-        account.look(1_000_000, pace);
+        account.check(1_000_000, pace);
         assert_eq!(account.closes, [(1, 500), (2, 0)]);
     }
 }

@@ -461,7 +461,7 @@ fn unspent_tokens_return_to_the_bucket_after_any_burst() {
             }
             assert_eq!(admitted, requests);
             let at = At { tick: Tick(now), wall: Wall(1_795_347_000_000 + now / 1_000) };
-            let left = buckets.look(&limits, at, &id("l")).unwrap();
+            let left = buckets.peek(&limits, at, &id("l")).unwrap();
             assert_eq!((left.available(), left.outstanding()), (40 - requests, 0), "{requests} every {gap_us} us");
         }
     }

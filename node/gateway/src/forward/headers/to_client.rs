@@ -4,7 +4,7 @@ use super::{KEY_EXPIRES, NODE, Names, OwnFields, REQUEST_ID, is_hop_by_hop, name
 use http::{HeaderMap, HeaderValue, Response, StatusCode, Version, header};
 use jiff::Timestamp;
 use machine::Wall;
-use strict_http::http1::{answer::FieldLines, is_named};
+use strict_http::http1::{is_named, response::FieldLines};
 
 /// Whether the fast path [`pass_fields`] is equivalent to [`clean_answer`] for this response.
 pub(crate) fn may_pass(status: StatusCode, fields: &FieldLines) -> bool {
@@ -117,7 +117,7 @@ pub(crate) fn add_key_expiry_header(headers: &mut HeaderMap, end: Wall) {
 #[cfg(test)]
 mod tests {
     use super::{super::tests::map, *};
-    use strict_http::http1::answer::AnswerReader;
+    use strict_http::http1::response::ResponseReader;
 
     fn cleaned(status: u16, fields: &[(&str, &str)]) -> Result<HeaderMap, &'static str> {
         let mut response = Response::builder().status(status).version(Version::HTTP_10).body(()).unwrap();
@@ -164,7 +164,7 @@ mod tests {
         ];
         let read = |lines: &[u8]| {
             let mut head = [b"HTTP/1.1 200 OK\r\n", lines, b"\r\n"].concat().into();
-            let fields = AnswerReader::default().read(&mut head, false).unwrap().unwrap().fields;
+            let fields = ResponseReader::default().read(&mut head, false).unwrap().unwrap().fields;
             let mut answer = Response::new(());
             fields.read(answer.headers_mut());
             (fields, answer)

@@ -6,7 +6,7 @@ use crate::{
     forward::{
         UpstreamHead,
         body::UploadBody,
-        http1::{BrokenAnswer, Http1Connection, UpgradedConnection},
+        http1::{BrokenResponse, Http1Connection, UpgradedConnection},
         http2::{SharedSender, StreamSender},
     },
     listen::connection::Connection,
@@ -20,7 +20,7 @@ use std::{
     task::{Context, Poll},
     time::Duration,
 };
-use strict_http::http1::answer::FieldLines;
+use strict_http::http1::response::FieldLines;
 
 /// A connection in use. Dropping it closes it; [`PooledConnection::give_back`] returns it to the pool.
 pub(crate) struct PooledConnection {
@@ -186,7 +186,7 @@ impl PooledConnection {
     pub(in crate::forward) fn poll_frame(
         &mut self,
         cx: &mut Context<'_>,
-    ) -> Poll<Option<Result<Frame<Bytes>, BrokenAnswer>>> {
+    ) -> Poll<Option<Result<Frame<Bytes>, BrokenResponse>>> {
         match &mut self.version {
             ConnectionVersion::Http1(connection) => connection.poll_frame(cx),
             ConnectionVersion::Http2(stream) => stream.poll_frame(cx),

@@ -13,7 +13,7 @@ use strict_http::http1::write::{LAST_CHUNK, write_chunk_size, write_field, write
 use tokio::io::AsyncWrite;
 
 /// The properties of a request that constrain its response.
-pub(super) struct AnswerRules {
+pub(super) struct ResponseRules {
     /// `HEAD`: there is no body, whatever the head says.
     pub(super) is_head: bool,
     pub(super) is_http_1_0: bool,
@@ -22,7 +22,7 @@ pub(super) struct AnswerRules {
     pub(super) takes_trailers: bool,
 }
 
-impl AnswerRules {
+impl ResponseRules {
     pub(super) fn new<B>(request: &Request<B>, keeps_alive: bool, takes_trailers: bool) -> Self {
         let is_http_1_0 = request.version() == Version::HTTP_10;
         Self { is_head: request.method() == Method::HEAD, is_http_1_0, keeps_alive, takes_trailers }
@@ -66,7 +66,7 @@ impl<B: Body<Data = Bytes> + Unpin> ResponseWriter<B> {
     /// had `Date`.
     pub(super) fn begin(
         response: Response<B>,
-        rules: &AnswerRules,
+        rules: &ResponseRules,
         out: &mut Vec<u8>,
         write_rest: impl FnOnce(&mut Vec<u8>, bool),
     ) -> Self {
@@ -306,7 +306,7 @@ mod tests {
     async fn ours(request: &str, sample: &Sample) -> (Vec<u8>, bool) {
         let bounds = Bounds { head_bytes_max: 4096, fields_max: 100 };
         let request = RequestReader::new(bounds).read(&mut request.as_bytes().into()).unwrap().unwrap();
-        let rules = AnswerRules::new(&request.head, request.keeps_alive, request.takes_trailers);
+        let rules = ResponseRules::new(&request.head, request.keeps_alive, request.takes_trailers);
         let (mut out, mut wire) = (SendBuffer::default(), Vec::new());
         let mut answer = ResponseWriter::begin(sample.response(), &rules, out.copied(), |_, _| {});
         std::future::poll_fn(|cx| answer.poll_send(&mut out, &mut wire, cx)).await.map_err(|_| "broken").unwrap();

@@ -1,7 +1,7 @@
 //! One request and its response, from the parsed head to the last byte written.
 
 use super::{
-    answer::{AnswerRules, ResponseWriter},
+    answer::{ResponseRules, ResponseWriter},
     client::{ClientGone, Http1Client, RemainingUpload},
 };
 use crate::{batch, context::RequestContext, listen::client_body::ClientBody, tunnel::Tunnel};
@@ -72,16 +72,16 @@ pub(super) async fn exchange<S: AsyncRead + AsyncWrite + Unpin>(
 fn begin<S: AsyncRead + AsyncWrite + Unpin>(
     client: &mut Http1Client<S>,
     request: Result<ReadRequest, Box<MalformedRequest>>,
-) -> (Parts, ClientBody, AnswerRules, RemainingUpload) {
+) -> (Parts, ClientBody, ResponseRules, RemainingUpload) {
     match request {
         Ok(ReadRequest { head, body, keeps_alive, expects_continue, takes_trailers }) => {
-            let rules = AnswerRules::new(&head, keeps_alive, takes_trailers);
+            let rules = ResponseRules::new(&head, keeps_alive, takes_trailers);
             let (body, rest) = client.body(body, expects_continue);
             (head.into_parts().0, body, rules, rest)
         }
         Err(malformed) => {
             client.connection.refuse(malformed.fault);
-            let rules = AnswerRules::new(&malformed.head, false, false);
+            let rules = ResponseRules::new(&malformed.head, false, false);
             (malformed.head.into_parts().0, ClientBody::Whole(Bytes::new()), rules, RemainingUpload::Unread)
         }
     }

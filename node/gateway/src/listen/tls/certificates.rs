@@ -77,7 +77,7 @@ impl ListenerCertificates {
         let mut before = std::mem::take(&mut sources.kept);
         for (name, document) in documents {
             let mut kept = before.remove(name).unwrap_or_default();
-            kept.look(name, document, registry, source, now);
+            kept.check(name, document, registry, source, now);
             sources.kept.insert(name.clone(), kept);
         }
         let unusable = sources.kept.values().filter(|kept| kept.problem.is_some()).count();
@@ -113,7 +113,7 @@ impl Sources {
 }
 
 impl LastGoodCertificate {
-    fn look(
+    fn check(
         &mut self,
         name: &Name,
         document: &CertificateDocument,

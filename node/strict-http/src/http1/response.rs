@@ -4,9 +4,9 @@
 //! tolerated where all parsers agree on their meaning: whitespace before a colon or after a chunk size, a missing
 //! reason phrase, and a repeated identical length.
 //!
-//! The caller buffers the received bytes. [`AnswerReader`] takes a head from the buffer once it is complete, and
-//! [`AnswerBodyReader`] takes the available part of a body. Neither copies anything. Headers stay [`FieldLines`] until
-//! a map is needed.
+//! The caller buffers the received bytes. [`ResponseReader`] takes a head from the buffer once it is complete, and
+//! [`ResponseBodyReader`] takes the available part of a body. Neither copies anything. Headers stay [`FieldLines`]
+//! until a map is needed.
 
 mod body;
 mod fault;
@@ -15,10 +15,10 @@ mod head;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod oracle;
 
-pub use body::{AnswerBodyReader, AnswerPiece};
-pub use fault::AnswerFault;
+pub use body::{ResponseBodyReader, ResponsePiece};
+pub use fault::ResponseFault;
 pub use fields::FieldLines;
-pub use head::{AnswerHead, AnswerReader};
+pub use head::{ResponseHead, ResponseReader};
 
 #[cfg(test)]
 mod tests;

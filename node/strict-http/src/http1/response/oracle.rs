@@ -1,6 +1,6 @@
 //! Compares our response parser with hyper's client. For tests and fuzzing only.
 
-use super::{AnswerBodyReader, AnswerHead, AnswerPiece, AnswerReader};
+use super::{ResponseBodyReader, ResponseHead, ResponsePiece, ResponseReader};
 use bytes::{Bytes, BytesMut};
 use http::{HeaderMap, Request, StatusCode, Version};
 use http_body_util::{BodyExt, Empty};
@@ -13,7 +13,7 @@ use std::{
 
 /// The response to one request, as a parser understood it.
 #[derive(Debug, PartialEq, Eq)]
-pub struct UnderstoodAnswer {
+pub struct UnderstoodResponse {
     /// HTTP/1.1 or HTTP/1.0.
     pub version: Version,
     /// The status code. Never 1xx, except for 101.
@@ -28,7 +28,7 @@ pub struct UnderstoodAnswer {
 
 /// Parses `bytes` with our parser. They arrive in `pieces` of these lengths, followed by the rest and then EOF. `None`
 /// if the parser accepts no response.
-pub fn read(bytes: &[u8], is_bare: bool, pieces: &[usize]) -> Option<UnderstoodAnswer> {
+pub fn read(bytes: &[u8], is_bare: bool, pieces: &[usize]) -> Option<UnderstoodResponse> {
     let mut lengths = pieces.iter().copied().filter(|length| *length > 0);
     let mut rest = bytes;
     let mut come = Bytes::new();
@@ -40,8 +40,8 @@ pub fn read(bytes: &[u8], is_bare: bool, pieces: &[usize]) -> Option<UnderstoodA
         *come = joined.freeze();
         !piece.is_empty()
     };
-    let mut reader = AnswerReader::default();
-    let AnswerHead { version, status, reason, fields, mut body, .. } = loop {
+    let mut reader = ResponseReader::default();
+    let ResponseHead { version, status, reason, fields, mut body, .. } = loop {
         match reader.read(&mut come, is_bare).ok()? {
             Some(head) => break head,
             None if more(&mut come) => {}
@@ -52,22 +52,22 @@ pub fn read(bytes: &[u8], is_bare: bool, pieces: &[usize]) -> Option<UnderstoodA
     fields.read(&mut headers);
     assert_eq!(headers.len(), fields.iter().count(), "every field that passes is read");
     let body = read_body(&mut body, &mut come, more);
-    Some(UnderstoodAnswer { version, status, reason: reason.map(Vec::from), headers, body })
+    Some(UnderstoodResponse { version, status, reason: reason.map(Vec::from), headers, body })
 }
 
 fn read_body(
-    body: &mut AnswerBodyReader,
+    body: &mut ResponseBodyReader,
     come: &mut Bytes,
     mut more: impl FnMut(&mut Bytes) -> bool,
 ) -> Option<(Vec<u8>, Option<HeaderMap>)> {
     let (mut data, mut trailers) = (Vec::new(), None);
     while !body.is_over() {
         match body.read(come).ok()? {
-            Some(AnswerPiece::Data(piece)) => {
+            Some(ResponsePiece::Data(piece)) => {
                 assert!(!piece.is_empty(), "no piece is empty");
                 data.extend_from_slice(&piece);
             }
-            Some(AnswerPiece::Trailers(fields)) => trailers = Some(fields),
+            Some(ResponsePiece::Trailers(fields)) => trailers = Some(fields),
             None if body.is_over() => {}
             None if more(come) => {}
             None if body.close() => {}
@@ -78,9 +78,9 @@ fn read_body(
 }
 
 /// Parses the same bytes with hyper's client.
-pub async fn understood(bytes: &[u8], is_bare: bool) -> Option<UnderstoodAnswer> {
+pub async fn understood(bytes: &[u8], is_bare: bool) -> Option<UnderstoodResponse> {
     let io =
-        hyper_util::rt::TokioIo::new(ReplayedAnswer { bytes: bytes.to_vec().into(), is_asked: false, reader: None });
+        hyper_util::rt::TokioIo::new(ReplayedResponse { bytes: bytes.to_vec().into(), is_asked: false, reader: None });
     let mut builder = http1::Builder::new();
     builder.allow_spaces_after_header_name_in_responses(true).max_headers(1000);
     let (mut sender, connection) = builder.handshake(io).await.ok()?;
@@ -94,7 +94,7 @@ pub async fn understood(bytes: &[u8], is_bare: bool) -> Option<UnderstoodAnswer>
         });
         let reason = parts.extensions.get::<ReasonPhrase>().map(|reason| reason.as_bytes().to_vec());
         let (version, status, headers) = (parts.version, parts.status, parts.headers);
-        Some(UnderstoodAnswer { version, status, reason, headers, body })
+        Some(UnderstoodResponse { version, status, reason, headers, body })
     };
     // Without upgrades, the connection ends with its response.
     let (answer, _) = tokio::join!(asking, connection);
@@ -102,13 +102,13 @@ pub async fn understood(bytes: &[u8], is_bare: bool) -> Option<UnderstoodAnswer>
 }
 
 /// A transport that replays `bytes` after the first write, and then reports EOF.
-struct ReplayedAnswer {
+struct ReplayedResponse {
     bytes: Bytes,
     is_asked: bool,
     reader: Option<Waker>,
 }
 
-impl tokio::io::AsyncRead for ReplayedAnswer {
+impl tokio::io::AsyncRead for ReplayedResponse {
     fn poll_read(
         mut self: Pin<&mut Self>,
         cx: &mut Context<'_>,
@@ -124,7 +124,7 @@ impl tokio::io::AsyncRead for ReplayedAnswer {
     }
 }
 
-impl tokio::io::AsyncWrite for ReplayedAnswer {
+impl tokio::io::AsyncWrite for ReplayedResponse {
     fn poll_write(mut self: Pin<&mut Self>, _: &mut Context<'_>, bytes: &[u8]) -> Poll<io::Result<usize>> {
         self.is_asked = true;
         self.reader.take().into_iter().for_each(Waker::wake);

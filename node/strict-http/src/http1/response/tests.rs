@@ -6,8 +6,8 @@ use bytes::{Bytes, BytesMut};
 use proptest::prelude::*;
 
 /// Parses the head of a response to a `GET` that arrives in pieces of `piece` bytes. `None` if the head is incomplete.
-fn head(text: &str, piece: usize) -> Result<Option<AnswerHead>, AnswerFault> {
-    let (mut reader, mut come) = (AnswerReader::default(), Bytes::new());
+fn head(text: &str, piece: usize) -> Result<Option<ResponseHead>, ResponseFault> {
+    let (mut reader, mut come) = (ResponseReader::default(), Bytes::new());
     for piece in text.as_bytes().chunks(piece) {
         let mut joined = BytesMut::from(come);
         joined.extend_from_slice(piece);
@@ -21,7 +21,7 @@ fn head(text: &str, piece: usize) -> Result<Option<AnswerHead>, AnswerFault> {
 
 #[test]
 fn a_head_parses_the_same_however_it_is_split() {
-    use AnswerFault::*;
+    use ResponseFault::*;
     let many = |count| format!("HTTP/1.1 200 OK\r\n{}\r\n", "a: b\r\n".repeat(count));
     let hints = "HTTP/1.1 103 Early Hints\r\nlink: a\r\n\r\n";
     for (text, expected) in [
@@ -136,9 +136,9 @@ fn chunked_bodies_are_parsed_strictly_and_their_end_is_detected() {
     }
     // The last chunk arrived together with the data, so the body is complete without another read.
     let mut come = Bytes::from_static(b"HTTP/1.1 200 OK\r\ntransfer-encoding: chunked\r\n\r\n2\r\nok\r\n0\r\n\r\nrest");
-    let head = AnswerReader::default().read(&mut come, false);
+    let head = ResponseReader::default().read(&mut come, false);
     let mut body = head.unwrap().unwrap().body;
-    assert_eq!(body.read(&mut come), Ok(Some(AnswerPiece::Data(Bytes::from_static(b"ok")))));
+    assert_eq!(body.read(&mut come), Ok(Some(ResponsePiece::Data(Bytes::from_static(b"ok")))));
     assert!(body.is_over() && come == "rest");
 }
 

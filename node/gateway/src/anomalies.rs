@@ -148,7 +148,7 @@ pub(crate) fn note(context: &RequestContext) {
 }
 
 /// Merges a worker's observations into the node's baselines and reports anomalies.
-pub(crate) fn look(worker: &Worker) {
+pub(crate) fn check(worker: &Worker) {
     let seen = std::mem::take(&mut *worker.seen.lock());
     if seen.0.is_empty() {
         return;

@@ -2,8 +2,8 @@
 //! it is complete, and the positions of its parts are recorded.
 
 use super::{
-    AnswerBodyReader, AnswerFault,
-    fields::{AnswerFieldLine, FieldLines},
+    ResponseBodyReader, ResponseFault,
+    fields::{FieldLines, ResponseFieldLine},
 };
 use crate::http1::{
     control_byte,
@@ -26,13 +26,13 @@ const STATUS_BYTES: usize = 12;
 
 /// Parses the response heads of a connection, in whatever pieces they arrive. Each byte is scanned once.
 #[derive(Debug, Default)]
-pub struct AnswerReader {
+pub struct ResponseReader {
     /// The offset up to which the input has been scanned.
     at: usize,
     /// The offset of the current line.
     line: usize,
     status: Option<StatusLine>,
-    fields: Vec<AnswerFieldLine>,
+    fields: Vec<ResponseFieldLine>,
     framing: Framing,
     /// The number of interim responses before this one.
     interims: u32,
@@ -48,7 +48,7 @@ struct StatusLine {
 
 /// A complete response head.
 #[derive(Debug)]
-pub struct AnswerHead {
+pub struct ResponseHead {
     /// HTTP/1.1 or HTTP/1.0.
     pub version: Version,
     /// The status code. Never 1xx, except for 101.
@@ -58,18 +58,18 @@ pub struct AnswerHead {
     /// The headers, in their original order.
     pub fields: FieldLines,
     /// The reader for the body that follows.
-    pub body: AnswerBodyReader,
+    pub body: ResponseBodyReader,
     /// Whether the connection can be reused after this response.
     pub keeps_alive: bool,
 }
 
-impl AnswerReader {
+impl ResponseReader {
     /// Takes the next response head from the buffer, or returns `None` if more input is needed. `is_bare` means that
     /// the request was a `HEAD`, so the response has no body regardless of its headers.
     ///
     /// # Errors
     /// If the head is malformed or ambiguous. Nothing after it can be read.
-    pub fn read(&mut self, come: &mut Bytes, is_bare: bool) -> Result<Option<AnswerHead>, AnswerFault> {
+    pub fn read(&mut self, come: &mut Bytes, is_bare: bool) -> Result<Option<ResponseHead>, ResponseFault> {
         loop {
             // An empty line before a response is left over from the previous one.
             while self.status.is_none() && come.starts_with(b"\r\n") {
@@ -92,11 +92,11 @@ impl AnswerReader {
                     }
                     self.interims = interims + 1;
                     if self.interims > INTERIMS_MAX {
-                        return Err(AnswerFault::TooMuch);
+                        return Err(ResponseFault::TooMuch);
                     }
                     continue;
                 }
-                Some(_) if self.fields.len() >= FIELDS_MAX => return Err(AnswerFault::TooMuch),
+                Some(_) if self.fields.len() >= FIELDS_MAX => return Err(ResponseFault::TooMuch),
                 Some(status) => {
                     let field = read_field(line, self.line)?;
                     if !status.is_interim() {
@@ -111,14 +111,14 @@ impl AnswerReader {
     }
 
     /// Handles an incomplete line.
-    fn wait(&mut self, come: &Bytes) -> Result<Option<AnswerHead>, AnswerFault> {
+    fn wait(&mut self, come: &Bytes) -> Result<Option<ResponseHead>, ResponseFault> {
         if come.len() >= HEAD_BYTES_MAX {
-            return Err(AnswerFault::TooMuch);
+            return Err(ResponseFault::TooMuch);
         }
         // Fail early: data that is not a response may never contain a line ending.
         let may_begin = come.iter().zip(b"HTTP/1.").all(|(byte, expected)| byte == expected);
         if self.status.is_none() && !may_begin && **come != *b"\r" {
-            return Err(AnswerFault::StatusLine);
+            return Err(ResponseFault::StatusLine);
         }
         // A trailing CR may be the first half of a CR LF.
         self.at = come.len() - usize::from(come.ends_with(b"\r"));
@@ -135,16 +135,16 @@ impl StatusLine {
     fn answer(
         self,
         head: Bytes,
-        fields: Vec<AnswerFieldLine>,
+        fields: Vec<ResponseFieldLine>,
         framing: &Framing,
         is_bare: bool,
-    ) -> Result<AnswerHead, AnswerFault> {
+    ) -> Result<ResponseHead, ResponseFault> {
         let Self { version, status, end } = self;
         let body = match status {
             // The bytes that follow are not HTTP.
-            StatusCode::SWITCHING_PROTOCOLS => AnswerBodyReader::until_close(),
-            StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED => AnswerBodyReader::none(),
-            _ if is_bare => AnswerBodyReader::none(),
+            StatusCode::SWITCHING_PROTOCOLS => ResponseBodyReader::until_close(),
+            StatusCode::NO_CONTENT | StatusCode::NOT_MODIFIED => ResponseBodyReader::none(),
+            _ if is_bare => ResponseBodyReader::none(),
             _ => framing.body(version)?,
         };
         let says_so = version == Version::HTTP_11 || framing.says_keep_alive;
@@ -154,7 +154,7 @@ impl StatusLine {
         let reason = if reason.is_ascii() { reason } else { Default::default() };
         let is_usual = status.canonical_reason().is_some_and(|usual| usual.as_bytes() == reason);
         let reason = (!is_usual).then(|| head.slice_ref(reason));
-        Ok(AnswerHead { version, status, reason, fields: FieldLines::new(head, fields), body, keeps_alive })
+        Ok(ResponseHead { version, status, reason, fields: FieldLines::new(head, fields), body, keeps_alive })
     }
 }
 
@@ -171,7 +171,7 @@ struct Framing {
 }
 
 impl Framing {
-    fn note(&mut self, (name, value): (&[u8], &[u8])) -> Result<(), AnswerFault> {
+    fn note(&mut self, (name, value): (&[u8], &[u8])) -> Result<(), ResponseFault> {
         match name.len() {
             10 if is_named(name, b"connection") => {
                 for option in value.split(|byte| *byte == b',').map(<[u8]>::trim_ascii) {
@@ -182,7 +182,7 @@ impl Framing {
             17 if is_named(name, b"transfer-encoding") => {
                 // No other coding was requested, and the client would get it undecoded and unannounced.
                 if self.is_chunked || !value.eq_ignore_ascii_case(b"chunked") {
-                    return Err(AnswerFault::TransferEncoding);
+                    return Err(ResponseFault::TransferEncoding);
                 }
                 self.is_chunked = true;
             }
@@ -198,30 +198,30 @@ impl Framing {
         Ok(())
     }
 
-    fn body(&self, version: Version) -> Result<AnswerBodyReader, AnswerFault> {
+    fn body(&self, version: Version) -> Result<ResponseBodyReader, ResponseFault> {
         match self.length {
-            _ if self.is_chunked && version == Version::HTTP_10 => Err(AnswerFault::TransferEncoding),
+            _ if self.is_chunked && version == Version::HTTP_10 => Err(ResponseFault::TransferEncoding),
             // Chunked framing overrides a length (RFC 9112, 6.3).
-            _ if self.is_chunked => Ok(AnswerBodyReader::chunked()),
-            _ if self.is_length_wrong => Err(AnswerFault::ContentLength),
-            Some(length) => Ok(AnswerBodyReader::length(length)),
-            None => Ok(AnswerBodyReader::until_close()),
+            _ if self.is_chunked => Ok(ResponseBodyReader::chunked()),
+            _ if self.is_length_wrong => Err(ResponseFault::ContentLength),
+            Some(length) => Ok(ResponseBodyReader::length(length)),
+            None => Ok(ResponseBodyReader::until_close()),
         }
     }
 }
 
 /// The offset of the current line's end. `None` if it has not arrived yet.
-fn line_end(bytes: &[u8], from: usize) -> Result<Option<usize>, AnswerFault> {
+fn line_end(bytes: &[u8], from: usize) -> Result<Option<usize>, ResponseFault> {
     let Some(end) = control_byte(bytes, from) else { return Ok(None) };
     match (bytes.get(end), bytes.get(end + 1)) {
         (Some(b'\r'), Some(b'\n')) => Ok(Some(end)),
         (Some(b'\r'), None) => Ok(None),
-        (Some(b'\r' | b'\n'), _) => Err(AnswerFault::LineEnd),
-        _ => Err(AnswerFault::ControlByte),
+        (Some(b'\r' | b'\n'), _) => Err(ResponseFault::LineEnd),
+        _ => Err(ResponseFault::ControlByte),
     }
 }
 
-fn read_status(line: &[u8]) -> Result<StatusLine, AnswerFault> {
+fn read_status(line: &[u8]) -> Result<StatusLine, ResponseFault> {
     let read = || {
         let (said, reason) = line.split_at_checked(STATUS_BYTES)?;
         let version = match said.get(..9)? {
@@ -232,21 +232,21 @@ fn read_status(line: &[u8]) -> Result<StatusLine, AnswerFault> {
         let status = StatusCode::from_bytes(said.get(9..)?).ok()?;
         matches!(reason.first(), None | Some(b' ')).then_some(StatusLine { version, status, end: line.len() })
     };
-    read().ok_or(AnswerFault::StatusLine)
+    read().ok_or(ResponseFault::StatusLine)
 }
 
 /// Parses a header line that starts at offset `begin` and has been checked for control bytes.
-fn read_field(line: &[u8], begin: usize) -> Result<AnswerFieldLine, AnswerFault> {
+fn read_field(line: &[u8], begin: usize) -> Result<ResponseFieldLine, ResponseFault> {
     let name_end = token_bytes(line);
     let (name, rest) = line.split_at(name_end);
     // Whitespace before the colon is removed before the response is passed on (RFC 9112, 5.1).
-    let value = rest.trim_ascii_start().strip_prefix(b":").ok_or(AnswerFault::Field)?.trim_ascii_start();
+    let value = rest.trim_ascii_start().strip_prefix(b":").ok_or(ResponseFault::Field)?.trim_ascii_start();
     if name.is_empty() || name_end > NAME_BYTES_MAX {
-        return Err(AnswerFault::Field);
+        return Err(ResponseFault::Field);
     }
     let value_begin = begin + line.len() - value.len();
     let value_end = value_begin + value.trim_ascii_end().len();
-    Ok(AnswerFieldLine { name: begin..begin + name_end, value: value_begin..value_end })
+    Ok(ResponseFieldLine { name: begin..begin + name_end, value: value_begin..value_end })
 }
 
 /// Parses a value that consists only of digits.

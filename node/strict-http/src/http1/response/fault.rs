@@ -2,7 +2,7 @@
 
 /// Why a response is not passed on.
 #[derive(Clone, Copy, Debug, PartialEq, Eq, Hash, thiserror::Error)]
-pub enum AnswerFault {
+pub enum ResponseFault {
     /// CR without LF, or LF without CR.
     #[error("a line of the response does not end with CR LF")]
     LineEnd,
@@ -29,7 +29,7 @@ pub enum AnswerFault {
     Chunk,
 }
 
-impl AnswerFault {
+impl ResponseFault {
     /// A one-word reason for the access log.
     pub const fn reason(self) -> &'static str {
         match self {

@@ -5,13 +5,14 @@ use crate::{
     caching::{self, CacheFetch, CacheOutcome},
     context::RequestContext,
     cors,
-    filter::{self, AnswerBody, AnswerFilters, FilteredBody},
+    filter::{self, FilteredBody, ResponseFilters, ResponseSource},
     forward::{
         ResponseBody, UpstreamResponse,
         headers::{self, OwnFields},
     },
-    grpc, judged, limit,
+    grpc, limit,
     memory::PooledBuffer,
+    response_checks,
     routed::RoutedRequest,
     suspension,
     tunnel::{self, NegotiatedUpgrade},
@@ -98,7 +99,7 @@ pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, ans
         || routed.state.split_meter.is_some()
         || routed.cache_target.is_some()
         || route.validation.is_some()
-        || judged::checks_responses(route);
+        || response_checks::checks_responses(route);
     // HTTP/2 has no header lines, and a response to `HEAD` declares the length of a body that is not sent.
     let has_lines = context.stream.is_none() && answer.response.version() != Version::HTTP_2;
     has_lines
@@ -126,8 +127,8 @@ pub(crate) fn passed(
         let worker = &context.connection.worker;
         worker.date.write(&*worker.shared.clock, context.answered_us, &mut lines);
     }
-    let body = AnswerBody::Upstream(std::mem::take(upstream.body_mut()));
-    let mut response = Response::new(ResponseBody::answer(FilteredBody::new(body, AnswerFilters::default())));
+    let body = ResponseSource::Upstream(std::mem::take(upstream.body_mut()));
+    let mut response = Response::new(ResponseBody::answer(FilteredBody::new(body, ResponseFilters::default())));
     response.body_mut().lines = Some(lines);
     *response.status_mut() = upstream.status();
     // Carries over a non-standard reason phrase.
@@ -158,7 +159,7 @@ fn change_answer<B: http_body::Body>(
     context: &RequestContext,
     route: &CompiledRoute,
     answer: &mut Response<B>,
-) -> Result<AnswerFilters, Rejection> {
+) -> Result<ResponseFilters, Rejection> {
     let check = validate::observe(context, route, answer);
     if route.cors.is_some() {
         cors::clean_answer(answer.headers_mut());
@@ -169,14 +170,14 @@ fn change_answer<B: http_body::Body>(
         Some(rules) => filter::masker(rules, context.masks.bodies, answer)?,
         None => None,
     };
-    Ok(AnswerFilters { masker, check })
+    Ok(ResponseFilters { masker, check })
 }
 
 /// Applies the route's response changes for this caller to a cached response.
 pub(crate) fn stored(
     context: &RequestContext,
     route: &CompiledRoute,
-    mut answer: Response<AnswerBody>,
+    mut answer: Response<ResponseSource>,
 ) -> Result<Response<ResponseBody>, Rejection> {
     let filters = change_answer(context, route, &mut answer)?;
     Ok(answer.map(|body| ResponseBody::answer(FilteredBody::new(body, filters))))

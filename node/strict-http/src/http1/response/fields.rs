@@ -9,17 +9,17 @@ use std::ops::Range;
 #[derive(Clone, Debug, Default)]
 pub struct FieldLines {
     head: Bytes,
-    lines: Vec<AnswerFieldLine>,
+    lines: Vec<ResponseFieldLine>,
 }
 
 /// The positions of a line's name and value, without surrounding whitespace.
 #[derive(Clone, Debug)]
-pub(super) struct AnswerFieldLine {
+pub(super) struct ResponseFieldLine {
     pub(super) name: Range<usize>,
     pub(super) value: Range<usize>,
 }
 
-impl AnswerFieldLine {
+impl ResponseFieldLine {
     /// The name and value, as slices of the line's `head`.
     #[inline]
     pub(super) fn parts<'h>(&self, head: &'h [u8]) -> (&'h [u8], &'h [u8]) {
@@ -34,7 +34,7 @@ impl FieldLines {
         Self::new(Bytes::new(), Vec::new())
     }
 
-    pub(super) const fn new(head: Bytes, lines: Vec<AnswerFieldLine>) -> Self {
+    pub(super) const fn new(head: Bytes, lines: Vec<ResponseFieldLine>) -> Self {
         Self { head, lines }
     }
 
@@ -91,7 +91,7 @@ mod tests {
     #[test]
     fn values_are_found_by_their_name_in_any_case() {
         let lines = [(0..3, 4..5), (6..9, 10..11), (12..16, 17..18), (19..22, 23..24)];
-        let lines = lines.map(|(name, value)| AnswerFieldLine { name, value }).to_vec();
+        let lines = lines.map(|(name, value)| ResponseFieldLine { name, value }).to_vec();
         let fields = FieldLines::new(Bytes::from_static(b"X-A:1 x-b:2 x-ab:3 x-a:4"), lines);
         assert_eq!(fields.values(&HeaderName::from_static("x-a")).collect::<Vec<_>>(), [b"1", b"4"]);
     }
