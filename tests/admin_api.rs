@@ -100,7 +100,7 @@ fn operator(ctl: &Ctl, folder: &Path, role: &str) -> Ctl {
 }
 
 #[test]
-fn the_admin_api_is_there_as_json_for_the_same_operators() {
+fn the_admin_api_is_served_as_json_to_the_same_operators() {
     let Some(_) = programs::installed("curl") else { return };
     let cluster = Cluster::start(1);
     let (ctl, folder) = (cluster.ctl(), tempfile::tempdir().unwrap());

@@ -63,12 +63,12 @@ fn a_revoked_key_is_refused_by_every_node_on_the_next_request() {
 }
 
 #[test]
-fn a_rotation_overlaps_as_long_as_it_was_told() {
+fn a_rotated_secret_stays_valid_for_the_requested_overlap() {
     let corner = Corner::make("key-rotated");
     let rotated = ctl().json(["keys", "rotate", &corner.key_id, "--overlap", "7d"]);
     assert_enforced_everywhere(&rotated);
     let second = text(&rotated, "key").to_owned();
-    assert_eq!(text(&rotated, "id"), corner.key_id, "the id stays");
+    assert_eq!(text(&rotated, "id"), corner.key_id, "rotation must keep the key id");
     assert_ne!(second, corner.key);
     for node in NODES {
         dev().client(node).send(corner.guarded()).ok();
@@ -84,7 +84,7 @@ fn a_rotation_overlaps_as_long_as_it_was_told() {
 }
 
 #[test]
-fn a_key_ends_when_its_time_is_over() {
+fn an_expired_key_is_refused() {
     let corner = Corner::make("key-expires");
     let made = ctl().json(["keys", "create", "--consumer", &corner.name, "--expires", "2s"]);
     let key = text(&made, "key");
@@ -98,7 +98,7 @@ fn a_key_ends_when_its_time_is_over() {
 }
 
 #[test]
-fn a_disabled_consumer_is_refused_and_nothing_is_forgotten() {
+fn a_disabled_consumer_is_refused_until_it_is_enabled_again() {
     let corner = Corner::make("consumer-disabled");
     assert_enforced_everywhere(&dev().ctl_at(2).json(["consumers", "disable", &corner.name]));
     for node in NODES {
@@ -120,12 +120,12 @@ fn keys_are_listed_without_their_secrets() {
     assert_eq!((text(key, "state"), text(key, "consumer")), ("active", corner.name.as_str()));
     let secret = corner.key.rsplit('_').next().unwrap();
     for output in [ran.stdout, ctl().run(["export"]).stdout, ctl().run(["audit"]).stdout] {
-        assert!(!output.contains(secret), "the secret is printed once, when the key is made");
+        assert!(!output.contains(secret), "the secret must be printed only when the key is created");
     }
 }
 
 #[test]
-fn keys_of_another_gateway_are_taken_in_as_hashes() {
+fn keys_of_another_gateway_are_imported_as_hashes() {
     let corner = Corner::make("key-import");
     let legacy = "legacy-credential-0123456789";
     let digest = sha256(legacy);
@@ -183,7 +183,7 @@ fn exit_codes_tell_scripts_what_happened() {
 }
 
 #[test]
-fn a_request_that_is_sent_twice_is_done_once() {
+fn a_repeated_admin_request_is_applied_once() {
     let corner = Corner::make("sent-twice");
     let context = ctl().context().to_path_buf();
     let write = admin::write_options();
@@ -206,11 +206,11 @@ fn a_request_that_is_sent_twice_is_done_once() {
     assert!(replies.iter().all(|reply| reply.revision == replies[0].revision), "{replies:?}");
     let audit = ctl().json(["audit"]);
     let entries = list(&audit, "").iter().filter(|entry| entry["to_revision"] == replies[0].revision).count();
-    assert_eq!(entries, 1, "one change, one entry");
+    assert_eq!(entries, 1, "a repeated request must write only one audit entry");
 }
 
 #[test]
-fn a_request_from_long_ago_is_refused_with_the_clusters_time() {
+fn a_stale_admin_request_is_refused_with_the_cluster_time() {
     let mut write = admin::write_options();
     write.request_issued_ms -= 25 * 60 * 60 * 1000;
     let corner = Corner::make("outdated");
@@ -219,9 +219,10 @@ fn a_request_from_long_ago_is_refused_with_the_clusters_time() {
         let channel = admin::connect(&context, &address).await;
         let mut client = proto::admin::resources_client::ResourcesClient::new(channel);
         let request = proto::admin::SetConsumerEnabledRequest { write: Some(write), name: corner.name, enabled: false };
-        client.set_consumer_enabled(request).await.expect_err("it is a day old")
+        client.set_consumer_enabled(request).await.expect_err("a request that is a day old must be refused")
     });
-    let problem: proto::admin::Problem = prost::Message::decode(status.details()).expect("a problem");
+    let problem: proto::admin::Problem =
+        prost::Message::decode(status.details()).expect("the status details hold a Problem");
     assert_eq!(problem.r#type, "outdated_request", "{problem:?}");
     assert!(problem.cluster_wall_ms.abs_diff(admin::now_ms()) < 60_000, "{problem:?}");
 }
@@ -272,7 +273,7 @@ fn an_operators_certificate_is_renewed_while_it_is_used() {
 }
 
 #[test]
-fn an_operators_access_can_end() {
+fn an_operator_with_a_fixed_expiry_cannot_renew_its_certificate() {
     let directory = tempfile::tempdir().unwrap();
     let context = directory.path().join("guest.toml");
     let out = context.to_str().unwrap();
@@ -280,20 +281,21 @@ fn an_operators_access_can_end() {
     let before = fs::read_to_string(&context).unwrap();
     let ran = Ctl::new(&context).run(["keys", "list"]);
     assert!(ran.code == 0 && ran.stderr.is_empty(), "{ran}");
-    assert_eq!(fs::read_to_string(&context).unwrap(), before, "nothing was renewed");
+    assert_eq!(fs::read_to_string(&context).unwrap(), before, "the certificate must not be renewed");
     // The node also rejects a renewal that is requested directly through the API.
     let status = runtime().block_on(async move {
         let channel = admin::connect(&context, &dev().node(2).cluster).await;
         let mut client = proto::admin::operators_client::OperatorsClient::new(channel);
         let request = proto::admin::RenewOperatorRequest { write: Some(admin::write_options()), ..Default::default() };
-        client.renew(request).await.expect_err("its end is fixed")
+        client.renew(request).await.expect_err("an operator with a fixed expiry must not be renewed")
     });
-    let problem: proto::admin::Problem = prost::Message::decode(status.details()).expect("a problem");
+    let problem: proto::admin::Problem =
+        prost::Message::decode(status.details()).expect("the status details hold a Problem");
     assert_eq!(problem.r#type, "fixed_end", "{problem:?}");
 }
 
 #[test]
-fn operators_may_what_their_role_says() {
+fn operators_are_restricted_to_their_role() {
     let corner = Corner::make("roles");
     let directory = tempfile::tempdir().unwrap();
     let create = |name: &str, role: &str| {
@@ -330,7 +332,7 @@ fn operators_may_what_their_role_says() {
 }
 
 #[test]
-fn an_operator_name_is_taken_once() {
+fn a_duplicate_operator_name_is_refused() {
     let directory = tempfile::tempdir().unwrap();
     let file = |name: &str| directory.path().join(name).to_str().unwrap().to_owned();
     ctl().json(["operators", "create", "taken", "--role", "viewer", "--out", &file("one.toml")]);
@@ -338,7 +340,7 @@ fn an_operator_name_is_taken_once() {
 }
 
 #[test]
-fn the_last_admin_stays() {
+fn the_last_admin_cannot_be_revoked() {
     let operators = ctl().json(["operators", "list"]);
     let admins: Vec<&Value> = list(&operators, "")
         .iter()
@@ -377,7 +379,7 @@ fn the_audit_log_says_who_changed_what() {
 }
 
 #[test]
-fn explain_says_what_decides() {
+fn explain_reports_why_a_request_is_allowed_or_denied() {
     let corner = Corner::make("explained");
     let url = |path: &str| format!("http://{}{path}", corner.host);
     let guarded = url("/guarded/x");
@@ -437,7 +439,7 @@ fn settings_are_read_and_changed() {
 }
 
 #[test]
-fn a_stranger_gets_nowhere() {
+fn the_cluster_listener_refuses_clients_without_a_certificate() {
     // Tries plain HTTP, then TLS without a client certificate, on the cluster listener.
     let answer = tests::client::raw(&dev().node(1).cluster, b"GET / HTTP/1.1\r\nhost: x\r\n\r\n");
     assert!(!answer.contains("200"), "{answer}");

@@ -5,7 +5,7 @@ use std::fs;
 use tests::json::{list, number, text};
 
 #[test]
-fn a_change_in_the_audit_log_is_found_in_a_backup_and_in_an_export() {
+fn audit_verify_checks_backups_and_exports_and_detects_tampering() {
     let corner = Corner::make("evidence");
     let ctl = ctl();
     let known = ctl.json(["audit", "verify"]);
@@ -34,7 +34,7 @@ fn a_change_in_the_audit_log_is_found_in_a_backup_and_in_an_export() {
 }
 
 #[test]
-fn who_had_access_is_told_after_it_was_taken_away() {
+fn audit_who_could_reports_past_access_after_it_was_removed() {
     let corner = Corner::make("past");
     let (ctl, route) = (ctl(), format!("{}-guarded", corner.name));
     let who = |at: &str| ctl.json(["audit", "who-could", "--at", at, &route]);
@@ -52,14 +52,14 @@ fn who_had_access_is_told_after_it_was_taken_away() {
     let then = who(&disabled);
     assert_eq!(list(&then, "consumers").len(), 0, "{then}");
     ctl.json(["consumers", "enable", &corner.name]);
-    assert_eq!(list(&who("0s"), "consumers").len(), 0, "no policy permits it now");
+    assert_eq!(list(&who("0s"), "consumers").len(), 0, "the policy is deleted, so no consumer has access");
     let made = text(&ctl.json(["keys", "show", &corner.key_id]), "created_at").to_owned();
     let then = who(&made);
     let callers = list(&then, "consumers");
     assert_eq!((callers.len(), text(&callers[0], "consumer")), (1, corner.name.as_str()), "{then}");
     assert_eq!(callers[0]["methods"], serde_json::json!(["GET", "POST"]), "{then}");
     assert_eq!(callers[0]["keys"], serde_json::json!([corner.key_id]), "{then}");
-    assert_eq!(list(&who(&with_access), "consumers").len(), 0, "without a key nothing could be called");
+    assert_eq!(list(&who(&with_access), "consumers").len(), 0, "the consumer had no key yet, so it had no access");
     let error = ctl.run_json(["audit", "who-could", "--at", "2001-01-01T00:00:00Z", &route]).refused(1);
     assert!(text(&error, "message").contains("begins at 20"), "{error}");
 }

@@ -61,7 +61,7 @@ fn overlapping_routes_are_refused() {
 }
 
 #[test]
-fn a_file_that_does_not_exist() {
+fn applying_a_missing_file_fails_and_names_the_path() {
     let ran = ctl().run(["apply", "-f", "/nowhere/resources.yaml"]);
     assert_eq!(ran.code, 2, "{ran}");
     assert!(ran.stderr.contains("/nowhere/resources.yaml"), "{ran}");
@@ -88,18 +88,18 @@ fn check_reads_settings_and_resource_files_offline() {
 }
 
 #[test]
-fn directories_that_are_something_else_already() {
+fn init_join_and_run_refuse_a_data_directory_in_the_wrong_state() {
     let mut first = Cluster::first("");
 
     // `init` and `run` fail on the data directory of a running node. Once the node has stopped, `init` succeeds.
     let living = first.node(1).quorate("init", &[]);
     assert_ne!(living.code, 0, "{living}");
-    assert!(living.stderr.contains("data"), "names the directory: {living}");
+    assert!(living.stderr.contains("data"), "the error must name the data directory: {living}");
     let running = first.node(1).quorate("run", &[]);
     assert_ne!(running.code, 0, "{running}");
     first.node_mut(1).stop();
     let done = first.node(1).quorate("init", &[]);
-    assert_eq!(done.code, 0, "done already: {done}");
+    assert_eq!(done.code, 0, "a repeated init must succeed: {done}");
     first.node_mut(1).run();
     first.node_mut(1).wait_ready();
 
@@ -107,7 +107,7 @@ fn directories_that_are_something_else_already() {
     let bare = first.prepare("bare");
     let run = bare.quorate("run", &[]);
     assert_ne!(run.code, 0, "{run}");
-    assert!(run.stderr.contains("join") && run.stderr.contains("init"), "says what to do: {run}");
+    assert!(run.stderr.contains("join") && run.stderr.contains("init"), "the error must suggest init and join: {run}");
 
     // A member of this cluster tries to join another cluster.
     let second = Cluster::first_beside("");
@@ -120,7 +120,7 @@ fn directories_that_are_something_else_already() {
     assert!(other.stderr.contains("cluster"), "{other}");
     let peer = first.peer();
     let own = first.node(2).quorate("join", &["--peer", &peer, "--token", &token]);
-    assert_eq!(own.code, 0, "a member already: {own}");
+    assert_eq!(own.code, 0, "joining the same cluster again must succeed: {own}");
     first.node_mut(2).run();
     first.node_mut(2).wait_ready();
 
@@ -130,7 +130,7 @@ fn directories_that_are_something_else_already() {
 }
 
 #[test]
-fn tokens_that_are_wrong_used_or_expired() {
+fn wrong_used_or_expired_join_tokens_are_refused() {
     let mut cluster = Cluster::first("");
     let peer = cluster.peer();
     let used = cluster.token();
@@ -168,7 +168,7 @@ fn tokens_that_are_wrong_used_or_expired() {
     let short = text(&cluster.ctl().json(["cluster", "join-token", "--expires", "1s"]), "token").to_owned();
     let clock = || cluster.ctl().json(["cluster", "clock"])["wall_ms"].as_u64().unwrap_or_default();
     let made_at = clock();
-    tests::eventually("the token's time is over", || {
+    tests::eventually("the join token has expired", || {
         let now = clock();
         if now > made_at + 1500 { Ok(()) } else { Err(format!("{now} of {}", made_at + 1500)) }
     });
@@ -176,14 +176,14 @@ fn tokens_that_are_wrong_used_or_expired() {
 }
 
 #[test]
-fn a_port_in_use_is_named() {
+fn the_error_for_a_port_in_use_names_the_address() {
     let cluster = Cluster::first("");
     let mut second = cluster.prepare("n2");
     let token = cluster.token();
     let joined = second.quorate("join", &["--peer", &cluster.peer(), "--token", &token]);
     assert_eq!(joined.code, 0, "{joined}");
     for address in [second.gateway.clone(), second.cluster.clone(), second.ops.clone()] {
-        let _taken = std::net::TcpListener::bind(&address).expect("the node does not run");
+        let _taken = std::net::TcpListener::bind(&address).expect("the port is free while the node is stopped");
         let run = second.quorate("run", &[]);
         assert_ne!(run.code, 0, "{run}");
         assert!(run.stderr.contains(&address), "{address} is not in {run}");

@@ -314,7 +314,7 @@ routes: {{ orders: {{ paths: [/orders], upstream: u, authenticate: [client_certi
             Ok(answer) => drop(answer.problem(401, "unauthenticated")),
             Err(_) => {}
         }
-        eventually("the node says why", || {
+        eventually("a metric counts the reason for the refusal", || {
             let counts = refusals(node);
             let grown = counts.iter().find(|(name, count)| before.get(*name).unwrap_or(&0) < *count);
             let reason =

@@ -5,7 +5,7 @@ use std::{path::Path, process::Command};
 use tests::{cluster::quorate, programs};
 
 #[test]
-fn both_programs_say_what_they_are() {
+fn both_programs_print_version_and_help() {
     for program in [programs::quorate(), programs::quoratectl()] {
         let version = Command::new(program).arg("--version").output().unwrap();
         assert!(version.status.success());
@@ -22,7 +22,7 @@ fn both_programs_say_what_they_are() {
 /// Runs the build script of both programs the way cargo does. The test binaries cannot be used for this: they are debug
 /// builds, whose version omits the commit.
 #[test]
-fn releases_say_which_commit_they_are_made_from() {
+fn the_version_of_a_release_build_includes_its_commit() {
     let folder = tempfile::tempdir().unwrap();
     let script = folder.path().join("commit");
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/commit.rs");
@@ -65,7 +65,7 @@ fn a_configuration_of_another_gateway_becomes_a_resource_file() {
 }
 
 #[test]
-fn completions_for_every_shell() {
+fn completions_are_generated_for_every_shell() {
     for shell in ["bash", "zsh", "fish"] {
         let ran = Command::new(programs::quoratectl()).args(["completions", shell]).output().unwrap();
         assert!(ran.status.success() && ran.stdout.len() > 1000, "{shell}");
@@ -73,7 +73,7 @@ fn completions_for_every_shell() {
 }
 
 #[test]
-fn tables_yaml_and_json_say_the_same() {
+fn table_yaml_and_json_output_agree() {
     let json = ctl().json(["members", "list"]);
     let table = ctl().run(["members", "list"]);
     let yaml = ctl().run(["-o", "yaml", "members", "list"]);
@@ -87,7 +87,7 @@ fn tables_yaml_and_json_say_the_same() {
 }
 
 #[test]
-fn errors_for_people_are_no_json() {
+fn errors_are_plain_text_on_stderr_by_default() {
     let ran = ctl().run(["keys", "create", "--consumer", "nobody"]);
     assert_eq!(ran.code, 1, "{ran}");
     assert!(ran.stderr.contains("nobody") && ran.stderr.starts_with("error: "), "{ran}");
@@ -95,7 +95,7 @@ fn errors_for_people_are_no_json() {
 }
 
 #[test]
-fn without_a_context_it_says_how_to_get_one() {
+fn a_missing_context_is_reported_as_a_usage_error() {
     let empty = tempfile::tempdir().unwrap();
     let ran = Command::new(programs::quoratectl())
         .args(["cluster", "status"])
@@ -119,7 +119,7 @@ fn a_context_in_the_environment_is_used() {
 }
 
 #[test]
-fn a_snapshot_is_saved_and_never_over_another_file() {
+fn snapshot_save_never_overwrites_an_existing_file() {
     let directory = tempfile::tempdir().unwrap();
     let file = directory.path().join("backup.quorate");
     let arguments = ["snapshot".as_ref(), "save".as_ref(), file.as_os_str()];

@@ -21,7 +21,7 @@ fn report(ran: &tests::Ran) -> Value {
 }
 
 #[test]
-fn broken_rules_fail_the_audit_and_show_what_they_read() {
+fn violated_rules_fail_the_audit_and_show_their_evidence() {
     let corner = Corner::make("complied");
     let folder = tempfile::tempdir().unwrap();
 

@@ -67,7 +67,7 @@ fn a_flood_of_connections_closes_no_port_even_while_the_leader_dies() {
         floods.push(Flood::start(&node.cluster, connections / 2, &slow_tls));
         floods.push(Flood::start(&node.cluster, 12, &stranger));
     }
-    eventually("every port has had to make room", || {
+    eventually("every listener has evicted connections", || {
         let metrics = other.ops().try_send(get("/metrics"))?.text();
         let has_closed = |listener: &str, reason: &str| {
             let labels = format!("quorate_connections_evicted_total{{listener=\"{listener}\",reason=\"{reason}\"}} ");

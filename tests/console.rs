@@ -94,15 +94,15 @@ fn key_state(id: &str) -> String {
 }
 
 #[test]
-fn a_code_signs_in_one_browser_at_one_node() {
+fn a_sign_in_code_works_once_and_only_on_the_node_that_issued_it() {
     let code = code(&ctl(), 1);
-    assert_eq!(Browser::at(2).sign_in(&code).status, 403, "it is of another node");
+    assert_eq!(Browser::at(2).sign_in(&code).status, 403, "a code from another node must be refused");
     let mut browser = Browser::at(1);
     assert_eq!(browser.get("/").status, 401);
     assert_eq!(browser.sign_in(&code).status, 303);
     let page = browser.get("/");
     assert!(page.status == 200 && page.text().contains("Overview"), "{page}");
-    let policy = page.header("content-security-policy").expect("a policy");
+    let policy = page.header("content-security-policy").expect("a Content-Security-Policy header");
     assert!(policy.starts_with("default-src 'none'") && !policy.contains("unsafe"), "{policy}");
 
     let mut thief = Browser::at(1);
@@ -111,11 +111,11 @@ fn a_code_signs_in_one_browser_at_one_node() {
     }
     assert_eq!(thief.get("/").status, 401);
     assert_eq!(browser.post("/sign-out", "").status, 303);
-    assert_eq!(browser.get("/").status, 401, "the cookie alone opens nothing any more");
+    assert_eq!(browser.get("/").status, 401, "the cookie must be invalid after sign-out");
 }
 
 #[test]
-fn what_another_site_sends_changes_nothing() {
+fn cross_site_requests_change_nothing() {
     let corner = Corner::make("console-cross-site");
     let browser = Browser::signed_in(&ctl(), 1);
     let form = form(&browser.get(&format!("/change?do=revoke&id={}", corner.key_id)));
@@ -135,7 +135,7 @@ fn what_another_site_sends_changes_nothing() {
 }
 
 #[test]
-fn a_session_may_what_its_operator_may_and_ends_with_it() {
+fn a_session_has_its_operators_role_and_ends_when_the_operator_is_revoked() {
     let folder = tempfile::tempdir().unwrap();
     let corner = Corner::make("console-roles");
     let viewer = operator("console-viewer", "viewer", folder.path());
@@ -193,7 +193,7 @@ suspensions:
 /// Uses only the console's pages to find out why a key gets 403, which target is unhealthy, who changed a route, and
 /// which nodes block a write. For the last question, two of the three nodes are killed.
 #[test]
-fn a_newcomer_finds_the_answers_in_a_browser() {
+fn common_problems_can_be_diagnosed_in_a_browser() {
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("browser");
     let (Some(node), Some(chromium)) = (programs::installed("node"), programs::installed("chromium")) else { return };
     if !folder.join("node_modules").is_dir() {
@@ -208,7 +208,7 @@ fn a_newcomer_finds_the_answers_in_a_browser() {
         command.arg(folder.join("console.mjs")).arg(part).arg(state.path().join("session.json")).arg(text(&made, "id"));
         command.env("CHROMIUM", &chromium).env("QUORATECTL", programs::quoratectl());
         command.env("QUORATE_CONTEXT", &dev.ready().context).env("NODE", &dev.node(1).cluster);
-        let ran = command.output().expect("node runs");
+        let ran = command.output().expect("Node.js starts");
         assert!(ran.status.success(), "{part}: {}", String::from_utf8_lossy(&ran.stderr));
     };
     // A node knows the health of the targets once it has served the route. Requests are retried, because a limit

@@ -117,7 +117,7 @@ fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
 
     // If unused reservations were not refunded, at most this many tokens could be used.
     let without_returns = QUOTA * USED / RESERVED;
-    eventually("what these calls did not use is there for others", || {
+    eventually("unused reservations are refunded", || {
         let answers = together(&cluster, &[1, 2, 3], &ask("/reserved"));
         if used[0].load(Ordering::SeqCst) > without_returns { Ok(()) } else { Err(format!("{answers:?}")) }
     });
@@ -142,7 +142,7 @@ fn a_hundred_parallel_calls_share_the_last_thousand_tokens() {
         "of {QUOTA} tokens {tokens} were used with reservations, {counted} without: {reserved:?}, {afterwards:?}"
     );
     assert!(tokens <= QUOTA, "{tokens}");
-    assert!(counted > QUOTA, "{counted}: this is what reservations are for");
+    assert!(counted > QUOTA, "usage without reservations should exceed the quota: {counted}");
 
     // Usage beyond the quota is recorded as debt, so further calls are rejected.
     let refused = cluster.node(living[0]).client().send(ask("/afterwards"));

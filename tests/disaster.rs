@@ -11,7 +11,7 @@ use tests::{
 };
 
 #[test]
-fn a_backup_that_the_cluster_made_by_itself_can_be_restored() {
+fn a_scheduled_backup_can_be_restored() {
     let Some(store) = ObjectStore::start() else { return };
     let upstream = Upstream::echo();
     let folder = tempfile::tempdir().unwrap();
@@ -31,7 +31,7 @@ fn a_backup_that_the_cluster_made_by_itself_can_be_restored() {
         if revision >= number(&made, "revision") { Ok((newest, revision.to_string())) } else { Err("it is too old") }
     };
     eventually("a backup with the key", newest);
-    eventually("metrics tell of it", || {
+    eventually("the metrics report the backup", || {
         let metrics = cluster.node(1).ops().send(get("/metrics")).ok().text();
         let mut lines = metrics.lines();
         let is_told = lines.any(|line| {
@@ -54,7 +54,7 @@ fn a_backup_that_the_cluster_made_by_itself_can_be_restored() {
     node.run();
     node.wait_ready();
     let first = eventually("a backup in the bucket", || store.names().first().cloned().ok_or("there is none"));
-    let copies = eventually("the first one is removed", || {
+    let copies = eventually("the first backup is removed", || {
         let names = store.names();
         if names.len() == 2 && !names.contains(&first) { Ok(names) } else { Err(format!("{first} of {names:?}")) }
     });

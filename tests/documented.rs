@@ -62,7 +62,7 @@ fn every_command_is_documented() {
 }
 
 #[test]
-fn recipes_do_what_they_say() {
+fn documented_recipes_work_as_described() {
     live("recipes.py", &["curl", "ip", "jq", "openssl"]);
 }
 

@@ -243,11 +243,15 @@ fn a_node_that_stops_loses_no_request() {
         assert_eq!(node.stop(), Some(0));
         let tally = clients.end();
         let lost = tally.lost.lock().unwrap();
-        assert!(lost.is_empty(), "of {} requests were lost: {lost:#?}", tally.answered.load(Ordering::SeqCst));
+        assert!(
+            lost.is_empty(),
+            "{} requests were answered, these were lost: {lost:#?}",
+            tally.answered.load(Ordering::SeqCst)
+        );
         for target in tally.not_taken_up.lock().unwrap().iter() {
-            assert!(upstream.seen().iter().all(|seen| seen.target != *target), "{target} was taken up");
+            assert!(upstream.seen().iter().all(|seen| seen.target != *target), "{target} must not reach the upstream");
         }
-        assert!(tally.announced.load(Ordering::SeqCst) >= 6, "kept connections are told that they end");
+        assert!(tally.announced.load(Ordering::SeqCst) >= 6, "closing must be announced on keep-alive connections");
         cluster.node_mut(place).run();
         cluster.node_mut(place).wait_ready();
     }
@@ -354,6 +358,6 @@ routes:
     }
     for (what, load, _) in loads {
         let report = load.stop();
-        assert!(report.failures.is_empty(), "{what}: {} in order, these not: {:#?}", report.done, report.failures);
+        assert!(report.failures.is_empty(), "{what}: {} succeeded, these failed: {:#?}", report.done, report.failures);
     }
 }

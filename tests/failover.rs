@@ -10,7 +10,7 @@ use tests::{
 };
 
 #[test]
-fn the_leader_of_dev_is_killed() {
+fn killing_the_leader_of_dev_fails_no_request_on_other_nodes() {
     let dev = Dev::start();
     let echo = format!("http://{}", dev.ready().echo.as_deref().unwrap());
     dev.ctl().apply(&crate::shared::Corner::resources("survivor", &echo));
@@ -55,7 +55,7 @@ fn the_leader_of_dev_is_killed() {
 }
 
 #[test]
-fn dev_restarts_a_killed_node_when_told_so() {
+fn dev_restarts_a_killed_node_if_configured_to() {
     let dev = Dev::start_with(tests::DevOptions { arguments: vec!["--restart".into()], ..Default::default() });
     let leader = dev.leader();
     dev.kill_node(leader);
@@ -63,7 +63,7 @@ fn dev_restarts_a_killed_node_when_told_so() {
         let answer = dev.ops(leader).try_send(get("/readyz"))?;
         if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
     });
-    eventually("it follows", || {
+    eventually("the restarted node is reachable", || {
         let status = dev.ctl().json_soon(&["cluster", "status"]);
         if node_status(&status, leader)["reachable"] == true { Ok(()) } else { Err(status.to_string()) }
     });
@@ -88,7 +88,7 @@ fn a_killed_leader_comes_back_and_catches_up() {
 }
 
 #[test]
-fn without_a_majority_writes_are_refused_in_time_and_nothing_is_made_up() {
+fn without_a_majority_admin_commands_fail_fast_and_name_the_missing_nodes() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
     cluster.apply_example(&upstream.url());
@@ -125,9 +125,9 @@ fn leadership_moves_on_request_and_on_stop() {
     assert_eq!(tests::dev::leader(&cluster.ctl()), to);
 
     let leader = cluster.leader();
-    assert_eq!(cluster.node_mut(leader).stop(), Some(0), "SIGTERM ends it in good order");
+    assert_eq!(cluster.node_mut(leader).stop(), Some(0), "the leader must exit with 0 on SIGTERM");
     let ctl = cluster.ctl();
-    let next = eventually("another one leads", || {
+    let next = eventually("another node is the leader", || {
         let id = tests::dev::leader(&ctl);
         if id == to { Err(format!("still {id}")) } else { Ok(id) }
     });

@@ -81,7 +81,10 @@ fn attacks_do_not_reach_the_upstream() {
     let attack = "q=1%27%20OR%20%271%27=%271";
     let refused = dev.client(1).send(get(&format!("/blocked?{attack}")));
     refused.problem(403, "forbidden");
-    assert!(!refused.text().contains("942100") && !refused.text().contains("SQL"), "it tells the rule: {refused}");
+    assert!(
+        !refused.text().contains("942100") && !refused.text().contains("SQL"),
+        "the response reveals the rule: {refused}"
+    );
     let post = |path: &str, body: &str| -> Answer {
         dev.client(1).send(call("POST", path).header("content-type", "application/json").body(body.to_owned()))
     };
@@ -107,11 +110,9 @@ fn attacks_do_not_reach_the_upstream() {
     let attackers = "suspensions: { attackers: { after: 5/min, of: [firewall], per: ip, for: 10min } }";
     dev.ctl().apply(attackers);
     let from = |client: &str, target: &str| dev.client(1).send(get(target).header("x-forwarded-for", client));
-    eventually("who attacks again and again is suspended", || {
-        match from("192.0.2.1", &format!("/blocked?{attack}")).status {
-            429 => Ok(()),
-            status => Err(status),
-        }
+    eventually("a repeated attacker is suspended", || match from("192.0.2.1", &format!("/blocked?{attack}")).status {
+        429 => Ok(()),
+        status => Err(status),
     });
     from("192.0.2.1", "/blocked?q=good").problem(429, "suspended");
     from("192.0.2.2", "/blocked?q=good").ok();
@@ -124,7 +125,7 @@ fn attacks_do_not_reach_the_upstream() {
             let marks = [format!("\"route\":\"{route}\""), format!("\"status\":{status}"), found.to_owned()];
             lines.lines().any(|line| marks.iter().all(|mark| line.contains(mark)))
         };
-        assert!(!lines.contains("OR '1'"), "it holds what the client sent: {lines}");
+        assert!(!lines.contains("OR '1'"), "the log contains the attack payload: {lines}");
         if of("blocked", 403) && of("reported", 200) { Ok(()) } else { Err(lines) }
     });
     // If the new rules are invalid, the old ones stay in use and the error is reported to the operator.
@@ -141,7 +142,7 @@ fn attacks_do_not_reach_the_upstream() {
     from("192.0.2.3", &format!("/blocked?{attack}")).ok();
     from("192.0.2.3", "/blocked?q=nonsense").problem(403, "forbidden");
 
-    eventually("it is counted", || {
+    eventually("the metrics count the reported attack", || {
         let metrics = dev.ops(1).send(get("/metrics")).ok().text();
         let counted = r#"quorate_firewall_denied_total{route="reported",mode="report",reason="firewall"} 1"#;
         let has_rules = metrics.lines().any(|line| line.starts_with("quorate_firewall_rules{digest="));

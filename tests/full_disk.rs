@@ -22,7 +22,7 @@ use tests::{
 /// serving reads and traffic. Writes resume once space is freed. The disk is filled first in steps, then all at once
 /// during concurrent writes.
 #[test]
-fn a_disk_that_is_full() {
+fn a_full_disk_rejects_writes_until_space_is_freed() {
     if !can_mount() {
         return skip("mounting a small file system needs root");
     }
@@ -69,7 +69,7 @@ fn fill_under_writes(cluster: &Cluster, filler: &Path) -> Vec<String> {
             let mut made = Vec::new();
             let deadline = Instant::now() + Duration::from_secs(60);
             while !refused.load(Ordering::Relaxed) {
-                assert!(Instant::now() < deadline, "nothing is refused on a full disk");
+                assert!(Instant::now() < deadline, "no write was refused although the disk is full");
                 let ran = ctl.run_json(["keys", "create", "--consumer", "acme"]);
                 if ran.code == 0 {
                     made.push(text(&ran.done(), "key").to_owned());
@@ -89,7 +89,7 @@ fn fill_under_writes(cluster: &Cluster, filler: &Path) -> Vec<String> {
 /// A follower with a full disk stops appending log entries but keeps running. The other nodes make progress, and the
 /// follower catches up once space is freed.
 #[test]
-fn a_follower_whose_disk_is_full() {
+fn a_follower_with_a_full_disk_keeps_running_and_catches_up_later() {
     if !can_mount() {
         return skip("mounting a small file system needs root");
     }
@@ -110,14 +110,17 @@ fn a_follower_whose_disk_is_full() {
         ctl.json_soon(&["keys", "import", "--no-wait", keys.to_str().unwrap()]);
     }
     let name = cluster.node(place).name.clone();
-    assert!(cluster.node_mut(place).process.as_mut().unwrap().ended().is_none(), "it has stopped");
+    assert!(
+        cluster.node_mut(place).process.as_mut().unwrap().ended().is_none(),
+        "the follower exited when its disk was full"
+    );
     let behind = || {
         let status = cluster.status();
         find(list(&status, "nodes"), "name", name.as_str()).expect("a member")["lag"].as_u64().unwrap_or(u64::MAX)
     };
     assert!(behind() > 0);
     fs::remove_file(&filler).unwrap();
-    eventually("it catches up", || match behind() {
+    eventually("the follower catches up", || match behind() {
         0 => Ok(()),
         lag => Err(format!("{lag} entries behind")),
     });
@@ -151,7 +154,7 @@ fn can_mount() -> bool {
 /// Appends to `file` until the file system has at most `leave` bytes free.
 fn fill(file: &Path, leave: u64) {
     let mut file =
-        fs::File::options().create(true).append(true).open(file).expect("the node's file system is in sight");
+        fs::File::options().create(true).append(true).open(file).expect("the node's file system is accessible");
     let piece = vec![0_u8; 64 * 1024];
     loop {
         let room = rustix::fs::fstatvfs(&file).expect("a file system");

@@ -43,7 +43,7 @@ impl Raft for Backend {
     }
 
     async fn vote(&self, request: Request<Message>) -> Result<Response<Message>, Status> {
-        assert!(request.metadata().get("authorization").is_none(), "the key stays with the gateway");
+        assert!(request.metadata().get("authorization").is_none(), "the key must not reach the upstream");
         Ok(Response::new(request.into_inner()))
     }
 
@@ -181,7 +181,7 @@ async fn channel(node: u64) -> Channel {
 }
 
 #[test]
-fn all_kinds_of_calls_pass_and_end_with_their_credential() {
+fn all_grpc_call_types_are_proxied_and_streams_end_on_revocation() {
     let service = Service::start();
     let url = service.url();
     runtime().block_on(async {

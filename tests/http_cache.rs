@@ -40,20 +40,20 @@ routes: {{ purged: {{ hosts: [purged.test], paths: ['/{{*rest}}'], upstream: pur
     for round in 0..3 {
         let before: Vec<usize> = (1..=3).flat_map(|node| [number(node, "/a/b"), number(node, "/c")]).collect();
         for node in 1..=3 {
-            assert_eq!(number(node, "/a/b"), before[node as usize * 2 - 2], "it is stored");
+            assert_eq!(number(node, "/a/b"), before[node as usize * 2 - 2], "the response must come from the cache");
         }
         let purged = ctl().json(["cache", "purge", "purged", "--path", "/a"]);
         assert!(list(&purged, "fence").iter().all(|node| text(node, "state") == "applied"), "{purged}");
         for node in 1..=3 {
             assert!(number(node, "/a/b") > before[5], "round {round}, node {node}");
-            assert_eq!(number(node, "/c"), before[node as usize * 2 - 1], "another path");
+            assert_eq!(number(node, "/c"), before[node as usize * 2 - 1], "other paths must stay cached");
         }
         ctl().json(["cache", "purge", "purged"]);
         assert!((1..=3).all(|node| number(node, "/c") > before[5]), "round {round}");
     }
     let answer = ask(2, "/c");
     assert!(answer.headers["cache-status"].to_str().unwrap().starts_with("quorate; hit; ttl=86"), "{answer}");
-    eventually("the use is counted", || {
+    eventually("the metrics count cache use", || {
         let metrics = dev().ops(2).send(get("/metrics")).ok().text();
         let of_route = |line: &&str| line.contains("route=\"purged\"") && line.contains("result=\"hit\"");
         let hits = metrics.lines().find(of_route).map(|line| line.rsplit(' ').next().unwrap().to_owned());
@@ -65,7 +65,7 @@ routes: {{ purged: {{ hosts: [purged.test], paths: ['/{{*rest}}'], upstream: pur
 }
 
 #[test]
-fn a_write_ends_what_other_nodes_have_stored() {
+fn a_write_invalidates_cached_responses_on_other_nodes() {
     let upstream = counting();
     ctl().apply(&format!(
         "upstreams: {{ written: {{ targets: ['{}'] }} }}
@@ -77,16 +77,16 @@ routes: {{ written: {{ hosts: [written.test], paths: ['/{{*rest}}'], upstream: w
     dev().client(1).send(call("PUT", "/a?b=c").host("written.test")).ok();
     for node in 1..=3 {
         let place = node as usize * 2 - 2;
-        eventually("the others hear of it", || {
+        eventually("the other nodes invalidate their cached response", || {
             let now = ask(node, "/a?b=c");
             if now == before[place] { Err(format!("node {node} still has {now}")) } else { Ok(()) }
         });
-        assert_eq!(ask(node, "/other"), before[place + 1], "another path");
+        assert_eq!(ask(node, "/other"), before[place + 1], "other paths must stay cached");
     }
 }
 
 #[test]
-fn the_suite_of_the_standard_finds_no_fault() {
+fn the_http_cache_conformance_suite_passes() {
     let Some(node) = programs::installed("node") else { return };
     let folder = Path::new(env!("CARGO_MANIFEST_DIR")).join("identity_provider");
     if !folder.join("node_modules/http-cache-tests").is_dir() {
@@ -102,7 +102,7 @@ routes:
     let mut command = Command::new(node);
     command.arg("cache_suite.mjs").current_dir(&folder);
     command.env("PORT", port.to_string()).env("BASE", format!("http://{}", dev().ready().nodes[0].gateway));
-    let ran = command.output().expect("node runs");
+    let ran = command.output().expect("Node.js starts");
     let summary: serde_json::Value = serde_json::from_slice(&ran.stdout)
         .unwrap_or_else(|error| panic!("{error}: {}", String::from_utf8_lossy(&ran.stderr)));
     assert_eq!(summary["failed"], serde_json::json!({}), "{summary:#}");

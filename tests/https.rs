@@ -20,7 +20,7 @@ pub fn write(folder: &Path, days: u32) -> u64 {
 }
 
 #[test]
-fn a_certificate_that_ends_soon_is_named_and_changed_under_open_connections() {
+fn an_expiring_certificate_is_reported_and_reloaded_without_closing_connections() {
     let folder = tempfile::tempdir().unwrap();
     let first_end = write(folder.path(), 10);
     let [chain, key] = ["chain.pem", "key.pem"].map(|name| folder.path().join(name));
@@ -37,7 +37,7 @@ fn a_certificate_that_ends_soon_is_named_and_changed_under_open_connections() {
     cluster.apply_example(&upstream.url());
     let node = cluster.node(1);
     let process = node.process.as_ref().unwrap();
-    eventually("the log says that the certificate ends", || {
+    eventually("the log warns that the certificate expires soon", || {
         let log = process.stderr();
         if log.contains("expires soon") && log.contains("localhost") { Ok(()) } else { Err(log) }
     });
@@ -46,7 +46,7 @@ fn a_certificate_that_ends_soon_is_named_and_changed_under_open_connections() {
         let line = format!("quorate_gateway_certificate_expiry_timestamp_seconds{{certificate=\"localhost\"}} {end}");
         if text.lines().any(|one| one == line) { Ok(()) } else { Err(text) }
     };
-    eventually("the metric says when", || expires(first_end));
+    eventually("the metric shows the expiry time", || expires(first_end));
 
     let mut one = Client::new(&address).tls(&chain).connect().unwrap();
     let mut two = Client::new(&address).tls(&chain).http2().connect().unwrap();
@@ -54,7 +54,7 @@ fn a_certificate_that_ends_soon_is_named_and_changed_under_open_connections() {
     two.send(get("/open/x")).ok();
     let second_end = write(folder.path(), 100);
     tests::process::signal(process.pid(), Signal::HUP);
-    eventually("the new certificate is in force", || expires(second_end));
+    eventually("the new certificate is loaded", || expires(second_end));
     one.send(get("/open/x")).ok();
     two.send(get("/open/x")).ok();
     // New connections see the new certificate: a client that trusts only that one is served.
@@ -63,7 +63,7 @@ fn a_certificate_that_ends_soon_is_named_and_changed_under_open_connections() {
     // The console uses the new certificate too. It is bound to a non-loopback address, so it requires TLS.
     let browser = Client::new(&format!("127.0.0.1:{console}"));
     assert_eq!(browser.clone().tls(&chain).send(get("/")).status, 401);
-    assert!(browser.try_send(get("/")).is_err(), "plain HTTP");
+    assert!(browser.try_send(get("/")).is_err(), "the console must refuse plain HTTP");
     let printed = cluster.ctl().json(["console"]);
     assert!(text(&printed, "address").starts_with("https://127.0.0.1:"), "{printed}");
 

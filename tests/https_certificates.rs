@@ -249,7 +249,9 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     plain.to(None);
     let asked = plain.asked.load(Ordering::SeqCst);
     ctl.apply(&by_file(&authority, &["file.test", "more.test"]));
-    eventually("the authority asks", || if plain.asked.load(Ordering::SeqCst) > asked { Ok(()) } else { Err("no") });
+    eventually("the ACME server requests a challenge", || {
+        if plain.asked.load(Ordering::SeqCst) > asked { Ok(()) } else { Err("no") }
+    });
     let leader = cluster.leader();
     cluster.node_mut(leader).kill();
     plain.to(Some(&cluster.node(leader % 3 + 1).gateway));
@@ -259,6 +261,9 @@ fn certificates_are_uploaded_ordered_and_renewed_while_requests_run() {
     }
     let key = second.2.lines().nth(1).unwrap();
     for place in 1..=3 {
-        assert!(files_with(&cluster.node(place).data_dir(), key).is_empty(), "the key lies open on node {place}");
+        assert!(
+            files_with(&cluster.node(place).data_dir(), key).is_empty(),
+            "the private key is stored unencrypted on node {place}"
+        );
     }
 }

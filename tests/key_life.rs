@@ -16,7 +16,7 @@ fn told(message: &Seen) -> Vec<String> {
 }
 
 #[test]
-fn a_key_is_announced_replaced_and_ended() {
+fn an_expiring_key_is_announced_and_rotated_and_its_old_secret_retired() {
     let upstream = Upstream::echo();
     // The webhook fails the first delivery of each message with 500, and accepts the retry.
     let refused = std::sync::Mutex::new(std::collections::BTreeSet::new());
@@ -45,7 +45,7 @@ fn a_key_is_announced_replaced_and_ended() {
     let call = |place: usize, key: &str| cluster.node(place).client().send(get("/guarded/x").key(key));
 
     // The first delivery failed, so it is retried with the same `webhook-id`.
-    let messages = eventually("the webhook is told", || match webhook.seen() {
+    let messages = eventually("the webhook receives the notice and its retry", || match webhook.seen() {
         seen if seen.len() >= 2 => Ok(seen),
         seen => Err(format!("{seen:?}")),
     });
@@ -66,7 +66,7 @@ fn a_key_is_announced_replaced_and_ended() {
     let refused = ctl.run_json(["keys", "rotate", id, "--finish", "--unused-for", "1s"]).refused(1);
     assert_eq!(text(&refused, "type"), "secret_in_use", "{refused}");
     let refused = ctl.run_json(["keys", "rotate", text(&lasting, "id"), "--finish"]).done();
-    assert_eq!(refused["unused_since"], Value::Null, "there is nothing to end: {refused}");
+    assert_eq!(refused["unused_since"], Value::Null, "the key has no old secret to retire: {refused}");
     let finished = ctl.json(["keys", "rotate", id, "--finish", "--unused-for", "0s"]);
     assert!(finished["unused_since"].is_string(), "{finished}");
     for place in 1..=3 {
@@ -78,7 +78,7 @@ fn a_key_is_announced_replaced_and_ended() {
     let leader = cluster.leader();
     cluster.node_mut(leader).kill();
     let second = cluster.ctl().json_soon(&["keys", "create", "--consumer", "acme", "--expires", "1h"]);
-    let messages = eventually("the webhook is told of the second key", || {
+    let messages = eventually("the webhook receives the notice for the second key", || {
         let taken: Vec<Seen> = webhook.seen();
         let of_second = taken.iter().filter(|message| told(message).contains(&text(&second, "id").to_owned()));
         if of_second.count() >= 2 { Ok(taken) } else { Err(format!("{taken:?}")) }
@@ -93,7 +93,7 @@ fn a_key_is_announced_replaced_and_ended() {
     let lines: Vec<Value> = renewed.stdout.lines().map(|line| serde_json::from_str(line).unwrap()).collect();
     assert_eq!(lines.iter().map(|line| text(line, "id")).collect::<Vec<_>>(), [text(&second, "id")], "{renewed}");
     let place = leader % 3 + 1;
-    eventually("both secrets are good", || {
+    eventually("the old and the new secret are accepted", || {
         let both = [text(&lines[0], "key"), text(&second, "key")];
         let client = cluster.node(place).client();
         let answers = both.map(|key| client.send(get("/guarded/x").key(key)).status);

@@ -40,7 +40,7 @@ fn each_subject_has_a_bucket_of_its_own() {
     for value in ["blue", ""] {
         let tenant = usage("asked-tenant", &format!("asked,{value}"));
         assert_eq!((number(&tenant, "available"), list(&tenant, "outstanding").len()), (40, 0), "{tenant}");
-        assert!(!tenant.to_string().contains("blue"), "a header may be a secret: {tenant}");
+        assert!(!tenant.to_string().contains("blue"), "header values may be secret and must not be shown: {tenant}");
     }
     let overflow = ctl().json(["limits", "usage", "asked-tenant", "--overflow"]);
     assert_eq!((number(&overflow, "available"), text(&overflow, "subject")), (40, "(overflow)"), "{overflow}");
@@ -82,7 +82,7 @@ routes:
 ",
     );
     let explained = ctl().json(["explain", "--key-id", &corner.key_id, "GET", "http://counted.test/limited"]);
-    let [limit] = list(&explained, "limits") else { panic!("one limit: {explained}") };
+    let [limit] = list(&explained, "limits") else { panic!("expected one limit: {explained}") };
     assert_eq!((text(limit, "limit"), text(limit, "subject")), ("counted-plan", corner.key_id.as_str()));
     assert_eq!((number(limit, "cost"), text(limit, "mode"), text(limit, "scope")), (2, "shadow", "cluster"));
     assert_eq!(text(limit, "rule"), "100/month");

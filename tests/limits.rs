@@ -93,7 +93,7 @@ fn a_quota_that_is_used_up_stays_used_up_when_all_nodes_are_killed() {
 }
 
 #[test]
-fn a_dead_holder_costs_what_it_held_and_no_more() {
+fn a_killed_node_loses_at_most_the_tokens_it_held() {
     let (mut cluster, witness, key) = three(&[("plan", "quota: 2000/month, per: key")]);
     let leader = cluster.leader();
     let dead = leader % 3 + 1;
@@ -110,7 +110,7 @@ fn a_dead_holder_costs_what_it_held_and_no_more() {
     let living = clients(&cluster, 1).into_iter().enumerate().filter(|(place, _)| place + 1 != dead);
     let crowd = witness.crowd(living.map(|(_, client)| client).collect(), &call("plan", &key));
     // Unspent tokens that a surviving node returns become available to the others a few seconds later.
-    eventually("all but what the dead node held", || {
+    eventually("the quota is used up, except for the dead node's tokens", || {
         let admitted = witness.admitted();
         if admitted + held >= 2_000 { Ok(()) } else { Err(format!("{admitted} admitted and {held} held")) }
     });
@@ -121,7 +121,7 @@ fn a_dead_holder_costs_what_it_held_and_no_more() {
 }
 
 #[test]
-fn a_rate_is_never_exceeded_while_nodes_die_and_sleep() {
+fn a_rate_is_never_exceeded_while_nodes_are_killed_and_paused() {
     let limits = [
         ("slow", "rate: 50/s, burst: 20, per: key"),
         ("middle", "rate: 500/s, burst: 100, per: key"),
@@ -161,7 +161,7 @@ fn a_rate_is_never_exceeded_while_nodes_die_and_sleep() {
 }
 
 #[test]
-fn a_long_tail_of_callers_costs_few_log_entries_and_a_burst_of_one_keeps_its_limit() {
+fn many_infrequent_callers_cost_few_log_entries_and_a_bursting_caller_is_still_limited() {
     const CALLERS: u64 = 1_000;
     let limit = "rate: 50/s, burst: 60, per: 'header:x-caller', max_subjects: 10000";
     let (mut cluster, witness, key) = three(&[("tail", limit)]);
@@ -210,7 +210,7 @@ fn a_long_tail_of_callers_costs_few_log_entries_and_a_burst_of_one_keeps_its_lim
 }
 
 #[test]
-fn a_lowered_limit_holds_once_it_is_acknowledged_and_what_was_out_is_gone() {
+fn a_changed_quota_takes_effect_and_spent_tokens_still_count() {
     let (cluster, witness, key) = three(&[("plan", "quota: 100/month, per: key")]);
     let crowd = witness.crowd(clients(&cluster, 1), &call("plan", &key));
     crowd.wait_until_refused(5);
@@ -218,7 +218,7 @@ fn a_lowered_limit_holds_once_it_is_acknowledged_and_what_was_out_is_gone() {
     // Raise the quota while the nodes reject requests from cached denials. The change must invalidate those denials.
     cluster.ctl().apply("limits: { plan: { quota: 150/month, per: key } }");
     eventually(
-        "the new ones are admitted",
+        "the raised quota is used up",
         || if witness.admitted() == 150 { Ok(()) } else { Err(witness.admitted()) },
     );
     cluster.ctl().apply("limits: { plan: { quota: 120/month, per: key } }");

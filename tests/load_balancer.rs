@@ -56,7 +56,7 @@ fn no_request_fails(cluster: &mut Cluster, balancer: &Balancer) {
 }
 
 #[test]
-fn haproxy_before_three_nodes() {
+fn no_request_fails_behind_haproxy_when_nodes_are_killed_or_stopped() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start_with(3, &[PATIENT]);
     let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };
@@ -65,7 +65,7 @@ fn haproxy_before_three_nodes() {
 }
 
 #[test]
-fn nginx_before_three_nodes() {
+fn no_request_fails_behind_nginx_when_nodes_are_killed_or_stopped() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start_with(3, &[PATIENT]);
     let Some(balancer) = Balancer::nginx(&cluster.nodes) else { return };
@@ -154,7 +154,7 @@ fn balancers_drop_proxy_headers_that_clients_send() {
 
 /// HAProxy forwards TCP and passes the client's address with the PROXY protocol, versions 1 and 2.
 #[test]
-fn haproxy_says_whose_connections_it_forwards() {
+fn haproxy_passes_the_client_address_with_the_proxy_protocol() {
     let upstream = Upstream::echo();
     let environment = [("QUORATE_GATEWAY_PROXY_PROTOCOL", "true"), ("QUORATE_GATEWAY_TRUSTED_PROXIES", "127.0.0.2/32")];
     let cluster = Cluster::start_with(1, &environment);
@@ -178,7 +178,7 @@ fn haproxy_says_whose_connections_it_forwards() {
 /// With two of three nodes down, the last one is isolated. The balancer falls back to it because `/serving` is 200. It
 /// still serves routes with `when_isolated: serve`.
 #[test]
-fn haproxy_falls_back_to_an_isolated_node_for_what_it_may_serve() {
+fn haproxy_falls_back_to_an_isolated_node_for_routes_that_allow_it() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
     let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };

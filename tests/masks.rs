@@ -66,7 +66,7 @@ routes:
     let log = dev().node(1).data_dir.join("../access.log");
     eventually("the log has the path without the address", || {
         let lines = fs::read_to_string(&log).unwrap_or_default();
-        assert!(!lines.contains(ANN), "it holds what is masked");
+        assert!(!lines.contains(ANN), "the log contains the masked value");
         if lines.contains(r#""path":"/users/***""#) { Ok(()) } else { Err("it is not there") }
     });
 }

@@ -18,7 +18,7 @@ fn wait_for_role(cluster: &Cluster, id: u64, role: &str) {
 }
 
 #[test]
-fn a_fourth_node_learns_serves_and_takes_a_vote_when_one_is_free() {
+fn a_fourth_node_serves_as_a_learner_and_replaces_a_demoted_voter() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
     cluster.apply_example(&upstream.url());
@@ -48,14 +48,14 @@ fn a_fourth_node_learns_serves_and_takes_a_vote_when_one_is_free() {
 
     // A removed node disappears from the member list and stops reporting ready. The cluster keeps accepting writes.
     cluster.ctl().json(["members", "remove", &id.to_string()]);
-    eventually("it is forgotten", || {
+    eventually("the removed node leaves the member list", || {
         let members = cluster.ctl().json(["members", "list"]);
         if find(list(&members, ""), "id", id).is_none() { Ok(()) } else { Err(members.to_string()) }
     });
     cluster.ctl().json(["keys", "create", "--consumer", "acme"]);
     let mut removed = cluster.nodes.pop().unwrap();
     let ops = removed.ops();
-    eventually("it is not ready any more", || match ops.try_send(get("/readyz")) {
+    eventually("the removed node stops reporting ready", || match ops.try_send(get("/readyz")) {
         Ok(answer) if answer.status == 200 => Err("still ready"),
         _ => Ok(()),
     });
@@ -64,7 +64,7 @@ fn a_fourth_node_learns_serves_and_takes_a_vote_when_one_is_free() {
 }
 
 #[test]
-fn a_learner_never_votes_by_itself() {
+fn a_node_that_joins_as_a_learner_is_not_promoted_automatically() {
     let mut cluster = Cluster::first("");
     let second = cluster.add(&["--learner"]);
     let third = cluster.add(&[]);
@@ -77,7 +77,7 @@ fn a_learner_never_votes_by_itself() {
 }
 
 #[test]
-fn the_leader_is_removed() {
+fn another_node_takes_over_when_the_leader_is_removed() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
     cluster.apply_example(&upstream.url());
@@ -88,7 +88,7 @@ fn the_leader_is_removed() {
     let removed = cluster.ctl().json(["members", "remove", &name]);
     assert!(removed["revision"].is_u64(), "{removed}");
     let ctl = cluster.ctl();
-    eventually("another one leads", || {
+    eventually("another node is the leader", || {
         let leader = tests::dev::leader(&ctl);
         if leader == id { Err("still the removed one") } else { Ok(()) }
     });
@@ -96,7 +96,7 @@ fn the_leader_is_removed() {
     for place in 1..=2 {
         cluster.node(place).client().send(get("/guarded/x").key(text(&made, "key"))).ok();
     }
-    eventually("it is forgotten", || {
+    eventually("the removed node leaves the member list", || {
         let members = ctl.json_soon(&["members", "list"]);
         if find(list(&members, ""), "id", id).is_none() { Ok(()) } else { Err(members.to_string()) }
     });
@@ -104,19 +104,19 @@ fn the_leader_is_removed() {
 }
 
 #[test]
-fn members_that_do_not_exist_or_are_the_last_voter() {
+fn changes_to_unknown_members_or_the_last_voter_are_refused() {
     let cluster = Cluster::first("");
     cluster.ctl().run_json(["members", "remove", "77"]).refused(1);
     cluster.ctl().run_json(["members", "promote", "nobody"]).refused(1);
     let refused = cluster.ctl().run_json(["members", "remove", "n1"]);
-    assert_ne!(refused.code, 0, "the last voter cannot go: {refused}");
+    assert_ne!(refused.code, 0, "the last voter must not be removed: {refused}");
     let refused = cluster.ctl().run_json(["members", "demote", "n1"]);
-    assert_ne!(refused.code, 0, "nor be demoted: {refused}");
+    assert_ne!(refused.code, 0, "the last voter must not be demoted: {refused}");
     cluster.ctl().json_soon(&["cluster", "join-token"]);
 }
 
 #[test]
-fn a_newcomer_that_is_far_behind_gets_a_snapshot() {
+fn a_new_node_that_is_far_behind_gets_a_snapshot() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::first("");
     cluster.apply_example(&upstream.url());

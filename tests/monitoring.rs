@@ -34,7 +34,7 @@ fn dashboard(name: &str) -> Value {
 }
 
 #[test]
-fn every_alert_has_a_runbook_and_a_case() {
+fn every_alert_has_a_runbook_and_a_test_case() {
     let (rules, runbooks, cases) = (
         read("deploy/prometheus/quorate.rules.yml"),
         read("docs/alerts.md"),
@@ -51,11 +51,11 @@ fn every_alert_has_a_runbook_and_a_case() {
         assert!(cases.contains(&format!("\n  - name: {alert}\n")), "quorate.test.yml has no case {alert}");
     }
     let sections: BTreeSet<&str> = runbooks.lines().filter_map(|line| line.strip_prefix("### ")).collect();
-    assert_eq!(sections, alerts, "docs/alerts.md is about the alerts that there are");
+    assert_eq!(sections, alerts, "the sections of docs/alerts.md must match the alerts");
 }
 
 #[test]
-fn each_alert_fires_alone_and_stays_silent_before() {
+fn each_alert_fires_alone_and_not_too_early() {
     let Some(promtool) = programs::installed("promtool") else { return };
     let tested = Command::new(promtool)
         .args(["test", "rules", "quorate.test.yml"])
@@ -66,7 +66,7 @@ fn each_alert_fires_alone_and_stays_silent_before() {
 }
 
 #[test]
-fn dashboards_are_what_their_source_says() {
+fn dashboards_match_the_output_of_their_generator() {
     let Some(node) = programs::installed("node") else { return };
     let folder = tempfile::tempdir().unwrap();
     let made = Command::new(node).arg(repository("deploy/grafana/generate.mjs")).arg(folder.path()).output().unwrap();
@@ -124,11 +124,11 @@ fn dashboards_are_well_formed() {
             let [x, y, width, height] = ["x", "y", "w", "h"].map(|field| number(&panel["gridPos"], field));
             assert!(x + width <= 24, "{name}: {title} is wider than the page");
             for cell in (0..width * height).map(|cell| (x + cell % width, y + cell / width)) {
-                assert!(covered.insert(cell), "{name}: {title} lies on another panel");
+                assert!(covered.insert(cell), "{name}: {title} overlaps another panel");
             }
             if panel["type"] != "row" {
-                assert!(!text(panel, "description").is_empty(), "{name}: {title} does not say what it means");
-                assert!(!list(panel, "targets").is_empty(), "{name}: {title} asks nothing");
+                assert!(!text(panel, "description").is_empty(), "{name}: {title} has no description");
+                assert!(!list(panel, "targets").is_empty(), "{name}: {title} has no query");
             }
         }
     }
@@ -201,7 +201,7 @@ fn compared(query: &str) -> String {
 }
 
 #[test]
-fn every_panel_and_rule_has_an_answer_from_a_live_cluster() {
+fn every_panel_and_rule_query_returns_data_from_a_live_cluster() {
     let folder = tempfile::tempdir().unwrap();
     let backups = folder.path().to_str().unwrap().to_owned();
     https::write(folder.path(), 90);
@@ -222,12 +222,12 @@ fn every_panel_and_rule_has_an_answer_from_a_live_cluster() {
     assert!(left.len() > 80 && rules.len() > 30, "{} queries and {} rules", left.len(), rules.len());
     left.extend(rules.iter().map(|(_, query)| compared(query)));
     for (part, reason) in EMPTY {
-        assert!(left.iter().any(|query| query.contains(part)), "no query is empty because {reason}");
+        assert!(left.iter().any(|query| query.contains(part)), "unused exception in EMPTY: {reason}");
     }
     let may_be_empty = |query: &String| EMPTY.iter().any(|(part, _)| query.contains(part));
 
     let mut round = 0;
-    eventually_within(std::time::Duration::from_secs(120), "every query has an answer", || {
+    eventually_within(std::time::Duration::from_secs(120), "every query returns data", || {
         round += 1;
         for node in &cluster.nodes {
             let client = node.client();

@@ -86,7 +86,9 @@ fn a_voter_gets_the_ca_key_from_a_former_voter() {
     let key = fs::read(&file).unwrap();
     cluster.ctl().json_soon(&["cluster", "transfer-leader", "n2"]);
     cluster.ctl().json_soon(&["members", "demote", "n1"]);
-    eventually("the former voter gives up the key", || if file.exists() { Err("it is there") } else { Ok(()) });
+    eventually("the former voter gives up the key", || {
+        if file.exists() { Err("the key file still exists") } else { Ok(()) }
+    });
     // Recreate the state in which the vote moved before the key did.
     cluster.node_mut(2).stop();
     fs::remove_file(authority_files(cluster.node(2)).pop().unwrap()).unwrap();
@@ -96,7 +98,7 @@ fn a_voter_gets_the_ca_key_from_a_former_voter() {
 }
 
 #[test]
-fn a_removed_node_and_the_key_it_kept_open_nothing() {
+fn a_removed_node_is_refused_even_with_certificates_forged_with_the_ca_key() {
     let mut cluster = Cluster::first("");
     cluster.add(&[]);
     let folder = tempfile::tempdir().unwrap();
@@ -118,7 +120,7 @@ fn a_removed_node_and_the_key_it_kept_open_nothing() {
             assert_eq!(
                 refused.code(),
                 Code::Unavailable,
-                "its key stays where it is until it is registered: {refused}"
+                "the key of a prepared CA must not be shared until the CA is registered: {refused}"
             );
         }
     });
@@ -126,7 +128,7 @@ fn a_removed_node_and_the_key_it_kept_open_nothing() {
 
     let removed = cluster.ctl().json(["members", "remove", "n2"]);
     assert!(removed["notices"].to_string().contains("quoratectl ca rotate"), "{removed}");
-    eventually("it is forgotten", || {
+    eventually("the removed node leaves the member list", || {
         let members = cluster.ctl_at(1).json_soon(&["members", "list"]);
         if find(list(&members, ""), "name", "n2").is_none() { Ok(()) } else { Err(members.to_string()) }
     });
@@ -152,7 +154,7 @@ fn a_removed_node_and_the_key_it_kept_open_nothing() {
 }
 
 #[test]
-fn a_learner_is_what_its_token_says_and_gets_no_key_of_the_authority() {
+fn a_learner_token_admits_a_learner_that_cannot_get_the_ca_key() {
     let cluster = Cluster::first("");
     let folder = tempfile::tempdir().unwrap();
     let token = text(&cluster.ctl().json_soon(&["cluster", "join-token", "--learner"]), "token").to_owned();
@@ -176,7 +178,7 @@ fn a_learner_is_what_its_token_says_and_gets_no_key_of_the_authority() {
         let refused = enrol.renew(RenewRequest { certificate_request_pem: request().1 }).await.unwrap_err();
         assert!(refused.message().contains("registered key"), "{refused}");
     });
-    assert_eq!(authority_files(cluster.node(1)), held, "no file was made");
+    assert_eq!(authority_files(cluster.node(1)), held, "a learner's requests must not create a CA file");
 }
 
 /// The false peer address that the removed node gives to the joining node.
@@ -190,7 +192,7 @@ struct Stolen {
 }
 
 #[test]
-fn a_removed_node_cannot_use_what_a_newcomer_tells_it() {
+fn a_removed_node_cannot_misuse_an_intercepted_join_request() {
     let mut cluster = Cluster::first("");
     cluster.add(&["--learner"]);
     cluster.ctl().json(["members", "remove", "n2"]);
@@ -202,13 +204,17 @@ fn a_removed_node_cannot_use_what_a_newcomer_tells_it() {
     let joined = newcomer.quorate("join", &["--peer", &thief, "--peer", &peer, "--token", &token]);
     assert_eq!(joined.code, 0, "{joined}");
     let Stolen { altered, repeated, statement } = stolen.recv().unwrap();
-    assert_eq!(altered.code(), Code::PermissionDenied, "with the thief's own key: {altered}");
+    assert_eq!(
+        altered.code(),
+        Code::PermissionDenied,
+        "a join request with a substituted key must be refused: {altered}"
+    );
     let told = fs::read_to_string(newcomer.data_dir().join("node.json")).unwrap();
-    assert!(!told.contains(TRAP), "what the removed node made of the answer is not believed: {told}");
+    assert!(!told.contains(TRAP), "the joining node stored the forged peer address: {told}");
     newcomer.run();
     newcomer.wait_ready();
     cluster.nodes.push(newcomer);
-    assert_eq!(repeated.node, cluster.id("n3"), "repeated unchanged, the request admits only the newcomer");
+    assert_eq!(repeated.node, cluster.id("n3"), "a replayed join request must admit only the original node");
 
     // An attacker that reuses the request's id with its own token must not get the new node's certificate.
     let token = cluster.token();

@@ -18,7 +18,7 @@ use tests::{
 const OWN_BYTES_MAX: u64 = 24 << 20;
 
 #[test]
-fn health_and_status() {
+fn every_node_serves_health_and_status_endpoints() {
     for node in &dev().ready().nodes {
         let ops = dev().ops(node.id);
         for path in ["/livez", "/readyz", "/serving"] {
@@ -33,7 +33,7 @@ fn health_and_status() {
 }
 
 #[test]
-fn metrics_are_bounded_and_named() {
+fn metrics_have_a_known_prefix_and_no_unbounded_labels() {
     let corner = Corner::make("metrics");
     for _ in 0..5 {
         dev().client(1).send(corner.guarded()).ok();
@@ -83,7 +83,8 @@ fn hears(systemd: &UnixDatagram, what: &str) {
     systemd.set_read_timeout(Some(Duration::from_secs(30))).unwrap();
     let mut message = [0; 4096];
     loop {
-        let length = systemd.recv(&mut message).unwrap_or_else(|error| panic!("systemd is not told {what}: {error}"));
+        let length =
+            systemd.recv(&mut message).unwrap_or_else(|error| panic!("systemd did not receive {what}: {error}"));
         if String::from_utf8_lossy(&message[..length]).contains(what) {
             return;
         }
@@ -91,7 +92,7 @@ fn hears(systemd: &UnixDatagram, what: &str) {
 }
 
 #[test]
-fn a_node_tells_systemd_and_drains_on_sigterm() {
+fn a_node_notifies_systemd_and_drains_on_sigterm() {
     let upstream = Upstream::with(|seen| tests::upstream::Reply {
         after: if seen.target.contains("slow") { Duration::from_secs(2) } else { Duration::ZERO },
         ..Default::default()
@@ -116,7 +117,7 @@ fn a_node_tells_systemd_and_drains_on_sigterm() {
     process.signal(rustix::process::Signal::TERM);
     hears(&systemd, "STOPPING=1");
     let mut seen_not_ready = false;
-    eventually("it has ended", || {
+    eventually("the node has exited", || {
         match ops.try_send(get("/readyz")) {
             Ok(answer) if answer.status == 503 && !seen_not_ready => {
                 seen_not_ready = true;
@@ -133,7 +134,7 @@ fn a_node_tells_systemd_and_drains_on_sigterm() {
 }
 
 #[test]
-fn the_access_log_tells_everything_but_secrets() {
+fn the_access_log_records_requests_without_credentials() {
     let upstream = Upstream::echo();
     let cluster = Cluster::first("");
     cluster.apply_example(&upstream.url());
@@ -144,7 +145,7 @@ fn the_access_log_tells_everything_but_secrets() {
     let request_id = answer.header("x-request-id").unwrap().to_owned();
     client.send(get("/guarded/x")).problem(401, "unauthenticated");
     client.send(get("/guarded/x").key("qk_wrong_credential")).problem(401, "unauthenticated");
-    let lines = eventually("three lines", || {
+    let lines = eventually("the access log has three lines", || {
         let lines = cluster.node(1).access_log();
         if lines.len() >= 3 { Ok(lines) } else { Err(format!("{} lines", lines.len())) }
     });
@@ -154,7 +155,7 @@ fn the_access_log_tells_everything_but_secrets() {
     assert_eq!((text(line, "method"), number(line, "status")), ("GET", 200), "{line}");
     let log = cluster.node(1).directory.join("access.log");
     let mode = log.metadata().unwrap().permissions().mode();
-    assert_eq!(mode & 0o037, 0, "others may not read it: {mode:o}");
+    assert_eq!(mode & 0o037, 0, "the access log's permissions are too broad: {mode:o}");
     let all = list(&serde_json::Value::from(lines.clone()), "").iter().map(ToString::to_string).collect::<String>();
     let secret = key.rsplit('_').next().unwrap();
     for hidden in [secret, "qk_wrong_credential"] {

@@ -75,7 +75,7 @@ fn refuse_each(authority: &Authority, request: &Path, subject: &str, give: impl 
     let file = stranger.sign(request);
     let told = give(&file);
     refused(&told, "the cluster's authority did not sign it");
-    assert!(told.stderr.contains(path(&file)), "the file is named: {told}");
+    assert!(told.stderr.contains(path(&file)), "the message must name the file: {told}");
     let wrong_name = |wanted: &mut CertificateSigningRequestParams| {
         wanted.params.distinguished_name.push(DnType::CommonName, "node-77");
     };
@@ -86,7 +86,7 @@ fn refuse_each(authority: &Authority, request: &Path, subject: &str, give: impl 
 }
 
 #[test]
-fn init_takes_only_the_certificates_that_it_asked_for() {
+fn init_accepts_only_certificates_that_match_its_signing_requests() {
     let folder = tempfile::tempdir().unwrap();
     let authority = Authority::new("outside");
     let ca = folder.path().join("ca.pem");
@@ -99,7 +99,7 @@ fn init_takes_only_the_certificates_that_it_asked_for() {
     let begun = begin();
     assert_eq!(begun.code, 0, "{begun}");
     assert!(begun.stdout.contains("node.csr") && begun.stdout.contains("operator.csr"), "{begun}");
-    assert_eq!(begin().stdout, begun.stdout, "done again, it is the same cluster");
+    assert_eq!(begin().stdout, begun.stdout, "a repeated init must describe the same cluster");
     refused(&node.quorate("init", &[]), "it waits for the certificate of node 1");
     refused(&node.quorate("run", &[]), "it waits for the certificate of node 1");
 
@@ -116,14 +116,14 @@ fn init_takes_only_the_certificates_that_it_asked_for() {
     let done = finish(&certificate, &operator);
     assert_eq!(done.code, 0, "{done}");
     printed_token(&done);
-    assert_eq!(finish(&certificate, &operator).code, 0, "done again, nothing happens");
+    assert_eq!(finish(&certificate, &operator).code, 0, "finishing init again must succeed");
     let kept: Vec<_> =
         fs::read_dir(node.data_dir().join("pki")).unwrap().map(|file| file.unwrap().file_name()).collect();
     assert!(kept.iter().all(|name| name == "node.pem" || name == "authorities.pem"), "{kept:?}");
 }
 
 #[test]
-fn an_authority_outside_signs_a_whole_cluster() {
+fn a_cluster_runs_on_certificates_from_an_external_ca() {
     let _permit = Permit::take();
     let upstream = Upstream::echo();
     let folder = tempfile::tempdir().unwrap();
@@ -160,7 +160,7 @@ fn an_authority_outside_signs_a_whole_cluster() {
         assert_eq!(reserved.code, 0, "{reserved}");
         let finish = |certificate: &Path| node.quorate("join", &["--certificate", path(certificate)]);
         if name == "n3" {
-            assert_eq!(reserve().stdout, reserved.stdout, "done again, it is the same node");
+            assert_eq!(reserve().stdout, reserved.stdout, "a repeated join must reserve the same node");
             refuse_each(&authority, &request, "CN=node-3", finish);
             // A reserved node id must not block writes on the other nodes.
             let made = ctl.json_soon(&["keys", "create", "--consumer", "acme"]);
@@ -199,7 +199,7 @@ fn an_authority_outside_signs_a_whole_cluster() {
         assert!(kept.iter().all(|name| known.iter().any(|known| name == known)), "{kept:?}");
     }
 
-    eventually("a reminder", || {
+    eventually("the log asks for renewal by the external CA", || {
         let log = nodes[1].process.as_ref().unwrap().stderr();
         if log.contains("must be renewed by the external CA") { Ok(()) } else { Err(log) }
     });
@@ -211,7 +211,7 @@ fn an_authority_outside_signs_a_whole_cluster() {
     let reserved = fourth.quorate("join", &["--peer", &peer, "--token", &token, "--csr-out", path(&csr)]);
     assert_eq!(reserved.code, 0, "{reserved}");
     ctl.json_soon(&["members", "remove", "n4"]);
-    eventually("it is forgotten", || {
+    eventually("the removed node leaves the member list", || {
         let members = ctl.json_soon(&["members", "list"]);
         if find(list(&members, ""), "name", "n4").is_none() { Ok(()) } else { Err(members.to_string()) }
     });
@@ -228,7 +228,7 @@ fn an_authority_outside_signs_a_whole_cluster() {
 }
 
 #[test]
-fn a_cluster_that_signs_itself_wants_nothing_signed_but_takes_operators() {
+fn a_cluster_with_its_ca_key_signs_its_own_nodes_but_accepts_externally_signed_operators() {
     let _permit = Permit::take();
     let folder = tempfile::tempdir().unwrap();
     let (authority, file) = (Authority::new("its own"), |name: &str| folder.path().join(name));
@@ -283,7 +283,7 @@ fn register_an_operator(authority: &Authority, ctl: &Ctl, folder: &Path) {
     let certificate = authority.sign(&request);
     let refused = create("bob", &certificate).refused(1);
     assert!(refused.to_string().contains("it must be for CN=bob, OU=operator"), "{refused}");
-    assert!(!context.exists(), "nothing is left of what was refused");
+    assert!(!context.exists(), "a refused command must not leave a context file");
 
     create("ann", &certificate).done();
     fs::write(folder.join("ann.key"), key.serialize_pem()).unwrap();
@@ -331,7 +331,7 @@ fn renew(authority: &Authority, nodes: &mut [Node], ctl: &Ctl, folder: &Path) {
     fs::write(&in_use, other).unwrap();
     let process = nodes[1].process.as_mut().unwrap();
     process.signal(Signal::HUP);
-    eventually("it is refused", || {
+    eventually("the node refuses to load the wrong certificate", || {
         let log = process.stderr() + &process.stdout();
         if log.contains("the node's certificate could not be reloaded") { Ok(()) } else { Err(log) }
     });

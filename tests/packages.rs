@@ -22,13 +22,13 @@ pub fn live(script: &str, needs: &[&str]) {
 }
 
 #[test]
-fn machines_with_the_package_become_a_cluster_and_survive_disasters() {
+fn machines_with_the_package_form_a_cluster_and_recover_from_disasters() {
     let needs =
         ["ansible-playbook", "curl", "dpkg-deb", "haproxy", "help2man", "ip", "jq", "prometheus", "systemd-nspawn"];
     live("install.py", &needs);
 }
 
 #[test]
-fn pods_make_one_cluster_and_keep_it_whichever_are_replaced() {
+fn pods_form_one_cluster_that_survives_pod_replacement() {
     live("pods.py", &["busybox", "curl", "helm", "ip", "jq", "openssl", "umoci"]);
 }

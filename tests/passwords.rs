@@ -27,7 +27,7 @@ fn holds(folder: &Path, text: &str) -> bool {
 }
 
 #[test]
-fn passwords_are_keys_on_every_node() {
+fn passwords_are_created_rotated_and_revoked_like_keys_on_every_node() {
     let upstream = Upstream::echo();
     let cluster = Cluster::start(3);
     let ctl = cluster.ctl();
@@ -82,7 +82,11 @@ routes: {{ till: {{ paths: [/till], upstream: u, authenticate: [basic], policies
     assert!(imported.code == 0 && imported.stderr.contains("1 user to get new passwords"), "{imported}");
     ctl.json(["apply", "-f", &resources]);
     let ada = ctl.json(["keys", "import", &users]);
-    assert_eq!(ctl.json(["keys", "import", &users]), serde_json::Value::Null, "who has a password keeps it");
+    assert_eq!(
+        ctl.json(["keys", "import", &users]),
+        serde_json::Value::Null,
+        "a repeated import must keep existing passwords"
+    );
     cluster.node(2).client().send(call("ada", text(&ada, "password"))).ok();
 
     for place in 1..=3 {

@@ -37,7 +37,7 @@ fn an_open_route_needs_no_credential() {
 }
 
 #[test]
-fn a_guarded_route_takes_the_key_in_two_headers_on_every_node() {
+fn a_guarded_route_accepts_the_key_in_either_header_on_every_node() {
     let corner = Corner::make("guarded-route");
     for node in &dev().ready().nodes {
         let client = dev().client(node.id);
@@ -76,7 +76,7 @@ fn refusals_do_not_say_whether_a_key_exists() {
 }
 
 #[test]
-fn a_credential_that_is_shown_twice_is_not_guessed_at() {
+fn a_request_with_two_different_credentials_is_refused() {
     let corner = Corner::make("two-keys");
     let call = corner.guarded().header("x-api-key", "nonsense");
     let answer = dev().client(1).send(call);
@@ -93,7 +93,7 @@ fn nothing_is_permitted_by_default() {
 }
 
 #[test]
-fn unknown_routes_and_methods() {
+fn unknown_routes_get_404_and_unlisted_methods_get_405() {
     let corner = Corner::make("no-route");
     let client = dev().client(1);
     client.send(get("/elsewhere").host(&corner.host)).problem(404, "no-route");
@@ -112,12 +112,12 @@ fn hosts_are_compared_without_case_and_port() {
 }
 
 #[test]
-fn every_answer_names_the_request_and_the_node() {
+fn every_response_identifies_the_request_and_the_node() {
     let corner = Corner::make("request-id");
     let client = dev().client(2);
     let answer = client.send(corner.guarded()).ok();
     let id = answer.header("x-request-id").expect("a request id").to_owned();
-    assert_eq!(echoed(&answer)["x-request-id"], id, "the upstream hears the same: {answer}");
+    assert_eq!(echoed(&answer)["x-request-id"], id, "the upstream must get the same request id: {answer}");
     assert_eq!(answer.header("x-quorate-node"), Some("2"), "{answer}");
     let refused = client.send(get("/guarded/x").host(&corner.host));
     let problem = refused.problem(401, "unauthenticated");
@@ -150,7 +150,7 @@ fn the_credential_and_our_own_headers_do_not_reach_the_upstream() {
 }
 
 #[test]
-fn hop_by_hop_headers_end_here() {
+fn hop_by_hop_headers_are_not_forwarded() {
     let corner = Corner::make("hop-by-hop");
     let answer = dev()
         .client(1)
@@ -166,12 +166,12 @@ fn hop_by_hop_headers_end_here() {
         .ok();
     let seen = echoed(&answer);
     for name in ["x-private", "keep-alive", "proxy-authorization"] {
-        assert!(!seen.contains_key(name), "{name} went through: {answer}");
+        assert!(!seen.contains_key(name), "{name} reached the upstream: {answer}");
     }
 }
 
 #[test]
-fn forwarded_headers_tell_the_truth() {
+fn forwarded_headers_are_accepted_only_from_trusted_proxies() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::first("");
     cluster.apply_example(&upstream.url());
@@ -206,7 +206,7 @@ fn forwarded_headers_tell_the_truth() {
 }
 
 #[test]
-fn a_trace_goes_on_or_begins() {
+fn a_valid_traceparent_is_continued_and_otherwise_a_new_trace_starts() {
     let corner = Corner::make("trace");
     let trace = "4bf92f3577b34da6a3ce929d0e0e4736";
     let given = format!("00-{trace}-00f067aa0ba902b7-01");
@@ -256,7 +256,7 @@ fn http2_carries_many_requests_at_once() {
 }
 
 #[test]
-fn a_change_takes_effect_on_the_next_request_of_a_living_connection() {
+fn a_change_takes_effect_on_the_next_request_of_an_open_connection() {
     let name = "living-connection";
     ctl().apply(&Corner::resources(name, &dev_echo()));
     let call = || get("/open/x").host("living-connection.test");
@@ -278,7 +278,7 @@ fn a_change_takes_effect_on_the_next_request_of_a_living_connection() {
 }
 
 #[test]
-fn an_upstream_that_is_not_there() {
+fn an_unreachable_upstream_is_reported_as_unavailable() {
     let name = "dead-upstream";
     let port = tests::free_port::free_port();
     ctl().apply(&Corner::resources(name, &format!("http://127.0.0.1:{port}")));
@@ -297,7 +297,7 @@ fn a_body_over_the_limit_is_refused_before_it_is_sent() {
 }
 
 #[test]
-fn too_many_and_too_large_headers() {
+fn too_many_or_too_large_headers_get_431() {
     let corner = Corner::make("headers");
     let mut many = corner.open("x");
     for number in 0..150 {
@@ -312,7 +312,7 @@ fn too_many_and_too_large_headers() {
 }
 
 #[test]
-fn what_is_not_http_gets_a_bad_request() {
+fn malformed_http_gets_400() {
     for text in ["GET / HTTP/1.1\r\n\r\n", "NONSENSE\r\n\r\n", "GET / HTTP/1.1\r\nhost: a\r\nhost: b\r\n\r\n"] {
         let answer = raw(&dev().node(1).gateway, text.as_bytes());
         assert!(answer.starts_with("HTTP/1.1 400 ") || answer.is_empty(), "{text:?}: {answer}");
@@ -320,7 +320,7 @@ fn what_is_not_http_gets_a_bad_request() {
 }
 
 #[test]
-fn two_lengths_of_one_body_smuggle_nothing() {
+fn content_length_and_transfer_encoding_are_never_forwarded_together() {
     let upstream = Upstream::echo();
     ctl().apply(&Corner::resources("smuggle", &upstream.url()));
     let text = "POST /open/first HTTP/1.1\r\nhost: smuggle.test\r\ncontent-length: 60\r\ntransfer-encoding: chunked\r\n\r\n\
@@ -328,7 +328,7 @@ fn two_lengths_of_one_body_smuggle_nothing() {
     let _ = raw(&dev().node(1).gateway, text.as_bytes());
     for seen in upstream.seen() {
         let both = seen.headers.contains_key("content-length") && seen.headers.contains_key("transfer-encoding");
-        assert!(!both, "the upstream must never be left to choose: {seen:?}");
+        assert!(!both, "the upstream got both Content-Length and Transfer-Encoding: {seen:?}");
     }
 }
 
@@ -347,7 +347,7 @@ fn the_upstreams_status_and_headers_come_back() {
 }
 
 #[test]
-fn paths_that_could_be_read_in_two_ways_are_refused() {
+fn ambiguous_paths_are_refused() {
     let corner = Corner::make("paths");
     for path in
         ["/open/../guarded/x", "/open//x", "/open/%2e%2e/x", "/open/a%2Fb", "/open/%zz", "/open/a\\b", "/open/."]
@@ -357,11 +357,11 @@ fn paths_that_could_be_read_in_two_ways_are_refused() {
         assert!(answer.starts_with("HTTP/1.1 400 "), "{path}: {answer}");
     }
     let answer = dev().client(1).send(corner.open("%7Ea/%c3%a9")).ok();
-    assert_eq!(answer.json()["path"], "/open/~a/%C3%A9", "one form of it goes on");
+    assert_eq!(answer.json()["path"], "/open/~a/%C3%A9", "the path must be forwarded in normalized form");
 }
 
 #[test]
-fn an_upstream_that_is_too_slow() {
+fn an_upstream_timeout_gets_504() {
     let upstream =
         Upstream::with(|_| tests::upstream::Reply { after: std::time::Duration::from_secs(20), ..Default::default() });
     let file =
@@ -371,7 +371,7 @@ fn an_upstream_that_is_too_slow() {
 }
 
 #[test]
-fn a_body_over_the_routes_own_limit() {
+fn a_body_over_the_route_limit_gets_413() {
     let file =
         Corner::resources("small-bodies", &dev_echo()).replace("policies: off", "policies: off, body_bytes_max: 1KiB");
     ctl().apply(&file);

@@ -47,7 +47,7 @@ fn a_file_is_applied_compared_and_exported() {
     // Resources that the file omits are kept, unless `--prune` is given.
     let edited = file.replace("methods: [GET, POST]", "methods: [GET]");
     let updated = ctl.apply(&edited);
-    let [change] = list(&updated, "changes") else { panic!("one change: {updated}") };
+    let [change] = list(&updated, "changes") else { panic!("expected one change: {updated}") };
     assert_eq!((text(change, "name"), text(change, "action")), ("shop-guarded", "update"));
     let pruned = ctl.run_file("apply", &file, &["--prune", "--yes"]).done();
     let gone = find(list(&pruned, "changes"), "name", "from-json").expect("pruned");
@@ -127,7 +127,10 @@ fn a_file_is_applied_compared_and_exported() {
     };
     let applied = until_done(&|| apply(&[]));
     assert_eq!(number(&applied, "revision"), before + 1);
-    assert!(matches!(list(&applied, "changes").len(), 0 | 12), "all or, the second time, none: {applied}");
+    assert!(
+        matches!(list(&applied, "changes").len(), 0 | 12),
+        "expected all 12 changes, or none on a retry: {applied}"
+    );
     let exported = ctl.run(["export"]).stdout;
     ctl.run_file("apply", "{}", &["--prune", "--yes"]).done();
     dev.client(1).send(get("/open/x").host("shop.test")).problem(404, "no-route");

@@ -12,7 +12,7 @@ use tests::{
 };
 
 #[test]
-fn dev_resumes_what_was_acknowledged() {
+fn dev_keeps_acknowledged_writes_across_a_restart() {
     let directory = tempfile::tempdir().unwrap();
     let options = DevOptions { data_dir: Some(directory.path().join("data")), ..Default::default() };
     let dev = Dev::start_with(options.clone());
@@ -42,7 +42,7 @@ fn dev_resumes_what_was_acknowledged() {
     load.stop();
 
     let dev = Dev::start_with(options);
-    assert_eq!(dev.key(), example_key, "the same key");
+    assert_eq!(dev.key(), example_key, "the example key must survive the restart");
     dev.client(2).send(get("/echo/hello").key(&example_key)).ok();
     let acknowledged = acknowledged.lock().unwrap().clone();
     for (key, id) in &acknowledged {
@@ -89,7 +89,7 @@ fn all_nodes_restart_in_any_order() {
             cluster.node_mut(place).wait_ready();
             cluster.node(place).client().send(get("/guarded/x").key(text(&made, "key"))).ok();
         }
-        assert_eq!(number(&cluster.status(), "revision"), revision, "nothing more, nothing less");
+        assert_eq!(number(&cluster.status(), "revision"), revision, "the restart must not change the revision");
     }
     // The cluster also recovers from a graceful shutdown.
     for place in 1..=3 {
@@ -106,7 +106,7 @@ fn all_nodes_restart_in_any_order() {
         node.renumber();
     }
     cluster.nodes.iter_mut().for_each(Node::run);
-    eventually("the log says what to do", || {
+    eventually("the log suggests setting cluster.peers", || {
         let log = cluster.node(1).process.as_ref().unwrap().stderr();
         let is_told = log.contains("cluster.peers") && log.contains("n2 at 127.0.0.1:");
         if is_told { Ok(()) } else { Err(log) }
@@ -173,7 +173,7 @@ fn a_lost_or_damaged_checkpoint_is_rebuilt() {
 }
 
 #[test]
-fn a_damaged_log_stops_the_node_by_name_and_offset() {
+fn a_damaged_log_stops_the_node_and_the_error_names_file_and_offset() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
     cluster.apply_example(&upstream.url());

@@ -46,11 +46,11 @@ fn revoke_while_paused(pick: impl FnOnce(&Cluster) -> usize) {
     cluster.node_mut(paused).process.as_mut().unwrap().signal(Signal::CONT);
     for answer in waiting {
         let answer = answer.join().unwrap();
-        assert!(matches!(answer.status, 401 | 503), "decided by the state before: {answer}");
+        assert!(matches!(answer.status, 401 | 503), "the node used state from before the revocation: {answer}");
     }
-    eventually("it is a full member again", || {
+    eventually("the resumed node catches up and responds with 401", || {
         let answer = cluster.node(paused).client().send(call());
-        assert!(matches!(answer.status, 401 | 503), "decided by the state before: {answer}");
+        assert!(matches!(answer.status, 401 | 503), "the node used state from before the revocation: {answer}");
         if answer.status == 401 { Ok(()) } else { Err(answer.to_string()) }
     });
     let status = cluster.status();
@@ -62,7 +62,7 @@ fn state(written: &Value, node: u64) -> &str {
 }
 
 #[test]
-fn no_request_that_starts_after_the_answer_is_admitted_on_any_node() {
+fn no_node_admits_a_request_that_starts_after_a_revocation_is_acknowledged() {
     let upstream = Upstream::echo();
     let cluster = Cluster::start(3);
     cluster.apply_example(&upstream.url());
@@ -112,7 +112,7 @@ fn a_paused_leader_wakes_up_and_refuses_what_was_revoked() {
 }
 
 #[test]
-fn a_node_that_died_holds_a_write_up_for_a_lease_at_most() {
+fn a_dead_node_delays_a_write_by_at_most_one_lease() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
     cluster.apply_example(&upstream.url());

@@ -41,7 +41,7 @@ fn join(cluster: &Cluster, node: &mut Node, token: &str) {
 /// Waits until exactly these nodes are voters and no node is leaving.
 fn wait_for_voters(cluster: &Cluster, names: &[&str]) {
     let wanted: BTreeSet<&str> = names.iter().copied().collect();
-    eventually("the voters", || {
+    eventually("exactly the expected nodes are voters", || {
         let status = cluster.status();
         let nodes = list(&status, "nodes");
         let votes = nodes.iter().filter(|node| ["leader", "voter"].contains(&text(node, "role")));
@@ -57,14 +57,16 @@ fn member(cluster: &Cluster, name: &str) -> Option<Value> {
 }
 
 fn wait_until_forgotten(cluster: &Cluster, name: &str) {
-    eventually("it is forgotten", || member(cluster, name).map_or(Ok(()), |member| Err(member.to_string())));
+    eventually("the removed node leaves the member list", || {
+        member(cluster, name).map_or(Ok(()), |member| Err(member.to_string()))
+    });
 }
 
 #[test]
 fn every_machine_of_a_cluster_is_replaced_under_load() {
     let zones = [("n1", "east"), ("n2", "east"), ("n3", "west")];
     let mut cluster = Cluster::start_changed(3, |node| {
-        let zone = zones.iter().find(|(name, _)| *name == node.name).expect("one of the three").1;
+        let zone = zones.iter().find(|(name, _)| *name == node.name).expect("a zone for each initial node").1;
         node.environment = environment(zone);
     });
     let folder = tempfile::tempdir().unwrap();
@@ -119,7 +121,7 @@ policies:
     assert!(told["writes"] == false && told["voters_left"] == 1, "{told}");
     let told = cluster.ctl().json(["cluster", "whatif", "--lose", "n3"]);
     assert!(told["writes"] == true && told["voters_left"] == 2 && list(&told, "isolated").is_empty(), "{told}");
-    eventually("it holds something of the limit that all requests count at", || {
+    eventually("n3 holds tokens of the shared limit", || {
         let told = cluster.ctl().json(["cluster", "whatif", "--lose", "n3"]);
         if find(list(&told, "limits"), "limit", "plan").is_some() { Ok(()) } else { Err(told.to_string()) }
     });
@@ -133,7 +135,7 @@ policies:
     third.wait_ready();
     cluster.nodes[2] = third;
     wait_for_voters(&cluster, &["n1", "n2", "n3"]);
-    assert_ne!(cluster.id("n3"), before, "it is another node");
+    assert_ne!(cluster.id("n3"), before, "the replacement must have a new node id");
     load.wait_for_more(10);
 
     // Every node gets another address, one after the other.
@@ -197,7 +199,10 @@ policies:
     load.wait_for_more(10);
     assert_eq!(first_of_pool.stop(), Some(0));
     wait_until_forgotten(&cluster, "p1");
-    assert!(!first_of_pool.data_dir().join("node.json").exists(), "it would come back as a node that is removed");
+    assert!(
+        !first_of_pool.data_dir().join("node.json").exists(),
+        "node.json must be deleted, or the node would restart with a removed id"
+    );
 
     // A killed pool node is removed after the learner expiry. Its next start fails, and the one after that joins as a
     // new node.
@@ -216,7 +221,7 @@ policies:
     let late = first_of_pool.quorate("join", &["--peer", &cluster.peer(), "--token", text(&made, "token")]);
     assert!(late.code != 0 && late.stderr.contains("join token"), "{late}");
 
-    eventually("a node says how many its load wants", || {
+    eventually("quorate_nodes_wanted is above 0", || {
         let metrics = cluster.node(1).ops().send(get("/metrics")).ok().text();
         let wanted = metrics.lines().find_map(|line| line.strip_prefix("quorate_nodes_wanted ")?.parse::<f64>().ok());
         if wanted.is_some_and(|wanted| wanted > 0.0) { Ok(()) } else { Err(format!("{wanted:?}")) }

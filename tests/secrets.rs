@@ -41,7 +41,7 @@ pub fn files_with(folder: &Path, text: &str) -> Vec<String> {
 }
 
 #[test]
-fn upstreams_get_credentials_that_nobody_else_sees() {
+fn upstream_credentials_are_revealed_only_to_the_upstream() {
     let upstream = Upstream::echo();
     let files = tempfile::tempdir().unwrap();
     let file = files.path().join("billing");
@@ -134,7 +134,7 @@ routes:
 }
 
 #[test]
-fn a_backup_brings_secrets_back_only_with_the_key_of_a_surviving_node() {
+fn a_backup_restores_secrets_only_with_the_key_of_a_surviving_node() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::first("");
     set(&cluster.ctl(), "orders", FIRST);

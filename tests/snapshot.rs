@@ -8,7 +8,7 @@ use tests::{
 };
 
 #[test]
-fn a_backup_says_what_it_holds_and_whether_it_is_whole() {
+fn snapshot_inspect_reports_the_contents_and_integrity_of_a_backup() {
     let corner = Corner::make("backup");
     let ctl = dev().ctl();
     let directory = tempfile::tempdir().unwrap();
@@ -57,7 +57,7 @@ fn a_backup_says_what_it_holds_and_whether_it_is_whole() {
 
 /// The status and the metrics say when the last admin certificate expires.
 #[test]
-fn the_end_of_the_admins_is_told() {
+fn the_expiry_of_the_last_admin_certificate_is_reported() {
     let status = dev().ctl().json(["cluster", "status"]);
     assert!(status["admins_end"].is_string(), "{status}");
     let metrics = dev().ops(1).send(tests::client::get("/metrics")).ok().text();

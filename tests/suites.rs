@@ -34,7 +34,7 @@ fn run((python, script): &(PathBuf, PathBuf), arguments: &[&str]) {
 }
 
 #[test]
-fn autobahns_cases_pass() {
+fn the_autobahn_websocket_suite_passes() {
     let Some(script) = script("websocket.py", "kosoku, websockets") else { return };
     let folder = tempfile::tempdir().unwrap();
     let (_server, port) = serve(&script, &folder);
@@ -47,7 +47,7 @@ routes: {{ autobahn: {{ hosts: [\"127.0.0.1\"], paths: [\"/\"], upstream: autoba
 }
 
 #[test]
-fn clients_of_grpcio_make_all_kinds_of_calls() {
+fn all_grpc_call_types_work_with_grpcio_clients() {
     let Some(script) = script("grpc_calls.py", "grpc") else { return };
     let folder = tempfile::tempdir().unwrap();
     let (_server, port) = serve(&script, &folder);

@@ -45,7 +45,7 @@ fn suspended(answer: &Answer) {
 }
 
 #[test]
-fn who_is_refused_too_often_is_suspended_on_every_node_until_it_is_lifted() {
+fn a_caller_refused_too_often_is_suspended_on_every_node_until_the_suspension_is_lifted() {
     let upstream = Upstream::echo();
     let cluster = Cluster::start(3);
     cluster.apply_example(&upstream.url());
@@ -79,7 +79,7 @@ fn who_is_refused_too_often_is_suspended_on_every_node_until_it_is_lifted() {
     assert!(text(&explained, "reason").contains("suspended by scanners"), "{explained}");
     let audit = cluster.ctl().json(["audit"]);
     let begun = list(&audit, "").iter().filter(|entry| entry["action"] == "suspension.begin").count();
-    assert_eq!(begun, 2, "one entry for each, and not for each refusal: {audit}");
+    assert_eq!(begun, 2, "expected one entry per suspension, not per refusal: {audit}");
 
     // The suspension must already be lifted on every node when the command returns.
     for one in list(&listed, "") {
@@ -109,7 +109,7 @@ fn reports_a_new_network(mut cluster: Cluster, key: &str) {
     });
     node.wait_ready();
     let begun = Instant::now();
-    eventually("a new network is told", || {
+    eventually("the metrics count a call from a new network", || {
         // The first network becomes the baseline. Switch networks every 2 s, which gives the node time to learn.
         let client = format!("198.51.{}.7", begun.elapsed().as_secs() / 2);
         node.client().send(get("/guarded/x").key(key).header("x-forwarded-for", &client)).ok();

@@ -160,7 +160,7 @@ policies:
 }
 
 #[test]
-fn a_collector_is_told_and_holds_nothing_up() {
+fn telemetry_is_exported_and_a_collector_outage_blocks_no_request() {
     let (collector, address) = (Collector::default(), format!("127.0.0.1:{}", free_port()));
     let serving = collector.serve(&address);
     let folder = tempfile::tempdir().unwrap();
@@ -213,7 +213,8 @@ fn a_collector_is_told_and_holds_nothing_up() {
         }
         assert!(of.contains_key("quorate.key_id") && of.contains_key("server.address"), "{span:#?}");
     }
-    let refused = servers.iter().find(|span| span.name == "POST /orders/{id}").expect("the refusal");
+    let refused =
+        servers.iter().find(|span| span.name == "POST /orders/{id}").expect("the span of the refused request");
     let of = attributes(refused);
     assert_eq!((of["http.response.status_code"].as_str(), of["quorate.reason"].as_str()), ("403", "not-permitted"));
     let answered: Vec<_> = servers.iter().filter(|span| span.name == "GET /orders/{id}").collect();
@@ -236,7 +237,7 @@ fn a_collector_is_told_and_holds_nothing_up() {
     fs::write(&headers, "Authorization: Bearer second\n").unwrap();
     client.send(traced("GET", "01").key(&key)).ok();
     let ops = cluster.node(1).ops();
-    eventually_within(Duration::from_secs(60), "what was dropped is counted", || {
+    eventually_within(Duration::from_secs(60), "dropped spans are counted", || {
         let metrics = ops.send(get("/metrics")).ok().text();
         let dropped =
             metrics.lines().find(|line| line.starts_with("quorate_telemetry_dropped_total{signal=\"traces\"}"));

@@ -204,7 +204,7 @@ fn changed(changes: &[(&str, &str)]) -> Vec<(String, String)> {
 }
 
 #[test]
-fn terraform_makes_changes_and_unmakes_the_resources_of_a_cluster() {
+fn terraform_creates_updates_and_destroys_cluster_resources() {
     let Some(program) = programs::installed("tofu") else { return };
     let (cluster, upstream) = (Cluster::start(1), Upstream::echo());
     let ctl = cluster.ctl();
@@ -299,13 +299,13 @@ fn terraform_makes_changes_and_unmakes_the_resources_of_a_cluster() {
 /// The provider supports every kind that a resource file can hold. The list of kinds comes from the parser's error
 /// message for an unknown kind.
 #[test]
-fn every_kind_of_resource_has_one_in_terraform() {
+fn the_terraform_provider_supports_every_resource_kind() {
     let source = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/resources/src/lib.rs");
     let source = fs::read_to_string(source).unwrap();
     let (_, listed) = source.split_once("it is one of ").expect("the list of kinds");
     let listed = listed.split('"').next().unwrap();
     for kind in listed.split(", ") {
         let resource = format!("resource \"quorate_{kind}\"");
-        assert!(CONFIGURATION.contains(&resource), "{kind} has no resource in Terraform, or is not tried here");
+        assert!(CONFIGURATION.contains(&resource), "{kind} has no resource in Terraform, or is not tested here");
     }
 }

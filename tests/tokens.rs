@@ -77,7 +77,7 @@ impl KeyHolder {
 }
 
 #[test]
-fn a_provider_is_needed_for_new_keys_alone() {
+fn the_identity_provider_is_needed_only_to_fetch_new_signing_keys() {
     let Some(mut provider) = IdentityProvider::start() else { return };
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
@@ -85,16 +85,16 @@ fn a_provider_is_needed_for_new_keys_alone() {
     for algorithm in ["ES256", "RS256"] {
         let token = provider.token(algorithm);
         for place in 1..=3 {
-            eventually("a token is taken", || is_taken(&cluster.node(place).client().send(call(&token))));
+            eventually("the token is accepted", || is_taken(&cluster.node(place).client().send(call(&token))));
         }
     }
-    assert_eq!(provider.fetched(), 1, "the leader fetches for all");
+    assert_eq!(provider.fetched(), 1, "only the leader must fetch the signing keys");
 
     // A DPoP-bound token is accepted only with a fresh proof.
     let holder = KeyHolder::new();
     let bound = provider.bound_token(&holder.proof("POST", &provider.token_url(), None));
     let client = cluster.node(1).client();
-    let proven = eventually("a bound token is taken with a proof", || {
+    let proven = eventually("a bound token is accepted with a proof", || {
         let proof = holder.proof("GET", "http://localhost/orders", Some(&bound));
         let proven = get("/orders").header("authorization", &format!("DPoP {bound}")).header("dpop", &proof);
         is_taken(&client.send(proven.clone())).map(|()| proven)
@@ -106,9 +106,13 @@ fn a_provider_is_needed_for_new_keys_alone() {
     provider.rotate();
     let token = provider.token("ES256");
     let follower = cluster.leader() % 3 + 1;
-    eventually("a new key is taken", || is_taken(&cluster.node(follower).client().send(call(&token))));
+    eventually("a follower accepts the new signing key", || {
+        is_taken(&cluster.node(follower).client().send(call(&token)))
+    });
     for place in 1..=3 {
-        eventually("and everywhere", || is_taken(&cluster.node(place).client().send(call(&token))));
+        eventually("every node accepts the new signing key", || {
+            is_taken(&cluster.node(place).client().send(call(&token)))
+        });
     }
 
     // Tokens with made-up key ids must not flood the provider with key fetches.
@@ -147,7 +151,7 @@ fn a_provider_is_needed_for_new_keys_alone() {
 }
 
 #[test]
-fn opaque_tokens_that_were_seen_go_on_without_their_provider() {
+fn cached_opaque_tokens_are_accepted_while_their_provider_is_down() {
     let Some(mut provider) = IdentityProvider::start() else { return };
     let upstream = Upstream::echo();
     let cluster = Cluster::start_with(3, &[("IDP_SECRET", "secret")]);
@@ -199,7 +203,7 @@ fn a_token_is_revoked_on_every_node_when_the_command_returns() {
     cluster.ctl().apply(&resources(&upstream.url(), &provider.issuer()));
     let token = provider.token("ES256");
     for place in 1..=3 {
-        eventually("a token is taken", || is_taken(&cluster.node(place).client().send(call(&token))));
+        eventually("the token is accepted", || is_taken(&cluster.node(place).client().send(call(&token))));
     }
     // A token's issue time (`iat`) has a resolution of 1 s, so wait for the next second.
     std::thread::sleep(Duration::from_secs(1));
@@ -221,10 +225,10 @@ fn a_token_is_revoked_on_every_node_when_the_command_returns() {
     });
     cluster.node_mut(paused).process.as_mut().unwrap().signal(Signal::CONT);
     let answer = waiting.join().unwrap();
-    assert!(matches!(answer.status, 401 | 503), "decided by the state before: {answer}");
+    assert!(matches!(answer.status, 401 | 503), "the node used state from before the revocation: {answer}");
     let later = provider.token("ES256");
     for place in 1..=3 {
-        eventually("tokens that are issued later are taken", || {
+        eventually("tokens that are issued later are accepted", || {
             is_taken(&cluster.node(place).client().send(call(&later)))
         });
     }
@@ -263,9 +267,11 @@ routes:
         json!(provider.certificate())
     ));
     let trade = |place: usize, assertion: &str| {
-        eventually("a node decides", || match exchange(&cluster.node(place).client(), "/saml", SAML, assertion) {
-            answer if answer.status == 503 => Err(answer.to_string()),
-            answer => Ok(answer),
+        eventually("the node accepts or refuses the assertion", || {
+            match exchange(&cluster.node(place).client(), "/saml", SAML, assertion) {
+                answer if answer.status == 503 => Err(answer.to_string()),
+                answer => Ok(answer),
+            }
         })
     };
     let good = provider.assertion(saml_provider::AUDIENCE, "ada@example.com", 0);
@@ -303,13 +309,13 @@ routes:
     for place in 1..=3 {
         // An assertion can be exchanged only once in the whole cluster.
         trade(place, &good).problem(429, "rate-limited");
-        eventually("its token is taken", || is_taken(&cluster.node(place).client().send(call(&token))));
+        eventually("the exchanged token is accepted", || is_taken(&cluster.node(place).client().send(call(&token))));
     }
     Some(token)
 }
 
 #[test]
-fn credentials_are_traded_for_tokens_that_end_with_them() {
+fn credentials_are_exchanged_for_tokens_that_are_revoked_with_them() {
     const KEY: &str = "urn:quorate:token-type:api-key";
     const TOKEN: &str = "urn:ietf:params:oauth:token-type:access_token";
     let Some(provider) = IdentityProvider::start() else { return };
@@ -335,7 +341,7 @@ policies:
     ));
     let key = ctl.json(["keys", "create", "--consumer", "acme"]);
     let traded = |kind: &str, credential: &str| {
-        eventually("a token is given", || match exchange(&cluster.node(2).client(), "/token", kind, credential) {
+        eventually("a token is issued", || match exchange(&cluster.node(2).client(), "/token", kind, credential) {
             answer if answer.status == 200 => Ok(text(&answer.json(), "access_token").to_owned()),
             answer => Err(answer.to_string()),
         })
@@ -347,7 +353,7 @@ policies:
         let published = client.send(get("/jwks.json")).ok().json();
         assert_eq!((list(&published, "keys").len(), &published["keys"][0]["crv"]), (1, &"P-256".into()), "{published}");
         for (token, who) in [(&of_key, "acme"), (&of_token, "gateway/corp/acme")] {
-            let told = eventually("a token of the cluster is taken", || {
+            let told = eventually("a token issued by the cluster is accepted", || {
                 let answer = client.send(call(token));
                 is_taken(&answer).map(|()| answer.json())
             });
@@ -390,9 +396,11 @@ policies:
     assert_eq!(text(&refused, "type"), "reserved", "{refused}");
     ctl.json(["secrets", "reseal"]);
     let client = cluster.node(3).client();
-    eventually("tokens that the keys before signed are refused", || match client.send(call(&before)) {
+    eventually("tokens signed with the old keys are refused", || match client.send(call(&before)) {
         answer if answer.status == 401 => Ok(()),
         answer => Err(answer.to_string()),
     });
-    eventually("and others are given", || is_taken(&client.send(call(&traded(KEY, text(&another, "key"))))));
+    eventually("newly issued tokens are accepted", || {
+        is_taken(&client.send(call(&traded(KEY, text(&another, "key")))))
+    });
 }

@@ -23,7 +23,7 @@ routes:
 }
 
 #[test]
-fn one_frame_says_what_is_wrong_with_and_without_a_majority() {
+fn one_frame_of_top_shows_problems_with_and_without_a_majority() {
     let mut cluster = Cluster::start(3);
     let upstream = Upstream::echo();
     cluster.ctl().apply(&resources(&upstream.url()));

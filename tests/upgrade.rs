@@ -60,7 +60,7 @@ fn releases() -> PathBuf {
 fn archives() -> Vec<PathBuf> {
     let mut found = files(&releases());
     found.sort();
-    assert!(!found.is_empty(), "every release leaves its data");
+    assert!(!found.is_empty(), "no release archive was found");
     found
 }
 
@@ -73,7 +73,7 @@ fn tar(arguments: &[&str], folder: &Path, archive: &Path) {
 /// their contents. Run it once per release, after the changelog names the release's commit.
 #[test]
 #[ignore = "writes a file of the repository"]
-fn the_last_release_leaves_its_data() {
+fn write_the_data_archive_of_the_last_release() {
     let release = Release::last();
     let program = release.quorate();
     let mut cluster = Cluster::start_changed(1, |node| node.program.clone_from(&program));
@@ -150,7 +150,7 @@ fn protocol(text: &str) -> BTreeSet<String> {
 }
 
 #[test]
-fn what_every_release_says_is_understood() {
+fn protocols_and_formats_stay_compatible_with_every_release() {
     for archive in archives() {
         let folder = tempfile::tempdir().unwrap();
         tar(&["-x", "formats"], folder.path(), &archive);
@@ -169,7 +169,7 @@ fn what_every_release_says_is_understood() {
                 }
                 // Rust sources hold the expected values of the frozen fixtures, and grow with each release.
                 Some("rs") => {}
-                _ => assert!(then == now, "{} is not what it was in {}", name.display(), archive.display()),
+                _ => assert!(then == now, "{} differs from its copy in {}", name.display(), archive.display()),
             }
         }
         assert!(fields > 300, "{fields} fields and methods in {}", archive.display());
@@ -207,7 +207,7 @@ fn admin(node: &Node) -> Ctl {
 }
 
 #[test]
-fn what_every_release_has_written_opens() {
+fn data_written_by_every_release_can_be_opened() {
     let upstream = Upstream::echo();
     for archive in archives() {
         let _permit = Permit::take();
@@ -280,7 +280,7 @@ fn change(cluster: &mut Cluster, place: usize, program: &Path, loads: &[Load]) {
 
 #[test]
 #[ignore = "builds the release before, which takes minutes"]
-fn a_rolling_upgrade_and_its_way_back_fail_no_request() {
+fn a_rolling_upgrade_and_its_rollback_fail_no_request() {
     let (release, today) = (Release::last(), tests::programs::quorate());
     let older = release.quorate();
     let mut cluster = Cluster::start_changed(3, |node| {

@@ -25,7 +25,7 @@ use tests::{
 
 /// The scenario that the tour of `quorate dev` shows.
 #[test]
-fn a_new_release_that_dies_costs_no_request() {
+fn no_request_fails_when_a_new_upstream_release_dies() {
     let client = dev().client(1);
     let server = || {
         // On a busy machine, a node can be briefly isolated from the cluster.
@@ -42,7 +42,7 @@ fn a_new_release_that_dies_costs_no_request() {
     assert_eq!(seen, ["echo".to_owned(), "echo-next".to_owned()].into());
     let next = Client::new(dev().ready().echo_next.as_ref().unwrap());
     assert_eq!(next.send(call("POST", "/die")).status, 200);
-    eventually("the node has noticed", || {
+    eventually("the node skips the dead target", || {
         (0..20).for_each(|_| drop(server()));
         // Kill it again: on a busy machine it may recover before the node has sent it a request.
         let _ = next.try_send(call("POST", "/die"));
@@ -52,7 +52,7 @@ fn a_new_release_that_dies_costs_no_request() {
 }
 
 #[test]
-fn splits_go_back_and_names_are_followed() {
+fn failing_splits_roll_back_and_targets_follow_dns_changes() {
     let dns = free_port();
     let cluster = Cluster::start_with(3, &[PATIENT, ("QUORATE_GATEWAY_DNS_SERVERS", &format!("127.0.0.1:{dns}"))]);
     a_split_goes_back_once(&cluster);
@@ -87,13 +87,13 @@ routes:
         let entries = audit.as_array().unwrap().iter().filter(|entry| text(entry, "action") == "split.return");
         entries.map(|entry| text(entry, "subject").to_owned()).collect::<Vec<_>>()
     };
-    eventually("the new side gets requests", || {
+    eventually("the new upstream gets requests", || {
         ask();
         if new.seen().len() > 20 { Ok(()) } else { Err(new.seen().len()) }
     });
     assert!(returns().is_empty());
     status.store(500, Ordering::SeqCst);
-    eventually("the split has gone back", || {
+    eventually("the split is rolled back", || {
         // The leader judges the last minute. With one request per audit query, a slow CLI would starve it of samples.
         for _ in 0..10 {
             ask();
@@ -102,14 +102,16 @@ routes:
         if returns.len() == 1 { Ok(()) } else { Err(format!("{returns:?}")) }
     });
     assert!(returns()[0].contains("requests to new"), "{:?}", returns());
-    eventually("every node knows it", || if (0..20).map(|_| ask()).sum::<usize>() == 0 { Ok(()) } else { Err("500") });
+    eventually("every node applies the rollback", || {
+        if (0..20).map(|_| ask()).sum::<usize>() == 0 { Ok(()) } else { Err("500") }
+    });
     // Re-applying the same file must not send traffic to the failed upstream again.
     cluster.ctl().apply(&resources(50));
     assert_eq!((0..20).map(|_| ask()).sum::<usize>(), 0);
     status.store(200, Ordering::SeqCst);
     let before = new.seen().len();
     cluster.ctl().apply(&resources(60));
-    eventually("another attempt", || {
+    eventually("a changed split sends requests to the new upstream again", || {
         ask();
         if new.seen().len() > before { Ok(()) } else { Err("no request") }
     });
@@ -164,14 +166,14 @@ routes:
     let until = |what: &str, wanted: &[String]| {
         eventually(what, || if targets() == wanted { Ok(()) } else { Err(format!("{:?}", targets())) });
     };
-    until("every node has found it", &[first.url()]);
+    until("every node has resolved the service", &[first.url()]);
     server.kill();
     server = start(dnsmasq, folder.path(), port, &[&second]);
     until("the service has moved", &[second.url()]);
     assert_eq!((client.send(get("/service")).status, second.seen().len()), (200, 1));
 
     server.kill();
-    eventually("the node has asked without an answer", || {
+    eventually("the metrics count a failed DNS query", || {
         let metrics = cluster.node(1).ops().send(get("/metrics")).ok().text();
         if metrics.contains("quorate_dns_failures_total{") { Ok(()) } else { Err(metrics) }
     });
@@ -179,5 +181,5 @@ routes:
     let _server = start(dnsmasq, folder.path(), port, &[&first, &second]);
     let mut both = vec![first.url(), second.url()];
     both.sort();
-    until("both are there", &both);
+    until("every node has resolved both targets", &both);
 }

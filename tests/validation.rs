@@ -71,18 +71,18 @@ fn only_bodies_that_the_schema_permits_reach_the_upstream() {
     post(1, "/strict", json, &format!("{{\"id\": 7{}}}", " ".repeat(1 << 20))).problem(413, "request-too-large");
     post(1, "/strict", "text/plain", r#"{"id": 7}"#).problem(415, "unsupported-media-type");
     post(1, "/strict", json, "").problem(400, "invalid-body");
-    assert_eq!(upstream.seen().len(), seen, "nothing of these reached the upstream");
+    assert_eq!(upstream.seen().len(), seen, "invalid bodies must not reach the upstream");
     dev().client(1).send(get("/strict").host("validated.test")).ok();
 }
 
 #[test]
-fn a_route_that_only_reports_lets_everything_pass_and_counts_it() {
+fn a_route_in_report_mode_forwards_invalid_requests_and_counts_them() {
     let upstream = mirror();
     let file = resources(&upstream).replace("validated", "counted");
     ctl().apply(&file.replace("reported", "counted-report"));
     let call = call("POST", "/counted-report").host("counted.test").header("content-type", "application/json");
     assert_eq!(dev().client(2).send(call.body("{\"id\": \"x\"}")).ok().text(), "{\"id\": \"x\"}");
-    eventually("it is counted", || {
+    eventually("the metrics count the violation", || {
         let metrics = dev().ops(2).send(get("/metrics")).ok().text();
         let mut counts = metrics.lines().filter(|line| line.starts_with("quorate_invalid_requests_total{"));
         let is_counted = |line: &str| {
@@ -96,7 +96,7 @@ fn a_route_that_only_reports_lets_everything_pass_and_counts_it() {
 }
 
 #[test]
-fn schemas_are_resources_like_others() {
+fn schemas_are_applied_listed_and_deleted_like_other_resources() {
     let ctl = ctl();
     let route =
         r#"{ hosts: [listed.test], paths: [/x], upstream: listed, authenticate: [none], validate: { body: listed } }"#;
@@ -196,7 +196,7 @@ routes:
     };
     described("report");
     assert_eq!(put(1, r#"{"text": 7}"#).ok().text(), r#"{"text": 7}"#);
-    eventually("it is counted", || {
+    eventually("the metrics count the violation", || {
         let metrics = dev().ops(1).send(get("/metrics")).ok().text();
         let counted = r#"quorate_invalid_responses_total{route="described",mode="report",reason="schema"} 1"#;
         if metrics.contains(counted) { Ok(()) } else { Err(metrics) }
@@ -259,7 +259,7 @@ components:
 
 /// Schemathesis, a third-party tool, generates valid and invalid requests from the same OpenAPI document.
 #[test]
-fn schemathesis_finds_no_request_that_is_judged_wrong() {
+fn schemathesis_finds_no_wrongly_accepted_or_refused_request() {
     let Some(program) = programs::installed("schemathesis") else { return };
     let upstream = mirror();
     let folder = tempfile::tempdir().unwrap();

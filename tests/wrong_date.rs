@@ -31,7 +31,7 @@ fn ends(cluster: &Cluster) -> Vec<u64> {
 }
 
 #[test]
-fn a_node_whose_date_was_wrong_comes_back_when_it_is_right() {
+fn a_node_with_a_wrong_date_reconnects_once_the_date_is_corrected() {
     let mut cluster = Cluster::start(3);
     let before = ends(&cluster);
     cluster.node(2).wait_for_authority_key();
@@ -40,7 +40,7 @@ fn a_node_whose_date_was_wrong_comes_back_when_it_is_right() {
     tell(node, AHEAD_MS);
     node.kill();
     run(node);
-    eventually("it has signed by the wrong date", || {
+    eventually("the node has signed a certificate with the wrong date", || {
         let log = cluster.node(2).process.as_ref().unwrap().stderr();
         if log.contains("it has signed a new one") { Ok(()) } else { Err(log) }
     });
