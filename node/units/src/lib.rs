@@ -1,5 +1,8 @@
 //! Human-readable durations and sizes: `250ms`, `1h30min`, `64KiB`. Node settings, resource files and both command
 //! lines parse them here, so that all accept the same syntax. Timestamps and rates are parsed elsewhere.
+//!
+//! The parser is our own because the syntax is narrower than that of `humantime` or `bytesize`: whole numbers only, a
+//! year of exactly 365 days as in Prometheus, and errors that say what to write.
 
 use serde::{Deserialize, Deserializer, Serialize, Serializer, de};
 use std::{fmt, str::FromStr, time::Duration};

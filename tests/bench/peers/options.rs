@@ -106,6 +106,7 @@ fn help() -> String {
          Rows:\n{}\n    {ACCURACY:<13} One limit over three gateways while its store fails (half a minute each; only if named)\n    \
          {SATURATION:<13} A backend that gets five times what it can do (half a minute each; only if named)\n\nPeers:\n{}\n\n\
          QUORATE_BIN_DIR names the folder of quorate and quoratectl (built in the profile of this program where it is not set), \
+         QUORATE_BASELINE another build of quorate to compare with, \
          PEERS_VENV the Python environment that install.sh put Envoy, Traefik and HAProxy into.",
         rows.join("\n"),
         peers.join("\n")

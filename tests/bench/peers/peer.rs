@@ -24,7 +24,8 @@ use tests::process::Process;
 pub fn all() -> Vec<Box<dyn Peer>> {
     vec![
         Box::new(none::None),
-        Box::new(quorate::Quorate),
+        Box::new(quorate::Quorate::Current),
+        Box::new(quorate::Quorate::Baseline),
         Box::new(nginx::Nginx),
         Box::new(haproxy::Haproxy),
         Box::new(envoy::Envoy),

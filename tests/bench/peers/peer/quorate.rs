@@ -12,20 +12,40 @@ use tests::{Cluster, process::Process, programs};
 const NODES: usize = 3;
 const NAMES: [&str; NODES] = ["node 1", "node 2", "node 3"];
 
-/// The Quorate peer.
-pub struct Quorate;
+/// A build of Quorate.
+pub enum Quorate {
+    /// The build under test.
+    Current,
+    /// The binary in `QUORATE_BASELINE`, to compare two builds in one run.
+    Baseline,
+}
+
+impl Quorate {
+    fn program(&self) -> Option<PathBuf> {
+        match self {
+            Self::Current => Some(programs::quorate().to_owned()),
+            Self::Baseline => std::env::var_os("QUORATE_BASELINE").map(PathBuf::from),
+        }
+    }
+}
 
 impl Peer for Quorate {
     fn name(&self) -> &'static str {
-        "quorate"
+        match self {
+            Self::Current => "quorate",
+            Self::Baseline => "baseline",
+        }
     }
 
     fn version(&self) -> Option<String> {
-        version(programs::quorate(), "--version")
+        version(&self.program()?, "--version")
     }
 
     fn install(&self) -> &'static str {
-        "cargo build --profile dist -p quorate -p quoratectl; QUORATE_BIN_DIR"
+        match self {
+            Self::Current => "cargo build --profile dist -p quorate -p quoratectl; QUORATE_BIN_DIR",
+            Self::Baseline => "set QUORATE_BASELINE to another build of quorate",
+        }
     }
 
     fn solve(&self, stack: Stack, site: &Site) -> Option<Box<dyn Solution>> {
@@ -70,8 +90,9 @@ impl Peer for Quorate {
                 keys.push_str(",acme,,,\n");
             }
         }
-        let folder = site.folder("quorate");
+        let folder = site.folder(self.name());
         Some(Box::new(Nodes {
+            program: self.program()?,
             how: how.to_owned(),
             resources: write(&folder, "resources.yaml", &resources),
             keys: stack.has_clients().then(|| write(&folder, "keys.csv", &keys)),
@@ -83,7 +104,9 @@ impl Peer for Quorate {
 
     /// Uses one extra node, which is the leader and gets no requests.
     fn together(&self, rule: &Rule, site: &Site, core: &str) -> Option<Result<Box<dyn Together>, String>> {
+        let program = self.program()?;
         let cluster = Cluster::start_changed(rule.gateways + 1, |node| {
+            node.program.clone_from(&program);
             node.under = super::words(&["taskset", "--cpu-list", core]);
             node.environment.push(("QUORATE_ACCESS_LOG", "off".to_owned()));
         });
@@ -120,6 +143,7 @@ impl Together for Asked {
 }
 
 struct Nodes {
+    program: PathBuf,
     how: String,
     resources: PathBuf,
     keys: Option<PathBuf>,
@@ -134,7 +158,7 @@ impl Solution for Nodes {
     }
 
     fn check(&self) -> Result<(), String> {
-        let output = Command::new(programs::quorate()).arg("check").arg(&self.resources).output();
+        let output = Command::new(&self.program).arg("check").arg(&self.resources).output();
         let output = output.map_err(|error| error.to_string())?;
         if output.status.success() {
             return Ok(());
@@ -145,6 +169,7 @@ impl Solution for Nodes {
     fn start(self: Box<Self>, core: &str) -> Result<Running, String> {
         let asked = format!("n{NODES}");
         let cluster = Cluster::start_changed(NODES, |node| {
+            node.program.clone_from(&self.program);
             node.under = super::words(&["taskset", "--cpu-list", core]);
             let mut set = |name, value: &str| node.environment.push((name, value.to_owned()));
             set("QUORATE_GATEWAY_WORKERS", "1");
