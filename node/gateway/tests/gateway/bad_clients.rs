@@ -13,7 +13,11 @@ use http_body::Frame;
 use http_body_util::{BodyExt, StreamBody};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};
-use std::{net::SocketAddr, sync::Arc, time::Duration};
+use std::{
+    net::SocketAddr,
+    sync::{Arc, atomic::Ordering},
+    time::Duration,
+};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
     net::{TcpSocket, TcpStream},
@@ -91,7 +95,9 @@ pub async fn is_closed(stream: &mut TcpStream) -> bool {
 #[tokio::test]
 async fn a_slow_or_truncated_head_closes_the_connection() {
     let upstream = Upstream::echo().await;
-    let cluster = Cluster::start_with(with(impatient()), &resources(&upstream.url())).await;
+    // A short idle timeout would close the bystander's connection whenever this thread stalls.
+    let caps = ClientCaps { idle_timeout: 20 * PATIENCE, ..impatient() };
+    let cluster = Cluster::start_with(with(caps), &resources(&upstream.url())).await;
     let bystander = Bystander::of(cluster.address());
     for beginning in ["GET /open/x HTTP/1.1\r\nhost: a\r\nx-long: ", "G", "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"] {
         let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
@@ -150,7 +156,8 @@ async fn an_unread_response_closes_the_connection() {
     let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
     stream.write_all(b"GET /open/large HTTP/1.1\r\nhost: a\r\n\r\n").await.unwrap();
     let gateway = cluster.gateway.clone();
-    until("the request", || gateway.status().in_flight == 1).await;
+    // The request is in flight for only 300 ms, so a poll of `in_flight` could miss it.
+    until("the request", || upstream.accepted.load(Ordering::SeqCst) > 0).await;
     until("its end", || gateway.status().connections == 0).await;
     assert_eq!(gateway.status().in_flight, 0);
     let bystander = Bystander::of(cluster.address());
@@ -226,7 +233,9 @@ async fn a_stalled_upload_stream_is_reset_without_affecting_others() {
 async fn a_stalled_handshake_times_out() {
     let authority = Authority::new();
     let upstream = Upstream::echo().await;
-    let settings = GatewayOptions { caps: impatient(), ..with_tls(vec![authority.certificate(&["api.test"])]) };
+    // Other short timeouts would close the bystander's connections whenever this thread stalls.
+    let caps = ClientCaps { header_read_timeout: 20 * PATIENCE, idle_timeout: 20 * PATIENCE, ..impatient() };
+    let settings = GatewayOptions { caps, ..with_tls(vec![authority.certificate(&["api.test"])]) };
     let cluster = Cluster::start_with(settings, &resources(&upstream.url())).await;
     let bystander = Bystander::of(cluster.address());
     for beginning in [&b""[..], b"\x16", b"\x16\x03\x01\x02\x00\x01"] {

@@ -94,7 +94,9 @@ async fn a_client_at_its_request_cap_leaves_capacity_for_others() {
     // The first two requests are not counted per client, because the load is still low.
     for number in 1..=6 {
         busy.push(tokio::spawn(ask(cluster.address(), get("/open/x", ""))));
-        until("a request", || gateway.status().in_flight == number).await;
+        // `in_flight` counts a request before its client's cap is checked, so the next request could overtake it.
+        until("a request at the upstream", || upstream.accepted.load(Ordering::SeqCst) >= number).await;
+        assert_eq!(gateway.status().in_flight, number);
     }
     assert_eq!(ask(cluster.address(), get("/open/x", "")).await.problem(), "503 overloaded");
     let mut other = Client::http1(from("127.0.0.2", cluster.address()).await).await;

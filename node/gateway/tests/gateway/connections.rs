@@ -3,6 +3,7 @@
 use crate::harness::*;
 use gateway::{ClientCaps, GatewayStartError};
 use http::Response;
+use http_body_util::StreamBody;
 use std::{sync::Arc, time::Duration};
 use tokio::{
     io::{AsyncReadExt, AsyncWriteExt},
@@ -105,7 +106,13 @@ async fn connections_over_the_limit_are_closed() {
 
 #[tokio::test]
 async fn idle_connections_are_evicted_for_new_ones() {
-    let upstream = Upstream::echo().await;
+    let upstream = Upstream::start(|request| async move {
+        if request.uri().path() == "/open/endless" {
+            return Response::new(AnyBody::new(StreamBody::new(futures::stream::pending())));
+        }
+        echo(request).await
+    })
+    .await;
     let mut with = impatient();
     // Connections are checked every 50 ms. The idle timeout is long, so only eviction can close them.
     with.caps.idle_timeout = 20 * PATIENCE;
@@ -119,12 +126,21 @@ async fn idle_connections_are_evicted_for_new_ones() {
     let mut served = Vec::new();
     while served.len() < 2 {
         let mut client = Client::connect(cluster.address()).await;
-        if client.send(get("/open/x", "")).await.is_ok_and(|answer| answer.status() == 200) {
-            served.push(client);
+        // The new connections stay busy. Otherwise the second could evict the first.
+        if let Ok(answer) = client.send(get("/open/endless", "")).await
+            && answer.status() == 200
+        {
+            served.push((client, answer));
         }
         assert!(cluster.gateway.status().connections <= 2);
     }
     for client in [&mut http1, &mut http2] {
+        // An evicted HTTP/2 connection still serves a request that crosses its GOAWAY.
+        until("the end of an evicted connection", || match &*client {
+            Client::Http1(sender) => sender.is_closed(),
+            Client::Http2(sender) => sender.is_closed(),
+        })
+        .await;
         assert!(client.send(get("/open/x", "")).await.is_err());
     }
 }
@@ -134,6 +150,8 @@ async fn an_evicted_http_2_connection_gets_goaway() {
     const GOAWAY: u8 = 7;
     let upstream = Upstream::echo().await;
     let mut with = impatient();
+    // The timeouts are long, so that only eviction can close the connection.
+    with.caps.header_read_timeout = 20 * PATIENCE;
     with.caps.idle_timeout = 20 * PATIENCE;
     with.caps.connections_max = 1;
     let cluster = Cluster::start_with(with, &resources(&upstream.url())).await;

@@ -82,7 +82,7 @@ impl Scene {
     async fn costs(&self, lines: usize) -> Vec<String> {
         let AccessLogTarget::File(path) = &self.settings.access_log else { panic!() };
         let read = || std::fs::read_to_string(path).unwrap();
-        until("the access log", || read().lines().count() >= lines).await;
+        until("the access log", || read().matches('\n').count() >= lines).await;
         let cost = |line: &str| serde_json::from_str::<serde_json::Value>(line).unwrap()["cost"].to_string();
         read().lines().map(cost).collect()
     }

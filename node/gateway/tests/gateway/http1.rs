@@ -94,10 +94,11 @@ async fn a_client_disconnect_cancels_its_request() {
             self.0.fetch_add(1, Ordering::SeqCst);
         }
     }
-    let left = Arc::new(AtomicUsize::new(0));
-    let counter = Arc::clone(&left);
+    let (arrived, left) = (Arc::new(AtomicUsize::new(0)), Arc::new(AtomicUsize::new(0)));
+    let (arrivals, counter) = (Arc::clone(&arrived), Arc::clone(&left));
     let upstream = Upstream::start(move |request| {
         let left = Left(Arc::clone(&counter));
+        arrivals.fetch_add(1, Ordering::SeqCst);
         async move {
             let _body = request.into_body().collect().await;
             std::future::pending::<()>().await;
@@ -115,7 +116,8 @@ async fn a_client_disconnect_cancels_its_request() {
     {
         let mut stream = TcpStream::connect(cluster.address()).await.unwrap();
         stream.write_all(request.as_bytes()).await.unwrap();
-        until("the request", || gateway.status().in_flight == 1).await;
+        until("the request at the upstream", || arrived.load(Ordering::SeqCst) > count).await;
+        assert_eq!(gateway.status().in_flight, 1);
         // A half-close is enough to cancel the request: a client that waits for a response keeps its side open.
         stream.shutdown().await.unwrap();
         until("its end", || gateway.status().in_flight == 0).await;
