@@ -106,7 +106,8 @@ routes:
     async fn log(&self, lines: usize) -> Vec<serde_json::Value> {
         let AccessLogTarget::File(path) = &self.settings.access_log else { panic!() };
         let read = || std::fs::read_to_string(path).unwrap();
-        until("the access log", || read().lines().count() >= lines).await;
+        // A read during a write can end within a line, so only complete lines count.
+        until("the access log", || read().matches('\n').count() >= lines).await;
         read().lines().map(|line| serde_json::from_str(line).unwrap()).collect()
     }
 }

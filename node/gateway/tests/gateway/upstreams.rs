@@ -146,11 +146,13 @@ async fn idempotent_requests_are_retried_when_a_target_dies() {
     let text = resources(&other.url()).replace("targets: [", &format!("targets: ['{dying}', "));
     let cluster = Cluster::start(&text).await;
     let mut client = Client::connect(cluster.address()).await;
+    let mut away = std::collections::BTreeSet::new();
     for _ in 0..50 {
         assert_eq!(client.get("/open/x", "").await.status, 200);
+        // The target accepts connections, so a probe brings it back after 500 ms, possibly before the last request.
+        away.extend(cluster.gateway.targets().into_iter().filter_map(|one| one.away.map(|(why, _)| (one.target, why))));
     }
-    let away: Vec<_> = cluster.gateway.targets().into_iter().filter_map(|target| target.away).collect();
-    assert_eq!(away.iter().map(|(why, _)| *why).collect::<Vec<_>>(), ["closed-without-answer"]);
+    assert_eq!(away.iter().map(|(_, why)| *why).collect::<Vec<_>>(), ["closed-without-answer"]);
     let cluster = Cluster::start(&resources(&dying).replace("{ targets", "{ retries: 0, targets")).await;
     assert_eq!(ask(cluster.address(), get("/open/x", "")).await.problem(), "502 upstream-unavailable");
 }
@@ -372,12 +374,13 @@ async fn hop_by_hop_response_headers_are_removed() {
 
 #[tokio::test]
 async fn connections_to_an_upstream_are_bounded() {
-    let go_on = std::sync::Arc::new(tokio::sync::Notify::new());
+    // A semaphore keeps both permits, even if neither request has reached its handler yet.
+    let go_on = Arc::new(tokio::sync::Semaphore::new(0));
     let wait = go_on.clone();
     let upstream = Upstream::start(move |_| {
         let wait = wait.clone();
         async move {
-            wait.notified().await;
+            wait.acquire().await.unwrap().forget();
             Response::new(full("ok"))
         }
     })
@@ -392,8 +395,7 @@ async fn connections_to_an_upstream_are_bounded() {
     let gateway = cluster.gateway.clone();
     until("both requests", || gateway.status().in_flight == 2).await;
     assert_eq!(ask(address, get("/open/x", "")).await.problem(), "503 overloaded");
-    go_on.notify_one();
-    go_on.notify_one();
+    go_on.add_permits(2);
     for one in busy {
         assert_eq!(soon("an answer", one).await.unwrap().status, 200);
     }

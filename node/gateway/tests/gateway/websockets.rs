@@ -213,11 +213,12 @@ async fn a_draining_node_sends_a_close_frame_to_websockets() {
 #[tokio::test]
 async fn a_websocket_without_traffic_ends_after_the_idle_timeout() {
     let (url, _heads) = echo().await;
-    let text = resources(&url).replace("{ targets", "{ idle_timeout: 200ms, targets");
+    let text = resources(&url).replace("{ targets", "{ idle_timeout: 1s, targets");
     let cluster = Cluster::start(&text).await;
     let (mut stream, _) = open(&cluster, "/open/chat", "").await;
     assert_eq!(receive(&mut stream).await, *PLAIN);
-    for _ in 0..10 {
+    // The traffic lasts 2.5 timeouts. Each pause stays below the timeout, even if a thread stalls for 500 ms.
+    for _ in 0..50 {
         tokio::time::sleep(Duration::from_millis(50)).await;
         stream.write_all(MASKED).await.unwrap();
         assert_eq!(receive(&mut stream).await, *PLAIN);
