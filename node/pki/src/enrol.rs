@@ -159,9 +159,11 @@ impl Registrar {
     /// # Errors
     /// [`PkiError::File`].
     pub fn hold(&self, authority: SigningAuthority) -> Result<Arc<SigningAuthority>, PkiError> {
+        // The lock keeps the cache and the file in agreement.
+        let mut held = self.held.lock();
         self.trust.store().save_authority(&authority)?;
         let authority = Arc::new(authority);
-        self.held.lock().insert(authority.sha256(), Arc::clone(&authority));
+        held.insert(authority.sha256(), Arc::clone(&authority));
         Ok(authority)
     }
 
@@ -170,7 +172,8 @@ impl Registrar {
     /// # Errors
     /// [`PkiError::File`].
     pub fn give_up(&self, sha256: &[u8; 32]) -> Result<(), PkiError> {
-        self.held.lock().remove(sha256);
+        let mut held = self.held.lock();
+        held.remove(sha256);
         self.trust.store().forget_authority(sha256)
     }
 

@@ -13,7 +13,7 @@ use machine::{View, authority::Phase, member::MemberStanding};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokio::{sync::watch, task::JoinHandle};
 
-/// Check interval while the registry does not change. It also bounds the wait after a wrong system date is corrected.
+/// Check interval while nothing relevant changes. It also bounds the wait after a wrong system date is corrected.
 const EVERY: Duration = Duration::from_secs(10);
 /// Check interval while this node may become a voter at any moment. Short, so that the CA key does not stay on a single
 /// node.
@@ -34,10 +34,11 @@ pub fn start(registrar: Registrar) -> JoinHandle<()> {
 
 async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
     let mut known = BTreeSet::new();
-    let mut seen = None;
     let mut reminded_ms = None;
     loop {
         let view = Arc::clone(&views.borrow_and_update());
+        // Read before the check, so that a vote gained during the check causes another.
+        let seen = concerns(&registrar, &view);
         let checked = if registrar.signed_outside {
             remind(&registrar, &mut reminded_ms)
         } else {
@@ -51,17 +52,30 @@ async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
                 AFTER_FAILURE
             }
         };
-        seen.clone_from(&Some(concerns(&registrar, &view)));
-        let deadline = tokio::time::Instant::now() + wait;
-        loop {
-            tokio::time::sleep(PAUSE).await;
-            match tokio::time::timeout_at(deadline, views.changed()).await {
-                Ok(Ok(())) if Some(concerns(&registrar, &views.borrow_and_update())) == seen => {}
-                Ok(Err(_)) => return,
-                Ok(Ok(())) | Err(_) => break,
-            }
+        if next_check(&mut views, wait, |view| concerns(&registrar, view) != seen).await.is_err() {
+            return;
         }
     }
+}
+
+/// Waits for `wait`, or until a new value `matters`. Fails if the sender is gone.
+async fn next_check<T>(
+    values: &mut watch::Receiver<T>,
+    wait: Duration,
+    matters: impl Fn(&T) -> bool,
+) -> Result<(), watch::error::RecvError> {
+    let relevant_change = async {
+        loop {
+            tokio::time::sleep(PAUSE).await;
+            values.changed().await?;
+            if matters(&values.borrow_and_update()) {
+                return Ok(());
+            }
+        }
+    };
+    // The timeout covers the whole loop. Around `changed` alone it would never fire on a busy cluster, where a new
+    // value is always ready.
+    tokio::time::timeout(wait, relevant_change).await.unwrap_or(Ok(()))
 }
 
 /// Whether this node is eligible to vote but not yet a voter. Always false with an external CA.
@@ -71,11 +85,11 @@ fn is_candidate(registrar: &Registrar, view: &View) -> bool {
     may_vote && !registrar.signed_outside && !registrar.raft().local().voter
 }
 
-/// The parts of a View that this task depends on.
-fn concerns(registrar: &Registrar, view: &View) -> (Option<MemberStanding>, Vec<([u8; 32], Phase)>) {
+/// What this task depends on: whether the node votes, its standing, and the CAs.
+fn concerns(registrar: &Registrar, view: &View) -> (bool, Option<MemberStanding>, Vec<([u8; 32], Phase)>) {
     let standing = view.registry.members.get(&registrar.node).map(|member| member.standing);
     let authorities = view.registry.authorities.values().map(|authority| (authority.sha256, authority.phase)).collect();
-    (standing, authorities)
+    (registrar.raft().voters().contains(&registrar.node), standing, authorities)
 }
 
 async fn check(registrar: &Registrar, view: &View, known: &mut BTreeSet<[u8; 32]>) -> Result<(), SignError> {
@@ -152,6 +166,27 @@ fn is_due(shown: &ActiveCertificate, active: Option<[u8; 32]>, now_ms: u64) -> b
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[tokio::test]
+    async fn constant_irrelevant_changes_do_not_postpone_a_check() {
+        let (sender, mut values) = watch::channel(());
+        let changes = std::cell::Cell::new(0);
+        let matters = |(): &()| {
+            changes.set(changes.get() + 1);
+            assert!(changes.get() < 10, "the check is overdue");
+            false
+        };
+        let busy = async {
+            loop {
+                sender.send_replace(());
+                tokio::task::yield_now().await;
+            }
+        };
+        tokio::select! {
+            () = busy => {}
+            waited = next_check(&mut values, 2 * PAUSE, matters) => waited.unwrap(),
+        }
+    }
 
     #[test]
     fn a_certificate_is_renewed_after_two_thirds_or_when_the_authority_changes() {
