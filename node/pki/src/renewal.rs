@@ -26,6 +26,9 @@ const PAUSE: Duration = Duration::from_millis(200);
 /// Interval between reminders.
 const REMIND_MS: u64 = 60 * 60 * 1000;
 
+/// The fingerprint of a CA, and its phase.
+type FingerprintAndPhase = ([u8; 32], Phase);
+
 /// Starts the task. It runs until aborted.
 pub fn start(registrar: Registrar) -> JoinHandle<()> {
     let views = registrar.raft().watch();
@@ -86,7 +89,7 @@ fn is_candidate(registrar: &Registrar, view: &View) -> bool {
 }
 
 /// What this task depends on: whether the node votes, its standing, and the CAs.
-fn concerns(registrar: &Registrar, view: &View) -> (bool, Option<MemberStanding>, Vec<([u8; 32], Phase)>) {
+fn concerns(registrar: &Registrar, view: &View) -> (bool, Option<MemberStanding>, Vec<FingerprintAndPhase>) {
     let standing = view.registry.members.get(&registrar.node).map(|member| member.standing);
     let authorities = view.registry.authorities.values().map(|authority| (authority.sha256, authority.phase)).collect();
     (registrar.raft().voters().contains(&registrar.node), standing, authorities)
