@@ -81,8 +81,7 @@ impl<T: Keyed> Tree<T> {
         loop {
             match node {
                 TreeNode::Leaf(records) => {
-                    let place = records.binary_search_by(|record| record.key().cmp(key)).ok()?;
-                    return records.get(place);
+                    return records.get(count_before(records, key)).filter(|record| record.key() == *key);
                 }
                 TreeNode::Branch(children) => node = &children.get(place_of(children, key))?.node,
             }
@@ -238,6 +237,14 @@ impl<T: Keyed> TreeNode<T> {
 /// The index of the child in which a key belongs.
 fn place_of<T: Keyed>(children: &[Child<T>], key: &T::Key) -> usize {
     children.partition_point(|child| child.least <= *key).saturating_sub(1)
+}
+
+/// The number of a leaf's records with a smaller key.
+///
+/// A scan, not a binary search. In a large tree a leaf is rarely in the CPU cache. The CPU loads ahead of a scan, but
+/// each probe of a binary search waits for the one before it.
+fn count_before<T: Keyed>(records: &[T], key: &T::Key) -> usize {
+    records.iter().take_while(|record| record.key() < *key).count()
 }
 
 /// Inserts `new`. If the slice would exceed `most`, splits it and returns the upper half and a copy of that half's

@@ -1,6 +1,6 @@
 //! Iteration over a tree's records, in key order.
 
-use super::{Child, Keyed, TreeNode, place_of};
+use super::{Child, Keyed, TreeNode, count_before, place_of};
 use std::slice;
 
 /// An iterator over a tree's records, in key order.
@@ -23,8 +23,7 @@ impl<'a, T: Keyed> Iter<'a, T> {
         while let Some(within) = node.take() {
             match within {
                 TreeNode::Leaf(records) => {
-                    let first = records.partition_point(|record| record.key() < *key);
-                    iter.leaf = records.get(first..).unwrap_or_default().iter();
+                    iter.leaf = records.get(count_before(records, key)..).unwrap_or_default().iter();
                 }
                 TreeNode::Branch(children) => {
                     let mut rest = children.get(place_of(children, key)..).unwrap_or_default().iter();
