@@ -3,7 +3,7 @@
 //! timing profile. TCP, time, disks, threads (everything runs on one), TLS and the gateway are not real. The `gateway`
 //! module imitates the gateway's workers, with the same order of steps as the product.
 //!
-//!     cargo run -p whole -- --seeds 200
+//!     cargo run --profile test -p whole -- --seeds 200
 //!
 //! This is a program and not a library, because it irreversibly replaces the operating system's randomness and time
 //! with seeded ones for the whole process. After a run, the exact checks in `check` and the invariants of `chaos` are

@@ -54,7 +54,7 @@ fn said<'a>(panic: &'a PanicHookInfo<'_>) -> Option<&'a str> {
 /// The command line that reproduces a run.
 pub(crate) fn repeat_line(seed: u64, mutation: Option<Mutation>) -> String {
     let mutation = mutation.map(|mutation| format!(" --mutation {}", mutation.as_str())).unwrap_or_default();
-    format!("cargo run -p whole -- --seed {seed}{mutation}")
+    format!("cargo run --profile test -p whole -- --seed {seed}{mutation}")
 }
 
 /// Whether anything has panicked.
