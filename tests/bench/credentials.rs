@@ -145,7 +145,7 @@ issuer = provider.issuer(), keys = keys.url(),
         }
     }
     for at_a_time in [REQUESTS, 1] {
-        println!("\n{at_a_time} at a time; medians of {ROUNDS} rounds\n");
+        println!("\n{at_a_time} at a time; medians of {} rounds\n", rounds::count(ROUNDS));
         compare(process, &rows, at_a_time);
     }
 }
@@ -160,7 +160,7 @@ fn compare(process: u32, rows: &[(&str, &Client, Shown<'_>)], at_a_time: usize) 
     let mut connections: Vec<_> = rows.iter().map(|(_, client, _)| connect(client)).collect();
     // By round and row: the node's CPU time and the bare verification time, in µs.
     let mut rounds: Vec<Vec<(f64, f64)>> = Vec::new();
-    for _ in 0..ROUNDS {
+    for _ in 0..rounds::count(ROUNDS) {
         let prepared: Vec<_> = rows.iter().map(|(_, _, shown)| shown.prepare()).collect();
         let round =
             connections.iter_mut().zip(prepared).zip(rows).map(|((connections, (calls, tokens)), (_, _, shown))| {

@@ -481,7 +481,7 @@ limits: {{ one: {{ rate: 1000000/s, per: route }} }}\nroutes:
         let settled = took("/b");
         (first.unwrap_or_else(|| took("/a")), settled)
     };
-    let pairs: Vec<(f64, f64)> = (0..PAIRS).map(pair).collect();
+    let pairs: Vec<(f64, f64)> = (0..rounds::count(PAIRS)).map(pair).collect();
     println!("under a plain limit: {} µs a request", rounds::median(pairs.iter().map(|(plain, _)| *plain), 2));
     let more_ns = pairs.iter().map(|(plain, settled)| (settled - plain) * 1e3);
     println!("reserving and settling: {} ns more", rounds::median(more_ns, 0));

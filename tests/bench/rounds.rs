@@ -8,6 +8,14 @@ use tests::{
     runtime::runtime,
 };
 
+/// The number of rounds: `default`, unless `QUORATE_BENCH_ROUNDS` sets a lower one for a quick run.
+pub fn count(default: usize) -> usize {
+    let Ok(asked) = std::env::var("QUORATE_BENCH_ROUNDS") else { return default };
+    // Fewer rounds have no confidence interval.
+    let asked = asked.parse().ok().filter(|asked| *asked >= 10);
+    default.min(asked.expect("QUORATE_BENCH_ROUNDS is a number of at least 10"))
+}
+
 /// Sends the calls over all connections concurrently. Returns the CPU time of the node's workers, in µs per request.
 pub fn worker_us(process: u32, connections: &mut [Connection], mut calls: Vec<Call>) -> f64 {
     let (count, before) = (calls.len(), thread_seconds(process, "worker-"));

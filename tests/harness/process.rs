@@ -146,6 +146,9 @@ impl Drop for Process {
     fn drop(&mut self) {
         if std::thread::panicking() {
             eprintln!("{}", self.tail());
+        } else if std::env::var_os("LLVM_PROFILE_FILE").is_some() {
+            // An instrumented program writes its profile only when it exits by itself.
+            self.stop();
         }
         self.kill();
         let _ = self.reaper.kill();

@@ -1,0 +1,41 @@
+#!/bin/bash
+# Builds `quorate` in the `dist` profile with profile-guided optimisation (PGO):
+#   deploy/pgo/build.sh target/dist        # the folder in which to put the program
+# It builds the program with counters, runs the benchmarks on it, and builds it again with their counts.
+# Needs `rustup component add llvm-tools`, two cores, and what the benchmarks need (docs/install.md).
+set -euo pipefail
+mkdir -p "${1:?name the folder in which to put quorate, such as target/dist}"
+programs=$(realpath "$1")
+cd "$(dirname "$0")/../.."
+host=$(rustc --print host-tuple)
+# The format of the counts changes with LLVM, so only the toolchain's own program is sure to read them.
+profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
+[ -x "$profdata" ] || { echo 'llvm-profdata is missing: run `rustup component add llvm-tools`' >&2; exit 1; }
+target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
+work=$(mktemp -d)
+trap 'rm -rf "$work"' EXIT
+
+# With `--target`, the flags do not reach build scripts and macros.
+build() {
+  RUSTFLAGS="${RUSTFLAGS:+$RUSTFLAGS }$1" cargo build --locked --profile dist --target "$host" --target-dir "$target/pgo" -p quorate
+  install "$target/pgo/$host/dist/quorate" "$2/quorate"
+}
+
+# The programs that make the load need no optimisation.
+train() {
+  QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/%m.profraw cargo bench --locked --profile test --workspace --bench "$1" -- "${@:2}"
+}
+
+build -Cprofile-generate "$work"
+cargo build --locked --profile test --workspace --bins --tests
+install "$target/debug/quoratectl" "$work/"
+
+# Code that no benchmark reaches is optimised for size, so every feature whose speed matters belongs here.
+train peers --peers quorate --rounds 1 --seconds 3
+QUORATE_BENCH_ROUNDS=1000 train limits settle fence
+QUORATE_BENCH_ROUNDS=30 train credentials
+QUORATE_BENCH_ROUNDS=100 train content
+train admin_writes
+
+"$profdata" merge --output "$work/quorate.profdata" "$work"/*.profraw
+build "-Cprofile-use=$work/quorate.profdata" "$programs"
