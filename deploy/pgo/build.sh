@@ -23,19 +23,20 @@ build() {
 
 # The programs that make the load need no optimisation.
 train() {
-  QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/%m.profraw cargo bench --locked --profile test --workspace --bench "$1" -- "${@:2}"
+  QUORATE_BIN_DIR=$work LLVM_PROFILE_FILE=$work/counts/$1/%m.profraw cargo bench --locked --profile test --workspace --bench "$1" -- "${@:2}"
 }
 
 build -Cprofile-generate "$work"
 cargo build --locked --profile test --workspace --bins --tests
 install "$target/debug/quoratectl" "$work/"
 
-# Code that no benchmark reaches is optimised for size, so every feature whose speed matters belongs here.
+# Code that no benchmark reaches is optimised for size, so a feature whose speed matters needs a benchmark here.
 train peers --peers quorate --rounds 1 --seconds 3
 QUORATE_BENCH_ROUNDS=1000 train limits settle fence
 QUORATE_BENCH_ROUNDS=30 train credentials
 QUORATE_BENCH_ROUNDS=100 train content
 train admin_writes
 
-"$profdata" merge --output "$work/quorate.profdata" "$work"/*.profraw
+# Metered calls get more weight: their benchmark sends few requests, and their code would be placed off the main path.
+"$profdata" merge --output "$work/quorate.profdata" "$work/counts" --weighted-input="15,$work/counts/limits"
 build "-Cprofile-use=$work/quorate.profdata" "$programs"
