@@ -91,8 +91,12 @@ fn compare(cluster: &Cluster, rows: &[(&str, Call)]) {
     let process = cluster.node(1).process.as_ref().expect("it runs").pid();
     let client = Client::new(&cluster.node(1).gateway);
     let mut connections: Vec<_> = (0..REQUESTS).map(|_| client.connect().unwrap()).collect();
-    let mut took =
-        |call: &Call| rounds::worker_us(process, &mut connections, vec![call.clone().host("shop.test"); REQUESTS]);
+    let mut took = |call: &Call| {
+        let mut send = || rounds::worker_us(process, &mut connections, vec![call.clone().host("shop.test"); REQUESTS]);
+        // Warm up, so that a row does not pay for the state in which the row before it left the node.
+        send();
+        send()
+    };
     let rounds: Vec<Vec<f64>> =
         (0..rounds::count(ROUNDS)).map(|_| rows.iter().map(|(_, call)| took(call)).collect()).collect();
     println!("| request | µs | of the first row's |\n| --- | ---: | ---: |");
