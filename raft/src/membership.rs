@@ -84,7 +84,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
     loop {
         let leader_state: Option<Arc<LeaderState>> = leader_states.borrow_and_update().clone();
-        let mut pause = CHECK_INTERVAL;
+        let (leads, mut pause) = (leader_state.is_some(), CHECK_INTERVAL);
         if let Some(leader_state) = leader_state {
             let cluster = cluster(&node, &leader_state);
             match plan(&cluster) {
@@ -109,7 +109,7 @@ pub(crate) async fn follow(node: Arc<Node>) {
         }
         tokio::select! {
             changed = leader_states.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(pause) => {}
+            () = tokio::time::sleep(pause), if leads => {}
         }
     }
 }

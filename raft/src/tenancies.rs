@@ -13,15 +13,15 @@ pub(crate) async fn follow(node: Arc<Node>) {
     let mut leader_states = node.watch_leader_state();
     loop {
         let leader_state: Option<Arc<LeaderState>> = leader_states.borrow_and_update().clone();
-        if let Some(leader_state) = leader_state {
+        if let Some(leader_state) = &leader_state {
             let over = leader_state.tenancies_over(&node.applied().state.buckets.tenancies);
             if !over.is_empty() {
-                end(&node, &leader_state, &over).await;
+                end(&node, leader_state, &over).await;
             }
         }
         tokio::select! {
             changed = leader_states.changed() => if changed.is_err() { return },
-            () = tokio::time::sleep(CHECK_INTERVAL) => {}
+            () = tokio::time::sleep(CHECK_INTERVAL), if leader_state.is_some() => {}
         }
     }
 }

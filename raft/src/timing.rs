@@ -19,7 +19,8 @@ pub enum Profile {
 /// The intervals and timeouts of consensus.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Timing {
-    /// Interval between a leader's heartbeats.
+    /// Interval between a leader's heartbeats. One is skipped for a follower that acknowledged another message within
+    /// this time, so a follower can hear nothing for a little more than two intervals.
     pub heartbeat: Duration,
     /// Minimum election timeout: the silence after which a voter starts an election.
     pub election_min: Duration,
@@ -46,7 +47,7 @@ impl Timing {
     pub const fn of(profile: Profile) -> Self {
         match profile {
             Profile::Lan => Self {
-                heartbeat: Duration::from_millis(75),
+                heartbeat: Duration::from_millis(100),
                 election_min: Duration::from_millis(300),
                 election_max: Duration::from_millis(600),
                 report: Duration::from_millis(200),

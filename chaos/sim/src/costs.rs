@@ -155,17 +155,19 @@ impl Node {
         let (unused, overrun) = (tokens.saturating_sub(*cost), cost.saturating_sub(*tokens));
         context.trace.admits.push(ended.admitted(self.id, *cost.min(tokens)));
         context.trace.overran(bucket, overrun);
-        let slot = std::sync::Arc::clone(ended.reservation.slot());
+        let slot = ended.reservation.slot();
         let allowance = ended.reservation.allowance();
-        let has_ended = allowance.is_some_and(|id| slot.held().iter().all(|held| held.allowance != id));
+        let give_unused = || slot.iter().for_each(|slot| slot.give(unused, now_us));
+        let has_ended =
+            allowance.is_some_and(|id| slot.iter().flat_map(|slot| slot.held()).all(|held| held.allowance != id));
         match context.mutation {
             Some(Mutation::SettledTwice) => {
                 ended.reservation.settle(*cost, now_us);
-                slot.give(unused, now_us);
+                give_unused();
             }
             Some(Mutation::ReturnedAfterItsEnd) if has_ended => {
                 ended.reservation.settle(*tokens, now_us);
-                slot.give(unused, now_us);
+                give_unused();
             }
             Some(Mutation::DebtDropped) => {
                 ended.reservation.settle(*cost.min(tokens), now_us);
@@ -195,7 +197,7 @@ impl Node {
         let mut reports = Vec::new();
         for call in self.calls.in_flight.values() {
             let Some(allowance) = call.reservation.allowance() else { continue };
-            let held = call.reservation.slot().held();
+            let held = call.reservation.slot().map(|slot| slot.held()).unwrap_or_default();
             let spent = held.iter().find(|held| held.allowance == allowance).map_or(0, |held| held.spent);
             reports.push((call.call.bucket.clone(), Spent { allowance, spent, close: true }));
         }

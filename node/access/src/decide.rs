@@ -2,7 +2,7 @@
 
 use crate::{
     authorize::{self, DecisionCache, RequestFacts},
-    identify::{self, ClientCertificate, CredentialLocation, Identity, Presented, TokenCache, reason},
+    identify::{self, ClientCertificate, CredentialLocation, Identity, KeyCache, Presented, TokenCache, reason},
     pending::{PendingCredential, ResolvedCredentials},
     problem::{ProblemType, Rejection},
     readings,
@@ -44,6 +44,8 @@ pub struct Rules<'s> {
     pub compiled: &'s Compiled,
     /// The decision cache. With `None`, policies are always evaluated and [`Access::policy`] holds the result.
     pub cache: Option<&'s Mutex<DecisionCache>>,
+    /// The cache of accepted keys, which must belong to the keys of `view`. With `None`, every key is searched for.
+    pub keys: Option<&'s Mutex<KeyCache>>,
     /// The cache of verified tokens. With `None`, every signature is checked.
     pub tokens: Option<&'s Mutex<TokenCache>>,
     /// Results for credentials that cannot be checked synchronously. With `None`, such credentials are rejected.

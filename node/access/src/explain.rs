@@ -102,6 +102,7 @@ fn explained(
         view,
         compiled,
         cache: None,
+        keys: None,
         tokens,
         resolved: None,
         proofs: None,

@@ -7,7 +7,7 @@ mod client_certificate;
 mod introspected;
 mod token;
 
-pub use api_key::accepts_canary;
+pub use api_key::{KeyCache, accepts_canary};
 pub use client_certificate::ClientCertificate;
 pub use token::{ASSERTION_SCHEME, KnownToken, TokenCache};
 
@@ -187,7 +187,7 @@ fn identify_by<'r>(
     now: &dyn Fn() -> Wall,
 ) -> Result<(Identity, CredentialLocation<'r>), Unidentified> {
     match method {
-        Method::ApiKey => api_key::identify(rules.view, request.presented, &route.key_headers, now),
+        Method::ApiKey => api_key::identify(rules.view, rules.keys, request.presented, &route.key_headers, now),
         Method::Token(issuer) => token::identify(rules, issuer.as_ref(), request, now),
         Method::Basic => basic::identify(rules, request.presented, now),
         Method::ClientCertificate => {

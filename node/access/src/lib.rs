@@ -28,8 +28,8 @@ pub use caller_token::CallerTokens;
 pub use decide::{Access, AccessRequest, Denied, Rules, Stage, decide};
 pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
-    API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KnownToken,
-    Presented, ProvenCredential, TokenCache, accepts_canary,
+    API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KeyCache,
+    KnownToken, Presented, ProvenCredential, TokenCache, accepts_canary,
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};

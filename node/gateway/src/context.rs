@@ -247,8 +247,8 @@ impl RequestContext {
         self.key = None;
         self.key_end = None;
         if let Some((key, shown)) = identity.credential.key() {
-            let shared = &self.connection.worker.shared;
-            shared.key_uses.note(&shown.hash, self.began_us);
+            let Worker { shared, key_uses, .. } = &*self.connection.worker;
+            key_uses.note(&shared.key_uses, &shown.hash, self.began_us);
             self.key = Some(key.id);
             self.key_end = shown.not_after.filter(|end| {
                 let notice_ms = u64::try_from(shared.settings.key_notice.as_millis()).unwrap_or(u64::MAX);
@@ -293,6 +293,12 @@ impl RequestContext {
     #[inline]
     pub(crate) fn metering(&mut self) -> Option<Metering<'_>> {
         Metering::of(self.call.as_mut(), &self.snapshot, self.route)
+    }
+
+    /// The metering of the call, if a cost depends on the body or the trailers of its response.
+    #[inline]
+    pub(crate) fn body_metering(&mut self) -> Option<Metering<'_>> {
+        Metering::of(self.call.as_mut().filter(|call| call.follows_answer()), &self.snapshot, self.route)
     }
 
     /// Admits the request and records when, by this machine's clock and the cluster's. Both are read here and not

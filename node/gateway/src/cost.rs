@@ -11,7 +11,7 @@ use crate::{
     filter,
     forward::{NO_ANSWER_IN_TIME, UploadBody},
     in_flight::RevocationGuard,
-    limit::{HeldCosts, WorkerLimit},
+    limit::{HeldCost, WorkerLimit},
     listen::client_body::ClientBody,
     record::CostMeter,
     routed::RoutedRequest,
@@ -39,8 +39,10 @@ pub(crate) struct RouteCosts {
     of_request: Vec<ValuePath>,
     /// The JSON fields to read from response bodies.
     of_answer: Vec<ValuePath>,
-    /// The response headers and trailers to read.
-    of_head: SmallVec<[Quantity; 1]>,
+    /// The response headers and trailers to read for costs that are [`CostKnown::AtEnd`].
+    of_head: Vec<Quantity>,
+    /// Whether any cost is [`CostKnown::AtEnd`].
+    follows_answer: bool,
     /// Whether the content or length of the request body is needed.
     reads_request: bool,
     /// Whether the response body must be parsed. `counts_answer` is also set if only its length is needed.
@@ -54,24 +56,33 @@ pub(crate) struct RouteCosts {
 struct LimitCost {
     /// Index into the route's enforced limits.
     place: usize,
-    /// The JSON key in the access log: `"tokens":`.
-    label: String,
-    told: MeteredCost,
     /// The amount that every call reserves, if it is constant.
     reserves: Option<u64>,
-    /// Index into [`RouteCosts::of_head`], if a single header or trailer gives the whole cost.
-    sole_field: Option<usize>,
-    model: Option<ValuePath>,
+    known: CostKnown,
     meter: Arc<CostMeter>,
+    /// The JSON key in the access log: `"tokens":`.
+    label: String,
+    told: Box<MeteredCost>,
+    model: Option<Box<ValuePath>>,
+}
+
+/// When the cost of a call is known.
+enum CostKnown {
+    /// From the start: the cost is the reservation.
+    AtStart,
+    /// With the response head: this header gives the whole cost.
+    InHeader(HeaderName),
+    /// Only when the response has ended.
+    AtEnd,
 }
 
 /// The metering state of one call.
 #[derive(Default)]
 pub(crate) struct MeteredCall {
-    /// In the same order as the route's costs.
-    reserved: SmallVec<[ReservedCost; 1]>,
-    pub(crate) held: HeldCosts,
-    answer: Option<SeenResponse>,
+    /// In the same order as the route's costs. The reservations for its fixed costs follow, until the call is admitted.
+    costs: SmallVec<[CallCost; 1]>,
+    /// `None` until the response begins, and if no cost is [`CostKnown::AtEnd`].
+    answer: Option<Box<SeenResponse>>,
 }
 
 /// A call together with the costs of its route. The call does not own them, which saves it a reference count.
@@ -80,22 +91,28 @@ pub(crate) struct Metering<'c> {
     call: &'c mut MeteredCall,
 }
 
-/// A call's reservation against one limit.
-struct ReservedCost {
+/// What a call costs against one limit.
+pub(crate) struct CallCost {
     /// Index into the route's enforced limits.
     place: usize,
-    tokens: u64,
+    /// The tokens to reserve.
+    pub(crate) tokens: u64,
+    /// The reservation, from when the limit grants it until it is settled.
+    pub(crate) held: Option<HeldCost>,
+    is_fixed: bool,
     /// The actual cost, once it is known.
     used: Option<u64>,
-    /// The price of each term, if the limit has a price table.
-    prices: Option<Box<[Decimal]>>,
+    prices: TermPrices,
 }
+
+/// The price of each term of a cost, if its limit has a price table.
+type TermPrices = Option<Box<[Decimal]>>;
 
 /// The metering data collected from a response.
 struct SeenResponse {
     /// `None` if the body is not needed.
-    scanner: Option<Box<ResponseScanner>>,
-    is_error: bool,
+    scanner: Option<ResponseScanner>,
+    status: StatusCode,
     /// The numbers found in headers and trailers, each with its index into [`RouteCosts::of_head`].
     fields: SmallVec<[(usize, Decimal); 1]>,
 }
@@ -117,22 +134,19 @@ impl RouteCosts {
                 // A limit name needs no escaping.
                 label: format!("\"{name}\":"),
                 reserves: is_fixed(&told).then(|| told.reserve.value(None, |_| None).ok()).flatten(),
-                told,
-                sole_field: None,
-                model: model.flatten(),
+                known: CostKnown::of(&told),
+                told: Box::new(told),
+                model: model.flatten().map(Box::new),
                 meter: limit.cost_meter(),
             })
         };
-        let mut costs: SmallVec<[LimitCost; 1]> = enforced.iter().enumerate().filter_map(one).collect();
+        let costs: SmallVec<[LimitCost; 1]> = enforced.iter().enumerate().filter_map(one).collect();
         let of_request: Vec<ValuePath> =
-            costs.iter().flat_map(|cost| cost.told.reserve.fields().chain(&cost.model)).cloned().collect();
+            costs.iter().flat_map(|cost| cost.told.reserve.fields().chain(cost.model.as_deref())).cloned().collect();
         let of_answer: Vec<ValuePath> = costs.iter().flat_map(|cost| cost.told.settle.fields()).cloned().collect();
-        let settled = costs.iter().flat_map(|cost| cost.told.settle.quantities());
+        let at_end = || costs.iter().filter(|cost| matches!(cost.known, CostKnown::AtEnd));
         let is_of_head = |quantity: &&Quantity| matches!(quantity, Quantity::Header(_) | Quantity::Trailer(_));
-        let of_head: SmallVec<[Quantity; 1]> = settled.filter(is_of_head).cloned().collect();
-        for cost in costs.iter_mut().filter(|cost| cost.told.prices.is_none()) {
-            cost.sole_field = of_head.iter().position(|field| cost.told.settle.quantities().eq([field]));
-        }
+        let of_head = at_end().flat_map(|cost| cost.told.settle.quantities()).filter(is_of_head).cloned().collect();
         let settles_by = |is: fn(&Quantity) -> bool| costs.iter().any(|cost| cost.told.settle.quantities().any(is));
         let reads_answer = !of_answer.is_empty() || settles_by(|quantity| matches!(quantity, Quantity::Events));
         let is_length = |quantity: &Quantity| matches!(quantity, Quantity::Bytes(_));
@@ -142,6 +156,7 @@ impl RouteCosts {
             of_request,
             of_answer,
             of_head,
+            follows_answer: at_end().next().is_some(),
             reads_answer,
             counts_answer: reads_answer || settles_by(is_length),
             reads_trailers: settles_by(|quantity| matches!(quantity, Quantity::Trailer(_))),
@@ -161,13 +176,21 @@ impl RouteCosts {
         }
     }
 
-    /// Creates the scanner for the body of a response with these headers.
+    /// Begins to follow a response with these headers.
     #[inline(never)]
-    fn scanner(&self, fields: &impl FieldValues) -> Box<ResponseScanner> {
+    fn follow(&self, status: StatusCode, fields: &impl FieldValues) -> Box<SeenResponse> {
+        let scanner = self.counts_answer.then(|| self.scanner(fields));
+        let mut answer = Box::new(SeenResponse { scanner, status, fields: SmallVec::new() });
+        answer.note(self, fields, false);
+        answer
+    }
+
+    /// Creates the scanner for the body of a response with these headers.
+    fn scanner(&self, fields: &impl FieldValues) -> ResponseScanner {
         let (media, coding) = (header::CONTENT_TYPE, header::CONTENT_ENCODING);
         let media = fields.named(&media).next().and_then(|media| str::from_utf8(media).ok());
         let is_readable = fields.named(&coding).next().is_none_or(|coding| coding == b"identity");
-        Box::new(ResponseScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable))
+        ResponseScanner::new(&self.of_answer, media.unwrap_or_default(), is_readable)
     }
 
     /// The length of the request body, or 0 if it is not needed. `None` if the body must be read to compute the cost.
@@ -225,6 +248,7 @@ async fn assess_body(
 
 /// Stores the maximum cost of a request in its context. `scanner` has scanned the body, if that was read. `length` is
 /// the length of the body.
+#[inline]
 fn note(
     context: &mut RequestContext,
     costs: &RouteCosts,
@@ -232,33 +256,61 @@ fn note(
     scanner: Option<&ValueScanner>,
     length: u64,
 ) -> Result<(), Rejection> {
-    let known = |quantity: &Quantity| match quantity {
-        Quantity::Field(path) => scanner?.number(path),
-        Quantity::Header(name) => headers.number(name),
-        Quantity::Bytes(per) => Some(Quantity::length(length, *per)),
-        _ => None,
-    };
     let call = context.call.insert(MeteredCall::default());
     for cost in &costs.costs {
         let (tokens, prices) = match cost.reserves {
             Some(tokens) => (tokens, None),
-            None => {
-                let prices = cost.prices(scanner)?;
-                let tokens = cost.told.reserve.value(prices.as_deref(), known).map_err(|term| {
-                    let detail = format!("the request must state its maximum cost: {term}, a number");
-                    Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail)
-                })?;
-                (tokens, prices)
-            }
+            None => cost.reservation(headers, scanner, length)?,
         };
-        call.reserved.push(ReservedCost { place: cost.place, tokens: tokens.max(1), used: None, prices });
+        call.costs.push(CallCost {
+            place: cost.place,
+            tokens: tokens.max(1),
+            held: None,
+            is_fixed: false,
+            used: None,
+            prices,
+        });
     }
     Ok(())
 }
 
+impl CostKnown {
+    fn of(told: &MeteredCost) -> Self {
+        let is_plain = told.prices.is_none() && told.on_overrun != OnOverrun::Cut;
+        let mut quantities = told.settle.quantities();
+        match (quantities.next(), quantities.next()) {
+            (None, _) => Self::AtStart,
+            (Some(Quantity::Header(name)), None) if is_plain => Self::InHeader(name.clone()),
+            _ => Self::AtEnd,
+        }
+    }
+}
+
 impl LimitCost {
+    /// The tokens that a request must reserve, and its prices. The arguments are those of [`note`].
+    #[inline(never)]
+    fn reservation(
+        &self,
+        headers: &HeaderMap,
+        scanner: Option<&ValueScanner>,
+        length: u64,
+    ) -> Result<(u64, TermPrices), Rejection> {
+        let known = |quantity: &Quantity| match quantity {
+            Quantity::Field(path) => scanner?.number(path),
+            Quantity::Header(name) => headers.number(name),
+            Quantity::Bytes(per) => Some(Quantity::length(length, *per)),
+            _ => None,
+        };
+        let prices = self.prices(scanner)?;
+        let tokens = self.told.reserve.value(prices.as_deref(), known).map_err(|term| {
+            let detail = format!("the request must state its maximum cost: {term}, a number");
+            Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail)
+        })?;
+        Ok((tokens, prices))
+    }
+
     /// The prices of the model that the request names, or `None` if the limit has no price table.
-    fn prices(&self, scanner: Option<&ValueScanner>) -> Result<Option<Box<[Decimal]>>, Rejection> {
+    fn prices(&self, scanner: Option<&ValueScanner>) -> Result<TermPrices, Rejection> {
         let Some(table) = &self.told.prices else { return Ok(None) };
         let model = match self.model.as_ref().zip(scanner).and_then(|(path, scanner)| scanner.found(path)) {
             Some(FoundValue::Text(model)) => model.clone(),
@@ -313,33 +365,59 @@ impl FieldValues for FieldLines {
     }
 }
 
+impl CallCost {
+    /// The cost of a call whose response states none: nothing for an error, otherwise the whole reservation.
+    const fn unstated(&self, status: StatusCode) -> u64 {
+        if status.as_u16() >= 400 { 0 } else { self.tokens }
+    }
+}
+
 impl MeteredCall {
-    /// The tokens reserved against the route's limit at index `place`, or `None` if that limit has a fixed cost.
+    /// The cost against the route's first metered limit.
+    pub(crate) fn first(&mut self) -> Option<&mut CallCost> {
+        self.costs.first_mut()
+    }
+
+    /// The tokens to reserve against the route's limit at index `place`, or `None` if that limit has a fixed cost.
     pub(crate) fn reserved(&self, place: usize) -> Option<u64> {
-        self.reserved.iter().find(|reserved| reserved.place == place).map(|reserved| reserved.tokens)
+        self.costs.iter().find(|cost| cost.place == place && !cost.is_fixed).map(|cost| cost.tokens)
+    }
+
+    /// Takes over a reservation of `tokens` against the route's limit at index `place`.
+    pub(crate) fn hold(&mut self, place: usize, tokens: u64, held: HeldCost) {
+        let held = Some(held);
+        match self.costs.iter_mut().find(|cost| cost.place == place) {
+            Some(cost) => cost.held = held,
+            None => self.costs.push(CallCost { place, tokens, held, is_fixed: true, used: None, prices: None }),
+        }
     }
 
     /// Called when the limits have admitted the call. Settles the fixed costs immediately.
     pub(crate) fn admitted(&mut self, worker: &Worker) {
-        // Every held cost is metered, so none is fixed.
-        if self.held.len() == self.reserved.len() {
-            return;
-        }
-        while let Some(fixed) = self.held.iter().position(|held| self.reserved(held.place).is_none()) {
-            let held = self.held.swap_remove(fixed);
-            let tokens = held.tokens;
-            held.settle(tokens, worker, worker.shared.clock.boot_us());
+        for cost in self.costs.iter_mut().filter(|cost| cost.is_fixed) {
+            if let Some(held) = cost.held.take() {
+                held.settle(cost.tokens, worker, worker.shared.clock.boot_us());
+            }
         }
     }
 
-    /// The actual cost for each limit, labelled with the limit's name as a JSON key. Empty until the call has ended,
-    /// and if it was not admitted.
+    /// Called when a limit has rejected the call. Returns all that it has reserved.
+    pub(crate) fn give_back(&mut self, worker: &Worker) {
+        let now_us = worker.shared.clock.boot_us();
+        for held in self.costs.iter_mut().filter_map(|cost| cost.held.take()) {
+            held.settle(0, worker, now_us);
+        }
+    }
+
+    /// Whether a cost depends on the body or the trailers of the response, which has begun.
+    pub(crate) const fn follows_answer(&self) -> bool {
+        self.answer.is_some()
+    }
+
+    /// The actual cost for each limit, labelled with the limit's name as a JSON key. Call it once the call is
+    /// settled. Empty if the call was not admitted.
     pub(crate) fn used<'c>(&'c self, costs: &'c RouteCosts) -> impl Iterator<Item = (&'c str, u64)> {
-        costs
-            .costs
-            .iter()
-            .zip(&self.reserved)
-            .filter_map(|(cost, reserved)| Some((cost.label.as_str(), reserved.used?)))
+        costs.costs.iter().zip(&self.costs).filter_map(|(limit, cost)| Some((limit.label.as_str(), cost.used?)))
     }
 }
 
@@ -351,14 +429,24 @@ impl<'c> Metering<'c> {
     }
 
     /// Called with the status and headers of the upstream's response.
+    #[inline]
     pub(crate) fn answered(&mut self, status: StatusCode, fields: &impl FieldValues) {
         // Another protocol follows, which cannot be metered.
         if status == StatusCode::SWITCHING_PROTOCOLS {
             return;
         }
-        let scanner = self.costs.counts_answer.then(|| self.costs.scanner(fields));
-        let answer = SeenResponse { scanner, is_error: status.as_u16() >= 400, fields: SmallVec::new() };
-        self.call.answer.insert(answer).note(self.costs, fields, false);
+        for (limit, cost) in self.costs.costs.iter().zip(&mut self.call.costs) {
+            cost.used = match &limit.known {
+                CostKnown::AtStart => Some(cost.tokens),
+                CostKnown::InHeader(name) => {
+                    Some(fields.number(name).map_or(cost.unstated(status), Decimal::rounded_up))
+                }
+                CostKnown::AtEnd => None,
+            };
+        }
+        if self.costs.follows_answer {
+            self.call.answer = Some(self.costs.follow(status, fields));
+        }
     }
 
     /// Scans a chunk of the response body. Returns whether the response may continue.
@@ -374,10 +462,10 @@ impl<'c> Metering<'c> {
     /// Whether the cost so far exceeds the reservation on a limit that cuts the response on overrun.
     fn is_overrun(&self) -> bool {
         let Some(answer) = &self.call.answer else { return false };
-        self.costs.costs.iter().zip(&self.call.reserved).any(|(cost, reserved)| {
+        self.costs.costs.iter().zip(&self.call.costs).any(|(limit, cost)| {
             let so_far =
-                || cost.told.settle.so_far(reserved.prices.as_deref(), |quantity| answer.known(self.costs, quantity));
-            cost.told.on_overrun == OnOverrun::Cut && so_far() > reserved.tokens
+                || limit.told.settle.so_far(cost.prices.as_deref(), |quantity| answer.known(self.costs, quantity));
+            limit.told.on_overrun == OnOverrun::Cut && so_far() > cost.tokens
         })
     }
 
@@ -390,49 +478,46 @@ impl<'c> Metering<'c> {
 
     /// Settles a call that ended before boot clock time `now_us`. `reached` is set if any part of the request may have
     /// reached the upstream.
+    #[inline]
     pub(crate) fn settle(&mut self, worker: &Worker, reached: bool, now_us: u64) {
-        if self.call.held.is_empty() {
-            return;
+        if let Some(answer) = self.call.answer.take() {
+            answer.end(self.costs, &mut self.call.costs);
         }
-        if let Some(scanner) = self.call.answer.as_mut().and_then(|answer| answer.scanner.as_mut()) {
-            scanner.finish();
-        }
-        while let Some(held) = self.call.held.pop() {
-            let mut told = self.costs.costs.iter().zip(&mut self.call.reserved);
-            let Some((cost, reserved)) = told.find(|(cost, _)| cost.place == held.place) else {
-                // A fixed cost of a call that was never admitted, because the client disconnected while it waited.
-                held.settle(0, worker, now_us);
-                continue;
-            };
-            let (tokens, prices) = (reserved.tokens, reserved.prices.as_deref());
-            let used = match &self.call.answer {
-                None if !reached => 0,
-                Some(answer) if !cost.told.settle.0.is_empty() => {
-                    let told = match cost.sole_field {
-                        Some(place) => answer.field(|other| other == place).map(Decimal::rounded_up),
-                        None => cost.told.settle.value(prices, |quantity| answer.known(self.costs, quantity)).ok(),
-                    };
-                    told.unwrap_or(if answer.is_error { 0 } else { tokens })
-                }
-                _ => tokens,
-            };
-            cost.meter.count(tokens, used);
-            reserved.used = Some(used);
+        let mut limits = self.costs.costs.iter();
+        for cost in &mut self.call.costs {
+            let limit = limits.next();
+            let Some(held) = cost.held.take() else { continue };
+            // A fixed cost is still held only if the client disconnected while the call waited for admission.
+            let used = limit.map_or(0, |limit| {
+                let used = *cost.used.get_or_insert(if reached { cost.tokens } else { 0 });
+                limit.meter.count(cost.tokens, used);
+                used
+            });
             held.settle(used, worker, now_us);
         }
     }
 }
 
 impl SeenResponse {
-    #[inline]
-    fn known(&self, costs: &RouteCosts, quantity: &Quantity) -> Option<Decimal> {
-        let field = || self.field(|place| costs.of_head.get(place) == Some(quantity));
-        self.scanner.as_ref().and_then(|scanner| scanner.known(quantity)).or_else(field)
+    /// Works out the costs that are known only now, when the response has ended or broken off.
+    #[inline(never)]
+    #[expect(clippy::boxed_local, reason = "the box is freed here, not in the code that every call runs")]
+    fn end(mut self: Box<Self>, route: &RouteCosts, costs: &mut [CallCost]) {
+        if let Some(scanner) = &mut self.scanner {
+            scanner.finish();
+        }
+        for (limit, cost) in route.costs.iter().zip(costs).filter(|(limit, _)| matches!(limit.known, CostKnown::AtEnd))
+        {
+            let stated = limit.told.settle.value(cost.prices.as_deref(), |quantity| self.known(route, quantity));
+            cost.used = Some(stated.unwrap_or(cost.unstated(self.status)));
+        }
     }
 
     #[inline]
-    fn field(&self, is_at: impl Fn(usize) -> bool) -> Option<Decimal> {
-        self.fields.iter().find(|(place, _)| is_at(*place)).map(|(_, number)| *number)
+    fn known(&self, costs: &RouteCosts, quantity: &Quantity) -> Option<Decimal> {
+        let is_of_it = |(place, _): &&(usize, Decimal)| costs.of_head.get(*place) == Some(quantity);
+        let field = || self.fields.iter().find(is_of_it).map(|(_, number)| *number);
+        self.scanner.as_ref().and_then(|scanner| scanner.known(quantity)).or_else(field)
     }
 
     /// Records the numbers found in headers or trailers.

@@ -37,7 +37,9 @@ pub(crate) use pool::UpstreamPool;
 pub use throttle::UpstreamLoad;
 pub(crate) use upstream_body::UpstreamBody;
 
-use super::{Worker, batch, context::RequestContext, limit::LimitsPassed, overload, traces::TracedStage};
+use super::{
+    Worker, batch, context::RequestContext, limit::LimitsPassed, memory::PooledBuffer, overload, traces::TracedStage,
+};
 use access::problem::{ProblemType, Rejection};
 use begun::BufferedBodyPrefix;
 use connect::{ConnectError, ConnectOptions};
@@ -59,12 +61,12 @@ pub(crate) struct UpstreamHead<'r> {
     pub(crate) uri: &'r Uri,
     pub(crate) headers: &'r mut HeaderMap,
     /// Headers that are already serialized: see [`headers::OwnFields`]. Empty if [`UpstreamPool::can_share`] is true.
-    pub(crate) lines: Vec<u8>,
+    pub(crate) lines: PooledBuffer,
 }
 
 impl<'r> From<&'r mut Parts> for UpstreamHead<'r> {
     fn from(parts: &'r mut Parts) -> Self {
-        Self { method: &parts.method, uri: &parts.uri, headers: &mut parts.headers, lines: Vec::new() }
+        Self { method: &parts.method, uri: &parts.uri, headers: &mut parts.headers, lines: PooledBuffer::default() }
     }
 }
 
@@ -181,12 +183,11 @@ pub(crate) async fn forward(
         let mut pooled = match taken {
             PoolCheckout::Idle(pooled) => pooled,
             PoolCheckout::Connect(permit) => {
-                // Boxed: the handshake state would make every request's future several times larger, and that future
-                // gets moved.
-                let connecting = {
-                    let options = connect_options(context, pool, may_share, now_us);
-                    Box::pin(connect::connect(permit, upstream.connect_timeout, options))
-                };
+                let connecting = connect::connect(
+                    permit,
+                    upstream.connect_timeout,
+                    connect_options(context, pool, may_share, now_us),
+                );
                 let connected = connecting.await;
                 watch.rearm(response_timeout);
                 match connected {

@@ -8,6 +8,7 @@
 
 use access::CredentialRef;
 use machine::key::SecretHash;
+use parking_lot::Mutex;
 use std::{
     sync::{
         OnceLock,
@@ -30,6 +31,13 @@ pub(crate) struct KeyUses {
     since_us: u64,
 }
 
+/// Uses that a worker collects before it records them.
+const BATCH: usize = 32;
+
+/// One worker's latest uses. A line of the table is rarely in a CPU cache, and the misses of a batch overlap.
+#[derive(Default)]
+pub(crate) struct RecentKeyUses(Mutex<Vec<(SecretHash, u64)>>);
+
 /// Boot clock minutes, counted from 1. 0 means never.
 #[repr(align(64))]
 #[derive(Default)]
@@ -42,6 +50,23 @@ pub struct KeyUseReport {
     pub known: Duration,
     /// For each secret, a lower bound on the time since it was last presented, or `None` if it was not presented.
     pub used: Vec<Option<Duration>>,
+}
+
+impl RecentKeyUses {
+    /// Like [`KeyUses::note`], but the use reaches `table` only with a full batch or on [`Self::flush`].
+    pub(crate) fn note(&self, table: &KeyUses, secret: &SecretHash, now_us: u64) {
+        let mut uses = self.0.lock();
+        uses.push((*secret, now_us));
+        if uses.len() >= BATCH {
+            drop(uses);
+            self.flush(table);
+        }
+    }
+
+    /// Records the collected uses in `table`. Must precede every report.
+    pub(crate) fn flush(&self, table: &KeyUses) {
+        self.0.lock().drain(..).for_each(|(secret, used_us)| table.note(&secret, used_us));
+    }
 }
 
 impl KeyUses {

@@ -22,7 +22,7 @@ mod subjects;
 pub(crate) use fields::{RateLimitStatus, is_rate_limit_field};
 pub(crate) use kept::{NodeLimits, RouteLimits, WorkerLimit, WorkerLimits};
 pub(crate) use messages::MessageLimits;
-pub(crate) use metered::HeldCosts;
+pub(crate) use metered::HeldCost;
 
 use super::{
     context::RequestContext,

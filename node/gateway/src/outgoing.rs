@@ -9,6 +9,7 @@ use crate::{
     },
     grpc,
     limit::LimitsPassed,
+    memory::PooledBuffer,
     response_checks,
     routed::RoutedRequest,
     tunnel,
@@ -16,14 +17,11 @@ use crate::{
 use access::{CDN_LOOP, CredentialLocation, Identity, problem::Rejection};
 use http::request::Parts;
 
-/// Initial capacity for the header lines that the gateway adds, with some to spare.
-const LINES_BYTES: usize = 512;
-
 /// The state of an upstream request other than its head.
 pub(crate) struct Outgoing {
     pub(crate) wants_websocket: bool,
     /// The gateway's own headers as raw lines. Empty if they were put into the header map.
-    lines: Vec<u8>,
+    lines: PooledBuffer,
     /// Whether the request authenticates its whole connection: see [`forward::authenticates_connection`].
     logs_in: bool,
     /// The copy of the request for the mirror upstream.
@@ -62,8 +60,8 @@ pub(crate) fn write_head(
         request_id: &context.request_id,
         trace: &context.trace_parent,
     };
-    let mut lines = can_write_raw_lines(context, routed, pool).then(|| Vec::with_capacity(LINES_BYTES));
-    headers::for_upstream(&mut parts.headers, lines.as_mut(), facts);
+    let mut lines = can_write_raw_lines(context, routed, pool).then(PooledBuffer::take);
+    headers::for_upstream(&mut parts.headers, lines.as_deref_mut(), facts);
     let mirror = routed.state.mirror.as_ref().filter(|_| !wants_websocket);
     let mirrored =
         mirror.and_then(|mirror| mirror.copy(&context.connection.worker, route, &parts.headers, keeps_token));
@@ -85,7 +83,7 @@ pub(crate) fn write_head(
         tunnel::write_upgrade(&mut parts.headers);
     }
     if let Some(name) = &context.snapshot.plan.compiled.cdn_name {
-        lines.as_mut().map_or(OwnFields::Map(&mut parts.headers), OwnFields::Lines).add(CDN_LOOP, name);
+        lines.as_deref_mut().map_or(OwnFields::Map(&mut parts.headers), OwnFields::Lines).add(CDN_LOOP, name);
     }
     let logs_in = seen.authorization && forward::authenticates_connection(&parts.headers);
     // A trusted proxy's login ends with its response, so it does not apply to later requests.

@@ -81,6 +81,7 @@ pub(crate) fn authorize<'s>(
         view: &snapshot.view,
         compiled: &snapshot.plan.compiled,
         cache: Some(&snapshot.plan.decisions),
+        keys: Some(&snapshot.keys),
         tokens: Some(&worker.tokens),
         resolved: Some(&shared.resolver.known),
         proofs: Some(&shared.proofs),

@@ -440,6 +440,7 @@ impl GatewayHandle {
     #[must_use]
     pub fn key_uses(&self, secrets: &[SecretHash]) -> KeyUseReport {
         let shared = &self.running().shared;
+        self.running().workers.iter().for_each(|worker| worker.key_uses.flush(&shared.key_uses));
         shared.key_uses.report(secrets, shared.clock.boot_us())
     }
 

@@ -13,7 +13,7 @@ use super::{
     firewall::RouteFirewall,
     forward::{Deadlines, Mirror, UpstreamPool, discovery::Discovery, health::NodeTargets},
     in_flight::RequestsInFlight,
-    key_use::KeyUses,
+    key_use::{KeyUses, RecentKeyUses},
     limit::{NodeLimits, RouteLimits, WorkerLimits},
     overload::{ClientRequests, Overload},
     random::Random,
@@ -25,7 +25,7 @@ use super::{
 };
 use crate::listen::{admission::ClientConnections, connection::Connection, http1::DateField};
 use ::firewall::FirewallRules;
-use access::{CallerTokens, DecisionCache, TokenCache, problem::Rejection};
+use access::{CallerTokens, DecisionCache, KeyCache, TokenCache, problem::Rejection};
 use allowances::inject_bug;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use http::HeaderValue;
@@ -125,6 +125,8 @@ pub(crate) struct Worker {
     pub(crate) random: Random,
     /// Recent callers, if anomaly detection is on.
     pub(crate) seen: Mutex<anomalies::SeenCallers>,
+    /// Uses of keys that are not yet in [`Shared::key_uses`].
+    pub(crate) key_uses: RecentKeyUses,
     /// Tokens that this worker has verified.
     pub(crate) tokens: Mutex<TokenCache>,
     /// The tokens that identify callers to upstreams.
@@ -145,6 +147,8 @@ struct Local {
 pub(crate) struct Snapshot {
     pub(crate) view: Arc<View>,
     pub(crate) plan: Arc<RoutingPlan>,
+    /// The accepted keys. Shared only by snapshots whose views have the same keys.
+    pub(crate) keys: Arc<Mutex<KeyCache>>,
 }
 
 /// The compiled resources, with this worker's state for each.
@@ -228,7 +232,7 @@ impl Worker {
         let published = shared.published.load_full();
         let random = Random::default();
         let plan = Arc::new(RoutingPlan::new(&published, None, index, &random));
-        let snapshot = Arc::new(Snapshot { view: published.view.clone(), plan });
+        let snapshot = Arc::new(Snapshot { view: published.view.clone(), plan, keys: Arc::default() });
         Self {
             index,
             shared,
@@ -247,6 +251,7 @@ impl Worker {
             date: DateField::default(),
             random,
             seen: Mutex::default(),
+            key_uses: RecentKeyUses::default(),
             tokens: Mutex::default(),
             caller_tokens: Mutex::default(),
             local: Mutex::new(Local { published, snapshot }),
@@ -268,7 +273,10 @@ impl Worker {
                 let before = Some(&*local.snapshot.plan);
                 Arc::new(RoutingPlan::new(&published, before, self.index, &self.random))
             };
-            local.snapshot = Arc::new(Snapshot { view: published.view.clone(), plan });
+            // INVARIANT: no cached key survives a change of the keys: `key_creation_and_revocation_apply_on_open_connections`.
+            let has_same_keys = published.view.registry.keys.ptr_eq(&before.view.registry.keys);
+            let keys = if has_same_keys { Arc::clone(&local.snapshot.keys) } else { Arc::default() };
+            local.snapshot = Arc::new(Snapshot { view: published.view.clone(), plan, keys });
             local.published = Arc::clone(&published);
         }
         local.snapshot.clone()

@@ -130,7 +130,8 @@ impl HistogramBuckets {
 
 impl HistogramFn for HistogramBuckets {
     fn record(&self, value: f64) {
-        let place = self.bounds.partition_point(|bound| *bound < value);
+        // Counting is faster than a binary search here, because no comparison waits for another.
+        let place = self.bounds.iter().filter(|bound| **bound < value).count();
         if let Some(count) = self.counts.get(place) {
             count.fetch_add(1, Relaxed);
         }

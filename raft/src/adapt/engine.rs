@@ -330,6 +330,8 @@ fn config(timing: &Timing, maintenance: &Maintenance) -> Result<Config, StartErr
     let config = Config {
         cluster_name: "quorate".to_owned(),
         heartbeat_interval: ms(timing.heartbeat),
+        // Entries and the quorum rounds of lease renewals show that the leader is alive just as well.
+        heartbeat_min_interval: Some(ms(timing.heartbeat)),
         election_timeout_min: ms(timing.election_min),
         election_timeout_max: ms(timing.election_max),
         max_payload_entries: ENTRIES_PER_APPEND_MAX,

@@ -4,21 +4,42 @@
 //! reason.
 
 use super::{API_KEY, Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, reason};
-use crate::credential::{self, Credential, Malformed};
+use crate::{
+    credential::{self, Credential, Malformed},
+    recent::RecentMap,
+};
 use http::{HeaderMap, HeaderName, header};
 use machine::{
     View, Wall,
-    key::{Key, KeyOrigin, Secret, SecretHash},
+    key::{Key, KeyId, KeyOrigin, Secret, SecretHash},
 };
+use parking_lot::Mutex;
 use resources::key_header::KeyHeader;
 use std::{borrow::Cow, sync::Arc};
 
 /// Longer credentials are rejected without being hashed.
 const CREDENTIAL_BYTES_MAX: usize = 4096;
 
+/// Keys in each half of a [`KeyCache`]: as many as a table of 2 MiB holds.
+const CACHED_KEYS_MAX: usize = 14_000;
+
+/// The keys that one worker has accepted recently, by the hash of their secret. With thousands of keys in use, a search
+/// of the registry misses the CPU caches at every level of its trees.
+///
+/// Only the search is saved: every request checks the key again. A cache must be used only with views that have the
+/// same [`machine::Registry::keys`].
+pub struct KeyCache(RecentMap<Key, SecretHash>);
+
+impl Default for KeyCache {
+    fn default() -> Self {
+        Self(RecentMap::new(CACHED_KEYS_MAX * size_of::<Key>()))
+    }
+}
+
 /// Looks up the presented key and its consumer.
 pub(super) fn identify<'p>(
     view: &View,
+    cache: Option<&Mutex<KeyCache>>,
     presented: Presented<'_>,
     places: &'p [KeyHeader],
     now: impl FnOnce() -> Wall,
@@ -26,9 +47,9 @@ pub(super) fn identify<'p>(
     let found = match presented {
         Presented::Headers(headers) => {
             let (text, place) = in_headers(headers, places)?;
-            return Ok((find(view, &text, now)?, place));
+            return Ok((find(view, cache, &text, now)?, place));
         }
-        Presented::Text(text) => find(view, text, now),
+        Presented::Text(text) => find(view, cache, text, now),
         Presented::Id(id) => {
             let key = view.registry.keys.get(&id).filter(|key| key.origin != KeyOrigin::Password);
             key.ok_or(reason::UNKNOWN).and_then(|key| check(view, key, None, now))
@@ -42,25 +63,41 @@ pub(super) fn identify<'p>(
 ///
 /// # Errors
 /// One of [`reason`].
-fn find(view: &View, text: &str, now: impl FnOnce() -> Wall) -> Result<Identity, &'static str> {
+fn find(
+    view: &View,
+    cache: Option<&Mutex<KeyCache>>,
+    text: &str,
+    now: impl FnOnce() -> Wall,
+) -> Result<Identity, &'static str> {
     let registry = &view.registry;
-    let (key, shown) = match Credential::parse(text) {
-        Ok(credential) => {
-            // Hash before the lookup, so that timing does not reveal whether the id exists.
-            let shown = credential.hash();
-            let key = registry.keys.get(&credential.id()).filter(|key| key.origin == KeyOrigin::Issued);
-            (key, shown)
-        }
+    // Hash before the lookup, so that timing does not reveal whether the id exists.
+    let (id, shown) = match Credential::parse(text) {
+        Ok(credential) => (Some(credential.id()), credential.hash()),
         Err(Malformed::Mistyped) => return Err(reason::MISTYPED),
         // If no keys were imported, foreign tokens need not be hashed.
         Err(Malformed::Foreign) if registry.keys_by_hash.is_empty() => return Err(reason::UNKNOWN),
-        Err(Malformed::Foreign) => {
-            let shown = credential::hash_of_text(text);
-            (registry.key_of_hash(&shown), shown)
-        }
+        Err(Malformed::Foreign) => (None, credential::hash_of_text(text)),
     };
-    let key = key.ok_or(reason::UNKNOWN)?;
-    check(view, key, Some(&shown), now)
+    let mut cache = cache.map(Mutex::lock);
+    if let Some(key) = cache.as_mut().and_then(|cache| cache.0.get(&shown)).filter(|key| is_named(key, id)) {
+        return check(view, key, Some(&shown), now);
+    }
+    let key = id.map_or_else(|| registry.key_of_hash(&shown), |id| registry.keys.get(&id));
+    let key = key.filter(|key| is_named(key, id)).ok_or(reason::UNKNOWN)?;
+    let identity = check(view, key, Some(&shown), now)?;
+    // Only accepted keys are cached, so a stranger cannot evict any.
+    if let Some(cache) = &mut cache {
+        cache.0.insert(shown, key.clone(), size_of::<Key>());
+    }
+    Ok(identity)
+}
+
+/// Whether a credential can belong to this key. An issued credential contains the key's `id`, an imported one does not.
+fn is_named(key: &Key, id: Option<KeyId>) -> bool {
+    match id {
+        Some(id) => key.id == id && key.origin == KeyOrigin::Issued,
+        None => key.origin == KeyOrigin::Imported,
+    }
 }
 
 /// Checks that a key is valid: its secret (if one is presented), its expiry and its consumer. Most keys never expire,
@@ -133,11 +170,7 @@ fn place_of(name: &HeaderName) -> CredentialLocation<'_> {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use machine::{
-        Name,
-        consumer::Consumer,
-        key::{KeyFields, KeyId},
-    };
+    use machine::{Name, consumer::Consumer, key::KeyFields};
     use std::collections::{BTreeMap, BTreeSet};
 
     fn view(keys: Vec<KeyFields>, enabled: bool) -> View {
@@ -174,7 +207,11 @@ mod tests {
     }
 
     fn told(view: &View, text: &str, now: u64) -> &'static str {
-        match find(view, text, || Wall(now)) {
+        told_with(None, view, text, now)
+    }
+
+    fn told_with(cache: Option<&Mutex<KeyCache>>, view: &View, text: &str, now: u64) -> &'static str {
+        match find(view, cache, text, || Wall(now)) {
             Ok(caller) => {
                 assert_eq!(caller.caller.name(), "acme");
                 "accepted"
@@ -239,6 +276,29 @@ mod tests {
         let view = view(vec![imported], true);
         assert_eq!(told(&view, "legacy-key", 1), "accepted");
         assert_eq!(told(&view, "legacy-kez", 1), reason::UNKNOWN);
+    }
+
+    #[test]
+    fn a_cached_key_is_checked_like_any_other() {
+        let issued = Credential::generate().unwrap();
+        let mut imported = key(KeyId([1; 10]), credential::hash_of_text("legacy-key"), None);
+        imported.origin = KeyOrigin::Imported;
+        let keys = vec![key(issued.id(), issued.hash(), Some(Wall(100))), imported];
+        let (enabled, disabled, cache) = (view(keys.clone(), true), view(keys, false), Mutex::default());
+        let told = |view, text: &str, now| told_with(Some(&cache), view, text, now);
+        for _ in 0..2 {
+            assert_eq!([told(&enabled, &issued.text(), 99), told(&enabled, "legacy-key", 99)], ["accepted"; 2]);
+        }
+        assert_eq!(told(&enabled, &issued.text(), 100), reason::EXPIRED);
+        assert_eq!(told(&disabled, "legacy-key", 99), reason::DISABLED);
+
+        // A cached key does not match its secret under another id, or in the other format.
+        let twin = Credential::generate().unwrap();
+        for hash in [twin.hash(), credential::hash_of_text("foreign")] {
+            let same_secret = key(issued.id(), hash, None);
+            cache.lock().0.insert(hash, same_secret.into(), 1);
+        }
+        assert_eq!([told(&enabled, &twin.text(), 99), told(&enabled, "foreign", 99)], [reason::UNKNOWN; 2]);
     }
 
     #[test]

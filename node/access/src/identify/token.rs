@@ -321,6 +321,7 @@ mod tests {
             view: &view,
             compiled: &compiled,
             cache: None,
+            keys: None,
             tokens: None,
             resolved: Some(&resolved),
             proofs: None,

@@ -472,7 +472,7 @@ impl ResponseBody {
         if this.context.as_ref().is_some_and(|context| context.is_cancelled()) {
             return this.cancel();
         }
-        let call = this.context.as_mut().and_then(|context| context.metering());
+        let call = this.context.as_mut().and_then(|context| context.body_metering());
         match &mut this.content {
             BodySource::Nothing => {
                 this.finish();

@@ -8,6 +8,7 @@ use super::{
     proxy_protocol,
 };
 use crate::coalesced_writer::CoalescedWriter;
+use futures::future::BoxFuture;
 use resources::{compile::CompiledTarget, document::UpstreamProtocol, link_local::is_link_local};
 use rustls::ClientConfig;
 use std::{io, net::IpAddr, sync::Arc, time::Duration};
@@ -40,7 +41,18 @@ pub(crate) struct ConnectOptions {
 }
 
 /// Opens a connection, or waits for a shareable one that another request is opening.
-pub(crate) async fn connect(
+///
+/// Boxed here, out of line: the handshake state would otherwise add some 30 KB to the stack frame of every request.
+#[inline(never)]
+pub(crate) fn connect(
+    permit: Permit,
+    at_most: Duration,
+    options: ConnectOptions,
+) -> BoxFuture<'static, Result<PooledConnection, ConnectError>> {
+    Box::pin(connect_within(permit, at_most, options))
+}
+
+async fn connect_within(
     permit: Permit,
     at_most: Duration,
     options: ConnectOptions,

@@ -22,37 +22,39 @@ use smallvec::SmallVec;
 use std::{cell::Cell, pin::pin, sync::Arc};
 
 /// A call's reservation against one limit.
-pub(crate) struct HeldCost {
-    /// Index into the route's enforced limits.
-    pub(crate) place: usize,
-    pub(crate) tokens: u64,
-    origin: CostSource,
+pub(crate) enum HeldCost {
+    Cluster(Reservation),
+    /// Tokens from a bucket of a limit with `scope: node`.
+    Node(Box<NodeReservation>),
 }
 
-enum CostSource {
-    Cluster(Reservation),
-    /// A bucket of a limit with `scope: node`.
-    Node {
-        limit: Arc<WorkerLimit>,
-        subject: Box<[u8]>,
-        is_overflow: bool,
-    },
+pub(crate) struct NodeReservation {
+    limit: Arc<WorkerLimit>,
+    subject: SmallVec<[u8; 32]>,
+    is_overflow: bool,
+    tokens: u64,
 }
 
 impl HeldCost {
     /// Settles the reservation with the actual `cost` of a call that ended before `now_us`.
     #[inline]
     pub(crate) fn settle(self, cost: u64, worker: &Worker, now_us: u64) {
-        match self.origin {
-            CostSource::Cluster(reservation) => {
+        match self {
+            Self::Cluster(reservation) => {
                 reservation.settle(cost, now_us);
             }
-            CostSource::Node { limit, subject, is_overflow } => {
-                if let Some(locals) = &limit.node.locals {
-                    let now = kept::now(worker, Some(limit.node.compiled.rule));
-                    locals.settle(&subject, is_overflow, self.tokens, cost, now);
-                }
-            }
+            Self::Node(reservation) => reservation.settle(cost, worker),
+        }
+    }
+}
+
+impl NodeReservation {
+    #[inline(never)]
+    #[expect(clippy::boxed_local, reason = "the box is freed here, not in the code that every call runs")]
+    fn settle(self: Box<Self>, cost: u64, worker: &Worker) {
+        if let Some(locals) = &self.limit.node.locals {
+            let now = kept::now(worker, Some(self.limit.node.compiled.rule));
+            locals.settle(&self.subject, self.is_overflow, self.tokens, cost, now);
         }
     }
 }
@@ -63,9 +65,6 @@ pub(super) enum ReserveAttempt {
     /// The node holds no allowance for at least one of these cluster limits.
     Waits(SlotCharges),
 }
-
-/// All reservations of a call.
-pub(crate) type HeldCosts = SmallVec<[HeldCost; 1]>;
 
 /// Reserves the maximum cost of the call in `context`, rejects the call, or returns what it must wait for.
 pub(super) fn reserve(
@@ -88,12 +87,11 @@ fn reserve_single(
     limits: &RouteLimits,
     traits: &SubjectInputs<'_>,
 ) -> Option<()> {
-    let ([limit], [place], []) = (limits.enforced.as_slice(), limits.shared.as_slice(), limits.shadow.as_slice())
-    else {
+    let ([limit], [_], []) = (limits.enforced.as_slice(), limits.shared.as_slice(), limits.shadow.as_slice()) else {
         return None;
     };
-    let (call, limited) = (context.call.as_mut()?, &mut context.limited);
-    let tokens = call.reserved(*place).filter(|tokens| *tokens <= limit.node.compiled.rule.burst())?;
+    let (cost, limited) = (context.call.as_mut()?.first()?, &mut context.limited);
+    let tokens = Some(cost.tokens).filter(|tokens| *tokens <= limit.node.compiled.rule.burst())?;
     let mut subject = worker.scratch.lock();
     subject::encode(&limit.node.compiled.per, traits, &mut subject);
     let (reservation, left, now_us) = limit.slots.with(&subject, |(slot, _)| {
@@ -102,7 +100,7 @@ fn reserve_single(
         let reservation = Reservation::of(slot, tokens, now_us)?;
         Some((reservation, slot.outlook(now_us), now_us))
     })??;
-    call.held.push(HeldCost { place: *place, tokens, origin: CostSource::Cluster(reservation) });
+    cost.held = Some(HeldCost::Cluster(reservation));
     limited.statuses.clear();
     limited.statuses.push(RateLimitStatus::of_cluster(left));
     limited.admitted_us = now_us;
@@ -141,7 +139,7 @@ fn reserve_each(
                 Some(slot) => parts.push((slot, tokens)),
                 None => {
                     drop(subject);
-                    give_back(&mut call.held, worker);
+                    call.give_back(worker);
                     return refused(ChargeResult::Crowded { place }, limited);
                 }
             }
@@ -158,12 +156,13 @@ fn reserve_each(
         }
         let Some(is_overflow) = taken else {
             drop(subject);
-            give_back(&mut call.held, worker);
+            call.give_back(worker);
             return refused(ChargeResult::UsedUp { place, retry_us: seconds }, limited);
         };
-        let origin = CostSource::Node { limit: Arc::clone(limit), subject: subject.as_slice().into(), is_overflow };
+        let reservation =
+            NodeReservation { limit: Arc::clone(limit), subject: subject.as_slice().into(), is_overflow, tokens };
         // The call now owns the reservation, and returns it if the client disconnects during the wait.
-        call.held.push(HeldCost { place, tokens, origin });
+        call.hold(place, tokens, HeldCost::Node(Box::new(reservation)));
     }
     drop(subject);
     // Read the clock only now: an older reading could let an expired allowance be spent.
@@ -209,13 +208,12 @@ fn decide(
     let reservations = match reserved {
         Ok(reservations) => reservations,
         Err(_) => {
-            give_back(&mut call.held, worker);
+            call.give_back(worker);
             return Err(refuse(&mut attempt, spent, limited));
         }
     };
     for (place, reservation) in limits.shared.iter().zip(reservations) {
-        let (tokens, origin) = (reservation.tokens(), CostSource::Cluster(reservation));
-        call.held.push(HeldCost { place: *place, tokens, origin });
+        call.hold(*place, reservation.tokens(), HeldCost::Cluster(reservation));
     }
     limited.shadowed = attempt.count_shadows();
     call.admitted(worker);
@@ -224,13 +222,6 @@ fn decide(
 
 fn attempt<'a>(worker: &'a Worker, limits: &'a RouteLimits, traits: &'a SubjectInputs<'a>) -> Attempt<'a> {
     Attempt { worker, limits, traits, held: SmallVec::new(), admitted_us: Cell::new(0) }
-}
-
-fn give_back(held: &mut HeldCosts, worker: &Worker) {
-    let now_us = worker.shared.clock.boot_us();
-    for cost in held.drain(..) {
-        cost.settle(0, worker, now_us);
-    }
 }
 
 /// The rejection of a call that reserves more than a limit's full capacity.

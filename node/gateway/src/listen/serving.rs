@@ -19,6 +19,7 @@ use std::{
 };
 use tokio::{
     io::{AsyncRead, AsyncWrite},
+    task::coop::unconstrained,
     time::{Instant, sleep},
 };
 
@@ -73,6 +74,8 @@ pub(super) async fn attend<F: Future>(
     let mut evicted_until = None;
     // A task's waker never changes, so it is registered only once.
     let mut is_known = false;
+    // Whether the timer has that waker. Until it fires, it then need not be polled.
+    let mut is_timer_set = false;
     std::future::poll_fn(|cx: &mut Context<'_>| {
         if !is_known {
             is_known = true;
@@ -87,6 +90,7 @@ pub(super) async fn attend<F: Future>(
                         let until = Instant::now() + GRACEFUL_CLOSE_TIMEOUT;
                         evicted_until = Some(until);
                         timer.as_mut().reset(until);
+                        is_timer_set = false;
                         if !is_shut_down {
                             is_shut_down = true;
                             shut_down(served.as_mut());
@@ -109,13 +113,19 @@ pub(super) async fn attend<F: Future>(
                     Protocol::Http1 => {
                         watch.hurry(draining.last_call());
                         timer.as_mut().reset(Instant::now());
+                        is_timer_set = false;
                     }
                 }
             }
             if served.as_mut().poll(cx).is_ready() {
                 return Poll::Ready(());
             }
-            if timer.as_mut().poll(cx).is_pending() {
+            if is_timer_set && !timer.is_elapsed() {
+                return Poll::Pending;
+            }
+            // Unconstrained, because a task without budget would not register its waker.
+            is_timer_set = pin!(unconstrained(timer.as_mut())).poll(cx).is_pending();
+            if is_timer_set {
                 return Poll::Pending;
             }
             let now = Instant::now();

@@ -7,14 +7,16 @@ use http::{HeaderMap, HeaderName, HeaderValue};
 pub const LAST_CHUNK: &[u8] = b"0\r\n\r\n";
 
 /// Writes a header line.
-#[inline]
+#[inline(always)]
 pub fn write_field(out: &mut Vec<u8>, name: &HeaderName, value: &HeaderValue) {
     write_line(out, name.as_str().as_bytes(), value.as_bytes());
 }
 
 /// Writes a header line from raw bytes. The caller must ensure that they contain no control character.
-#[inline]
+/// Always inlined, so that a constant name is copied without a call.
+#[inline(always)]
 pub fn write_line(out: &mut Vec<u8>, name: &[u8], value: &[u8]) {
+    out.reserve(name.len() + value.len() + 4);
     out.extend_from_slice(name);
     out.extend_from_slice(b": ");
     out.extend_from_slice(value);

@@ -403,7 +403,7 @@ impl Account {
     }
 
     pub(super) fn hold(&mut self, allowance: AllowanceId, amount: u64, deadline_us: u64, now_us: u64) {
-        let holding = Arc::new(Holding::new(allowance, amount, now_us, deadline_us));
+        let holding = Arc::new(Holding::new(Arc::downgrade(&self.slot), allowance, amount, now_us, deadline_us));
         self.slot.pay_from(&holding);
         let mut holdings = self.slot.holdings.load_full().as_ref().clone();
         let place = holdings.partition_point(|there| there.deadline_us <= deadline_us);
@@ -426,8 +426,9 @@ impl Account {
     pub(super) fn is_over(&self, now_us: u64, pace: RefreshSettings) -> bool {
         let kept_us = if self.slot.owed() > 0 { OWED_US } else { pace.idle_us.saturating_mul(2) };
         let used = now_us.saturating_sub(self.used_us) < kept_us;
-        // The slot has another owner: a worker that is about to spend, or a request that waits.
-        let held = Arc::strong_count(&self.slot) > 1;
+        // The slot has another owner: a worker that is about to spend, a request that waits, or a call in flight that
+        // may come to owe tokens. Such a call refers to the slot weakly, through its holding.
+        let held = Arc::weak_count(&self.slot) > 0 || Arc::strong_count(&self.slot) > 1;
         let holds = !self.slot.holdings.load().is_empty() || self.slot.share.load().is_some();
         !used && !held && !holds && self.closes.is_empty() && self.in_flight.is_empty()
     }

@@ -23,7 +23,6 @@ use std::{mem, sync::Arc};
 /// of its life, because no time is available to tell how far it has refilled.
 #[derive(Debug)]
 pub struct Reservation {
-    slot: Arc<Slot>,
     origin: ReservationSource,
     /// 0 once it is settled.
     tokens: u64,
@@ -33,7 +32,7 @@ pub struct Reservation {
 #[derive(Debug)]
 pub(super) enum ReservationSource {
     Allowance(Arc<Holding>),
-    Share(Arc<LocalShare>),
+    Share(Arc<LocalShare>, Arc<Slot>),
 }
 
 /// A call's reservations, one per limit, in the order requested.
@@ -87,8 +86,7 @@ impl Reservation {
     #[must_use]
     #[inline]
     pub fn of(slot: &Arc<Slot>, tokens: u64, now_us: u64) -> Option<Self> {
-        let origin = slot.reserve(tokens, now_us, now_us)?;
-        Some(Self { slot: Arc::clone(slot), origin, tokens })
+        Some(Self { origin: slot.reserve(tokens, now_us, now_us)?, tokens })
     }
 
     /// Settles the call at its final `cost`. Returns the excess over the reservation, which is now owed.
@@ -98,11 +96,13 @@ impl Reservation {
         let spent = cost.min(tokens);
         match &self.origin {
             ReservationSource::Allowance(holding) => holding.settle(tokens, spent),
-            ReservationSource::Share(share) => share.settle(tokens, spent, now_us),
+            ReservationSource::Share(share, _) => share.settle(tokens, spent, now_us),
         }
         let owed = cost.saturating_sub(tokens);
-        if owed > 0 {
-            self.slot.owe(owed, now_us);
+        if owed > 0
+            && let Some(slot) = self.slot()
+        {
+            slot.owe(owed, now_us);
         }
         owed
     }
@@ -118,7 +118,7 @@ impl Reservation {
     pub fn allowance(&self) -> Option<AllowanceId> {
         match &self.origin {
             ReservationSource::Allowance(holding) => Some(holding.allowance),
-            ReservationSource::Share(_) => None,
+            ReservationSource::Share(..) => None,
         }
     }
 
@@ -127,14 +127,17 @@ impl Reservation {
     pub fn share(&self) -> Option<(AllowanceId, u32)> {
         match &self.origin {
             ReservationSource::Allowance(_) => None,
-            ReservationSource::Share(share) => Some((share.id, share.tenancy)),
+            ReservationSource::Share(share, _) => Some((share.id, share.tenancy)),
         }
     }
 
-    /// The slot of the tokens' bucket.
+    /// The slot of the tokens' bucket. `None` if the ledger no longer exists.
     #[must_use]
-    pub const fn slot(&self) -> &Arc<Slot> {
-        &self.slot
+    pub fn slot(&self) -> Option<Arc<Slot>> {
+        match &self.origin {
+            ReservationSource::Allowance(holding) => holding.slot.upgrade(),
+            ReservationSource::Share(_, slot) => Some(Arc::clone(slot)),
+        }
     }
 }
 

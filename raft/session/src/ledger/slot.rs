@@ -10,7 +10,7 @@ use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use machine::{allowance::BucketId, bucket::AllowanceId};
 use smallvec::SmallVec;
 use std::sync::{
-    Arc,
+    Arc, Weak,
     atomic::{AtomicI64, AtomicU64, Ordering},
 };
 
@@ -41,6 +41,9 @@ pub struct Slot {
 /// The node's side of an allowance.
 #[derive(Debug)]
 pub(super) struct Holding {
+    /// The slot to which a call owes what it cost beyond its reservation. The ledger keeps a slot while any of its
+    /// holdings exists, so a reservation needs no reference count of its own on the slot.
+    pub(super) slot: Weak<Slot>,
     pub(super) allowance: AllowanceId,
     pub(super) granted: u64,
     /// Tokens left. Negative once the holding is closed.
@@ -254,7 +257,8 @@ impl Slot {
     }
 
     /// Takes tokens for a call whose cost is not known yet. Owed tokens are paid first.
-    pub(super) fn reserve(&self, tokens: u64, now_us: u64, arrived_us: u64) -> Option<ReservationSource> {
+    #[inline]
+    pub(super) fn reserve(self: &Arc<Self>, tokens: u64, now_us: u64, arrived_us: u64) -> Option<ReservationSource> {
         if self.owed.load(Ordering::Relaxed) > 0 {
             self.pay(now_us, arrived_us);
         }
@@ -269,7 +273,7 @@ impl Slot {
         }
         let share = self.share.load();
         let it = share.as_ref().filter(|share| share.received_us <= arrived_us && now_us < share.deadline_us)?;
-        it.reserve(tokens, now_us).then(|| ReservationSource::Share(Arc::clone(it)))
+        it.reserve(tokens, now_us).then(|| ReservationSource::Share(Arc::clone(it), Arc::clone(self)))
     }
 
     /// Unpaid tokens that calls cost beyond their reservations.
@@ -292,6 +296,7 @@ impl Slot {
     }
 
     /// Records a call's cost beyond its reservation, and pays as much of it as possible.
+    #[cold]
     pub(super) fn owe(&self, tokens: u64, now_us: u64) {
         self.owed.fetch_add(tokens, Ordering::AcqRel);
         self.pay(now_us, now_us);
@@ -303,6 +308,7 @@ impl Slot {
     }
 
     /// Pays owed tokens from those that the node holds, as far as they last.
+    #[cold]
     pub(super) fn pay(&self, now_us: u64, arrived_us: u64) {
         let mut owed = self.owed.swap(0, Ordering::AcqRel);
         for holding in self.holdings.load().iter() {
@@ -401,8 +407,15 @@ impl TakenTokens {
 }
 
 impl Holding {
-    pub(super) fn new(allowance: AllowanceId, granted: u64, received_us: u64, deadline_us: u64) -> Self {
+    pub(super) fn new(
+        slot: Weak<Slot>,
+        allowance: AllowanceId,
+        granted: u64,
+        received_us: u64,
+        deadline_us: u64,
+    ) -> Self {
         Self {
+            slot,
             allowance,
             granted,
             remaining: AtomicI64::new(i64::try_from(granted).unwrap_or(i64::MAX)),
@@ -502,7 +515,7 @@ mod tests {
     /// Two threads race for the only token of each holding, and one of them closes the holding straight afterwards.
     #[test]
     fn a_take_that_loses_a_race_returns_nothing_to_a_closed_holding() {
-        let holdings: Vec<Holding> = (0..300_000).map(|id| Holding::new(id, 1, 0, 1)).collect();
+        let holdings: Vec<Holding> = (0..300_000).map(|id| Holding::new(Weak::new(), id, 1, 0, 1)).collect();
         let current = AtomicUsize::new(0);
         std::thread::scope(|scope| {
             scope.spawn(|| {

@@ -116,6 +116,21 @@ fn cost_beyond_the_reservation_is_paid_from_the_next_grant() {
 }
 
 #[test]
+fn a_call_that_outlives_everything_else_of_its_bucket_still_owes() {
+    let mut ledger = Ledger::new(1, 77, PACE);
+    let slot = ledger.slot(&id(), 100, 0);
+    grant(&mut ledger, &slot, 5, 10, 0);
+    let call = reserved(&slot, 4, 10).unwrap();
+    drop(slot);
+    // Without holds the allowance is closed for good, so only the call still refers to the bucket.
+    for second in 1..=60 {
+        said(&mut ledger, second * 1_000_000);
+    }
+    assert_eq!(call.settle(9, 60_000_000), 5);
+    assert_eq!(ledger.calls(&id()), (0, 5));
+}
+
+#[test]
 fn all_limits_are_reserved_or_none() {
     let (mut ledger, slot) = holding(10);
     let other = BucketId { limit: Name::new("money").unwrap(), subject: b"anna".as_slice().into() };
