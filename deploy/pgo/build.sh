@@ -11,9 +11,12 @@ host=$(rustc --print host-tuple)
 # The format of the counts changes with LLVM, so only the toolchain's own program is sure to read them.
 profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
 [ -x "$profdata" ] || { echo 'llvm-profdata is missing: run `rustup component add llvm-tools`' >&2; exit 1; }
+[ -d tests/identity_provider/node_modules ] || { echo 'the identity provider is missing: run `npm ci --prefix tests/identity_provider --ignore-scripts`' >&2; exit 1; }
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
-work=$(mktemp -d)
-trap 'rm -rf "$work"' EXIT
+# Kept afterwards, so that a step that fails does not take the counts with it.
+work=$target/pgo/training
+rm -rf "$work"
+mkdir -p "$work"
 
 # With `--target`, the flags do not reach build scripts and macros.
 build() {
@@ -39,4 +42,7 @@ train admin_writes
 
 # Metered calls get more weight: their benchmark sends few requests, and their code would be placed off the main path.
 "$profdata" merge --output "$work/quorate.profdata" "$work/counts" --weighted-input="15,$work/counts/limits"
-build "-Cprofile-use=$work/quorate.profdata" "$programs"
+# Cargo rebuilds when the name of the profile changes, so the name depends on the contents.
+profile=$work/$(sha256sum < "$work/quorate.profdata" | cut -c 1-16).profdata
+mv "$work/quorate.profdata" "$profile"
+build "-Cprofile-use=$profile" "$programs"
