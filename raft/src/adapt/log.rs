@@ -387,7 +387,9 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         self.appended_bytes.fetch_add(total, Ordering::Relaxed);
         self.store.append(records, move |result| callback.io_completed(result.map_err(disk)));
         self.wake();
-        Ok(())
+        // A log that has failed drops the entries. On `Ok`, openraft would apply them before it hears from the callback,
+        // read none, and count them as applied: `appending_to_a_failed_log_fails_at_once`.
+        self.store.failure().map_or(Ok(()), |failure| Err(disk(failure)))
     }
 
     async fn truncate_after(&mut self, last: Option<LogId>) -> io::Result<()> {
