@@ -79,7 +79,7 @@ enum CostKnown {
 /// The metering state of one call.
 #[derive(Default)]
 pub(crate) struct MeteredCall {
-    /// In the same order as the route's costs. The reservations for its fixed costs follow, until the call is admitted.
+    /// In the same order as the route's costs. Fixed costs follow, and are held only until the call is admitted.
     costs: SmallVec<[CallCost; 1]>,
     /// `None` until the response begins, and if no cost is [`CostKnown::AtEnd`].
     answer: Option<Box<SeenResponse>>,
