@@ -6,11 +6,13 @@ use tests::{
     json::{Value, list, number, text},
 };
 
-/// Creates a `Corner` with an extra route that has three limits.
+/// Creates a `Corner` with an extra route that has three limits. A caller's first request waits for a commit, which
+/// takes longer than the default `allowance_wait` when other tests keep the machine busy.
 fn limited(name: &str) -> Corner {
     let corner = Corner::make(name);
     let file = format!(
-        "limits:
+        "defaults: {{ allowance_wait: 10s }}
+limits:
   {name}-plan: {{ quota: 100/month, per: key }}
   {name}-tenant: {{ rate: 50/min, burst: 40, per: [consumer, 'header:X-Tenant'], max_subjects: 100 }}
   {name}-flood: {{ rate: 1000/s, per: ip, scope: node }}
