@@ -147,6 +147,7 @@ const TRACE: &str = "4bf92f3577b34da6a3ce929d0e0e4736";
 fn resources(upstream: &str) -> String {
     format!(
         r#"
+defaults: {{ allowance_wait: 10s }}
 upstreams:
   backend: {{ targets: ["http://127.0.0.1:1", "{upstream}"], balance: round-robin }}
 consumers: {{ acme: {{ roles: [reader] }} }}

@@ -182,6 +182,7 @@ fn holds_everything(node: &Node, ctl: &Ctl, facts: &Value, upstream: &str) {
     let diff = ctl.run_file("diff", resources, &["--prune"]).done();
     assert!(list(&diff, "changes").is_empty(), "{diff}");
     ctl.apply(&resources.replace("http://127.0.0.1:1", upstream));
+    ctl.apply("defaults: { allowance_wait: 10s }");
     let client = node.client();
     let answer = client.send(get("/guarded/x").key(text(facts, "kept"))).ok().text();
     assert!(answer.contains(SECRET), "{answer}");
