@@ -116,6 +116,30 @@ fn changes_to_unknown_members_or_the_last_voter_are_refused() {
 }
 
 #[test]
+fn the_only_holder_of_the_ca_key_is_removed_only_after_it_has_handed_the_key_over() {
+    let mut cluster = Cluster::first("");
+    cluster.ctl().json(["cluster", "settings", "set", "--voters", "1"]);
+    cluster.add(&[]);
+    cluster.add(&[]);
+    let refused = cluster.ctl().run_json(["members", "remove", "n1"]).refused(1);
+    assert!(text(&refused, "message").contains("the only voter that holds the CA key"), "{refused}");
+
+    cluster.ctl().json(["cluster", "settings", "set", "--voters", "3"]);
+    cluster.wait_until_voting(3);
+    cluster.ctl().json_soon(&["members", "remove", "n1"]);
+    let removed = cluster.nodes.remove(0);
+    eventually("the removed node leaves the member list", || {
+        let members = cluster.ctl().json_soon(&["members", "list"]);
+        if list(&members, "").len() == 2 { Ok(()) } else { Err(members.to_string()) }
+    });
+    drop(removed);
+    // Joining needs the key.
+    let fourth = cluster.prepare("n4");
+    let join = fourth.quorate("join", &["--peer", &cluster.peer(), "--token", &cluster.token()]);
+    assert_eq!(join.code, 0, "{join}");
+}
+
+#[test]
 fn a_new_node_that_is_far_behind_gets_a_snapshot() {
     let upstream = Upstream::echo();
     let mut cluster = Cluster::first("");

@@ -2,10 +2,13 @@
 
 use super::{Admin, caller, cluster::role, write::Write};
 use machine::{
-    Command, Registry,
+    Command, Registry, View,
     member::{MemberStanding, NodeId},
 };
-use pki::problem::Problem;
+use pki::{
+    enrol::{active_sha256, others},
+    problem::Problem,
+};
 use proto::admin::{
     ListMembersReply, ListMembersRequest, MemberInfo, MemberRequest, WriteResult, members_server::Members,
 };
@@ -78,10 +81,37 @@ impl Admin {
         }
         let mut notices = Vec::new();
         if standing == MemberStanding::Leaving {
+            self.refuse_last_key_holder(&view, id).await?;
             notices = self.after_removal(&view.registry, id);
         }
         let done = self.write(&caller, &write, Command::SetStanding { id, standing }).await?;
         Ok(Response::new(WriteResult { notices, ..done.result() }))
+    }
+
+    /// Has a voter fetch the CA key if necessary, while the member that is to be removed can still send it. Fails if that
+    /// member remains the only voter with the key, because no node could then join or renew its certificate. A member
+    /// that cannot be reached may always be removed.
+    async fn refuse_last_key_holder(&self, view: &View, id: NodeId) -> Result<(), Problem> {
+        let registrar = &self.registrar;
+        let Some(active) = active_sha256(view).filter(|_| !registrar.signed_outside) else { return Ok(()) };
+        let has_successor = others(view, id).any(|other| other.standing == MemberStanding::Eligible);
+        // Without a successor, the state machine rejects the removal, with a better reason.
+        if !has_successor {
+            return Ok(());
+        }
+        let holds_here = self.raft().local().voter && registrar.fetch(&active).await.is_ok();
+        if holds_here && others(view, id).any(|other| other.id == registrar.node) {
+            return Ok(());
+        }
+        let mut answers = registrar.ask_to_hold(&active, registrar.voters(view)).await;
+        answers.push((registrar.node, holds_here && id == registrar.node));
+        if !answers.into_iter().filter_map(|(node, holds)| holds.then_some(node)).eq([id]) {
+            return Ok(());
+        }
+        let hint = "wait until `quoratectl cluster status` shows another running voter; a cluster that is set to one \
+                    voter needs `quoratectl cluster settings set --voters 3` for that";
+        Err(Problem::refused("last_key_holder", format!("node {id} is the only voter that holds the CA key"))
+            .hint(hint))
     }
 
     /// The manual steps that remain after a node is removed.
