@@ -96,6 +96,9 @@ impl RetryState {
     #[cold]
     pub(super) fn closed(&mut self, pool: &UpstreamPool, target: usize, was_stale: bool) -> Result<(), Rejection> {
         let problem = ProblemType::UpstreamUnavailable { sent: true };
+        if !self.may_repeat {
+            return Err(Rejection::new(problem, CLOSED_WITHOUT_ANSWER));
+        }
         let may_go_on = was_stale || {
             let upstream = pool.upstream();
             self.problem = problem;
@@ -106,7 +109,7 @@ impl RetryState {
             self.unanswered += 1;
             u32::from(self.unanswered) <= upstream.retries && pool.spend_retry()
         };
-        if self.may_repeat && may_go_on { Ok(()) } else { Err(Rejection::new(problem, CLOSED_WITHOUT_ANSWER)) }
+        if may_go_on { Ok(()) } else { Err(Rejection::new(problem, CLOSED_WITHOUT_ANSWER)) }
     }
 
     /// The rejection for a request that has no attempt or no target left.

@@ -171,13 +171,19 @@ async fn retries_cannot_multiply_the_load_of_an_upstream_that_fails() {
     let with = GatewayOptions { workers: 1, ..settings() };
     let cluster = Cluster::start_with(with, &resources(&url).replace("{ targets", "{ retries: 5, targets")).await;
     let mut client = Client::connect(cluster.address()).await;
+    // Requests that are never resent take nothing from the budget.
+    for _ in 0..50 {
+        let post = Request::post("/open/x").body(full("")).unwrap();
+        assert_eq!(client.ask(post).await.problem(), "502 upstream-unavailable");
+    }
+    assert_eq!(asked.swap(0, Ordering::SeqCst), 50);
     const REQUESTS: usize = 400;
     for _ in 0..REQUESTS {
         assert_eq!(client.get("/open/x", "").await.problem(), "502 upstream-unavailable");
     }
     // The budget starts with 100 retries. After that, every fifth request may be retried.
     let asked = asked.load(Ordering::SeqCst);
-    assert!((REQUESTS + 100..=REQUESTS + 100 + REQUESTS / 4 + 5).contains(&asked), "{asked}");
+    assert!((REQUESTS + 100 + REQUESTS / 6..=REQUESTS + 100 + REQUESTS / 4 + 5).contains(&asked), "{asked}");
 }
 
 #[tokio::test]
