@@ -190,14 +190,17 @@ async fn recall_here(node: &Arc<Node>) {
 
 /// Runs a session with a remote leader until it fails or the leader changes.
 async fn there(node: &Arc<Node>, leader: NodeId) -> SessionEnd {
+    // Subscribed before the dial, because a receiver reports only later changes.
+    let (mut leaders, mut stopping) = (node.watch_leader(), node.watch_stopping());
+    if *stopping.borrow() {
+        stopping.mark_changed();
+    }
     let link = match node.peers.link(leader).await {
         Ok(link) => link,
         Err(error) => return SessionEnd::Broken(error.to_string()),
     };
     let (send, reports) = mpsc::channel(OUTGOING_QUEUE_MAX);
     let mut enforced = node.watch_enforced();
-    let mut leaders = node.watch_leader();
-    let mut stopping = node.watch_stopping();
     let mut certificate = node.certificate.clone();
     let mut spec = node.watch_spec();
     let mut requests = node.request_queue().watch();
