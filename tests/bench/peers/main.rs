@@ -67,6 +67,12 @@ fn main() {
         saturation::run(&options);
     }
     println!("\nEvery round is in {}.", options.out.display());
+    // A profile-guided build trains on this run, and would optimise the code of a void row for size.
+    let is_void = |one: &measure::Measured| one.peer == "quorate" && one.failure.is_some();
+    if let Some((row, _)) = all.iter().find(|(_, measured)| measured.iter().any(is_void)) {
+        eprintln!("Quorate is void in the row {}.", row.name);
+        std::process::exit(1);
+    }
 }
 
 /// The `cargo test` mode: checks that the installed peers accept their generated configurations.
