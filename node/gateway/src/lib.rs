@@ -44,6 +44,7 @@ mod running;
 mod screen;
 mod splits;
 mod suspension;
+mod time_slice;
 mod token_exchange;
 mod traces;
 mod translate;

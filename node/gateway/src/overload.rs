@@ -28,8 +28,8 @@ use tokio::time::{Instant, sleep_until};
 const PROBE_INTERVAL: Duration = Duration::from_millis(50);
 /// Consecutive late probes needed before shedding starts, because one long pause does not indicate a queue.
 const PROBES_LATE: u32 = 4;
-/// Probes between checks of the node's memory use, which worker 0 runs.
-const PROBES_PER_MEMORY: u32 = 5;
+/// How often worker 0 checks the node's memory use, and how often a worker without connections wakes for a probe.
+const SLOW_INTERVAL: Duration = Duration::from_millis(250);
 
 /// The node-wide overload state.
 #[derive(Default)]
@@ -97,9 +97,15 @@ pub(crate) async fn probe(worker: Arc<Worker>) {
     let shared = &worker.shared;
     let lag_max = shared.settings.caps.lag_max;
     let mut lateness = Lateness::default();
-    let mut count: u32 = 0;
+    let mut memory_due = Instant::now();
     loop {
-        let due = Instant::now() + PROBE_INTERVAL;
+        let now = Instant::now();
+        if worker.index == 0 && now >= memory_due {
+            check_memory(shared, &shared.settings.caps);
+            memory_due = now + SLOW_INTERVAL;
+        }
+        let is_idle = worker.connections.lock().is_empty() && !lateness.has_begun();
+        let due = now + if is_idle { SLOW_INTERVAL } else { PROBE_INTERVAL };
         sleep_until(due).await;
         let lag = due.elapsed();
         meter.record(lag);
@@ -107,10 +113,6 @@ pub(crate) async fn probe(worker: Arc<Worker>) {
         if is_late != worker.is_late.swap(is_late, Ordering::Relaxed) {
             tracing::warn!(worker = worker.index, lag_ms = lag.as_millis(), shedding = is_late, "overload");
         }
-        if worker.index == 0 && count.is_multiple_of(PROBES_PER_MEMORY) {
-            check_memory(shared, &shared.settings.caps);
-        }
-        count = count.wrapping_add(1);
     }
 }
 
@@ -136,6 +138,11 @@ struct Lateness {
 }
 
 impl Lateness {
+    /// Whether the last probe was late.
+    const fn has_begun(&self) -> bool {
+        self.in_a_row > 0
+    }
+
     /// Records one probe. Returns whether to shed requests.
     fn note(&mut self, lag: Duration, lag_max: Duration) -> bool {
         self.in_a_row = if lag > lag_max { self.in_a_row.saturating_add(1) } else { 0 };
