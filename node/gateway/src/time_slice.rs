@@ -1,6 +1,6 @@
-//! Asks the kernel for short time slices, so that a worker that wakes for a request runs at once.
+//! Asks the kernel for short time slices, so that a worker that wakes for a request runs sooner.
 //!
-//! Since Linux 6.12, a waking thread with a shorter slice preempts the running one (EEVDF, `sched_setattr(2)`).
+//! Since Linux 6.12, a waking thread with a shorter slice can preempt the running one (EEVDF, `sched_setattr(2)`).
 //! Otherwise a request can wait a millisecond for whatever else runs on its core. The worker's share of the processor
 //! stays the same, so it cannot starve consensus. No privilege is needed, and older kernels ignore the value.
 

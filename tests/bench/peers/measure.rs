@@ -1,16 +1,16 @@
-//! Measures a row. All its peers run at once and are loaded in turn, round after round, so that background noise
-//! affects them equally.
+//! Measures a row. Its peers are loaded in turn, round after round, so that background noise affects them equally.
 
 use crate::{
     cpu::{self, Used},
     load::{Count, Load, Pace, Target},
     options::Options,
-    peer::Running,
+    peer::{Peer, Running},
     row::Row,
     site::Site,
 };
 use serde_json::{Value, json};
 use std::{
+    ops::Range,
     thread::sleep,
     time::{Duration, Instant},
 };
@@ -66,13 +66,47 @@ struct Contender {
 /// Measures all peers that support a row.
 pub fn row(row: &Row, options: &Options) -> Vec<Measured> {
     let site = Site::start();
+    match row.pace {
+        Pace::Closed => side_by_side(row, options, &site, &options.peers, 0..options.rounds),
+        Pace::Open(_) => one_at_a_time(row, options, &site),
+    }
+}
+
+/// Starts each peer again for each round, and stops it afterwards. An idle peer on the same core would spoil the tail
+/// latency of the others: the heartbeats of a Quorate cluster more than double nginx's p99.
+fn one_at_a_time(row: &Row, options: &Options, site: &Site) -> Vec<Measured> {
+    let mut all: Vec<Measured> = Vec::new();
+    for round in 0..options.rounds {
+        for measured in
+            options.peers.chunks(1).flat_map(|peer| side_by_side(row, options, site, peer, round..round + 1))
+        {
+            match all.iter_mut().find(|earlier| earlier.peer == measured.peer) {
+                Some(earlier) => {
+                    earlier.rounds.extend(measured.rounds);
+                    earlier.failure = earlier.failure.take().or(measured.failure);
+                }
+                None => all.push(measured),
+            }
+        }
+    }
+    all
+}
+
+/// Starts these peers, and keeps them all running during these rounds.
+fn side_by_side(
+    row: &Row,
+    options: &Options,
+    site: &Site,
+    peers: &[Box<dyn Peer>],
+    rounds: Range<usize>,
+) -> Vec<Measured> {
     let mut contenders = Vec::new();
     let mut failed = Vec::new();
-    for peer in &options.peers {
+    for peer in peers {
         if peer.version().is_none() {
             continue;
         }
-        let Some(solution) = peer.solve(row.stack, &site) else { continue };
+        let Some(solution) = peer.solve(row.stack, site) else { continue };
         let mut measured =
             Measured { peer: peer.name(), how: solution.how(), rounds: Vec::new(), resident: 0, failure: None };
         let started = solution.start(&options.gateway_core).and_then(|running| {
@@ -82,7 +116,7 @@ pub fn row(row: &Row, options: &Options) -> Vec<Measured> {
                 keys: site.keys[..row.callers].to_vec(),
                 authority: site.certificate.clone(),
             };
-            try_out(row, &running, &target, &site)?;
+            try_out(row, &running, &target, site)?;
             Ok((running, target))
         });
         match started {
@@ -95,7 +129,7 @@ pub fn row(row: &Row, options: &Options) -> Vec<Measured> {
         }
     }
     settle(&contenders);
-    for round in 0..options.rounds {
+    for round in rounds {
         for contender in &mut contenders {
             if contender.measured.failure.is_some() {
                 continue;
