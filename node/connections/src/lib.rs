@@ -203,8 +203,12 @@ pub fn refused(listener: &'static str, reason: &'static str) -> Counter {
 pub struct ConnectionLimiter {
     max: usize,
     per_client_max: usize,
+    /// The number of connections in all shards. Changes only while the shard concerned is locked.
     open: AtomicUsize,
     next_id: AtomicU64,
+    /// Held while evicting to get back to `max`, so that two threads do not both make room for the same excess. Never
+    /// locked while a shard is.
+    evicting: Mutex<()>,
     shards: [Mutex<Shard>; SHARDS],
 }
 
@@ -244,6 +248,7 @@ impl ConnectionLimiter {
             per_client_max,
             open: AtomicUsize::new(0),
             next_id: AtomicU64::new(0),
+            evicting: Mutex::default(),
             shards: Default::default(),
         })
     }
@@ -262,7 +267,6 @@ impl ConnectionLimiter {
         meter: &ConnectionMeter,
     ) -> Option<ConnectionPermit> {
         let id = self.next_id.fetch_add(1, Ordering::Relaxed);
-        self.open.fetch_add(1, Ordering::SeqCst);
         let mut closed = 0;
         {
             let mut shard = self.shard(id, client).lock();
@@ -271,7 +275,6 @@ impl ConnectionLimiter {
                     let idle = shard.expendable().filter(|one| one.client == Some(client)).collect();
                     closed = self.close(choose(idle, self.per_client_max.div_ceil(CLOSED_SHARE)), Some(&mut shard));
                     if closed == 0 {
-                        self.open.fetch_sub(1, Ordering::SeqCst);
                         meter.client_full.increment(1);
                         return None;
                     }
@@ -279,12 +282,16 @@ impl ConnectionLimiter {
                 *shard.clients.entry(client).or_default() += 1;
             }
             shard.connections.insert(id, TrackedConnection { client, state: Arc::clone(state) });
+            self.open.fetch_add(1, Ordering::SeqCst);
         }
         let permit = ConnectionPermit { limiter: Arc::clone(self), id, client };
         if self.open() > self.max {
-            let made = self.make_room(Some(id));
-            if made == 0 {
+            let _turn = self.evicting.lock();
+            let made = if self.open() > self.max { self.make_room(Some(id)) } else { 0 };
+            if made == 0 && self.open() > self.max {
                 meter.full.increment(1);
+                // Before the next thread's turn, or it would make room for this connection too.
+                drop(permit);
                 return None;
             }
             closed += made;
@@ -308,18 +315,25 @@ impl ConnectionLimiter {
     fn close(&self, chosen: Vec<IdleConnection>, mut held: Option<&mut Shard>) -> usize {
         let close = |one: &IdleConnection, shard: &mut Shard| {
             let ends = shard.connections.get(&one.id).is_some_and(|entry| entry.state.end_if_idle());
-            ends && shard.remove(one.id, one.client)
+            // Uncount it without waiting for its task, which holds little and exits promptly.
+            ends && self.remove(shard, one.id, one.client)
         };
-        let closed = chosen
+        chosen
             .iter()
             .filter(|one| match &mut held {
                 Some(shard) => close(one, shard),
                 None => close(one, &mut self.shard(one.id, one.client).lock()),
             })
-            .count();
-        // Uncount them without waiting for their tasks, which hold little and exit promptly.
-        self.open.fetch_sub(closed, Ordering::SeqCst);
-        closed
+            .count()
+    }
+
+    /// Stops counting a connection. Returns false if it has been removed before.
+    fn remove(&self, shard: &mut Shard, id: u64, client: Option<ClientKey>) -> bool {
+        let removed = shard.remove(id, client);
+        if removed {
+            self.open.fetch_sub(1, Ordering::SeqCst);
+        }
+        removed
     }
 
     fn shard(&self, id: u64, client: Option<ClientKey>) -> &Mutex<Shard> {
@@ -375,9 +389,7 @@ fn choose(mut idle: Vec<IdleConnection>, count: usize) -> Vec<IdleConnection> {
 impl Drop for ConnectionPermit {
     fn drop(&mut self) {
         // An evicted connection has already been removed.
-        if self.limiter.shard(self.id, self.client).lock().remove(self.id, self.client) {
-            self.limiter.open.fetch_sub(1, Ordering::SeqCst);
-        }
+        self.limiter.remove(&mut self.limiter.shard(self.id, self.client).lock(), self.id, self.client);
     }
 }
 

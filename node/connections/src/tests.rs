@@ -102,6 +102,28 @@ fn a_connection_flood_from_one_client_does_not_evict_others() {
     assert!(attack.iter().filter(|one| !one.state.is_ended()).count() <= 900);
 }
 
+/// Each round, two threads admit four connections each to a new limiter with room for three.
+#[test]
+fn concurrent_admissions_evict_only_the_excess_and_reject_none() {
+    for (per_client_max, addresses) in [(3, ["192.0.2.1", "192.0.2.1"]), (8, ["192.0.2.1", "192.0.2.2"])] {
+        let limiters: Vec<_> = (0..2_000).map(|_| ConnectionLimiter::new(3, per_client_max)).collect();
+        let start = std::sync::Barrier::new(2);
+        let rounds = |address| {
+            let round = |limiter| {
+                start.wait();
+                [(); 4].map(|()| admit(limiter, address, ConnectionPhase::Silent))
+            };
+            limiters.iter().flat_map(round).collect::<Vec<_>>()
+        };
+        let admitted = std::thread::scope(|scope| {
+            addresses.map(|address| scope.spawn(move || rounds(address))).map(|thread| thread.join().unwrap())
+        });
+        let rejected = admitted.iter().flatten().filter(|one| one.is_none()).count();
+        let not_at_limit = limiters.iter().filter(|limiter| limiter.open() != 3).count();
+        assert_eq!((rejected, not_at_limit), (0, 0), "{addresses:?}");
+    }
+}
+
 #[tokio::test]
 async fn an_ended_connection_wakes_its_task() {
     let state = Arc::<ConnectionState>::default();
