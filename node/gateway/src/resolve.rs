@@ -2,8 +2,8 @@
 //! introspection result of an opaque token. The request waits, but its worker is not blocked.
 //!
 //! Guessing is cheap for a client and expensive for the node, so everything is bounded: the pending checks, each
-//! client's share of them, and how many run concurrently. Requests that need the same check share it. A check continues
-//! when its client disconnects, because otherwise a client could start any number of them.
+//! client's share of them, and how many run concurrently. Clients take turns, and requests that need the same check
+//! share it. A check continues when its client disconnects, because otherwise a client could start any number of them.
 
 use crate::{
     context::RequestContext, forward::credential, overload::ClientRequests, traces::TracedStage, worker::Shared,
@@ -23,7 +23,7 @@ use std::{
     time::Duration,
 };
 use tokio::{
-    sync::{Semaphore, watch},
+    sync::{AcquireError, OwnedSemaphorePermit, Semaphore, watch},
     time::timeout,
 };
 use zeroize::Zeroizing;
@@ -34,7 +34,7 @@ const PASSWORDS_MAX: usize = 64;
 const TOKENS_MAX: usize = 1_024;
 /// Maximum concurrent requests to issuers, each on its own connection.
 const QUESTIONS_MAX: usize = 32;
-/// One client may start a quarter of the pending checks, which bounds how long it can delay other clients.
+/// One client may start a quarter of the pending checks, which leaves room for other clients.
 const CLIENT_SHARE: usize = 4;
 /// How long a request waits for a check.
 const WAIT_MAX: Duration = Duration::from_secs(5);
@@ -55,12 +55,23 @@ pub(crate) struct CredentialResolver {
 
 /// The pending checks of one kind.
 struct ResolverQueue {
-    under_way: Mutex<HashMap<[u8; 32], ResolverResult>>,
+    under_way: Mutex<HashMap<[u8; 32], PendingCheck>>,
     under_way_max: usize,
     clients: ClientRequests,
     /// One permit for each running check.
     working: Arc<Semaphore>,
 }
+
+/// A check that waits or runs.
+struct PendingCheck {
+    result: ResolverResult,
+    client: Option<IpAddr>,
+    turn: ClientTurn,
+}
+
+/// Shared by a client's pending checks, and held by the one that waits for a permit to run. So a new client waits for
+/// one check of each other client, not for all of them.
+type ClientTurn = Arc<tokio::sync::Mutex<()>>;
 
 /// Receives the outcome of a check: success, or why it could not be done.
 type ResolverResult = watch::Receiver<Option<Result<(), Rejection>>>;
@@ -70,12 +81,19 @@ struct ResolverPermit {
     shared: Arc<Shared>,
     pending: Arc<PendingCredential>,
     client: Option<IpAddr>,
+    turn: ClientTurn,
 }
 
 impl ResolverQueue {
     fn new(under_way_max: usize, working_max: usize) -> Self {
         let working = Arc::new(Semaphore::new(working_max));
         Self { under_way: Mutex::default(), under_way_max, clients: ClientRequests::default(), working }
+    }
+
+    /// Waits until a check of the client with this `turn` may run.
+    async fn start(&self, turn: &ClientTurn) -> Result<OwnedSemaphorePermit, AcquireError> {
+        let _turn = turn.lock().await;
+        Arc::clone(&self.working).acquire_owned().await
     }
 }
 
@@ -126,8 +144,8 @@ fn begin(
 ) -> Result<ResolverResult, Rejection> {
     let queue = shared.resolver.queue(&pending);
     let mut under_way = queue.under_way.lock();
-    if let Some(settled) = under_way.get(pending.digest()) {
-        return Ok(settled.clone());
+    if let Some(check) = under_way.get(pending.digest()) {
+        return Ok(check.result.clone());
     }
     if under_way.len() >= queue.under_way_max {
         return Err(overloaded("credential-checks"));
@@ -136,9 +154,12 @@ fn begin(
         return Err(overloaded("credential-checks-of-client"));
     }
     let (settle, settled) = watch::channel(None);
-    under_way.insert(*pending.digest(), settled.clone());
+    // The scan is bounded by the queue, and costs far less than the check.
+    let turn = under_way.values().find(|check| check.client == client).map(|check| Arc::clone(&check.turn));
+    let turn = turn.unwrap_or_default();
+    under_way.insert(*pending.digest(), PendingCheck { result: settled.clone(), client, turn: Arc::clone(&turn) });
     drop(under_way);
-    let place = ResolverPermit { shared: Arc::clone(shared), pending: Arc::new(pending), client };
+    let place = ResolverPermit { shared: Arc::clone(shared), pending: Arc::new(pending), client, turn };
     tokio::spawn(async move {
         let outcome = place.find_out().await;
         // Store the result, remove the pending entry, then wake the waiters, so that none of them restarts the check.
@@ -162,7 +183,7 @@ impl ResolverPermit {
     async fn find_out(&self) -> Result<(), Rejection> {
         let queue = self.shared.resolver.queue(&self.pending);
         let stopping = |_| overloaded("stopping");
-        let permit = Arc::clone(&queue.working).acquire_owned().await.map_err(stopping)?;
+        let permit = queue.start(&self.turn).await.map_err(stopping)?;
         match &*self.pending {
             PendingCredential::Token(question) => {
                 let asked = self.ask(question).await;
@@ -261,4 +282,24 @@ fn count(kind: &'static str, result: &'static str) {
 
 const fn overloaded(reason: &'static str) -> Rejection {
     Rejection::new(ProblemType::Overloaded, reason)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use futures::future::join_all;
+
+    #[tokio::test]
+    async fn a_client_does_not_wait_for_all_checks_of_another() {
+        let queue = ResolverQueue::new(PASSWORDS_MAX, 1);
+        let (guesser, other) = (ClientTurn::default(), ClientTurn::default());
+        let started = Mutex::new(String::new());
+        let check = async |(name, turn)| {
+            let _running = queue.start(turn).await.unwrap();
+            started.lock().push(name);
+            tokio::task::yield_now().await;
+        };
+        join_all(std::iter::repeat_n(('g', &guesser), 6).chain([('o', &other)]).map(check)).await;
+        assert_eq!(*started.lock(), "ggogggg");
+    }
 }

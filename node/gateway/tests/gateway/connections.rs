@@ -273,13 +273,14 @@ async fn pipelined_requests_are_served() {
 async fn an_idle_connection_serves_again_and_drains() {
     let upstream = Upstream::echo().await;
     let mut with = impatient();
-    // The connection is checked every 50 ms, and counts as idle from the second check on.
+    // The connection is checked every 400 ms, and counts as idle from the second check on.
+    with.caps.header_read_timeout = Duration::from_millis(1_600);
     with.caps.idle_timeout = 20 * PATIENCE;
     let cluster = Cluster::start_with(with, &resources(&upstream.url())).await;
     let mut kept = Client::connect(cluster.address()).await;
-    for _ in 0..3 {
+    for _ in 0..2 {
         assert_eq!(kept.get("/open/x", "").await.status, 200);
-        tokio::time::sleep(Duration::from_millis(400)).await;
+        tokio::time::sleep(Duration::from_secs(1)).await;
     }
     // After an idle period, requests may arrive in pieces or pipelined.
     let mut raw = TcpStream::connect(cluster.address()).await.unwrap();
@@ -290,7 +291,7 @@ async fn an_idle_connection_serves_again_and_drains() {
     ] {
         raw.write_all(piece.as_bytes()).await.unwrap();
         if piece.len() > 1 {
-            tokio::time::sleep(Duration::from_millis(400)).await;
+            tokio::time::sleep(Duration::from_secs(1)).await;
         }
     }
     raw.write_all(b"GET /open/4 HTTP/1.1\r\nhost: a\r\nconnection: close\r\n\r\n").await.unwrap();
