@@ -107,7 +107,10 @@ fn is_called(reader: &mut BufReader<TcpStream>, ends: &AtomicBool) -> std::io::R
                 reader.get_ref().set_read_timeout(Some(PATIENCE))?;
                 return Ok(is_called);
             }
-            Err(error) if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut) => {
+            // A read with a timeout is interrupted when the process is stopped and continued.
+            Err(error)
+                if matches!(error.kind(), ErrorKind::WouldBlock | ErrorKind::TimedOut | ErrorKind::Interrupted) =>
+            {
                 if ends.load(Ordering::SeqCst) {
                     return Ok(false);
                 }
