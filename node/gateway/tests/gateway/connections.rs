@@ -278,7 +278,7 @@ async fn an_idle_connection_serves_again_and_drains() {
     with.caps.idle_timeout = 20 * PATIENCE;
     let cluster = Cluster::start_with(with, &resources(&upstream.url())).await;
     let mut kept = Client::connect(cluster.address()).await;
-    for _ in 0..2 {
+    for _ in 0..3 {
         assert_eq!(kept.get("/open/x", "").await.status, 200);
         tokio::time::sleep(Duration::from_secs(1)).await;
     }
