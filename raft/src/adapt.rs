@@ -5,6 +5,7 @@ pub(crate) mod append;
 mod conformance;
 pub(crate) mod engine;
 pub(crate) mod followers;
+mod heartbeat;
 pub(crate) mod log;
 pub(crate) mod machine;
 pub(crate) mod network;

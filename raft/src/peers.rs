@@ -75,6 +75,13 @@ pub(crate) struct Link {
     number: u64,
 }
 
+impl Link {
+    /// Whether both are the same channel, from the same dial.
+    pub(crate) fn is_same(&self, other: &Self) -> bool {
+        (self.node, self.number) == (other.node, other.number)
+    }
+}
+
 impl Peers {
     pub(crate) fn new(dial: Dial, patience: Duration, told: Vec<(NodeId, String)>) -> Self {
         let addresses = PeerAddresses { told: told.into_iter().collect(), ..PeerAddresses::default() };

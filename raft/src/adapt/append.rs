@@ -93,7 +93,7 @@ struct AppendState<S> {
 }
 
 /// A request that was sent.
-struct SentAppend {
+pub(super) struct SentAppend {
     asked_at: Instant,
     bytes: u32,
     /// The entry before the request's entries.
@@ -103,6 +103,36 @@ struct SentAppend {
 }
 
 impl SentAppend {
+    /// Encodes `request`. Its response will confirm that the peer followed this leader at `asked_at` or later.
+    pub(super) fn encode(
+        request: &AppendEntriesRequest<TypeConfig>,
+        asked_at: Instant,
+    ) -> Result<(Self, Message), StreamFailure> {
+        let body = codec::encode(&AppendForm::from(request)).map_err(StreamFailure::Garbled)?;
+        let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
+        let previous = request.prev_log_id;
+        let last = request.entries.last().map(|entry| entry.log_id).or(previous);
+        Ok((Self { asked_at, bytes, previous, last }, Message { body }))
+    }
+
+    /// Decodes and checks the response to this request, and records whether `peer` follows this leader.
+    pub(super) fn accept(
+        self,
+        response: &Message,
+        peer: NodeId,
+        followers: &Followers,
+    ) -> Result<StreamAppendResult<TypeConfig>, StreamFailure> {
+        let form: AppendedForm = codec::decode(&response.body).map_err(StreamFailure::Garbled)?;
+        let result: StreamAppendResult<TypeConfig> = form.into();
+        if !self.fits(&result) {
+            return Err(StreamFailure::Unasked);
+        }
+        if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
+            followers.followed(peer, self.asked_at);
+        }
+        Ok(result)
+    }
+
     /// Whether `result` can be the response to this request. openraft does not check that, and may panic or stop on an
     /// entry that it never sent.
     fn fits(&self, result: &StreamAppendResult<TypeConfig>) -> bool {
@@ -155,18 +185,15 @@ where
                 *requests = None;
                 return Poll::Ready(None);
             };
-            let message = if hollowness.see(&request) {
+            let encoded = if hollowness.see(&request) {
                 Err(StreamFailure::Hollow)
             } else {
-                codec::encode(&AppendForm::from(&request)).map_err(StreamFailure::Garbled)
+                SentAppend::encode(&request, asked_at)
             };
-            Poll::Ready(match message {
-                Ok(body) => {
-                    let bytes = u32::try_from(body.len()).unwrap_or(u32::MAX);
-                    let previous = request.prev_log_id;
-                    let last = request.entries.last().map(|entry| entry.log_id).or(previous);
-                    lock(&shared.unanswered).push_back(SentAppend { asked_at, bytes, previous, last });
-                    Some(Message { body })
+            Poll::Ready(match encoded {
+                Ok((sent, message)) => {
+                    lock(&shared.unanswered).push_back(sent);
+                    Some(message)
                 }
                 Err(end) => {
                     *requests = None;
@@ -206,18 +233,8 @@ where
             return match tokio::time::timeout(self.stall, answers.next()).await {
                 Ok(Some(Ok(answer))) => {
                     let request = lock(&self.shared.unanswered).pop_front();
-                    let form: AppendedForm = match codec::decode(&answer.body) {
-                        Ok(form) => form,
-                        Err(error) => return Some(Err(StreamFailure::Garbled(error))),
-                    };
-                    let result: StreamAppendResult<TypeConfig> = form.into();
-                    let Some(request) = request.filter(|request| request.fits(&result)) else {
-                        return Some(Err(StreamFailure::Unasked));
-                    };
-                    if !matches!(result, Err(StreamAppendError::HigherVote(_))) {
-                        self.followers.followed(self.peer, request.asked_at);
-                    }
-                    Some(Ok(result))
+                    let request = request.ok_or(StreamFailure::Unasked);
+                    Some(request.and_then(|request| request.accept(&answer, self.peer, &self.followers)))
                 }
                 Ok(None) => self.end().map(Err),
                 Ok(Some(Err(status))) => Some(Err(StreamFailure::Failed(status))),

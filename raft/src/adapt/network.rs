@@ -1,10 +1,11 @@
 //! openraft's calls to a peer, over the peer protocol. Appends are pipelined on one stream ([`super::append`]). The
 //! stream is abandoned if entries are in flight and the peer is silent for an election timeout, so a hung peer is
-//! dialed again.
+//! dialed again. Heartbeats have a stream of their own ([`super::heartbeat`]).
 
 use super::{
     append::{Appends, StreamFailure},
     followers::Followers,
+    heartbeat::HeartbeatStream,
 };
 use crate::{
     applied::AppliedState,
@@ -15,7 +16,7 @@ use crate::{
     electorate::Electorate,
     peers::{Link, Peers},
     state_store::{CurrentSnapshot, IncomingSnapshot, StateStore},
-    types::{LeaderId, Peer, TypeConfig, Vote},
+    types::{LeaderId, Peer, TypeConfig, Vote, lock},
 };
 use bytes::Bytes;
 use futures::{Stream, StreamExt, future::BoxFuture, stream::BoxStream};
@@ -33,7 +34,7 @@ use proto::peer::{Message, SnapshotPiece, raft_client::RaftClient};
 use std::{
     io,
     sync::{
-        Arc,
+        Arc, Mutex,
         atomic::{AtomicU64, Ordering},
     },
     time::Duration,
@@ -87,7 +88,13 @@ impl RaftNetworkFactory<TypeConfig> for Network {
             electorate: Arc::clone(&self.electorate),
             followers: self.followers.clone(),
             stall: self.stall,
+            is_for_heartbeats: false,
+            heartbeats: Mutex::new(None),
         }
+    }
+
+    async fn new_heartbeat_client(&mut self, target: NodeId, peer: &Peer) -> PeerClient {
+        PeerClient { is_for_heartbeats: true, ..self.new_client(target, peer).await }
     }
 }
 
@@ -101,6 +108,10 @@ pub(crate) struct PeerClient {
     electorate: Arc<Electorate>,
     followers: Followers,
     stall: Duration,
+    /// Whether openraft sends only heartbeats through this client, one at a time.
+    is_for_heartbeats: bool,
+    /// The stream of the last heartbeat and the channel that it runs on, while it can carry another one.
+    heartbeats: Mutex<Option<(HeartbeatStream, Link)>>,
 }
 
 type RpcFailure = RPCError<TypeConfig>;
@@ -158,6 +169,55 @@ impl PeerClient {
             tracing::warn!(why, "a peer's response was rejected");
             Unreachable::from_string(why).into()
         })
+    }
+
+    /// Applies [`Self::check_answer`] to the result of an append.
+    fn check_result(
+        &self,
+        result: StreamAppendResult<TypeConfig>,
+    ) -> Result<StreamAppendResult<TypeConfig>, RpcFailure> {
+        if let Err(StreamAppendError::HigherVote(vote)) = &result {
+            self.check_answer(vote.into())?;
+        }
+        Ok(result)
+    }
+
+    /// Converts the reason why an append stream ended, and drops its channel if that may be at fault.
+    fn stream_failure(&self, link: &Link, end: StreamFailure) -> RpcFailure {
+        match end {
+            StreamFailure::Failed(status) => failure(&self.peers, link, &status),
+            StreamFailure::Silent => {
+                self.peers.complain(link);
+                self.timed_out(RPCTypes::AppendEntries, self.stall)
+            }
+            StreamFailure::Garbled(error) => garbled(error),
+            StreamFailure::Unanswered(count) => {
+                let what = format!("the peer has ended the stream with {count} appends unanswered");
+                Unreachable::from_string(what).into()
+            }
+            StreamFailure::Unasked => Unreachable::from_string("the peer's response does not fit the request").into(),
+            StreamFailure::Hollow => RPCError::Network(NetworkError::from_string(
+                "the entries for this peer are no longer in the log; its progress is read again",
+            )),
+        }
+    }
+
+    /// Sends a heartbeat, on the stream of the previous one unless the peer has been dialed again since. It has no
+    /// timeout, because openraft stops waiting after one heartbeat interval.
+    async fn heartbeat(
+        &self,
+        request: AppendEntriesRequest<TypeConfig>,
+    ) -> Result<StreamAppendResult<TypeConfig>, RpcFailure> {
+        let previous = lock(&self.heartbeats).take();
+        let (client, link) = self.link().await?;
+        let stream = match previous {
+            Some((stream, on)) if on.is_same(&link) => stream,
+            _ => HeartbeatStream::new(client),
+        };
+        let exchanged = stream.exchange(&request, self.target, &self.followers).await;
+        let (result, reusable) = exchanged.map_err(|end| self.stream_failure(&link, end))?;
+        *lock(&self.heartbeats) = reusable.map(|stream| (stream, link));
+        self.check_result(result)
     }
 
     async fn send_snapshot(&self, vote: Vote, held: &CurrentSnapshot) -> Result<Vote, RpcFailure> {
@@ -280,6 +340,11 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
     where
         S: Stream<Item = AppendEntriesRequest<TypeConfig>> + OptionalSend + Unpin + 'static,
     {
+        if self.is_for_heartbeats {
+            let this: &Self = self;
+            let results = input.then(move |request| this.heartbeat(request)).boxed();
+            return Box::pin(async { Ok(results) });
+        }
         Box::pin(async move {
             let (appends, requests) = Appends::new(input, self.stall, self.target, self.followers.clone());
             let (mut client, link) = match self.link().await {
@@ -299,30 +364,8 @@ impl NetStreamAppend<TypeConfig> for PeerClient {
                 }
             };
             let this: &Self = self;
-            let results = appends.results(answers, move |end| match end {
-                StreamFailure::Failed(status) => failure(&this.peers, &link, &status),
-                StreamFailure::Silent => {
-                    this.peers.complain(&link);
-                    this.timed_out(RPCTypes::AppendEntries, this.stall)
-                }
-                StreamFailure::Garbled(error) => garbled(error),
-                StreamFailure::Unanswered(count) => {
-                    let what = format!("the peer has ended the stream with {count} appends unanswered");
-                    Unreachable::from_string(what).into()
-                }
-                StreamFailure::Unasked => {
-                    Unreachable::from_string("the peer's response does not fit the request").into()
-                }
-                StreamFailure::Hollow => RPCError::Network(NetworkError::from_string(
-                    "the entries for this peer are no longer in the log; its progress is read again",
-                )),
-            });
-            let results = results.map(|result| {
-                if let Ok(Err(StreamAppendError::HigherVote(vote))) = &result {
-                    this.check_answer(vote.into())?;
-                }
-                result
-            });
+            let results = appends.results(answers, move |end| this.stream_failure(&link, end));
+            let results = results.map(|result| this.check_result(result?));
             Ok(results.boxed())
         })
     }

@@ -102,6 +102,57 @@ async fn late_responses_do_not_confirm_a_leader() {
     panic!("the read waited for a confirmation in only {conclusive} of 100 rounds");
 }
 
+/// The heartbeats share one call, so a late response could be mistaken for the response to the next heartbeat.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn a_late_response_to_a_heartbeat_does_not_confirm_the_leader() {
+    let cluster = Cluster::of(3).await;
+    let mut conclusive = 0;
+    for round in 0..100 {
+        let leader = cluster.leader().await;
+        let responses = || [1, 2, 3].into_iter().filter(|id| *id != leader).map(Held::AnswersOf);
+        let read = || {
+            let asked = cluster.node(leader);
+            tokio::spawn(async move { asked.read().await })
+        };
+        cluster.links.hold(responses());
+        let first = read();
+        // Longer than openraft waits for a heartbeat.
+        tokio::time::sleep(Duration::from_millis(120)).await;
+        cluster.links.hold(responses().chain([Held::CallsOf(leader)]));
+        let second = read();
+        tokio::time::sleep(Duration::from_millis(110)).await;
+        cluster.links.hold([Held::CallsOf(leader)]);
+        tokio::time::sleep(Duration::from_millis(20)).await;
+        let ended_early = second.is_finished();
+        cluster.links.hold([]);
+        let (_, second) = (first.await.unwrap(), second.await.unwrap());
+        assert!(
+            !(ended_early && second.is_ok()),
+            "round {round}: no request has reached a follower since the read began"
+        );
+        conclusive += u32::from(!ended_early);
+        if conclusive == 5 {
+            return;
+        }
+    }
+    panic!("the read waited for a confirmation in only {conclusive} of 100 rounds");
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn quorum_rounds_do_not_open_new_calls() {
+    let cluster = Cluster::of(3).await;
+    let calls = || cluster.links.calls.load(Ordering::Relaxed);
+    // A slow heartbeat or an election opens new calls, so a busy machine may need several attempts.
+    until("twenty reads without a new call", async || {
+        let (leader, before) = (cluster.node(cluster.leader().await), calls());
+        for _ in 0..20 {
+            leader.read().await.ok()?;
+        }
+        (calls() == before).then_some(())
+    })
+    .await;
+}
+
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn leadership_moves_on_request_through_any_node() {
     let cluster = Cluster::of(3).await;

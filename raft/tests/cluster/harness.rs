@@ -115,6 +115,7 @@ pub(crate) async fn until<T>(what: &str, mut holds: impl AsyncFnMut() -> Option<
 
 /// Identifies the caller by the user agent that [`link::Links::dial`] sets. The product uses a certificate instead.
 fn proved(links: &Links, mut request: tonic::Request<()>) -> Result<tonic::Request<()>, tonic::Status> {
+    links.calls.fetch_add(1, Ordering::Relaxed);
     let agent = request.metadata().get("user-agent").and_then(|agent| agent.to_str().ok()).unwrap_or_default();
     let node = agent.split(' ').next().and_then(|agent| agent.strip_prefix("node-")?.parse().ok());
     if let Some(node) = node {

@@ -8,7 +8,7 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     io,
     pin::Pin,
-    sync::{Arc, Mutex},
+    sync::{Arc, Mutex, atomic::AtomicUsize},
     task::{Context, Poll},
     time::Duration,
 };
@@ -25,6 +25,8 @@ pub(crate) struct Links {
     cut: Arc<watch::Sender<BTreeSet<NodeId>>>,
     held: Arc<watch::Sender<BTreeSet<Held>>>,
     endorsed: Arc<Mutex<BTreeMap<NodeId, Endorsed>>>,
+    /// The number of gRPC calls that have arrived at any node.
+    pub(crate) calls: Arc<AtomicUsize>,
 }
 
 /// Traffic that is paused in transit, and later resumes without loss.
