@@ -69,6 +69,12 @@ struct PendingCheck {
     turn: ClientTurn,
 }
 
+/// A check that was just added to its queue, and has yet to be run.
+struct NewCheck {
+    settle: watch::Sender<Option<Result<(), Rejection>>>,
+    turn: ClientTurn,
+}
+
 /// Shared by a client's pending checks, and held by the one that waits for a permit to run. So a new client waits for
 /// one check of each other client, not for all of them.
 type ClientTurn = Arc<tokio::sync::Mutex<()>>;
@@ -88,6 +94,27 @@ impl ResolverQueue {
     fn new(under_way_max: usize, working_max: usize) -> Self {
         let working = Arc::new(Semaphore::new(working_max));
         Self { under_way: Mutex::default(), under_way_max, clients: ClientRequests::default(), working }
+    }
+
+    /// Adds a check, unless an identical one is pending. Returns where its result will arrive, and the check if the
+    /// caller has to run it.
+    fn enter(&self, digest: [u8; 32], client: Option<IpAddr>) -> Result<(ResolverResult, Option<NewCheck>), Rejection> {
+        let mut under_way = self.under_way.lock();
+        if let Some(check) = under_way.get(&digest) {
+            return Ok((check.result.clone(), None));
+        }
+        if under_way.len() >= self.under_way_max {
+            return Err(overloaded("credential-checks"));
+        }
+        if client.is_some_and(|client| !self.clients.enter(client, self.under_way_max / CLIENT_SHARE)) {
+            return Err(overloaded("credential-checks-of-client"));
+        }
+        let (settle, settled) = watch::channel(None);
+        // The scan is bounded by the queue, and costs far less than the check.
+        let turn = under_way.values().find(|check| check.client == client).map(|check| Arc::clone(&check.turn));
+        let turn = turn.unwrap_or_default();
+        under_way.insert(digest, PendingCheck { result: settled.clone(), client, turn: Arc::clone(&turn) });
+        Ok((settled, Some(NewCheck { settle, turn })))
     }
 
     /// Waits until a check of the client with this `turn` may run.
@@ -142,23 +169,8 @@ fn begin(
     client: Option<IpAddr>,
     pending: PendingCredential,
 ) -> Result<ResolverResult, Rejection> {
-    let queue = shared.resolver.queue(&pending);
-    let mut under_way = queue.under_way.lock();
-    if let Some(check) = under_way.get(pending.digest()) {
-        return Ok(check.result.clone());
-    }
-    if under_way.len() >= queue.under_way_max {
-        return Err(overloaded("credential-checks"));
-    }
-    if client.is_some_and(|client| !queue.clients.enter(client, queue.under_way_max / CLIENT_SHARE)) {
-        return Err(overloaded("credential-checks-of-client"));
-    }
-    let (settle, settled) = watch::channel(None);
-    // The scan is bounded by the queue, and costs far less than the check.
-    let turn = under_way.values().find(|check| check.client == client).map(|check| Arc::clone(&check.turn));
-    let turn = turn.unwrap_or_default();
-    under_way.insert(*pending.digest(), PendingCheck { result: settled.clone(), client, turn: Arc::clone(&turn) });
-    drop(under_way);
+    let (settled, new) = shared.resolver.queue(&pending).enter(*pending.digest(), client)?;
+    let Some(NewCheck { settle, turn }) = new else { return Ok(settled) };
     let place = ResolverPermit { shared: Arc::clone(shared), pending: Arc::new(pending), client, turn };
     tokio::spawn(async move {
         let outcome = place.find_out().await;
@@ -292,14 +304,19 @@ mod tests {
     #[tokio::test]
     async fn a_client_does_not_wait_for_all_checks_of_another() {
         let queue = ResolverQueue::new(PASSWORDS_MAX, 1);
-        let (guesser, other) = (ClientTurn::default(), ClientTurn::default());
+        let turn = |check, host| {
+            let (_, new) = queue.enter([check; 32], Some(IpAddr::from([192, 0, 2, host]))).unwrap();
+            new.unwrap().turn
+        };
+        let guesses = (0..6).map(|check| ('g', turn(check, 1)));
+        let checks: Vec<_> = guesses.chain([('o', turn(6, 2))]).collect();
         let started = Mutex::new(String::new());
         let check = async |(name, turn)| {
-            let _running = queue.start(turn).await.unwrap();
+            let _running = queue.start(&turn).await.unwrap();
             started.lock().push(name);
             tokio::task::yield_now().await;
         };
-        join_all(std::iter::repeat_n(('g', &guesser), 6).chain([('o', &other)]).map(check)).await;
+        join_all(checks.into_iter().map(check)).await;
         assert_eq!(*started.lock(), "ggogggg");
     }
 }
