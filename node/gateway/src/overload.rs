@@ -14,6 +14,7 @@ use super::{
     worker::{Shared, Worker},
 };
 use access::problem::{ProblemType, Rejection};
+use memory::MemoryMeter;
 use metrics::{gauge, histogram};
 use std::{
     sync::{
@@ -97,11 +98,12 @@ pub(crate) async fn probe(worker: Arc<Worker>) {
     let shared = &worker.shared;
     let lag_max = shared.settings.caps.lag_max;
     let mut lateness = Lateness::default();
+    let memory = (worker.index == 0).then(MemoryMeter::open).flatten();
     let mut memory_due = Instant::now();
     loop {
         let now = Instant::now();
-        if worker.index == 0 && now >= memory_due {
-            check_memory(shared, &shared.settings.caps);
+        if let Some(memory) = memory.as_ref().filter(|_| now >= memory_due) {
+            check_memory(memory, shared, &shared.settings.caps);
             memory_due = now + SLOW_INTERVAL;
         }
         let is_idle = worker.connections.lock().is_empty() && !lateness.has_begun();
@@ -116,8 +118,8 @@ pub(crate) async fn probe(worker: Arc<Worker>) {
     }
 }
 
-fn check_memory(shared: &Shared, caps: &ClientCaps) {
-    let Some(used) = memory::used() else { return };
+fn check_memory(memory: &MemoryMeter, shared: &Shared, caps: &ClientCaps) {
+    let Some(used) = memory.used() else { return };
     let is_short = used > caps.memory_bytes_max;
     gauge!("quorate_memory_bytes").set(whole(used));
     gauge!("quorate_memory_max_bytes").set(whole(caps.memory_bytes_max));

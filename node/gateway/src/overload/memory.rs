@@ -1,7 +1,8 @@
 //! The memory use of the process, and its limit: the cgroup's limit or the machine's memory.
 
 use std::{
-    fs,
+    fs::{self, File},
+    os::unix::fs::FileExt,
     path::{Path, PathBuf},
 };
 
@@ -9,9 +10,29 @@ use std::{
 /// before the next check, and for other programs on the machine.
 const PERCENT: u64 = 80;
 
-/// The resident anonymous memory of this process, in bytes. File-backed pages can be reclaimed and are excluded.
-pub(super) fn used() -> Option<u64> {
-    kib(&fs::read_to_string("/proc/self/status").ok()?, "RssAnon:")
+/// Measures this process's memory use. The file stays open, so a reading costs the worker one system call, and still
+/// works when the node has run out of file descriptors.
+pub(super) struct MemoryMeter {
+    statm: File,
+    page_bytes: u64,
+}
+
+impl MemoryMeter {
+    /// `None` if `/proc` cannot be read.
+    pub(super) fn open() -> Option<Self> {
+        let page_bytes = uapi::sysconf(uapi::c::_SC_PAGESIZE).ok()?.try_into().ok()?;
+        Some(Self { statm: File::open("/proc/self/statm").ok()?, page_bytes })
+    }
+
+    /// The resident anonymous memory, in bytes. File-backed pages can be reclaimed and are excluded.
+    pub(super) fn used(&self) -> Option<u64> {
+        let mut line = [0; 128];
+        let length = self.statm.read_at(&mut line, 0).ok()?;
+        // The fields are size, resident and shared, in pages: proc_pid_statm(5).
+        let mut pages = str::from_utf8(line.get(..length)?).ok()?.split(' ').skip(1).map(str::parse::<u64>);
+        let (resident, shared) = (pages.next()?.ok()?, pages.next()?.ok()?);
+        resident.checked_sub(shared)?.checked_mul(self.page_bytes)
+    }
 }
 
 /// The default memory use, in bytes, above which requests are rejected.
@@ -46,9 +67,15 @@ mod tests {
 
     #[test]
     fn memory_use_is_measured_and_below_the_default_limit() {
-        let used = used().unwrap();
-        assert!(used > 100 * 1024, "{used}");
-        assert!(memory_default() > used);
+        let meter = MemoryMeter::open().unwrap();
+        assert!(memory_default() > meter.used().unwrap());
+        let added = std::hint::black_box(vec![1_u8; 32 << 20]);
+        // Other tests allocate and free at the same time, so one pair of readings can differ.
+        let agrees = (0..1000).any(|_| {
+            let anonymous = kib(&fs::read_to_string("/proc/self/status").unwrap(), "RssAnon:").unwrap();
+            meter.used().unwrap().abs_diff(anonymous) < 4 << 20
+        });
+        assert!(agrees && meter.used().unwrap() > added.len() as u64);
     }
 
     #[test]
