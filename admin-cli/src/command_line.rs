@@ -262,10 +262,10 @@ pub struct RevokeTokens {
     #[arg(long)]
     pub issuer: String,
     /// Revoke the token with this `jti` claim.
-    #[arg(long, conflicts_with_all = ["subject", "issued_before"])]
+    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["subject", "issued_before"])]
     pub jti: Option<String>,
     /// Revoke the tokens with this `sub` claim. Tokens issued later are accepted.
-    #[arg(long)]
+    #[arg(long, allow_hyphen_values = true)]
     pub subject: Option<String>,
     /// Revoke tokens issued before this time, or more than this duration ago. 0s, the default, means now.
     #[arg(long, value_parser = moment::parse_since, value_name = "DURATION|TIME")]
@@ -485,13 +485,13 @@ pub struct Validate {
 #[derive(Args, Debug)]
 pub struct Explain {
     /// Full API key. Use `-` to read it from standard input, which hides it from other users of the machine.
-    #[arg(long, conflicts_with = "key_id")]
+    #[arg(long, allow_hyphen_values = true, conflicts_with = "key_id")]
     pub key: Option<String>,
     /// ID of an API key.
     #[arg(long, value_name = "ID")]
     pub key_id: Option<String>,
     /// Bearer token. Use `-` to read it from standard input.
-    #[arg(long, conflicts_with_all = ["key", "key_id"])]
+    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["key", "key_id"])]
     pub token: Option<String>,
     /// Client certificate (PEM), for routes that ask for one.
     #[arg(long, value_name = "FILE")]
@@ -587,5 +587,18 @@ mod tests {
         assert!(parse("quoratectl cluster settings set").is_err());
         assert!(parse("quoratectl cluster settings").is_ok());
         assert!(parse("quoratectl keys rotate k --overlap 7x").is_err());
+    }
+
+    /// One in 64 random base64url strings starts with a hyphen.
+    #[test]
+    fn values_issued_by_other_systems_may_start_with_a_hyphen() {
+        for line in [
+            "quoratectl explain --token -TMJOoV GET /orders",
+            "quoratectl explain --key --MJOoV GET /orders",
+            "quoratectl tokens revoke --issuer corp --jti -TMJOoV",
+            "quoratectl tokens revoke --issuer corp --subject -TMJOoV",
+        ] {
+            CommandLine::try_parse_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
+        }
     }
 }
