@@ -262,10 +262,10 @@ pub struct RevokeTokens {
     #[arg(long)]
     pub issuer: String,
     /// Revoke the token with this `jti` claim.
-    #[arg(long, allow_hyphen_values = true, conflicts_with_all = ["subject", "issued_before"])]
+    #[arg(long, conflicts_with_all = ["subject", "issued_before"])]
     pub jti: Option<String>,
     /// Revoke the tokens with this `sub` claim. Tokens issued later are accepted.
-    #[arg(long, allow_hyphen_values = true)]
+    #[arg(long)]
     pub subject: Option<String>,
     /// Revoke tokens issued before this time, or more than this duration ago. 0s, the default, means now.
     #[arg(long, value_parser = moment::parse_since, value_name = "DURATION|TIME")]
@@ -583,6 +583,9 @@ mod tests {
         let parse = |line: &str| CommandLine::try_parse_from(line.split(' '));
         assert!(parse("quoratectl explain --key a --key-id b GET /").is_err());
         assert!(parse("quoratectl explain --key-id b GET / -o json").is_ok());
+        // A missing value must not turn the next option into what is revoked.
+        assert!(parse("quoratectl tokens revoke --issuer corp --subject --issued-before=1h").is_err());
+        assert!(parse("quoratectl tokens revoke --issuer corp --jti --yes").is_err());
         assert!(parse("quoratectl ca rotate --force").is_err());
         assert!(parse("quoratectl cluster settings set").is_err());
         assert!(parse("quoratectl cluster settings").is_ok());
@@ -595,8 +598,8 @@ mod tests {
         for line in [
             "quoratectl explain --token -TMJOoV GET /orders",
             "quoratectl explain --key --MJOoV GET /orders",
-            "quoratectl tokens revoke --issuer corp --jti -TMJOoV",
-            "quoratectl tokens revoke --issuer corp --subject -TMJOoV",
+            "quoratectl tokens revoke --issuer corp --jti=-TMJOoV",
+            "quoratectl tokens revoke --issuer corp --subject=-TMJOoV",
         ] {
             CommandLine::try_parse_from(line.split(' ')).unwrap_or_else(|error| panic!("{line}: {error}"));
         }

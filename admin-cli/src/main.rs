@@ -206,6 +206,9 @@ fn tip(error: &clap::Error, arguments: impl Iterator<Item = OsString>) -> Option
         ErrorKind::UnknownArgument if names(&["keys"]) && names(&["create"]) => {
             Some("name the consumer with --consumer and the key with --name")
         }
+        ErrorKind::UnknownArgument if names(&["tokens"]) && names(&["--jti", "--subject"]) => {
+            Some("write a value that starts with a hyphen as --jti=-VALUE or --subject=-VALUE")
+        }
         _ => None,
     }
 }
@@ -246,6 +249,7 @@ mod tests {
         assert!(tip("q routes create orders").contains("apply -f"));
         assert!(tip("q apply gateway.yaml").contains("-f"));
         assert!(tip("q keys create acme").contains("--consumer"));
+        assert!(tip("q tokens revoke --issuer corp --jti -TMJOoV").contains("--jti=-"));
         assert_eq!(tip("q keys frobnicate"), "");
     }
 
