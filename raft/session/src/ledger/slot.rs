@@ -295,9 +295,9 @@ impl Slot {
         of_allowances.saturating_add(self.share.load().as_ref().map_or(0, |share| share.spent()))
     }
 
-    /// Records a call's cost beyond its reservation, and pays as much of it as possible.
+    /// Records use that no token covered, such as a cost beyond its reservation, and pays as much of it as possible.
     #[cold]
-    pub(super) fn owe(&self, tokens: u64, now_us: u64) {
+    pub fn owe(&self, tokens: u64, now_us: u64) {
         self.owed.fetch_add(tokens, Ordering::AcqRel);
         self.pay(now_us, now_us);
     }
