@@ -7,6 +7,7 @@
 //! Errors name locations and rules, never the body's values.
 
 mod api;
+mod listing;
 mod scan;
 mod violation;
 
@@ -17,6 +18,7 @@ pub use violation::{ParameterName, ParameterPlace, Violation};
 use jsonschema::{
     PatternOptions, ReferencingError, ValidationError, Validator, error::ValidationErrorKind, json::JsonText,
 };
+use listing::ViolationsPerValue;
 use serde_json::Value;
 
 /// Maximum violations reported to a client at once.
@@ -68,6 +70,7 @@ pub struct BodySchema {
     /// Whether the schema has `anyOf` or `oneOf`. Finding the first violation may then collect those of every
     /// alternative.
     has_alternatives: bool,
+    violations: ViolationsPerValue,
 }
 
 /// Why a schema cannot be used.
@@ -117,7 +120,13 @@ impl BodySchema {
         let validator = stacker::grow(COMPILE_STACK_BYTES, || options.build(schema))
             .map_err(|error| SchemaError::of(schema, &error))?;
         let multiplies = shape.has_references && shape.has_combinations;
-        Ok(Self { validator, nesting: shape.applicators + 1, multiplies, has_alternatives: shape.has_alternatives })
+        Ok(Self {
+            validator,
+            nesting: shape.applicators + 1,
+            multiplies,
+            has_alternatives: shape.has_alternatives,
+            violations: ViolationsPerValue::of(schema),
+        })
     }
 
     /// Checks a body.
@@ -135,7 +144,9 @@ impl BodySchema {
             }
             let violations = if self.multiplies && extent.depth > MULTIPLIED_DEPTH_MAX {
                 Vec::new()
-            } else if extent.values <= LISTED_VALUES_MAX {
+            } else if extent.values <= LISTED_VALUES_MAX
+                && self.violations.can_list(extent, body.len(), self.has_alternatives)
+            {
                 self.validator
                     .iter_errors(document.root())
                     .take(VIOLATIONS_MAX)

@@ -11,6 +11,8 @@ pub const DEPTH_MAX: usize = 64;
 pub const VALUES_MAX: usize = 1_000_000;
 /// Up to this many names are compared pairwise, which is faster than sorting them.
 const PAIRWISE_NAMES: usize = 8;
+/// The length of an array index in a pointer, for the bodies whose violations are listed.
+const INDEX_BYTES: usize = 4;
 
 /// The size of a body's structure.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
@@ -19,6 +21,8 @@ pub(crate) struct Extent {
     pub(crate) depth: usize,
     /// Number of values and member names.
     pub(crate) values: usize,
+    /// Total length of the JSON pointers of all values.
+    pub(crate) pointer_bytes: usize,
 }
 
 /// Why syntactically valid JSON is rejected.
@@ -36,7 +40,8 @@ pub(crate) enum Flaw {
 pub(crate) fn scan(body: &[u8]) -> Result<Extent, Violation> {
     let mut scanner = Scanner::default();
     let mut text = serde_json::Deserializer::from_slice(body);
-    let read = text.deserialize_any(ScanLevel { scanner: &mut scanner, depth: 0 }).and_then(|()| text.end());
+    let read =
+        text.deserialize_any(ScanLevel { scanner: &mut scanner, depth: 0, pointer_bytes: 0 }).and_then(|()| text.end());
     match (read, scanner.flaw) {
         (Ok(()), _) => Ok(scanner.extent),
         (Err(error), Some(flaw)) => Err(Violation::flaw(flaw, &error)),
@@ -68,13 +73,17 @@ impl Scanner<'_> {
 struct ScanLevel<'s, 'b> {
     scanner: &'s mut Scanner<'b>,
     depth: usize,
+    /// The length of the value's JSON pointer.
+    pointer_bytes: usize,
 }
 
 impl<'b> ScanLevel<'_, 'b> {
-    /// The visitor for a child value.
-    fn inner<E: Error>(&mut self) -> Result<ScanLevel<'_, 'b>, E> {
+    /// The visitor for a child value, whose name or index has `name_bytes` bytes.
+    fn inner<E: Error>(&mut self, name_bytes: usize) -> Result<ScanLevel<'_, 'b>, E> {
         self.scanner.count()?;
-        Ok(ScanLevel { depth: self.depth + 1, scanner: self.scanner })
+        let pointer_bytes = self.pointer_bytes + 1 + name_bytes;
+        self.scanner.extent.pointer_bytes = self.scanner.extent.pointer_bytes.saturating_add(pointer_bytes);
+        Ok(ScanLevel { depth: self.depth + 1, pointer_bytes, scanner: self.scanner })
     }
 
     fn enter<E: Error>(&mut self) -> Result<(), E> {
@@ -119,7 +128,7 @@ impl<'b> Visitor<'b> for ScanLevel<'_, 'b> {
 
     fn visit_seq<A: SeqAccess<'b>>(mut self, mut items: A) -> Result<(), A::Error> {
         self.enter()?;
-        while items.next_element_seed(self.inner()?)?.is_some() {}
+        while items.next_element_seed(self.inner(INDEX_BYTES)?)?.is_some() {}
         Ok(())
     }
 
@@ -128,8 +137,9 @@ impl<'b> Visitor<'b> for ScanLevel<'_, 'b> {
         let first = self.scanner.names.len();
         while let Some(name) = members.next_key_seed(UnescapedName)? {
             self.scanner.count()?;
+            let name_bytes = name.len();
             self.scanner.names.push(name);
-            members.next_value_seed(self.inner()?)?;
+            members.next_value_seed(self.inner(name_bytes)?)?;
         }
         if has_duplicate_name(self.scanner.names.get_mut(first..).unwrap_or_default()) {
             return Err(self.scanner.refuse(Flaw::Duplicate));

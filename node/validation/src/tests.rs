@@ -99,6 +99,31 @@ fn errors_in_a_schema_report_their_location() {
     assert!(refused(deep).message.contains("levels deep"));
 }
 
+#[test]
+fn violations_are_listed_only_while_they_fit_into_memory() {
+    let lists = BodySchema::compile(&json!({"additionalProperties": {"items": {"type": "string"}}})).unwrap();
+    let under = |name: usize| json!({"k".repeat(name): vec![1; 4_000]}).to_string();
+    assert_eq!(wrong(&lists, &under(1_000)).len(), VIOLATIONS_MAX);
+    assert_eq!(wrong(&lists, &under(10_000)).len(), 1, "each violation would copy the name");
+
+    let names: Vec<String> = (0..100).map(|number| format!("n{number}")).collect();
+    let required = BodySchema::compile(&json!({"items": {"required": names}})).unwrap();
+    let empty = |count: usize| json!(vec![json!({}); count]).to_string();
+    assert_eq!(wrong(&required, &empty(100)).len(), VIOLATIONS_MAX);
+    assert_eq!(wrong(&required, &empty(2_000)), ["/0 required"]);
+
+    let either = json!({"anyOf": [{"$ref": "#/$defs/a"}, {"type": "null"}], "$defs": {"a": {"required": names}}});
+    let either = BodySchema::compile(&either).unwrap();
+    let text = |bytes: usize| json!({"a": "x".repeat(bytes)}).to_string();
+    assert_eq!(wrong(&either, &text(10_000)), [" anyOf"]);
+    assert_eq!(wrong(&either, &text(500_000)), ["somewhere"], "each violation would copy the body");
+
+    let tree = json!({"anyOf": vec![json!({"type": "array", "items": {"$ref": "#"}}); 12]});
+    let tree = BodySchema::compile(&tree).unwrap();
+    assert_eq!(wrong(&tree, "[1]"), [" anyOf"]);
+    assert_eq!(wrong(&tree, "[[[[1]]]]"), ["somewhere"], "each level has twelve times as many");
+}
+
 /// The CPU time of this thread in microseconds. Other load on the machine does not inflate it.
 fn ran_us() -> u64 {
     let text = fs::read_to_string("/proc/thread-self/schedstat").unwrap();

@@ -1,0 +1,112 @@
+//! Decides whether the violations of a body can be listed within a fixed amount of memory.
+//!
+//! The validator collects all violations before it returns the first. Each has its own copy of its pointer and, below
+//! `anyOf` or `oneOf`, of the value that it is about. The cost is therefore a product: the violations that the schema
+//! can find in one value, times the size of all values and pointers. Whether a body is valid never depends on this.
+
+use crate::{COMPILE_STACK_BYTES, MULTIPLIED_DEPTH_MAX, RED_ZONE_BYTES, scan::Extent};
+use percent_encoding::percent_decode_str;
+use serde_json::Value;
+use std::collections::HashMap;
+
+/// Maximum memory for the violations of one body, if every value broke every rule.
+const LISTING_BYTES_MAX: usize = 32 * 1024 * 1024;
+/// Memory of a violation, without its pointer and value.
+const VIOLATION_BYTES: usize = 320;
+/// Memory of a copied value or member name, without its text.
+const COPY_BYTES: usize = 80;
+
+/// The maximum number of violations that a schema finds in one value.
+#[derive(Debug)]
+pub(crate) struct ViolationsPerValue {
+    /// By the depth of the body, because recursive alternatives multiply with each level.
+    shallow: [usize; MULTIPLIED_DEPTH_MAX + 1],
+    /// For deeper bodies. Recursion is not followed.
+    deep: usize,
+}
+
+impl ViolationsPerValue {
+    pub(crate) fn of(schema: &Value) -> Self {
+        let mut counter = ViolationCounter { root: schema, unresolved: values_in(schema), known: HashMap::new() };
+        let shallow = std::array::from_fn(|levels| counter.count(schema, Some(levels)));
+        Self { shallow, deep: counter.count(schema, None) }
+    }
+
+    /// Whether all violations of a body of `bytes` bytes fit into [`LISTING_BYTES_MAX`].
+    pub(crate) fn can_list(&self, extent: Extent, bytes: usize, has_alternatives: bool) -> bool {
+        let values = extent.values + 1;
+        // A value is copied for its own violations, and for those of each value around it.
+        let copies = if has_alternatives { (extent.depth + 1) * (bytes + values * COPY_BYTES) } else { bytes };
+        // Escapes can double the length of a pointer.
+        let once = extent.pointer_bytes.saturating_mul(2).saturating_add(values * VIOLATION_BYTES + copies);
+        once.saturating_mul(*self.shallow.get(extent.depth).unwrap_or(&self.deep)) <= LISTING_BYTES_MAX
+    }
+}
+
+struct ViolationCounter<'s> {
+    root: &'s Value,
+    /// The count for a reference that is not a JSON pointer: it may lead to any part of the schema.
+    unresolved: usize,
+    /// The counts of references, by remaining levels.
+    known: HashMap<(&'s str, Option<usize>), usize>,
+}
+
+impl<'s> ViolationCounter<'s> {
+    /// The maximum for the value that `schema` applies to, and for the values up to `levels` below it.
+    fn count(&mut self, schema: &'s Value, levels: Option<usize>) -> usize {
+        let Value::Object(keywords) = schema else { return values_in(schema) };
+        let below = levels.map(|levels| levels.saturating_sub(1));
+        let (mut own, mut child, mut added) = (0_usize, 1, 0_usize);
+        for (name, value) in keywords {
+            match name.as_str() {
+                "$ref" | "$dynamicRef" | "$recursiveRef" => added = added.saturating_add(self.follow(value, levels)),
+                "then" | "else" => added = added.saturating_add(self.count(value, levels)),
+                "allOf" | "anyOf" | "oneOf" | "dependentSchemas" | "dependencies" => {
+                    added = children(value).map(|one| self.count(one, levels)).fold(added, usize::saturating_add);
+                }
+                "$defs" | "definitions" | "title" | "description" | "default" | "examples" => {}
+                "required" | "dependentRequired" => own += values_in(value),
+                // These violations hold a copy of the keyword's value.
+                "not" | "pattern" => {
+                    own += 1 + (value.to_string().len() + values_in(value) * COPY_BYTES) / VIOLATION_BYTES;
+                }
+                _ if levels == Some(0) => own += 1,
+                "patternProperties" => {
+                    added = children(value).map(|one| self.count(one, below)).fold(added, usize::saturating_add);
+                }
+                "items" | "additionalItems" | "additionalProperties" | "propertyNames" if value.is_object() => {
+                    child = child.max(self.count(value, below));
+                }
+                "properties" | "prefixItems" | "items" => {
+                    child = children(value).map(|one| self.count(one, below)).fold(child, usize::max);
+                }
+                _ => own += 1,
+            }
+        }
+        added.saturating_add(own.max(child))
+    }
+
+    fn follow(&mut self, reference: &'s Value, levels: Option<usize>) -> usize {
+        let reference = reference.as_str().unwrap_or_default();
+        if let Some(known) = self.known.get(&(reference, levels)) {
+            return *known;
+        }
+        let pointer = reference.strip_prefix('#').map(|pointer| percent_decode_str(pointer).decode_utf8_lossy());
+        let Some(target) = pointer.and_then(|pointer| self.root.pointer(&pointer)) else { return self.unresolved };
+        // Ends a cycle of references.
+        self.known.insert((reference, levels), 0);
+        let count = stacker::maybe_grow(RED_ZONE_BYTES, COMPILE_STACK_BYTES, || self.count(target, levels));
+        self.known.insert((reference, levels), count);
+        count
+    }
+}
+
+/// The items of an array, or the member values of an object.
+fn children(value: &Value) -> impl Iterator<Item = &Value> {
+    let members = value.as_object().into_iter().flat_map(serde_json::Map::values);
+    value.as_array().into_iter().flatten().chain(members)
+}
+
+fn values_in(value: &Value) -> usize {
+    children(value).map(values_in).sum::<usize>().max(1)
+}
