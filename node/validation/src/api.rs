@@ -15,7 +15,7 @@ mod schema;
 pub use answer::{ApiResponseRules, UndescribedResponse};
 pub use body::BodyRule;
 
-use crate::{SchemaError, Violation};
+use crate::{SchemaError, Violation, budget::CompileMeter};
 use body::OperationBody;
 use parameter::{ParameterSource, Parameters};
 use path::{ApiPathTemplate, PathTable};
@@ -82,7 +82,11 @@ impl ApiRules {
     /// The first part of the document that is invalid or cannot be checked. External references are errors: nothing is
     /// ever fetched.
     pub fn compile(document: &Value) -> Result<Self, SchemaError> {
-        stacker::grow(COMPILE_STACK_BYTES, || Self::read(&DocumentNode::root(document)))
+        Self::compile_within(document, &CompileMeter::default())
+    }
+
+    pub(crate) fn compile_within(document: &Value, meter: &CompileMeter) -> Result<Self, SchemaError> {
+        stacker::grow(COMPILE_STACK_BYTES, || Self::read(&DocumentNode::root(document, meter)))
     }
 
     fn read(document: &DocumentNode<'_>) -> Result<Self, SchemaError> {
@@ -229,6 +233,7 @@ fn bases(document: &DocumentNode<'_>) -> Result<Vec<String>, SchemaError> {
             if url.len().max(value.len()) > SERVER_BYTES_MAX {
                 return Err(server.wrong(format!("an address has at most {SERVER_BYTES_MAX} bytes")));
             }
+            server.meter.spend(url.len() + value.len())?;
             url = url.replace(&format!("{{{name}}}"), value);
         }
         let path = match url.split_once("://") {

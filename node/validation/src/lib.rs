@@ -7,14 +7,17 @@
 //! Errors name locations and rules, never the body's values.
 
 mod api;
+mod budget;
 mod listing;
 mod scan;
 mod violation;
 
 pub use api::{ApiResponseRules, ApiRules, BodyRule, DescribedRequest, NotDescribed, UndescribedResponse};
+pub use budget::CompileBudget;
 pub use scan::{DEPTH_MAX, VALUES_MAX};
 pub use violation::{ParameterName, ParameterPlace, Violation};
 
+use budget::CompileMeter;
 use jsonschema::{
     PatternOptions, ReferencingError, ValidationError, Validator, error::ValidationErrorKind, json::JsonText,
 };
@@ -99,6 +102,10 @@ impl BodySchema {
     /// # Errors
     /// The first error in the schema. External references are errors: nothing is ever fetched.
     pub fn compile(schema: &Value) -> Result<Self, SchemaError> {
+        Self::compile_within(schema, &CompileMeter::default())
+    }
+
+    fn compile_within(schema: &Value, meter: &CompileMeter) -> Result<Self, SchemaError> {
         let mut shape = Shape::default();
         shape.measure(schema, 0);
         if shape.depth > SCHEMA_DEPTH_MAX {
@@ -110,8 +117,10 @@ impl BodySchema {
                 "{count} references and combinations are too many: the maximum is {APPLICATORS_MAX}"
             )));
         }
+        stacker::maybe_grow(COMPILE_STACK_BYTES / 4, COMPILE_STACK_BYTES, || meter.spend_on_schema(schema, 0))?;
         let options = jsonschema::options_for::<JsonText>()
             .with_pattern_options(PatternOptions::regex().size_limit(PATTERN_BYTES_MAX))
+            .with_pattern_cache(meter.patterns.clone())
             .offline()
             .should_validate_formats(true)
             // Both features would parse a string from the body as a regular expression or a nested document.

@@ -8,7 +8,7 @@ use super::{
     place::DocumentNode,
     schema::{MessageSide, SchemaCompiler},
 };
-use crate::SchemaError;
+use crate::{SchemaError, budget::CompileMeter};
 use serde_json::Value;
 
 /// The compiled response rules of an API.
@@ -34,7 +34,11 @@ impl ApiResponseRules {
     /// # Errors
     /// The first part of the document that is invalid or cannot be checked.
     pub fn compile(document: &Value) -> Result<Self, SchemaError> {
-        stacker::grow(COMPILE_STACK_BYTES, || Self::read(&DocumentNode::root(document)))
+        Self::compile_within(document, &CompileMeter::default())
+    }
+
+    pub(crate) fn compile_within(document: &Value, meter: &CompileMeter) -> Result<Self, SchemaError> {
+        stacker::grow(COMPILE_STACK_BYTES, || Self::read(&DocumentNode::root(document, meter)))
     }
 
     fn read(document: &DocumentNode<'_>) -> Result<Self, SchemaError> {

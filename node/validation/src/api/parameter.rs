@@ -168,6 +168,7 @@ impl Parameter {
         schemas: &mut SchemaCompiler<'d>,
     ) -> Result<Option<Self>, SchemaError> {
         let Some(name) = place.text("name") else { return Err(place.wrong("name: is missing")) };
+        place.meter.spend(2 * name.len())?;
         let (within, default_style) = match place.text("in") {
             Some("path") if !template.names().any(|there| there == name) => {
                 return Err(place.wrong(format!("the path has no {{{name}}}")));
@@ -199,6 +200,10 @@ impl Parameter {
             (None, None) => (None, ParameterStyle::Json),
         };
         let Some(schema) = schema else { return Err(place.wrong("schema: is missing")) };
+        if let ParameterStyle::Object(properties, true) = &form {
+            // Each property is looked up as `name[property]`.
+            place.meter.spend(properties.len() * name.len())?;
+        }
         // If an object declares no properties, they cannot be distinguished from other parameters.
         let is_found = !matches!(&form, ParameterStyle::Object(properties, _) if properties.is_empty());
         Ok(Some(Self {
@@ -256,6 +261,7 @@ impl ParameterStyle {
         }
         let schema = schema.clone().resolved()?;
         let said = schema.value.get("type");
+        schema.meter.spend(said.and_then(Value::as_array).map_or(0, Vec::len))?;
         let is = |wanted: &str| match said {
             Some(Value::Array(types)) => types.iter().any(|one| one == wanted),
             Some(one) => one == wanted,

@@ -1,6 +1,9 @@
 //! A node of an OpenAPI document: a value and its JSON pointer. Navigation follows references.
 
-use crate::SchemaError;
+use crate::{
+    SchemaError,
+    budget::{CompileMeter, VALUE_BYTES},
+};
 use serde_json::{Map, Value};
 
 /// Maximum length of a chain of references.
@@ -10,14 +13,16 @@ pub(super) const HOPS_MAX: usize = 32;
 #[derive(Clone, Debug)]
 pub(super) struct DocumentNode<'d> {
     document: &'d Value,
+    /// Counts every step, because references let a document be visited many times over.
+    pub(super) meter: &'d CompileMeter,
     pub(super) value: &'d Value,
     /// The location, as a JSON pointer.
     pub(super) pointer: String,
 }
 
 impl<'d> DocumentNode<'d> {
-    pub(super) const fn root(document: &'d Value) -> Self {
-        Self { document, value: document, pointer: String::new() }
+    pub(super) const fn root(document: &'d Value, meter: &'d CompileMeter) -> Self {
+        Self { document, meter, value: document, pointer: String::new() }
     }
 
     pub(super) fn wrong(&self, message: impl Into<String>) -> SchemaError {
@@ -30,8 +35,12 @@ impl<'d> DocumentNode<'d> {
 
     /// Creates the node for a direct child, without resolving references.
     pub(super) fn below(&self, name: &str, value: &'d Value) -> Self {
+        if self.meter.spend(VALUE_BYTES.max(self.pointer.len() + name.len())).is_err() {
+            // The document is rejected as a whole, so the rest of it need not be read.
+            return Self::root(&Value::Null, self.meter);
+        }
         let name = name.replace('~', "~0").replace('/', "~1");
-        Self { document: self.document, value, pointer: format!("{}/{name}", self.pointer) }
+        Self { document: self.document, meter: self.meter, value, pointer: format!("{}/{name}", self.pointer) }
     }
 
     /// A member, without resolving references. `None` if it is absent.
@@ -79,6 +88,7 @@ impl<'d> DocumentNode<'d> {
 
     /// Resolves one reference found at this node.
     pub(super) fn target(&self, reference: &str) -> Result<Self, SchemaError> {
+        self.meter.spend(VALUE_BYTES.max(reference.len()))?;
         let wrong = |message| SchemaError { pointer: format!("{}/$ref", self.pointer), message };
         let Some(pointer) = reference.strip_prefix('#').filter(|rest| rest.is_empty() || rest.starts_with('/')) else {
             return Err(wrong(format!(
@@ -89,7 +99,7 @@ impl<'d> DocumentNode<'d> {
         // The pointer is a URI fragment, so it is percent-encoded.
         let pointer = percent_encoding::percent_decode_str(pointer).decode_utf8_lossy().into_owned();
         match self.document.pointer(&pointer) {
-            Some(value) => Ok(Self { document: self.document, value, pointer }),
+            Some(value) => Ok(Self { value, pointer, ..*self }),
             None => Err(wrong(format!("there is nothing at {reference:?}"))),
         }
     }

@@ -78,7 +78,7 @@ impl<'d> SchemaCompiler<'d> {
         if let Some(compiled) = self.compiled.get(&schema.pointer) {
             return Ok(Arc::clone(compiled));
         }
-        let pointer = schema.pointer.clone();
+        let (pointer, meter) = (schema.pointer.clone(), schema.meter);
         self.definitions = vec![schema];
         let mut definitions = Map::new();
         while let Some(next) = self.definitions.get(definitions.len()).cloned() {
@@ -86,7 +86,7 @@ impl<'d> SchemaCompiler<'d> {
             definitions.insert(definitions.len().to_string(), translated);
         }
         let bundle = json!({"$ref": "#/$defs/0", "$defs": definitions});
-        let compiled = BodySchema::compile(&bundle).map_err(|error| self.original(error))?;
+        let compiled = BodySchema::compile_within(&bundle, meter).map_err(|error| self.original(error))?;
         let compiled = Arc::new(compiled);
         self.compiled.insert(pointer, Arc::clone(&compiled));
         Ok(compiled)

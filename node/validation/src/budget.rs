@@ -1,0 +1,215 @@
+//! Bounds the work of compiling new schemas and API documents.
+//!
+//! A short document can compile to a lot: an operation gets its own copy of all that it refers to, a keyword its own
+//! copy of its location, and a pattern of twenty bytes can take a megabyte. The memory is estimated before it is taken.
+//! Stored documents are compiled without a bound, so that they keep working whichever release accepted them.
+
+use crate::{ApiResponseRules, ApiRules, BodySchema, PATTERN_BYTES_MAX, SchemaError};
+use jsonschema::PatternCache;
+use jsonschema_regex::Search;
+use regex_syntax::{
+    hir::{Class, Hir, HirKind},
+    utf8::Utf8Sequences,
+};
+use serde_json::Value;
+use std::{
+    cell::{Cell, RefCell},
+    collections::HashSet,
+};
+
+/// Maximum estimate for one document.
+const DOCUMENT_BYTES_MAX: usize = 256 * 1024 * 1024;
+/// What each byte of a document adds to the budget of all documents, so that any number of ordinary ones fits.
+const BYTES_PER_INPUT_BYTE: usize = 1024;
+/// Memory of a value, without its text and location.
+pub(crate) const VALUE_BYTES: usize = 64;
+/// How often the text of a schema is copied while it is compiled.
+const TEXT_COPIES: usize = 3;
+/// Memory of the smallest compiled pattern.
+const PATTERN_BYTES: usize = 8 * 1024;
+/// Memory of a transition in the automata of a pattern, which run forwards and backwards.
+const TRANSITION_BYTES: usize = 48;
+/// Memory of the largest Unicode class while a pattern is parsed.
+const CLASS_BYTES: usize = 8 * 1024;
+
+/// Checks documents that are submitted together, within one budget.
+#[derive(Clone, Copy, Debug)]
+pub struct CompileBudget {
+    left: usize,
+}
+
+impl Default for CompileBudget {
+    fn default() -> Self {
+        Self { left: DOCUMENT_BYTES_MAX }
+    }
+}
+
+impl CompileBudget {
+    /// Checks a JSON Schema.
+    ///
+    /// # Errors
+    /// As [`BodySchema::compile`], or if the schema exceeds the budget.
+    pub fn check_schema(&mut self, schema: &Value) -> Result<(), SchemaError> {
+        self.check(schema, BodySchema::compile_within)
+    }
+
+    /// Checks the requests of an OpenAPI document.
+    ///
+    /// # Errors
+    /// As [`ApiRules::compile`], or if the document exceeds the budget.
+    pub fn check_requests(&mut self, api: &Value) -> Result<(), SchemaError> {
+        self.check(api, ApiRules::compile_within)
+    }
+
+    /// Checks the responses of an OpenAPI document.
+    ///
+    /// # Errors
+    /// As [`ApiResponseRules::compile`], or if the document exceeds the budget.
+    pub fn check_responses(&mut self, api: &Value) -> Result<(), SchemaError> {
+        self.check(api, ApiResponseRules::compile_within)
+    }
+
+    fn check<T>(
+        &mut self,
+        document: &Value,
+        compile: fn(&Value, &CompileMeter) -> Result<T, SchemaError>,
+    ) -> Result<(), SchemaError> {
+        self.left += document.to_string().len() * BYTES_PER_INPUT_BYTE;
+        let bytes_max = self.left.min(DOCUMENT_BYTES_MAX);
+        let meter = CompileMeter { bytes_max: Some(bytes_max), ..CompileMeter::default() };
+        let compiled = compile(document, &meter).map(drop);
+        self.left -= meter.spent.get().min(bytes_max);
+        meter.spend(0).and(compiled)
+    }
+}
+
+/// The work on one document so far. The default has no bound.
+#[derive(Debug, Default)]
+pub(crate) struct CompileMeter {
+    bytes_max: Option<usize>,
+    spent: Cell<usize>,
+    /// All schemas of a document share their compiled patterns.
+    pub(crate) patterns: PatternCache,
+    counted_patterns: RefCell<HashSet<String>>,
+}
+
+impl CompileMeter {
+    /// Counts memory. Once it has failed, it always fails.
+    pub(crate) fn spend(&self, bytes: usize) -> Result<(), SchemaError> {
+        self.spent.set(self.spent.get().saturating_add(bytes));
+        let Some(bytes_max) = self.bytes_max.filter(|bytes_max| self.spent.get() > *bytes_max) else { return Ok(()) };
+        let others = if bytes_max < DOCUMENT_BYTES_MAX { ", together with the documents before it" } else { "" };
+        Err(SchemaError::whole(format!(
+            "would take more than {} MiB to compile{others}: replace counted repetitions in patterns by maxLength, \
+             and let operations that share a large schema refer to it with nothing but a $ref",
+            DOCUMENT_BYTES_MAX >> 20
+        )))
+    }
+
+    /// Counts a schema whose location has `pointer_bytes` bytes.
+    pub(crate) fn spend_on_schema(&self, schema: &Value, pointer_bytes: usize) -> Result<(), SchemaError> {
+        if self.bytes_max.is_none() {
+            return Ok(());
+        }
+        self.spend(VALUE_BYTES + pointer_bytes + schema.as_str().map_or(0, str::len) * TEXT_COPIES)?;
+        for item in schema.as_array().into_iter().flatten() {
+            self.spend_on_schema(item, pointer_bytes)?;
+        }
+        for (name, value) in schema.as_object().into_iter().flatten() {
+            self.spend(name.len() * TEXT_COPIES)?;
+            match (name.as_str(), value) {
+                ("pattern", Value::String(pattern)) => self.spend_on_pattern(pattern)?,
+                ("patternProperties", Value::Object(patterns)) => {
+                    patterns.keys().try_for_each(|pattern| self.spend_on_pattern(pattern))?;
+                }
+                _ => {}
+            }
+            self.spend_on_schema(value, pointer_bytes + name.len())?;
+        }
+        Ok(())
+    }
+
+    fn spend_on_pattern(&self, pattern: &str) -> Result<(), SchemaError> {
+        if !self.counted_patterns.borrow_mut().insert(pattern.to_owned()) {
+            return Ok(());
+        }
+        let classes = pattern.matches("\\p").count() + pattern.matches("\\P").count();
+        // The translation can parse the pattern again after each escape that it replaces.
+        let passes = 1 + pattern.matches('\\').count();
+        self.spend(PATTERN_BYTES + classes * CLASS_BYTES + pattern.len() * (4 * VALUE_BYTES + 8 * passes))?;
+        // The validator reports an invalid pattern, with its location.
+        let Ok(translated) = jsonschema_regex::to_rust_regex(pattern) else { return Ok(()) };
+        if matches!(jsonschema_regex::search_form(pattern, &translated), Some(Search::RepeatedClass(_))) {
+            // The validator counts characters, and builds no automaton.
+            return Ok(());
+        }
+        let transitions = regex_syntax::parse(&translated).map_or(0, |parsed| transitions(&parsed));
+        self.spend(transitions.saturating_mul(TRANSITION_BYTES).min(2 * PATTERN_BYTES_MAX))
+    }
+}
+
+/// The size of a pattern's automaton over bytes, in which counted repetitions are written out.
+fn transitions(pattern: &Hir) -> usize {
+    match pattern.kind() {
+        HirKind::Literal(literal) => literal.0.len(),
+        HirKind::Class(Class::Unicode(class)) => {
+            class.iter().flat_map(|range| Utf8Sequences::new(range.start(), range.end())).map(|bytes| bytes.len()).sum()
+        }
+        HirKind::Repetition(repeated) => {
+            let copies = repeated.max.unwrap_or(repeated.min).max(1);
+            transitions(&repeated.sub).saturating_add(1).saturating_mul(copies as usize)
+        }
+        other => other.subs().iter().map(transitions).fold(1, usize::saturating_add),
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use serde_json::json;
+
+    fn members(count: usize, name: &str, value: impl Fn(usize) -> Value) -> Value {
+        (0..count).map(|number| (format!("{name}{number}"), value(number))).collect()
+    }
+
+    fn is_too_large(checked: Result<(), SchemaError>) -> bool {
+        checked.inspect_err(|error| assert!(error.message.contains("256 MiB"), "{error}")).is_err()
+    }
+
+    #[test]
+    fn patterns_count_by_their_compiled_size_and_only_once() {
+        let check = |pattern: &str| {
+            let properties = members(200, "p", |number| json!({"pattern": pattern.replace('N', &number.to_string())}));
+            CompileBudget::default().check_schema(&json!({"properties": properties}))
+        };
+        assert!(is_too_large(check(r"^\p{L}{1,18}N$")));
+        for cheap in [r"^\p{L}{1,18}x$", r"^\w{1,18}N$"] {
+            assert_eq!(check(cheap), Ok(()), "{cheap}");
+        }
+    }
+
+    #[test]
+    fn documents_share_one_budget() {
+        let long_name = json!({"properties": {"k".repeat(20_000): {"enum": (0..10_000).collect::<Vec<_>>()}}});
+        let mut budget = CompileBudget::default();
+        assert_eq!(budget.check_schema(&long_name), Ok(()));
+        assert!((0..2).any(|_| is_too_large(budget.check_schema(&long_name))));
+        assert_eq!(budget.check_schema(&json!({"type": "object"})), Ok(()));
+    }
+
+    #[test]
+    fn what_operations_share_counts_for_each_of_them() {
+        let long = "x".repeat(300_000);
+        let api = |count, item: &Value, shared: Value| json!({"openapi": "3.1.0", "paths": members(count, "/p", |_| item.clone()), "c": shared});
+        let body = json!({"content": {"application/json": {"schema": {"items": {"$ref": "#/c"}}}}});
+        let item = json!({"post": {"requestBody": body, "responses": {"200": body}}});
+        assert_eq!(CompileBudget::default().check_requests(&api(200, &item, json!({"const": long}))), Ok(()));
+        let large = api(320, &item, json!({"const": long}));
+        assert!(is_too_large(CompileBudget::default().check_requests(&large)));
+        assert!(is_too_large(CompileBudget::default().check_responses(&large)));
+        assert!(ApiRules::compile(&large).is_ok(), "a stored document keeps working");
+
+        let shared = json!({"get": {"parameters": [{"name": long, "in": "cookie"}]}});
+        assert!(is_too_large(CompileBudget::default().check_requests(&api(1_000, &json!({"$ref": "#/c"}), shared))));
+    }
+}
