@@ -43,7 +43,10 @@ impl EventMasker {
     fn end_event(&mut self, out: &mut Vec<u8>) {
         let event = std::mem::take(&mut self.event);
         self.lines = 0;
-        let text = String::from_utf8_lossy(&event);
+        let Ok(text) = std::str::from_utf8(&event) else {
+            out.extend_from_slice(format!("data: {}\n\n", withheld(MaskError::NotUtf8)).as_bytes());
+            return;
+        };
         let data_of = |line: &str| {
             let value = line.strip_prefix("data:").or_else(|| (line == "data").then_some(""))?;
             Some(value.strip_prefix(' ').unwrap_or(value).to_owned())
@@ -55,7 +58,7 @@ impl EventMasker {
         // Lines that clients ignore are dropped, so that no value can leak under an unknown field name.
         let is_known = |line: &&str| {
             let name = line.split(':').next().unwrap_or_default();
-            matches!(name, "" | "event" | "id" | "retry") && !line.contains('"')
+            matches!(name, "" | "event" | "id" | "retry") && !line.contains(['"', '{', '<'])
         };
         for line in lines().filter(is_known) {
             out.extend_from_slice(self.masker.plain(line).as_deref().unwrap_or(line).as_bytes());
@@ -69,9 +72,10 @@ impl EventMasker {
         out.push(b'\n');
     }
 
-    /// Masks the data of an event. Data without a quotation mark has no JSON fields: `[DONE]`, a number, a word.
+    /// Masks the data of an event. Plain text can be searched, but its fields are unknown, unless it is too short to
+    /// have any.
     fn data(&mut self, data: &str) -> String {
-        if !data.contains('"') {
+        if is_word(data) || !(self.masker.has_fields() || data.contains('"')) {
             return self.masker.plain(data).unwrap_or_else(|| data.to_owned());
         }
         self.masker.restart();
@@ -79,10 +83,19 @@ impl EventMasker {
         let masked = self.masker.push(data.as_bytes(), &mut out).and_then(|()| self.masker.finish(&mut out));
         match masked {
             Ok(()) => String::from_utf8_lossy(&out).into_owned(),
-            // Only this event is lost. The stream continues.
-            Err(error) => format!("{{\"masked\":\"{error}\"}}"),
+            Err(error) => withheld(error),
         }
     }
+}
+
+/// Whether data is a single word, such as `ping` or `[DONE]`.
+fn is_word(data: &str) -> bool {
+    data.trim().trim_matches(['[', ']']).bytes().all(|byte| byte.is_ascii_alphabetic() || matches!(byte, b'-' | b'_'))
+}
+
+/// The data that replaces an unreadable event. Only this event is lost, and the stream continues.
+fn withheld(error: MaskError) -> String {
+    format!("{{\"masked\":\"{error}\"}}")
 }
 
 #[cfg(test)]
@@ -110,5 +123,30 @@ mod tests {
             masker.finish(&mut out).unwrap();
             assert_eq!(String::from_utf8(out).unwrap(), expected, "{piece}");
         }
+    }
+
+    #[test]
+    fn events_whose_fields_cannot_be_read_are_withheld() {
+        let masked = |fields: &[&str], event: &[u8]| {
+            let fields = fields.iter().map(|field| field.parse().unwrap()).collect();
+            let rule = MaskRule {
+                fields,
+                find: vec![ValueKind::Email],
+                headers: Vec::new(),
+                with: Replacement::Text("***".into()),
+            };
+            let mut masker = Arc::new(MaskRules::new(vec![rule])).masker(1, "text/event-stream").unwrap();
+            let mut out = Vec::new();
+            masker.push(&[event, b"\n\n"].concat(), &mut out).unwrap();
+            masker.finish(&mut out).unwrap();
+            String::from_utf8(out).unwrap().trim_end().to_owned()
+        };
+        for event in ["data: {'ssn': '6789'}", "data: ssn=6789", "data: <ssn>6789</ssn>", "data: Ann,6789"] {
+            assert_eq!(masked(&["ssn"], event.as_bytes()), r#"data: {"masked":"it is not JSON"}"#);
+        }
+        assert_eq!(masked(&["tél"], b"data: {\"t\xe9l\":1}"), r#"data: {"masked":"it is not UTF-8"}"#);
+        assert_eq!(masked(&["ssn"], b": {'ssn': 1}\ndata: keep-alive"), "data: keep-alive");
+        assert_eq!(masked(&["ssn"], b"data: [1, 2]"), "data: [1, 2]");
+        assert_eq!(masked(&[], b"data: write to a@b.example"), "data: write to ***");
     }
 }

@@ -1,6 +1,7 @@
 //! Finds values that can be recognized by their format. A number matches only if its check digits are valid. Otherwise
 //! many order numbers would be mistaken for card numbers.
 
+use crate::link::DecodedLink;
 use std::{fmt, ops::Range, str::FromStr};
 
 /// A kind of value.
@@ -26,14 +27,12 @@ const LOCAL_CHARS_MAX: usize = 64;
 
 /// The byte ranges of the values of these kinds in a text, in order and without overlaps.
 pub(crate) fn find(kinds: &[ValueKind], text: &str) -> Vec<Range<usize>> {
-    let mut found: Vec<Range<usize>> = kinds
-        .iter()
-        .flat_map(|kind| match kind {
-            ValueKind::Email => emails(text),
-            ValueKind::Iban => ibans(text),
-            ValueKind::Card => cards(text),
-        })
-        .collect();
+    let mut found: Vec<Range<usize>> = kinds.iter().flat_map(|kind| kind.ranges(text)).collect();
+    if !kinds.is_empty()
+        && let Some(link) = DecodedLink::of(text)
+    {
+        found.extend(kinds.iter().flat_map(|kind| kind.ranges(&link.text)).filter_map(|range| link.original(range)));
+    }
     found.sort_by_key(|range| range.start);
     let mut apart: Vec<Range<usize>> = Vec::with_capacity(found.len());
     for range in found {
@@ -95,7 +94,8 @@ fn spaced(bytes: &[u8], at: usize, mut count: usize) -> Option<usize> {
     let mut end = at;
     while count > 0 {
         match bytes.get(end)? {
-            b' ' if bytes.get(end + 1)?.is_ascii_alphanumeric() && end > at => {}
+            // In a query, `+` is a space.
+            b' ' | b'+' if bytes.get(end + 1)?.is_ascii_alphanumeric() && end > at => {}
             byte if byte.is_ascii_alphanumeric() => count -= 1,
             _ => return None,
         }
@@ -136,7 +136,7 @@ fn card_end(bytes: &[u8], at: usize) -> Option<usize> {
     for (place, byte) in bytes.iter().enumerate().skip(at) {
         match byte {
             b'0'..=b'9' if digits.len() < *CARD_DIGITS.end() => digits.push(byte - b'0'),
-            b' ' | b'-' if bytes.get(place + 1).is_some_and(u8::is_ascii_digit) => continue,
+            b' ' | b'+' | b'-' if bytes.get(place + 1).is_some_and(u8::is_ascii_digit) => continue,
             _ => break,
         }
         if CARD_DIGITS.contains(&digits.len()) && is_edge(bytes, place + 1) && has_luhn_check(&digits) {
@@ -165,6 +165,14 @@ fn is_edge(bytes: &[u8], at: usize) -> bool {
 
 impl ValueKind {
     const ALL: [(&'static str, Self); 3] = [("email", Self::Email), ("iban", Self::Iban), ("card", Self::Card)];
+
+    fn ranges(self, text: &str) -> Vec<Range<usize>> {
+        match self {
+            Self::Email => emails(text),
+            Self::Iban => ibans(text),
+            Self::Card => cards(text),
+        }
+    }
 }
 
 impl FromStr for ValueKind {
@@ -227,5 +235,21 @@ mod tests {
         {
             assert_eq!(found(ValueKind::Card, other), [""; 0], "{other}");
         }
+    }
+
+    #[test]
+    fn percent_encoded_values_are_found() {
+        for (kind, value) in [
+            (ValueKind::Email, "ann%40example.com"),
+            (ValueKind::Email, "ann%2540example%252Ecom"),
+            (ValueKind::Email, "j%C3%BCrgen%2Bx@example.com"),
+            (ValueKind::Email, "j%FCrgen%40example.com"),
+            (ValueKind::Card, "5500%200000%200000%200004"),
+            (ValueKind::Card, "5500+0000+0000+0004"),
+            (ValueKind::Iban, "GB82+WEST+1234%205698+7654+32"),
+        ] {
+            assert_eq!(found(kind, &format!("é%20100%, to:{value}/%")), [value]);
+        }
+        assert_eq!(found(ValueKind::Card, "card%3D4111111111111111"), ["4111111111111111"]);
     }
 }

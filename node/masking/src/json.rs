@@ -77,6 +77,11 @@ impl JsonMasker {
         self.rules.replaced(self.active, text)
     }
 
+    /// Whether a rule selects values by their path, which only JSON has.
+    pub(crate) fn has_fields(&self) -> bool {
+        self.rules.active(self.active).any(|(_, rule)| !rule.fields.is_empty())
+    }
+
     /// Resets the parser, discarding any incomplete value.
     pub(crate) fn restart(&mut self) {
         *self = Self::new(Arc::clone(&self.rules), self.active);
@@ -251,7 +256,7 @@ impl JsonMasker {
             return Ok(&[]);
         }
         if self.holds() {
-            self.end_text(out);
+            self.end_text(out)?;
         } else {
             self.pass(b"\"", out);
         }
@@ -262,9 +267,10 @@ impl JsonMasker {
     }
 
     /// Writes a buffered string, either unchanged or masked.
-    fn end_text(&mut self, out: &mut Vec<u8>) {
+    fn end_text(&mut self, out: &mut Vec<u8>) -> Result<(), MaskError> {
         let held = std::mem::take(&mut self.held);
-        let text = unescaped(&held);
+        // A string that was too long is cut off, possibly inside a character.
+        let text = if self.is_over { Cow::default() } else { unescaped(&held)? };
         if self.expected == ExpectedToken::NameText {
             let level = self.levels.last();
             self.next = level.map(|level| self.rules.step(&level.positions, &text)).unwrap_or_default();
@@ -272,7 +278,7 @@ impl JsonMasker {
             let cover = if self.is_over { rule.with.cover().into() } else { self.rules.replacement(index, &text) };
             write_text(&cover, out);
             self.forget(held);
-            return;
+            return Ok(());
         }
         if self.is_over {
             write_text(COVER, out);
@@ -285,6 +291,7 @@ impl JsonMasker {
         }
         drop(text);
         self.forget(held);
+        Ok(())
     }
 
     fn forget(&mut self, mut held: Vec<u8>) {
@@ -339,11 +346,14 @@ fn write_text(text: &str, out: &mut Vec<u8>) {
     out.extend_from_slice(serde_json::Value::from(text).to_string().as_bytes());
 }
 
-/// Unescapes a JSON string. Invalid escapes, such as a lone surrogate, become the replacement character.
-fn unescaped(raw: &[u8]) -> Cow<'_, str> {
-    let text = String::from_utf8_lossy(raw);
+/// Unescapes a JSON string. A lone surrogate becomes the replacement character.
+///
+/// # Errors
+/// If the string has other bytes than UTF-8 or other escapes than JSON. A client may read it as a masked name or value.
+fn unescaped(raw: &[u8]) -> Result<Cow<'_, str>, MaskError> {
+    let text = std::str::from_utf8(raw).map_err(|_| MaskError::NotUtf8)?;
     if !raw.contains(&b'\\') {
-        return text;
+        return Ok(text.into());
     }
     let mut units: Vec<u16> = Vec::with_capacity(text.len());
     let mut letters = text.chars();
@@ -360,17 +370,16 @@ fn unescaped(raw: &[u8]) -> Cow<'_, str> {
             Some('t') => 9,
             Some('u') => {
                 let digits = letters.as_str().get(..4).and_then(|digits| u16::from_str_radix(digits, 16).ok());
-                if digits.is_some() {
-                    letters.nth(3);
-                }
-                digits.unwrap_or(0xfffd)
+                letters.nth(3);
+                digits.ok_or(MaskError::NotJson)?
             }
-            Some(other) => u16::try_from(u32::from(other)).unwrap_or(0xfffd),
-            None => 0xfffd,
+            // JSON escapes only `"`, `/` and `\`, but other punctuation has no second meaning either.
+            Some(other) if other.is_ascii_punctuation() => other as u16,
+            _ => return Err(MaskError::NotJson),
         };
         units.push(unit);
     }
-    String::from_utf16_lossy(&units).into()
+    Ok(String::from_utf16_lossy(&units).into())
 }
 
 #[cfg(test)]

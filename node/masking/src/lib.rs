@@ -8,15 +8,20 @@ mod events;
 mod find;
 mod hash;
 mod json;
+mod link;
+mod path;
 
 pub use find::ValueKind;
 pub use hash::HASH_KEY_BYTES_MIN;
 pub use json::{HELD_BYTES_MAX, JsonMasker};
+pub use path::FieldPath;
 
 use events::EventMasker;
 use hash::HashKey;
+use link::DecodedLink;
+use path::PathSegment;
 use smallvec::SmallVec;
-use std::{borrow::Cow, fmt, str::FromStr};
+use std::{borrow::Cow, fmt};
 
 /// Maximum rules of one route. Each takes one bit of a `u64`.
 pub const RULES_MAX: usize = 64;
@@ -36,18 +41,6 @@ pub struct MaskRule {
     pub with: Replacement,
 }
 
-/// The path of a value: `customer.card`. `*` matches any one name, and `**` matches zero or more. Array elements have
-/// the same path as their array.
-#[derive(Clone, Debug, PartialEq, Eq)]
-pub struct FieldPath(Vec<PathSegment>);
-
-#[derive(Clone, Debug, PartialEq, Eq)]
-enum PathSegment {
-    Name(String),
-    Any,
-    Deep,
-}
-
 /// The replacement for a masked value.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub enum Replacement {
@@ -65,6 +58,9 @@ pub enum MaskError {
     /// The body is not JSON.
     #[error("it is not JSON")]
     NotJson,
+    /// A name or string that has to be inspected is not UTF-8.
+    #[error("it is not UTF-8")]
+    NotUtf8,
     /// The body ends inside a value.
     #[error("it ends within a value")]
     Truncated,
@@ -97,6 +93,20 @@ impl MaskRules {
     pub fn new(mut rules: Vec<MaskRule>) -> Self {
         rules.truncate(RULES_MAX);
         Self(rules.into_iter().map(|rule| (rule, HashKey::default())).collect())
+    }
+
+    /// One rule that finds every kind of value that any of `all` finds. Returns `None` if they find nothing.
+    #[must_use]
+    pub fn finding_all<'r>(all: impl Iterator<Item = &'r Self>) -> Option<Self> {
+        let mut find = Vec::new();
+        for kind in all.flat_map(|rules| &rules.0).flat_map(|(rule, _)| &rule.find) {
+            if !find.contains(kind) {
+                find.push(*kind);
+            }
+        }
+        let rule =
+            MaskRule { fields: Vec::new(), find, headers: Vec::new(), with: Replacement::Text(COVER.to_owned()) };
+        (!rule.find.is_empty()).then(|| Self::new(vec![rule]))
     }
 
     /// Sets or clears the hash key of a rule. Without a key, values are replaced by `***` instead of hashed. Returns
@@ -180,7 +190,10 @@ impl MaskRules {
             let mut end = 0;
             for range in found {
                 new.push_str(text.get(end..range.start).unwrap_or_default());
-                new.push_str(&self.replacement(index, text.get(range.clone()).unwrap_or_default()));
+                let value = text.get(range.clone()).unwrap_or_default();
+                // A value has the same hash in a link as outside of one.
+                let decoded = DecodedLink::of(value);
+                new.push_str(&self.replacement(index, decoded.as_ref().map_or(value, |decoded| &decoded.text)));
                 end = range.end;
             }
             new.push_str(text.get(end..).unwrap_or_default());
@@ -190,12 +203,16 @@ impl MaskRules {
     }
 
     /// The start positions of all patterns of the rules in `active`. A pattern id combines the index of the rule with
-    /// the index of the pattern in that rule.
+    /// the index of the field in that rule and, in the lowest bit, of its reading.
     fn roots(&self, active: u64) -> Positions {
-        let of_rule = |(index, rule): (usize, &MaskRule)| {
-            (0..rule.fields.len()).filter_map(move |field| Some((u16::try_from((index << 8) | field).ok()?, 0)))
-        };
-        self.active(active).flat_map(of_rule).collect()
+        let mut roots = Positions::new();
+        for (index, rule) in self.active(active) {
+            for (field, path) in rule.fields.iter().enumerate() {
+                let ids = (0..path.readings.len()).map(|reading| (index << 8) | (field << 1) | reading);
+                roots.extend(ids.filter_map(|id| Some((u16::try_from(id).ok()?, 0))));
+            }
+        }
+        roots
     }
 
     /// Advances the positions by a member name. Also returns the rule that masks the member's value, if any.
@@ -211,7 +228,8 @@ impl MaskRules {
         };
         for (pattern, first) in from {
             let rule = self.get(usize::from(pattern >> 8));
-            let Some(FieldPath(path)) = rule.and_then(|rule| rule.fields.get(usize::from(pattern & 0xff))) else {
+            let field = rule.and_then(|rule| rule.fields.get(usize::from((pattern & 0xff) >> 1)));
+            let Some(path) = field.and_then(|field| field.readings.get(usize::from(pattern & 1))) else {
                 continue;
             };
             let mut next = *first;
@@ -283,46 +301,6 @@ impl Replacement {
             Self::Text(text) => text,
             Self::Last4 | Self::Hash => COVER,
         }
-    }
-}
-
-impl FromStr for FieldPath {
-    type Err = String;
-
-    fn from_str(text: &str) -> Result<Self, String> {
-        const NAMES_MAX: usize = 32;
-        const NAME_BYTES_MAX: usize = 256;
-        let segments: Vec<PathSegment> = text
-            .split('.')
-            .map(|name| match name {
-                "*" => PathSegment::Any,
-                "**" => PathSegment::Deep,
-                name => PathSegment::Name(name.to_owned()),
-            })
-            .collect();
-        let is_name = |segment: &PathSegment| match segment {
-            PathSegment::Name(name) => !name.is_empty() && name.len() <= NAME_BYTES_MAX && !name.contains('*'),
-            PathSegment::Any | PathSegment::Deep => true,
-        };
-        let is_some = segments.iter().any(|segment| *segment != PathSegment::Deep) || text == "**";
-        if segments.len() > NAMES_MAX || !segments.iter().all(is_name) || !is_some {
-            return Err(format!("{text:?} is not the path of a field: write customer.card, *.card or **.card"));
-        }
-        Ok(Self(segments))
-    }
-}
-
-impl fmt::Display for FieldPath {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        for (index, segment) in self.0.iter().enumerate() {
-            let dot = if index == 0 { "" } else { "." };
-            match segment {
-                PathSegment::Name(name) => write!(f, "{dot}{name}")?,
-                PathSegment::Any => write!(f, "{dot}*")?,
-                PathSegment::Deep => write!(f, "{dot}**")?,
-            }
-        }
-        Ok(())
     }
 }
 

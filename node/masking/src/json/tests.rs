@@ -54,6 +54,32 @@ fn fields_are_masked_and_all_else_stays_as_it_was() {
 }
 
 #[test]
+fn a_json_path_masks_its_field_and_a_member_of_that_very_name() {
+    for (path, text) in [
+        ("$.a", r#"{"a":7,"$":{"a":7},"b":{"a":1}}"#),
+        ("b[].a", r#"{"b":[{"a":7}],"b[]":{"a":7},"a":1}"#),
+        ("$.b[0].a", r#"{"b":[{"a":7},{"a":7}]}"#),
+        ("$[*].a", r#"[{"a":7,"b":1}]"#),
+        ("$..a", r#"{"a":7,"b":{"a":7}}"#),
+        ("$['a.b'].c", r#"{"a.b":{"c":7},"a":{"b":{"c":1}}}"#),
+    ] {
+        check(&rules(&[(&["other", path], &[], "-")]), text, &text.replace('7', "\"-\""));
+    }
+}
+
+#[test]
+fn names_and_searched_strings_that_cannot_be_read_are_rejected() {
+    let (fields, find) = (rules(&[(&["tél"], &[], "-")]), rules(&[(&[], &[ValueKind::Email], "-")]));
+    assert_eq!(masked(&fields, b"{\"t\xe9l\":1}", 3), Err(MaskError::NotUtf8));
+    assert_eq!(masked(&fields, br#"{"t\xe9l":1}"#, 3), Err(MaskError::NotJson));
+    assert_eq!(masked(&find, b"[\"a@m\xfcller.example\"]", 3), Err(MaskError::NotUtf8));
+    assert_eq!(masked(&find, br#"["a\u{40}b.example"]"#, 3), Err(MaskError::NotJson));
+    check(&fields, r#"{"tél":1}"#, r#"{"tél":"-"}"#);
+    let long = format!("[\"{}\"]", "é".repeat(HELD_BYTES_MAX));
+    assert_eq!(masked(&find, long.as_bytes(), 4097).unwrap(), r#"["***"]"#);
+}
+
+#[test]
 fn hashes_are_deterministic_and_depend_on_the_key() {
     let hashing = |key: Option<&[u8]>| {
         let rules = rules(&[(&["email", "n"], &[], "hash"), (&[], &[ValueKind::Card], "hash")]);

@@ -1,0 +1,161 @@
+//! Paths of fields, in our own notation (`items.ssn`) and as JSONPath (`$.items[*].ssn`).
+//!
+//! `$` and `items[]` are valid member names too. A path that can be read in both ways masks the fields of both readings.
+
+use std::{fmt, str::FromStr};
+
+/// Maximum names in a path.
+const NAMES_MAX: usize = 32;
+/// Maximum length of a name.
+const NAME_BYTES_MAX: usize = 256;
+
+/// The path of a value: `customer.card`. `*` matches any one name, and `**` matches zero or more. Array elements have
+/// the same path as their array.
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub struct FieldPath {
+    /// Always valid in our own notation, which every release reads.
+    text: String,
+    /// The path in our own notation, then as JSONPath if that differs.
+    pub(crate) readings: Vec<Vec<PathSegment>>,
+}
+
+#[derive(Clone, Debug, PartialEq, Eq)]
+pub(crate) enum PathSegment {
+    Name(String),
+    Any,
+    Deep,
+}
+
+impl FieldPath {
+    /// Why the path probably does not mask what its author meant, if there is a reason.
+    #[must_use]
+    pub fn warning(&self) -> Option<String> {
+        self.readings.last()?.iter().find_map(|segment| {
+            let PathSegment::Name(name) = segment else { return None };
+            let remedy = if name.bytes().all(|byte| byte.is_ascii_digit()) || name == "#" {
+                "array elements have the path of their array, so leave out the index"
+            } else if name.contains(['[', ']']) {
+                "filters and slices are not supported, so write items.ssn for all elements"
+            } else if name.starts_with('/') || name.starts_with("#/") {
+                "separate names with dots, as in customer.card"
+            } else if name.contains([',', '|']) || name.trim() != name {
+                "write each path as an item of the list, without spaces around its names"
+            } else if name.contains(['\\', '"']) {
+                "write a name that contains a dot as ['a.b']"
+            } else if self.text == "$" {
+                "write ** for all fields"
+            } else {
+                return None;
+            };
+            Some(format!("{name:?} matches only a member of exactly this name: {remedy}"))
+        })
+    }
+}
+
+impl FromStr for FieldPath {
+    type Err = String;
+
+    fn from_str(text: &str) -> Result<Self, String> {
+        let other = json_path(text).filter(|segments| is_valid(segments));
+        let wrong = || format!("{text:?} is not the path of a field: write customer.card, *.card or **.card");
+        if let Some(own) = dotted(text) {
+            let other = other.filter(|other| *other != own);
+            return Ok(Self { text: text.to_owned(), readings: std::iter::once(own).chain(other).collect() });
+        }
+        // Only JSONPath reads it, so it is stored in our own notation.
+        let other = other.ok_or_else(wrong)?;
+        let names = other.iter().map(|segment| match segment {
+            PathSegment::Name(name) => name,
+            PathSegment::Any => "*",
+            PathSegment::Deep => "**",
+        });
+        let text = names.collect::<Vec<_>>().join(".");
+        if dotted(&text) == Some(other) { text.parse() } else { Err(wrong()) }
+    }
+}
+
+impl fmt::Display for FieldPath {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(&self.text)
+    }
+}
+
+fn dotted(text: &str) -> Option<Vec<PathSegment>> {
+    let segments: Vec<PathSegment> = text.split('.').take(NAMES_MAX + 1).map(segment).collect();
+    is_valid(&segments).then_some(segments)
+}
+
+/// Reads the part of JSONPath (RFC 9535) that selects by name. An index selects all elements.
+fn json_path(text: &str) -> Option<Vec<PathSegment>> {
+    let after_root = text.strip_prefix('$').filter(|rest| rest.starts_with(['.', '[']));
+    let mut rest = after_root.unwrap_or(text);
+    let mut segments = Vec::new();
+    while !rest.is_empty() && segments.len() <= NAMES_MAX {
+        if let Some(after) = rest.strip_prefix("..").filter(|_| after_root.is_some()) {
+            segments.push(PathSegment::Deep);
+            rest = after;
+        } else if rest.len() < text.len() {
+            rest = rest.strip_prefix('.').unwrap_or(rest);
+        }
+        if let Some(after) = rest.strip_prefix('[') {
+            let (selector, after) = after.split_once(']')?;
+            let quoted = |quote| selector.strip_prefix(quote)?.strip_suffix(quote).filter(|name| !name.contains(quote));
+            if let Some(name) = ['\'', '"'].into_iter().find_map(|quote: char| quoted(quote)) {
+                segments.push(PathSegment::Name(name.to_owned()));
+            } else if !matches!(selector, "" | "*") && selector.parse::<i64>().is_err() {
+                return None;
+            }
+            rest = after;
+        } else {
+            let (name, after) = rest.split_at_checked(rest.find(['.', '[']).unwrap_or(rest.len()))?;
+            segments.push(segment(name));
+            rest = after;
+        }
+    }
+    Some(segments)
+}
+
+fn segment(name: &str) -> PathSegment {
+    match name {
+        "*" => PathSegment::Any,
+        "**" => PathSegment::Deep,
+        name => PathSegment::Name(name.to_owned()),
+    }
+}
+
+fn is_valid(segments: &[PathSegment]) -> bool {
+    let is_name = |segment: &PathSegment| match segment {
+        PathSegment::Name(name) => !name.is_empty() && name.len() <= NAME_BYTES_MAX && !name.contains('*'),
+        PathSegment::Any | PathSegment::Deep => true,
+    };
+    let is_some = segments.len() == 1 || segments.iter().any(|segment| *segment != PathSegment::Deep);
+    is_some && segments.len() <= NAMES_MAX && segments.iter().all(is_name)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn paths_are_stored_in_a_form_that_every_release_reads() {
+        for (written, stored) in [("$.ssn", "$.ssn"), ("$..ssn", "**.ssn"), ("$.items[*].ssn", "items.ssn")] {
+            let path: FieldPath = written.parse().unwrap();
+            assert_eq!(path.to_string(), stored);
+            assert_eq!(stored.parse(), Ok(path));
+        }
+        for wrong in ["", "a..b", ".a", "a.", "$..", "$[*]", "a*", "**.**", "$..['a.b']"] {
+            assert!(wrong.parse::<FieldPath>().is_err(), "{wrong}");
+        }
+    }
+
+    #[test]
+    fn paths_in_other_notations_get_a_warning() {
+        let warning = |text: &str| text.parse::<FieldPath>().unwrap().warning();
+        for text in ["items.0.ssn", "/customer/ssn", "a[?(@.b)].c", "a[0:2]", "$['a','b']", "a, b", r"a\.b", "$"] {
+            assert!(warning(text).is_some(), "{text}");
+        }
+        for text in ["$.ssn", "items[].ssn", "first name", "$ref", "**", "['a.b']"] {
+            assert_eq!(warning(text), None, "{text}");
+        }
+    }
+}
