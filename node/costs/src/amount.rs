@@ -1,6 +1,6 @@
 //! Cost expressions as written in a route: `max_tokens or 4096`, `bytes/4`, `usage.total_tokens`, `header:x-cost`.
 
-use crate::price::Decimal;
+use crate::{maximum::StatedMaximum, price::Decimal};
 use http::HeaderName;
 use std::{fmt, num::NonZeroU64, str::FromStr};
 
@@ -15,7 +15,7 @@ const ALTERNATIVES_MAX: usize = 8;
 #[derive(Clone, Debug, Default, PartialEq, Eq)]
 pub struct Amount(pub Vec<Term>);
 
-/// Alternatives joined by `or`: the first quantity with a known value is used.
+/// Alternatives joined by `or`: a response uses the first that it has, and a request the largest.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Term(Vec<Quantity>);
 
@@ -77,6 +77,28 @@ impl Amount {
         Ok(sum.rounded_up())
     }
 
+    /// Evaluates the amount as a reservation, from the maxima that a request states.
+    ///
+    /// # Errors
+    /// The first term whose maximum is unreadable, or that has neither a positive maximum nor a default.
+    pub fn maximum(
+        &self,
+        prices: Option<&[Decimal]>,
+        stated: impl Fn(&Quantity) -> StatedMaximum,
+    ) -> Result<u64, &Term> {
+        let mut sum = Decimal::default();
+        for (place, term) in self.0.iter().enumerate() {
+            sum = sum.plus(term.maximum(&stated).ok_or(term)?.times(price(prices, place)));
+        }
+        Ok(sum.rounded_up())
+    }
+
+    /// The cost of `count` units of the first term that reads a JSON field, or 0 if no term does.
+    #[must_use]
+    pub fn cost_of_units(&self, prices: Option<&[Decimal]>, count: Decimal) -> u64 {
+        self.0.iter().position(Term::reads_field).map_or(0, |place| count.times(price(prices, place)).rounded_up())
+    }
+
     /// The lower bound of the amount: the sum of its constant terms.
     #[must_use]
     pub fn least(&self) -> u64 {
@@ -99,6 +121,29 @@ fn price(prices: Option<&[Decimal]>, place: usize) -> Decimal {
 }
 
 impl Term {
+    fn reads_field(&self) -> bool {
+        self.0.iter().any(|quantity| matches!(quantity, Quantity::Field(_)))
+    }
+
+    fn maximum(&self, stated: impl Fn(&Quantity) -> StatedMaximum) -> Option<Decimal> {
+        let (mut largest, mut default) = (StatedMaximum::Absent, None);
+        for quantity in &self.0 {
+            match (quantity, stated(quantity)) {
+                (Quantity::Number(number), _) => default = Some(Decimal::whole(*number)),
+                (Quantity::Bytes(_), StatedMaximum::AtMost(length)) => default = Some(length),
+                (_, value) => largest = largest.or(value),
+            }
+        }
+        match largest {
+            // A server that wants an integer may truncate this to zero.
+            StatedMaximum::AtMost(number) if number < Decimal::ONE && self.reads_field() => default.max(Some(number)),
+            StatedMaximum::AtMost(number) => Some(number),
+            StatedMaximum::Open(number) => default.map(|default| default.max(number)),
+            StatedMaximum::Absent => default,
+            StatedMaximum::Unreadable => None,
+        }
+    }
+
     fn known(&self, known: impl Fn(&Quantity) -> Option<Decimal>) -> Option<Decimal> {
         self.0.iter().find_map(|quantity| match quantity {
             Quantity::Number(number) => Some(Decimal::whole(*number)),

@@ -8,10 +8,12 @@
 
 mod amount;
 mod answer;
+mod maximum;
 mod price;
 mod scan;
 
 pub use amount::{Amount, Quantity, Term, ValuePath};
 pub use answer::ResponseScanner;
+pub use maximum::StatedMaximum;
 pub use price::{Decimal, PriceTable};
 pub use scan::{FoundValue, ValueScanner};

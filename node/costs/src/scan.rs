@@ -2,7 +2,7 @@
 //! The syntax is not validated: malformed JSON yields no values or wrong ones, so the sender must be trusted or the
 //! input validated elsewhere.
 
-use crate::{amount::ValuePath, price::Decimal};
+use crate::{amount::ValuePath, maximum::StatedMaximum, price::Decimal};
 use memchr::memchr2;
 
 /// Maximum buffered length of a name or value. Anything longer cannot be a name in a path or a model with a price.
@@ -47,6 +47,8 @@ struct PathProgress {
     /// How many leading names of the path match the current position.
     matched: usize,
     found: Option<FoundValue>,
+    /// All values so far, read as a maximum. Kept only after [`ValueScanner::taking_largest`].
+    stated: Option<StatedMaximum>,
 }
 
 #[derive(Clone, Copy, Debug, PartialEq, Eq)]
@@ -66,7 +68,7 @@ impl ValueScanner {
         let mut places: Vec<PathProgress> = Vec::new();
         for path in paths {
             if places.iter().all(|place| place.path != *path) {
-                places.push(PathProgress { path: path.clone(), matched: 0, found: None });
+                places.push(PathProgress { path: path.clone(), matched: 0, found: None, stated: None });
             }
         }
         Self {
@@ -105,6 +107,13 @@ impl ValueScanner {
             FoundValue::Number(number) => Some(*number),
             FoundValue::Text(_) => None,
         }
+    }
+
+    /// The values at `path`, read as a maximum. Needs [`Self::taking_largest`].
+    #[must_use]
+    pub fn maximum(&self, path: &ValuePath) -> StatedMaximum {
+        let place = self.places.iter().find(|place| place.path == *path);
+        place.and_then(|place| place.stated).unwrap_or(StatedMaximum::Absent)
     }
 
     /// Whether another parser may read a different value at one of the paths: a value was too long to buffer, it
@@ -243,12 +252,11 @@ impl ValueScanner {
                 }
             }
             self.held = held;
-        } else if self.is_wanted()
-            && !self.is_over
-            && let Some(text) = unescaped(&self.held)
-        {
-            let found = Decimal::of_json(&text).map_or(FoundValue::Text(text), FoundValue::Number);
-            self.find(&found);
+        } else if self.is_wanted() && !self.is_over {
+            match unescaped(&self.held) {
+                Some(text) => self.find_text(text),
+                None => self.is_ambiguous = true,
+            }
         }
         self.forget();
     }
@@ -256,11 +264,27 @@ impl ValueScanner {
     fn end_scalar(&mut self) {
         if self.state == ScanState::Scalar {
             self.state = ScanState::Value;
+            if self.takes_largest && self.is_wanted() {
+                self.note_maximum(StatedMaximum::read(&self.held));
+            }
             let number = std::str::from_utf8(&self.held).ok().filter(|_| !self.is_over).and_then(Decimal::of_json);
             if let Some(number) = number {
                 self.find(&FoundValue::Number(number));
             }
             self.forget();
+        }
+    }
+
+    fn find_text(&mut self, text: String) {
+        if self.takes_largest {
+            self.note_maximum(StatedMaximum::read(text.as_bytes()));
+        }
+        self.find(&Decimal::of_json(&text).map_or(FoundValue::Text(text), FoundValue::Number));
+    }
+
+    fn note_maximum(&mut self, value: StatedMaximum) {
+        for place in self.places.iter_mut().filter(|place| place.is_reached(self.objects)) {
+            place.stated = Some(place.stated.map_or(value, |before| before.repeated(value)));
         }
     }
 

@@ -21,7 +21,7 @@ use crate::{
 };
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
-use costs::{Decimal, FoundValue, PriceTable, Quantity, ResponseScanner, ValuePath, ValueScanner};
+use costs::{Decimal, FoundValue, PriceTable, Quantity, ResponseScanner, StatedMaximum, ValuePath, ValueScanner};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body::Body as _;
 use resources::{
@@ -295,15 +295,15 @@ impl LimitCost {
         scanner: Option<&ValueScanner>,
         length: u64,
     ) -> Result<(u64, TermPrices), Rejection> {
-        let known = |quantity: &Quantity| match quantity {
-            Quantity::Field(path) => scanner?.number(path),
-            Quantity::Header(name) => headers.number(name),
-            Quantity::Bytes(per) => Some(Quantity::length(length, *per)),
-            _ => None,
+        let stated = |quantity: &Quantity| match (quantity, scanner) {
+            (Quantity::Field(path), Some(scanner)) => scanner.maximum(path),
+            (Quantity::Header(name), _) => maximum_in_header(headers, name),
+            (Quantity::Bytes(per), _) => StatedMaximum::AtMost(Quantity::length(length, *per)),
+            _ => StatedMaximum::Absent,
         };
         let prices = self.prices(scanner)?;
-        let tokens = self.told.reserve.value(prices.as_deref(), known).map_err(|term| {
-            let detail = format!("the request must state its maximum cost: {term}, a number");
+        let tokens = self.told.reserve.maximum(prices.as_deref(), stated).map_err(|term| {
+            let detail = format!("the request must state its maximum cost: {term}, a number above zero");
             Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail)
         })?;
         Ok((tokens, prices))
@@ -322,6 +322,16 @@ impl LimitCost {
         })?;
         Ok(Some(prices.into()))
     }
+}
+
+/// The maximum that a request states in the header `name`.
+fn maximum_in_header(headers: &HeaderMap, name: &HeaderName) -> StatedMaximum {
+    // The upstream does not receive a header that `Connection` lists.
+    let connection = header::CONNECTION;
+    let mut listed = headers.named(&connection).flat_map(|value| value.split(|byte| *byte == b','));
+    let is_dropped = listed.any(|listed| listed.trim_ascii().eq_ignore_ascii_case(name.as_ref()));
+    let values = headers.named(name).map(StatedMaximum::read).chain(is_dropped.then_some(StatedMaximum::Absent));
+    values.reduce(StatedMaximum::repeated).unwrap_or(StatedMaximum::Absent)
 }
 
 /// Buffers a whole body, within the node's capacity.
@@ -509,7 +519,12 @@ impl SeenResponse {
         for (limit, cost) in route.costs.iter().zip(costs).filter(|(limit, _)| matches!(limit.known, CostKnown::AtEnd))
         {
             let stated = limit.told.settle.value(cost.prices.as_deref(), |quantity| self.known(route, quantity));
-            cost.used = Some(stated.unwrap_or(cost.unstated(self.status)));
+            cost.used = Some(stated.unwrap_or_else(|_| {
+                // A client can omit both its maximum and the report of usage. The events show what it got.
+                let events = self.known(route, &Quantity::Events).filter(|_| self.status.is_success());
+                let delivered = limit.told.reserve.cost_of_units(cost.prices.as_deref(), events.unwrap_or_default());
+                cost.unstated(self.status).max(delivered)
+            }));
         }
     }
 

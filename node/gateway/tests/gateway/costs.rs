@@ -78,6 +78,23 @@ impl Scene {
         ask(self.cluster.address(), request.body(full(body.to_owned())).unwrap()).await
     }
 
+    /// Routes `/NAME/…` with these fields, on one large budget.
+    async fn of_routes(routes: &[(&str, &str)]) -> Self {
+        let route = |(name, fields): &(&str, &str)| {
+            format!("  {name}: {{ paths: ['/{name}/{{*rest}}'], upstream: u, policies: off, limits: [t], {fields} }}\n")
+        };
+        Self::new("  t: { quota: 10000000/day, per: consumer }", &routes.iter().map(route).collect::<String>()).await
+    }
+
+    /// Sends a request. Returns its status and what it was charged.
+    async fn charged(&self, request: http::request::Builder, body: &str) -> (u16, u64) {
+        let before = self.costs(0).await.len();
+        let request = request.header("x-api-key", self.key.text().as_str()).body(full(body.to_owned()));
+        let status = ask(self.cluster.address(), request.unwrap()).await.status.as_u16();
+        let cost: serde_json::Value = self.costs(before + 1).await[before].parse().unwrap();
+        (status, cost["t"].as_u64().unwrap_or(0))
+    }
+
     /// Waits until the access log has at least `lines` lines. Returns the `cost` field of each.
     async fn costs(&self, lines: usize) -> Vec<String> {
         let AccessLogTarget::File(path) = &self.settings.access_log else { panic!() };
@@ -230,4 +247,46 @@ async fn a_request_cannot_hide_its_model_or_its_maximum_cost() {
     }
     let reply = scene.post("/json", &format!(r#"{{"x":{deep},"model":"small","model":"small"}}"#)).await;
     assert_eq!(reply.status, 200, "{reply:?}");
+}
+
+#[tokio::test]
+async fn only_a_positive_maximum_lowers_the_reservation() {
+    let scene = Scene::of_routes(&[
+        ("default", "cost: { reserve: a or b or 50 }"),
+        ("required", "cost: { reserve: a }"),
+        ("header", "cost: { reserve: 'header:x-max or 50' }"),
+    ])
+    .await;
+    for (route, body, expected) in [
+        ("default", r#"{"a":null,"b":7}"#, (200, 7)),
+        ("default", r#"{"a":-1}"#, (200, 50)),
+        ("default", r#"{"a":"0"}"#, (200, 50)),
+        ("default", r#"{"a":0.5}"#, (200, 50)),
+        ("default", r#"{"a":1,"b":-1}"#, (200, 50)),
+        ("default", r#"{"a":1,"b":900}"#, (200, 900)),
+        ("default", r#"{"a":1,"a":null}"#, (200, 50)),
+        ("default", r#"{"a":"9_000"}"#, (400, 0)),
+        ("default", r#"{"a":1e999}"#, (400, 0)),
+        ("required", r#"{"a":-1}"#, (400, 0)),
+    ] {
+        assert_eq!(scene.charged(Request::post(format!("/{route}/json")), body).await, expected, "{route} {body}");
+    }
+    for (value, connection, expected) in [
+        ("7", "close", (200, 7)),
+        ("0", "close", (200, 50)),
+        ("1e3", "close", (200, 1000)),
+        ("1, 900", "close", (400, 0)),
+        ("7", "X-Max", (200, 50)),
+    ] {
+        let request = Request::post("/header/json").header("x-max", value).header("connection", connection);
+        assert_eq!(scene.charged(request, "").await, expected, "{value}");
+    }
+}
+
+#[tokio::test]
+async fn a_stream_without_usage_costs_at_least_its_events() {
+    let scene =
+        Scene::of_routes(&[("r", "cost: { reserve: max or 2, settle: unreported, prices: { '*': 10 } }")]).await;
+    assert_eq!(scene.charged(Request::post("/r/openai"), r#"{"max":-1}"#).await, (200, 30));
+    assert_eq!(scene.charged(Request::post("/r/openai"), r#"{"max":9}"#).await, (200, 90));
 }
