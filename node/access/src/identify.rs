@@ -287,8 +287,12 @@ impl Identity {
             Caller::Consumer(consumer) => Some(&consumer.roles),
             Caller::Subject(_) => None,
         };
-        let listed = self.token().into_iter().flat_map(|known| &known.token.roles).map(|role| &**role);
-        own.into_iter().flatten().map(Name::as_str).chain(listed).collect()
+        own.into_iter().flatten().map(Name::as_str).chain(self.listed_roles()).collect()
+    }
+
+    /// The roles listed in the token.
+    pub(crate) fn listed_roles(&self) -> impl Iterator<Item = &str> {
+        self.token().into_iter().flat_map(|known| &known.token.roles).map(|role| &**role)
     }
 
     /// The scopes that the credential is restricted to. Empty if it is unrestricted.

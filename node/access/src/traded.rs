@@ -3,7 +3,7 @@
 //! hour.
 
 use crate::{
-    identify::{Caller, CredentialRef, Identity},
+    identify::{CredentialRef, Identity},
     problem::{ProblemType, Rejection},
 };
 use data_encoding::HEXLOWER;
@@ -16,7 +16,7 @@ use machine::{
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
 use std::{sync::Arc, time::Duration};
-use tokens::{Claims, IssuerSettings, SIGNED_LIFE_MAX, TokenClaims};
+use tokens::{ClaimPath, Claims, IssuerSettings, SIGNED_LIFE_MAX, TokenClaims};
 
 /// The claim that names the credentials behind a token.
 const SOURCES: &str = "quorate_sources";
@@ -106,20 +106,30 @@ pub fn exchange_claims(
         (SOURCES, json!(sources)),
     ];
     claims.extend(said.into_iter().map(|(name, value)| (name.to_owned(), value)));
+    // Other verifiers read the usual names, and the gateway reads those that the issuer's settings give.
     if !scope.is_empty() {
-        claims.insert("scope".to_owned(), json!(scope));
+        for name in ["scope"].into_iter().chain(issuer.scopes.as_ref().map(ClaimPath::as_str)) {
+            claims.entry(name).or_insert_with(|| json!(scope));
+        }
     }
-    // If the issuer's tokens name consumers, a consumer's roles are looked up when the token is presented, not stored
-    // in it.
-    let roles = identity.roles();
-    if !roles.is_empty() && (issuer.consumer.is_none() || matches!(identity.caller, Caller::Subject(_))) {
-        claims.insert("roles".to_owned(), json!(roles));
+    // A consumer's own roles are looked up when a token that names it is presented. All others must be in the token,
+    // because a `forbid` may read them.
+    let roles = if names_consumers(issuer) { identity.listed_roles().collect() } else { identity.roles() };
+    if !roles.is_empty() {
+        for name in ["roles", issuer.roles.as_str()] {
+            claims.entry(name).or_insert_with(|| json!(roles));
+        }
     }
     // The new token inherits the credential's binding.
     if let Some(bound) = identity.token().and_then(|known| known.token.claims.get("cnf")) {
         claims.insert("cnf".to_owned(), bound.clone());
     }
     Ok(claims)
+}
+
+/// Whether the issuer's `consumer` is one of the claims in which an exchange writes the caller's name.
+fn names_consumers(issuer: &IssuerSettings) -> bool {
+    issuer.consumer.as_ref().is_some_and(|path| matches!(path.as_str(), "sub" | "client_id"))
 }
 
 /// Distinguishes the secrets of a key. A secret has 256 random bits, so a truncated hash reveals nothing about it.
@@ -176,7 +186,7 @@ impl ExchangeSource {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identify::KnownToken;
+    use crate::identify::{Caller, KnownToken};
     use machine::{
         consumer::Consumer,
         resource::Document,
@@ -259,5 +269,34 @@ mod tests {
         view.registry.consumers.insert(name.clone(), acme(false));
         assert!(token.renewed(&view, NOW).is_none(), "disabled");
         assert!(token.renewed(&trusting(), NOW).is_none(), "deleted");
+    }
+
+    #[test]
+    fn an_exchange_keeps_the_roles_and_scopes_that_a_token_lists() {
+        let (name, roles) = (Name::new("acme").unwrap(), [Name::new("own").unwrap()].into());
+        let acme = Consumer {
+            name,
+            roles,
+            attributes: BTreeMap::new(),
+            certificates: BTreeSet::new(),
+            enabled: true,
+            revision: 1,
+        };
+        let credential = bearer("corp", json!({ "sub": "ann", "roles": ["contractor"], "scope": "read" })).credential;
+        let identity = Identity { caller: Caller::Consumer(Arc::new(acme)), credential };
+        for (consumer, roles, expected) in [
+            ("client_id", "roles", "contractor"),
+            ("sub", "realm.groups", "contractor"),
+            ("azp", "roles", "own contractor"),
+        ] {
+            let mut gateway = issuer("gateway");
+            gateway.settings.consumer = Some(ClaimPath::new(consumer));
+            gateway.settings.roles = ClaimPath::new(roles);
+            gateway.settings.scopes = Some(ClaimPath::new("permissions"));
+            let claims =
+                exchange_claims(&identity, &gateway.settings, &ExchangeOptions::default(), SIGNED_LIFE_MAX, "1", NOW);
+            let token = tokens::assume(claims.unwrap(), &gateway, NOW).unwrap();
+            assert_eq!([token.roles.join(" "), token.scopes.join(" ")], [expected, "read"], "{consumer}");
+        }
     }
 }
