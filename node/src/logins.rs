@@ -228,13 +228,7 @@ impl OperatorLogins {
 fn identified(settings: &LoginSettings, token: &VerifiedToken) -> Result<(Name, Role), String> {
     let said = token.claims.get(&settings.name).and_then(|name| name.as_str());
     let said = said.ok_or_else(|| format!("the provider's token has no claim {:?} with a name", settings.name))?;
-    // Some providers omit this claim, and some send it as a string.
-    let is_unverified = match token.claims.get("email_verified") {
-        None | Some(serde_json::Value::Null | serde_json::Value::Bool(true)) => false,
-        Some(serde_json::Value::String(text)) => !text.eq_ignore_ascii_case("true"),
-        Some(_) => true,
-    };
-    if settings.name == "email" && is_unverified {
+    if token.is_unverified(&settings.name, said) {
         return Err(format!("the provider has not verified the address {said}"));
     }
     let name = Name::new(said).map_err(|error| format!("{said:?} cannot be the name of an operator: {error}"))?;

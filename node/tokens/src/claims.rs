@@ -215,13 +215,31 @@ fn texts<'v>(value: &'v Json<'_>) -> Option<Vec<&'v str>> {
     }
 }
 
-/// The consumer that the token names.
+/// The consumer that the token names. An unverified address names none.
 pub(crate) fn consumer(claims: &Members<'_>, settings: &IssuerSettings) -> Result<Option<Box<str>>, TokenError> {
-    match settings.consumer.as_ref().and_then(|path| path.find(claims)) {
+    let Some(path) = &settings.consumer else { return Ok(None) };
+    match path.find(claims) {
         None | Some(Json::Null) => Ok(None),
-        Some(Json::Text(name)) => Ok(Some((**name).into())),
+        Some(Json::Text(name)) => Ok((!is_unverified(claims, path.as_str(), name)).then(|| (**name).into())),
         Some(_) => Err(TokenError::MappedClaimType),
     }
+}
+
+/// Whether `value`, the claim at `path`, is an address or phone number that the provider marks as unverified. It is then
+/// only what the user typed (OpenID Connect Core, sections 5.1 and 5.7).
+pub(crate) fn is_unverified(claims: &Members<'_>, path: &str, value: &str) -> bool {
+    // Some providers omit the mark, and some send it as a string.
+    let denies = |mark: Option<&Json<'_>>| match mark {
+        None | Some(Json::Null | Json::Bool(true)) => false,
+        Some(Json::Text(text)) => !text.eq_ignore_ascii_case("true"),
+        Some(_) => true,
+    };
+    // Providers copy the address into claims such as `preferred_username`. They vouch for `sub` whatever it holds.
+    let is_copy = || claims.get("email").and_then(Json::as_text).is_some_and(|email| email.eq_ignore_ascii_case(value));
+    let is_address = path.ends_with("email") || (path != "sub" && value.contains('@') && is_copy());
+    let own_mark = || ClaimPath::new(&format!("{path}_verified")).find(claims);
+    (is_address && denies(claims.get("email_verified")))
+        || ((is_address || path.ends_with("phone_number")) && denies(own_mark()))
 }
 
 /// The roles that the token lists.

@@ -206,6 +206,12 @@ impl VerifiedToken {
         RevocableToken::new(&self.issuer_url, self.subject.as_deref(), self.id.as_deref(), self.issued_at)
     }
 
+    /// Whether `value`, the claim `name`, is an address or phone number that the provider marks as unverified.
+    #[must_use]
+    pub fn is_unverified(&self, name: &str, value: &str) -> bool {
+        json::members(&self.claims.text).map_or(true, |claims| claims::is_unverified(&claims, name, value))
+    }
+
     /// Looks up a claim. `None` if it is absent or null.
     #[must_use]
     pub fn claim(&self, path: &ClaimPath) -> Option<&Value> {

@@ -323,3 +323,33 @@ proptest! {
         prop_assert_eq!(&KeySet::import(written.as_bytes()).unwrap().keys.to_json(), &written);
     }
 }
+
+/// A token with the usual claims and `more`.
+fn token_with(more: &Value) -> String {
+    let mut claims = claims();
+    claims.as_object_mut().unwrap().extend(more.as_object().unwrap().clone());
+    SIGNER.sign(Algorithm::Es256, &claims)
+}
+
+#[test]
+fn an_unverified_address_names_no_consumer() {
+    let (mut issuer, ann) = (corp(&SIGNER.key_set()), "ann@example.com");
+    for (path, more, is_named) in [
+        ("email", json!({ "email": ann }), true),
+        ("email", json!({ "email": ann, "email_verified": "True" }), true),
+        ("email", json!({ "email": ann, "email_verified": false }), false),
+        ("email", json!({ "email": ann, "email_verified": "false" }), false),
+        ("user.email", json!({ "user": { "email": ann, "email_verified": 0 } }), false),
+        ("https://a.example/email", json!({ "https://a.example/email": ann, "email_verified": false }), false),
+        ("username", json!({ "username": ann, "email": "Ann@example.com", "email_verified": false }), false),
+        ("phone_number", json!({ "phone_number": "5550100", "phone_number_verified": false }), false),
+        ("sub", json!({ "sub": ann, "email": ann, "email_verified": false }), true),
+        ("azp", json!({ "azp": "acme", "email": ann, "email_verified": false }), true),
+    ] {
+        issuer.settings.consumer = Some(ClaimPath::new(path));
+        let token = judge(&issuer, &token_with(&more)).unwrap();
+        assert_eq!(token.consumer.is_some(), is_named, "{more}");
+        let value = token.claim(&ClaimPath::new(path)).unwrap().as_str().unwrap();
+        assert_eq!(token.is_unverified(path, value), !is_named, "{more}");
+    }
+}
