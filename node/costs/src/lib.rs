@@ -10,10 +10,12 @@ mod amount;
 mod answer;
 mod maximum;
 mod price;
+mod request;
 mod scan;
 
 pub use amount::{Amount, Quantity, Term, ValuePath};
 pub use answer::ResponseScanner;
 pub use maximum::StatedMaximum;
 pub use price::{Decimal, PriceTable};
+pub use request::{RequestFormat, scan_request};
 pub use scan::{FoundValue, ValueScanner};

@@ -154,6 +154,18 @@ impl ValueScanner {
         }
     }
 
+    /// Scans a decoded field of a form, as the document `{name: value}`.
+    pub fn push_field(&mut self, name: &str, value: &str) {
+        self.restart();
+        self.objects = 1;
+        self.enter(Some(name));
+        if self.is_wanted() {
+            self.is_ambiguous |= value.len() > HELD_BYTES_MAX;
+            self.find_text(value.to_owned());
+        }
+        self.restart();
+    }
+
     fn begin(&mut self, byte: u8) {
         match byte {
             b'{' | b'[' if self.levels == LEVELS_MAX => {
@@ -241,16 +253,7 @@ impl ValueScanner {
         if is_name {
             let held = std::mem::take(&mut self.held);
             let name = if self.is_over { None } else { unescaped(&held) };
-            let depth = self.objects;
-            for place in &mut self.places {
-                place.matched = place.matched.min(depth.saturating_sub(1));
-                let next = place.path.names().get(place.matched);
-                match next.zip(name.as_deref()).filter(|_| place.matched + 1 == depth) {
-                    Some((next, name)) if next == name => place.matched = depth,
-                    Some((next, name)) => self.is_ambiguous |= folded(next).eq(folded(name)),
-                    None => {}
-                }
-            }
+            self.enter(name.as_deref());
             self.held = held;
         } else if self.is_wanted() && !self.is_over {
             match unescaped(&self.held) {
@@ -259,6 +262,20 @@ impl ValueScanner {
             }
         }
         self.forget();
+    }
+
+    /// Follows a member name of the innermost object. `None` is a name that cannot be in a path.
+    fn enter(&mut self, name: Option<&str>) {
+        let depth = self.objects;
+        for place in &mut self.places {
+            place.matched = place.matched.min(depth.saturating_sub(1));
+            let next = place.path.names().get(place.matched);
+            match next.zip(name).filter(|_| place.matched + 1 == depth) {
+                Some((next, name)) if next == name => place.matched = depth,
+                Some((next, name)) => self.is_ambiguous |= folded(next).eq(folded(name)),
+                None => {}
+            }
+        }
     }
 
     fn end_scalar(&mut self) {

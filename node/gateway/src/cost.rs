@@ -16,17 +16,19 @@ use crate::{
     record::CostMeter,
     routed::RoutedRequest,
     upload,
-    validate::read_whole,
+    validate::{media_type, read_whole},
     worker::{Snapshot, Worker},
 };
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
-use costs::{Decimal, FoundValue, PriceTable, Quantity, ResponseScanner, StatedMaximum, ValuePath, ValueScanner};
+use costs::{
+    Decimal, FoundValue, PriceTable, Quantity, RequestFormat, ResponseScanner, StatedMaximum, ValuePath, ValueScanner,
+};
 use http::{HeaderMap, HeaderName, HeaderValue, StatusCode, header};
 use http_body::Body as _;
 use resources::{
     compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX},
-    document::{Cost, MeteredCost, OnOverrun},
+    document::{BodyForm, Cost, MeteredCost, OnOverrun},
 };
 use smallvec::SmallVec;
 use std::sync::Arc;
@@ -235,13 +237,16 @@ async fn assess_body(
     }
     let most = routed.route.body_bytes_max.unwrap_or(CHECKED_BYTES_DEFAULT).min(CHECKED_BYTES_MAX);
     let (body, bytes) = read(context, incoming, (routed.bytes_max, most), routed.guard.as_ref()).await?;
-    let mut scanner = ValueScanner::new(&costs.of_request).taking_largest();
-    scanner.push(&bytes);
-    scanner.finish();
-    if scanner.is_ambiguous() {
-        let detail = "a field that determines the cost of the request is too long, or has conflicting values";
-        return Err(Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail));
-    }
+    let format = match media_type(headers) {
+        (media, is_utf_8) if media == "application/x-www-form-urlencoded" => {
+            let is_translated = is_utf_8 && routed.route.translation() == Some(BodyForm::Json);
+            if is_translated { RequestFormat::TranslatedForm } else { RequestFormat::Form }
+        }
+        (media, _) if validation::is_json(&media) => RequestFormat::Json,
+        _ => RequestFormat::Other,
+    };
+    let scanner = costs::scan_request(&costs.of_request, format, &bytes)
+        .map_err(|detail| Rejection::new(ProblemType::InvalidBody, "no-cost").telling(detail))?;
     note(context, costs, headers, Some(&scanner), bytes.len() as u64)?;
     Ok(body)
 }
@@ -447,7 +452,7 @@ impl<'c> Metering<'c> {
         }
         for (limit, cost) in self.costs.costs.iter().zip(&mut self.call.costs) {
             cost.used = match &limit.known {
-                CostKnown::AtStart => Some(cost.tokens),
+                CostKnown::AtStart => Some(cost.unstated(status)),
                 CostKnown::InHeader(name) => {
                     Some(fields.number(name).map_or(cost.unstated(status), Decimal::rounded_up))
                 }
@@ -552,7 +557,11 @@ impl SeenResponse {
 
 /// Whether any part of a request that got no response may have reached the upstream.
 pub(crate) fn may_have_reached(context: &RequestContext) -> bool {
+    // A route without an upstream does the work itself.
+    let has_responded =
+        || context.problem.is_none() && context.route().is_some_and(|route| matches!(route.upstream, Ok(None)));
     context.is_admitted()
+        && (context.upstream.is_some() || has_responded())
         && !matches!(context.cached, Some(CacheUse::Hit | CacheUse::Stale))
         && match context.problem {
             Some(ProblemType::Overloaded | ProblemType::UpstreamUnavailable { sent: false }) => false,

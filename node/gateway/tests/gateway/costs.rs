@@ -290,3 +290,38 @@ async fn a_stream_without_usage_costs_at_least_its_events() {
     assert_eq!(scene.charged(Request::post("/r/openai"), r#"{"max":-1}"#).await, (200, 30));
     assert_eq!(scene.charged(Request::post("/r/openai"), r#"{"max":9}"#).await, (200, 90));
 }
+
+#[tokio::test]
+async fn a_body_is_priced_as_the_upstream_reads_it() {
+    const FORM: &str = "application/x-www-form-urlencoded";
+    let scene = Scene::of_routes(&[
+        ("plain", "cost: { reserve: max or 50 }"),
+        ("json", "translate: json, cost: { reserve: max or 50 }"),
+    ])
+    .await;
+    let utf_16: String = r#"{"max":900}"#.chars().flat_map(|letter| ['\0', letter]).collect();
+    for (route, media, body, expected) in [
+        ("json", FORM, "max=1&m%61x=900", (200, 900)),
+        ("json", FORM, r#"{"max":1}"#, (200, 50)),
+        ("plain", FORM, r#"x={"max":1}&max=900"#, (200, 900)),
+        ("plain", FORM, r#"{"max":900}"#, (200, 900)),
+        ("plain", FORM, r#"{"max":1,"x":"&max=900&"}"#, (400, 0)),
+        ("plain", "text/xml", r#"<a>{"max":1}</a>"#, (200, 50)),
+        ("plain", "text/plain", &utf_16, (400, 0)),
+        ("plain", "application/json", "{max:900}", (400, 0)),
+        ("plain", "application/json", "\u{feff}{\"max\":900}", (200, 900)),
+    ] {
+        let request = Request::post(format!("/{route}/page")).header("content-type", media);
+        assert_eq!(scene.charged(request, body).await, expected, "{route} {body}");
+    }
+}
+
+#[tokio::test]
+async fn errors_and_requests_that_are_not_forwarded_cost_nothing() {
+    let scene = Scene::of_routes(&[("r", "translate: form, cost: { reserve: 'header:x-max or 50' }")]).await;
+    assert_eq!(scene.charged(Request::post("/r/json"), "").await, (200, 50));
+    assert_eq!(scene.charged(Request::post("/r/error"), "").await, (500, 0));
+    assert_eq!(scene.charged(Request::options("/r/json").header("max-forwards", "0"), "").await.1, 0);
+    let nested = Request::post("/r/json").header("content-type", "application/json");
+    assert_eq!(scene.charged(nested, r#"{"a":{}}"#).await, (400, 0));
+}
