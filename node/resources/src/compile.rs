@@ -71,6 +71,8 @@ pub struct Compiled {
     table: RouteTable,
     /// Sorted by name, with unreadable routes first.
     pub routes: Vec<Arc<CompiledRoute>>,
+    /// Masks the logged path of a request that has no route. It finds what the masks of any route find.
+    pub unrouted_masks: Option<Arc<MaskRules>>,
     /// Sorted by name.
     pub upstreams: Vec<Arc<CompiledUpstream>>,
     /// Sorted by name.
@@ -336,6 +338,8 @@ impl Compiled {
         Self {
             revision: registry.resources_revision,
             table,
+            unrouted_masks: MaskRules::finding_all(routes.iter().filter_map(|route| route.masks.as_deref()))
+                .map(Arc::new),
             routes,
             upstreams: upstreams.iter().filter_map(|(_, upstream)| upstream.as_ref().ok().cloned()).collect(),
             limits: limits.iter().filter_map(|(_, limit)| limit.as_ref().ok().cloned()).collect(),

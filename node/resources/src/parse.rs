@@ -4,14 +4,18 @@ use super::{
     Diagnostic, ResourceKind,
     document::Resource,
     read::{DocumentReader, POLICY_TEXT, Path},
-    tree::{self, Position},
+    resource_set::WRONG_POLICIES_MAX,
+    tree::{self, Position, TEXT_BYTES_MAX},
 };
 use machine::Name;
+use policy::Policy;
 use std::{
+    cell::Cell,
     collections::{BTreeMap, HashMap},
     fmt,
     sync::Arc,
 };
+use validation::CompileBudget;
 
 /// One or more resource files, parsed as one. Every field is known and every value is in range. References are not
 /// resolved yet.
@@ -60,6 +64,8 @@ pub fn parse_all<'a>(
 ) -> Result<ResourceFile, Vec<Diagnostic>> {
     let mut resource_set = ResourceFile { resources: BTreeMap::new(), sources: Vec::new() };
     let mut wrong = Vec::new();
+    let mut compile_budget = CompileBudget::default();
+    let attached_bytes = Cell::new(0);
     for (name, text) in files {
         let root = match tree::read(name, text) {
             Ok(root) => root,
@@ -68,9 +74,19 @@ pub fn parse_all<'a>(
                 continue;
             }
         };
-        let attached = |path: &str| attached(name, path);
+        let attached = |path: &str| {
+            // Each resource that names a file gets a copy of it.
+            if attached_bytes.get() > TEXT_BYTES_MAX {
+                return Err(format!(
+                    "the files named before it have more than {TEXT_BYTES_MAX} bytes: apply them in parts"
+                ));
+            }
+            attached(name, path).inspect(|file| attached_bytes.set(attached_bytes.get() + file.text.len()))
+        };
         let mut reader = DocumentReader::with_attached(name, &attached);
+        reader.compile_budget = compile_budget;
         let resources = reader.file(&root);
+        compile_budget = reader.compile_budget;
         reader.places.sort_by_key(|place| (place.line, place.column));
         wrong.append(&mut reader.places);
         let source = SourceFile { name: name.to_owned(), text: Arc::from(text), positions: reader.positions };
@@ -105,6 +121,27 @@ impl ResourceFile {
     #[must_use]
     pub fn is_empty(&self) -> bool {
         self.resources.is_empty()
+    }
+
+    /// The errors in the text of policies. [`super::plan()`] finds them too, but needs a cluster's state.
+    #[must_use]
+    pub fn policy_errors(&self) -> Vec<Diagnostic> {
+        let kind = ResourceKind::Document(machine::resource::Kind::Policy);
+        let documents: Vec<(&Name, &str)> = self
+            .resources
+            .iter()
+            .filter_map(|((_, name), resource)| match resource {
+                Resource::Policy(text) => Some((name, &**text)),
+                _ => None,
+            })
+            .collect();
+        let read = documents.iter().zip(Policy::read_all(&documents));
+        let wrong = read.filter_map(|((name, _), policy)| Some((name, policy.err()?)));
+        let mut errors = Vec::new();
+        for (name, faults) in wrong.take(WRONG_POLICIES_MAX) {
+            errors.extend(faults.into_iter().map(|fault| self.place(kind, name, "", fault.offset, fault.message)));
+        }
+        errors
     }
 
     /// The name to use in messages about all files together.

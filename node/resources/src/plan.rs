@@ -361,6 +361,10 @@ impl Callers for PlannedCallers<'_> {
         Some(all.flat_map(BTreeMap::keys).collect())
     }
 
+    fn names(&self, kind: Kind, name: &Name) -> bool {
+        self.file.resources.contains_key(&(ResourceKind::Document(kind), name.clone()))
+    }
+
     fn text_change(&self, policy: &Name, text: &str) -> PolicyTextChange {
         if !self.file.resources.contains_key(&(ResourceKind::Document(Kind::Policy), policy.clone())) {
             return PolicyTextChange::Absent;

@@ -27,12 +27,15 @@ use super::{
 use machine::Name;
 use std::{collections::HashMap, fmt, str::FromStr};
 use units::{ByteSize, Span};
+use validation::CompileBudget;
 
 /// Maximum errors recorded per file. Bounds memory use when the file is not a resource file at all. The code that sends
 /// the errors decides how many are reported at once.
 const PLACES_MAX: usize = 10_000;
 /// Maximum items in a list, such as an upstream's targets or a route's hosts and paths.
 const LIST_MAX: usize = 256;
+/// Maximum characters of a key in a path, which is copied for every field below it. Valid names are shorter.
+const KEY_CHARS_MAX: usize = 256;
 /// One day. A longer timeout is a mistake.
 const TIMEOUT_MAX: Span = Span::from_ms(86_400_000);
 
@@ -56,6 +59,7 @@ impl fmt::Display for Path<'_> {
                 if !matches!(parent, Self::Root) {
                     write!(f, "{parent}.")?;
                 }
+                let key = key.char_indices().nth(KEY_CHARS_MAX).and_then(|(end, _)| key.get(..end)).unwrap_or(key);
                 if key.contains('.') { write!(f, "{key:?}") } else { f.write_str(key) }
             }
             Self::Item(parent, index) => write!(f, "{parent}[{index}]"),
@@ -72,6 +76,8 @@ pub struct DocumentReader<'a> {
     /// `None` for stored documents, which have the contents of their files inlined.
     attached: Option<Attached<'a>>,
     pub places: Vec<Diagnostic>,
+    /// What the schemas and APIs of this file may still take to compile.
+    pub compile_budget: CompileBudget,
     /// The position of each field, keyed by its path. Used for errors that only show when the file is checked as a
     /// whole.
     pub positions: HashMap<String, Position>,
@@ -88,7 +94,13 @@ impl<'n> Fields<'n> {
 
 impl<'a> DocumentReader<'a> {
     pub fn new(file: &'a str) -> Self {
-        Self { file, attached: None, places: Vec::new(), positions: HashMap::new() }
+        Self {
+            file,
+            attached: None,
+            places: Vec::new(),
+            compile_budget: CompileBudget::default(),
+            positions: HashMap::new(),
+        }
     }
 
     /// Creates a reader for an operator's file, which may refer to other files.

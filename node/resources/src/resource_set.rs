@@ -27,10 +27,10 @@ use std::{
     collections::{BTreeMap, BTreeSet},
     fmt,
 };
-use validation::ApiResponseRules;
+use validation::CompileBudget;
 
 /// Checking stops after this many unparsable policies. Each costs milliseconds, and more would not be reported.
-const WRONG_POLICIES_MAX: usize = 100;
+pub(crate) const WRONG_POLICIES_MAX: usize = 100;
 
 /// Documents by kind and name. A document that this release cannot read is kept as the reason why.
 #[derive(Debug, Default)]
@@ -73,6 +73,8 @@ pub trait Callers {
     fn has_role(&self, name: &str) -> bool;
     /// The attributes of all consumers; `None` if there is no consumer.
     fn attributes(&self) -> Option<BTreeSet<&Name>>;
+    /// Whether the change names this document.
+    fn names(&self, kind: Kind, name: &Name) -> bool;
     /// What the change does to the text of a policy.
     fn text_change(&self, policy: &Name, text: &str) -> PolicyTextChange;
 }
@@ -237,6 +239,7 @@ impl ResourceSet {
     pub fn check(&self, callers: &impl Callers) -> Findings {
         let mut findings = Findings::default();
         self.check_references(&mut findings);
+        self.check_response_rules(callers, &mut findings);
         self.check_issuers(&mut findings);
         self.check_overlaps(&mut findings);
         self.check_limits(&mut findings);
@@ -303,7 +306,8 @@ impl ResourceSet {
                     findings.error(Kind::Route, name, description.field(), format!("there is no {kind} {document:?}"));
                 }
             }
-            self.check_answers(name, route, findings);
+            Self::check_answers(name, route, findings);
+            Self::check_masks(name, route, findings);
             let methods = route.authenticate.methods().iter().enumerate();
             for (index, method) in methods.flat_map(|(index, method)| method.each().iter().map(move |one| (index, one)))
             {
@@ -333,19 +337,39 @@ impl ResourceSet {
         }
     }
 
-    /// Rejects response validation against an API whose response descriptions do not compile. Also rejects options that
-    /// buffer responses on a route with a cache.
-    fn check_answers(&self, name: &Name, route: &Route, findings: &mut Findings) {
-        const VALIDATED: &str = "validate.responses";
-        let mut held = route.firewall.as_ref().filter(|firewall| firewall.responses).map(|_| "firewall.responses");
-        if let Some(RequestValidation { description, responses: Some(mode), .. }) = &route.validate {
+    /// Rejects response validation against an API whose response descriptions do not compile.
+    /// Each API is compiled once, and only if the change names it or a route that validates its responses.
+    fn check_response_rules(&self, callers: &impl Callers, findings: &mut Findings) {
+        let (mut budget, mut checked) = (CompileBudget::default(), BTreeMap::new());
+        for (name, route) in self.routes() {
+            let Some(RequestValidation { description, responses: Some(_), .. }) = &route.validate else { continue };
             let (kind, document) = description.document();
-            if let Some(Ok(Resource::Api(api))) = self.documents.get(&(kind, document.clone()))
-                && let Err(error) = ApiResponseRules::compile(api)
+            if (callers.names(Kind::Route, name) || callers.names(kind, document))
+                && let Some(Ok(Resource::Api(api))) = self.documents.get(&(kind, document.clone()))
+                && let Err(error) = checked.entry(document).or_insert_with(|| budget.check_responses(api))
             {
                 let place = error.pointer.replace('/', ".").replace("~1", "/");
-                findings.error(Kind::Route, name, VALIDATED, format!("{kind} {document}{place}: {error}"));
+                findings.error(Kind::Route, name, "validate.responses", format!("{kind} {document}{place}: {error}"));
             }
+        }
+    }
+
+    /// Warns about paths that would silently mask nothing.
+    fn check_masks(name: &Name, route: &Route, findings: &mut Findings) {
+        for (index, mask) in route.mask.iter().enumerate() {
+            for (field, path) in mask.rule.fields.iter().enumerate() {
+                if let Some(message) = path.warning() {
+                    findings.warning(Kind::Route, name, &format!("mask[{index}].fields[{field}]"), message);
+                }
+            }
+        }
+    }
+
+    /// Rejects options that buffer responses on a route with a cache.
+    fn check_answers(name: &Name, route: &Route, findings: &mut Findings) {
+        const VALIDATED: &str = "validate.responses";
+        let mut held = route.firewall.as_ref().filter(|firewall| firewall.responses).map(|_| "firewall.responses");
+        if let Some(RequestValidation { responses: Some(mode), .. }) = &route.validate {
             held = held.or((*mode == ValidationMode::Block).then_some(VALIDATED));
         }
         held = held.or(route.translate.map(|_| "translate"));

@@ -215,7 +215,14 @@ fn message(error: &serde_saphyr::Error) -> String {
             "the file must be one document: what follows '---' is another".to_owned()
         }
         Error::Budget { breach: BudgetBreach::Depth { .. }, .. } => "is nested too deeply".to_owned(),
-        Error::Budget { .. } => "is too large or complex for one file".to_owned(),
+        Error::AliasError { error, .. } => message(error),
+        Error::Budget { breach: BudgetBreach::Aliases { .. } | BudgetBreach::Anchors { .. }, .. } => {
+            format!("has more than {ALIASES_MAX} anchors or aliases: write the values out, or split the file")
+        }
+        Error::AliasReplayLimitExceeded { .. } => {
+            format!("its aliases expand to more than {ALIAS_NODES_MAX} values: write them out, or split the file")
+        }
+        Error::Budget { .. } => "is too large or complex for one file, with its aliases expanded: split it".to_owned(),
         Error::NullIntoString { .. } => "a key must be text".to_owned(),
         other => {
             // The parser ends its messages with ` at line L, column C`, which the diagnostic already shows.

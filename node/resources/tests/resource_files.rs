@@ -324,3 +324,35 @@ mod hostile {
         }
     }
 }
+
+#[test]
+fn aliases_that_expand_to_too_much_get_a_plain_error() {
+    for (bytes, uses) in [(200_000, 400), (1, 600), (1, 2_000)] {
+        let text = format!("a: &a {}\nb: &b [{}]\nc: [{}]\n", "x".repeat(bytes), "*a,".repeat(100), "*b,".repeat(uses));
+        let said = run("f", &text);
+        assert!(said.contains("aliases") && said.contains("split") && !said.contains('('), "{said}");
+    }
+}
+
+#[test]
+fn errors_in_policies_are_found_without_a_cluster() {
+    let text =
+        format!("policies:\n  good: permit(principal, action, resource);\n  deep: permit{}\n", "(".repeat(5_000));
+    let errors = resources::parse("f", &text).unwrap().policy_errors();
+    assert_eq!(errors.iter().map(|error| (error.line, &*error.field)).collect::<Vec<_>>(), [(3, "policies.deep")]);
+}
+
+#[test]
+fn a_mask_path_that_cannot_match_gets_a_warning() {
+    let route = "{ paths: [/a], upstream: a, policies: off, mask: [{ fields: [$.ssn, items.0.ssn] }] }";
+    let said = run("f", &format!("upstreams: {{ a: {{ targets: ['http://a.test'] }} }}\nroutes: {{ a: {route} }}"));
+    assert!(said.matches("warning:").count() == 1 && said.contains("routes.a.mask[0].fields[1]"), "{said}");
+}
+
+#[test]
+fn only_a_stored_upstream_may_refer_to_the_credential_of_the_collector() {
+    let upstream = r#"{"targets":["http://a.test"],"credentials":{"bearer":"env:OTEL_EXPORTER_OTLP_HEADERS"}}"#;
+    assert!(run("f", &format!("upstreams: {{ a: {upstream} }}")).contains("the node's own credential"));
+    let document = Document { bytes: upstream.as_bytes().to_vec().into(), revision: 1 };
+    assert!(resources::resource_set::stored(Kind::Upstream, &machine::Name::new("a").unwrap(), &document).is_ok());
+}

@@ -39,7 +39,12 @@ impl DocumentReader<'_> {
 
     /// Reads a reference to a secret.
     pub(super) fn secret(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<SecretReference> {
+        // A stored document keeps working.
+        let is_new = self.attached.is_some();
         self.parsed(node, path, |text| match text.split_once(':') {
+            Some(("env", name)) if is_new && name.starts_with("OTEL_") && name.ends_with("_HEADERS") => {
+                Err("is the node's own credential for its collector: put the secret into another variable".to_owned())
+            }
             Some(("secret", name)) => Name::new(name).map(SecretReference::Sealed).map_err(|error| error.to_string()),
             Some(("file", file)) if file.starts_with('/') && is_plain(file) => {
                 Ok(SecretReference::File(file.to_owned()))

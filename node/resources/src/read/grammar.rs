@@ -22,7 +22,7 @@ use std::{
 };
 use strict_http::path::ambiguity::Ambiguities;
 use units::Span;
-use validation::{ApiRules, BodySchema};
+use validation::CompileBudget;
 
 /// Maximum limits per route. All or none of them admit a request, in one log entry.
 const ROUTE_LIMITS_MAX: usize = cap::PARTS_PER_WANT_MAX;
@@ -92,12 +92,10 @@ impl DocumentReader<'_> {
             ResourceKind::Document(Kind::Suspension) => self.suspension(node, path).map(Resource::Suspension),
             ResourceKind::Document(Kind::Certificate) => self.certificate(node, path).map(Resource::Certificate),
             ResourceKind::Document(Kind::Schema) => {
-                let compile = |schema: &_| BodySchema::compile(schema).map(drop);
-                self.description(node, path, compile).map(Resource::Schema)
+                self.description(node, path, CompileBudget::check_schema).map(Resource::Schema)
             }
             ResourceKind::Document(Kind::Api) => {
-                let compile = |document: &_| ApiRules::compile(document).map(drop);
-                self.description(node, path, compile).map(Resource::Api)
+                self.description(node, path, CompileBudget::check_requests).map(Resource::Api)
             }
         }
     }

@@ -7,10 +7,10 @@ use crate::{
     document::{RequestDescription, RequestValidation, ValidationMode},
     tree::{self, TreeEntry, Value, YamlNode},
 };
-use validation::SchemaError;
+use validation::{CompileBudget, SchemaError};
 
 /// Compiles a description only to check that it is valid.
-type Compile = fn(&serde_json::Value) -> Result<(), SchemaError>;
+type Compile = fn(&mut CompileBudget, &serde_json::Value) -> Result<(), SchemaError>;
 
 impl DocumentReader<'_> {
     /// A JSON Schema or an OpenAPI document, or `{ file: order.json }` for one in a file of its own.
@@ -51,7 +51,7 @@ impl DocumentReader<'_> {
                         format!("must be a map, not {}", node.value.describe()),
                     ));
                 }
-                match compile(&document) {
+                match compile(&mut self.compile_budget, &document) {
                     Ok(()) => Ok(document),
                     Err(error) => Err((tree::position_of(node, &error.pointer), error.pointer, error.message)),
                 }
