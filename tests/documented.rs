@@ -73,7 +73,7 @@ fn the_documentation_is_a_site_without_broken_links() {
     }
     let site = tempfile::tempdir().unwrap();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("../deploy/site/build.py");
-    let built = Command::new(script).arg(site.path()).output().unwrap();
+    let built = Command::new(script).arg(site.path()).env("PATH", programs::search_path()).output().unwrap();
     assert!(built.status.success(), "{}", String::from_utf8_lossy(&built.stderr));
     // The site must contain every Markdown page in `docs`.
     for page in std::fs::read_dir(Path::new(env!("CARGO_MANIFEST_DIR")).join("../docs")).unwrap() {

@@ -6,29 +6,45 @@ use tests::{permit::Permit, programs};
 
 /// Runs a script against the programs under test. Skips it without root or if a required tool is missing.
 pub fn live(script: &str, needs: &[&str]) {
-    if needs.iter().any(|program| programs::installed(program).is_none()) {
+    if needs.iter().chain(&["python3"]).any(|program| programs::installed(program).is_none()) {
         return;
     }
-    if !rustix::process::geteuid().is_root() {
-        return programs::skip("namespaces and mounts need root");
+    // Root in a container may lack the right too.
+    let isolated =
+        Command::new("unshare").args(["--mount", "--net", "--pid", "--fork", "--mount-proc", "true"]).output();
+    if !isolated.is_ok_and(|output| output.status.success()) {
+        return programs::skip("namespaces and mounts are not permitted: run as root, with CAP_SYS_ADMIN");
     }
     let _permit = Permit::take();
     let script = Path::new(env!("CARGO_MANIFEST_DIR")).join("packages").join(script);
     let programs = programs::quorate().parent().expect("a folder");
-    let ran =
-        Command::new(script).arg(programs).env("PYTHONDONTWRITEBYTECODE", "1").output().expect("the script starts");
+    let mut command = Command::new(script);
+    command.arg(programs).env("PATH", programs::search_path()).env("PYTHONDONTWRITEBYTECODE", "1");
+    let ran = command.output().expect("the script starts");
     let [stdout, stderr] = [&ran.stdout, &ran.stderr].map(|text| String::from_utf8_lossy(text));
     assert!(ran.status.success(), "{stdout}\n{stderr}");
 }
 
 #[test]
 fn machines_with_the_package_form_a_cluster_and_recover_from_disasters() {
-    let needs =
-        ["ansible-playbook", "curl", "dpkg-deb", "haproxy", "help2man", "ip", "jq", "prometheus", "systemd-nspawn"];
+    let needs = [
+        "ansible-playbook",
+        "curl",
+        "dpkg-deb",
+        "haproxy",
+        "help2man",
+        "ip",
+        "jq",
+        "man",
+        "prometheus",
+        "systemd-nspawn",
+        "/usr/lib/python3/dist-packages/apt",
+    ];
     live("install.py", &needs);
 }
 
 #[test]
 fn pods_form_one_cluster_that_survives_pod_replacement() {
+    let Some(_) = programs::python_with("kubernetes_validate, yaml") else { return };
     live("pods.py", &["busybox", "curl", "helm", "ip", "jq", "openssl", "umoci"]);
 }

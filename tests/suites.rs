@@ -4,16 +4,9 @@ use crate::shared::{ctl, dev};
 use std::{net::TcpStream, path::PathBuf, process::Command};
 use tests::{eventually, free_port::free_port, json::text, process::Process, programs};
 
-/// The paths of Python and of a suite script, or `None` if Python or `package` is missing (see
-/// `tests/suites/install.sh`).
+/// The paths of Python and of a suite script, or `None` if Python or `package` is missing.
 fn script(name: &str, package: &str) -> Option<(PathBuf, PathBuf)> {
-    let python = programs::installed("python3")?;
-    let has_package =
-        Command::new(&python).args(["-c", &format!("import {package}")]).output().unwrap().status.success();
-    if !has_package {
-        programs::skip(&format!("Python has no {package}"));
-        return None;
-    }
+    let python = programs::python_with(package)?;
     Some((python, PathBuf::from(env!("CARGO_MANIFEST_DIR")).join("suites").join(name)))
 }
 

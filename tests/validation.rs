@@ -278,8 +278,6 @@ routes:
     std::fs::write(&file, resources).unwrap();
     ctl().json(["apply", "-f", file.to_str().unwrap()]);
     let ran = Command::new(&program)
-        // Point Python at the modules that are installed with schemathesis.
-        .env("PYTHONPATH", program.ancestors().nth(2).unwrap())
         .args(["run", "--url", &format!("http://{}/catalogue", dev().ready().nodes[0].gateway)])
         .args(["--checks", "not_a_server_error,negative_data_rejection,positive_data_acceptance,missing_required_header,unsupported_method"])
         .args(["--phases", "coverage,fuzzing", "--max-examples", "25", "--seed", "1", "--workers", "1"])

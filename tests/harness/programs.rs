@@ -6,6 +6,8 @@ use std::{
     sync::OnceLock,
 };
 
+pub use prerequisites::{core_rule_set, installed, python_with, search_path, skip};
+
 /// The gateway.
 pub fn quorate() -> &'static Path {
     &programs().0
@@ -14,26 +16,6 @@ pub fn quorate() -> &'static Path {
 /// The admin command line.
 pub fn quoratectl() -> &'static Path {
     &programs().1
-}
-
-/// Finds a system program, such as a load balancer. If it is missing, the test is reported as skipped, or fails if
-/// `QUORATE_TESTS_REQUIRE_ALL` is set, as on CI.
-pub fn installed(name: &str) -> Option<PathBuf> {
-    let path = std::env::var_os("PATH").unwrap_or_default();
-    let found = std::env::split_paths(&path)
-        .chain(["/usr/sbin".into(), "/usr/local/sbin".into()])
-        .map(|directory| directory.join(name))
-        .find(|candidate| candidate.is_file());
-    if found.is_none() {
-        skip(&format!("{name} is not installed"));
-    }
-    found
-}
-
-/// Reports a skipped test, or panics if `QUORATE_TESTS_REQUIRE_ALL` is set.
-pub fn skip(reason: &str) {
-    assert!(std::env::var_os("QUORATE_TESTS_REQUIRE_ALL").is_none(), "required and not possible: {reason}");
-    eprintln!("SKIPPED: {reason}");
 }
 
 fn programs() -> &'static (PathBuf, PathBuf) {

@@ -1,5 +1,4 @@
-//! A minimal SAML identity provider that only signs assertions. It uses the Python package `signxml`, which
-//! `tests/suites/install.sh` installs.
+//! A minimal SAML identity provider that only signs assertions. It uses the Python package `signxml`.
 
 use crate::{
     openssl::{Openssl, Signing},
@@ -25,12 +24,7 @@ pub struct SamlProvider {
 impl SamlProvider {
     /// Creates a provider; `None` if its dependencies are not installed.
     pub fn new() -> Option<Self> {
-        let (python, openssl) = (programs::installed("python3")?, Openssl::new()?);
-        let imports = Command::new(&python).args(["-c", "import signxml"]).output().expect("Python runs");
-        if !imports.status.success() {
-            programs::skip("Python has no signxml");
-            return None;
-        }
+        let (python, openssl) = (programs::python_with("signxml")?, Openssl::new()?);
         openssl.key("idp", Some(2048));
         let own = Signing {
             key: "idp",

@@ -369,7 +369,7 @@ mod tests {
         let network = Network::make(2, false);
         let bridge = match network.bridge() {
             Ok(bridge) => bridge,
-            Err(why) => return eprintln!("skipped: {why}"),
+            Err(why) => return ::tests::programs::skip(&format!("{why}: run as root, with iproute2 and nftables")),
         };
         // A relay that accepts the second node's traffic and never forwards it.
         let relay = TcpListener::bind((bridge.face(1), 0)).expect("an address of the bridge");
