@@ -2,7 +2,8 @@
 //!
 //! A tour is a section with code blocks. A line that starts with `$ ` is a command, and the lines below it are its
 //! expected output, in which `…` matches anything. `$ cat FILE` shows a file that the reader creates first. The ports
-//! are those of `quorate dev --base-port 18080`, and `$KEY` is the key that it prints.
+//! are those of `quorate dev --base-port 18080`, `$KEY` is the key that it prints, and `$LEADER` is the
+//! process id of node 1.
 
 use regex::Regex;
 use std::{fmt::Write, fs, path::Path, process::Command, sync::LazyLock};
@@ -45,15 +46,25 @@ struct Step {
     prints: String,
 }
 
-/// Runs all tours. Requires a fresh three-node cluster with the Core Rule Set.
+/// This tour kills a node, so it needs a cluster of its own.
+#[test]
+fn the_five_minute_tour_works_as_described() {
+    type_tours(&Dev::start(), &[("tour.md", "## Keys, limits and a lost leader")]);
+}
+
+/// Runs the tours of the features. Requires a fresh three-node cluster with the Core Rule Set.
 pub fn type_all(dev: &Dev) {
+    type_tours(dev, &TOURS);
+}
+
+fn type_tours(dev: &Dev, tours: &[(&str, &str)]) {
     for program in ["curl", "jq"] {
         if programs::installed(program).is_none() {
             return;
         }
     }
     let mut wrong = String::new();
-    for (page, heading) in TOURS {
+    for (page, heading) in tours {
         let steps = steps(page, heading);
         assert!(!steps.is_empty(), "docs/{page} has no commands below `{heading}`");
         let printed = type_steps(dev, &steps);
@@ -120,6 +131,7 @@ fn type_steps(dev: &Dev, steps: &[Step]) -> Vec<String> {
     let path = format!("{programs}:{}", std::env::var("PATH").unwrap_or_default());
     let mut shell = Command::new("bash");
     shell.env("PATH", path).env("QUORATE_CONTEXT", &ready.context).env("KEY", dev.key());
+    shell.env("LEADER", dev.node(1).pid.to_string());
     let output = shell.arg("-c").arg(&script).current_dir(&folder).output().unwrap();
     let mut printed = String::from_utf8_lossy(&output.stdout).into_owned();
     for (shown, real) in &ports {
