@@ -2,18 +2,18 @@
 
 use crate::{shared, tours};
 use rustix::process::Signal;
-use std::{fs, path::Path, process::Command};
+use std::fs;
 use tests::{
     Answer, Dev, DevOptions, Upstream,
     client::{call, get},
     eventually,
     json::Value,
     process::signal,
+    programs,
     upstream::Reply,
 };
 
-/// A minimal rule set in the style of the Core Rule Set: one detection rule and the score threshold. The crate
-/// `firewall` runs the full Core Rule Set against that set's own tests.
+/// A minimal rule set in the style of the Core Rule Set: one detection rule and the score threshold.
 const RULES: &str = r#"
 SecRule ARGS "@detectSQLi" \
     "id:942100,phase:2,block,t:none,t:urlDecodeUni,msg:'SQL injection',tag:'attack-sqli',\
@@ -53,12 +53,21 @@ routes:
 #[test]
 fn attacks_do_not_reach_the_upstream() {
     let folder = tempfile::tempdir().unwrap();
-    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/firewall/fixtures/crs.tar.gz");
-    let unpacked = Command::new("tar").arg("xzf").arg(packed).args(TOUR_FILES).current_dir(&folder).status().unwrap();
-    assert!(unpacked.success());
+    fs::create_dir(folder.path().join("rules")).unwrap();
+    let core_rules = programs::core_rule_set();
+    match &core_rules {
+        Some(installed) => {
+            for file in TOUR_FILES {
+                fs::copy(installed.join(file), folder.path().join(file)).unwrap();
+            }
+        }
+        None => fs::write(folder.path().join("rules/first.conf"), RULES).unwrap(),
+    }
     let arguments = ["--firewall-rules", folder.path().to_str().unwrap()].map(str::to_owned).into();
     let dev = Dev::start_with(DevOptions { arguments, ..DevOptions::default() });
-    tours::type_all(&dev);
+    if core_rules.is_some() {
+        tours::type_all(&dev);
+    }
 
     // SIGHUP reloads the rules without a restart.
     let rules = |check: &dyn Fn(&Value) -> bool| {

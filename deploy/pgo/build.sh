@@ -12,6 +12,7 @@ host=$(rustc --print host-tuple)
 profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
 [ -x "$profdata" ] || { echo 'llvm-profdata is missing: run `rustup component add llvm-tools`' >&2; exit 1; }
 [ -d tests/identity_provider/node_modules ] || { echo 'the identity provider is missing: run `npm ci --prefix tests/identity_provider --ignore-scripts`' >&2; exit 1; }
+[ -d /usr/share/modsecurity-crs/rules ] || { echo 'the firewall rules are missing: run `apt-get install modsecurity-crs`' >&2; exit 1; }
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 # Kept afterwards, so that a step that fails does not take the counts with it.
 work=$target/pgo/training

@@ -14,7 +14,6 @@
 mod rounds;
 
 use bytes::Bytes;
-use std::{path::Path, process::Command};
 use tests::{
     Client, Cluster, Upstream,
     client::{Call, call, get},
@@ -29,9 +28,7 @@ const ORDER: &str =
     r#"{"id":17,"email":"ann@example.com","tags":["gift","express"],"note":"Leave it at the door, please"}"#;
 
 fn main() {
-    let rules = tempfile::tempdir().unwrap();
-    let packed = Path::new(env!("CARGO_MANIFEST_DIR")).join("../node/firewall/fixtures/crs.tar.gz");
-    assert!(Command::new("tar").arg("xzf").arg(packed).arg("rules").current_dir(&rules).status().unwrap().success());
+    let rules = tests::programs::core_rule_set().expect("this benchmark needs the Core Rule Set");
 
     let orders = Bytes::from(format!(r#"{{"orders":[{}],"usage":{{"rows":20}}}}"#, [ORDER; 20].join(",")));
     let large = Bytes::from(vec![b' '; 256 * 1024]);
@@ -44,7 +41,7 @@ fn main() {
         1,
         &[
             ("QUORATE_ACCESS_LOG", "off"),
-            ("QUORATE_GATEWAY_FIREWALL_RULES", rules.path().to_str().unwrap()),
+            ("QUORATE_GATEWAY_FIREWALL_RULES", rules.to_str().unwrap()),
             ("QUORATE_GATEWAY_WORKERS", "1"),
         ],
     );

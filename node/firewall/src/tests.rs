@@ -1,6 +1,6 @@
-//! Runs the Core Rule Set's regression tests against its rules, and measures the cost of hostile requests.
+//! Tests of whole rule sets: small ones for each part of the rule language, and Debian's OWASP Core Rule Set.
 
-mod corpus;
-mod fixture;
+mod core_rule_set;
 mod hostile;
+mod language;
 mod rules;

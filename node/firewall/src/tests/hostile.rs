@@ -1,6 +1,6 @@
 //! The cost of hostile requests in the units of the search budget, which are the same on every machine.
 
-use super::fixture::rules_and_tests;
+use super::core_rule_set::core_rules;
 use crate::{FirewallMode, FirewallProfile, FirewallRules, SearchBudget, SearchOutcome, SearchResult, SearchedRequest};
 
 const FORM: &str = "application/x-www-form-urlencoded";
@@ -33,10 +33,10 @@ fn inspect(rules: &FirewallRules, media: &str, body: &str, cost_max: u64) -> Sea
 #[test]
 fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
     const BYTES: usize = 20_000;
-    let rules = FirewallRules::compile(&rules_and_tests().0).unwrap();
+    let Some(rules) = core_rules() else { return };
     let order = |one| format!(r#"{{"name":"Customer {one}","city":"Town-{one}"}}"#);
     let ordinary = format!("[{}]", (0..BYTES / 42).map(order).collect::<Vec<_>>().join(","));
-    let ordinary = inspect(&rules, "application/json", &ordinary, u64::MAX);
+    let ordinary = inspect(rules, "application/json", &ordinary, u64::MAX);
     assert_eq!(ordinary.outcome, SearchOutcome::Passed, "{:?}", ordinary.hits);
 
     let all_at_once = r#"' OR 1=1--\\x3c&#60;script>%u0041/*;cat+$(ls)|../ON x=\\u003c"#;
@@ -62,7 +62,7 @@ fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
             "--B\r\nContent-Disposition: form-data; name=a\r\n\r\n\r\n".repeat(BYTES / 50),
         ),
     ] {
-        let verdict = inspect(&rules, media, &body, u64::MAX);
+        let verdict = inspect(rules, media, &body, u64::MAX);
         let (cost, most) = (verdict.cost, 10 * ordinary.cost);
         assert!(cost < most, "{what}: {cost} of {most}");
         println!("{what}: {:.1} times as much, {:?}", cost as f64 / ordinary.cost as f64, verdict.outcome);
@@ -71,11 +71,11 @@ fn a_hostile_body_costs_less_than_ten_ordinary_ones() {
 
 #[test]
 fn a_request_over_the_cost_budget_does_not_pass() {
-    let rules = FirewallRules::compile(&rules_and_tests().0).unwrap();
+    let Some(rules) = core_rules() else { return };
     let body = "a=".to_owned() + &"b ".repeat(5_000);
-    let whole = inspect(&rules, FORM, &body, u64::MAX);
+    let whole = inspect(rules, FORM, &body, u64::MAX);
     assert_eq!(whole.outcome, SearchOutcome::Passed);
-    let short = inspect(&rules, FORM, &body, whole.cost / 2);
+    let short = inspect(rules, FORM, &body, whole.cost / 2);
     assert_eq!(short.outcome, SearchOutcome::OverBudget);
     assert!(short.cost < whole.cost);
 }
