@@ -68,11 +68,16 @@ impl TryFrom<EntryData> for AuditEntry {
 pub async fn read(session: &Session, audit: Audit) -> Result<CommandOutput, Failure> {
     let mut entries = open(session, &audit, 0).await?;
     let (mut rows, mut data) = (Vec::new(), Vec::new());
+    let mut truncated = 0;
     while let Some(entry) = tokio::time::timeout(session.client.timeout(), entries.message())
         .await
         .map_err(|_| Failure::new(Exit::Unreachable, "timed_out", "the audit stream stalled", "try again"))?
         .map_err(|status| session.client.failure(&status))?
     {
+        if !is_wanted(&audit, &entry) {
+            truncated += usize::from(entry.subject.ends_with('…'));
+            continue;
+        }
         rows.push(vec![
             entry.number.to_string(),
             moment::text_or(entry.at_ms, "-"),
@@ -82,6 +87,11 @@ pub async fn read(session: &Session, audit: Audit) -> Result<CommandOutput, Fail
             revisions(&entry),
         ]);
         data.push(EntryData::from(entry));
+    }
+    if truncated > 0 {
+        session.printer.notice(&format!(
+            "warning: the search may miss changes from before feature level 11; entries with a truncated subject: {truncated}"
+        ));
     }
     let columns = vec!["NUMBER", "AT", "ACTOR", "ACTION", "SUBJECT", "REVISION"];
     Ok(CommandOutput::new(data, vec![Block::Table(columns, rows, "no entries")]))
@@ -97,6 +107,9 @@ pub async fn follow(session: &Session, audit: Audit) -> Result<(), Failure> {
             match entries.message().await {
                 Ok(Some(entry)) => {
                     after = after.max(entry.number);
+                    if !is_wanted(&audit, &entry) {
+                        continue;
+                    }
                     let line = format!(
                         "{}  {:<16}  {:<20}  {}  {}",
                         moment::text_or(entry.at_ms, "-"),
@@ -129,6 +142,10 @@ async fn open(session: &Session, audit: &Audit, after: u64) -> Result<Streaming<
         after,
     };
     session.client.read(async |channel| AuditClient::new(channel).read(request.clone()).await).await
+}
+
+fn is_wanted(audit: &Audit, entry: &AuditEntry) -> bool {
+    audit.subject.as_ref().is_none_or(|text| entry.subject.contains(text))
 }
 
 fn revisions(entry: &AuditEntry) -> String {

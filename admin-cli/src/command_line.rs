@@ -518,6 +518,9 @@ pub struct Audit {
     /// Show only changes made by this operator.
     #[arg(long, default_value = "", hide_default_value = true)]
     pub actor: String,
+    /// Show only entries whose subject contains this text, such as `policy/readers` or a key's id.
+    #[arg(long, value_name = "TEXT")]
+    pub subject: Option<String>,
     /// Stream new entries as they are written, one per line.
     #[arg(long)]
     pub follow: bool,

@@ -1,4 +1,6 @@
 //! The audit log: one entry per change. It is bounded and drops its oldest entries, so export what must be kept.
+//! From [`WHOLE_SUBJECTS_LEVEL`] on, a subject that does not fit continues in further entries with the same revision.
+//! Entries keep their size limit, so the cap on their number still bounds the log's memory.
 //!
 //! From [`AUDIT_CHAIN_LEVEL`] on it is a hash chain: each entry carries the digest of the previous entry, and its own
 //! digest covers that. The newest digest therefore covers the whole log: changing, adding or omitting an older entry
@@ -17,6 +19,12 @@ use serde::{Deserialize, Serialize};
 use sha2::{Digest, Sha256};
 use std::sync::Arc;
 
+/// The feature level from which a long subject continues in further entries, instead of being truncated.
+pub const WHOLE_SUBJECTS_LEVEL: u32 = 11;
+
+/// What separates the resources in a subject.
+pub(crate) const SEPARATOR: &str = ", ";
+
 /// The `previous` digest of the first entry in a chain.
 const CHAIN_START: [u8; 32] = [0; 32];
 
@@ -29,7 +37,7 @@ pub struct AuditEntry {
     pub actor: Actor,
     /// The action, as `object.verb`: `key.revoke`.
     pub action: String,
-    /// The object's name or id. For a resource file, a bounded list of the resources it changed.
+    /// The object's name or id. For a resource file, the resources it changed, as many as fit.
     pub subject: String,
     /// The subject's previous revision, if it existed.
     pub from_revision: Option<u64>,
@@ -59,9 +67,18 @@ impl AuditEntry {
 }
 
 impl State {
-    /// Appends an entry for the change that created the current revision.
+    /// Appends the entries for the change that created the current revision.
     pub(crate) fn record_change(&mut self, proposal: &Proposal, subject: &str, from_revision: Option<u64>) {
-        self.record(proposal.actor.clone(), proposal.command.action(), subject, from_revision);
+        let is_whole = self.registry.feature_level >= WHOLE_SUBJECTS_LEVEL;
+        let mut rest = subject;
+        loop {
+            let (part, later) = if is_whole { split(rest) } else { (rest, "") };
+            self.record(proposal.actor.clone(), proposal.command.action(), part, from_revision);
+            if later.is_empty() {
+                return;
+            }
+            rest = later;
+        }
     }
 
     /// Appends an entry for the current revision. Called directly for changes that no proposal made.
@@ -114,6 +131,19 @@ impl State {
     }
 }
 
+/// Splits off as much of a subject as fits one entry. A list is split between two items, so that a search finds each.
+fn split(subject: &str) -> (&str, &str) {
+    if subject.len() <= AUDIT_SUBJECT_BYTES_MAX {
+        return (subject, "");
+    }
+    let longest = (1..=AUDIT_SUBJECT_BYTES_MAX).rev().find_map(|end| subject.split_at_checked(end));
+    let (head, tail) = longest.unwrap_or((subject, ""));
+    let between_items = head
+        .rsplit_once(SEPARATOR)
+        .and_then(|(items, _)| Some((items, subject.strip_prefix(items)?.strip_prefix(SEPARATOR)?)));
+    between_items.unwrap_or((head, tail))
+}
+
 /// Truncates a subject to fit an audit entry.
 fn shorten(subject: &str) -> String {
     const ELLIPSIS: char = '…';
@@ -135,6 +165,12 @@ fn shorten(subject: &str) -> String {
 mod tests {
     use super::*;
     use crate::name::Name;
+
+    #[test]
+    fn a_long_subject_that_is_no_list_is_split_between_characters() {
+        let subject = "€".repeat(200);
+        assert_eq!(split(&subject), subject.split_at(510));
+    }
 
     /// The same value as in `quoratectl`, which computes digests to check them, and in `docs/audit.md`.
     #[test]

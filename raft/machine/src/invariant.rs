@@ -236,10 +236,12 @@ fn audit(state: &State) -> Result<(), BrokenInvariant> {
     cap("the audit log is not too long", state.audit.len(), most)?;
     let first = state.next_audit.checked_sub(state.audit.len() as u64);
     rule("audit entries are counted", first.is_some(), &state.next_audit)?;
+    let may_continue = state.registry.feature_level >= crate::audit::WHOLE_SUBJECTS_LEVEL;
     let mut last_revision = 0;
     for ((number, entry), expected) in state.audit.iter().zip(first.unwrap_or(0)..) {
         rule("the audit log has no gap", *number == expected, number)?;
-        rule("each change has one audit entry", entry.to_revision > last_revision, number)?;
+        let continues = may_continue && entry.to_revision == last_revision;
+        rule("audit entries are in order of revision", entry.to_revision > last_revision || continues, number)?;
         rule("the audit log is not newer than the cluster", entry.to_revision <= state.registry.revision, number)?;
         let before = entry.from_revision.is_none_or(|from| from < entry.to_revision);
         rule("a change makes a later revision", before, number)?;

@@ -5,10 +5,7 @@ use crate::{
     APIS_LEVEL, CERTIFICATES_LEVEL, SCHEMAS_LEVEL, SUSPENSIONS_LEVEL,
     apply::Effect,
     bucket::Limit,
-    cap::{
-        API_BYTES_MAX, APPLY_BYTES_MAX, AUDIT_SUBJECT_BYTES_MAX, CHANGES_PER_APPLY_MAX, DOCUMENT_BYTES_MAX,
-        DOCUMENTS_PER_KIND_MAX,
-    },
+    cap::{API_BYTES_MAX, APPLY_BYTES_MAX, CHANGES_PER_APPLY_MAX, DOCUMENT_BYTES_MAX, DOCUMENTS_PER_KIND_MAX},
     consumer,
     limit::Rule,
     name::Name,
@@ -242,15 +239,12 @@ fn check_counts(registry: &Registry) -> Result<(), ProposalRejection> {
     })
 }
 
-/// The audit subject, such as `route/orders, -upstream/old`. Stops once it fills an audit entry.
+/// The audit subject, such as `route/orders, -upstream/old`.
 fn subject(done: &[(&Change, Option<u64>)]) -> String {
     let mut subject = String::new();
     for (change, _) in done {
-        if subject.len() > AUDIT_SUBJECT_BYTES_MAX {
-            break;
-        }
         if !subject.is_empty() {
-            subject.push_str(", ");
+            subject.push_str(crate::audit::SEPARATOR);
         }
         subject.push_str(&change.to_string());
     }

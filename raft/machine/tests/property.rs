@@ -56,7 +56,7 @@ fn config() -> ProptestConfig {
 proptest! {
     #![proptest_config(config())]
 
-    /// The invariants hold after every entry, every change has one revision and one audit entry, and a rejected command
+    /// The invariants hold after every entry, every change has one revision and is audited, and a rejected command
     /// changes nothing.
     #[test]
     fn every_entry_preserves_the_invariants(entries in histories()) {
@@ -67,7 +67,7 @@ proptest! {
                 let Applied { outcome, .. } = state.apply(index as u64, entry.at, proposal);
                 prop_assert_eq!(invariant::check(&state), Ok(()));
                 let made = state.registry.revision - before.registry.revision;
-                prop_assert_eq!(state.next_audit - before.next_audit, made);
+                prop_assert_eq!((state.next_audit - before.next_audit).min(1), made);
                 prop_assert!(made <= 1);
                 let is_of_canary =
                     matches!(proposal.command, Command::IssueCanary { .. } | Command::RevokeCanary { .. });

@@ -12,14 +12,22 @@ use machine::{
     token::TokenSpec,
 };
 
-fn name(text: &str) -> Name {
+pub(crate) fn name(text: &str) -> Name {
     Name::new(text).unwrap()
 }
 
-fn apply(state: &mut State, actor: Actor, command: Command) -> Outcome {
-    let random = u128::from(state.registry.revision) + 1;
+pub(crate) fn apply(state: &mut State, actor: Actor, command: Command) -> Outcome {
+    let random = u128::try_from(state.requests.len()).unwrap();
     let proposal = Proposal { request: RequestId { issued: Wall(START), random }, actor, command };
     state.apply(1, At { tick: Tick(1), wall: Wall(START) }, &proposal).outcome
+}
+
+/// A cluster of one node at a feature level.
+pub(crate) fn at_level(feature_level: u32) -> State {
+    let (mut state, mut first) = (State::default(), Initialize { feature_level, ..first() });
+    first.member.feature_level_max = feature_level;
+    apply(&mut state, Actor::Bootstrap, Command::Initialize(Box::new(first)));
+    state
 }
 
 /// A cluster of two nodes with two operators, a rate and a quota.
