@@ -174,6 +174,9 @@ impl From<ProposalRejection> for Problem {
             ProposalRejection::MemberLeaving { .. } => (Code::FailedPrecondition, "member_leaving", ""),
             ProposalRejection::MemberNotLeaving { .. } => (Code::FailedPrecondition, "member_not_leaving", ""),
             ProposalRejection::LastEligible { .. } => (Code::FailedPrecondition, "last_eligible", ""),
+            ProposalRejection::KeyHoldersLeft { .. } => {
+                (Code::FailedPrecondition, "last_key_holder", "wait until another node is a voter, then try again")
+            }
             ProposalRejection::RequestOutdated => (Code::FailedPrecondition, "outdated_request", ""),
             ProposalRejection::AlreadyInitialized => (Code::FailedPrecondition, "already_initialized", ""),
             ProposalRejection::NotInitialized => (Code::FailedPrecondition, "not_initialized", ""),

@@ -175,6 +175,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         }
         Command::UpdateMember { id, spec } => member::update(registry, *id, spec),
         Command::SetStanding { id, standing } => member::set_standing(registry, *id, *standing),
+        Command::RemoveMember { id, key_holders } => member::remove(registry, *id, key_holders),
         Command::ForgetMember { id } => member::forget(registry, *id),
         Command::PutSettings { settings, precondition } => settings::put(registry, settings, *precondition),
         Command::RaiseFeatureLevel { level } => cluster::raise_feature_level(registry, *level),

@@ -381,6 +381,13 @@ pub enum Command {
         /// The id with which the key was issued.
         id: KeyId,
     },
+    /// Removes a member, unless that would lose the CA key. Only from [`crate::member::KEY_HOLDERS_LEVEL`] on.
+    RemoveMember {
+        /// The member to remove.
+        id: NodeId,
+        /// Other voters that have confirmed that they hold the key. One of them must still be eligible to vote.
+        key_holders: BTreeSet<NodeId>,
+    },
 }
 
 /// The initial state of a cluster.
@@ -459,6 +466,7 @@ impl Command {
             | Self::AdmitMember { .. }
             | Self::UpdateMember { .. }
             | Self::SetStanding { .. }
+            | Self::RemoveMember { .. }
             | Self::ForgetMember { .. }
             | Self::PutSettings { .. }
             | Self::RaiseFeatureLevel { .. }
@@ -543,7 +551,7 @@ impl Command {
             Self::UpdateMember { .. } => "member.update",
             Self::SetStanding { standing: MemberStanding::Eligible, .. } => "member.promote",
             Self::SetStanding { standing: MemberStanding::Learner, .. } => "member.demote",
-            Self::SetStanding { standing: MemberStanding::Leaving, .. } => "member.remove",
+            Self::SetStanding { standing: MemberStanding::Leaving, .. } | Self::RemoveMember { .. } => "member.remove",
             Self::ForgetMember { .. } => "member.forget",
             Self::PutSettings { .. } => "settings.put",
             Self::RaiseFeatureLevel { .. } => "cluster.finalize_upgrade",

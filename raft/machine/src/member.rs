@@ -11,7 +11,10 @@ use crate::{
     token,
 };
 use serde::{Deserialize, Serialize};
-use std::sync::Arc;
+use std::{collections::BTreeSet, sync::Arc};
+
+/// The feature level that adds [`crate::Command::RemoveMember`].
+pub const KEY_HOLDERS_LEVEL: u32 = 11;
 
 /// The id of a node. Never reused within a cluster.
 pub type NodeId = u64;
@@ -216,6 +219,25 @@ pub(crate) fn set_standing(
     let changed = Member { standing, pool, revision: registry.revision, ..Member::clone(&member) };
     registry.members.insert(id, Arc::new(changed));
     Ok(Effect::changed(id, Some(member.revision)))
+}
+
+/// Marks a member as leaving, if one of the `key_holders` stays. The holders are checked here, in log order, because two
+/// concurrent removals could otherwise each rely on the other member's copy of the CA key.
+pub(crate) fn remove(
+    registry: &mut Registry,
+    id: NodeId,
+    key_holders: &BTreeSet<NodeId>,
+) -> Result<Effect, ProposalRejection> {
+    if registry.feature_level < KEY_HOLDERS_LEVEL {
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: KEY_HOLDERS_LEVEL });
+    }
+    let effect = set_standing(registry, id, MemberStanding::Leaving)?;
+    let keeps_key =
+        |member: &Arc<Member>| member.standing == MemberStanding::Eligible && key_holders.contains(&member.id);
+    if matches!(effect, Effect::Unchanged) || registry.members.values().any(keeps_key) {
+        return Ok(effect);
+    }
+    Err(ProposalRejection::KeyHoldersLeft { id })
 }
 
 /// Forgets a member that was leaving.

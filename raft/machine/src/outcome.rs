@@ -164,6 +164,14 @@ pub enum ProposalRejection {
         /// The pool's maximum number of members.
         nodes_max: u32,
     },
+    /// The members that would have kept the CA key were removed or demoted first.
+    #[error(
+        "node {id} may hold the last copy of the CA key: the other voters that held it were just removed or demoted"
+    )]
+    KeyHoldersLeft {
+        /// The member that was to be removed.
+        id: NodeId,
+    },
 }
 
 impl ProposalRejection {

@@ -1,5 +1,6 @@
 //! Black-box tests of the replicated state: its behaviour, its rejections and its encoding. One file per kind of test.
 
+mod audit;
 mod bucket;
 mod bucket_cap;
 mod bucket_change;
@@ -8,5 +9,6 @@ mod frozen;
 mod hostile;
 mod property;
 mod purity;
+mod removal;
 mod restore;
 mod scripts;

@@ -317,6 +317,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::RevokeJoinToken { token: [0x75; 32] },
         Command::IssueCanary { id: KeyId([0x76; 10]), hash: SecretHash([0x77; 32]) },
         Command::RevokeCanary { id: KeyId([0x76; 10]) },
+        Command::RemoveMember { id: 3, key_holders: [1, 302].into() },
     ]
 }
 
@@ -399,6 +400,7 @@ pub(crate) fn refusals() -> Vec<ProposalRejection> {
         ProposalRejection::LastEligible { id: 6 },
         ProposalRejection::LimitWithoutRule { name: name("burst") },
         ProposalRejection::PoolFull { nodes_max: 302 },
+        ProposalRejection::KeyHoldersLeft { id: 3 },
     ]
 }
 
