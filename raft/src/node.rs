@@ -172,7 +172,7 @@ impl Node {
             state_store,
             batcher,
             marks,
-            log: Mutex::new(Some(log)),
+            log: Mutex::new(Some(log.clone())),
             applied,
             views,
             enforced: watch::Sender::new(0),
@@ -188,12 +188,12 @@ impl Node {
             held: Mutex::new(""),
             tasks: Mutex::new(JoinSet::new()),
         });
-        node.spawn(publish, intake);
+        node.spawn(publish, intake, log);
         Ok(node)
     }
 
     /// Spawns all tasks of this node. They end in [`Node::stop`] at the latest.
-    fn spawn(self: &Arc<Self>, publish: crate::start::Publish, intake: batch::BatchReceiver) {
+    fn spawn(self: &Arc<Self>, publish: crate::start::Publish, intake: batch::BatchReceiver, log: RaftLog) {
         let (heard, clock) = (Arc::clone(&self.heard), Arc::clone(&self.clock));
         let heard_wall = move || {
             let time = lock(&heard).time;
@@ -218,7 +218,8 @@ impl Node {
             limits.clone_from(&applied.state.registry.limits);
             lock(&keeper).enforced(&lease, applied.index());
         };
-        tasks.spawn(publish::publish(self.applied.clone(), publish, self.enforced.clone(), put_in_force));
+        let sync = move || log.sync();
+        tasks.spawn(publish::publish(self.applied.clone(), publish, self.enforced.clone(), sync, put_in_force));
         let terms = self.timing.terms();
         tasks.spawn(batch::run(
             self.engine.clone(),

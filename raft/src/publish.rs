@@ -3,17 +3,35 @@
 //! many times a second and change nothing that workers decide by, so they count as enforced without notifying waiting
 //! tasks.
 
+mod durable;
+
 use crate::{applied::AppliedState, bugs, start::Publish};
 use allowances::inject_bug;
-use std::sync::Arc;
+use durable::InForce;
+use std::{io, sync::Arc};
 use tokio::sync::watch;
 
 /// Publishes Views until the state machine stops. `enforced` advances, and `put_in_force` runs, only once every worker
-/// has the View.
-pub(crate) async fn publish(
-    mut applied: watch::Receiver<Arc<AppliedState>>,
+/// has the View. `enforced` also waits for `sync`: see [`durable`].
+pub(crate) async fn publish<F: Future<Output = io::Result<()>>>(
+    applied: watch::Receiver<Arc<AppliedState>>,
     publish: Publish,
     enforced: watch::Sender<u64>,
+    sync: impl Fn() -> F,
+    put_in_force: impl FnMut(&AppliedState),
+) {
+    let (in_force, to_report) = watch::channel(InForce::default());
+    futures::future::join(
+        hand_to_workers(applied, publish, in_force, put_in_force),
+        durable::report(to_report, enforced, sync),
+    )
+    .await;
+}
+
+async fn hand_to_workers(
+    mut applied: watch::Receiver<Arc<AppliedState>>,
+    publish: Publish,
+    in_force: watch::Sender<InForce>,
     mut put_in_force: impl FnMut(&AppliedState),
 ) {
     let mut published = None;
@@ -25,7 +43,7 @@ pub(crate) async fn publish(
             inject_bug!(LeaseBeforeTheState if published.is_some(), bugs::slow_workers().await);
             inject_bug!(EnforcedBeforePublished if published.is_some(), {
                 put_in_force(&now);
-                enforced.send_replace(index);
+                in_force.send_replace(InForce { index, published: index });
                 bugs::slow_workers().await;
             });
             'publish: {
@@ -35,11 +53,7 @@ pub(crate) async fn publish(
             published = Some(index);
         }
         put_in_force(&now);
-        enforced.send_if_modified(|enforced| {
-            let further = index > *enforced;
-            *enforced = index.max(*enforced);
-            further && is_news
-        });
+        in_force.send_replace(InForce { index, published: published.unwrap_or(index) });
         if applied.changed().await.is_err() {
             return;
         }
@@ -75,7 +89,7 @@ mod tests {
         });
         let (applied, receive) = watch::channel(at(1));
         let (enforced, mut enforces) = watch::channel(0);
-        let task = tokio::spawn(publish(receive, workers, enforced, |_| ()));
+        let task = tokio::spawn(publish(receive, workers, enforced, || async { Ok(()) }, |_| ()));
         tokio::task::yield_now().await;
         for index in 2..=9 {
             applied.send_replace(at(index));
@@ -102,9 +116,15 @@ mod tests {
         let (enforced, mut enforces) = watch::channel(0);
         let in_force = watch::Sender::new(0);
         let (notes, mut noted) = (in_force.clone(), in_force.subscribe());
-        let task = tokio::spawn(publish(receive, workers, enforced, move |applied| {
-            notes.send_replace(applied.index());
-        }));
+        let task = tokio::spawn(publish(
+            receive,
+            workers,
+            enforced,
+            || async { Ok(()) },
+            move |applied| {
+                notes.send_replace(applied.index());
+            },
+        ));
         enforces.wait_for(|index| *index == 1).await.unwrap();
         applied.send_replace(Arc::new(AppliedState { news: 1, ..AppliedState::clone(&at(2)) }));
         noted.wait_for(|index| *index == 2).await.unwrap();

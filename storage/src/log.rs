@@ -405,8 +405,13 @@ impl Log {
     /// Waits until everything queued so far is durable.
     pub fn sync(&self) -> Result<(), Error> {
         let (done, wait) = std::sync::mpsc::sync_channel(1);
-        self.queue(self.room(), Job::Sync { done: Box::new(move |result| drop(done.send(result))) });
+        self.sync_then(move |result| drop(done.send(result)));
         wait.recv().unwrap_or_else(|_| Err(Error::refused("the log is closed")))
+    }
+
+    /// Runs `done` once everything queued so far is durable.
+    pub fn sync_then(&self, done: impl FnOnce(Result<(), Error>) + Send + 'static) {
+        self.queue(self.room(), Job::Sync { done: Box::new(done) });
     }
 
     /// The first failure, after which nothing is acknowledged.

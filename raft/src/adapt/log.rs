@@ -166,6 +166,14 @@ impl RaftLog {
         }
     }
 
+    /// Resolves once everything queued so far is durable, including the committed marker.
+    pub(crate) fn sync(&self) -> impl Future<Output = io::Result<()>> + use<> {
+        let (done, wait) = completion();
+        self.store.sync_then(done);
+        self.wake();
+        wait
+    }
+
     /// Bytes appended since the log was opened.
     pub(crate) fn appended_bytes(&self) -> u64 {
         self.appended_bytes.load(Ordering::Relaxed)
@@ -351,7 +359,7 @@ impl RaftLogStorage<TypeConfig> for RaftLog {
         wait.await
     }
 
-    /// Not synced: after a power cut, an older marker only means that the newest entries are applied a moment later.
+    /// Not synced here. openraft saves it before it applies, and [`crate::publish`] syncs it before a write is reported.
     async fn save_committed(&mut self, committed: Option<LogId>) -> io::Result<()> {
         self.store.save_committed(codec::encode(&committed.as_ref().map(LogIdForm::from))?);
         self.wake();
