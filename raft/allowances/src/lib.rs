@@ -7,6 +7,7 @@
 
 mod clock;
 pub mod mutation;
+pub mod outage;
 
 pub use clock::Clock;
 pub use session::{
@@ -22,6 +23,7 @@ use machine::{
     bucket::{Incarnation, Limit},
     member::NodeId,
 };
+use outage::Outage;
 use session::ledger::Ledger;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -64,6 +66,7 @@ pub struct Allowances {
     inner: Mutex<AllowancesState>,
     /// Wakes the refresher when there is something to request before its next cycle.
     wanted: Notify,
+    outage: Arc<Outage>,
 }
 
 struct AllowancesState {
@@ -147,7 +150,15 @@ impl Allowances {
             next_waiter: 0,
             closed: false,
         };
-        Self { clock, caps, inner: Mutex::new(inner), wanted: Notify::new() }
+        // The ledger's patience is the duration of a lease.
+        let outage = Arc::new(Outage::new(Arc::clone(&clock), pace.patience_us, caps.waiting));
+        Self { clock, caps, inner: Mutex::new(inner), wanted: Notify::new(), outage }
+    }
+
+    /// The node's state for serving without the cluster.
+    #[must_use]
+    pub const fn outage(&self) -> &Arc<Outage> {
+        &self.outage
     }
 
     /// Sets the node's lease. Standing shares are spent only under a valid lease, so without one none is spent.
@@ -254,7 +265,9 @@ impl Allowances {
     /// `now_us`, so read the clock before sending.
     pub fn collect(&self, now_us: u64) -> Option<Acquire> {
         let mut inner = lock(&self.inner);
-        if inner.closed { None } else { inner.ledger.collect(now_us) }
+        let acquire = if inner.closed { None } else { inner.ledger.collect(now_us) };
+        self.outage.set_asking(inner.ledger.under_way().is_some(), now_us);
+        acquire
     }
 
     /// When [`Allowances::collect`] next has work, as far as is known now; `None` if no bucket is in use.
@@ -271,6 +284,7 @@ impl Allowances {
         if !taken {
             return false;
         }
+        self.outage.set_asking(false, now_us);
         // Read the clock again under the lock, so that the reading is later than the start of every waiting request.
         // With an older reading, tokens that expired during a pause of this machine could be spent.
         inner.serve(self.clock.boot_us());
@@ -317,6 +331,7 @@ impl Allowances {
     /// INVARIANT: called before a lease that requires this state takes effect (checked by the simulation's
     /// `share-dropped-after-lease`).
     pub fn enforce(&self, node: NodeId, limits: &OrdMap<Name, Limit>, state: &State) {
+        self.outage.enforce(node, state);
         self.limits_changed(limits, &state.registry.limits);
         if state.registry.feature_level >= HOLDS_LEVEL {
             lock(&self.inner).ledger.enable_holds();

@@ -20,6 +20,7 @@ pub mod command;
 pub mod consumer;
 pub mod history;
 pub mod invariant;
+pub mod isolation;
 pub mod key;
 pub mod key_set;
 pub mod limit;

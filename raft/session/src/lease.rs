@@ -25,6 +25,12 @@ impl Lease {
         now_us < self.until_us.load(Ordering::Acquire)
     }
 
+    /// The local time at which the lease expires or expired; 0 if there never was one, or it was given up.
+    #[must_use]
+    pub fn expiry_us(&self) -> u64 {
+        self.until_us.load(Ordering::Acquire)
+    }
+
     /// The lease's remaining time, in microseconds.
     #[must_use]
     pub fn remaining_us(&self, now_us: u64) -> u64 {

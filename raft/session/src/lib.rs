@@ -4,6 +4,7 @@
 //! - [`lease_table`]: which leases the leader has granted, and when a write is enforced everywhere.
 //! - [`lease`]: a node's right to admit requests.
 //! - [`ledger`]: a node's allowances, spent with an atomic decrement.
+//! - [`local_use`]: what a node admits of a limit while it cannot reach the cluster.
 //!
 //! There is deliberately no I/O, task, system clock or randomness here, so a simulation can drive thousands of runs a
 //! minute through the same code that a node runs. Local times are microseconds of a node's CLOCK_BOOTTIME.
@@ -12,6 +13,7 @@ pub mod clock;
 pub mod lease;
 pub mod lease_table;
 pub mod ledger;
+pub mod local_use;
 
 /// The assumed clock rate error between machines, in percent. Leases and cluster time allow for it.
 pub const DRIFT_PERCENT: u64 = 1;
