@@ -1,5 +1,4 @@
-//! Tests on a real file system that is full. Needs root, loop devices and ext4, and prints "skipped" otherwise. The
-//! simulated disk covers the rest.
+//! Tests on a real file system that is full. Needs root, loop devices and ext4. The simulated disk covers the rest.
 
 #![expect(clippy::expect_used, reason = "helpers of tests fail by panicking")]
 #![expect(dead_code, reason = "shared with the power loss test")]
@@ -23,10 +22,7 @@ fn checkpoint_snapshot_and_log_report_and_survive_a_full_disk() {
     std::fs::File::create(&disk).unwrap().set_len(24 << 20).unwrap();
     let mounted = match Device::attach(&disk).and_then(|device| device.format(&dir.path().join("mnt"))) {
         Ok(mounted) => mounted,
-        Err(why) => {
-            println!("skipped: {why}");
-            return;
-        }
+        Err(why) => return prerequisites::skip(&format!("no ext4 loop device ({why}): run as root, with e2fsprogs")),
     };
     let data = DataDir::open(mounted.at.join("data")).unwrap();
     let log = Log::open(

@@ -361,7 +361,7 @@ fn only_the_newest_segment_has_preallocated_space() {
     assert!(taken.len() > 3, "{taken:?}");
     let (newest, complete) = taken.split_last().unwrap();
     if *newest < reserve_bytes {
-        return println!("skipped: this file system holds no room");
+        return prerequisites::skip("this file system does not preallocate: set TMPDIR to a folder on ext4");
     }
     assert!(complete.iter().all(|bytes| *bytes < 64 << 10), "{taken:?}");
     assert!(segments(dir.path()).iter().all(|path| path.metadata().unwrap().len() < 4096));

@@ -1,8 +1,7 @@
 //! Simulates power cuts by taking images of a disk while a process writes to it. Every image must contain everything
 //! acknowledged.
 //!
-//! Off unless `QUORATE_POWER_IMAGES` gives the number of images (30 for the long version). Needs root, loop devices and
-//! ext4, and prints "skipped" otherwise.
+//! Needs root, loop devices and ext4. `QUORATE_POWER_IMAGES` sets the number of images (30 for the long version).
 //!
 //! The file system is on a loop device whose backing file stands for the physical disk: data that ext4 has not written
 //! to it is lost. The writer is paused right after an acknowledgement, and the file is copied. The copy counts only if
@@ -32,6 +31,8 @@ mod history;
 mod writer;
 
 const IMAGE_BYTES: u64 = 256 << 20;
+/// Few enough to run in every build.
+const IMAGES_DEFAULT: u64 = 4;
 /// Images taken of one writer before it is killed and the next one takes over.
 const IMAGES_PER_WRITER: u64 = 10;
 /// How long to wait for the device to become idle. Syncs that were in flight when the writer was paused must complete.
@@ -45,19 +46,14 @@ fn writes_until_killed() {
 
 #[test]
 fn nothing_acknowledged_is_lost_by_power_loss() {
-    let Some(images) = std::env::var("QUORATE_POWER_IMAGES").ok().and_then(|images| images.parse::<u64>().ok()) else {
-        println!("skipped: QUORATE_POWER_IMAGES is not set");
-        return;
-    };
+    let images = std::env::var("QUORATE_POWER_IMAGES")
+        .map_or(IMAGES_DEFAULT, |images| images.parse().expect("QUORATE_POWER_IMAGES must be a number"));
     let dir = tempfile::tempdir().unwrap();
     let disk = dir.path().join("disk.img");
     std::fs::File::create(&disk).unwrap().set_len(IMAGE_BYTES).unwrap();
     let mounted = match Device::attach(&disk).and_then(|device| device.format(&dir.path().join("mnt"))) {
         Ok(mounted) => mounted,
-        Err(why) => {
-            println!("skipped: {why}");
-            return;
-        }
+        Err(why) => return prerequisites::skip(&format!("no ext4 loop device ({why}): run as root, with e2fsprogs")),
     };
     let path = mounted.at.join("data");
     let (mut steps, mut commits, mut taken) = (0, 0, 0);
