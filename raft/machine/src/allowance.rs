@@ -10,9 +10,10 @@
 mod allocation_batch;
 mod allocator;
 mod buckets;
+mod quotas;
 mod tenancy;
 
-pub use buckets::{AcquireSession, Buckets, Served};
+pub use buckets::{AcquireSession, Buckets, Served, Sharing};
 pub use tenancy::{Tenancies, Tenancy};
 
 use crate::{
@@ -88,7 +89,8 @@ pub struct Grant {
     pub bucket: BucketId,
     /// The allowance's id.
     pub allowance: AllowanceId,
-    /// Tokens granted.
+    /// Tokens granted. 0 in the reply to a report on a standing share of a quota, which only updates `left` and
+    /// names no allowance.
     pub amount: u64,
     /// How long it may be spent, in microseconds from when the request was sent.
     pub ttl_us: u64,
@@ -129,6 +131,11 @@ pub enum Refill {
     },
     /// For a quota: the share does not refill, and it expires.
     Never {
+        /// How long it may be spent, in microseconds from when the request was sent.
+        ttl_us: u64,
+    },
+    /// For a quota with a tally: the share does not refill, and its holder reports on it as on an allowance.
+    Reported {
         /// How long it may be spent, in microseconds from when the request was sent.
         ttl_us: u64,
     },

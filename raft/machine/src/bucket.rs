@@ -11,11 +11,16 @@
 mod allowances;
 mod hold;
 mod meter;
+mod quota_report;
 mod shares;
+mod tally;
 
 pub use allowances::AllowanceList;
 pub use meter::Meter;
+pub use quota_report::QuotaReport;
 pub use shares::{Share, Shares, WHOLE_RATE};
+pub(crate) use tally::QuotaShareWanted;
+pub use tally::{QuotaTally, QuotaUse, StandingAllowance, TALLY_LEVEL};
 
 use crate::{
     allowance::Tenancies,
@@ -46,6 +51,9 @@ pub struct Bucket {
     /// Serialized separately, so that a bucket without shares keeps its original encoding.
     #[serde(skip)]
     shares: Shares,
+    /// Serialized separately, like the shares. Boxed, because rates have none.
+    #[serde(skip)]
+    tally: Option<Box<QuotaTally>>,
 }
 
 /// Tokens that a node may spend locally until the allowance expires.
@@ -66,7 +74,7 @@ pub struct Allowance {
     /// When the holder has certainly stopped spending. It includes the drift margin, so that later entries need not
     /// know the margin used at the grant.
     pub expires: Tick,
-    /// Set on a quota's allowance after expiry. Its remainder counts as spent unless it is closed within the window.
+    /// Set on a quota's allowance after expiry. Its remainder is unconfirmed unless it is closed within the window.
     pub expired: bool,
 }
 
@@ -145,6 +153,7 @@ impl Bucket {
             served: Vec::new(),
             served_at: at.tick,
             shares: Shares::default(),
+            tally: None,
         }
     }
 
@@ -222,7 +231,8 @@ impl Bucket {
     /// Whether the bucket is equivalent to an absent one: full, with no allowances (even expired ones) and no shares.
     #[must_use]
     pub fn is_absent(&self) -> bool {
-        self.allowances.is_empty() && self.shares.is_empty() && self.meter.is_full()
+        let has_counts = self.tally().is_some_and(|tally| *tally != QuotaTally::default());
+        self.allowances.is_empty() && self.shares.is_empty() && self.meter.is_full() && !has_counts
     }
 
     /// Whether the bucket is in a reachable state. One read from a file or received from another node may not be.
@@ -237,14 +247,15 @@ impl Bucket {
         let outstanding = sum(|allowance| !allowance.expired);
         let in_shares = u128::from(self.shares.burst());
         let latest = Tick(at.tick.0.saturating_add(2 * TERMS_MAX_US));
-        let each = |allowance: &Allowance| {
+        let each = |(id, allowance): (AllowanceId, &Allowance)| {
             let is_counted = allowance.spent <= allowance.granted && allowance.granted <= LIMIT_TOKENS_MAX;
-            is_counted && (is_quota || !allowance.expired) && allowance.expires <= latest
+            is_counted && (is_quota || !allowance.expired) && (allowance.expires <= latest || self.is_standing(id))
         };
         self.allowances.are_in_order(next)
             && self.allowances.len() <= ALLOWANCES_PER_BUCKET_MAX
             && self.allowances.values().filter(|allowance| allowance.expired).count() <= EXPIRED_ALLOWANCES_MAX
-            && self.allowances.values().all(each)
+            && self.allowances.iter().all(each)
+            && self.check_tally()
             && outstanding <= u128::from(LIMIT_TOKENS_MAX)
             && self.shares.check(next)
             && self.meter.check(outstanding + in_shares, sum(|_| true) + in_shares, at)
@@ -268,6 +279,7 @@ impl Bucket {
             }
             if self.meter.take_over(limit.rule, changed, at, held) {
                 // The kind of window changed. A late close from the old window must not return tokens to this one.
+                self.write_off(self.left_in(|allowance| allowance.expired));
                 self.allowances.retain(|allowance| !allowance.expired);
             }
             self.generation = limit.generation;
@@ -284,10 +296,13 @@ impl Bucket {
         }
     }
 
-    /// Step 2. Expires allowances and shares whose holder has certainly stopped. Their remaining tokens count as spent,
+    /// Step 2. Expires allowances and shares whose holder has certainly stopped. Their remaining tokens do not return,
     /// because the holder may have spent them. A quota then starts a new window if the current one has ended.
     pub fn expire(&mut self, at: At, tenancies: &Tenancies) {
+        let in_shares = self.shares.burst();
         self.shares.retain(|share| !share.is_over(tenancies));
+        self.write_off(in_shares.saturating_sub(self.shares.burst()));
+        self.end_standing(at, tenancies);
         let has_ended = |allowance: &Allowance| allowance.expires <= at.tick;
         if matches!(self.rule(), Rule::Rate(_)) {
             self.allowances.retain(|allowance| !has_ended(allowance));
@@ -296,13 +311,13 @@ impl Bucket {
         for allowance in self.allowances.values_mut() {
             allowance.expired |= has_ended(allowance);
         }
+        let recorded = self.left_in(|_| true);
         self.allowances.forget_expired(EXPIRED_ALLOWANCES_MAX);
+        self.write_off(recorded.saturating_sub(self.left_in(|_| true)));
         // Holders stop before the window ends (see `ttl_us`), so allowances are outstanding here only after a wall
         // clock jump. The new window then waits for them, for at most one allowance lifetime.
-        if at.wall >= self.window_end() && self.allowances.values().all(|allowance| allowance.expired) {
-            self.shares.retain(|share| share.ends > at.tick);
-            self.meter.begin_window(at, self.shares.burst());
-            self.allowances = AllowanceList::default();
+        if at.wall >= self.window_end() && self.allowances.iter().all(|(id, it)| it.expired || self.is_standing(id)) {
+            self.begin_window(at);
         }
     }
 
@@ -315,13 +330,17 @@ impl Bucket {
             return false;
         }
         let before = allowance.spent;
-        allowance.spent = before.max(report.spent.min(allowance.granted));
-        let (is_news, unspent) = (allowance.spent > before || report.close, allowance.left());
+        if self.tally.is_none() || report.spent != Spent::NEVER_HELD {
+            allowance.spent = before.max(report.spent.min(allowance.granted));
+        }
+        let (spent, unspent) = (allowance.spent.saturating_sub(before), allowance.left());
+        self.note_spending(report.allowance, spent);
         if report.close {
             self.allowances.remove(report.allowance);
+            self.unmark_closed();
             self.meter.give_back(unspent, self.held());
         }
-        is_news
+        spent > 0 || report.close
     }
 
     /// Step 3, for a share that its node has closed. Returns its remaining tokens to the bucket, up to the free
@@ -399,13 +418,23 @@ impl Bucket {
     /// Pauses new shares, because not all waiting requests could be served. Returns whether the pause changed.
     pub(crate) fn pause_shares(&mut self, now: Tick) -> bool {
         let before = self.shares.paused_until();
-        self.shares.pause(now);
+        self.shares.pause(now, self.has_shares());
         self.shares.paused_until() != before
     }
 
     /// Whether shares were recalled so recently that their tokens may still return in time for waiting requests.
     pub(crate) fn is_recalling(&self, now: Tick) -> bool {
-        !self.shares.is_empty() && self.shares.paused_for_us(now) < RECALL_US
+        self.has_shares() && self.shares.paused_for_us(now) < RECALL_US
+    }
+
+    fn has_shares(&self) -> bool {
+        self.share_holders().next().is_some()
+    }
+
+    /// The node and the id of each standing share, of a rate or of a quota.
+    pub fn share_holders(&self) -> impl Iterator<Item = (NodeId, AllowanceId)> {
+        let standing = self.standing().map(|(mark, allowance)| (allowance.node, mark.id));
+        self.shares.iter().map(|share| (share.node, share.id)).chain(standing)
     }
 
     /// How long a quota's share may be spent, in microseconds from when it was requested. It expires before the window

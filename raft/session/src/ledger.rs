@@ -22,6 +22,8 @@
 //! A slot is checked only when due, not in every cycle, so the cost follows current use rather than recent use.
 
 mod account;
+mod quotas;
+mod replies;
 mod reservation;
 mod share;
 mod slot;
@@ -30,15 +32,15 @@ pub use reservation::{Reservation, Reservations, reserve};
 pub use slot::{HeldAllowance, HeldShare, Slot, TakenTokens, TokenResult, admit, admit_arrived};
 
 use crate::lease::Lease;
-use account::{Account, least_costs};
+use account::Account;
 use machine::{
     Name,
-    allowance::{Acquire, AcquireReply, BucketId, Part, Recall, ShareGrant, Want},
+    allowance::{Acquire, BucketId, Part, Recall, Want},
     bucket::{AllowanceId, Incarnation, Limit, Spent},
     cap::{REPORTS_PER_ACQUIRE_MAX, WANTS_PER_ACQUIRE_MAX},
     member::NodeId,
 };
-use share::LocalShare;
+use quotas::CheckRequests;
 use std::{
     collections::{BTreeMap, BTreeSet},
     sync::{Arc, atomic::Ordering},
@@ -107,6 +109,11 @@ pub struct Ledger {
     early_recalls: Vec<(BucketId, AllowanceId)>,
     /// Whether the cluster can keep tokens for calls in flight past an allowance's expiry.
     may_hold: bool,
+    /// The limits that are quotas; `None` until the cluster keeps tallies.
+    quotas: Option<BTreeSet<Name>>,
+    check_requests: Arc<CheckRequests>,
+    /// The last request whose reply was accepted.
+    accepted: u64,
 }
 
 #[derive(Clone, Copy, Debug, Default)]
@@ -165,6 +172,9 @@ impl Ledger {
             generations: BTreeMap::new(),
             early_recalls: Vec::new(),
             may_hold: false,
+            quotas: None,
+            check_requests: Arc::default(),
+            accepted: 0,
         }
     }
 
@@ -192,6 +202,8 @@ impl Ledger {
         self.numbers.insert(id.clone(), number);
         let mut account = Account::new(Arc::clone(&slot), now_us);
         account.may_hold = self.may_hold;
+        let is_quota = self.quotas.as_ref().is_some_and(|quotas| quotas.contains(&id.limit));
+        self.check_requests.attach(&mut account, is_quota, now_us);
         self.accounts.insert(number, account);
         self.schedule_check(number, now_us);
         slot
@@ -250,20 +262,22 @@ impl Ledger {
         let burst = now.map(|limit| limit.rule.burst());
         let generation = now.map_or(u64::MAX, |limit| limit.generation);
         self.generations.insert(limit.clone(), generation);
+        let is_quota = self.note_kind(limit, now);
         let first = BucketId { limit: limit.clone(), subject: [].as_slice().into() };
         let numbers: Vec<u64> =
             self.numbers.range(&first..).take_while(|(id, _)| id.limit == *limit).map(|(_, number)| *number).collect();
         for number in numbers {
             let Some(account) = self.accounts.get_mut(&number) else { continue };
-            if account.slot.share.load().as_ref().is_some_and(|share| share.generation < generation) {
+            if account.is_quota() != is_quota || account.slot.has_share_that(|_, _, granted| granted < generation) {
                 account.close_share(now_us);
+                self.check_requests.attach(account, is_quota, now_us);
                 self.schedule_check(number, now_us);
             }
             let Some(account) = self.accounts.get_mut(&number) else { continue };
             account.slot.refused_until_us.store(0, Ordering::Release);
             account.outdated_request = self.requests;
             if now.is_none() {
-                account.slot.forgive();
+                account.slot.take_debt();
             }
             if let Some(burst) = burst {
                 account.slot.burst.store(burst, Ordering::Relaxed);
@@ -272,7 +286,8 @@ impl Ledger {
     }
 
     /// Records the node's tenancy in the state it now enforces, and drops shares of earlier tenancies. The cluster has
-    /// counted those as spent, because it considered their process dead or without a lease.
+    /// counted those as spent, because it considered their process dead or without a lease. A quota's share is only
+    /// unconfirmed, so it is closed: the cluster then books what was spent and takes back the rest.
     ///
     /// Call it before a lease that requires that state takes effect, and only once the cluster supports standing
     /// shares. No share is requested before the first call.
@@ -281,9 +296,12 @@ impl Ledger {
             return;
         }
         for account in self.accounts.values_mut() {
-            let is_over = |share: &LocalShare| share.tenancy < number;
-            if account.slot.share.load().as_ref().is_some_and(|share| is_over(share)) {
+            if account.slot.has_share_that(|_, tenancy, _| tenancy < number) {
                 account.drop_share(now_us);
+                if account.is_quota() {
+                    account.recall(now_us);
+                    self.check_requests.add(account.slot.number);
+                }
             }
         }
     }
@@ -302,8 +320,7 @@ impl Ledger {
     /// missing share is deferred while a request is in flight, because the reply may still deliver it.
     fn answer_recalls(&mut self, now_us: u64) {
         for (id, share) in std::mem::take(&mut self.early_recalls) {
-            let is_here =
-                self.find(&id).is_some_and(|slot| slot.share.load().as_ref().is_some_and(|it| it.id == share));
+            let is_here = self.find(&id).is_some_and(|slot| slot.has_share_that(|held, _, _| held == share));
             if !is_here && self.under_way.is_some() {
                 self.early_recalls.push((id, share));
                 continue;
@@ -311,10 +328,10 @@ impl Ledger {
             self.ensure_slot(&id, now_us);
             let Some(&number) = self.numbers.get(&id) else { continue };
             if let Some(account) = self.accounts.get_mut(&number) {
-                if account.share_id() == Some(share) {
+                if is_here {
                     account.recall(now_us);
-                } else if account.closes.iter().all(|(closed, _)| *closed != share) {
-                    account.closes.push((share, u64::MAX));
+                } else if !account.is_closing(share) {
+                    account.closes.push((share, Spent::NEVER_HELD));
                 }
             }
             self.schedule_check(number, now_us);
@@ -328,7 +345,8 @@ impl Ledger {
         if let Some(under_way) = &self.under_way {
             return Some(under_way.sent_us.saturating_add(self.pace.patience_us));
         }
-        let checks_us = self.due.first().map(|(due_us, _)| *due_us);
+        let checks_us =
+            if self.check_requests.is_empty() { self.due.first().map(|(due_us, _)| *due_us) } else { Some(0) };
         if self.waiting.is_empty() {
             return checks_us.map(|due_us| due_us.max(self.next_cycle_us()));
         }
@@ -368,6 +386,7 @@ impl Ledger {
             }
             self.give_up();
         }
+        self.schedule_requested_checks(now_us);
         if self.next_us().is_none_or(|next_us| next_us > now_us) {
             return None;
         }
@@ -381,6 +400,7 @@ impl Ledger {
     fn ask_for_waiting(&mut self, now_us: u64, draft: &mut AcquireBuilder) {
         for (number, cost) in self.waiting.keys().flatten() {
             if let Some(account) = self.accounts.get_mut(number) {
+                account.charge_debt(self.requests.saturating_add(1), now_us);
                 account.close_if_too_small(*cost, now_us);
                 account.close_share_if_too_small(*cost, now_us);
             }
@@ -431,7 +451,7 @@ impl Ledger {
             // `NO_SHARE` goes after the closes, so that a share with an unacknowledged close returns its tokens.
             if self.wants_share(*number) && draft.reports.len() < WAITING_REPORTS_MAX {
                 let Some(account) = self.accounts.get(number) else { continue };
-                draft.reports.push((account.slot.id().clone(), Spent::NO_SHARE));
+                draft.reports.push((account.slot.id().clone(), account.share_request().unwrap_or(Spent::NO_SHARE)));
             }
         }
         // The accounts that were checked, sorted and without duplicates.
@@ -442,7 +462,7 @@ impl Ledger {
     fn wants_share(&self, number: u64) -> bool {
         let Some(account) = self.accounts.get(&number) else { return false };
         let has_room = self.tenancy.is_some() && self.accounts.len() <= SLOTS_WITH_SHARES_MAX;
-        has_room && account.share_id().is_none() && account.slot.burst.load(Ordering::Relaxed) > 1
+        has_room && !account.slot.has_share() && account.slot.burst.load(Ordering::Relaxed) > 1
     }
 
     /// The want for a combination; `None` while one of its limits is known to be exhausted. An exhausted limit of which
@@ -474,6 +494,7 @@ impl Ledger {
     /// Removes the account if it is no longer needed.
     fn check(&mut self, number: u64, now_us: u64, is_waited_for: bool, reports_max: usize, draft: &mut AcquireBuilder) {
         let Some(account) = self.accounts.get_mut(&number) else { return };
+        account.charge_debt(self.requests.saturating_add(1), now_us);
         account.check(now_us, self.pace);
         if account.is_over(now_us, self.pace) {
             let (id, due_us) = (account.slot.id().clone(), account.due_us);
@@ -484,9 +505,10 @@ impl Ledger {
         }
         let mut has_room = true;
         let ahead = account.ahead(now_us, self.pace);
-        if is_waited_for || ahead > 0 || account.is_due(now_us, self.pace) {
+        let tops_up = !is_waited_for && account.is_top_up_due(now_us);
+        if is_waited_for || ahead > 0 || tops_up || account.is_due(now_us, self.pace) {
             let id = account.slot.id().clone();
-            if ahead > 0 {
+            if ahead > 0 || tops_up {
                 has_room = draft.wants.len() < WANTS_PER_ACQUIRE_MAX && draft.bytes < ACQUIRE_BYTES_MAX;
                 if has_room {
                     draft.bytes = draft.bytes.saturating_add(bytes_of(&id));
@@ -496,7 +518,8 @@ impl Ledger {
                     account.asked = account.asked.saturating_add(ahead);
                 }
             }
-            let reports = account.reports(now_us);
+            let mut reports = account.reports(now_us);
+            reports.extend(tops_up.then(|| account.share_request()).flatten());
             let room = reports_max.saturating_sub(draft.reports.len());
             let bytes = bytes_of(&id).saturating_mul(reports.len());
             let room = if is_waited_for || draft.bytes < ACQUIRE_BYTES_MAX { room } else { 0 };
@@ -548,112 +571,6 @@ impl Ledger {
         self.under_way.as_ref().map(|under_way| &under_way.acquire)
     }
 
-    fn give_up(&mut self) {
-        let Some(under_way) = self.under_way.take() else { return };
-        if self.given_up.len() >= GIVEN_UP_MAX {
-            self.given_up.remove(0);
-        }
-        self.given_up.push(under_way.acquire.request);
-        for number in under_way.asked {
-            if let Some(account) = self.accounts.get_mut(&number) {
-                (account.asked, account.received) = (0, 0);
-            }
-        }
-    }
-
-    /// Accepts the reply to the request in flight. Any other reply is ignored, including a duplicate. Returns whether
-    /// the reply was accepted.
-    ///
-    /// Tokens in a late reply to an abandoned request are returned unspent. Otherwise a quota would lose them for the
-    /// rest of the window.
-    pub fn accept(&mut self, request: u64, answer: &AcquireReply, now_us: u64) -> bool {
-        let Some(under_way) = self.under_way.take_if(|under_way| under_way.acquire.request == request) else {
-            if let Some(place) = self.given_up.iter().position(|given_up| *given_up == request) {
-                self.given_up.remove(place);
-                self.give_back(answer, now_us);
-            }
-            return false;
-        };
-        for (id, spent) in &under_way.acquire.reports {
-            if let Some(account) = self.account_mut(id) {
-                account.was_reported(spent);
-            }
-        }
-        let mut granted = Vec::with_capacity(answer.grants.len());
-        for grant in &answer.grants {
-            let Some(&number) = self.numbers.get(&grant.bucket) else { continue };
-            if let Some(account) = self.accounts.get_mut(&number) {
-                account.slot.left.store(grant.left, Ordering::Relaxed);
-                account.hold(grant.allowance, grant.amount, under_way.sent_us.saturating_add(grant.ttl_us), now_us);
-                granted.push(number);
-            }
-        }
-        for grant in &answer.shares {
-            self.ensure_slot(&grant.bucket, now_us);
-            let Some(&number) = self.numbers.get(&grant.bucket) else { continue };
-            self.take_share(number, grant, under_way.sent_us, now_us);
-            granted.push(number);
-        }
-        let costs = if answer.denied.is_empty() { BTreeMap::new() } else { least_costs(&under_way.acquire.wants) };
-        for denied in &answer.denied {
-            let cost = costs.get(&denied.bucket).copied().unwrap_or(0);
-            if let Some(account) = self.account_mut(&denied.bucket)
-                && request > account.outdated_request
-            {
-                account.slot.left.store(0, Ordering::Relaxed);
-                account.slot.refuse(cost, now_us.saturating_add(denied.due_us));
-            }
-        }
-        let pace = self.pace;
-        for number in &under_way.asked {
-            if let Some(account) = self.accounts.get_mut(number) {
-                account.was_answered(now_us, pace);
-                account.received = 0;
-            }
-        }
-        for number in granted {
-            let Some(due_us) = self.accounts.get(&number).map(|account| account.next_check_us(now_us, pace)) else {
-                continue;
-            };
-            self.schedule_check(number, due_us);
-        }
-        self.answer_recalls(now_us);
-        true
-    }
-
-    /// Installs a share that has just arrived. A share from an ended tenancy is discarded. One granted under an
-    /// outdated rule is closed.
-    fn take_share(&mut self, number: u64, grant: &ShareGrant, sent_us: u64, now_us: u64) {
-        if self.tenancy.is_some_and(|tenancy| grant.tenancy < tenancy) {
-            return;
-        }
-        let is_outdated =
-            self.generations.get(&grant.bucket.limit).is_some_and(|generation| grant.generation < *generation);
-        let Some(account) = self.accounts.get_mut(&number) else { return };
-        // The node asks only when it holds no share. If there were one, it would be closed here, never spent twice.
-        account.close_share(now_us);
-        account.slot.left.store(grant.left, Ordering::Relaxed);
-        account.hold_share(LocalShare::new(grant, sent_us, now_us), now_us);
-        if is_outdated {
-            account.close_share(now_us);
-        }
-    }
-
-    fn give_back(&mut self, answer: &AcquireReply, now_us: u64) {
-        let allowances = answer.grants.iter().map(|grant| (&grant.bucket, grant.allowance, 0));
-        let unspent = |grant: &ShareGrant| grant.burst.saturating_sub(grant.level);
-        let shares = answer.shares.iter().map(|grant| (&grant.bucket, grant.share, unspent(grant)));
-        for (bucket, id, spent) in allowances.chain(shares) {
-            // The slot may have been removed. If so, create one until the close is reported.
-            self.ensure_slot(bucket, now_us);
-            let Some(&number) = self.numbers.get(bucket) else { continue };
-            if let Some(account) = self.accounts.get_mut(&number) {
-                account.closes.push((id, spent));
-            }
-            self.schedule_check(number, now_us);
-        }
-    }
-
     fn ensure_slot(&mut self, id: &BucketId, now_us: u64) {
         if !self.numbers.contains_key(id) {
             self.slot(id, 0, now_us);
@@ -672,6 +589,7 @@ impl Ledger {
         self.waiting.clear();
         let mut draft = AcquireBuilder::default();
         for account in self.accounts.values_mut() {
+            account.charge_debt(self.requests.saturating_add(1), now_us);
             account.may_hold = false;
             account.close(|_| true);
             account.end_in_flight(true);

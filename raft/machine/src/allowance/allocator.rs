@@ -3,19 +3,20 @@
 //! Requests refer to buckets by name. This module resolves names to indexes into the lists of [`Allocator`], so that no
 //! later step compares names: with 10,000 buckets and three nodes in one log entry, that took most of the time.
 
-use super::{Acquire, BucketId, Recall, Tenancies, tenancy::Tenant};
+use super::{Acquire, BucketId, Grant, Recall, Tenancies, tenancy::Tenant};
 use crate::{
-    bucket::{Bucket, Limit, Share, Spent, Terms},
+    bucket::{AllowanceId, Bucket, Limit, QuotaReport, Spent, Terms},
     cap::{
         ACQUIRES_PER_ENTRY_MAX, LIMIT_TOKENS_MAX, NO_ROOM_DUE_US, RECALLS_PER_ENTRY_MAX, REPORTS_PER_ACQUIRE_MAX,
         WAITING_MAX, WANTS_PER_ACQUIRE_MAX,
     },
+    limit::Rule,
     member::NodeId,
     name::Name,
     time::At,
 };
 use imbl::OrdMap;
-use std::{ops::Range, sync::Arc};
+use std::{collections::BTreeSet, ops::Range, sync::Arc};
 
 /// The working set of one log entry. Its parts refer to each other by index.
 pub(super) struct Allocator<'a> {
@@ -30,6 +31,8 @@ pub(super) struct Allocator<'a> {
     /// The parts of all demands.
     pub(super) parts: Vec<DemandPart>,
     reports: Vec<SpendReport>,
+    /// Whether quotas keep tallies.
+    tallies: bool,
 }
 
 /// A bucket, stored or absent.
@@ -44,6 +47,8 @@ pub(super) struct BucketEntry<'a> {
     is_changed: bool,
     /// The bucket is absent and cannot be created, because the cap on buckets is reached.
     is_over_bucket_cap: bool,
+    /// Whether the bucket is of a quota that keeps a tally.
+    tallies: bool,
 }
 
 /// The tokens that one request gets from one bucket.
@@ -57,6 +62,8 @@ pub(super) struct Allotment {
     pub(super) short: Option<u64>,
     /// The node reported that it holds no share of this bucket, so it may be granted one.
     pub(super) is_light: bool,
+    /// The `target` and `call` of the node's [`QuotaReport::WantsShare`].
+    pub(super) quota_share: Option<(u64, u64)>,
 }
 
 /// A node's demand for one combination of limits.
@@ -106,6 +113,7 @@ impl<'a> Allocator<'a> {
         limits: &OrdMap<Name, Limit>,
         acquires: &'a [Acquire],
         most: usize,
+        tallies: bool,
     ) -> Self {
         let mut allocator = Self {
             acquires: acquires.get(..ACQUIRES_PER_ENTRY_MAX).unwrap_or(acquires),
@@ -114,6 +122,7 @@ impl<'a> Allocator<'a> {
             demands: Vec::new(),
             parts: Vec::new(),
             reports: Vec::new(),
+            tallies,
         };
         let mut mentions = allocator.read();
         // Nodes send buckets sorted, so this only merges a few long runs. The sort is stable.
@@ -162,6 +171,7 @@ impl<'a> Allocator<'a> {
                 is_wanted: false,
                 is_changed: false,
                 is_over_bucket_cap: false,
+                tallies: false,
             });
         }
         let entry = self.entries.len().saturating_sub(1);
@@ -169,6 +179,12 @@ impl<'a> Allocator<'a> {
             MentionSource::Report(place) => {
                 if let Some(report) = self.reports.get_mut(place) {
                     report.entry = entry;
+                    // A charge needs a stored bucket, as a want does.
+                    if let (Some(QuotaReport::Charge { .. }), Some(entry)) =
+                        (report.spent.of_quota(), self.entries.last_mut())
+                    {
+                        entry.is_wanted |= self.tallies;
+                    }
                 }
             }
             MentionSource::Part(place) => {
@@ -180,6 +196,7 @@ impl<'a> Allocator<'a> {
                         served: 0,
                         short: None,
                         is_light: false,
+                        quota_share: None,
                     });
                 }
                 let allotment = self.allotments.len().saturating_sub(1);
@@ -216,6 +233,7 @@ impl<'a> Allocator<'a> {
                 limit = limits.get_key_value(&entry.id.limit).map(|(name, limit)| (name.clone(), *limit));
             }
             entry.limit.clone_from(&limit);
+            entry.tallies = self.tallies && limit.as_ref().is_some_and(|(_, it)| matches!(it.rule, Rule::Quota(_)));
             entry.bucket = buckets.get(entry.id).map(Arc::clone);
             entry.was_there = entry.bucket.is_some();
             if entry.is_wanted && !entry.was_there && entry.limit.is_some() {
@@ -232,6 +250,9 @@ impl<'a> Allocator<'a> {
             let (Some((_, limit)), Some(bucket)) = (&entry.limit, &mut entry.bucket) else { continue };
             let mut now = Bucket::clone(bucket);
             now.refill(limit, at);
+            if entry.tallies {
+                now.begin_tally();
+            }
             now.expire(at, tenancies);
             let is_same = now.allowances() == bucket.allowances()
                 && now.shares() == bucket.shares()
@@ -248,12 +269,21 @@ impl<'a> Allocator<'a> {
             let Some(entry) = self.entries.get_mut(report.entry) else { continue };
             let tenant = tenants.get(report.acquire).copied().unwrap_or_default();
             let disowns = report.spent == Spent::NO_SHARE;
-            if disowns && tenant.may_disown {
+            let of_quota = report.spent.of_quota().filter(|_| entry.tallies);
+            let quota_share = match of_quota {
+                Some(QuotaReport::WantsShare { target, call }) => Some((target, call)),
+                _ => None,
+            };
+            if (disowns || quota_share.is_some()) && tenant.may_disown {
                 let sought = (report.entry, report.acquire);
                 let place = self.allotments.binary_search_by_key(&sought, |it| (it.entry, it.acquire));
                 if let Some(allotment) = place.ok().and_then(|place| self.allotments.get_mut(place)) {
-                    allotment.is_light = true;
+                    (allotment.is_light, allotment.quota_share) = (true, quota_share);
                 }
+            }
+            if let Some(report) = of_quota {
+                entry.book_quota(asked, report, at);
+                continue;
             }
             let Some(bucket) = &mut entry.bucket else { continue };
             let bucket = Arc::make_mut(bucket);
@@ -271,21 +301,40 @@ impl<'a> Allocator<'a> {
     }
 
     /// Pauses new shares of buckets that could not serve all waiting requests, and recalls their existing shares.
+    /// The same goes for a quota that a charge has overdrawn.
     pub(super) fn recall(&mut self, at: At) -> Vec<Recall> {
         let mut recalls = Vec::new();
-        let mut last = None;
-        for allotment in &self.allotments {
-            let Some(entry) = self.entries.get_mut(allotment.entry) else { continue };
-            // A cost above the burst could never be served, so it does not indicate contention.
-            let is_short = allotment.short.is_some_and(|cost| entry.burst().is_some_and(|burst| cost <= burst));
-            let (true, Some(bucket)) = (is_short && last != Some(allotment.entry), &mut entry.bucket) else { continue };
-            last = Some(allotment.entry);
+        // A cost above the burst could never be served, so it does not indicate contention.
+        let fits = |entry: usize, cost| {
+            self.entries.get(entry).and_then(BucketEntry::burst).is_some_and(|burst| cost <= burst)
+        };
+        let short = self.allotments.iter().filter(|it| it.short.is_some_and(|cost| fits(it.entry, cost)));
+        let is_overdrawn =
+            |entry: &BucketEntry<'_>| entry.tallies && entry.bucket.as_ref().is_some_and(|it| it.is_overdrawn());
+        let overdrawn = self.entries.iter().enumerate().filter(|(_, entry)| is_overdrawn(entry));
+        let places: BTreeSet<usize> = short.map(|it| it.entry).chain(overdrawn.map(|(place, _)| place)).collect();
+        for place in places {
+            let Some(entry) = self.entries.get_mut(place) else { continue };
+            let Some(bucket) = &mut entry.bucket else { continue };
             entry.is_changed |= Arc::make_mut(bucket).pause_shares(at.tick);
-            let recall = |share: &Share| Recall { node: share.node, bucket: entry.id.clone(), share: share.id };
+            let recall = |(node, share)| Recall { node, bucket: entry.id.clone(), share };
             let room = RECALLS_PER_ENTRY_MAX.saturating_sub(recalls.len());
-            recalls.extend(bucket.shares().iter().take(room).map(recall));
+            recalls.extend(bucket.share_holders().take(room).map(recall));
         }
         recalls
+    }
+
+    /// The current remainder for each report on a standing share of a quota, with the index of its request.
+    pub(super) fn remainders(&self) -> impl Iterator<Item = (usize, Grant)> {
+        self.reports.iter().filter_map(|report| {
+            let (entry, allowance) = (self.entries.get(report.entry)?, report.spent.allowance);
+            let bucket = entry.bucket.as_ref().filter(|bucket| bucket.is_standing(allowance))?;
+            let left = bucket.left_for(self.acquires.get(report.acquire)?);
+            Some((
+                report.acquire,
+                Grant { bucket: entry.id.clone(), allowance: AllowanceId::MAX, amount: 0, ttl_us: 0, left },
+            ))
+        })
     }
 
     /// Stores the changed buckets, and updates `shares`, the count of shares in all buckets.
@@ -310,6 +359,20 @@ impl<'a> Allocator<'a> {
 }
 
 impl BucketEntry<'_> {
+    fn book_quota(&mut self, asker: &Acquire, report: QuotaReport, at: At) {
+        match report {
+            QuotaReport::Void { first, last } => {
+                self.is_changed |= self.bucket.as_mut().is_some_and(|it| Arc::make_mut(it).void(asker, first, last));
+            }
+            QuotaReport::Charge { number, tokens } if !self.is_over_bucket_cap && self.id.is_sound() => {
+                if let Some(bucket) = self.open(at) {
+                    bucket.charge(asker, number, tokens, at.wall);
+                }
+            }
+            QuotaReport::Charge { .. } | QuotaReport::WantsShare { .. } => {}
+        }
+    }
+
     /// The bucket's capacity; `None` if its limit does not exist.
     fn burst(&self) -> Option<u64> {
         self.limit.as_ref().map(|(_, limit)| limit.rule.burst())
@@ -338,6 +401,7 @@ impl BucketEntry<'_> {
     pub(super) fn open(&mut self, at: At) -> Option<&mut Bucket> {
         let (_, limit) = self.limit.as_ref()?;
         self.is_changed = true;
-        Some(Arc::make_mut(self.bucket.get_or_insert_with(|| Arc::new(Bucket::full(limit, at)))))
+        let absent = if self.tallies { Bucket::tallied } else { Bucket::full };
+        Some(Arc::make_mut(self.bucket.get_or_insert_with(|| Arc::new(absent(limit, at)))))
     }
 }

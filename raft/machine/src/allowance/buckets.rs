@@ -7,7 +7,9 @@ use super::{
     tenancy::Tenant,
 };
 use crate::{
-    bucket::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Share, ShareWanted, Terms},
+    bucket::{
+        Allowance, AllowanceId, Bucket, Incarnation, Limit, QuotaReport, QuotaShareWanted, Share, ShareWanted, Terms,
+    },
     cap::{ACQUIRES_PER_ENTRY_MAX, BUCKETS_MAX, SHARES_MAX},
     limit::Rule,
     member::NodeId,
@@ -51,29 +53,49 @@ pub struct Served {
     pub recalls: Vec<Recall>,
 }
 
+/// What the cluster's size and feature level mean for its buckets.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct Sharing {
+    /// The number of nodes among which a bucket is divided into standing shares; 0 disables shares.
+    pub members: u32,
+    /// Whether quotas keep tallies: see [`crate::bucket::TALLY_LEVEL`].
+    pub tallies: bool,
+}
+
+impl From<u32> for Sharing {
+    fn from(members: u32) -> Self {
+        Self { members, tallies: false }
+    }
+}
+
 impl Buckets {
     /// Serves the requests of many nodes at one instant, in exactly this order: refill, expire, book, grant. Each step
     /// finishes for all touched buckets before the next begins. See [`Bucket::refill`] for why the order matters.
-    ///
-    /// `members` is the number of nodes among which a bucket is divided into standing shares; 0 disables shares.
     pub fn serve(
         &mut self,
         limits: &OrdMap<Name, Limit>,
         at: At,
         terms: Terms,
-        members: u32,
+        sharing: impl Into<Sharing>,
         acquires: &[Acquire],
     ) -> Served {
+        let Sharing { members, tallies } = sharing.into();
         let tenants: Vec<Tenant> = match members {
             0 => Vec::new(),
-            _ => acquires.iter().take(ACQUIRES_PER_ENTRY_MAX).map(|acquire| self.tenant(acquire)).collect(),
+            _ => acquires.iter().take(ACQUIRES_PER_ENTRY_MAX).map(|acquire| self.tenant(acquire, tallies)).collect(),
         };
-        let mut allocator = Allocator::load(&self.buckets, limits, acquires, BUCKETS_MAX);
+        let mut allocator = Allocator::load(&self.buckets, limits, acquires, BUCKETS_MAX, tallies);
         allocator.refill_and_expire(at, &self.tenancies);
         let terms = terms.clamped();
         allocator.book(&tenants, at, terms);
+        if tallies {
+            allocator.acquires.iter().for_each(|acquire| self.skip_void_requests(acquire));
+        }
         let fresh: Vec<bool> = allocator.acquires.iter().map(|acquire| self.is_fresh(acquire)).collect();
         allocator.demands.retain(|demand| fresh.get(demand.acquire).copied().unwrap_or(false));
+        for allotment in &mut allocator.allotments {
+            allotment.quota_share.take_if(|_| fresh.get(allotment.acquire) != Some(&true));
+        }
         AllocationBatch::new(&mut allocator, at, terms, self.next_allowance).divide();
         let recalls = if members == 0 { Vec::new() } else { allocator.recall(at) };
         self.record_grants(&mut allocator, &tenants, at, terms, members);
@@ -90,13 +112,13 @@ impl Buckets {
         terms: Terms,
         acquires: &[Acquire],
     ) -> Vec<AcquireReply> {
-        self.serve(limits, at, terms, 0, acquires).answers
+        self.serve(limits, at, terms, Sharing::default(), acquires).answers
     }
 
     /// Turns allotments into allowances and shares. Allowances come first, because a share also takes leftover tokens.
     fn record_grants(&mut self, allocator: &mut Allocator<'_>, tenants: &[Tenant], at: At, terms: Terms, members: u32) {
         let allotments = std::mem::take(&mut allocator.allotments);
-        let granted = || allotments.iter().filter(|allotment| allotment.granted > 0);
+        let granted = || allotments.iter().filter(|allotment| allotment.granted > 0 || allotment.quota_share.is_some());
         for allotment in granted().filter(|allotment| !allotment.is_light) {
             self.record_allowance(allocator, allotment, at, terms);
         }
@@ -109,6 +131,18 @@ impl Buckets {
                 promised = promised.saturating_sub(allotment.granted);
                 let tenancy = tenants.get(allotment.acquire).map_or(0, |tenant| tenant.number);
                 let share = ShareWanted { tenancy, members, promised, ..self.share_wanted(allocator, allotment) };
+                if let Some(((target, call), acquire)) =
+                    allotment.quota_share.zip(allocator.acquires.get(allotment.acquire))
+                {
+                    self.record_quota_share(
+                        allocator,
+                        allotment,
+                        at,
+                        terms,
+                        &QuotaShareWanted { acquire, share, target, call },
+                    );
+                    continue;
+                }
                 let bucket = allocator.entries.get_mut(allotment.entry).filter(|_| room > 0);
                 if bucket.and_then(|entry| entry.open(at)).is_some_and(|it| it.grant_share(at, terms, &share)) {
                     self.next_allowance = self.next_allowance.saturating_add(1);
@@ -119,6 +153,36 @@ impl Buckets {
             }
         }
         allocator.allotments = allotments;
+    }
+
+    /// Grants a standing share of a quota, or else an allowance for the waiting requests.
+    fn record_quota_share(
+        &mut self,
+        allocator: &mut Allocator<'_>,
+        allotment: &Allotment,
+        at: At,
+        terms: Terms,
+        wanted: &QuotaShareWanted<'_>,
+    ) {
+        let entry = allocator.entries.get_mut(allotment.entry).filter(|entry| entry.grantable(at, terms) > 0);
+        if entry.and_then(|entry| entry.open(at)).is_some_and(|bucket| bucket.grant_standing(at, terms, wanted)) {
+            self.next_allowance = self.next_allowance.saturating_add(1);
+        } else if allotment.granted > 0 {
+            self.record_allowance(allocator, allotment, at, terms);
+        }
+    }
+
+    /// Marks abandoned requests as seen. One that is still on its way would otherwise get tokens that no process closes.
+    fn skip_void_requests(&mut self, acquire: &Acquire) {
+        let void = acquire.reports.iter().filter_map(|(_, spent)| match spent.of_quota() {
+            Some(QuotaReport::Void { last, .. }) => Some(last),
+            _ => None,
+        });
+        if let Some(last) = void.max() {
+            let known = self.sessions.get(&acquire.node).filter(|it| it.incarnation == acquire.incarnation);
+            let request = known.map_or(last, |session| session.request.max(last));
+            self.sessions.insert(acquire.node, AcquireSession { incarnation: acquire.incarnation, request });
+        }
     }
 
     /// Whether a request is new, in which case it is recorded. A request without wants returns `false`: it is granted
@@ -243,6 +307,7 @@ fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) 
         let Some(entry) = allocator.entries.get(allotment.entry) else { continue };
         let bucket = entry.bucket.as_deref();
         answer.grants.extend(bucket.into_iter().flat_map(|bucket| standing(bucket, entry.id, acquire)));
+        answer.shares.extend(bucket.into_iter().flat_map(|bucket| quota_shares(bucket, entry.id, acquire)));
         if let Some(tenant) = tenants.get(allotment.acquire).filter(|tenant| tenant.holds) {
             let is_its = |share: &&Share| (share.tenancy, share.request) == (tenant.number, acquire.request);
             let its =
@@ -256,7 +321,27 @@ fn answers(allocator: &Allocator<'_>, tenants: &[Tenant], asked: usize, at: At) 
             answer.denied.push(DeniedBucket { bucket: entry.id.clone(), due_us: entry.due_us(cost, at) });
         }
     }
+    for (acquire, remainder) in allocator.remainders() {
+        if let Some(answer) = answers.get_mut(acquire) {
+            answer.grants.push(remainder);
+        }
+    }
     answers
+}
+
+/// The standing shares that a quota granted to a request, or to a duplicate of it.
+fn quota_shares<'a>(bucket: &'a Bucket, id: &'a BucketId, acquire: &'a Acquire) -> impl Iterator<Item = ShareGrant> {
+    let its = bucket.standing().filter(|(_, it)| it.is_of(acquire) && it.request == acquire.request);
+    its.map(|(mark, allowance)| ShareGrant {
+        bucket: id.clone(),
+        share: mark.id,
+        tenancy: mark.tenancy,
+        generation: mark.generation,
+        burst: allowance.granted,
+        level: allowance.granted,
+        refill: Refill::Reported { ttl_us: allowance.ttl_us },
+        left: bucket.left_for(acquire),
+    })
 }
 
 /// Describes a share to its node, for the request that obtained it or a duplicate of that request.
@@ -285,16 +370,20 @@ fn share_grant(bucket: &Bucket, id: &BucketId, share: &Share, at: At) -> ShareGr
 /// The unexpired allowances that a bucket granted to a request. For a duplicate request this repeats the first reply,
 /// which may have been lost with its leader. Repeating is safe: the holder accepts a reply only once, and counts the
 /// lifetime from when it first sent the request.
+///
+/// A quota with a tally also repeats expired ones, without a lifetime, so that the process closes them.
 fn standing<'a>(bucket: &'a Bucket, id: &'a BucketId, acquire: &'a Acquire) -> impl Iterator<Item = Grant> + 'a {
-    let is_its = |allowance: &Allowance| {
-        let process = (allowance.node, allowance.incarnation) == (acquire.node, acquire.incarnation);
-        process && allowance.request == acquire.request && !allowance.expired
+    let is_its = |(number, it): &(AllowanceId, &Allowance)| {
+        it.is_of(acquire)
+            && it.request == acquire.request
+            && (!it.expired || bucket.tally().is_some())
+            && !bucket.is_standing(*number)
     };
-    bucket.allowances().iter().filter(move |(_, allowance)| is_its(allowance)).map(|(number, allowance)| Grant {
+    bucket.allowances().iter().filter(is_its).map(|(number, allowance)| Grant {
         bucket: id.clone(),
         allowance: number,
         amount: allowance.granted,
-        ttl_us: allowance.ttl_us,
-        left: bucket.available(),
+        ttl_us: if allowance.expired { 0 } else { allowance.ttl_us },
+        left: bucket.left_for(acquire),
     })
 }

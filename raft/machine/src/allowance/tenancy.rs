@@ -3,7 +3,7 @@
 
 use super::{Acquire, Buckets};
 use crate::{
-    bucket::{AllowanceId, Incarnation, Share, Spent},
+    bucket::{AllowanceId, Incarnation, QuotaReport, Share, Spent},
     member::NodeId,
 };
 use imbl::OrdMap;
@@ -53,8 +53,11 @@ impl Buckets {
     /// no tenancy.
     ///
     /// [`Buckets::sessions`] cannot be used for this, because a late message from a dead process resets it.
-    pub(super) fn tenant(&mut self, acquire: &Acquire) -> Tenant {
-        let says_so = !acquire.wants.is_empty() && acquire.reports.iter().any(|(_, spent)| *spent == Spent::NO_SHARE);
+    pub(super) fn tenant(&mut self, acquire: &Acquire, tallies: bool) -> Tenant {
+        let wants_share = |spent: &Spent| {
+            *spent == Spent::NO_SHARE || (tallies && matches!(spent.of_quota(), Some(QuotaReport::WantsShare { .. })))
+        };
+        let says_so = !acquire.wants.is_empty() && acquire.reports.iter().any(|(_, spent)| wants_share(spent));
         let known = self.tenancies.get(&acquire.node).copied().unwrap_or_default();
         let holds = known.process == Some(acquire.incarnation);
         let may_disown = says_so && (known.process.is_none() || (holds && acquire.request > known.request));

@@ -148,7 +148,7 @@ impl Meter {
     }
 
     /// Tokens missing from a full bucket, rounded up.
-    fn gone(&self) -> u64 {
+    pub(super) fn gone(&self) -> u64 {
         match self {
             Self::Rate { rule, .. } => rule.burst.saturating_sub(self.available()),
             Self::Quota { used, .. } => *used,

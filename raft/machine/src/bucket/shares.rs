@@ -104,8 +104,8 @@ impl Shares {
 
     /// Pauses new shares. A running pause is not extended while shares exist, because its start records when they were
     /// recalled.
-    pub(super) fn pause(&mut self, now: Tick) {
-        if self.list.is_empty() || self.paused_until <= now {
+    pub(super) fn pause(&mut self, now: Tick, has_shares: bool) {
+        if !has_shares || self.paused_until <= now {
             self.paused_until = Tick(now.0.saturating_add(SHARES_PAUSE_US));
         }
     }

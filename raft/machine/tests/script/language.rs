@@ -176,7 +176,9 @@ impl World {
                     (share.share, show::bucket_id(&share.bucket), share.level, share.burst);
                 let refill = match share.refill {
                     Refill::Rate { tokens, period_us } => format!("{tokens} each {} ms", period_us / 1_000),
-                    Refill::Never { ttl_us } => format!("none, for {} ms", ttl_us / 1_000),
+                    Refill::Never { ttl_us } | Refill::Reported { ttl_us } => {
+                        format!("none, for {} ms", ttl_us / 1_000)
+                    }
                 };
                 writeln!(self.output, "share {number}: {level} of {burst} of {id}, refill {refill}").unwrap();
             }

@@ -1,5 +1,7 @@
 //! The refresher's state for one slot: its spending rate, its pending reports, and when to check it next.
 
+mod quota;
+
 use super::{
     RefreshSettings,
     share::LocalShare,
@@ -9,6 +11,7 @@ use machine::{
     allowance::{BucketId, Want},
     bucket::{AllowanceId, Spent},
 };
+use quota::QuotaAccount;
 use std::{
     collections::BTreeMap,
     sync::{Arc, atomic::Ordering},
@@ -79,6 +82,8 @@ pub(super) struct Account {
     /// The standing share's `used` counter when it was last seen to change, and the time of that.
     share_used: u64,
     share_used_us: u64,
+    /// Set if the bucket is of a quota with a tally.
+    quota: Option<Box<QuotaAccount>>,
 }
 
 /// A closed allowance from which calls in flight still have tokens reserved.
@@ -89,9 +94,16 @@ struct InFlight {
     gone: u64,
     /// Whether the cluster has acknowledged the hold.
     is_known: bool,
+    /// Whether the close also waits for workers that have taken tokens and may still put them back.
+    is_exact: bool,
 }
 
 impl InFlight {
+    /// Whether some of its tokens may still be returned.
+    fn is_open(&self) -> bool {
+        self.holding.is_reserved() || (self.is_exact && self.holding.spent() < self.kept())
+    }
+
     /// Tokens that are spent or reserved.
     fn kept(&self) -> u64 {
         self.gone.saturating_sub(self.holding.returned())
@@ -123,6 +135,7 @@ impl Account {
             topped_up: 0,
             share_used: 0,
             share_used_us: 0,
+            quota: None,
         }
     }
 
@@ -152,6 +165,7 @@ impl Account {
             self.checked_us = now_us;
             self.checked_spent = spent;
         }
+        self.check_quota(now_us, pace);
         if holdings.iter().any(|holding| holding.deadline_us <= now_us) {
             // A quota takes back unspent tokens if its window is still open. A token bucket has counted them as spent.
             self.close(|holding| holding.deadline_us <= now_us);
@@ -179,11 +193,6 @@ impl Account {
         }
     }
 
-    /// The id of the standing share that the node holds.
-    pub(super) fn share_id(&self) -> Option<AllowanceId> {
-        self.slot.share.load().as_ref().map(|share| share.id)
-    }
-
     /// Installs a standing share that has just arrived.
     pub(super) fn hold_share(&mut self, share: LocalShare, now_us: u64) {
         self.received = self.received.saturating_add(share.level(now_us));
@@ -193,6 +202,7 @@ impl Account {
 
     /// Closes the standing share, if any. It becomes unspendable, and its remaining tokens are queued for return.
     pub(super) fn close_share(&mut self, now_us: u64) {
+        self.close_quota_share();
         if let Some(share) = self.slot.share.swap(None) {
             let left = share.close(now_us);
             self.closes.push((share.id, share.burst.saturating_sub(left)));
@@ -209,6 +219,10 @@ impl Account {
     /// Closes the standing share if it can never cover a waiting request's cost: its capacity is too small, or it is a
     /// quota's share with too few tokens left. The node can then request another.
     pub(super) fn close_share_if_too_small(&mut self, cost: u64, now_us: u64) {
+        let fits = cost <= self.slot.burst.load(Ordering::Relaxed);
+        if fits && self.slot.standing.load().iter().all(|it| it.left() < cost || it.deadline_us <= now_us) {
+            self.close_quota_share();
+        }
         let share = self.slot.share.load_full();
         // Keep a share with reservations, or tokens that calls return would be lost. Allowances serve meanwhile.
         let is_used_up = |share: &LocalShare| share.level(now_us) < cost && !share.is_reserved();
@@ -261,16 +275,27 @@ impl Account {
         }
         self.slot.holdings.store(Arc::new(kept));
         for holding in dropped {
-            let spent = holding.close();
+            let spent = self.close_holding(holding);
             self.spent_before = self.spent_before.saturating_add(spent);
-            if self.may_hold && holding.is_reserved() {
-                self.in_flight.push(InFlight { holding, gone: spent, is_known: false });
-                self.hurries = true;
-            } else {
-                // The last call may have settled since the close. Its unused tokens are not spent.
-                self.closes.push((holding.allowance, spent.saturating_sub(holding.returned())));
-            }
         }
+    }
+
+    /// Makes a holding unspendable and queues its close. Returns the tokens that were spent or reserved.
+    fn close_holding(&mut self, holding: Arc<Holding>) -> u64 {
+        let gone = holding.close();
+        if let Some(quota) = &mut self.quota {
+            quota.spent_before = quota.spent_before.saturating_add(holding.spent());
+        }
+        self.count_returned(holding.granted.saturating_sub(gone));
+        let closed = InFlight { holding, gone, is_known: false, is_exact: self.is_quota() };
+        if self.may_hold && closed.is_open() {
+            self.in_flight.push(closed);
+            self.hurries = true;
+        } else {
+            // The last call may have settled since the close. Its unused tokens are not spent.
+            self.closes.push((closed.holding.allowance, closed.kept()));
+        }
+        gone
     }
 
     /// Tokens reserved by calls in flight.
@@ -282,9 +307,12 @@ impl Account {
     /// Queues the final close of allowances kept for calls in flight: those whose calls have all ended, or `all` of
     /// them.
     pub(super) fn end_in_flight(&mut self, all: bool) {
-        for ended in self.in_flight.extract_if(.., |it| all || !it.holding.is_reserved()) {
+        let mut returned: u64 = 0;
+        for ended in self.in_flight.extract_if(.., |it| all || !it.is_open()) {
             self.closes.push((ended.holding.allowance, ended.kept()));
+            returned = returned.saturating_add(ended.holding.returned());
         }
+        self.count_returned(returned);
     }
 
     /// Closes the allowances if none of them alone covers a waiting request's cost. Merged with the bucket's own tokens
@@ -306,7 +334,7 @@ impl Account {
     /// election, this tops them up to last until the next renewal plus an election.
     pub(super) fn ahead(&self, now_us: u64, pace: RefreshSettings) -> u64 {
         let wanted = self.demanded(pace.renew_us.saturating_add(pace.election_us)).max(1);
-        if self.demand == 0 || self.slot.used_up_until_us(wanted) > now_us {
+        if self.demand == 0 || self.slot.used_up_until_us(wanted) > now_us || !self.slot.standing.load().is_empty() {
             return 0;
         }
         // Back off after getting nothing, or the node would ask in every cycle.
@@ -343,8 +371,13 @@ impl Account {
         let unreported = self.unreported();
         let late = self.is_late(now_us, pace);
         self.must_report_closes()
+            || self.has_quota_news()
             || (late && !(self.closes.is_empty() && self.in_flight.is_empty()))
             || (unreported > 0 && (unreported >= self.much() || late))
+    }
+
+    fn has_quota_news(&self) -> bool {
+        self.quota.as_ref().is_some_and(|quota| quota.has_news())
     }
 
     /// Whether closes must be reported at once, because other nodes are waiting or no renewal will follow. Otherwise
@@ -355,7 +388,7 @@ impl Account {
 
     /// Whether there is a close, a hold or a finished call that the cluster does not know of yet.
     fn has_unreported_closes(&self) -> bool {
-        let is_news = |it: &InFlight| !it.is_known || !it.holding.is_reserved();
+        let is_news = |it: &InFlight| !it.is_known || !it.is_open();
         !self.closes.is_empty() || self.in_flight.iter().any(is_news)
     }
 
@@ -373,6 +406,9 @@ impl Account {
     pub(super) fn reports(&mut self, now_us: u64) -> Vec<Spent> {
         // Close used-up allowances now instead of waiting for their expiry.
         self.close(|holding| holding.spent() >= holding.granted);
+        // Before a top-up, a remainder that is too small for a request goes back too.
+        let least = if self.is_top_up_due(now_us) { self.one_request.max(1) } else { 1 };
+        self.close_standing(|holding| holding.granted.saturating_sub(holding.spent()) < least);
         self.end_in_flight(false);
         let in_flight = self.in_flight.iter().flat_map(|it| {
             let (allowance, spent) = (it.holding.allowance, it.holding.spent());
@@ -381,22 +417,33 @@ impl Account {
         let closed =
             self.closes.iter().map(|(allowance, spent)| Spent { allowance: *allowance, spent: *spent, close: true });
         let open = self.slot.holdings.load_full();
+        let standing = self.slot.standing.load_full();
         let open = open
             .iter()
+            .chain(standing.iter())
             .filter(|holding| holding.deadline_us > now_us && holding.unreported() > 0)
-            .map(|holding| Spent { allowance: holding.allowance, spent: holding.spent(), close: false });
-        closed.chain(in_flight).chain(open).collect()
+            .map(|holding| Spent { allowance: holding.allowance, spent: holding.report(), close: false });
+        let of_quota = self.quota.iter().flat_map(|quota| quota.reports());
+        closed.chain(of_quota).chain(in_flight).chain(open).collect()
     }
 
     pub(super) fn was_reported(&mut self, report: &Spent) {
+        if let Some(quota) = &mut self.quota {
+            quota.was_reported(report);
+        }
         if let Some(allowance) = report.held() {
             self.in_flight.iter_mut().filter(|it| it.holding.allowance == allowance).for_each(|it| it.is_known = true);
             self.hurries &= self.has_unreported_closes();
         } else if report.close {
             self.closes.retain(|(allowance, _)| *allowance != report.allowance);
             self.hurries &= self.has_unreported_closes();
-        } else if let Some(holding) =
-            self.slot.holdings.load().iter().find(|holding| holding.allowance == report.allowance)
+        } else if let Some(holding) = self
+            .slot
+            .holdings
+            .load()
+            .iter()
+            .chain(self.slot.standing.load().iter())
+            .find(|holding| holding.allowance == report.allowance)
         {
             holding.reported.fetch_max(report.spent, Ordering::Relaxed);
         }
@@ -420,6 +467,7 @@ impl Account {
             self.topped_up = self.slot.remaining(now_us.saturating_add(pace.election_us));
         }
         self.asked = 0;
+        self.plan_top_up(now_us);
     }
 
     /// Whether the account can be removed: it holds nothing, has nothing to report, and was not used recently.
@@ -429,7 +477,8 @@ impl Account {
         // The slot has another owner: a worker that is about to spend, a request that waits, or a call in flight that
         // may come to owe tokens. Such a call refers to the slot weakly, through its holding.
         let held = Arc::weak_count(&self.slot) > 0 || Arc::strong_count(&self.slot) > 1;
-        let holds = !self.slot.holdings.load().is_empty() || self.slot.share.load().is_some();
+        let holds =
+            !self.slot.holdings.load().is_empty() || self.slot.has_share() || self.next_quota_check_us(pace).is_some();
         !used && !held && !holds && self.closes.is_empty() && self.in_flight.is_empty()
     }
 
@@ -438,7 +487,10 @@ impl Account {
         if self.must_report_closes() {
             return now_us.saturating_add(1);
         }
-        let next_us = self.next_token_check_us(now_us, pace);
+        let next_us = match self.next_quota_check_us(pace).map(|due_us| due_us.max(now_us.saturating_add(1))) {
+            Some(due_us) if self.slot.holdings.load().is_empty() => due_us,
+            due_us => self.next_token_check_us(now_us, pace).min(due_us.unwrap_or(u64::MAX)),
+        };
         // Check again soon: calls in flight may have ended, and the holds of the others must be renewed.
         if self.in_flight.is_empty() { next_us } else { next_us.min(now_us.saturating_add(pace.return_us.max(1))) }
     }

@@ -7,6 +7,7 @@
 //! settled.
 //!
 //! Any cost beyond the reservation is owed. It is paid from the tokens that the node holds, or from the next it gets.
+//! What a quota's tokens on the node cannot pay is charged to the cluster at once.
 
 use super::{
     Ledger, TokenResult,
@@ -15,7 +16,10 @@ use super::{
 };
 use machine::{allowance::BucketId, bucket::AllowanceId};
 use smallvec::SmallVec;
-use std::{mem, sync::Arc};
+use std::{
+    mem,
+    sync::{Arc, atomic::Ordering},
+};
 
 /// Tokens that one call has reserved from one limit.
 ///
@@ -70,7 +74,7 @@ impl Ledger {
     #[must_use]
     pub fn calls(&self, id: &BucketId) -> (u64, u64) {
         let account = self.numbers.get(id).and_then(|number| self.accounts.get(number));
-        account.map_or((0, 0), |account| (account.reserved(), account.slot.owed()))
+        account.map_or((0, 0), |account| (account.reserved(), account.slot.owed().saturating_add(account.charged())))
     }
 
     /// A bucket's tokens that were spent here and that the cluster still counts as held.
@@ -102,6 +106,7 @@ impl Reservation {
         if owed > 0
             && let Some(slot) = self.slot()
         {
+            slot.costliest.fetch_max(cost, Ordering::Relaxed);
             slot.owe(owed, now_us);
         }
         owed
@@ -126,7 +131,7 @@ impl Reservation {
     #[must_use]
     pub fn share(&self) -> Option<(AllowanceId, u32)> {
         match &self.origin {
-            ReservationSource::Allowance(_) => None,
+            ReservationSource::Allowance(it) => it.standing.map(|(tenancy, _)| (it.allowance, tenancy)),
             ReservationSource::Share(share, _) => Some((share.id, share.tenancy)),
         }
     }

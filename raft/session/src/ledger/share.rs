@@ -60,7 +60,7 @@ impl LocalShare {
                 let token = units.div_ceil(u128::from(tokens.max(1)) * REFILL_PERCENT);
                 (u64::try_from(token).unwrap_or(u64::MAX), true, u64::MAX)
             }
-            Refill::Never { ttl_us } => (1, false, sent_us.saturating_add(ttl_us)),
+            Refill::Never { ttl_us } | Refill::Reported { ttl_us } => (1, false, sent_us.saturating_add(ttl_us)),
         };
         // At a very low rate the units would overflow, so the capacity is reduced.
         let burst = grant.burst.min(u64::MAX / 4 / token.max(1));

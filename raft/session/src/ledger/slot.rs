@@ -2,6 +2,7 @@
 //! are the refresher's job, in [`super::Ledger`].
 
 use super::{
+    quotas::CheckRequests,
     reservation::ReservationSource,
     share::{LocalShare, ShareWithdrawal},
 };
@@ -10,7 +11,7 @@ use arc_swap::{ArcSwap, ArcSwapOption, Guard};
 use machine::{allowance::BucketId, bucket::AllowanceId};
 use smallvec::SmallVec;
 use std::sync::{
-    Arc, Weak,
+    Arc, OnceLock, Weak,
     atomic::{AtomicI64, AtomicU64, Ordering},
 };
 
@@ -26,13 +27,22 @@ pub struct Slot {
     pub(super) holdings: ArcSwap<Vec<Arc<Holding>>>,
     /// The node's standing share. Only the refresher replaces it.
     pub(super) share: ArcSwapOption<LocalShare>,
+    /// The standing share of a quota with a tally, and its top-ups, oldest first. Only the refresher changes the list.
+    pub(super) standing: ArcSwap<Vec<Arc<Holding>>>,
+    /// The worker that leaves fewer tokens than this in `standing` resets it to 0 and requests a check.
+    pub(super) low: AtomicU64,
+    /// The highest cost of a call that overran its reservation since the last check.
+    pub(super) costliest: AtomicU64,
+    /// Set for quotas only.
+    pub(super) check_requests: OnceLock<Arc<CheckRequests>>,
     /// A share is spent only while this lease is valid, because the cluster ends shares after the last lease expires.
     lease: Arc<Lease>,
     /// A cached denial: until this time, requests that cost at least `refused_cost` are rejected locally.
     pub(super) refused_until_us: AtomicU64,
     /// The cost that the cluster denied. Cheaper requests may still fit.
     refused_cost: AtomicU64,
-    /// The bucket's tokens that no node held, as of the cluster's last reply.
+    /// The bucket's tokens that no node held, as of the cluster's last reply. For a quota with a tally, also those
+    /// that other nodes held.
     pub(super) left: AtomicU64,
     /// Unpaid tokens that calls cost beyond their reservations.
     owed: AtomicU64,
@@ -54,6 +64,10 @@ pub(super) struct Holding {
     reserved: AtomicU64,
     /// The part of `spent` that the cluster has acknowledged. Only the refresher changes it.
     pub(super) reported: AtomicU64,
+    /// The part of `spent` that was put into a report, acknowledged or not.
+    sent: AtomicU64,
+    /// For a quota's standing share: the node's tenancy and the limit's generation at the grant.
+    pub(super) standing: Option<(u32, u64)>,
     /// The local time of arrival.
     received_us: u64,
     /// The local time from which the allowance may no longer be spent.
@@ -169,6 +183,10 @@ impl Slot {
             burst: AtomicU64::new(burst),
             holdings: ArcSwap::from_pointee(Vec::new()),
             share: ArcSwapOption::empty(),
+            standing: ArcSwap::default(),
+            low: AtomicU64::new(0),
+            costliest: AtomicU64::new(0),
+            check_requests: OnceLock::new(),
             lease,
             refused_until_us: AtomicU64::new(0),
             refused_cost: AtomicU64::new(0),
@@ -185,6 +203,7 @@ impl Slot {
 
     /// An estimate of the remaining tokens, for the `RateLimit` header: this node's tokens, plus those that no node
     /// held at the cluster's last reply. Other nodes may have taken some since, and the refill may have added some.
+    /// For a quota, the tokens of other nodes count too, so this is the amount less the use that this node knows of.
     #[must_use]
     pub fn outlook(&self, now_us: u64) -> u64 {
         let held = self.remaining(now_us).saturating_add(self.share_level(now_us));
@@ -199,16 +218,54 @@ impl Slot {
     }
 
     /// Tokens in the standing share; 0 if there is none.
-    pub(super) fn share_level(&self, now_us: u64) -> u64 {
-        self.share.load().as_ref().map_or(0, |share| share.level(now_us))
+    #[must_use]
+    pub fn share_level(&self, now_us: u64) -> u64 {
+        self.share.load().as_ref().map_or_else(|| self.standing_left(now_us), |share| share.level(now_us))
+    }
+
+    pub(super) fn standing_left(&self, now_us: u64) -> u64 {
+        if self.check_requests.get().is_none() {
+            return 0;
+        }
+        self.standing.load().iter().filter(|holding| now_us < holding.deadline_us).map(|holding| holding.left()).sum()
+    }
+
+    /// Whether the node holds a standing share of either kind.
+    pub(super) fn has_share(&self) -> bool {
+        self.has_share_that(|_, _, _| true)
+    }
+
+    /// Whether the node holds a standing share whose id, tenancy and generation match.
+    pub(super) fn has_share_that(&self, matches: impl Fn(AllowanceId, u32, u64) -> bool) -> bool {
+        let is_match =
+            |it: &Arc<Holding>| it.standing.is_some_and(|(tenancy, rule)| matches(it.allowance, tenancy, rule));
+        self.share.load().as_ref().is_some_and(|it| matches(it.id, it.tenancy, it.generation))
+            || self.standing.load().iter().any(is_match)
+    }
+
+    /// The standing share of a quota and its top-ups, oldest first.
+    #[must_use]
+    pub fn held_standing(&self) -> Vec<HeldShare> {
+        let held = |it: &Arc<Holding>| {
+            let (burst, level) = (it.granted, it.left());
+            Some(HeldShare {
+                share: it.allowance,
+                tenancy: it.standing?.0,
+                burst,
+                level,
+                used: burst.saturating_sub(level),
+            })
+        };
+        self.standing.load().iter().filter_map(held).collect()
     }
 
     /// The standing share of the bucket that the node holds.
     #[must_use]
     pub fn held_share(&self, now_us: u64) -> Option<HeldShare> {
         let share = self.share.load();
-        let LocalShare { id, tenancy, burst, .. } = **share.as_ref()?;
-        let (level, used) = share.as_ref().map_or((0, 0), |share| (share.level(now_us), share.used()));
+        let Some(share) = share.as_ref() else { return self.held_standing().pop() };
+        let LocalShare { id, tenancy, burst, .. } = **share;
+        let (level, used) = (share.level(now_us), share.used());
         Some(HeldShare { share: id, tenancy, burst, level, used })
     }
 
@@ -272,6 +329,12 @@ impl Slot {
             return None;
         }
         let share = self.share.load();
+        if share.is_none() {
+            let standing = self.standing.load();
+            let holding = standing.iter().find(|holding| lasts(holding) && holding.reserve(tokens))?;
+            self.watch_level(&standing);
+            return Some(ReservationSource::Allowance(Arc::clone(holding)));
+        }
         let it = share.as_ref().filter(|share| share.received_us <= arrived_us && now_us < share.deadline_us)?;
         it.reserve(tokens, now_us).then(|| ReservationSource::Share(Arc::clone(it), Arc::clone(self)))
     }
@@ -285,44 +348,49 @@ impl Slot {
     /// Tokens that calls in flight have reserved from the allowances and the share still in this slot.
     #[must_use]
     pub fn reserved(&self) -> u64 {
-        let of_allowances: u64 = self.holdings.load().iter().map(|holding| holding.reserved()).sum();
+        let of_allowances = self.sum(Holding::reserved);
         of_allowances.saturating_add(self.share.load().as_ref().map_or(0, |share| share.reserved()))
     }
 
-    /// Tokens spent here that the cluster still counts as held.
+    /// Tokens spent here that the cluster still counts as held. A report on its way is left out, because the cluster
+    /// may have booked it already.
     pub(super) fn unreported(&self) -> u64 {
-        let of_allowances: u64 = self.holdings.load().iter().map(|holding| holding.unreported()).sum();
+        let of_allowances = self.sum(|holding| holding.spent().saturating_sub(holding.sent.load(Ordering::Relaxed)));
         of_allowances.saturating_add(self.share.load().as_ref().map_or(0, |share| share.spent()))
     }
 
-    /// Records use that no token covered, such as a cost beyond its reservation, and pays as much of it as possible.
+    /// Records a call's cost beyond its reservation, and pays as much of it as possible.
     #[cold]
-    pub fn owe(&self, tokens: u64, now_us: u64) {
+    pub(super) fn owe(&self, tokens: u64, now_us: u64) {
         self.owed.fetch_add(tokens, Ordering::AcqRel);
         self.pay(now_us, now_us);
     }
 
-    /// Clears the owed tokens, because the limit was deleted.
-    pub(super) fn forgive(&self) {
-        self.owed.store(0, Ordering::Release);
+    /// Clears the owed tokens, and returns their number.
+    pub(super) fn take_debt(&self) -> u64 {
+        self.owed.swap(0, Ordering::AcqRel)
     }
 
     /// Pays owed tokens from those that the node holds, as far as they last.
     #[cold]
     pub(super) fn pay(&self, now_us: u64, arrived_us: u64) {
         let mut owed = self.owed.swap(0, Ordering::AcqRel);
-        for holding in self.holdings.load().iter() {
-            if owed > 0 && holding.received_us <= arrived_us && now_us < holding.deadline_us {
-                owed = owed.saturating_sub(holding.pay(owed));
-            }
-        }
+        let pay = |owed: u64, holding: &Arc<Holding>| {
+            let lasts = holding.received_us <= arrived_us && now_us < holding.deadline_us;
+            if lasts { owed.saturating_sub(holding.pay(owed)) } else { owed }
+        };
+        owed = self.holdings.load().iter().fold(owed, pay);
         if owed > 0 && self.lease.is_valid(now_us) {
+            let standing = self.standing.load();
+            owed = standing.iter().fold(owed, pay);
+            self.watch_level(&standing);
             let share = self.share.load();
             let it = share.as_ref().filter(|share| share.received_us <= arrived_us && now_us < share.deadline_us);
             owed = owed.saturating_sub(it.map_or(0, |share| share.take_up_to(owed, now_us)));
         }
         if owed > 0 {
             self.owed.fetch_add(owed, Ordering::AcqRel);
+            self.request_check();
         }
     }
 
@@ -361,9 +429,36 @@ impl Slot {
             return None;
         }
         let share = self.share.load();
+        if share.is_none() {
+            let holdings = self.standing.load();
+            let place = holdings.iter().position(|holding| lasts(holding) && holding.take(cost))?;
+            self.watch_level(&holdings);
+            return Some(TakenTokens(TokenSource::Allowance { holdings, place, cost }));
+        }
         let it = share.as_ref().filter(|share| share.received_us <= arrived_us && now_us < share.deadline_us)?;
         let step = it.take(cost, now_us)?;
         Some(TakenTokens(TokenSource::Share { share, step }))
+    }
+
+    /// Requests a check, once, when a quota's share needs a top-up.
+    #[inline]
+    fn watch_level(&self, standing: &[Arc<Holding>]) {
+        let left: u64 = standing.iter().map(|holding| holding.left()).sum();
+        if left < self.low.load(Ordering::Relaxed) && self.low.swap(0, Ordering::Relaxed) > 0 {
+            self.request_check();
+        }
+    }
+
+    #[cold]
+    fn request_check(&self) {
+        if let Some(requests) = self.check_requests.get() {
+            requests.add(self.number);
+        }
+    }
+
+    /// A sum over the allowances and a quota's share.
+    pub(super) fn sum(&self, of: fn(&Holding) -> u64) -> u64 {
+        self.holdings.load().iter().chain(self.standing.load().iter()).map(|holding| of(holding)).sum()
     }
 }
 
@@ -422,6 +517,8 @@ impl Holding {
             spent: AtomicU64::new(0),
             reserved: AtomicU64::new(0),
             reported: AtomicU64::new(0),
+            sent: AtomicU64::new(0),
+            standing: None,
             received_us,
             deadline_us,
         }
@@ -430,6 +527,13 @@ impl Holding {
     /// Tokens spent by admitted requests.
     pub(super) fn spent(&self) -> u64 {
         self.spent.load(Ordering::Acquire)
+    }
+
+    /// The spent tokens, for a report.
+    pub(super) fn report(&self) -> u64 {
+        let spent = self.spent();
+        self.sent.store(spent, Ordering::Relaxed);
+        spent
     }
 
     /// Tokens that can still be spent.

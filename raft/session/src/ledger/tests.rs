@@ -3,7 +3,7 @@
 use super::*;
 use machine::{
     Name, Tick, Wall,
-    allowance::{DeniedBucket, Grant},
+    allowance::{AcquireReply, DeniedBucket, Grant},
     limit::{Rate, Rule},
 };
 use std::sync::atomic::AtomicU64;

@@ -1,0 +1,343 @@
+//! The accounts of a quota: which of the tokens taken from it are used, held or unconfirmed.
+//!
+//! The meter counts all three as one sum, which keeps the limit. *Held* tokens are the unreported part of live
+//! allowances. When a holder's time or tenancy ends without a close, they become *unconfirmed*: the allowance stays as
+//! an expired one, which the same process can still close. The rest of the sum is *used*.
+//!
+//! A quota's standing share is an allowance that lasts as long as its node's tenancy, so it is reported, kept for calls
+//! in flight and closed late like any other.
+//!
+//! INVARIANT: `used <= admitted <= used + held + unconfirmed + forgiven`, apart from overruns that no node has reported
+//! yet (checked after every entry by the simulation).
+
+use super::{Allowance, AllowanceId, Bucket, Incarnation, Limit, Terms};
+use crate::{
+    allowance::{Acquire, Tenancies},
+    cap::{LIMIT_TOKENS_MAX, QUOTA_SHARE_PART},
+    limit::Rule,
+    member::NodeId,
+    time::{At, Wall},
+};
+use serde::{Deserialize, Serialize};
+
+/// The feature level from which quotas keep a [`QuotaTally`] and nodes send [`super::QuotaReport`]s.
+pub const TALLY_LEVEL: u32 = 11;
+
+/// Processes whose last charge one bucket remembers. The oldest is dropped first, so a crash loop cannot grow the list.
+const RECEIPTS_MAX: usize = 256;
+/// How long a receipt is kept at least, so that a charge that is repeated in the next window does not count again.
+const RECEIPT_MS: u64 = 3_600_000;
+/// An excess is dropped after this many windows without a request. This bounds the work of starting a window.
+const IDLE_WINDOWS_MAX: usize = 60;
+
+/// What a quota's bucket knows beyond its meter and its allowances.
+#[derive(Clone, Debug, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaTally {
+    /// The live allowances that are standing shares.
+    standing: Vec<StandingAllowance>,
+    /// Unconfirmed tokens that no close can return, because their allowances are no longer recorded.
+    written_off: u64,
+    /// Unconfirmed tokens that operators made available again in this window.
+    forgiven: u64,
+    /// Use in this window that no granted token covered.
+    charged: u64,
+    /// See [`QuotaUse::carried`].
+    carried: u64,
+    /// Allowances with a lower id were granted in an earlier window.
+    first_id: AllowanceId,
+    /// The last charge of each process, oldest first.
+    receipts: Vec<ChargeReceipt>,
+}
+
+/// Marks an allowance as a standing share.
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct StandingAllowance {
+    /// The allowance's id.
+    pub id: AllowanceId,
+    /// The number of the node's tenancy at the grant. The allowance expires when that tenancy ends.
+    pub tenancy: u32,
+    /// The limit's generation at the grant.
+    pub generation: u64,
+}
+
+#[derive(Clone, Copy, Debug, PartialEq, Eq, Serialize, Deserialize)]
+struct ChargeReceipt {
+    process: (NodeId, Incarnation),
+    number: u64,
+    at: Wall,
+}
+
+/// A quota's tokens in the current window.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq)]
+pub struct QuotaUse {
+    /// Reported as spent.
+    pub used: u64,
+    /// Granted to a live process, and not reported yet.
+    pub held: u64,
+    /// Granted to a process that lost its right to spend them before its final report.
+    pub unconfirmed: u64,
+    /// Use of earlier windows that is deducted from this one: their excess, and the spending of their shares that
+    /// were still valid when this window began.
+    pub carried: u64,
+    /// No longer unconfirmed, because an operator made them available again.
+    pub forgiven: u64,
+}
+
+/// A request for a standing share of a quota, or for a top-up.
+pub(crate) struct QuotaShareWanted<'a> {
+    pub(crate) acquire: &'a Acquire,
+    pub(crate) share: super::ShareWanted,
+    /// See [`super::QuotaReport::WantsShare`].
+    pub(crate) target: u64,
+    pub(crate) call: u64,
+}
+
+impl Bucket {
+    /// The bucket's tally; `None` for a rate, and for a quota that has not changed since [`TALLY_LEVEL`].
+    #[must_use]
+    pub fn tally(&self) -> Option<&QuotaTally> {
+        self.tally.as_deref()
+    }
+
+    /// Attaches the tally that was read with the bucket's record.
+    #[must_use]
+    pub fn with_tally(self, tally: QuotaTally) -> Self {
+        Self { tally: Some(Box::new(tally)), ..self }
+    }
+
+    /// Like [`Bucket::full`], with a tally. A quota that a restore marked as used up is unconfirmed.
+    #[must_use]
+    pub fn tallied(limit: &Limit, at: At) -> Self {
+        let mut bucket = Self::full(limit, at);
+        bucket.begin_tally();
+        bucket.write_off(bucket.meter.gone());
+        bucket
+    }
+
+    /// Gives a quota its tally, unless it has one.
+    pub(crate) fn begin_tally(&mut self) {
+        if self.is_quota() {
+            self.tally.get_or_insert_default();
+        }
+    }
+
+    pub(crate) const fn is_quota(&self) -> bool {
+        matches!(self.rule(), Rule::Quota(_))
+    }
+
+    /// The accounts of a quota.
+    #[must_use]
+    pub fn quota_use(&self) -> QuotaUse {
+        let (written_off, carried, forgiven) =
+            self.tally().map_or((0, 0, 0), |tally| (tally.written_off, tally.carried, tally.forgiven));
+        let (held, unconfirmed) = (self.held(), self.left_in(|it| it.expired).saturating_add(written_off));
+        let used = self.meter.gone().saturating_sub(held).saturating_sub(unconfirmed).saturating_sub(carried);
+        QuotaUse { used, held, unconfirmed, carried, forgiven }
+    }
+
+    /// A quota's bucket that continues from known counts, in the window of `at`. Below [`TALLY_LEVEL`], the unconfirmed
+    /// tokens count as used.
+    #[must_use]
+    pub fn resumed(limit: &Limit, at: At, used: u64, unconfirmed: u64, feature_level: u32) -> Self {
+        let mut bucket = Self::full(&Limit { spent_until: Wall(0), ..*limit }, at);
+        if feature_level >= TALLY_LEVEL {
+            bucket.begin_tally();
+        }
+        bucket.overdraw(used, unconfirmed);
+        bucket
+    }
+
+    /// The live allowances that are standing shares.
+    pub fn standing(&self) -> impl Iterator<Item = (&StandingAllowance, &Allowance)> {
+        let marks = self.tally.iter().flat_map(|tally| &tally.standing);
+        marks.filter_map(|mark| Some((mark, self.allowances.get(mark.id)?)))
+    }
+
+    pub(crate) fn is_standing(&self, id: AllowanceId) -> bool {
+        self.tally().is_some_and(|tally| tally.standing.iter().any(|mark| mark.id == id))
+    }
+
+    /// The remainder that a process adds to its own tokens for the `RateLimit` header. Tokens of a quota that other
+    /// processes hold still belong to the caller.
+    pub(crate) fn left_for(&self, asker: &Acquire) -> u64 {
+        if self.tally.is_none() || !self.is_quota() {
+            return self.available();
+        }
+        let of_others = self.left_in(|it| !it.expired && !it.is_of(asker));
+        self.rule().burst().saturating_add(of_others).saturating_sub(self.meter.gone())
+    }
+
+    pub(super) fn left_in(&self, which: impl Fn(&Allowance) -> bool) -> u64 {
+        self.allowances.values().filter(|it| which(it)).map(Allowance::left).fold(0, u64::saturating_add)
+    }
+
+    /// Keeps tokens unconfirmed whose allowance or share is no longer recorded.
+    pub(super) fn write_off(&mut self, tokens: u64) {
+        if let (true, Some(tally)) = (self.is_quota(), &mut self.tally) {
+            tally.written_off = tally.written_off.saturating_add(tokens);
+        }
+    }
+
+    /// Step 2, for standing allowances: one whose tenancy has ended expires now.
+    pub(super) fn end_standing(&mut self, at: At, tenancies: &Tenancies) {
+        let is_quota = self.is_quota();
+        let Some(tally) = &mut self.tally else { return };
+        tally.standing.retain(|mark| {
+            let Some(allowance) = self.allowances.get_mut(mark.id) else { return false };
+            if tenancies.get(&allowance.node).is_none_or(|tenancy| tenancy.number != mark.tenancy) {
+                allowance.expires = allowance.expires.min(at.tick);
+            }
+            allowance.expires > at.tick
+        });
+        if !is_quota {
+            // The limit has become a rate. Only the shares that are still out matter.
+            let standing = std::mem::take(&mut tally.standing);
+            self.tally = (!standing.is_empty()).then(|| Box::new(QuotaTally { standing, ..QuotaTally::default() }));
+        }
+    }
+
+    /// Drops the marks of allowances that were closed.
+    pub(super) fn unmark_closed(&mut self) {
+        if let Some(tally) = &mut self.tally {
+            tally.standing.retain(|mark| self.allowances.contains_key(&mark.id));
+        }
+    }
+
+    /// Starts the window that contains `at`. Shares that may still be spent count in it, and so does the excess that
+    /// charges caused in the last window.
+    pub(super) fn begin_window(&mut self, at: At) {
+        let carried = self.excess(at.wall);
+        self.shares.retain(|share| share.ends > at.tick);
+        self.allowances.retain(|allowance| !allowance.expired);
+        self.meter.begin_window(at, self.held().saturating_add(carried));
+        if let Some(tally) = &mut self.tally {
+            (tally.written_off, tally.forgiven, tally.charged, tally.carried) = (0, 0, 0, carried);
+            tally.first_id = self.allowances.iter().last().map_or(0, |(id, _)| id.saturating_add(1));
+            tally.receipts.retain(|receipt| receipt.at.plus_ms(RECEIPT_MS) > at.wall);
+        }
+    }
+
+    /// Keeps the spending of an earlier window's share out of `used`. It may have happened in either window, so it is
+    /// deducted from this one, but must not be billed in it.
+    pub(super) fn note_spending(&mut self, id: AllowanceId, tokens: u64) {
+        if let Some(tally) = self.tally.as_mut().filter(|tally| id < tally.first_id) {
+            tally.carried = tally.carried.saturating_add(tokens);
+        }
+    }
+
+    /// The confirmed use beyond the quota that the windows before `now` have not paid for. An excess that comes from
+    /// lowering the limit is not carried.
+    fn excess(&self, now: Wall) -> u64 {
+        let (Rule::Quota(quota), Some(tally)) = (self.rule(), self.tally()) else { return 0 };
+        let beyond = self.quota_use().used.saturating_add(tally.carried).saturating_sub(quota.amount);
+        let mut excess = beyond.min(tally.charged.saturating_add(tally.carried));
+        let mut end = self.window_end();
+        for _ in 0..IDLE_WINDOWS_MAX {
+            end = quota.window.end(end);
+            if excess == 0 || end > now {
+                return excess;
+            }
+            excess = excess.saturating_sub(quota.amount);
+        }
+        0
+    }
+
+    /// Step 3. Returns in full the allowances of requests whose replies the process will never accept.
+    pub(crate) fn void(&mut self, asker: &Acquire, first: u64, last: u64) -> bool {
+        let is_void = |it: &Allowance| it.is_of(asker) && (first..=last).contains(&it.request);
+        let (tokens, before) = (self.left_in(is_void), self.allowances.len());
+        self.allowances.retain(|it| !is_void(it));
+        self.unmark_closed();
+        self.meter.give_back(tokens, self.held());
+        self.allowances.len() < before
+    }
+
+    /// Step 3. Books use that no token covered, once for each `number` of a process.
+    pub(crate) fn charge(&mut self, asker: &Acquire, number: u64, tokens: u64, at: Wall) {
+        let process = (asker.node, asker.incarnation);
+        let Some(tally) = &mut self.tally else { return };
+        if tally.receipts.iter().any(|receipt| receipt.process == process && receipt.number >= number) {
+            return;
+        }
+        tally.receipts.retain(|receipt| receipt.process != process);
+        if tally.receipts.len() >= RECEIPTS_MAX {
+            tally.receipts.remove(0);
+        }
+        tally.receipts.push(ChargeReceipt { process, number, at });
+        tally.charged = tally.charged.saturating_add(tokens);
+        self.overdraw(tokens, 0);
+    }
+
+    /// Adds to a quota's counts, even beyond its amount.
+    pub(crate) fn overdraw(&mut self, used: u64, unconfirmed: u64) {
+        if self.is_quota() {
+            let room = LIMIT_TOKENS_MAX.saturating_sub(self.meter.gone());
+            let used = used.min(room);
+            let unconfirmed = unconfirmed.min(room.saturating_sub(used));
+            self.meter.take(used.saturating_add(unconfirmed));
+            self.write_off(unconfirmed);
+        }
+    }
+
+    /// Whether more was taken than the quota has, so that the tokens in its shares are no longer covered.
+    pub(crate) fn is_overdrawn(&self) -> bool {
+        self.meter.gone() > self.rule().burst()
+    }
+
+    /// Makes the unconfirmed tokens available, and returns their number. Their allowances are forgotten, so that a late
+    /// close cannot return the tokens a second time.
+    pub(crate) fn forgive(&mut self) -> u64 {
+        let tokens = self.quota_use().unconfirmed;
+        let Some(tally) = &mut self.tally else { return 0 };
+        (tally.written_off, tally.forgiven) = (0, tally.forgiven.saturating_add(tokens));
+        self.allowances.retain(|allowance| !allowance.expired);
+        self.meter.give_back(tokens, self.held());
+        tokens
+    }
+
+    /// Step 4. Grants a standing allowance that brings the process's tokens up to its target, and returns whether it
+    /// did. It includes the `least` tokens that waiting requests were allotted.
+    pub(crate) fn grant_standing(&mut self, at: At, terms: Terms, wanted: &QuotaShareWanted<'_>) -> bool {
+        let QuotaShareWanted { acquire, share, target, call } = *wanted;
+        let members = u64::from(share.members.max(1));
+        let most = (self.rule().burst() / members / QUOTA_SHARE_PART).max(call);
+        let held = self.left_in(|it| !it.expired && it.is_of(acquire));
+        let spare = self.grantable(at, terms).saturating_sub(share.promised);
+        let missing = target.max(call).saturating_sub(held).max(share.least);
+        let granted = missing.min(most.saturating_sub(held)).min(spare);
+        // Near the end of a quota, tokens go only to waiting requests, so that none sits idle on the wrong node.
+        let is_needed = share.least > 0 || granted.max(call).saturating_mul(members).saturating_mul(2) <= spare;
+        let ttl_us = self.share_ttl_us(at);
+        let is_open = self.is_quota() && ttl_us > terms.ttl_us && self.shares.paused_until() <= at.tick;
+        let Some(tally) = self.tally.as_mut().filter(|_| is_open && is_needed && granted >= share.least.max(1)) else {
+            return false;
+        };
+        tally.standing.reserve_exact(1);
+        tally.standing.push(StandingAllowance { id: share.id, tenancy: share.tenancy, generation: self.generation });
+        let Acquire { node, incarnation, request, .. } = *acquire;
+        let expires = terms.end(at, ttl_us);
+        self.grant(
+            share.id,
+            Allowance { node, incarnation, request, granted, spent: 0, ttl_us, expires, expired: false },
+        );
+        true
+    }
+
+    /// Whether the tally is in a reachable state.
+    pub(super) fn check_tally(&self) -> bool {
+        self.tally().is_none_or(|tally| {
+            let counted = [self.left_in(|_| true), self.shares.burst(), tally.written_off, tally.carried];
+            tally.receipts.len() <= RECEIPTS_MAX
+                && tally.standing.is_sorted_by(|one, next| one.id < next.id)
+                && self.standing().filter(|(_, it)| !it.expired).count() == tally.standing.len()
+                && (!self.is_quota() || counted.into_iter().fold(0, u64::saturating_add) <= self.meter.gone())
+        })
+    }
+}
+
+impl Allowance {
+    /// Whether it was granted to the process that sent `acquire`.
+    pub(crate) const fn is_of(&self, acquire: &Acquire) -> bool {
+        self.node == acquire.node && self.incarnation == acquire.incarnation
+    }
+}

@@ -1,0 +1,84 @@
+//! The ledger's part in keeping a quota's accounts exact: which limits are quotas, and how workers tell the refresher
+//! that a share is running low or a debt must be charged.
+
+use super::{Account, Ledger};
+use machine::{Name, bucket::Limit, limit::Rule};
+use std::{
+    collections::BTreeSet,
+    fmt,
+    sync::{Arc, Mutex, MutexGuard, OnceLock, PoisonError},
+};
+
+/// The accounts that workers want checked before they are due.
+#[derive(Default)]
+pub(super) struct CheckRequests {
+    numbers: Mutex<BTreeSet<u64>>,
+    wake: OnceLock<Box<dyn Fn() + Send + Sync>>,
+}
+
+impl Ledger {
+    /// Sets the function that wakes the refresher when a worker has made [`Ledger::next_us`] earlier.
+    #[must_use]
+    pub fn with_wake(self, wake: impl Fn() + Send + Sync + 'static) -> Self {
+        self.check_requests.wake.get_or_init(|| Box::new(wake));
+        self
+    }
+
+    /// Call it once the cluster has reached [`machine::bucket::TALLY_LEVEL`], with the limits that the node enforces.
+    /// Shares of quotas from before are closed. Later calls do nothing: [`Ledger::limit_changed`] follows the limits.
+    pub fn enable_tallies<'a>(&mut self, limits: impl IntoIterator<Item = (&'a Name, &'a Limit)>, now_us: u64) {
+        if self.quotas.is_none() {
+            self.quotas = Some(BTreeSet::new());
+            for (name, limit) in limits.into_iter().filter(|(_, limit)| matches!(limit.rule, Rule::Quota(_))) {
+                self.limit_changed(name, Some(limit), now_us);
+            }
+        }
+    }
+
+    /// Records the kind of a limit, and returns whether it is a quota with a tally.
+    pub(super) fn note_kind(&mut self, name: &Name, limit: Option<&Limit>) -> bool {
+        let Some(quotas) = &mut self.quotas else { return false };
+        if limit.is_some_and(|limit| matches!(limit.rule, Rule::Quota(_))) {
+            quotas.insert(name.clone());
+            return true;
+        }
+        quotas.remove(name);
+        false
+    }
+
+    pub(super) fn schedule_requested_checks(&mut self, now_us: u64) {
+        let numbers = std::mem::take(&mut *self.check_requests.numbers());
+        numbers.into_iter().for_each(|number| self.schedule_check(number, now_us));
+    }
+}
+
+impl CheckRequests {
+    /// Sets whether an account is a quota's. The slot of a quota may request checks.
+    pub(super) fn attach(self: &Arc<Self>, account: &mut Account, is_quota: bool, now_us: u64) {
+        account.set_quota(is_quota, now_us);
+        if is_quota {
+            account.slot.check_requests.get_or_init(|| Arc::clone(self));
+        }
+    }
+
+    pub(super) fn add(&self, number: u64) {
+        let is_new = self.numbers().insert(number);
+        if let (true, Some(wake)) = (is_new, self.wake.get()) {
+            wake();
+        }
+    }
+
+    pub(super) fn is_empty(&self) -> bool {
+        self.numbers().is_empty()
+    }
+
+    fn numbers(&self) -> MutexGuard<'_, BTreeSet<u64>> {
+        self.numbers.lock().unwrap_or_else(PoisonError::into_inner)
+    }
+}
+
+impl fmt::Debug for CheckRequests {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.debug_struct("CheckRequests").finish_non_exhaustive()
+    }
+}

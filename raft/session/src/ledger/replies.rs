@@ -1,0 +1,132 @@
+//! What becomes of a request to the leader: its reply is accepted once, or the request is abandoned.
+
+use super::{GIVEN_UP_MAX, Ledger, account::least_costs, share::LocalShare};
+use machine::allowance::{AcquireReply, Refill, ShareGrant};
+use std::{collections::BTreeMap, sync::atomic::Ordering};
+
+impl Ledger {
+    pub(super) fn give_up(&mut self) {
+        let Some(under_way) = self.under_way.take() else { return };
+        if self.given_up.len() >= GIVEN_UP_MAX {
+            self.given_up.remove(0);
+        }
+        self.given_up.push(under_way.acquire.request);
+        for number in under_way.asked {
+            if let Some(account) = self.accounts.get_mut(&number) {
+                (account.asked, account.received) = (0, 0);
+                if account.is_quota() {
+                    // The request may have been granted, and its reply lost.
+                    account.void(self.accepted.saturating_add(1), under_way.acquire.request);
+                    self.check_requests.add(number);
+                }
+            }
+        }
+    }
+
+    /// Accepts the reply to the request in flight. Any other reply is ignored, including a duplicate. Returns whether
+    /// the reply was accepted.
+    ///
+    /// Tokens in a late reply to an abandoned request are returned unspent. Otherwise a quota would lose them for the
+    /// rest of the window.
+    pub fn accept(&mut self, request: u64, answer: &AcquireReply, now_us: u64) -> bool {
+        let Some(under_way) = self.under_way.take_if(|under_way| under_way.acquire.request == request) else {
+            if let Some(place) = self.given_up.iter().position(|given_up| *given_up == request) {
+                self.given_up.remove(place);
+                self.give_back(answer, now_us);
+            }
+            return false;
+        };
+        self.accepted = request;
+        for (id, spent) in &under_way.acquire.reports {
+            if let Some(account) = self.account_mut(id) {
+                account.was_reported(spent);
+            }
+        }
+        let mut granted = Vec::with_capacity(answer.grants.len());
+        for grant in &answer.grants {
+            let Some(&number) = self.numbers.get(&grant.bucket) else { continue };
+            if let Some(account) = self.accounts.get_mut(&number) {
+                account.slot.left.store(grant.left, Ordering::Relaxed);
+                if grant.amount > 0 {
+                    account.hold(grant.allowance, grant.amount, under_way.sent_us.saturating_add(grant.ttl_us), now_us);
+                    granted.push(number);
+                }
+            }
+        }
+        for grant in &answer.shares {
+            self.ensure_slot(&grant.bucket, now_us);
+            let Some(&number) = self.numbers.get(&grant.bucket) else { continue };
+            self.take_share(number, grant, under_way.sent_us, now_us);
+            granted.push(number);
+        }
+        let costs = if answer.denied.is_empty() { BTreeMap::new() } else { least_costs(&under_way.acquire.wants) };
+        for denied in &answer.denied {
+            let cost = costs.get(&denied.bucket).copied().unwrap_or(0);
+            if let Some(account) = self.account_mut(&denied.bucket)
+                && request > account.outdated_request
+            {
+                account.slot.left.store(0, Ordering::Relaxed);
+                account.slot.refuse(cost, now_us.saturating_add(denied.due_us));
+            }
+        }
+        let pace = self.pace;
+        for number in &under_way.asked {
+            if let Some(account) = self.accounts.get_mut(number) {
+                account.was_answered(now_us, pace);
+                account.received = 0;
+            }
+        }
+        for number in granted {
+            let Some(due_us) = self.accounts.get(&number).map(|account| account.next_check_us(now_us, pace)) else {
+                continue;
+            };
+            self.schedule_check(number, due_us);
+        }
+        self.answer_recalls(now_us);
+        true
+    }
+
+    /// Installs a share that has just arrived. A share from an ended tenancy is discarded. One granted under an
+    /// outdated rule is closed, and so is a quota's share in both cases.
+    fn take_share(&mut self, number: u64, grant: &ShareGrant, sent_us: u64, now_us: u64) {
+        let has_ended = self.tenancy.is_some_and(|tenancy| grant.tenancy < tenancy);
+        let is_outdated =
+            self.generations.get(&grant.bucket.limit).is_some_and(|generation| grant.generation < *generation);
+        let Some(account) = self.accounts.get_mut(&number) else { return };
+        if let Refill::Reported { ttl_us } = grant.refill {
+            if has_ended || is_outdated || !account.is_quota() {
+                account.closes.push((grant.share, 0));
+            } else {
+                account.slot.left.store(grant.left, Ordering::Relaxed);
+                account.hold_standing(grant, sent_us.saturating_add(ttl_us), now_us);
+            }
+            return;
+        }
+        if has_ended {
+            return;
+        }
+        // The node asks only when it holds no share. If there were one, it would be closed here, never spent twice.
+        account.close_share(now_us);
+        account.slot.left.store(grant.left, Ordering::Relaxed);
+        account.hold_share(LocalShare::new(grant, sent_us, now_us), now_us);
+        if is_outdated || account.is_quota() {
+            account.close_share(now_us);
+        }
+    }
+
+    fn give_back(&mut self, answer: &AcquireReply, now_us: u64) {
+        let allowances =
+            answer.grants.iter().filter(|grant| grant.amount > 0).map(|grant| (&grant.bucket, grant.allowance, 0));
+        let unspent = |grant: &ShareGrant| grant.burst.saturating_sub(grant.level);
+        let shares = answer.shares.iter().map(|grant| (&grant.bucket, grant.share, unspent(grant)));
+        for (bucket, id, spent) in allowances.chain(shares) {
+            // The slot may have been removed. If so, create one until the close is reported.
+            self.ensure_slot(bucket, now_us);
+            let Some(&number) = self.numbers.get(bucket) else { continue };
+            if let Some(account) = self.accounts.get_mut(&number) {
+                account.closes.push((id, spent));
+            }
+            self.schedule_check(number, now_us);
+        }
+    }
+}
