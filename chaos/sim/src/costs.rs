@@ -97,8 +97,8 @@ impl World {
         let calls = mem::take(&mut node.calls);
         let left = calls.in_flight.into_values().map(|call| call.admitted(id, call.call.tokens));
         self.trace.admits.extend(left);
-        for (bucket, slot) in &node.slots {
-            self.trace.forgave(bucket, slot.owed());
+        for bucket in node.slots.keys() {
+            self.trace.forgave(bucket, node.ledger.calls(bucket).1);
         }
         next
     }

@@ -9,13 +9,16 @@
 mod accounts;
 mod adversary;
 mod bugs;
+mod charged;
 mod consensus;
 mod costs;
 mod endings;
 pub mod figures;
 mod leader;
+mod mischarged;
 pub mod mutation;
 mod node;
+mod quotas;
 pub mod random;
 mod replica;
 pub mod scenario;

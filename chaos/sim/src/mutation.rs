@@ -108,4 +108,26 @@ crate::bugs! {
     DebtDropped = "debt-dropped",
     /// A node declares that it holds no share while it holds one.
     AsksWhileHolding = "asks-while-holding",
+    /// A restarted node closes its predecessor's unconfirmed shares.
+    LateCloseByAnotherProcess = "late-close-by-another-process",
+    /// A late close returns its tokens twice.
+    LateCloseCountedTwice = "late-close-counted-twice",
+    /// A late close returns its tokens into the next window.
+    LateCloseIntoNextWindow = "late-close-into-next-window",
+    /// A late close returns tokens that an operator has already forgiven.
+    LateCloseAfterReset = "late-close-after-reset",
+    /// A node sends the late close of a share that it can still spend.
+    LateCloseWhileSpendable = "late-close-while-spendable",
+    /// A request for a share erases the unconfirmed one whose close is on its way.
+    AskingErasesUnconfirmed = "asking-erases-unconfirmed",
+    /// A quota's share is closed as if no call in flight had reserved from it.
+    CloseIgnoresReservations = "close-ignores-reservations",
+    /// A quota's share is sized by the quota, not by demand.
+    ShareSizedByQuota = "share-sized-by-quota",
+    /// Spending from a quota's share is reported only by its close.
+    ShareNeverReported = "share-never-reported",
+    /// A grant whose reply was lost stays unconfirmed.
+    LostGrantNotVoided = "lost-grant-not-voided",
+    /// A repeated charge counts again.
+    ChargedTwice = "charged-twice",
 }

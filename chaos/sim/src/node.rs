@@ -83,6 +83,7 @@ pub enum Wake {
 #[derive(Clone, Debug)]
 pub struct Enforced {
     tenancy: u32,
+    tallies: bool,
     limits: OrdMap<Name, Limit>,
 }
 
@@ -193,6 +194,9 @@ impl Node {
         let limits = initial.limits.clone();
         let mut ledger = Ledger::new(id, id * 1_000, PACE).with_lease(of_shares);
         ledger.enable_holds();
+        if initial.tallies_from == 0 {
+            ledger.enable_tallies(&limits, 0);
+        }
         Self {
             id,
             clock,
@@ -568,7 +572,8 @@ impl Node {
             }
             let delay_us = context.random.between(1, self.publish_us.max(1));
             let tenancy = self.replica.buckets.tenancies.get(&self.id).map_or(0, |tenancy| tenancy.number);
-            let state = Enforced { tenancy, limits: self.replica.limits.clone() };
+            let tallies = self.replica.applied >= self.replica.tallies_from;
+            let state = Enforced { tenancy, tallies, limits: self.replica.limits.clone() };
             context.later.push((delay_us, Wake::Published { process: self.process, index, report, state }));
         }
     }
@@ -580,6 +585,18 @@ impl Node {
             let changed = state.limits.iter().filter(|(name, limit)| self.limits.get(*name) != Some(*limit));
             changed.for_each(|(name, limit)| self.ledger.limit_changed(name, Some(limit), now_us));
             self.limits = state.limits.clone();
+        }
+        if state.tallies {
+            self.ledger.enable_tallies(&state.limits, now_us);
+        }
+        if context.mutation == Some(Mutation::LateCloseWhileSpendable) {
+            for (id, slot) in &self.slots {
+                let ended = slot.held_standing().into_iter().filter(|held| held.tenancy < state.tenancy);
+                self.extra.extend(ended.map(|held| (id.clone(), Spent::share(held.share, held.burst, held.level))));
+            }
+            if !self.extra.is_empty() {
+                return;
+            }
         }
         if self.replica.has_shares {
             let keeps = context.mutation == Some(Mutation::ShareOutlivesTenancy);
@@ -629,6 +646,9 @@ impl Node {
                     context.trace.bucket(&part.bucket, bucket, context.real_us);
                 }
             }
+        }
+        if number > context.trace.entries {
+            context.trace.record_accounts(&self.replica, context.real_us);
         }
         context.trace.entry(number, payload);
         context.trace.tenancies(&self.replica.buckets.tenancies, context.real_us);

@@ -4,7 +4,7 @@ use super::{mutation::Mutation, unsound::Memory};
 use imbl::{OrdMap, OrdSet};
 use machine::{
     At, Name, Tick,
-    allowance::{Acquire, Buckets, Served},
+    allowance::{Acquire, BucketId, Buckets, Served, Sharing},
     bucket::{AllowanceId, Limit, Terms},
     limit::Rule,
     member::NodeId,
@@ -36,6 +36,8 @@ pub enum Change {
     Remove(NodeId),
     /// Forgets a member that can no longer hold a lease.
     Forget(NodeId),
+    /// Makes a quota's unconfirmed tokens available.
+    Forgive(BucketId),
 }
 
 /// The replicated state of the simulation. Cheap to clone.
@@ -55,6 +57,8 @@ pub struct Replica {
     pub leaving: OrdSet<NodeId>,
     /// Whether the cluster's feature level supports standing shares.
     pub has_shares: bool,
+    /// The entry from which quotas keep tallies. A later one than 0 stands for an upgrade.
+    pub tallies_from: usize,
     /// Only with injected share bugs: see [`super::unsound`].
     pub(super) memory: Memory,
     /// Only with [`Mutation::DeltaReports`]: the sums that this bug adds up.
@@ -78,6 +82,7 @@ impl Replica {
             members: members.iter().copied().collect(),
             leaving: OrdSet::new(),
             has_shares: false,
+            tallies_from: usize::MAX,
             memory: Memory::default(),
             sums: OrdMap::new(),
             past: OrdMap::new(),
@@ -111,6 +116,9 @@ impl Replica {
     fn change(&mut self, change: &Change, mutation: Option<Mutation>) {
         match change {
             Change::Revoke => {}
+            Change::Forgive(id) => {
+                self.buckets.forgive(&self.limits, self.at, id);
+            }
             Change::SetLimit(name, rule) => {
                 if let Some(limit) = self.limits.get_mut(name) {
                     *limit = Limit {
@@ -162,7 +170,8 @@ impl Replica {
     }
 
     pub(super) fn serve_soundly(&mut self, acquires: &[Acquire]) -> Served {
-        self.buckets.serve(&self.limits, self.at, TERMS, self.sharers(), acquires)
+        let sharing = Sharing { members: self.sharers(), tallies: self.applied >= self.tallies_from };
+        self.buckets.serve(&self.limits, self.at, TERMS, sharing, acquires)
     }
 
     /// The injected bug: processes expiries or reports before the refill instead of after it.

@@ -47,6 +47,8 @@ pub enum Scenario {
     UndoneRequests,
     /// Metered calls that reserve tokens and settle when they end, with random faults: see [`super::costs`].
     Costs,
+    /// Light, busy and metered callers under a quota, with random faults: see [`super::quotas`].
+    Quotas,
     /// Only a steady load, for [`super::figures`].
     Steady(Steady),
 }
@@ -64,7 +66,7 @@ pub struct Steady {
 
 impl Scenario {
     /// All scenarios that check correctness. The others only measure.
-    pub const ALL: [Self; 13] = [
+    pub const ALL: [Self; 14] = [
         Self::Chance,
         Self::LateAnswers,
         Self::UnknownCommit,
@@ -78,6 +80,7 @@ impl Scenario {
         Self::FastClocks,
         Self::UndoneRequests,
         Self::Costs,
+        Self::Quotas,
     ];
 
     /// The name on the command line.
@@ -97,6 +100,7 @@ impl Scenario {
             Self::FastClocks => "fast-clocks",
             Self::UndoneRequests => "undone-requests",
             Self::Costs => "costs",
+            Self::Quotas => "quotas",
             Self::Steady(_) => "steady",
         }
     }
@@ -114,7 +118,7 @@ impl Scenario {
     /// The start time and the first scene, if the scenario has one.
     pub(super) fn opening(self) -> Option<(u64, Scene)> {
         match self {
-            Self::Chance | Self::LateAnswers | Self::Costs => None,
+            Self::Chance | Self::LateAnswers | Self::Costs | Self::Quotas => None,
             it if it.is_about_shares() => None,
             Self::Steady(_) => Some((2 * SECOND_US, Scene::Load)),
             _ => Some((2 * SECOND_US, Scene::Leader { patience_us: 6 * SECOND_US })),

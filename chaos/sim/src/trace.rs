@@ -1,6 +1,7 @@
 //! The externally observed trace of a run, and the checks on it.
 
 use super::{
+    charged::WindowAccounts,
     replica::{Change, Payload},
     worker::{Source, Spending},
 };
@@ -57,7 +58,7 @@ pub struct Trace {
     pub acknowledged: Vec<(u64, u64)>,
     /// Log entries that some node applied.
     pub entries: usize,
-    allowances: BTreeMap<AllowanceId, (BucketId, u64, Wall)>,
+    pub(super) allowances: BTreeMap<AllowanceId, (BucketId, u64, Wall)>,
     rules: BTreeMap<Name, Vec<Rule>>,
     /// When each tenancy ended: real time at which the first node applied that.
     ended: BTreeMap<(NodeId, u32), u64>,
@@ -70,7 +71,11 @@ pub struct Trace {
     changed_by: Vec<(Name, usize)>,
     /// Per bucket: the tokens that calls cost beyond their reservations, and the part of that debt left unpaid when a
     /// process or the run ended.
-    owed: BTreeMap<BucketId, (u64, u64)>,
+    pub(super) owed: BTreeMap<BucketId, (u64, u64)>,
+    /// The accounts of each quota with a tally, by the end of their window.
+    pub(super) accounts: BTreeMap<(BucketId, Wall), WindowAccounts>,
+    /// Whether quotas had tallies from the start, so that G6 applies.
+    pub(super) is_tallied: bool,
 }
 
 impl Trace {
@@ -99,7 +104,7 @@ impl Trace {
     pub fn bucket(&mut self, id: &BucketId, bucket: &Bucket, real_us: u64) {
         let windows = self.windows.entry(id.clone()).or_default();
         if windows.last().is_none_or(|last| last.end < bucket.window_end()) {
-            let shares = bucket.shares().iter().map(|share| share.id).collect();
+            let shares = bucket.share_holders().map(|(_, share)| share).collect();
             windows.push(Window { begun_us: real_us, end: bucket.window_end(), shares });
         }
     }
@@ -162,6 +167,9 @@ impl Trace {
     /// A description of the first violation.
     pub fn check(&self) -> Result<(), String> {
         self.no_limit_is_exceeded()?;
+        if self.is_tallied {
+            self.accounts_bracket_the_use()?;
+        }
         self.no_window_is_exceeded()?;
         self.no_allowance_is_exceeded()?;
         self.no_share_is_spent_after_its_end()?;
@@ -229,7 +237,7 @@ impl Trace {
                     Rule::Rate(_) => None,
                 })
                 .max();
-            if amount.is_some_and(|amount| admitted > amount) {
+            if amount.is_some_and(|amount| admitted > amount + self.forgiven(id, window)) {
                 return Err(format!("G1: {} admitted {admitted} in the window that ends at {window:?}", id.limit));
             }
         }
@@ -312,9 +320,10 @@ impl Trace {
         Ok(())
     }
 
-    /// The total cost of calls against a quota is at most the sum of its windows plus the unpaid debt.
+    /// The total cost of calls against a quota is at most the sum of its windows plus the unpaid debt. With a tally, a
+    /// debt is booked even beyond the quota, and G6 checks that instead.
     fn what_is_owed_is_paid(&self) -> Result<(), String> {
-        for (id, (overrun, forgiven)) in &self.owed {
+        for (id, (overrun, forgiven)) in self.owed.iter().filter(|_| self.accounts.is_empty()) {
             let Some(Rule::Quota(quota)) = self.rules.get(&id.limit).and_then(|rules| rules.first()) else { continue };
             let spent = self.admits.iter().flat_map(|admit| &admit.spent).filter(|(of, _)| of == id).count() as u64;
             let most = quota.amount * self.windows(Some(id)) as u64;

@@ -8,7 +8,7 @@ use machine::{
     bucket::{AllowanceId, Bucket, Share, Spent},
     limit::Rule,
     member::NodeId,
-    time::Tick,
+    time::{Tick, Wall},
 };
 use std::sync::Arc;
 
@@ -17,6 +17,8 @@ use std::sync::Arc;
 pub struct Memory {
     /// Every share that was ever granted.
     granted: OrdMap<AllowanceId, Share>,
+    /// The size and the window of each unconfirmed allowance that was not closed yet.
+    pub(super) unconfirmed: OrdMap<AllowanceId, (u64, Wall)>,
 }
 
 /// Ids from here on are not real nodes. A share that is never disowned is recorded under such an id.
@@ -24,6 +26,7 @@ const NOT_A_NODE: NodeId = 1_000;
 
 impl Replica {
     pub(super) fn serve_shares(&mut self, acquires: &[Acquire], mutation: Mutation) -> Served {
+        let acquires = &self.mischarge(acquires, mutation);
         self.before(acquires, mutation);
         let before = self.buckets.buckets.clone();
         let mut served = self.serve_soundly(acquires);
@@ -79,7 +82,7 @@ impl Replica {
     }
 
     /// Adds tokens that the bucket never granted, by closing a fake share.
-    fn return_to(&mut self, id: &BucketId, tokens: u64) {
+    pub(super) fn return_to(&mut self, id: &BucketId, tokens: u64) {
         let Some(bucket) = self.buckets.buckets.get_mut(id).filter(|_| tokens > 0) else { return };
         let share = Share {
             id: AllowanceId::MAX - 1,
@@ -108,7 +111,9 @@ impl Replica {
         match (mutation, &mut grant.refill) {
             (Mutation::BucketKeepsShareRate, _) => self.change_share(node, grant, |share| share.one_of = u32::MAX),
             (Mutation::BucketKeepsShareRoom, _) => self.change_share(node, grant, |share| share.burst = 0),
-            (Mutation::ShareToWindowEnd, Refill::Never { ttl_us }) => *ttl_us = *ttl_us / 98 * 100,
+            (Mutation::ShareToWindowEnd, Refill::Never { ttl_us } | Refill::Reported { ttl_us }) => {
+                *ttl_us = *ttl_us / 98 * 100
+            }
             _ => {}
         }
     }

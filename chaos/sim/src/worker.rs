@@ -98,12 +98,12 @@ pub type Spending = Vec<(BucketId, Source)>;
 /// A slot's observable state, compared before and after a request.
 struct Seen {
     held: Vec<ledger::HeldAllowance>,
-    share: Option<ledger::HeldShare>,
+    shares: Vec<ledger::HeldShare>,
 }
 
 impl Seen {
     fn of(slot: &Slot, now_us: u64) -> Self {
-        Self { held: slot.held(), share: slot.held_share(now_us) }
+        Self { held: slot.held(), shares: slot.held_standing().into_iter().chain(slot.held_share(now_us)).collect() }
     }
 
     /// The source that was spent from since this observation.
@@ -111,8 +111,10 @@ impl Seen {
         let after = Self::of(slot, now_us);
         let changed = after.held.iter().find(|held| self.held.iter().all(|old| old != *held));
         let allowance = changed.map(|held| Source::Allowance(held.allowance));
-        let used = |share: &ledger::HeldShare| self.share.is_none_or(|old| old.used != share.used);
-        let share = after.share.filter(used).map(|share| Source::Share(share.share, share.tenancy));
+        let used = |share: &ledger::HeldShare| {
+            self.shares.iter().all(|old| (old.share, old.used) != (share.share, share.used))
+        };
+        let share = after.shares.iter().copied().find(used).map(|share| Source::Share(share.share, share.tenancy));
         allowance.or(share).map(|source| (slot.id().clone(), source))
     }
 }

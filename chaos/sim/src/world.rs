@@ -7,6 +7,7 @@ use super::{
     endings::Ending,
     mutation::Mutation,
     node::{Context, LocalClock, Node, Packet, Wake},
+    quotas,
     random::Random,
     replica::{Change, Replica},
     scenario::{LateAcks, Scenario, Scene},
@@ -49,6 +50,8 @@ pub(super) enum Event {
     Write,
     /// The next call in the costs scenario.
     Call,
+    /// The next request in the quota scenario.
+    Quota,
     Adversary(Attack),
     Scene(Scene),
     Share(Move),
@@ -127,7 +130,8 @@ impl World {
         let mut random = Random::new(seed);
         // A scripted scenario has only its own faults.
         let is_about_shares = scenario.is_about_shares();
-        let by_chance = matches!(scenario, Scenario::Chance | Scenario::Costs) || is_about_shares;
+        let is_about_quotas = scenario == Scenario::Quotas;
+        let by_chance = matches!(scenario, Scenario::Chance | Scenario::Costs) || is_about_quotas || is_about_shares;
         let voter_count = if random.chance(250) && by_chance { 5 } else { 3 };
         let voters: Vec<NodeId> = (1..=voter_count).collect();
         let learner_count = random.between(0, 1);
@@ -144,6 +148,7 @@ impl World {
         let narrow = Rule::Rate(Rate { tokens: 10, period_us: SECOND_US, burst: random.between(1, 30) });
         let amount = random.between(30, 200) * if is_about_shares { 3 } else { 1 };
         let quota = Rule::Quota(Quota { amount, window: Window::Minute });
+        let quota = if is_about_quotas { quotas::rule(&mut random) } else { quota };
         let names = ["rate", "narrow", "quota"].map(|name| Name::new(name).ok());
         let limits: Vec<(Name, Rule)> =
             names.into_iter().zip([rate, narrow, quota]).filter_map(|(name, rule)| Some((name?, rule))).collect();
@@ -151,7 +156,14 @@ impl World {
         let window_ends_ms = random.between(4_000, 9_000);
         let wall = Wall(1_795_348_800_000 + 60_000 - window_ends_ms);
         let mut initial = Replica::new(&limits, &all, wall);
-        initial.has_shares = is_about_shares || (by_chance && random.chance(500));
+        initial.has_shares = is_about_quotas || is_about_shares || (by_chance && random.chance(500));
+        // Some runs stay below the feature level of tallies, and some are upgraded to it.
+        initial.tallies_from = match seed % 4 {
+            _ if is_about_quotas => 0,
+            1 if initial.has_shares => 100,
+            2 | 3 if initial.has_shares => 0,
+            _ => usize::MAX,
+        };
         let mut nodes = BTreeMap::new();
         let extreme = random.chance(500);
         for id in &all {
@@ -181,7 +193,7 @@ impl World {
             nodes.insert(*id, node);
         }
         let lossy = random.chance(400) && by_chance && !scenario.is_exact();
-        let heals_us = random.between(7, 11) * SECOND_US * if is_about_shares { 2 } else { 1 };
+        let heals_us = random.between(7, 11) * SECOND_US * if is_about_shares || is_about_quotas { 2 } else { 1 };
         let heals_us = if matches!(scenario, Scenario::Steady(_)) { u64::MAX / 4 } else { heals_us };
         let subjects = |limit: &Name| BucketId { limit: limit.clone(), subject: b"anna".as_slice().into() };
         let mut world = Self {
@@ -206,10 +218,14 @@ impl World {
             buckets: limits
                 .iter()
                 .map(|(name, _)| subjects(name))
-                .chain(limits.first().into_iter().flat_map(|(name, _)| sharing::subjects(name)))
+                .chain(
+                    if is_about_quotas { limits.last() } else { limits.first() }
+                        .into_iter()
+                        .flat_map(|(name, _)| sharing::subjects(name)),
+                )
                 .collect(),
             writes: 0,
-            removes: !learners.is_empty(),
+            removes: !learners.is_empty() && !is_about_quotas,
             changes_limits: random.chance(200),
             hostile,
             slow: (random.chance(300) && by_chance && !scenario.is_exact()).then(|| random.between(1, voter_count)),
@@ -224,6 +240,7 @@ impl World {
             learners,
             random,
         };
+        world.trace.is_tallied = initial.tallies_from == 0;
         for id in all {
             world.schedule(id * 300, Event::Tick(id));
         }
@@ -234,7 +251,7 @@ impl World {
         // Half of the adversaries run without random faults, which would only get in their way.
         if by_chance
             && !scenario.is_exact()
-            && (!hostile || world.random.chance(if is_about_shares { 200 } else { 500 }))
+            && (!hostile || is_about_quotas || world.random.chance(if is_about_shares { 200 } else { 500 }))
         {
             world.schedule(2_000_000, Event::Fault);
         }
@@ -252,6 +269,9 @@ impl World {
             } else {
                 world.schedule(2_000_000, Event::Share(Move::Choose { bucket: FIRST_SUBJECT, patience_us }));
             }
+        } else if is_about_quotas {
+            world.schedule(1_500_000, Event::Quota);
+            world.schedule(1_500_000, Event::Call);
         } else if scenario == Scenario::Costs {
             world.schedule(1_500_000, Event::Call);
         } else if hostile {
@@ -323,6 +343,8 @@ impl World {
         }
         self.all().into_iter().for_each(|id| drop(self.abandon_calls(id)));
         let verdict = self.trace.check().and_then(|()| self.full_rate_is_reached(admitted_before));
+        let verdict =
+            verdict.and_then(|()| if self.scenario == Scenario::Quotas { self.quotas_are_settled() } else { Ok(()) });
         Outcome {
             admits: self.trace.admits.len() as u64,
             refused: self.trace.refused,
@@ -380,6 +402,7 @@ impl World {
             Event::Restart(id) => self.restart(id),
             Event::Heal => self.heal(),
             Event::Write => self.write(),
+            Event::Quota => self.next_quota_request(),
             Event::Call => self.next_call(),
             Event::Adversary(attack) => self.attack(attack),
             Event::Scene(scene) => self.scene(scene),
