@@ -35,6 +35,8 @@ pub enum NodeCommand {
     Certificate(CertificateVerb),
     /// Recover from the permanent loss of a majority by making this node the only member.
     Recover(Box<Recover>),
+    /// Convert a stopped node's data directory from the format of commit 8528e00.
+    Migrate(Box<crate::migrate::MigrateArgs>),
     /// Inspect and restore snapshots (backups).
     #[command(subcommand)]
     Snapshot(LocalSnapshotVerb),

@@ -9,7 +9,10 @@ use pki::{
     pending::Pending,
     store::{Permissions, Store, remove, write},
 };
-use std::path::{Path, PathBuf};
+use std::{
+    collections::BTreeMap,
+    path::{Path, PathBuf},
+};
 use storage::layout::DataDir;
 
 /// A data directory that this process owns.
@@ -50,8 +53,27 @@ pub(crate) fn folders(data: &DataDir) -> raft::Folders {
     raft::Folders { log: data.log(), checkpoint: data.checkpoint(), snapshots: data.snapshots() }
 }
 
+/// Opens and locks a data directory without reading its identity.
+pub(crate) fn lock(folder: &Path) -> Result<DataDir, DirectoryError> {
+    DataDir::open(folder).map_err(|error| match error {
+        storage::Error::Locked { .. } => DirectoryError::InUse(error),
+        error => DirectoryError::Storage(error),
+    })
+}
+
+/// Everything that a stopped node of any release knows, whether or not its directory is migrated.
+///
+/// # Errors
+/// The data is damaged, or a disk operation fails.
+pub fn recovered(data: &DataDir) -> Result<raft::Recovered, raft::StartError> {
+    if NodeIdentity::of_first_layout(&data.identity()).is_none() {
+        return raft::Recovered::read(&folders(data));
+    }
+    Ok(raft::Migration::read(&crate::migrate::old_folders(data), &BTreeMap::new())?.recovered())
+}
+
 /// The file that holds a new cluster's first entry until it has been applied.
-const FIRST_ENTRY: &str = "first-entry.json";
+pub(crate) const FIRST_ENTRY: &str = "first-entry.json";
 
 impl Directory {
     /// Opens and locks the configured data directory, creating it if needed.
@@ -59,10 +81,7 @@ impl Directory {
     /// # Errors
     /// [`DirectoryError`].
     pub fn open(settings: &NodeConfig) -> Result<Self, DirectoryError> {
-        let data = DataDir::open(&settings.data_dir).map_err(|error| match error {
-            storage::Error::Locked { .. } => DirectoryError::InUse(error),
-            error => DirectoryError::Storage(error),
-        })?;
+        let data = lock(&settings.data_dir)?;
         let store = Store::open(data.pki())?;
         let identity = NodeIdentity::load(&data.identity())?;
         if let Some(identity) = identity.as_ref().filter(|identity| identity.name != settings.name) {

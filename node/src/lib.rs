@@ -25,6 +25,7 @@ pub mod key_uses;
 mod load;
 pub mod logging;
 pub mod logins;
+pub mod migrate;
 pub mod operators;
 pub mod ops;
 pub mod ownership;

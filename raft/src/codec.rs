@@ -5,6 +5,7 @@
 //! and `tests/frozen` holds bytes that must stay readable. openraft's types are never encoded directly; `form` holds
 //! our own equivalents.
 
+pub(crate) mod first_layout;
 pub(crate) mod form;
 #[cfg(test)]
 mod frozen;
@@ -89,6 +90,11 @@ pub(crate) fn record_of(content: &[u8]) -> Vec<u8> {
 /// # Errors
 /// [`CodecError`], also for hostile input.
 pub fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, CodecError> {
+    decode_plain(content(record)?)
+}
+
+/// A record's content, after its version and checksum are verified.
+fn content(record: &[u8]) -> Result<&[u8], CodecError> {
     let (head, content) = record.split_at_checked(HEAD_BYTES).ok_or(CodecError::Short)?;
     let &[version, a, b, c, d] = head else { return Err(CodecError::Short) };
     if version != VERSION {
@@ -97,7 +103,7 @@ pub fn decode<T: DeserializeOwned>(record: &[u8]) -> Result<T, CodecError> {
     if u32::from_le_bytes([a, b, c, d]) != checksum(version, content) {
         return Err(CodecError::Checksum);
     }
-    decode_plain(content)
+    Ok(content)
 }
 
 /// Encodes without version and checksum, for keys: their bytes must never change, and their files have checksums.
@@ -158,6 +164,9 @@ mod tests {
         #[test]
         fn hostile_bytes_never_panic(bytes in proptest::collection::vec(any::<u8>(), 0..512)) {
             let _ = decode::<form::AppendForm>(&bytes);
+            let mut record = [&[VERSION, 0, 0, 0, 0], bytes.as_slice()].concat();
+            seal(&mut record);
+            let _ = (first_layout::record(&record), first_layout::entry(&record));
             let _ = decode_plain::<form::EntryForm>(&bytes);
             let _ = decode_plain::<(machine::RecordKey, machine::Record)>(&bytes);
         }

@@ -143,7 +143,7 @@ pub fn reports(reports: Vec<Report>) {
 pub fn snapshot(reader: Reader) -> Option<State> {
     let place: LogPositionForm = codec::decode(reader.head()).ok()?;
     let _: SnapshotMeta = place.try_into().ok()?;
-    state_store::state_of(reader).ok()
+    state_store::state_of_backup(reader).ok()
 }
 
 /// The key and the value of a record of the state, as checkpoints and snapshots hold it.

@@ -3,7 +3,7 @@
 
 use crate::{
     codec::{self, form::LogPositionForm},
-    state_store::{StateStoreError, state_of},
+    state_store::{StateStoreError, state_of_backup},
 };
 use machine::{At, audit::AuditEntry, member::NodeId, resource::Kind};
 use std::{collections::BTreeSet, path::Path, sync::Arc};
@@ -79,7 +79,7 @@ impl InspectError {
 /// # Errors
 /// [`InspectError`] if no node would accept the file.
 pub fn audit_log(file: &Path) -> Result<Vec<(u64, Arc<AuditEntry>)>, InspectError> {
-    let state = state_of(Reader::open(file)?).map_err(|error| InspectError::of(file, error))?;
+    let state = state_of_backup(Reader::open(file)?).map_err(|error| InspectError::of(file, error))?;
     Ok(state.audit.into_iter().collect())
 }
 
@@ -92,7 +92,7 @@ pub fn inspect(file: &Path) -> Result<Inspected, InspectError> {
     let reader = Reader::open(file)?;
     let bytes = reader.file_bytes()?;
     let place: LogPositionForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;
-    let state = state_of(reader).map_err(content)?;
+    let state = state_of_backup(reader).map_err(content)?;
     let registry = &state.registry;
     let documents = |kind: Kind| registry.documents_of(kind).count();
     let counts = [

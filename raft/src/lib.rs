@@ -50,6 +50,7 @@ mod lead;
 mod maintenance;
 mod majority;
 mod membership;
+mod migration;
 mod node;
 mod offline;
 mod peers;
@@ -63,6 +64,7 @@ mod timing;
 mod types;
 
 pub use adapt::server::RaftService;
+pub use codec::first_layout::FirstLayoutInitialize;
 pub use digest::Digest;
 pub use environment::{DiskPause, Environment, SimulatedEnvironment};
 pub use handle::{
@@ -71,6 +73,7 @@ pub use handle::{
 pub use holdings::{HeldTokens, Holdings};
 pub use inspect::{InspectError, Inspected, InspectedMember, audit_log, inspect};
 pub use majority::NoMajority;
+pub use migration::Migration;
 pub use offline::Recovered;
 pub use session::server::LeaderService;
 pub use start::{

@@ -13,7 +13,7 @@ use crate::{
     environment::Environment,
     inspect::InspectError,
     start::{Folders, StartError},
-    state_store::{IncomingSnapshot, StateStore, StateStoreError, state_of},
+    state_store::{IncomingSnapshot, StateStore, StateStoreError, state_of_backup},
 };
 use bytes::Bytes;
 use machine::{Actor, At, Command, Outcome, Proposal, RequestId, State, member::NodeId};
@@ -43,39 +43,16 @@ impl Recovered {
     /// # Errors
     /// The data is damaged, or a disk operation fails. The message names the file.
     pub fn read(folders: &Folders) -> Result<Self, StartError> {
-        let log = storage::Log::open(&folders.log, settings()).map_err(StateStoreError::from)?;
+        let log = open_log(folders)?;
         let (state_store, mut applied) = StateStore::open(folders, &Environment::System)?;
         if let Some(held) = state_store.newest().filter(|held| index(held.place.last) > applied.index()) {
             let last = held.place.last;
             applied = state_store.install(IncomingSnapshot::Held(held), last)?;
         }
-        let AppliedState { mut state, mut last, mut membership, .. } = applied;
-        let end = log.last_index().map_or(0, |last| last.saturating_add(1));
-        loop {
-            let next = index(last).saturating_add(1);
-            if next >= end {
-                break;
-            }
-            let records = log.read(next..end, READ_BYTES_MAX).map_err(StateStoreError::from)?;
-            if records.first().is_none_or(|record| record.index != next) {
-                let folder = folders.log.display();
-                return Err(StartError::Damaged(format!(
-                    "{folder}: entry {next} is missing after the newest stored state"
-                )));
-            }
-            for record in records {
-                let entry: EntryForm = codec::decode(&record.bytes).map_err(StateStoreError::from)?;
-                match &entry.payload {
-                    PayloadForm::Blank => {}
-                    PayloadForm::Proposals(proposals) => drop(state.apply_entry(record.index, proposals)),
-                    PayloadForm::Membership(changed) => {
-                        membership = StoredMembershipForm { set_by: Some(entry.id), membership: changed.clone() };
-                    }
-                }
-                last = Some(entry.id);
-            }
-        }
-        Ok(Self::new(state, last, &membership.membership))
+        for_each_entry(&log, folders, applied.last, codec::decode, |entry| {
+            applied = advance(std::mem::take(&mut applied), &entry);
+        })?;
+        Ok(Self::of(applied))
     }
 
     /// Reads the whole state from a snapshot file.
@@ -86,8 +63,12 @@ impl Recovered {
         let content = |error: StateStoreError| InspectError::of(file, error);
         let reader = Reader::open(file)?;
         let place: LogPositionForm = codec::decode(reader.head()).map_err(|error| content(error.into()))?;
-        let state = state_of(reader).map_err(content)?;
+        let state = state_of_backup(reader).map_err(content)?;
         Ok(Self::new(state, place.last, &place.membership.membership))
+    }
+
+    pub(crate) fn of(applied: AppliedState) -> Self {
+        Self::new(applied.state, applied.last, &applied.membership.membership)
     }
 
     fn new(state: State, last: Option<LogIdForm>, membership: &MembershipForm) -> Self {
@@ -120,7 +101,7 @@ impl Recovered {
     /// # Errors
     /// A disk operation fails.
     pub fn become_only_member(self, folders: &Folders, node: NodeId, address: &str) -> Result<(), StartError> {
-        let log = storage::Log::open(&folders.log, settings()).map_err(StateStoreError::from)?;
+        let log = open_log(folders)?;
         let last = self.next();
         if log.vote().is_none() {
             // Write a vote for a node that never participated. Without one, the node would consider its log lost.
@@ -142,8 +123,50 @@ impl Recovered {
     }
 }
 
-fn settings() -> storage::LogSettings {
-    storage::LogSettings { reserve_bytes: 0, ..storage::LogSettings::default() }
+/// Opens the log without reserving space.
+pub(crate) fn open_log(folders: &Folders) -> Result<storage::Log, StateStoreError> {
+    let settings = storage::LogSettings { reserve_bytes: 0, ..storage::LogSettings::default() };
+    Ok(storage::Log::open(&folders.log, settings)?)
+}
+
+/// Visits the log entries after `last`, in order. Fails if some of them were purged.
+pub(crate) fn for_each_entry(
+    log: &storage::Log,
+    folders: &Folders,
+    last: Option<LogIdForm>,
+    decode: fn(&[u8]) -> Result<EntryForm, codec::CodecError>,
+    mut visit: impl FnMut(EntryForm),
+) -> Result<(), StartError> {
+    let after = |index: Option<u64>| index.map_or(0, |index| index.saturating_add(1));
+    let mut next = after(last.map(|last| last.index));
+    let end = after(log.last_index().or_else(|| log.purged().map(|(index, _)| index)));
+    while next < end {
+        let records = log.read(next..end, READ_BYTES_MAX).map_err(StateStoreError::from)?;
+        if records.first().is_none_or(|record| record.index != next) {
+            let folder = folders.log.display();
+            return Err(StartError::Damaged(format!(
+                "{folder}: entry {next} is missing after the newest stored state"
+            )));
+        }
+        for record in records {
+            visit(decode(&record.bytes).map_err(StateStoreError::from)?);
+            next = record.index.saturating_add(1);
+        }
+    }
+    Ok(())
+}
+
+/// The state after one more entry.
+pub(crate) fn advance(applied: AppliedState, entry: &EntryForm) -> AppliedState {
+    let AppliedState { mut state, mut membership, .. } = applied;
+    match &entry.payload {
+        PayloadForm::Blank => {}
+        PayloadForm::Proposals(proposals) => drop(state.apply_entry(entry.id.index, proposals)),
+        PayloadForm::Membership(changed) => {
+            membership = StoredMembershipForm { set_by: Some(entry.id), membership: changed.clone() };
+        }
+    }
+    AppliedState::new(state, Some(entry.id), membership)
 }
 
 fn index(last: Option<LogIdForm>) -> u64 {
@@ -151,7 +174,9 @@ fn index(last: Option<LogIdForm>) -> u64 {
 }
 
 /// Waits for one write to the log.
-fn durable(write: impl FnOnce(Box<dyn FnOnce(Result<(), storage::Error>) + Send>)) -> Result<(), StartError> {
+pub(crate) fn durable(
+    write: impl FnOnce(Box<dyn FnOnce(Result<(), storage::Error>) + Send>),
+) -> Result<(), StartError> {
     let (done, written) = sync_channel(1);
     write(Box::new(move |result| drop(done.send(result))));
     let written = written.recv().unwrap_or(Ok(()));

@@ -133,7 +133,7 @@ impl StateStore {
             return Ok((Self { snapshots, newest, writing, ordered, checkpoint, blocking }, AppliedState::default()));
         }
         let mut store = Checkpoint::open(&folders.checkpoint)?;
-        let (applied, last) = match load(&mut store) {
+        let (applied, last) = match load(&mut store, &codec::decode) {
             Ok(Some(applied)) => {
                 let last = (applied.state.clone(), applied.last);
                 (applied, Some(last))
@@ -306,7 +306,7 @@ impl StateStore {
     fn read(&self, stored: &Stored) -> Result<(AppliedState, LogPositionForm), StateStoreError> {
         let reader = self.snapshots.read(stored)?;
         let place: LogPositionForm = codec::decode(reader.head())?;
-        Ok((AppliedState::new(state_of(reader)?, place.last, place.membership.clone()), place))
+        Ok((AppliedState::new(state_of(reader, &codec::decode)?, place.last, place.membership.clone()), place))
     }
 }
 
@@ -317,9 +317,26 @@ fn warn_if_failed(written: Result<usize, StateStoreError>) {
     }
 }
 
+/// Decodes the value of a record in one layout.
+type RecordDecoder<'a> = &'a (dyn Fn(&[u8]) -> Result<Record, codec::CodecError> + Sync);
+
+/// The state in the checkpoint or in the newest snapshot file, whichever is later. Writes no state.
+pub(crate) fn newest_stored(folders: &Folders, layout: RecordDecoder<'_>) -> Result<AppliedState, StateStoreError> {
+    let applied = load(&mut Checkpoint::open(&folders.checkpoint)?, layout)?.unwrap_or_default();
+    let snapshots = Snapshots::open(&folders.snapshots)?;
+    let Some(held) = newest(&snapshots)?.filter(|held| held.stored.index > applied.index()) else { return Ok(applied) };
+    let state = state_of(snapshots.read(&held.stored)?, layout)?;
+    Ok(AppliedState::new(state, held.place.last, held.place.membership))
+}
+
+/// The state in a backup of any release. A record that differs in the first layout is too short to decode as today's.
+pub(crate) fn state_of_backup(reader: Reader) -> Result<State, StateStoreError> {
+    state_of(reader, &|bytes| codec::decode(bytes).or_else(|error| codec::first_layout::record(bytes).or(Err(error))))
+}
+
 /// The state in a snapshot file, read to the end.
-pub(crate) fn state_of(mut reader: Reader) -> Result<State, StateStoreError> {
-    decode_in_background(|batch| {
+fn state_of(mut reader: Reader, layout: RecordDecoder<'_>) -> Result<State, StateStoreError> {
+    decode_in_background(layout, |batch| {
         for record in reader.by_ref().take(BATCH_RECORDS) {
             batch.push(record?);
         }
@@ -341,10 +358,10 @@ fn newest(snapshots: &Snapshots) -> Result<Option<CurrentSnapshot>, StateStoreEr
     Ok(None)
 }
 
-fn load(store: &mut Checkpoint) -> Result<Option<AppliedState>, StateStoreError> {
+fn load(store: &mut Checkpoint, layout: RecordDecoder<'_>) -> Result<Option<AppliedState>, StateStoreError> {
     let loaded = store.load(|loading| {
         let place: LogPositionForm = codec::decode(&loading.marker)?;
-        let state = decode_in_background(|batch| {
+        let state = decode_in_background(layout, |batch| {
             batch.extend(loading.records.by_ref().take(BATCH_RECORDS));
             Ok(())
         })?;
@@ -356,6 +373,7 @@ fn load(store: &mut Checkpoint) -> Result<Option<AppliedState>, StateStoreError>
 /// Builds a state from records, decoding them on a separate thread while the next ones are read. This nearly halves the
 /// startup time of a node with a million keys. `read` adds one batch of records; an empty batch marks the end.
 fn decode_in_background(
+    layout: RecordDecoder<'_>,
     mut read: impl FnMut(&mut Vec<KeyValue>) -> Result<(), StateStoreError>,
 ) -> Result<State, StateStoreError> {
     let (hand_over, batches) = sync_channel::<Vec<KeyValue>>(BATCHES_WAITING);
@@ -365,7 +383,7 @@ fn decode_in_background(
             let records = batches
                 .into_iter()
                 .flatten()
-                .map_while(|(key, value)| decode(&key, &value).map_err(|error| failed = Some(error)).ok());
+                .map_while(|(key, value)| decode(&key, &value, layout).map_err(|error| failed = Some(error)).ok());
             let state = State::from_records(records);
             match failed {
                 Some(error) => Err(error),
@@ -409,8 +427,8 @@ fn value(record: &Record) -> Result<Vec<u8>, StateStoreError> {
 
 /// Decodes a record. The cluster record comes first, so its feature level is checked before any record that a newer
 /// release may have made unreadable.
-fn decode(key: &[u8], value: &[u8]) -> Result<(RecordKey, Record), StateStoreError> {
-    match (codec::decode_plain(key)?, codec::decode(value)?) {
+fn decode(key: &[u8], value: &[u8], layout: RecordDecoder<'_>) -> Result<(RecordKey, Record), StateStoreError> {
+    match (codec::decode_plain(key)?, layout(value)?) {
         (_, Record::Cluster(cluster)) if cluster.feature_level > FEATURE_LEVEL_MAX => {
             Err(StateStoreError::NewerRelease { level: cluster.feature_level })
         }

@@ -14,6 +14,8 @@ use std::{
 pub struct Ctl {
     context: PathBuf,
     endpoints: Vec<String>,
+    /// A wrapper command that runs the program, with its arguments.
+    under: Vec<String>,
 }
 
 /// A finished run.
@@ -32,7 +34,13 @@ pub struct Ran {
 impl Ctl {
     /// Uses the given context file.
     pub fn new(context: impl Into<PathBuf>) -> Self {
-        Self { context: context.into(), endpoints: Vec::new() }
+        Self { context: context.into(), endpoints: Vec::new(), under: Vec::new() }
+    }
+
+    /// The same operator, running the program through a wrapper command such as `faketime`.
+    #[must_use]
+    pub fn under(self, wrapper: &[&str]) -> Self {
+        Self { under: wrapper.iter().map(|&word| word.to_owned()).collect(), ..self }
     }
 
     /// The context file.
@@ -45,6 +53,7 @@ impl Ctl {
     pub fn at(&self, endpoints: &[&str]) -> Self {
         Self {
             context: self.context.clone(),
+            under: self.under.clone(),
             endpoints: endpoints.iter().map(|&endpoint| endpoint.to_owned()).collect(),
         }
     }
@@ -56,8 +65,9 @@ impl Ctl {
 
     /// Like `run`, with text on standard input.
     pub fn run_with_input<S: AsRef<OsStr>>(&self, arguments: impl IntoIterator<Item = S>, input: &str) -> Ran {
-        let mut command = Command::new(programs::quoratectl());
-        command.arg("--context").arg(&self.context);
+        let mut words = self.under.iter().map(OsStr::new).chain([programs::quoratectl().as_os_str()]);
+        let mut command = Command::new(words.next().expect("the program at least"));
+        command.args(words).arg("--context").arg(&self.context);
         for endpoint in &self.endpoints {
             command.arg("--endpoint").arg(endpoint);
         }

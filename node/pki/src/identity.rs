@@ -7,7 +7,10 @@ use super::{
 };
 use machine::{Name, member::NodeId};
 use serde::{Deserialize, Serialize};
-use std::path::Path;
+use std::{
+    io::{BufReader, Read},
+    path::Path,
+};
 
 /// The identity of the node that owns a data directory.
 #[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
@@ -28,7 +31,8 @@ pub struct NodeIdentity {
     pub took_part: bool,
     /// The other nodes at the time of the join. Used until the node's own state has their addresses.
     pub peers: Vec<KnownPeer>,
-    /// The registry revision at which `peers` were eligible to vote; 0 for a cluster's first node.
+    /// The registry revision at which `peers` were eligible to vote; 0 for a cluster's first node. Always
+    /// written: see [`Self::of_first_layout`].
     #[serde(default)]
     pub peers_revision: u64,
     /// Whether certificates are signed by an external CA. If so, no node holds the CA key.
@@ -105,6 +109,11 @@ impl NodeIdentity {
         if length > FILE_BYTES_MAX {
             return Err(damaged("it is too large to be the identity of a node".to_owned()));
         }
+        if Self::of_first_layout(file).is_some() {
+            let what = "the data directory is in the format of commit 8528e00: stop all nodes and run `quorate migrate` \
+                        (see docs/upgrade.md)";
+            return Err(damaged(what.to_owned()));
+        }
         let bytes = std::fs::read(file).map_err(|source| PkiError::File { file: file.to_owned(), source })?;
         let identity: Self = serde_json::from_slice(&bytes)
             .map_err(|error| damaged(format!("it is not the identity of a node: {error}")))?;
@@ -115,6 +124,19 @@ impl NodeIdentity {
             )));
         }
         Ok(Some(identity))
+    }
+
+    /// Reads the file if it has the first layout (commit 8528e00), the only one without `peers_revision`. Its peers are
+    /// dropped, because they have no public keys.
+    #[must_use]
+    pub fn of_first_layout(file: &Path) -> Option<Self> {
+        let reader = BufReader::new(std::fs::File::open(file).ok()?.take(FILE_BYTES_MAX));
+        let mut fields: serde_json::Map<_, _> = serde_json::from_reader(reader).ok()?;
+        if fields.contains_key("peers_revision") {
+            return None;
+        }
+        fields.get_mut("peers")?.as_array_mut()?.clear();
+        serde_json::from_value(fields.into()).ok().filter(|identity: &Self| identity.format == FORMAT)
     }
 
     /// Writes the file atomically.
