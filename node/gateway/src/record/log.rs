@@ -299,19 +299,19 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
 }
 
 /// The path for the log and for traces, without any key secret that a client put into it and without values that the
-/// route's masks match.
+/// route's masks match. A request without a route may have been meant for any route.
 pub(crate) fn scrubbed_path(context: &RequestContext) -> Cow<'_, str> {
-    let path = context.path();
-    if context.stage == Stage::Route && path.contains('%') {
+    let mut path = credential::without_secrets(context.path());
+    if context.stage == Stage::Route && context.path().contains('%') {
         // The request may have been rejected before its percent-escapes were normalized.
-        let decoded = percent_decode_str(path).decode_utf8_lossy();
+        let decoded = percent_decode_str(context.path()).decode_utf8_lossy();
         if let Cow::Owned(cut) = credential::without_secrets(&decoded) {
-            return Cow::Owned(cut);
+            path = Cow::Owned(cut);
         }
     }
-    let path = credential::without_secrets(path);
     // All masks apply: readers of the log are exempt from none.
-    let Some(masks) = context.route().and_then(|route| route.masks.as_ref()) else { return path };
+    let masks = context.route().map_or(&context.snapshot.plan.compiled.unrouted_masks, |route| &route.masks);
+    let Some(masks) = masks else { return path };
     // A normalized path keeps escapes such as `%40` and `%20`, which would hide a value from the masks.
     let decoded = path.contains('%').then(|| percent_decode_str(&path).decode_utf8_lossy().into_owned());
     let masked = decoded.and_then(|decoded| masks.logged(&decoded)).or_else(|| masks.logged(&path));
