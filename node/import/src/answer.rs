@@ -74,6 +74,9 @@ impl ResponseDraft {
 /// # Errors
 /// The reason why the redirect has no equivalent. The route is left unchanged.
 pub fn redirect(route: &mut RouteDraft, url: &str, status: u64) -> Result<Option<&'static str>, String> {
+    if url.len() > path::URL_BYTES_MAX {
+        return Err(format!("the URL of a redirect has at most {} bytes", path::URL_BYTES_MAX));
+    }
     let url = url.replace("${", "$").replace('}', "");
     let (origin, rest) = split_origin(&url);
     let mut paths: Vec<PathRule> = route.paths.iter().map(|rule| path::exact(&rule.pattern, None)).collect();

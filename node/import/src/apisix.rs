@@ -59,7 +59,8 @@ struct Apisix<'a> {
 /// If the text is not an APISIX configuration.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let root = tree::read(&draft.file, text).map_err(|place| vec![place])?;
-    let root = Lookup::root(&root);
+    let budget = std::rc::Rc::clone(&draft.budget);
+    let root = Lookup::root(&root, &budget);
     if !["routes", "services", "upstreams", "consumers"].iter().any(|key| root.get(key).is_there()) {
         let message =
             "is no standalone configuration of APISIX, which has routes: conf/apisix.yaml, not conf/config.yaml";
@@ -88,6 +89,9 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     };
     consumer::read(draft, root);
     for route in root.get("routes").maps() {
+        if !apisix.global.iter().all(|plugin| budget.spend(1, plugin.cost())) {
+            break;
+        }
         read_route(draft, &apisix, route);
     }
     Ok(())

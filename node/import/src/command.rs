@@ -62,7 +62,8 @@ pub enum ImportError {
 }
 
 fn listed(places: &[Diagnostic]) -> String {
-    let mut lines: Vec<String> = places.iter().take(PLACES_MAX).map(ToString::to_string).collect();
+    let mut lines: Vec<String> =
+        places.iter().take(PLACES_MAX).map(|place| remark::plain(&place.to_string())).collect();
     if places.len() > PLACES_MAX {
         lines.push(format!("and {} more", places.len() - PLACES_MAX));
     }
@@ -100,7 +101,7 @@ pub fn run(options: &ImportOptions) -> Result<String, ImportError> {
             .write_all(translation.resources.as_bytes())
             .map_err(|error| ImportError::File(PathBuf::from("standard output"), error))?,
     }
-    Ok(report(options, &translation))
+    Ok(units::text::escaped(&report(options, &translation)).into_owned())
 }
 
 /// The name of the configuration in messages.
@@ -157,8 +158,13 @@ fn included(folder: &Path, pattern: &str) -> Result<Vec<(String, String)>, Strin
     if files.len() > INCLUDED_MAX {
         return Err(format!("{pattern:?}: {} files are too many: the most is {INCLUDED_MAX}", files.len()));
     }
+    let mut bytes = 0;
     let named = files.into_iter().map(|file| {
         let text = read(&file).map_err(|error| wrong(&file, &error))?;
+        bytes += text.len();
+        if bytes > TEXT_BYTES_MAX {
+            return Err(format!("{pattern:?}: all files together are larger than {TEXT_BYTES_MAX} bytes"));
+        }
         Ok((file.display().to_string(), text))
     });
     named.collect()

@@ -11,6 +11,7 @@ pub use route::{HeaderEdits, RouteDraft};
 
 use crate::{
     ImportSource,
+    budget::{BYTES_PER_OUTPUT_BYTE, ITEM_BYTES, ImportBudget},
     remark::{Remark, RemarkKind, plain},
 };
 use machine::Name;
@@ -20,6 +21,7 @@ use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
     fmt::Write,
+    rc::Rc,
     sync::Arc,
 };
 use units::Span;
@@ -59,6 +61,7 @@ pub struct DraftEntry {
 pub struct Draft {
     pub source: ImportSource,
     pub file: Arc<str>,
+    pub budget: Rc<ImportBudget>,
     pub entries: BTreeMap<Section, Vec<DraftEntry>>,
     /// Remarks that belong to no resource.
     pub remarks: Vec<Remark>,
@@ -135,6 +138,7 @@ impl Draft {
         Self {
             source,
             file: Arc::from(file),
+            budget: Rc::default(),
             entries: BTreeMap::new(),
             remarks: Vec::new(),
             keys: Vec::new(),
@@ -154,12 +158,14 @@ impl Draft {
 
     /// Creates a remark about a line of the main configuration file.
     pub fn remark(&self, kind: RemarkKind, line: u32, message: impl Into<String>) -> Remark {
-        Remark { kind, file: Arc::clone(&self.file), line, message: plain(&message.into()) }
+        let message = message.into();
+        self.budget.spend(1, ITEM_BYTES + message.len());
+        Remark { kind, file: Arc::clone(&self.file), line, message: plain(&message) }
     }
 
     /// Whether this text is new. A remark that applies to many resources is attached only to the first.
     pub fn is_news(&mut self, text: &str) -> bool {
-        self.said.insert(text.to_owned())
+        self.budget.spend(1, text.len()) && self.said.insert(text.to_owned())
     }
 
     /// Reserves a valid, unused name that is as close as possible to `wanted`.
@@ -170,7 +176,8 @@ impl Draft {
     /// The imported name of a consumer.
     pub fn consumer(&self, name: &str) -> String {
         // An unknown consumer must not map to the name of an existing one.
-        let unknown = || free_name(&mut self.names.get(&Section::Consumers).cloned().unwrap_or_default(), name);
+        let unknown =
+            || unused_name(self.names.get(&Section::Consumers).unwrap_or(&TakenNames::new()), &valid_name(name)).0;
         self.consumers.get(name).cloned().unwrap_or_else(unknown)
     }
 
@@ -238,6 +245,7 @@ impl Draft {
         if let Some(name) = self.shared.get(&key) {
             return name.clone();
         }
+        self.budget.spend(key.1.len(), BYTES_PER_OUTPUT_BYTE);
         let name = self.name(section, wanted);
         self.shared.insert(key, name.clone());
         self.put(section, name.clone(), fields, remarks);
@@ -247,7 +255,8 @@ impl Draft {
     /// Raises an upstream's idle timeout to at least `least`.
     pub fn raise_idle_timeout(&mut self, upstream: &str, least: Span) {
         let mut entries = self.entries.get_mut(&Section::Upstreams).into_iter().flatten();
-        let Some(DraftBody::Fields(fields)) = entries.find(|entry| entry.name == upstream).map(|entry| &mut entry.body)
+        let Some(DraftBody::Fields(fields)) =
+            entries.rfind(|entry| self.budget.spend(1, 1) && entry.name == upstream).map(|entry| &mut entry.body)
         else {
             return;
         };
@@ -298,20 +307,30 @@ impl Draft {
 
 /// Reserves an unused name that is as close as possible to `wanted`.
 fn free_name(taken: &mut TakenNames, wanted: &str) -> String {
+    let plain = valid_name(wanted);
+    let (name, number) = unused_name(taken, &plain);
+    taken.insert(plain, number);
+    taken.entry(name.clone()).or_insert(2);
+    name
+}
+
+fn valid_name(wanted: &str) -> String {
     let allowed = |letter: char| if letter.is_ascii_alphanumeric() || "._-+@".contains(letter) { letter } else { '-' };
     // Leave room for a numeric suffix.
     let plain: String = wanted.chars().map(allowed).take(Name::BYTES_MAX - 8).collect();
     let plain = plain.trim_matches(|letter: char| !letter.is_ascii_alphanumeric());
-    let plain = if plain.is_empty() { "unnamed" } else { plain };
+    if plain.is_empty() { "unnamed" } else { plain }.to_owned()
+}
+
+/// The first unused name that begins with `plain`, and the next suffix to try.
+fn unused_name(taken: &TakenNames, plain: &str) -> (String, u32) {
     let mut name = plain.to_owned();
     let mut number = taken.get(plain).copied().unwrap_or(2);
     while taken.contains_key(&name) {
         name = format!("{plain}-{number}");
         number += 1;
     }
-    taken.insert(plain.to_owned(), number);
-    taken.entry(name.clone()).or_insert(2);
-    name
+    (name, number)
 }
 
 #[cfg(test)]

@@ -50,6 +50,12 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
             draft.leave_out(Section::Consumers, "user", remarks);
             continue;
         }
+        if user.trim_start().starts_with(['=', '+', '-', '@']) && user.contains(['(', '|', '!']) {
+            let message =
+                format!("the user {user:?}: a spreadsheet would run this name in the list of users as a formula");
+            draft.leave_out(Section::Consumers, "user", remark(draft, message));
+            continue;
+        }
         if !seen.insert(user) {
             let remarks = remark(draft, format!("the user {user:?} is there before: the first line counted"));
             draft.leave_out(Section::Consumers, user, remarks);

@@ -51,7 +51,8 @@ const ROUTE_FIELDS: [&str; 23] = [
 /// If the text is not a Kong configuration.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let root = tree::read(&draft.file, text).map_err(|place| vec![place])?;
-    let root = Lookup::root(&root);
+    let budget = std::rc::Rc::clone(&draft.budget);
+    let root = Lookup::root(&root, &budget);
     let known = ["_format_version", "services", "routes", "upstreams", "consumers", "plugins"];
     if !known.iter().any(|key| root.get(key).is_there()) {
         let message = "is no declarative configuration of Kong, which has services and routes: \
@@ -61,6 +62,11 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let config = Config::new(draft, root);
     consumer::read(draft, &config);
     for route in &config.routes {
+        let inherited = route.service.and_then(|service| config.services.get(service)).into_iter();
+        let mut plugins = inherited.flat_map(|service| &service.plugins).chain(&config.plugins);
+        if !plugins.all(|plugin| budget.spend(1, plugin.cost())) {
+            break;
+        }
         read_route(draft, &config, route);
     }
     Ok(())
@@ -144,6 +150,7 @@ fn unmatched_condition(node: Lookup<'_>) -> Option<&'static str> {
 
 fn read_hosts(draft: &Draft, node: Lookup<'_>, route: &mut RouteDraft) {
     for host in node.get("hosts").items() {
+        draft.budget.spend(route.hosts.len(), 1);
         let Some(text) = host.text() else { continue };
         // Drop the port, because hosts are compared without it.
         let name = text
@@ -174,6 +181,9 @@ fn paths(draft: &Draft, config: &Config<'_>, node: Lookup<'_>, base: &str, route
     }
     let mut rules: Vec<PathRule> = Vec::new();
     for path in list {
+        if !draft.budget.spend(2, base.len()) {
+            break;
+        }
         let text = path.text().unwrap_or_else(|| "/".to_owned());
         let onto = |path: &str| match (strips, base.is_empty()) {
             (true, _) => Some(if base.is_empty() { "/".to_owned() } else { base.to_owned() }),
@@ -200,6 +210,7 @@ fn paths(draft: &Draft, config: &Config<'_>, node: Lookup<'_>, base: &str, route
             route.remarks.push(draft.remark(RemarkKind::Changed, path.line(), message));
         }
         for path in found.patterns {
+            draft.budget.spend(2, size_of::<PathRule>() + base.len() + path.pattern.len());
             let whole = (!base.is_empty()).then(|| format!("{base}{}", path.pattern.replace("{*", "{")));
             rules.push(path::exact(&path.pattern, whole.as_deref()));
         }

@@ -11,6 +11,7 @@
 
 mod answer;
 mod apisix;
+mod budget;
 pub mod command;
 mod cors;
 mod draft;
@@ -27,6 +28,7 @@ mod path;
 mod plugin;
 mod regex;
 mod remark;
+mod secret;
 mod settle;
 mod traefik;
 mod weight;
@@ -109,15 +111,18 @@ pub fn translate(
         return Err(vec![mistake(file_name, 0, message)]);
     }
     let mut draft = Draft::new(source, file_name);
-    match source {
-        ImportSource::Kong => kong::read(&mut draft, text)?,
-        ImportSource::Apisix => apisix::read(&mut draft, text)?,
-        ImportSource::Nginx => nginx::read(&mut draft, text, included)?,
-        ImportSource::Traefik => traefik::read(&mut draft, text)?,
-        ImportSource::Openapi => openapi::read(&mut draft, text)?,
-        ImportSource::Htpasswd => htpasswd::read(&mut draft, text)?,
-    }
-    settle::settle(draft)
+    let budget = std::rc::Rc::clone(&draft.budget);
+    budget.add_input(text.len());
+    let read = match source {
+        ImportSource::Kong => kong::read(&mut draft, text),
+        ImportSource::Apisix => apisix::read(&mut draft, text),
+        ImportSource::Nginx => nginx::read(&mut draft, text, included),
+        ImportSource::Traefik => traefik::read(&mut draft, text),
+        ImportSource::Openapi => openapi::read(&mut draft, text),
+        ImportSource::Htpasswd => htpasswd::read(&mut draft, text),
+    };
+    let translation = read.and_then(|()| settle::settle(draft));
+    if budget.is_spent() { Err(vec![mistake(file_name, 0, budget::TOO_LARGE)]) } else { translation }
 }
 
 /// A parse error at a line of a file.

@@ -1,5 +1,6 @@
 //! Navigates a YAML tree in which any part may be missing. Every lookup on a missing node yields a missing node.
 
+use crate::budget::{ITEM_BYTES, ImportBudget};
 use resources::tree::{TreeEntry, Value, YamlNode};
 
 /// A node of the tree, possibly missing. `null` counts as missing, because gateway exports write it for unset fields.
@@ -8,15 +9,25 @@ pub struct Lookup<'a> {
     node: Option<&'a YamlNode>,
     /// The line of the node's key, if it has one.
     line: u32,
+    budget: Option<&'a ImportBudget>,
 }
 
 impl<'a> Lookup<'a> {
-    pub fn root(node: &'a YamlNode) -> Self {
-        Self { node: Some(node), line: node.position.line }
+    pub fn root(node: &'a YamlNode, budget: &'a ImportBudget) -> Self {
+        Self { node: Some(node), line: node.position.line, budget: Some(budget) }
+    }
+
+    /// Counts work against the import's budget. Returns whether it may be done.
+    pub fn spend(self, count: usize, bytes: usize) -> bool {
+        self.budget.is_some_and(|budget| budget.spend(count, bytes))
+    }
+
+    fn of_entry(self, entry: &'a TreeEntry) -> Self {
+        Self { node: Some(&entry.value), line: entry.key_position.line, ..self }
     }
 
     fn value(self) -> Option<&'a Value> {
-        self.node.map(|node| &node.value).filter(|value| !matches!(value, Value::Null))
+        self.node.map(|node| &node.value).filter(|value| !matches!(value, Value::Null) && self.spend(1, 1))
     }
 
     pub fn is_there(self) -> bool {
@@ -35,24 +46,23 @@ impl<'a> Lookup<'a> {
 
     fn map(self) -> &'a [TreeEntry] {
         match self.value() {
-            Some(Value::Map(entries)) => entries,
+            // Comparing a key is much cheaper than copying it.
+            Some(Value::Map(entries)) if self.spend(entries.len() / 8, 1) => entries,
             _ => &[],
         }
     }
 
     /// A map's non-null entries, in document order.
     pub fn entries(self) -> impl Iterator<Item = (&'a str, Self)> {
-        let entries = self
-            .map()
-            .iter()
-            .map(|entry| (entry.key.as_str(), Self { node: Some(&entry.value), line: entry.key_position.line }));
+        let entries = self.map().iter().take_while(move |entry| self.spend(1, ITEM_BYTES + entry.key.len()));
+        let entries = entries.map(move |entry| (entry.key.as_str(), self.of_entry(entry)));
         entries.filter(|(_, value)| value.is_there())
     }
 
     /// A field of a map.
     pub fn get(self, key: &str) -> Self {
         let entry = self.map().iter().find(|entry| entry.key == key);
-        entry.map(|entry| Self { node: Some(&entry.value), line: entry.key_position.line }).unwrap_or_default()
+        entry.map(|entry| self.of_entry(entry)).unwrap_or_default()
     }
 
     /// A field of a map, whatever the case of its name.
@@ -69,10 +79,10 @@ impl<'a> Lookup<'a> {
     /// The items of a list. A single scalar counts as a list of one.
     pub fn items(self) -> Vec<Self> {
         match self.value() {
-            Some(Value::List(items)) => {
-                items.iter().map(|node| Self { node: Some(node), line: node.position.line }).collect()
+            Some(Value::List(items)) if self.spend(items.len(), ITEM_BYTES) => {
+                items.iter().map(|node| Self { node: Some(node), line: node.position.line, ..self }).collect()
             }
-            Some(Value::Map(_)) | None => Vec::new(),
+            Some(Value::List(_) | Value::Map(_)) | None => Vec::new(),
             Some(_) => vec![self],
         }
     }
@@ -85,7 +95,7 @@ impl<'a> Lookup<'a> {
     /// A string, number or boolean, as text.
     pub fn text(self) -> Option<String> {
         match self.value()? {
-            Value::Text(text) | Value::Number(text) => Some(text.clone()),
+            Value::Text(text) | Value::Number(text) => self.spend(1, text.len()).then(|| text.clone()),
             Value::Integer(number) => Some(number.to_string()),
             Value::Bool(truth) => Some(truth.to_string()),
             Value::Null | Value::List(_) | Value::Map(_) => None,

@@ -54,6 +54,13 @@ impl<'a> BlockScope<'a> {
         Self { levels, innermost: inner }
     }
 
+    /// The cost of reading all directives in scope, for the import's budget.
+    fn cost(&self) -> usize {
+        let directives = self.levels.iter().flat_map(|level| level.iter());
+        // Tables such as `map` and `geo` can be long, and are never read.
+        directives.map(|one| if one.block.is_none() || one.name == "if" { one.cost() } else { 1 }).sum()
+    }
+
     /// The outer two blocks of this scope: `http` and the server.
     fn server(&self) -> Self {
         Self { levels: self.levels.iter().take(2).cloned().collect(), innermost: &[] }
@@ -130,6 +137,9 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
     };
     servers.sort_by_key(|(_, server)| !has_tls(server));
     for (scope, server) in servers {
+        if !draft.budget.spend(1, scope.cost()) {
+            break;
+        }
         read_server(draft, &shared, &scope.with(server.inside()), server);
     }
     Ok(())
@@ -207,6 +217,9 @@ fn read_server(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<
     }
     directives::remark_unknown(draft, server.inside());
     for rewrite in scope.here("rewrite") {
+        if !draft.budget.spend(1, crate::budget::of_texts(&hosts)) {
+            return;
+        }
         let route = if answer::redirects(rewrite) {
             answer::redirect_route(rewrite, &hosts)
         } else {

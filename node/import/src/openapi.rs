@@ -2,6 +2,7 @@
 //! security requirement. Requests are validated against the document itself, which stays a separate file.
 
 use crate::{
+    budget::BYTES_PER_OUTPUT_BYTE,
     draft::{Draft, Guard, RouteDraft, Section},
     lookup::Lookup,
     mistake, path,
@@ -35,7 +36,8 @@ struct OperationGroup {
 /// If the text is not an OpenAPI document.
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let tree = tree::read(&draft.file, text).map_err(|place| vec![place])?;
-    let root = Lookup::root(&tree);
+    let budget = std::rc::Rc::clone(&draft.budget);
+    let root = Lookup::root(&tree, &budget);
     let version = root.get("openapi").text().unwrap_or_default();
     if !version.starts_with("3.0.") && !version.starts_with("3.1.") {
         let message = "is no OpenAPI document of version 3.0 or 3.1: convert those of other versions";
@@ -70,7 +72,12 @@ fn server(draft: &mut Draft, root: Lookup<'_>, title: &str) -> (String, String) 
     let first = servers.first().copied().unwrap_or_default();
     let mut url = first.get("url").text().unwrap_or_default();
     for (name, variable) in first.get("variables").entries() {
-        url = url.replace(&format!("{{{name}}}"), &variable.get("default").text().unwrap_or_default());
+        let (name, value) = (format!("{{{name}}}"), variable.get("default").text().unwrap_or_default());
+        if draft.budget.spend(url.len(), BYTES_PER_OUTPUT_BYTE)
+            && draft.budget.spend(url.matches(&name).count(), value.len() * BYTES_PER_OUTPUT_BYTE)
+        {
+            url = url.replace(&name, &value);
+        }
     }
     let mut remarks = Vec::new();
     let parsed = Url::parse(&url).ok().filter(|url| matches!(url.scheme(), "http" | "https"));
@@ -132,6 +139,7 @@ fn groups(root: Lookup<'_>, base: &str) -> Vec<OperationGroup> {
     let mut by_shape: BTreeMap<String, Vec<usize>> = BTreeMap::new();
     for (text, item) in root.get("paths").entries().filter(|(text, _)| text.starts_with('/')) {
         let pattern = pattern(&format!("{base}{text}"));
+        root.spend(METHODS.len(), pattern.len());
         let item = resolved(root, item);
         for (method, operation) in item.entries().filter(|(name, _)| METHODS.contains(name)) {
             let own = operation.get("security");
@@ -139,6 +147,7 @@ fn groups(root: Lookup<'_>, base: &str) -> Vec<OperationGroup> {
             let method = method.to_ascii_uppercase();
             // `/a/{id}:cancel` and `/a/{id}:close` are the same path for routing.
             let alike = by_shape.entry(path::shape(&pattern)).or_default();
+            root.spend(alike.len(), 1);
             let known = alike.iter().find(|at| groups.get(**at).is_some_and(|group| group.guard == guard));
             match known.and_then(|at| groups.get_mut(*at)) {
                 Some(group) if group.methods.contains(&method) => {}

@@ -1,6 +1,9 @@
 //! Translates other gateways' paths into Quorate patterns. Other gateways match string prefixes, so `/api` also matches
 //! `/apis`. Quorate matches whole segments, so a prefix becomes the path itself plus everything below it.
 
+/// Maximum length of a URL that is expanded from variables, or repeated for each path.
+pub const URL_BYTES_MAX: usize = 8 * 1024;
+
 /// A route pattern and the path that the upstream sees. `rewrite` is `None` if the path is unchanged.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct PathRule {
@@ -18,6 +21,14 @@ impl PathRule {
     pub fn target(&self) -> String {
         self.rewrite.clone().unwrap_or_else(|| unchanged(&self.pattern))
     }
+}
+
+/// The cost of copying or comparing these rules, for the import's budget.
+pub fn cost(rules: &[PathRule]) -> usize {
+    rules
+        .iter()
+        .map(|rule| size_of::<PathRule>() + rule.pattern.len() + rule.rewrite.as_ref().map_or(0, String::len))
+        .sum()
 }
 
 /// The identity rewrite for a pattern: `/{*rest}` becomes `/{rest}`.

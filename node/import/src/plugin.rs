@@ -23,7 +23,13 @@ pub struct PluginUse<'a> {
 
 impl<'a> PluginUse<'a> {
     pub fn new(name: &str, config: Lookup<'a>, line: u32, owner: &str) -> Self {
-        Self { name: name.to_owned(), config, line, owner: owner.to_owned() }
+        let owner = owner.chars().take(machine::Name::BYTES_MAX * 8).collect();
+        Self { name: name.to_owned(), config, line, owner }
+    }
+
+    /// The cost of applying the plugin to one more route, without reading its configuration.
+    pub fn cost(&self) -> usize {
+        crate::budget::ITEM_BYTES + self.name.len()
     }
 
     /// Adds a remark about the plugin, but only to the first route that it applies to.

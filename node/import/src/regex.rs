@@ -96,6 +96,9 @@ pub fn rewrite(rules: &mut Vec<PathRule>, expression: &str, replacement: &str) -
 impl RegexPath {
     /// Expands the `$1` references in a replacement into an upstream path. `None` if a group is not a whole segment.
     pub fn fill(&self, replacement: &str) -> Option<String> {
+        if replacement.len() > LENGTH_MAX {
+            return None;
+        }
         let mut path = String::new();
         let mut rest = replacement;
         while let Some((before, after)) = rest.split_once('$') {

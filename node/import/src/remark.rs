@@ -1,7 +1,11 @@
 //! Remarks on an imported configuration: features that have no equivalent or that behave differently.
 
 use serde::Serialize;
-use std::{collections::BTreeMap, fmt::Write, sync::Arc};
+use std::{
+    collections::{BTreeMap, BTreeSet},
+    fmt::Write,
+    sync::Arc,
+};
 
 /// Maximum positions listed per remark; the rest are only counted.
 const PLACES_SHOWN: usize = 3;
@@ -51,14 +55,16 @@ pub struct Remark {
 impl Remark {
     /// `kong.yaml:12`, or the file alone.
     pub(crate) fn place(&self) -> String {
-        if self.line == 0 { self.file.to_string() } else { format!("{}:{}", self.file, self.line) }
+        let file = plain(&self.file);
+        if self.line == 0 { file } else { format!("{file}:{}", self.line) }
     }
 }
 
-/// Reduces text to one line without control characters. It contains names from input files and ends up in terminals and
-/// comments.
+/// Reduces text to one line without control characters and without the secrets of URLs. It contains names from input
+/// files and ends up in terminals and comments.
 pub(crate) fn plain(text: &str) -> String {
-    let is_plain = |letter: char| !letter.is_control() && !matches!(letter, '\u{2028}' | '\u{2029}' | '\u{feff}');
+    let is_plain = |letter: char| !letter.is_control() && !units::text::is_deceptive(letter);
+    let text = units::text::without_url_secrets(text);
     let mut plain: String =
         text.chars().map(|letter| if is_plain(letter) { letter } else { ' ' }).take(MESSAGE_MAX).collect();
     if text.chars().nth(MESSAGE_MAX).is_some() {
@@ -71,6 +77,7 @@ pub(crate) fn plain(text: &str) -> String {
 pub(crate) fn summary(remarks: &[Remark]) -> String {
     let mut out = String::new();
     for kind in RemarkKind::ALL {
+        let mut seen = BTreeSet::new();
         let mut order: Vec<&str> = Vec::new();
         let mut places: BTreeMap<&str, Vec<&Remark>> = BTreeMap::new();
         for remark in remarks.iter().filter(|remark| remark.kind == kind) {
@@ -78,7 +85,7 @@ pub(crate) fn summary(remarks: &[Remark]) -> String {
             if same.is_empty() {
                 order.push(&remark.message);
             }
-            if !same.iter().any(|other| (&other.file, other.line) == (&remark.file, remark.line)) {
+            if seen.insert(remark) {
                 same.push(remark);
             }
         }

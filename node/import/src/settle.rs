@@ -32,9 +32,13 @@ struct Rendered {
 /// Renders and validates the file.
 ///
 /// # Errors
-/// If there is nothing to write, or the rendered file cannot be made valid.
+/// If the budget is spent, there is nothing to write, or the rendered file cannot be made valid.
 pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
     draft.find_exposed();
+    if draft.budget.is_spent() {
+        return Err(Vec::new());
+    }
+    crate::secret::redact_urls(&mut draft);
     if draft.entries.values().flatten().all(|entry| entry.body == DraftBody::LeftOut) {
         let reasons = draft.all_remarks().into_iter().map(|one| mistake(&one.file, one.line, one.message));
         let nothing = format!("holds nothing of {} that a resource file can say", draft.source);
@@ -44,6 +48,9 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
     for round in 0..ROUNDS_MAX {
         draft.keep_closed();
         let rendered = render(&draft);
+        if !draft.budget.spend(1, rendered.text.len()) {
+            break;
+        }
         let attached = |_: &str, _: &str| draft.attached.clone().ok_or_else(|| "there is no such file".to_owned());
         let file = resources::parse_all([("resources", rendered.text.as_str())], attached);
         let Err(places) = file.and_then(|file| resources::plan(&Registry::default(), &file, false)) else {
@@ -223,7 +230,7 @@ impl LineCounter {
 /// Writes a comment, wrapped over as many lines as needed.
 fn comment(out: &mut String, indent: &str, text: &str) {
     let mut line = format!("{indent}#");
-    for word in text.split_whitespace() {
+    for word in units::text::escaped(text).split_whitespace() {
         if line.chars().count() + 1 + word.chars().count() > WIDTH && line.len() > indent.len() + 1 {
             out.push_str(&line);
             out.push('\n');

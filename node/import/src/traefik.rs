@@ -31,7 +31,8 @@ const WEB: [&str; 7] = ["web", "websecure", "http", "https", "web-secure", "web_
 pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
     let tree = if draft.file.ends_with(".toml") { toml_tree(&draft.file, text) } else { tree::read(&draft.file, text) };
     let tree = tree.map_err(|place| vec![place])?;
-    let root = Lookup::root(&tree);
+    let budget = std::rc::Rc::clone(&draft.budget);
+    let root = Lookup::root(&tree, &budget);
     let http = root.get("http");
     if !http.get("routers").is_there() {
         let message = if root.get("entryPoints").is_there() || root.get("providers").is_there() {
@@ -76,9 +77,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
         let remark =
             draft.remark(RemarkKind::Missing, router.line(), format!("router {name}: left out, because {reason}"));
         draft.leave_out(Section::Routes, name, vec![remark]);
-        if protection.is_some()
-            || router.any_case("middlewares").texts().iter().any(|one| middleware::protects(draft, http, one))
-        {
+        if protection.is_some() || middleware::protects(draft, http, &router.any_case("middlewares").texts()) {
             // Only the hosts can be extracted from the rule.
             let hosts = rule::hosts(&text);
             draft.lose(LostRoute { name: name.to_owned(), line: router.line(), hosts, patterns: Vec::new() });
@@ -126,9 +125,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
             route.remarks.push(draft.remark(RemarkKind::Changed, router.any_case("rule").line(), note));
         }
         service::apply(draft, http, router.any_case("service"), &mut route);
-        for middleware in &middlewares {
-            middleware::apply(draft, http, middleware, &mut route, 0);
-        }
+        middleware::apply_all(draft, http, &middlewares, &mut route);
         draft.put_route(route);
     }
 }

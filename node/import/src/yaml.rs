@@ -62,7 +62,7 @@ pub fn scalar(text: &str) -> String {
         return text.to_owned();
     }
     // A JSON string is a YAML string.
-    serde_json::to_string(text).unwrap_or_else(|_| "\"\"".to_owned())
+    units::text::escaped(&Value::from(text).to_string()).into_owned()
 }
 
 #[cfg(test)]

@@ -31,6 +31,9 @@ impl Draft {
             self.remarks.push(self.remark(RemarkKind::Exposed, 0, message));
         }
         for lost in lost.into_iter().take(LOST_MAX) {
+            if !self.budget.spend(self.taken.len(), lost.hosts.len() + 4 * lost.patterns.len()) {
+                return;
+            }
             let fits = |((host, shape), _): &(&(String, String), &Vec<PathClaim>)| {
                 let same_host = host.is_empty() || lost.hosts.iter().any(|lost| path::is_within(lost, host));
                 let covers = |pattern: &String| path::covers(shape, &path::shape(pattern));

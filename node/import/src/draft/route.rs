@@ -4,6 +4,7 @@
 use super::{Draft, DraftBody, DraftEntry, Guard, LostRoute, PathClaim, Section};
 use crate::{
     answer::ResponseDraft,
+    budget::{self, BYTES_PER_OUTPUT_BYTE, ITEM_BYTES},
     path::{self, PathRule},
     remark::{Remark, RemarkKind},
 };
@@ -74,12 +75,15 @@ impl Draft {
     /// Whether `apply` protects a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
     pub fn would_protect(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> bool {
         let mut route = RouteDraft { paths: path::below("/", None), ..RouteDraft::default() };
-        apply(&mut Self::new(self.source, &self.file), &mut route);
+        apply(&mut Self { budget: std::rc::Rc::clone(&self.budget), ..Self::new(self.source, &self.file) }, &mut route);
         route.is_protected()
     }
 
     /// Adds a route, or records why it is omitted.
     pub fn put_route(&mut self, mut route: RouteDraft) {
+        if !self.can_claim(&route) {
+            return;
+        }
         if let Some(reason) = route.guard.inexpressible_reason() {
             route.guard.is_closed = true;
             self.say(&mut route, RemarkKind::Closed, reason);
@@ -92,6 +96,9 @@ impl Draft {
         let remainders = self.without_overlaps(&mut route, &name);
         // Each remainder has fewer hosts or fewer methods than the route, so the recursion ends.
         for ((hosts, methods), paths) in remainders {
+            if self.budget.is_spent() {
+                return;
+            }
             let cors = route.cors.clone().and_then(|cors| cors_for_methods(cors, &methods));
             let remarks = Vec::new();
             self.put_route(RouteDraft { hosts, methods, paths, cors, has_lost_paths: false, remarks, ..route.clone() });
@@ -123,6 +130,11 @@ impl Draft {
         for (index, (rewrite, patterns)) in parts.into_iter().enumerate() {
             let name = if index == 0 { name.clone() } else { self.name(Section::Routes, &format!("{name}-root")) };
             let fields = route.fields(&patterns, rewrite);
+            let policy = route.guard.policy(&name);
+            let bytes = json!(fields).to_string().len() + policy.as_ref().map_or(0, String::len);
+            if !self.budget.spend(bytes, BYTES_PER_OUTPUT_BYTE) {
+                return;
+            }
             let entry = DraftEntry {
                 name: name.clone(),
                 body: DraftBody::Fields(fields),
@@ -131,12 +143,21 @@ impl Draft {
             self.entries.entry(Section::Routes).or_default().push(entry);
             if route.guard.is_closed {
                 self.closed.push(name);
-            } else if let Some(text) = route.guard.policy(&name) {
+            } else if let Some(text) = policy {
                 let policy = self.name(Section::Policies, &name);
                 let entry = DraftEntry { name: policy, body: DraftBody::Policy(text), remarks: Vec::new() };
                 self.entries.entry(Section::Policies).or_default().push(entry);
             }
         }
+    }
+
+    /// Counts a route's remarks, and its claims: one for each path on each host.
+    fn can_claim(&self, route: &RouteDraft) -> bool {
+        let (hosts, paths) = (route.hosts.len().max(1), route.paths.len());
+        let claim = 6 * ITEM_BYTES + budget::of_texts(&route.methods);
+        self.budget.spend(hosts, path::cost(&route.paths) + paths * claim)
+            && self.budget.spend(paths + 1, budget::of_texts(&route.hosts) + paths)
+            && route.remarks.iter().all(|remark| self.budget.spend(remark.message.len(), BYTES_PER_OUTPUT_BYTE))
     }
 
     /// Removes paths that an earlier route already claims. Validation would reject the overlap. Returns the removed
@@ -147,11 +168,15 @@ impl Draft {
         let is_open = !route.is_protected();
         let mut lost: Vec<(String, String, bool)> = Vec::new();
         route.paths.retain(|rule| {
+            if self.budget.is_spent() {
+                return false;
+            }
             let shape = path::shape(&rule.pattern);
             let key = |host: &String| (host.to_ascii_lowercase(), shape.clone());
             let same_methods = |other: &&PathClaim| {
                 let both_any = other.methods.is_empty() && route.methods.is_empty();
-                both_any || other.methods.iter().any(|method| route.methods.contains(method))
+                self.budget.spend(other.methods.len() + 1, route.methods.len() + 1)
+                    && (both_any || other.methods.iter().any(|method| route.methods.contains(method)))
             };
             // Hosts, keyed by the methods that are free on them.
             let mut free: BTreeMap<Vec<String>, Vec<String>> = BTreeMap::new();

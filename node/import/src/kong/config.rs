@@ -1,6 +1,6 @@
 //! Indexes a Kong configuration and links its entities, which are either nested or reference each other by name or id.
 
-use crate::{draft::Draft, lookup::Lookup, plugin::PluginUse, remark::RemarkKind};
+use crate::{budget::ITEM_BYTES, draft::Draft, lookup::Lookup, plugin::PluginUse, remark::RemarkKind};
 use std::collections::{BTreeMap, BTreeSet};
 
 /// Sections that are read.
@@ -167,7 +167,8 @@ impl<'a> Config<'a> {
         let names = ["name", "username", "custom_id", "id"].map(|key| owner.get(key).text());
         let mut found = owner.get(section).maps();
         for name in names.into_iter().flatten().collect::<BTreeSet<String>>() {
-            found.extend(self.owned.get(&(section, name)).into_iter().flatten());
+            let owned = self.owned.get(&(section, name)).filter(|owned| owner.spend(owned.len(), ITEM_BYTES));
+            found.extend(owned.into_iter().flatten());
         }
         found
     }

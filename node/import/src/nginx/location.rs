@@ -6,6 +6,7 @@ use super::{
     target::{self, PassAddress},
 };
 use crate::{
+    budget::ITEM_BYTES,
     draft::{Draft, Guard, RouteDraft, Section},
     header,
     path::{self, PathRule},
@@ -54,6 +55,10 @@ pub fn read_all(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope
     let named: Vec<&Directive> = scope.locations().filter(|location| location.word(0).starts_with('@')).collect();
     let mut routes = Vec::new();
     while let Some((scope, location)) = waiting.pop() {
+        // Each rewrite can add paths, which all later ones are compared with.
+        if !draft.budget.spend(1 + scope.here("rewrite").count(), scope.cost() + named.len()) {
+            return;
+        }
         let inner: Vec<_> = scope.locations().map(|inner| (scope.with(inner.inside()), inner)).collect();
         waiting.extend(inner.into_iter().rev());
         if location.word(0).starts_with('@') {
@@ -71,9 +76,13 @@ pub fn read_all(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope
 /// Reports protected expressions that lose requests to a more specific open route. In nginx an expression wins over
 /// later expressions, and over all prefixes without `^~`.
 fn remark_overtaken(draft: &mut Draft, routes: &[(&Directive, LocationRoute)]) {
+    let patterns: usize = routes.iter().map(|(_, route)| route.patterns.len()).sum();
     for (index, (location, route)) in routes.iter().enumerate() {
         if !route.is_guarded || !location.word(0).starts_with('~') {
             continue;
+        }
+        if !draft.budget.spend(route.patterns.len(), patterns * ITEM_BYTES / 4) {
+            return;
         }
         let overtakes = routes.iter().enumerate().find(|(other_index, (other, open))| {
             let lost_in_nginx = match other.word(0) {
@@ -127,6 +136,9 @@ fn read<'a>(
             if draft.is_news(message) {
                 route.remarks.push(remark(RemarkKind::Changed, location, message));
             }
+            draft
+                .budget
+                .spend(1 + fallback.inside().iter().filter(|one| one.name == "rewrite").count(), fallback.cost());
             // A request must pass the rules of both locations. The named one inherits its rules from the server.
             methods(scope, &mut route);
             guard::apply(draft, &scope.server().with(fallback.inside()), &mut route);

@@ -1,7 +1,7 @@
 //! A strict, bounded parser for nginx's syntax: directives with arguments and an optional block. It does not interpret
 //! directives. Includes are expanded while the tree is built.
 
-use crate::{FindIncluded, TEXT_BYTES_MAX, mistake};
+use crate::{FindIncluded, TEXT_BYTES_MAX, budget, mistake};
 use resources::Diagnostic;
 use std::{collections::BTreeMap, sync::Arc};
 
@@ -9,6 +9,8 @@ use std::{collections::BTreeMap, sync::Arc};
 const DEPTH_MAX: usize = 32;
 /// Maximum directives across all files.
 const DIRECTIVES_MAX: usize = 1_000_000;
+/// Maximum different `include` patterns, because each searches a folder or all files of a dump.
+const PATTERNS_MAX: usize = 10_000;
 /// The marker that `nginx -T` prints before each file.
 const DUMP_MARK: &str = "# configuration file ";
 /// Included files that do not affect routing. They may be missing on the machine that runs the import.
@@ -29,6 +31,14 @@ pub struct Directive {
 impl Directive {
     pub fn word(&self, index: usize) -> &str {
         self.words.get(index).map_or("", String::as_str)
+    }
+
+    /// The cost of reading the directive and its block, for the import's budget.
+    pub fn cost(&self) -> usize {
+        size_of::<String>()
+            + self.name.len()
+            + budget::of_texts(&self.words)
+            + self.inside().iter().map(Self::cost).sum::<usize>()
     }
 
     pub fn inside(&self) -> &[Self] {
@@ -54,7 +64,7 @@ pub fn read(file: &str, text: &str, included: FindIncluded<'_>) -> Result<Vec<Di
         Some((_, files)) => Ok(matching(files, pattern)),
         None => included(pattern),
     };
-    let mut budget = Budget { directives: 0, bytes: text.len(), find: &find };
+    let mut budget = Budget { directives: 0, bytes: text.len(), find: &find, found: BTreeMap::new() };
     let (name, text) = dumped.as_ref().map_or((file, text), |(first, _)| (first.0.as_str(), first.1.as_str()));
     budget.file(name, text, 0)
 }
@@ -108,6 +118,8 @@ struct Budget<'a> {
     directives: usize,
     bytes: usize,
     find: FindIncluded<'a>,
+    /// The files of each pattern so far.
+    found: BTreeMap<String, Vec<(String, String)>>,
 }
 
 impl Budget<'_> {
@@ -127,10 +139,10 @@ impl Budget<'_> {
             match token {
                 NginxToken::Word(word) => words.push(word),
                 NginxToken::Close => {
-                    if let Some(last) = words.last() {
+                    if let Some(first) = words.first() {
                         return wrong(
                             reader.line,
-                            &format!("the directive before '}}' does not end with ';' (after {last:?})"),
+                            &format!("the directive {first:?} before '}}' does not end with ';'"),
                         );
                     }
                     let Some((mut directive, before)) = open.pop() else {
@@ -180,9 +192,10 @@ impl Budget<'_> {
                 format!("the block of {:?} is not closed by '}}'", directive.name),
             ));
         }
-        match words.last() {
-            Some(last) => {
-                Err(mistake(name, first_line, format!("the last directive does not end with ';' (after {last:?})")))
+        // Arguments are not quoted, because they may be secrets.
+        match words.first() {
+            Some(first) => {
+                Err(mistake(name, first_line, format!("the last directive {first:?} does not end with ';'")))
             }
             None => Ok(read),
         }
@@ -197,10 +210,16 @@ impl Budget<'_> {
         if IRRELEVANT.iter().any(|name| pattern.contains(name)) {
             return Ok(Vec::new());
         }
-        let files = match (self.find)(pattern) {
-            Ok(files) => files,
-            Err(reason) => return wrong(reason),
-        };
+        if !self.found.contains_key(pattern) {
+            if self.found.len() == PATTERNS_MAX {
+                return wrong(format!("more than {PATTERNS_MAX} different includes are too many"));
+            }
+            match (self.find)(pattern) {
+                Ok(files) => self.found.insert(pattern.to_owned(), files),
+                Err(reason) => return wrong(reason),
+            };
+        }
+        let files = self.found.get(pattern).cloned().unwrap_or_default();
         if files.is_empty() && !pattern.contains(['*', '?']) {
             return wrong(format!(
                 "the included file {pattern:?} is not there: run this where nginx's files are, or read the output of `nginx -T`"
@@ -208,7 +227,8 @@ impl Budget<'_> {
         }
         let mut found = Vec::new();
         for (name, text) in files {
-            self.bytes += text.len();
+            // The name counts too, so that empty files cannot be included without limit.
+            self.bytes += name.len() + text.len();
             if self.bytes > TEXT_BYTES_MAX {
                 return wrong(format!("{pattern:?}: all files together are larger than {TEXT_BYTES_MAX} bytes"));
             }
@@ -355,9 +375,9 @@ mod tests {
     #[test]
     fn syntax_errors_have_a_line_and_say_what_is_missing() {
         for (text, expected) in [
-            ("a;\nb", "f:2:1: the last directive does not end with ';' (after \"b\")"),
+            ("a;\nb", "f:2:1: the last directive \"b\" does not end with ';'"),
             ("a {\nb;", "f:1:1: the block of \"a\" is not closed by '}'"),
-            ("a { b }", "f:1:1: the directive before '}' does not end with ';' (after \"b\")"),
+            ("a { b }", "f:1:1: the directive \"b\" before '}' does not end with ';'"),
             ("}", "f:1:1: '}' closes nothing"),
             (";", "f:1:1: a directive has no name before ';' or '{'"),
             ("a 'b", "f:1:1: a text in ' does not end"),

@@ -3,6 +3,7 @@
 use super::{BlockScope, NginxGlobals, remark, syntax::Directive};
 use crate::{
     draft::{Draft, Section},
+    path::URL_BYTES_MAX,
     remark::{Remark, RemarkKind},
     weight,
 };
@@ -29,7 +30,7 @@ pub struct PassAddress {
 /// # Errors
 /// The reason why the address cannot become an upstream.
 pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, &'static str> {
-    let text = with_variables(scope, pass.word(0));
+    let text = with_variables(scope, pass.word(0)).ok_or("its address is too long")?;
     let (scheme, rest) = match text.split_once("://") {
         Some(found) => found,
         None if pass.name == "grpc_pass" => ("grpc", text.as_str()),
@@ -51,15 +52,21 @@ pub fn address(scope: &BlockScope<'_>, pass: &Directive) -> Result<PassAddress, 
     if server.is_empty() || server.contains('$') {
         return Err("its address is made for each request: name upstreams, and a route for each");
     }
+    if server.contains('@') {
+        return Err("its address has a user name: write credentials in the upstream");
+    }
     Ok(PassAddress { is_tls, server: server.to_owned(), path })
 }
 
-/// Expands the variables defined by `set`, and leaves all others unchanged.
-fn with_variables(scope: &BlockScope<'_>, text: &str) -> String {
+/// Expands the variables defined by `set`, and leaves all others unchanged. `None` if the text or the result is too long.
+fn with_variables(scope: &BlockScope<'_>, text: &str) -> Option<String> {
     let mut filled = String::new();
     let mut parts = text.split('$');
     filled.push_str(parts.next().unwrap_or_default());
     for part in parts {
+        if filled.len().max(text.len()) > URL_BYTES_MAX {
+            return None;
+        }
         let is_braced = part.starts_with('{');
         let start = part.trim_start_matches('{');
         let rest = start.trim_start_matches(|letter: char| letter.is_ascii_alphanumeric() || letter == '_');
@@ -73,7 +80,7 @@ fn with_variables(scope: &BlockScope<'_>, text: &str) -> String {
             None => filled.extend(["$", part]),
         }
     }
-    filled
+    (filled.len() <= URL_BYTES_MAX).then_some(filled)
 }
 
 /// The name of the upstream for an address.
@@ -90,6 +97,7 @@ pub fn upstream(
     let mut put = |key: &str, value: Value| drop(fields.insert(key.to_owned(), value));
     match shared.upstreams.get(address.server.as_str()) {
         Some(group) => {
+            draft.budget.spend(1, group.cost());
             put("targets", json!(targets(group, scheme, &mut remarks)));
             if let Some(balance) = balance(group, &mut remarks) {
                 put("balance", json!(balance));

@@ -15,8 +15,8 @@ use crate::{
 };
 use serde_json::json;
 
-/// Maximum nesting of chains.
-const DEPTH_MAX: usize = 8;
+/// Maximum middlewares of a router, with its chains expanded. This also ends a chain that contains itself.
+const MIDDLEWARES_MAX: usize = 256;
 /// Boolean options of `headers`, with the header and value that each sets.
 const SWITCHES: [(&str, &str, &str); 3] = [
     ("frameDeny", "X-Frame-Options", "DENY"),
@@ -41,32 +41,52 @@ pub fn redirects(http: Lookup<'_>, name: &str) -> bool {
     node.get("redirectScheme").is_there() || inside
 }
 
-/// Whether a middleware may refuse requests, other than by a rate limit.
-pub fn protects(draft: &Draft, http: Lookup<'_>, name: &str) -> bool {
-    draft.would_protect(|draft, route| apply(draft, http, name, route, 0))
+/// Whether middlewares may refuse requests, other than by a rate limit.
+pub fn protects(draft: &Draft, http: Lookup<'_>, names: &[String]) -> bool {
+    draft.would_protect(|draft, route| apply_all(draft, http, names, route))
 }
 
-/// Applies a middleware to a route.
-pub fn apply(draft: &mut Draft, http: Lookup<'_>, name: &str, route: &mut RouteDraft, depth: usize) {
+/// Applies a router's middlewares in order.
+pub fn apply_all(draft: &mut Draft, http: Lookup<'_>, names: &[String], route: &mut RouteDraft) {
+    let mut waiting: Vec<String> = names.iter().rev().cloned().collect();
+    let mut count = 0;
+    while let Some(name) = waiting.pop() {
+        count += 1;
+        if count + waiting.len() > MIDDLEWARES_MAX {
+            let message = format!(
+                "middleware {name}: a chain contains itself, or the router has more than {MIDDLEWARES_MAX} middlewares"
+            );
+            return close(draft, route, route.line, message);
+        }
+        let node = http.any_case("middlewares").get(local_name(&name));
+        match node.entries().next() {
+            Some(("chain", chain)) => waiting.extend(chain.any_case("middlewares").texts().into_iter().rev()),
+            _ => apply(draft, node, &name, route),
+        }
+    }
+}
+
+/// Applies a middleware other than a chain.
+fn apply(draft: &mut Draft, node: Lookup<'_>, name: &str, route: &mut RouteDraft) {
     // Middlewares after one that responds never run.
-    if route.answer.is_some() {
+    if route.answer.is_some() || !draft.budget.spend(1, path::cost(&route.paths)) {
         return;
     }
-    let node = http.any_case("middlewares").get(local_name(name));
-    let Some((kind, config)) = node.entries().next().filter(|_| depth < DEPTH_MAX) else {
+    let Some((kind, config)) = node.entries().next() else {
         let message = format!("middleware {name}: it is not in this file, and may have refused requests");
         close(draft, route, route.line, message);
         return;
     };
     let line = node.line();
+    // A new path or prefix is copied into each of the route's paths.
+    let copied = config.either(&["prefix", "path"]).text().unwrap_or_default();
+    draft.budget.spend(route.paths.len(), copied.len());
     match kind {
-        "chain" => {
-            for inner in config.any_case("middlewares").texts() {
-                apply(draft, http, &inner, route, depth + 1);
-            }
-        }
         "stripPrefix" => {
             for prefix in config.get("prefixes").texts() {
+                if !draft.budget.spend(1, path::cost(&route.paths) + route.paths.len() * prefix.len()) {
+                    break;
+                }
                 path::strip_prefix(&mut route.paths, &prefix);
             }
         }

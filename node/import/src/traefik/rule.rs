@@ -8,6 +8,8 @@ use crate::{
 
 /// Maximum alternatives per rule.
 const ALTERNATIVES_MAX: usize = 64;
+/// Maximum paths in all alternatives, because `&&` compares them pairwise.
+const PATHS_MAX: usize = 1_024;
 /// Maximum nesting of parentheses.
 const DEPTH_MAX: usize = 16;
 /// Maximum length of a rule.
@@ -34,7 +36,8 @@ pub fn read(text: &str) -> Result<Vec<Alternative>, String> {
     let mut reader = TraefikRuleReader { rest: text.trim(), depth: 0 };
     let mut alternatives = reader.either()?;
     if !reader.rest.is_empty() {
-        return Err(format!("its rule cannot be read from {:?} on", reader.rest));
+        // The rest is not quoted, because it may compare a header with a secret.
+        return Err(format!("its rule cannot be read after its first {} bytes", text.trim().len() - reader.rest.len()));
     }
     // `Host(a) || Host(b)` is one route with two hosts.
     let mut merged: Vec<Alternative> = Vec::new();
@@ -116,7 +119,7 @@ impl TraefikRuleReader<'_> {
             arguments.push(self.argument()?);
             self.takes(",");
         }
-        matcher(name, &arguments)
+        bounded(matcher(name, &arguments)?)
     }
 
     fn argument(&mut self) -> Result<String, String> {
@@ -133,7 +136,9 @@ impl TraefikRuleReader<'_> {
 fn bounded(found: Vec<Alternative>) -> Result<Vec<Alternative>, String> {
     match found.len() {
         0 => Err("no request can fit its rule".to_owned()),
-        1..=ALTERNATIVES_MAX => Ok(found),
+        1..=ALTERNATIVES_MAX if found.iter().flat_map(|one| &one.paths).map(Vec::len).sum::<usize>() <= PATHS_MAX => {
+            Ok(found)
+        }
         _ => Err("its rule has too many alternatives".to_owned()),
     }
 }
@@ -287,7 +292,7 @@ mod tests {
             ("Host(`a`", "quotes"),
             ("(Host(`a`)", "not closed"),
             ("", "cannot be read"),
-            ("Host(`a`) xyz", "from \"xyz\" on"),
+            ("Host(`a`) xyz", "after its first 10 bytes"),
         ] {
             assert!(show(rule).contains(says), "{rule}: {}", show(rule));
         }

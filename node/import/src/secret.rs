@@ -1,0 +1,52 @@
+//! Recognizes secrets among the values that an import would copy: by the name that they are sent under, or by their
+//! form.
+
+use crate::{
+    draft::{Draft, DraftBody},
+    remark::{Remark, RemarkKind},
+};
+use serde_json::Value;
+use units::text::{is_secret_name, without_url_secrets};
+
+/// Authentication schemes, which precede a credential.
+const SCHEMES: [&str; 6] = ["bearer", "basic", "token", "apikey", "key", "negotiate"];
+/// From this length, a run of letters mixed with digits is taken for a generated key. The groups of a UUID are shorter.
+const RANDOM_BYTES_MIN: usize = 16;
+
+/// Whether a header probably carries a secret.
+pub fn is_in_header(name: &str, value: &str) -> bool {
+    let is_token = |text: &str| text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"-._~+/=:".contains(&byte));
+    let is_random = |run: &str| {
+        run.len() >= RANDOM_BYTES_MIN && run.contains(char::is_numeric) && run.contains(char::is_alphabetic)
+    };
+    let is_key = is_token(value) && !value.contains("://") && value.split(['-', '.', '_', ':']).any(is_random);
+    let has_scheme = value.split_once(' ').is_some_and(|(scheme, _)| SCHEMES.contains(&&*scheme.to_ascii_lowercase()));
+    let is_challenge = name.to_ascii_lowercase().ends_with("-authenticate");
+    !value.is_empty() && (is_secret_name(name) || is_key || (has_scheme && !is_challenge))
+}
+
+/// Replaces the secrets in all URLs of the draft, such as the token in the query of a health check.
+pub fn redact_urls(draft: &mut Draft) {
+    for entry in draft.entries.values_mut().flatten() {
+        let DraftBody::Fields(fields) = &mut entry.body else { continue };
+        for (field, value) in fields {
+            if redact(value) > 0 {
+                let message = format!("{} {field}: a secret in a URL is replaced by REDACTED", entry.name);
+                entry.remarks.push(Remark { kind: RemarkKind::Missing, file: draft.file.clone(), line: 0, message });
+            }
+        }
+    }
+}
+
+/// Returns the number of strings that changed.
+fn redact(value: &mut Value) -> usize {
+    match value {
+        Value::String(text) => {
+            let redacted = without_url_secrets(text);
+            usize::from(std::mem::replace(text, redacted) != *text)
+        }
+        Value::Array(items) => items.iter_mut().map(redact).sum(),
+        Value::Object(fields) => fields.values_mut().map(redact).sum(),
+        _ => 0,
+    }
+}
