@@ -214,7 +214,8 @@ impl<'a, 'b> Evaluation<'a, 'b> {
                 RuleDecision::Deny => return PhaseResult::Denied,
             }
         }
-        PhaseResult::Done
+        // The last rule may have stopped before its last value.
+        if self.is_over() { PhaseResult::OverBudget } else { PhaseResult::Done }
     }
 
     fn is_over(&self) -> bool {
@@ -234,7 +235,8 @@ impl<'a, 'b> Evaluation<'a, 'b> {
             }
         }
         if rule.logs && self.hits.len() < HITS_MAX {
-            let variable = self.matched.last().map(|item| item.label(&self.texts)).unwrap_or_default();
+            let label = |item: &Item| crate::logged::label(*item, &self.variables, &self.texts);
+            let variable = self.matched.last().map(label).unwrap_or_default();
             self.hits.push(RuleHit { rule: rule.id, variable, message: std::sync::Arc::clone(&rule.message) });
         }
         true

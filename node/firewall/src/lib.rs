@@ -15,6 +15,7 @@ mod evaluate;
 mod exclusion;
 mod files;
 mod literals;
+mod logged;
 mod operator;
 mod portable;
 mod request;
@@ -273,7 +274,8 @@ pub struct SearchResult {
 pub struct RuleHit {
     /// The rule's id.
     pub rule: u32,
-    /// The variable that matched, `ARGS:comment`, without its value.
+    /// The variable that matched, `ARGS:comment`, without its value. It is safe to log: a name that may be data is
+    /// replaced, as in `ARGS:(hidden)`.
     pub variable: String,
     /// The rule's message.
     pub message: Arc<str>,

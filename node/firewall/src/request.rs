@@ -12,7 +12,8 @@ use std::borrow::Cow;
 /// Maximum arguments per request, query and body together. This is ModSecurity's default. Each costs a few
 /// microseconds.
 pub(crate) const ARGUMENTS_MAX: usize = 1_000;
-/// Maximum cookies and header lines that are inspected individually. The gateway's own limits are lower.
+/// Maximum cookies and header lines that are inspected individually. The gateway accepts fewer header
+/// lines. As with arguments, one cookie more is read, for which a rule rejects the request.
 const LINES_MAX: usize = 1_000;
 
 /// The parser for a body.
@@ -218,12 +219,12 @@ impl Variables {
             self.push(values, Some(name), value);
             self.push(names, Some(name), name);
         }
-        self.items(Collection::Args).len() < ARGUMENTS_MAX
+        self.items(Collection::Args).len() <= ARGUMENTS_MAX
     }
 
     fn cookies<'a>(&mut self, header: &'a [u8], texts: &mut Texts<'a>) {
         for cookie in header.split(|byte| *byte == b';').map(<[u8]>::trim_ascii).filter(|cookie| !cookie.is_empty()) {
-            if self.items(Collection::Cookies).len() == LINES_MAX {
+            if self.items(Collection::Cookies).len() > LINES_MAX {
                 return;
             }
             let equals = memchr::memchr(b'=', cookie).unwrap_or(cookie.len());
