@@ -88,10 +88,13 @@ fn firewall_summary(folder: &Path, rules: &firewall::FirewallRules) -> String {
 
 fn check_resources(file: &Path, text: &str) -> Result<Checked, FileErrors> {
     let name = file.display().to_string();
-    match resources::parse_all([(name.as_str(), text)], |_, path| attached::read(file, path)) {
-        Ok(resources) => Ok(Checked::Resources(resources.len())),
-        Err(places) => Err(FileErrors(places.iter().map(ToString::to_string).collect())),
-    }
+    // Errors quote the file, and go to a terminal.
+    let line = |place: &resources::Diagnostic| units::text::escaped(&place.to_string()).replace('\n', " ");
+    let errors = |places: Vec<_>| FileErrors(places.iter().map(line).collect());
+    let resources =
+        resources::parse_all([(name.as_str(), text)], |_, path| attached::read(file, path)).map_err(errors)?;
+    let places = resources.policy_errors();
+    if places.is_empty() { Ok(Checked::Resources(resources.len())) } else { Err(errors(places)) }
 }
 
 #[expect(clippy::needless_pass_by_value, reason = "fits map_err")]

@@ -91,10 +91,10 @@ impl EventFields {
 
 impl Visit for EventFields {
     fn record_debug(&mut self, field: &Field, value: &dyn fmt::Debug) {
-        self.add(field, Value::StringValue(format!("{value:?}")));
+        self.record_str(field, &format!("{value:?}"));
     }
     fn record_str(&mut self, field: &Field, value: &str) {
-        self.add(field, Value::StringValue(value.to_owned()));
+        self.add(field, Value::StringValue(crate::logging::without_secrets(value)));
     }
     fn record_i64(&mut self, field: &Field, value: i64) {
         self.add(field, Value::IntValue(value));
