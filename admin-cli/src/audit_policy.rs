@@ -171,8 +171,8 @@ impl ComplianceReport {
             );
         }
         for FindingData { severity, rule, kind, name, message, evidence } in &self.findings {
-            let cells = [*severity, rule, &format!("{kind} {name}"), message, &format!("`{evidence}`")].map(cell);
-            text.push_str(&format!("| {} |\n", cells.join(" | ")));
+            let cells = [*severity, rule, &format!("{kind} {name}"), message].map(cell);
+            text.push_str(&format!("| {} | {} |\n", cells.join(" | "), code_cell(evidence)));
         }
         if self.omitted > 0 {
             text.push_str(&format!("\n{} more findings are not listed.\n", self.omitted));
@@ -181,9 +181,22 @@ impl ComplianceReport {
     }
 }
 
-/// Escapes text for a Markdown table cell.
+/// Escapes text for a Markdown table cell, so that it starts no markup and no HTML.
 fn cell(text: &str) -> String {
-    text.replace('|', "\\|").replace(['\n', '\r'], " ")
+    let mut cell = String::with_capacity(text.len());
+    for letter in crate::render::one_line(text).chars() {
+        if r"\`*_[]<>&|~$".contains(letter) {
+            cell.push('\\');
+        }
+        cell.push(letter);
+    }
+    cell
+}
+
+/// JSON as a code span. A backslash escapes nothing there, so the characters that would end the span or the cell become
+/// JSON escapes.
+fn code_cell(json: &Value) -> String {
+    format!("`{}`", units::text::escaped(&json.to_string()).replace('`', r"\u0060").replace('|', r"\u007c"))
 }
 
 #[cfg(test)]
@@ -228,5 +241,18 @@ mod tests {
         let text = ComplianceReport::from(reply(true)).markdown();
         assert!(text.contains("| error | open | Route a | one \\| other | `{\"open\":true}` |"), "{text}");
         assert!(text.contains("2023-11-14"), "{text}");
+    }
+
+    #[test]
+    fn names_and_evidence_stay_text_in_markdown() {
+        let mut reply = reply(true);
+        let evidence = serde_json::json!({ "label": "a`<h1>\\|\u{202e}" });
+        reply.findings[1].name = "<b>[x](y)\\|\n\u{1b}".to_owned();
+        reply.findings[1].evidence = evidence.to_string();
+        let text = ComplianceReport::from(reply).markdown();
+        assert!(text.contains(r"| Route \<b\>\[x\](y)\\\| � |"), "{text}");
+        let span = text.split('`').nth(1).unwrap();
+        assert!(span.is_ascii() && !span.contains('|'), "{span}");
+        assert_eq!(serde_json::from_str::<Value>(span).unwrap(), evidence);
     }
 }

@@ -7,6 +7,7 @@ use proto::admin::Place;
 use serde::Serialize;
 use std::borrow::Cow;
 use std::io::{self, IsTerminal, Write};
+use units::text::is_deceptive;
 
 /// The output format.
 #[derive(Clone, Copy, Debug, Default, PartialEq, Eq, ValueEnum)]
@@ -226,19 +227,19 @@ pub fn failure_text(failure: &Failure, format: Format) -> String {
             places: failure.places.clone(),
         },
     };
-    data.text(format).map(|text| ended(&text)).unwrap_or_else(|_| for_people())
+    data.text(format).map(|text| ended(&units::text::escaped(&text))).unwrap_or_else(|_| for_people())
 }
 
 /// Formats `file:line:column: field: message`, omitting the unknown parts.
 pub fn place_text(place: &Place) -> String {
-    let mut text = place.file.clone();
+    let mut text = one_line(&place.file);
     for number in [place.line, place.column] {
         if number == 0 {
             break;
         }
         text.push_str(&format!(":{number}"));
     }
-    for part in [&place.field, &place.message] {
+    for part in [&one_line(&place.field), &place.message] {
         if !part.is_empty() {
             if !text.is_empty() {
                 text.push_str(": ");
@@ -266,16 +267,8 @@ fn harmless(text: &str) -> String {
     text.chars().map(|c| if is_deceptive(c) { char::REPLACEMENT_CHARACTER } else { c }).collect()
 }
 
-/// Whether `c` is a control character other than newline and tab, or a bidirectional or invisible Unicode character
-/// (UTS 39, UAX 9).
-fn is_deceptive(c: char) -> bool {
-    let is_format = matches!(c,
-        '\u{ad}' | '\u{61c}' | '\u{180e}' | '\u{200b}'..='\u{200f}' | '\u{2028}'..='\u{202e}' | '\u{2060}'..='\u{206f}'
-        | '\u{feff}' | '\u{fff9}'..='\u{fffb}' | '\u{e0000}'..='\u{e007f}');
-    is_format || (c.is_control() && c != '\n' && c != '\t')
-}
-
-fn one_line(text: &str) -> String {
+/// Makes text safe for one line of a terminal or a report.
+pub fn one_line(text: &str) -> String {
     harmless(text).replace(['\n', '\t'], " ")
 }
 

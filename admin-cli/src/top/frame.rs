@@ -209,7 +209,8 @@ impl ScreenSection {
 
 /// Truncates text to `width` and replaces control characters, which a terminal would interpret.
 fn line(tone: Tone, text: &str, width: usize) -> ScreenLine {
-    let shown = text.chars().map(|letter| if letter.is_control() { ' ' } else { letter });
+    let shown =
+        text.chars().map(|letter| if letter.is_control() || units::text::is_deceptive(letter) { ' ' } else { letter });
     ScreenLine { tone, text: shown.take(width).collect() }
 }
 
