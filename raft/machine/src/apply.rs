@@ -10,7 +10,7 @@ use crate::{
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
     command::{Command, Proposal},
-    consumer,
+    consumer, isolation,
     key::{
         KeyOrigin,
         lifecycle::{self as key, NewKey},
@@ -127,6 +127,7 @@ fn change_unaudited(state: &mut State, command: &Command) -> Option<Result<(), P
         }
         Command::IssueCanary { id, hash } => canary::issue(&mut state.registry, state.at.wall, *id, *hash),
         Command::RevokeCanary { id } => canary::revoke(&mut state.registry, state.at.wall, *id),
+        Command::BookLocalUse(uses) => isolation::book(state, uses),
         _ => return None,
     })
 }
@@ -186,6 +187,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         Command::Nothing
         | Command::StageChanges { .. }
         | Command::ApplyStaged { .. }
+        | Command::BookLocalUse(_)
         | Command::EndTenancy { .. }
         | Command::IssueCanary { .. }
         | Command::RevokeCanary { .. } => Ok(Effect::Unchanged),
@@ -199,6 +201,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         }
         Command::PurgeCache { route, path } => purge::purge(registry, route, path.as_ref()),
         Command::Revoke { what, issued_before, ends } => revocation::revoke(registry, now, what, *issued_before, *ends),
+        Command::RecordServeIsolated { began, ended } => isolation::record(registry, now, *began, *ended),
         Command::LiftSuspension { id } => suspension::lift(registry, *id),
         Command::LogInOperator { name, role, certificate_sha256, not_after } => {
             let new = OperatorCertificate { sha256: *certificate_sha256, not_after: *not_after };

@@ -388,6 +388,15 @@ pub enum Command {
         /// Other voters that have confirmed that they hold the key. One of them must still be eligible to vote.
         key_holders: BTreeSet<NodeId>,
     },
+    /// Charges quotas with what the proposing node admitted while it could not reach the cluster.
+    BookLocalUse(Vec<crate::isolation::LocalUse>),
+    /// Records in the audit log that an operator made the proposing node serve all routes without a lease.
+    RecordServeIsolated {
+        /// When that began, by the node's estimate of the cluster's time.
+        began: Wall,
+        /// When it ended.
+        ended: Wall,
+    },
 }
 
 /// The initial state of a cluster.
@@ -477,6 +486,8 @@ impl Command {
             | Self::PutNote { .. }
             | Self::ReturnSplit { .. }
             | Self::IssueCanary { .. }
+            | Self::BookLocalUse(_)
+            | Self::RecordServeIsolated { .. }
             | Self::RevokeCanary { .. }
             | Self::Nothing => Role::Admin,
             // This role exists from `LOGINS_LEVEL` on. Before that, only admins qualify.
@@ -504,6 +515,8 @@ impl Command {
                 | Self::LogInOperator { .. }
                 | Self::ReturnSplit { .. }
                 | Self::IssueCanary { .. }
+                | Self::BookLocalUse(_)
+                | Self::RecordServeIsolated { .. }
                 | Self::RevokeCanary { .. }
                 | Self::Nothing
         )
@@ -520,8 +533,16 @@ impl Command {
                 | Self::LogInOperator { .. }
                 | Self::ReturnSplit { .. }
                 | Self::IssueCanary { .. }
+                | Self::BookLocalUse(_)
+                | Self::RecordServeIsolated { .. }
                 | Self::RevokeCanary { .. }
         )
+    }
+
+    /// Whether the command reports what its proposer has served. Learners serve too, so they may propose it.
+    #[must_use]
+    pub const fn is_own_report(&self) -> bool {
+        matches!(self, Self::BookLocalUse(_) | Self::RecordServeIsolated { .. })
     }
 
     /// Whether the command permanently revokes something, which makes it idempotent.
@@ -573,6 +594,8 @@ impl Command {
             Self::ReturnSplit { .. } => "split.return",
             Self::IssueCanary { .. } => "canary.issue",
             Self::RevokeCanary { .. } => "canary.revoke",
+            Self::BookLocalUse(_) => "limit.book_local",
+            Self::RecordServeIsolated { .. } => "member.serve_isolated",
         }
     }
 }

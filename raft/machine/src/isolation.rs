@@ -1,7 +1,10 @@
 //! What a node reports after it has served without the cluster: the quota use that it admitted locally, and the periods
 //! in which an operator made it serve all routes. Request ids make each report count once.
 
-use crate::{allowance::BucketId, time::Wall};
+use crate::{
+    allowance::BucketId, apply::Effect, cap::SUBJECT_BYTES_MAX, outcome::ProposalRejection, registry::Registry,
+    state::State, time::Wall,
+};
 use serde::{Deserialize, Serialize};
 
 /// The feature level that adds these reports, and the resource fields `when_unavailable` and `isolated_max`.
@@ -21,4 +24,28 @@ pub struct LocalUse {
     pub used: u64,
     /// Tokens that a crashed process may have spent.
     pub unconfirmed: u64,
+}
+
+/// Charges local use to its quotas.
+pub(crate) fn book(state: &mut State, uses: &[LocalUse]) -> Result<(), ProposalRejection> {
+    check_level(&state.registry)?;
+    for one in uses.iter().take(LOCAL_USES_MAX).filter(|one| one.bucket.subject.len() <= SUBJECT_BYTES_MAX) {
+        let LocalUse { bucket, window_end, used, unconfirmed } = one;
+        state.buckets.book_local(&state.registry.limits, state.at, bucket, *window_end, *used, *unconfirmed);
+    }
+    Ok(())
+}
+
+/// Describes a period of `quorate serve-isolated` for the audit log.
+pub(crate) fn record(registry: &Registry, now: Wall, began: Wall, ended: Wall) -> Result<Effect, ProposalRejection> {
+    check_level(registry)?;
+    let (lasted_s, ago_s) = (ended.0.saturating_sub(began.0).div_ceil(1000), now.0.saturating_sub(ended.0) / 1000);
+    Ok(Effect::changed(format!("all routes for {lasted_s} s, until {ago_s} s before this entry"), None))
+}
+
+const fn check_level(registry: &Registry) -> Result<(), ProposalRejection> {
+    if registry.feature_level < ISOLATION_LEVEL {
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: ISOLATION_LEVEL });
+    }
+    Ok(())
 }

@@ -12,6 +12,7 @@ use machine::{
     command::{Initialize, Precondition, Restore},
     consumer::{Consumer, ConsumerSpec},
     history::ReplacedResources,
+    isolation::LocalUse,
     key::{ImportedKey, Key, KeyFields, KeyId, KeyOrigin, Secret, SecretHash},
     key_set::StoredKeySet,
     limit::{Quota, Rate, Rule, Window},
@@ -318,6 +319,8 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::IssueCanary { id: KeyId([0x76; 10]), hash: SecretHash([0x77; 32]) },
         Command::RevokeCanary { id: KeyId([0x76; 10]) },
         Command::RemoveMember { id: 3, key_holders: [1, 302].into() },
+        Command::BookLocalUse(vec![LocalUse { bucket: bucket_id("l"), window_end: Wall(7), used: 8, unconfirmed: 9 }]),
+        Command::RecordServeIsolated { began: Wall(80), ended: Wall(81) },
     ]
 }
 
