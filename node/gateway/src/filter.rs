@@ -116,12 +116,13 @@ pub(crate) fn masker<B: Body>(
     rules: &Arc<MaskRules>,
     active: u64,
     response: &mut Response<B>,
+    has_body: bool,
 ) -> Result<Option<Masker>, Rejection> {
     let headers = response.headers_mut();
     for name in &OF_BODY {
         headers.remove(name);
     }
-    if response.body().is_end_stream() {
+    if !has_body {
         return Ok(None);
     }
     let headers = response.headers();

@@ -23,7 +23,6 @@ use firewall::{
     SearchedResponse,
 };
 use http::{HeaderMap, HeaderValue, Method, Uri, Version, header};
-use hyper::body::Body as _;
 use metrics::{counter, gauge};
 use resources::{
     compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledRoute},
@@ -190,7 +189,7 @@ pub(crate) async fn search_answer(
     answer: &mut UpstreamResponse,
 ) -> Result<(), &'static str> {
     let Some(Ok(firewall)) = state.firewall.as_ref().filter(|_| context.method != Method::HEAD) else { return Ok(()) };
-    if !firewall.responses || answer.response.body().is_end_stream() || !is_text(answer.response.headers()) {
+    if !firewall.responses || !answer.has_body() || !is_text(answer.response.headers()) {
         return Ok(());
     }
     let shared = Arc::clone(&context.connection.worker.shared);

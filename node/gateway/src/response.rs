@@ -83,7 +83,8 @@ pub(crate) fn of_upstream(
             CacheOutcome::Direct(answer) => answer,
         };
     }
-    let filters = change_answer(context, route, &mut answer.response)?;
+    let has_body = answer.has_body();
+    let filters = change_answer(context, route, &mut answer.response, has_body)?;
     Ok(answer.into_response(filters))
 }
 
@@ -159,15 +160,16 @@ fn change_answer<B: http_body::Body>(
     context: &RequestContext,
     route: &CompiledRoute,
     answer: &mut Response<B>,
+    has_body: bool,
 ) -> Result<ResponseFilters, Rejection> {
-    let check = validate::observe(context, route, answer);
+    let check = validate::observe(context, route, answer, has_body);
     if route.cors.is_some() {
         cors::clean_answer(answer.headers_mut());
     }
     route.headers().response.apply(answer.headers_mut());
     context.masks.cover_headers(route, answer.headers_mut());
     let masker = match route.masks.as_ref().filter(|_| context.masks.bodies != 0) {
-        Some(rules) => filter::masker(rules, context.masks.bodies, answer)?,
+        Some(rules) => filter::masker(rules, context.masks.bodies, answer, has_body)?,
         None => None,
     };
     Ok(ResponseFilters { masker, check })
@@ -179,7 +181,8 @@ pub(crate) fn stored(
     route: &CompiledRoute,
     mut answer: Response<ResponseSource>,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let filters = change_answer(context, route, &mut answer)?;
+    let has_body = !http_body::Body::is_end_stream(answer.body());
+    let filters = change_answer(context, route, &mut answer, has_body)?;
     Ok(answer.map(|body| ResponseBody::answer(FilteredBody::new(body, filters))))
 }
 

@@ -76,6 +76,14 @@ impl UpstreamResponse {
 }
 
 impl UpstreamResponse {
+    /// Whether the response has a body, buffered or still to come.
+    pub(crate) fn has_body(&self) -> bool {
+        match &self.begun {
+            Some(begun) => begun.bytes > 0 || !begun.has_ended,
+            None => !self.response.body().is_end_stream(),
+        }
+    }
+
     /// Replaces a body that was read completely.
     pub(crate) fn replace_body(&mut self, bytes: Bytes) {
         if let Some(begun) = &mut self.begun {

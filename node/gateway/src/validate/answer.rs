@@ -51,12 +51,13 @@ pub(crate) fn observe<B: Body>(
     context: &RequestContext,
     route: &CompiledRoute,
     answer: &Response<B>,
+    has_body: bool,
 ) -> Option<Box<ResponseCheck>> {
     let validation = route.validation.as_ref().filter(|one| one.answers.as_ref().is_some_and(|one| one.reports))?;
     if matches!(context.cached, Some(CacheUse::Hit | CacheUse::Stale | CacheUse::Revalidated)) {
         return None;
     }
-    let (place, expected) = expected(context, route, validation, answer)?;
+    let (place, expected) = expected(context, route, validation, answer, has_body)?;
     match expected {
         ExpectedResponse::Anything => None,
         ExpectedResponse::Nothing(reason) => {
@@ -84,7 +85,9 @@ pub(crate) async fn check_answer(
 ) -> Result<(), &'static str> {
     let blocks = |validation: &&Arc<RouteValidation>| validation.answers.as_ref().is_some_and(|one| !one.reports);
     let Some(validation) = route.validation.as_ref().filter(blocks) else { return Ok(()) };
-    let Some((place, expected)) = expected(context, route, validation, &answer.response) else { return Ok(()) };
+    let Some((place, expected)) = expected(context, route, validation, &answer.response, answer.has_body()) else {
+        return Ok(());
+    };
     let schema = match expected {
         ExpectedResponse::Anything => return Ok(()),
         ExpectedResponse::Json(schema) => schema,
@@ -118,6 +121,7 @@ fn expected<B: Body>(
     route: &CompiledRoute,
     validation: &RouteValidation,
     answer: &Response<B>,
+    has_body: bool,
 ) -> Option<(ResponseLabels, ExpectedResponse)> {
     let (Some(answers), RequestRules::Api(api)) = (&validation.answers, &validation.schema.rules) else { return None };
     let described = api.find(validation.base_path.as_deref(), context.method.as_str(), context.path()).ok()?;
@@ -135,7 +139,6 @@ fn expected<B: Body>(
         return Some((place, ExpectedResponse::Anything));
     }
     let (media, _) = media_type(answer.headers());
-    let has_body = !answer.body().is_end_stream();
     let expected = match described.answer(&answers.rules, status.as_u16(), &media) {
         Err(_) => ExpectedResponse::Nothing("status"),
         Ok(_) if context.method == Method::HEAD => ExpectedResponse::Anything,

@@ -14,6 +14,7 @@ mod connections;
 mod cors;
 mod costs;
 mod explained;
+mod filters;
 mod firewalled;
 mod floods;
 mod forwarding;
