@@ -30,6 +30,7 @@ pub mod listen;
 mod loops;
 mod maintenance;
 mod memory;
+mod message;
 mod options;
 mod outgoing;
 mod overload;

@@ -73,3 +73,14 @@ async fn a_body_that_one_filter_has_buffered_is_read_by_the_next() {
     assert_eq!(delivered(&[MASK, VALIDATE, "translate: form"], &form, "pin=1").await, r#"200 {"pin":"***"}"#);
     assert_eq!(delivered(&[FIREWALL, VALIDATE], &json, r#"{"pin":"traceback"}"#).await, "502 upstream-unavailable");
 }
+
+fn post(media: &str, body: impl Into<Bytes>) -> Request<AnyBody> {
+    Request::post("/x").header("content-type", media).body(full(body)).unwrap()
+}
+
+#[tokio::test]
+async fn a_request_whose_translation_would_be_far_longer_is_rejected() {
+    let cluster = gateway(&["translate: form"], &Upstream::echo().await).await;
+    let body = format!(r#"{{"{}":[{}1]}}"#, "k".repeat(3000), "1,".repeat(3000));
+    assert_eq!(ask(cluster.address(), post(JSON, body)).await.problem(), "413 request-too-large");
+}
