@@ -20,16 +20,14 @@ mod flights;
 mod invalidations;
 mod refresh;
 
-pub(crate) use filling::FillingBody;
 pub use invalidations::OutdatedUrl;
 
 use crate::{
     context::RequestContext,
-    filter::ResponseSource,
-    forward::{UpstreamBody, UpstreamPool, UpstreamResponse},
+    forward::UpstreamPool,
     in_flight::{RevocationGuard, unless_cancelled},
+    message::{HeldBytes, ResponseContent},
     traces::TracedStage,
-    validate::HeldBytes,
     worker::{Shared, Worker},
 };
 use access::{
@@ -123,17 +121,9 @@ impl CacheTarget {
 /// The result of a cache lookup.
 pub(crate) enum CacheDecision {
     /// Send this response to the client.
-    Answer(Box<Response<ResponseSource>>),
+    Answer(Box<Response<ResponseContent>>),
     /// Forward the request, and pass the response to [`CacheFetch::settle`].
     Fetch(Box<CacheFetch>),
-}
-
-/// The result of passing an upstream response through the cache.
-pub(crate) enum CacheOutcome {
-    /// Send this response to the client.
-    Answer(Response<ResponseSource>),
-    /// The upstream response continues unchanged.
-    Direct(UpstreamResponse),
 }
 
 /// The cache's state for a request that goes to the upstream.
@@ -384,7 +374,7 @@ fn serve_stale_on_error(
     stale: &CachedResponse,
     conditions: Option<&HeaderMap>,
     now_ms: u64,
-) -> Option<Response<ResponseSource>> {
+) -> Option<Response<ResponseContent>> {
     stale.may_replace_error(now_ms).then(|| {
         context.cached = Some(CacheUse::Stale);
         answer(stale.answer(conditions, now_ms), &format!("quorate; hit; ttl={}; detail=error", stale.ttl_s(now_ms)))
@@ -392,9 +382,9 @@ fn serve_stale_on_error(
 }
 
 /// Builds the client's response from a cached one, with `Cache-Status` (RFC 9211).
-fn answer(answer: ServedResponse, status: &str) -> Response<ResponseSource> {
+fn answer(answer: ServedResponse, status: &str) -> Response<ResponseContent> {
     let ServedResponse { status: code, headers, body } = answer;
-    let mut response = Response::new(ResponseSource::Stored(body));
+    let mut response = Response::new(ResponseContent::whole(body));
     *response.status_mut() = code;
     *response.headers_mut() = headers;
     say(response.headers_mut(), status);
@@ -414,7 +404,7 @@ impl CacheFetch {
         self,
         context: &mut RequestContext,
         rejection: &Rejection,
-    ) -> Option<Response<ResponseSource>> {
+    ) -> Option<Response<ResponseContent>> {
         let is_of_upstream =
             matches!(rejection.problem, ProblemType::UpstreamUnavailable { .. } | ProblemType::UpstreamTimeout);
         if !is_of_upstream {
@@ -429,19 +419,23 @@ impl CacheFetch {
 
     /// Stores the upstream's response, or renews the cached one from it. The response head must already be cleaned for
     /// the client.
-    pub(crate) fn settle(mut self: Box<Self>, context: &mut RequestContext, answer: UpstreamResponse) -> CacheOutcome {
+    pub(crate) fn settle(
+        mut self: Box<Self>,
+        context: &mut RequestContext,
+        answer: Response<ResponseContent>,
+    ) -> Response<ResponseContent> {
         // Over HTTP/2, another request may have logged in since the lookup.
         self.may_store &= !context.connection.pinned.has_login();
         let worker = Arc::clone(&context.connection.worker);
         let now_ms = worker.shared.clock.time().wall.0;
-        if answer.response.status().is_server_error()
+        if answer.status().is_server_error()
             && let Some(stale) = &self.stale
             && let Some(replaced) = serve_stale_on_error(context, stale, self.conditions.as_ref(), now_ms)
         {
             if let Some(fetching) = &self.fetching {
                 fetching.tell(FetchProgress::Failed(ProblemType::UpstreamUnavailable { sent: true }, "server-error"));
             }
-            return CacheOutcome::Answer(replaced);
+            return replaced;
         }
         let conditions = self.conditions.clone();
         let client = context.counted_client();
@@ -450,16 +444,16 @@ impl CacheFetch {
                 context.cached = Some(CacheUse::Revalidated);
                 let stored = if is_stored { "; stored" } else { "" };
                 let status = format!("quorate; fwd=stale; fwd-status=304{stored}");
-                CacheOutcome::Answer(self::answer(response.answer(conditions.as_ref(), now_ms), &status))
+                self::answer(response.answer(conditions.as_ref(), now_ms), &status)
             }
             StoreResult::Stored(response, mut answer) => {
                 let known = conditions.and_then(|conditions| response.answer_if_known(&conditions, now_ms));
                 if let Some(known) = known {
                     // The upstream body is read to its end without the client.
-                    return CacheOutcome::Answer(self::answer(known, "quorate; fwd=miss; stored"));
+                    return self::answer(known, "quorate; fwd=miss; stored");
                 }
                 say(answer.headers_mut(), "quorate; fwd=miss; stored");
-                CacheOutcome::Answer(*answer)
+                *answer
             }
             StoreResult::Nothing(reason, mut answer) => {
                 let status = match (context.cached, reason) {
@@ -467,8 +461,8 @@ impl CacheFetch {
                     (_, "") => "quorate; fwd=miss".to_owned(),
                     (_, reason) => format!("quorate; fwd=miss; detail={reason}"),
                 };
-                say(answer.response.headers_mut(), &status);
-                CacheOutcome::Direct(*answer)
+                say(answer.headers_mut(), &status);
+                *answer
             }
         }
     }
@@ -478,21 +472,21 @@ impl CacheFetch {
         self,
         worker: &Arc<Worker>,
         client: Option<std::net::IpAddr>,
-        answer: UpstreamResponse,
+        answer: Response<ResponseContent>,
         now_ms: u64,
     ) -> StoreResult {
         let Self { question, stale, fetching, may_store, .. } = self;
         let cache = &worker.shared.cache;
         let fetched = FetchedResponse {
             request: &question.request,
-            status: answer.response.status(),
-            headers: answer.response.headers(),
+            status: answer.status(),
+            headers: answer.headers(),
             asked_ms: question.asked_ms,
             received_ms: now_ms,
             revision: question.revision,
         };
         let is_outdated = fetching.as_ref().is_some_and(FetchGuard::is_outdated);
-        if let Some(stale) = stale.filter(|_| answer.response.status() == StatusCode::NOT_MODIFIED) {
+        if let Some(stale) = stale.filter(|_| answer.status() == StatusCode::NOT_MODIFIED) {
             let (response, is_storable) = stale.renewed(&question.rules, fetched);
             let is_stored = is_storable && !is_outdated;
             if is_stored {
@@ -518,7 +512,7 @@ impl CacheFetch {
             Ok(response) => response,
             Err(reason) => {
                 // A server error says nothing about whether later responses are cacheable.
-                if !answer.response.status().is_server_error() {
+                if !answer.status().is_server_error() {
                     cache.pass(question.own, now_ms);
                 }
                 if let Some(fetching) = fetching {
@@ -531,7 +525,7 @@ impl CacheFetch {
             fetching.tell(FetchProgress::Answering);
         }
         let held = HeldBytes::new(&worker.shared.held_bodies, client);
-        let (head, incoming) = answer.response.into_parts();
+        let (head, incoming) = answer.into_parts();
         if incoming.is_end_stream() {
             let response = response.with_body(Bytes::new());
             if !is_outdated {
@@ -540,13 +534,13 @@ impl CacheFetch {
             if let Some(fetching) = fetching {
                 fetching.tell(FetchProgress::Stored);
             }
-            let answer = Response::from_parts(head, ResponseSource::Stored(Bytes::new()));
+            let answer = Response::from_parts(head, ResponseContent::whole(Bytes::new()));
             return StoreResult::Stored(Box::new(response), Box::new(answer));
         }
         let (body, source) = filling::pipe(incoming, held, bytes_max);
         let key = question.place(&response);
         tokio::spawn(store(Arc::clone(&worker.shared), source, key, question, response.clone(), fetching));
-        StoreResult::Stored(Box::new(response), Box::new(Response::from_parts(head, ResponseSource::Filling(body))))
+        StoreResult::Stored(Box::new(response), Box::new(Response::from_parts(head, ResponseContent::stream(body))))
     }
 }
 
@@ -555,9 +549,9 @@ enum StoreResult {
     /// The cached response is still valid. The flag says whether the renewed version was stored.
     Renewed(Box<CachedResponse>, bool),
     /// The response will be stored once its body has arrived.
-    Stored(Box<CachedResponse>, Box<Response<ResponseSource>>),
+    Stored(Box<CachedResponse>, Box<Response<ResponseContent>>),
     /// Not stored, with a one-word reason. The reason is empty if storing was ruled out before the fetch.
-    Nothing(&'static str, Box<UpstreamResponse>),
+    Nothing(&'static str, Box<Response<ResponseContent>>),
 }
 
 /// Reads a response to its end and stores it.
@@ -601,7 +595,7 @@ pub(crate) fn written(
     method: &Method,
     target: &CacheTarget,
     uri: &Uri,
-    answered: Option<&Response<UpstreamBody>>,
+    answered: Option<&Response<ResponseContent>>,
 ) {
     let cache = &shared.cache;
     let asked = uri.path_and_query().map_or("/", |asked| asked.as_str());

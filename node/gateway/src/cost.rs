@@ -8,15 +8,14 @@
 use crate::{
     caching::CacheUse,
     context::RequestContext,
-    filter,
-    forward::{NO_ANSWER_IN_TIME, UploadBody},
+    forward::{NO_ANSWER_IN_TIME, UploadBody, read_whole},
     in_flight::RevocationGuard,
     limit::{HeldCost, WorkerLimit},
     listen::client_body::ClientBody,
+    message::media::{self, media_type},
     record::CostMeter,
     routed::RoutedRequest,
     upload,
-    validate::{media_type, read_whole},
     worker::{Snapshot, Worker},
 };
 use access::problem::{ProblemType, Rejection};
@@ -114,6 +113,8 @@ type TermPrices = Option<Box<[Decimal]>>;
 struct SeenResponse {
     /// `None` if the body is not needed.
     scanner: Option<ResponseScanner>,
+    /// Whether the whole body was scanned before it began to stream.
+    is_scanned: bool,
     status: StatusCode,
     /// The numbers found in headers and trailers, each with its index into [`RouteCosts::of_head`].
     fields: SmallVec<[(usize, Decimal); 1]>,
@@ -167,11 +168,13 @@ impl RouteCosts {
         }))
     }
 
-    /// Sets request headers so that the cost can be read from the upstream's response.
+    /// Whether a cost is read from the response body.
+    pub(crate) const fn reads_answer(&self) -> bool {
+        self.reads_answer
+    }
+
+    /// Asks the upstream for trailers, if a cost is read from them.
     pub(crate) fn ask(&self, headers: &mut HeaderMap) {
-        if self.reads_answer {
-            filter::ask_for_readable(headers);
-        }
         if self.reads_trailers {
             headers.insert(header::TE, HeaderValue::from_static("trailers"));
             headers.insert(header::CONNECTION, HeaderValue::from_static("te"));
@@ -182,7 +185,7 @@ impl RouteCosts {
     #[inline(never)]
     fn follow(&self, status: StatusCode, fields: &impl FieldValues) -> Box<SeenResponse> {
         let scanner = self.counts_answer.then(|| self.scanner(fields));
-        let mut answer = Box::new(SeenResponse { scanner, status, fields: SmallVec::new() });
+        let mut answer = Box::new(SeenResponse { scanner, is_scanned: false, status, fields: SmallVec::new() });
         answer.note(self, fields, false);
         answer
     }
@@ -230,8 +233,7 @@ async fn assess_body(
     headers: &HeaderMap,
     incoming: &mut Option<ClientBody>,
 ) -> Result<UploadBody, Rejection> {
-    let mut codings = headers.get_all(header::CONTENT_ENCODING).iter();
-    if !costs.of_request.is_empty() && codings.any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"identity")) {
+    if !costs.of_request.is_empty() && media::is_coded(headers) {
         let detail = "the body determines the cost of the request, so it must not be compressed";
         return Err(Rejection::new(ProblemType::UnsupportedMediaType, "compressed").telling(detail));
     }
@@ -459,7 +461,7 @@ impl<'c> Metering<'c> {
                 CostKnown::AtEnd => None,
             };
         }
-        if self.costs.follows_answer {
+        if self.costs.follows_answer && self.call.answer.is_none() {
             self.call.answer = Some(self.costs.follow(status, fields));
         }
     }
@@ -467,11 +469,20 @@ impl<'c> Metering<'c> {
     /// Scans a chunk of the response body. Returns whether the response may continue.
     #[inline]
     pub(crate) fn see(&mut self, data: &Bytes) -> bool {
-        let Some(answer) = &mut self.call.answer else { return true };
+        let Some(answer) = self.call.answer.as_mut().filter(|answer| !answer.is_scanned) else { return true };
         if let Some(scanner) = &mut answer.scanner {
             scanner.push(data);
         }
         !self.costs.may_cut || !self.is_overrun()
+    }
+
+    /// Like [`Self::see`], for a whole body that the client gets in another format. Later chunks are ignored.
+    pub(crate) fn see_whole(&mut self, body: &Bytes) -> bool {
+        let may_continue = self.see(body);
+        if let Some(answer) = &mut self.call.answer {
+            answer.is_scanned = true;
+        }
+        may_continue
     }
 
     /// Whether the cost so far exceeds the reservation on a limit that cuts the response on overrun.

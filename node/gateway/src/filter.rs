@@ -1,284 +1,229 @@
-//! Filters a response on its way to the client by the route's masks that apply to the caller. A response that cannot be
-//! parsed is stopped: where a mask applies, nothing passes uninspected.
+//! The filters of a route: everything that checks or changes its messages. A route compiles to one list, ordered from
+//! the client to the upstream. A request passes it forwards and a response backwards, in three phases:
+//!
+//! | phase | sees | may wait |
+//! | --- | --- | --- |
+//! | [`RouteFilters::request`] | the client's request, after the limits | yes |
+//! | [`RouteFilters::check`] | the upstream's response, before the cache stores it | yes |
+//! | [`RouteFilters::change`] | every response, for one caller, in [`crate::response::finish`] | no |
+//!
+//! No `match` here has a wildcard, so a filter that is missing from a phase does not compile. Filters do not import each
+//! other, and see a request only through [`FilterContext`].
 
-use crate::{
-    SecretSource,
-    caching::FillingBody,
-    cost::Metering,
-    forward::{ContinuedBody, UpstreamBody, credential::one_line},
-    validate::ResponseCheck,
+mod body;
+mod context;
+pub(crate) mod cors;
+mod firewall;
+mod mask;
+mod meter;
+mod translate;
+mod validate;
+
+pub(crate) use body::{FilteredBody, ResponseOrigin};
+pub(crate) use context::FilterContext;
+pub(crate) use firewall::export_rules_metric;
+pub(crate) use mask::{ActiveMasks, find_mask_keys};
+
+use crate::{cost::RouteCosts, forward::UploadBody, message::ResponseContent};
+use ::firewall::FirewallRules;
+use access::problem::Rejection;
+use firewall::RouteFirewall;
+use http::{HeaderMap, HeaderValue, Response, header, request::Parts};
+use masking::MaskRules;
+use resources::{
+    compile::{CompiledRoute, DeprecationHeaders, RequestRules, RouteValidation},
+    document::BodyForm,
 };
-use access::{
-    AccessRequest, Identity,
-    problem::{ProblemType, Rejection},
-};
-use bytes::Bytes;
-use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
-use http_body::{Body, Frame, SizeHint};
-use machine::Registry;
-use masking::{HASH_KEY_BYTES_MIN, MaskRules, Masker};
-use policy::RoutePolicies;
-use resources::compile::{Compiled, CompiledRoute};
-use std::{
-    pin::Pin,
-    sync::Arc,
-    task::{Context, Poll, ready},
-};
-use zeroize::Zeroizing;
+use std::sync::Arc;
 
-/// Headers that describe the whole body and become wrong when it is masked.
-const OF_BODY: [HeaderName; 8] = [
-    header::ACCEPT_RANGES,
-    header::CONTENT_LENGTH,
-    header::ETAG,
-    header::TRAILER,
-    HeaderName::from_static("content-digest"),
-    HeaderName::from_static("content-md5"),
-    HeaderName::from_static("digest"),
-    HeaderName::from_static("repr-digest"),
-];
-
-/// The masks of a route that apply to a caller, one bit for each.
-#[derive(Clone, Copy, Debug, Default)]
-pub(crate) struct ActiveMasks {
-    /// The masks that apply to bodies. If any is set, a body that cannot be parsed is stopped.
-    pub(crate) bodies: u64,
-    /// All masks that apply.
-    all: u64,
+/// The filters of one route.
+pub(crate) struct RouteFilters {
+    list: Vec<Filter>,
+    /// Whether any filter has work in the phases that may wait.
+    inspects: bool,
 }
 
-impl ActiveMasks {
-    pub(crate) fn of(route: &CompiledRoute, identity: Option<&Identity>, request: &AccessRequest<'_>) -> Self {
-        let Some(rules) = &route.masks else { return Self::default() };
-        let roles = identity.map(Identity::roles).unwrap_or_default();
-        let is_permitted = |policies: &RoutePolicies, action: &str| {
-            identity.is_some_and(|identity| access::may(policies, identity, action, request))
-        };
-        let all = route.masks_for(|role| roles.contains(&role.as_str()), is_permitted);
-        Self { bodies: all & rules.of_bodies(), all }
+enum Filter {
+    Deprecation(Arc<DeprecationHeaders>),
+    Mask(Arc<MaskRules>),
+    Headers,
+    Cors,
+    /// An error if the node cannot run the firewall.
+    Firewall(Result<Arc<RouteFirewall>, Rejection>),
+    Validate(Arc<RouteValidation>),
+    /// With the upstream's format.
+    Translate(BodyForm),
+    Meter,
+}
+
+/// What a filter needs of the upstream's response body. Each variant includes those before it.
+#[derive(Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum BodyNeed {
+    Nothing,
+    Uncompressed,
+    /// No byte range. Other ranges select items, and their responses are complete documents.
+    FromStart,
+    /// No range of any kind.
+    Whole,
+}
+
+/// What a filter asks of the stages around it.
+struct FilterNeeds {
+    inspects: bool,
+    body: BodyNeed,
+    /// Whether a WebSocket would carry content past the filter.
+    excludes_websockets: bool,
+}
+
+impl RouteFilters {
+    pub(crate) fn of(route: &CompiledRoute, rules: Option<&Arc<FirewallRules>>, costs: Option<&RouteCosts>) -> Self {
+        // A JSON schema cannot describe a form, so it checks the JSON that the form becomes.
+        let validates_translation = route.translation() == Some(BodyForm::Json)
+            && route.validation.as_ref().is_some_and(|one| matches!(one.schema.rules, RequestRules::Body(_)));
+        let validate = || route.validation.clone().map(Filter::Validate);
+        let list = [
+            route.deprecated.clone().map(Filter::Deprecation),
+            route.masks.clone().map(Filter::Mask),
+            (!route.headers().response.is_empty()).then_some(Filter::Headers),
+            route.cors.is_some().then_some(Filter::Cors),
+            RouteFirewall::of(route, rules).map(Filter::Firewall),
+            validate().filter(|_| !validates_translation),
+            route.translation().map(Filter::Translate),
+            validate().filter(|_| validates_translation),
+            costs.is_some_and(RouteCosts::reads_answer).then_some(Filter::Meter),
+        ];
+        let list: Vec<Filter> = list.into_iter().flatten().collect();
+        Self { inspects: list.iter().any(|filter| filter.needs(ActiveMasks::default()).inspects), list }
     }
 
-    /// Masks the headers or trailers of a response.
-    pub(crate) fn cover_headers(self, route: &CompiledRoute, headers: &mut HeaderMap) {
-        let Some(rules) = route.masks.as_ref().filter(|_| self.all != 0) else { return };
-        for (name, rule) in rules.headers(self.all) {
-            let name = HeaderName::from_bytes(name.as_bytes()).ok();
-            let Some(header::Entry::Occupied(mut values)) = name.map(|name| headers.entry(name)) else { continue };
-            for value in values.iter_mut() {
-                let text = String::from_utf8_lossy(value.as_bytes());
-                let cover = HeaderValue::from_bytes(rules.replacement(rule, &text).as_bytes());
-                *value = cover.unwrap_or(HeaderValue::from_static("***"));
-            }
-        }
-    }
-}
-
-/// Loads the keys of all hash masks. May read files.
-pub(crate) fn find_mask_keys(compiled: &Compiled, registry: &Registry, source: &dyn SecretSource) {
-    for (route, rules) in compiled.routes.iter().filter_map(|route| Some((route, route.masks.as_ref()?))) {
-        for (rule, reference) in route.mask_keys() {
-            let found = source.value(registry, reference).and_then(|secret| {
-                let key = one_line(&secret)?;
-                let is_long = key.len() >= HASH_KEY_BYTES_MIN;
-                is_long.then(|| Zeroizing::new(key.to_vec())).ok_or_else(|| {
-                    format!(
-                        "it is too short: the minimum is {HASH_KEY_BYTES_MIN} bytes; \
-                         create one with `openssl rand -hex 32`"
-                    )
-                })
-            });
-            let is_news = rules.set_key(rule, found.as_ref().ok().map(|key| key.as_slice()));
-            if let (true, Err(reason)) = (is_news, found) {
-                let route = &route.name;
-                tracing::error!(
-                    %route,
-                    %reference,
-                    %reason,
-                    "cannot load the hash key of a mask: its values are replaced by *** instead of hashed"
-                );
-            }
-        }
-    }
-}
-
-/// Asks the upstream for a response that can be parsed: complete and uncompressed.
-pub(crate) fn ask_for_readable(headers: &mut HeaderMap) {
-    headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
-    headers.remove(header::RANGE);
-    headers.remove(header::IF_RANGE);
-}
-
-/// The masker for a response body, or `None` if the response has no body.
-///
-/// # Errors
-/// If the body cannot be parsed. An upstream error response keeps its status instead, and loses its body.
-pub(crate) fn masker<B: Body>(
-    rules: &Arc<MaskRules>,
-    active: u64,
-    response: &mut Response<B>,
-    has_body: bool,
-) -> Result<Option<Masker>, Rejection> {
-    let headers = response.headers_mut();
-    for name in &OF_BODY {
-        headers.remove(name);
-    }
-    if !has_body {
-        return Ok(None);
-    }
-    let headers = response.headers();
-    let is_plain = headers.get(header::CONTENT_ENCODING).is_none_or(|coding| coding == "identity");
-    let is_whole = is_plain && response.status() != StatusCode::PARTIAL_CONTENT;
-    let content_type = headers.get(header::CONTENT_TYPE).and_then(|value| value.to_str().ok()).unwrap_or_default();
-    match rules.masker(active, content_type).filter(|_| is_whole) {
-        Some(masker) => Ok(Some(masker)),
-        None if response.status().as_u16() >= 400 => {
-            response.headers_mut().remove(header::CONTENT_TYPE);
-            response.headers_mut().remove(header::CONTENT_ENCODING);
-            Ok(Some(Masker::Nothing))
-        }
-        None => Err(Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, "answer-not-maskable")),
-    }
-}
-
-/// The chunk size for masking a cached response. Other requests can run between two chunks.
-const PIECE_BYTES: usize = 64 * 1024;
-
-/// The source of a response body.
-pub(crate) enum ResponseSource {
-    /// The upstream.
-    Upstream(UpstreamBody),
-    /// The upstream, after the start of the body has already been read.
-    Continued(Box<ContinuedBody>),
-    /// The upstream, while the body is also written to the cache.
-    Filling(FillingBody),
-    /// The cache.
-    Stored(Bytes),
-}
-
-impl Body for ResponseSource {
-    type Data = Bytes;
-    type Error = FilterError;
-
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, FilterError>>> {
-        match self.get_mut() {
-            Self::Upstream(body) => Pin::new(body).poll_frame(cx),
-            Self::Continued(continued) => Pin::new(&mut **continued).poll_frame(cx),
-            Self::Filling(filling) => Pin::new(filling).poll_frame(cx),
-            Self::Stored(bytes) if bytes.is_empty() => Poll::Ready(None),
-            Self::Stored(bytes) => Poll::Ready(Some(Ok(Frame::data(bytes.split_to(bytes.len().min(PIECE_BYTES)))))),
-        }
+    pub(crate) const fn is_empty(&self) -> bool {
+        self.list.is_empty()
     }
 
-    fn is_end_stream(&self) -> bool {
-        match self {
-            Self::Upstream(body) => body.is_end_stream(),
-            Self::Continued(continued) => continued.is_end_stream(),
-            Self::Filling(filling) => filling.is_end_stream(),
-            Self::Stored(bytes) => bytes.is_empty(),
-        }
+    /// Whether [`Self::request`] or [`Self::check`] has any work.
+    pub(crate) const fn inspects(&self) -> bool {
+        self.inspects
     }
 
-    fn size_hint(&self) -> SizeHint {
-        match self {
-            Self::Upstream(body) => body.size_hint(),
-            Self::Continued(continued) => continued.size_hint(),
-            Self::Filling(_) => SizeHint::default(),
-            Self::Stored(bytes) => SizeHint::with_exact(bytes.len() as u64),
-        }
+    /// Whether a caller with these masks may open a WebSocket.
+    pub(crate) fn allows_websocket(&self, masks: ActiveMasks) -> bool {
+        !self.list.iter().any(|filter| filter.needs(masks).excludes_websockets)
     }
-}
 
-/// The filters that a response body passes through.
-#[derive(Default)]
-pub(crate) struct ResponseFilters {
-    /// Masks the body.
-    pub(crate) masker: Option<Masker>,
-    /// Validates the body.
-    pub(crate) check: Option<Box<ResponseCheck>>,
-}
-
-/// The body of an upstream response, masked where required.
-pub(crate) struct FilteredBody {
-    incoming: ResponseSource,
-    masker: Option<Box<Masker>>,
-    check: Option<Box<ResponseCheck>>,
-}
-
-/// Why a body ends early.
-#[derive(Clone, Copy, Debug)]
-pub(crate) enum FilterError {
-    /// The upstream aborted the body.
-    Upstream,
-    /// No data arrived within the idle timeout.
-    Standstill,
-    /// The body cannot be parsed, so it cannot be masked.
-    Unreadable,
-    /// The cost exceeded the reservation, and the route cuts the response on overrun.
-    Overrun,
-}
-
-impl FilteredBody {
+    /// Asks the upstream for a response that the filters can read.
     #[inline]
-    pub(crate) fn new(incoming: ResponseSource, filters: ResponseFilters) -> Self {
-        Self { incoming, masker: filters.masker.map(Box::new), check: filters.check }
+    pub(crate) fn ask(&self, masks: ActiveMasks, headers: &mut HeaderMap) {
+        if let Some(need) = self.list.iter().map(|filter| filter.needs(masks).body).max() {
+            need.ask(headers);
+        }
     }
 
-    pub(crate) fn is_end_stream(&self) -> bool {
-        self.incoming.is_end_stream()
+    /// Checks and changes a request. `host` is the host as the client sent it, and `is_grpc` says whether the request
+    /// is a gRPC call to an upstream that can serve one.
+    ///
+    /// # Errors
+    /// If the route does not accept the request.
+    pub(crate) async fn request(
+        &self,
+        mut cx: FilterContext<'_>,
+        (host, is_grpc): (&HeaderValue, bool),
+        head: &mut Parts,
+        body: &mut UploadBody,
+    ) -> Result<(), Rejection> {
+        for filter in &self.list {
+            match filter {
+                Filter::Firewall(firewall) => firewall::request(&mut cx, firewall, host, is_grpc, head, body).await?,
+                Filter::Validate(validation) => validate::request(&mut cx, validation, head, body).await?,
+                Filter::Translate(upstream) => translate::request(&mut cx, *upstream, head, body).await?,
+                Filter::Deprecation(_) | Filter::Mask(_) | Filter::Headers | Filter::Cors | Filter::Meter => {}
+            }
+        }
+        Ok(())
     }
 
-    pub(crate) fn size_hint(&self) -> SizeHint {
-        if self.masker.is_some() { SizeHint::default() } else { self.incoming.size_hint() }
+    /// Checks and translates a response before the client or the cache receives any of it.
+    ///
+    /// # Errors
+    /// A one-word reason if its body must not be delivered.
+    pub(crate) async fn check(
+        &self,
+        mut cx: FilterContext<'_>,
+        response: &mut Response<ResponseContent>,
+    ) -> Result<(), &'static str> {
+        for filter in self.list.iter().rev() {
+            match filter {
+                Filter::Meter => meter::check(&mut cx, response).await?,
+                Filter::Translate(upstream) => translate::check(&cx, *upstream, response).await?,
+                Filter::Validate(validation) => validate::check_answer(&cx, validation, response).await?,
+                Filter::Firewall(Ok(firewall)) => firewall::check(&mut cx, firewall, response).await?,
+                Filter::Firewall(Err(unavailable)) => return Err(unavailable.reason),
+                Filter::Deprecation(_) | Filter::Mask(_) | Filter::Headers | Filter::Cors => {}
+            }
+        }
+        Ok(())
     }
 
-    /// Polls the next frame as the client gets it. `call` sees the frame before masking.
-    pub(crate) fn poll_frame(
-        &mut self,
-        cx: &mut Context<'_>,
-        mut call: Option<Metering<'_>>,
-    ) -> Poll<Option<Result<Frame<Bytes>, FilterError>>> {
-        loop {
-            let frame = match ready!(Pin::new(&mut self.incoming).poll_frame(cx)) {
-                Some(Ok(frame)) => Some(frame),
-                Some(Err(error)) => return Poll::Ready(Some(Err(error))),
-                None => None,
-            };
-            if let (Some(call), Some(frame)) = (&mut call, &frame) {
-                if frame.data_ref().is_some_and(|data| !call.see(data)) {
-                    return Poll::Ready(Some(Err(FilterError::Overrun)));
-                }
-                if let Some(trailers) = frame.trailers_ref() {
-                    call.see_trailers(trailers);
-                }
+    /// Changes a response for one caller.
+    ///
+    /// # Errors
+    /// A one-word reason if the client must get an error instead. Never for a rejection.
+    pub(crate) fn change(
+        &self,
+        mut cx: FilterContext<'_>,
+        response: &mut Response<FilteredBody>,
+    ) -> Result<(), &'static str> {
+        let origin = response.body().origin;
+        for filter in self.list.iter().rev().filter(|filter| filter.changes(origin)) {
+            match filter {
+                Filter::Validate(validation) => validate::observe(&cx, validation, response),
+                Filter::Cors => cors::clean_answer(response.headers_mut()),
+                Filter::Headers => cx.route.headers().response.apply(response.headers_mut()),
+                Filter::Mask(rules) => mask::change(&mut cx, rules, response)?,
+                Filter::Deprecation(headers) => headers.write(response.headers_mut()),
+                Filter::Firewall(_) | Filter::Translate(_) | Filter::Meter => {}
             }
-            if let Some(check) = self.check.take() {
-                let check = match frame.as_ref().and_then(Frame::data_ref) {
-                    Some(data) => check.see(data),
-                    None => Some(check),
-                };
-                if frame.is_none() || self.incoming.is_end_stream() {
-                    check.into_iter().for_each(|check| check.finish());
-                } else {
-                    self.check = check;
-                }
-            }
-            let Some(masker) = &mut self.masker else { return Poll::Ready(frame.map(Ok)) };
-            let mut out = Vec::new();
-            // Trailers are dropped, because they would describe the unmasked body.
-            let data = frame.and_then(|frame| frame.into_data().ok());
-            let is_last = data.is_none() || self.incoming.is_end_stream();
-            let pushed = data.map_or(Ok(()), |data| masker.push(&data, &mut out));
-            let masked = pushed.and_then(|()| if is_last { masker.finish(&mut out) } else { Ok(()) });
-            if let Err(error) = masked {
-                tracing::warn!(%error, "a response cannot be masked and is aborted");
-                return Poll::Ready(Some(Err(FilterError::Unreadable)));
-            }
-            if !out.is_empty() {
-                return Poll::Ready(Some(Ok(Frame::data(out.into()))));
-            }
-            if is_last {
-                return Poll::Ready(None);
-            }
+        }
+        Ok(())
+    }
+}
+
+impl Filter {
+    fn needs(&self, masks: ActiveMasks) -> FilterNeeds {
+        let whole_if = |reads| if reads { BodyNeed::Whole } else { BodyNeed::Nothing };
+        let (inspects, body, excludes_websockets) = match self {
+            Self::Deprecation(_) | Self::Headers | Self::Cors => (false, BodyNeed::Nothing, false),
+            Self::Mask(_) => (false, whole_if(masks.bodies != 0), masks.bodies != 0),
+            Self::Firewall(firewall) => (true, firewall.as_ref().map_or(BodyNeed::Nothing, |one| one.need()), false),
+            Self::Validate(validation) => (true, whole_if(validation.answers.is_some()), true),
+            Self::Translate(_) | Self::Meter => (true, BodyNeed::Whole, false),
+        };
+        FilterNeeds { inspects, body, excludes_websockets }
+    }
+
+    /// Whether the last phase applies to responses of this origin.
+    const fn changes(&self, origin: ResponseOrigin) -> bool {
+        use ResponseOrigin::{Cache, Gateway, Upgrade, Upstream};
+        match self {
+            Self::Deprecation(_) => true,
+            // A rule that sets `Cache-Control` or `Content-Type` for the route's content would be wrong on a 429.
+            Self::Headers => !matches!(origin, Gateway),
+            Self::Mask(_) | Self::Cors => matches!(origin, Upstream | Cache | Upgrade),
+            // A cached response was checked when it was fetched.
+            Self::Validate(_) => matches!(origin, Upstream),
+            Self::Firewall(_) | Self::Translate(_) | Self::Meter => false,
+        }
+    }
+}
+
+impl BodyNeed {
+    fn ask(self, headers: &mut HeaderMap) {
+        if self >= Self::Uncompressed {
+            headers.insert(header::ACCEPT_ENCODING, HeaderValue::from_static("identity"));
+        }
+        let asks_for_bytes = || headers.get_all(header::RANGE).iter().any(crate::message::media::is_in_bytes);
+        if self == Self::Whole || (self == Self::FromStart && asks_for_bytes()) {
+            headers.remove(header::RANGE);
+            headers.remove(header::IF_RANGE);
         }
     }
 }

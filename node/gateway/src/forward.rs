@@ -4,7 +4,6 @@
 mod addresses;
 mod background;
 mod balance;
-mod begun;
 mod body;
 mod buffer;
 pub(crate) mod caller_token;
@@ -27,8 +26,7 @@ mod upstream_body;
 
 pub(crate) use background::ask;
 pub(crate) use balance::affinity;
-pub(crate) use begun::ContinuedBody;
-pub(crate) use body::{ResponseBody, Upload, UploadBody, WholeBody};
+pub(crate) use body::{ResponseBody, Upload, UploadBody, read_whole};
 pub(crate) use deadline::Deadlines;
 pub(crate) use http1::UpgradedConnection;
 pub(crate) use mirror::{Mirror, MirroredRequest};
@@ -41,7 +39,6 @@ use super::{
     Worker, batch, context::RequestContext, limit::LimitsPassed, memory::PooledBuffer, overload, traces::TracedStage,
 };
 use access::problem::{ProblemType, Rejection};
-use begun::BufferedBodyPrefix;
 use connect::{ConnectError, ConnectOptions};
 use deadline::Watch;
 use http::{HeaderMap, Method, Response, StatusCode, Uri, header, request::Parts};
@@ -93,8 +90,6 @@ pub(crate) struct UpstreamResponse {
     pub(crate) response: Response<UpstreamBody>,
     /// The header lines of an HTTP/1 response, until [`Self::read_fields`] moves them into `response`.
     pub(crate) fields: FieldLines,
-    /// The part of the body already read, if a check inspects the body.
-    begun: Option<Box<BufferedBodyPrefix>>,
 }
 
 /// Extra capacity in a response's header map, for the headers that the gateway adds.
@@ -103,7 +98,7 @@ const OWN_FIELDS_USUAL: usize = 5;
 impl UpstreamResponse {
     fn new(answer: Response<FieldLines>, body: UpstreamBody) -> Self {
         let (head, fields) = answer.into_parts();
-        Self { response: Response::from_parts(head, body), fields, begun: None }
+        Self { response: Response::from_parts(head, body), fields }
     }
 
     /// Moves the header lines into the response's header map, where they can be looked up and changed.

@@ -3,7 +3,7 @@
 //! none.
 //!
 //! [`pass`] lists the stages of a request: [`screen`], authentication and authorization ([`routed`]), [`limit`],
-//! content inspection ([`firewall`], [`validate`]), [`caching`], [`forward`], [`response`], [`record`]. The stages
+//! [`filter`], [`caching`], [`forward`], [`response`], [`record`]. The stages
 //! share a [`context::RequestContext`]. [`worker`] has the state that a thread keeps between requests, and [`running`]
 //! manages the threads.
 
@@ -13,11 +13,9 @@ mod caching;
 mod challenges;
 mod coalesced_writer;
 mod context;
-mod cors;
 mod cost;
 mod draining;
 mod filter;
-mod firewall;
 mod forward;
 mod gathered_writer;
 mod grpc;
@@ -39,7 +37,6 @@ mod record;
 mod resolve;
 mod respond;
 mod response;
-mod response_checks;
 mod routed;
 mod running;
 mod screen;
@@ -48,10 +45,8 @@ mod suspension;
 mod time_slice;
 mod token_exchange;
 mod traces;
-mod translate;
 mod tunnel;
 mod unread;
-mod validate;
 mod worker;
 
 pub use caching::OutdatedUrl;
@@ -71,7 +66,8 @@ use caching::CacheDecision;
 use context::RequestContext;
 use forward::{ResponseBody, headers};
 use futures::future::BoxFuture;
-use http::{Response, request::Parts};
+use http::{Response, StatusCode, request::Parts};
+use message::ResponseContent;
 use routed::{Unauthorized, upload};
 use screen::Screened;
 use std::{pin::pin, sync::Arc};
@@ -91,10 +87,7 @@ pub(crate) async fn handle(
     if let Some(rest) = incoming.filter(|_| context.stream.is_none()) {
         context.leaves_unread = !unread::discard(rest, &parts.headers, &context.connection.worker.deadlines).await;
     }
-    if context.snapshot.plan.has_cors {
-        cors::write(&context, parts, context.seen, response.headers_mut());
-    }
-    response::finish(context, &mut response);
+    response::finish(context, parts, &mut response);
     response
 }
 
@@ -140,16 +133,17 @@ async fn pass(
     context.admit(&connection.worker);
     let Some(pool) = routed.pool else {
         let exchanged = token_exchange::answer(context, routed.route, routed.identity.as_ref());
-        return exchanged.unwrap_or_else(|| respond::answer(routed.route, &target, parts.uri.query()));
+        return exchanged
+            .unwrap_or_else(|| respond::answer(routed.route, &target, parts.uri.query()))
+            .map(response::of_route);
     };
 
     // Inspect the content. Boxed so that the future stays small on routes without inspection.
     let affinity = routed.affinity(context, pool, &parts.headers);
-    let body = if routed.is_inspected() {
-        Box::pin(routed.inspect(context, parts, incoming, read)).await?
-    } else {
-        read.unwrap_or_else(|| upload(context, incoming.take(), routed.bytes_max, routed.guard.as_ref()))
-    };
+    let mut body = read.unwrap_or_else(|| upload(context, incoming.take(), routed.bytes_max, routed.guard.as_ref()));
+    if routed.state.filters.inspects() {
+        Box::pin(routed.filter(context, parts, &mut body)).await?;
+    }
 
     // Get the response from the cache or from the upstream.
     let outgoing = outgoing::write_head(context, &routed, pool, parts, !body.is_empty(), passed)?;
@@ -164,7 +158,7 @@ async fn pass(
             CacheDecision::Fetch(found) => fetch = Some(found),
             CacheDecision::Answer(stored) => {
                 context.guard = routed.guard.take();
-                return response::stored(context, routed.route, *stored);
+                return Ok(response::of_content(context, *stored));
             }
         }
     }
@@ -184,13 +178,14 @@ async fn pass(
         answer.read_fields();
     }
     let answered = match answered {
-        // Boxed so that the future stays small on routes that do not check responses.
-        Ok(answer) if response_checks::checks_responses(routed.route) => {
-            Box::pin(response_checks::judge(context, &routed, answer)).await
+        Ok(answer) if answer.response.status() == StatusCode::SWITCHING_PROTOCOLS => {
+            return response::of_upgrade(context, &mut routed, answer, wants_websocket);
         }
-        answered => answered,
+        // Boxed so that the future stays small on routes without inspection.
+        Ok(answer) if routed.state.filters.inspects() => Box::pin(response::checked(context, &routed, answer)).await,
+        answered => answered.map(|answer| answer.response.map(ResponseContent::upstream)),
     };
-    response::of_upstream(context, &mut routed, parts, answered, fetch, wants_websocket, is_timeout_shortened)
+    response::of_upstream(context, &mut routed, parts, answered, fetch, is_timeout_shortened)
 }
 
 /// Resolves the credential, then takes the request through its stages again with the view that is current by then.

@@ -1,3 +1,12 @@
-//! The content of requests and responses, apart from what any route does with it.
+//! The content of requests and responses, apart from what any route does with it: buffering within the node's budget,
+//! media types, content codings and character sets.
 
+pub(crate) mod charset;
+mod content;
+pub(crate) mod decode;
 pub(crate) mod form;
+mod held;
+pub(crate) mod media;
+
+pub(crate) use content::{BodyTransform, ContentError, ResponseContent, drop_body, remove_body_headers};
+pub(crate) use held::{HeldBodies, HeldBytes};

@@ -2,7 +2,6 @@
 
 use crate::{
     context::RequestContext,
-    filter,
     forward::{
         self, MirroredRequest, UploadBody, UpstreamHead, UpstreamPool, UpstreamRequest,
         headers::{self, OwnFields},
@@ -10,7 +9,6 @@ use crate::{
     grpc,
     limit::LimitsPassed,
     memory::PooledBuffer,
-    response_checks,
     routed::RoutedRequest,
     tunnel,
 };
@@ -42,9 +40,8 @@ pub(crate) fn write_head(
 ) -> Result<Outgoing, Rejection> {
     context.confirm_admission();
     let (route, seen) = (routed.route, context.seen);
-    // WebSocket messages can be neither masked nor validated.
     let wants_websocket =
-        seen.upgrade && context.masks.bodies == 0 && route.validation.is_none() && tunnel::is_wanted(parts);
+        seen.upgrade && routed.state.filters.allows_websocket(context.masks) && tunnel::is_wanted(parts);
 
     let has_token = routed.identity.as_ref().and_then(Identity::token).is_some();
     let keeps_token = pool.upstream().forwards_token && has_token;
@@ -67,10 +64,7 @@ pub(crate) fn write_head(
         mirror.and_then(|mirror| mirror.copy(&context.connection.worker, route, &parts.headers, keeps_token));
     headers::remove_named(&mut parts.headers, &pool.upstream().remove_headers);
     route.headers().request.apply(&mut parts.headers);
-    if context.masks.bodies != 0 {
-        filter::ask_for_readable(&mut parts.headers);
-    }
-    response_checks::ask_for_readable(route, &mut parts.headers);
+    routed.state.filters.ask(context.masks, &mut parts.headers);
     if let Some(costs) = &routed.state.limits.told {
         costs.ask(&mut parts.headers);
     }

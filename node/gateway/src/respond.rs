@@ -84,6 +84,5 @@ pub(crate) fn answer(
             return Err(Rejection::new(ProblemType::RouteUnavailable, "the route has no answer of its own"));
         }
     }
-    route.headers().response.apply(response.headers_mut());
     Ok(response)
 }

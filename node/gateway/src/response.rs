@@ -1,28 +1,49 @@
-//! Builds the response for the client: removes hop-by-hop headers, applies the route's changes and adds the gateway's
-//! own headers.
+//! Builds the response for the client. Proxied, cached, fixed, upgraded and rejected responses all leave through
+//! [`finish`], which applies the route's filters and adds the gateway's own headers.
 
 use crate::{
-    caching::{self, CacheFetch, CacheOutcome},
+    caching::{self, CacheFetch, CacheUse},
     context::RequestContext,
-    cors,
-    filter::{self, FilteredBody, ResponseFilters, ResponseSource},
+    filter::{FilterContext, FilteredBody, ResponseOrigin, cors},
     forward::{
         ResponseBody, UpstreamResponse,
         headers::{self, OwnFields},
     },
-    grpc, limit,
+    grpc,
+    in_flight::unless_cancelled,
+    limit,
     memory::PooledBuffer,
-    response_checks,
+    message::{self, ResponseContent},
     routed::RoutedRequest,
     suspension,
     tunnel::{self, NegotiatedUpgrade},
-    unread, validate,
+    unread,
 };
 use access::problem::{ProblemType, Rejection};
 use bytes::Bytes;
 use http::{HeaderValue, Method, Response, StatusCode, Version, header, request::Parts};
-use resources::compile::CompiledRoute;
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
+
+/// Passes the upstream's response through the route's checks. An error response that fails them keeps its status and
+/// loses its body.
+///
+/// # Errors
+/// If the client may receive none of it.
+pub(crate) async fn checked(
+    context: &mut RequestContext,
+    routed: &RoutedRequest<'_>,
+    answer: UpstreamResponse,
+) -> Result<Response<ResponseContent>, Rejection> {
+    let mut response = answer.response.map(ResponseContent::upstream);
+    let checking = routed.state.filters.check(FilterContext::new(context, routed.route), &mut response);
+    let Err(reason) = unless_cancelled(routed.guard.as_ref(), pin!(checking)).await? else { return Ok(response) };
+    if response.status().as_u16() < 400 {
+        return Err(unavailable(reason));
+    }
+    context.reason = reason;
+    message::drop_body(&mut response);
+    Ok(response)
+}
 
 /// Turns the upstream's response, or its failure, into the response for the client.
 ///
@@ -32,80 +53,76 @@ pub(crate) fn of_upstream(
     context: &mut RequestContext,
     routed: &mut RoutedRequest<'_>,
     parts: &Parts,
-    answered: Result<UpstreamResponse, Rejection>,
+    answered: Result<Response<ResponseContent>, Rejection>,
     fetch: Option<Box<CacheFetch>>,
-    wants_websocket: bool,
     is_timeout_shortened: bool,
 ) -> Result<Response<ResponseBody>, Rejection> {
-    let RoutedRequest { route, state, pool, .. } = *routed;
-    let (guard, cache_target) = (routed.guard.take(), routed.cache_target.take());
-    let connection = Arc::clone(&context.connection);
-    let shared = &connection.worker.shared;
-    if let (Some(meter), Some(pool)) = (&state.split_meter, pool) {
-        meter.note(pool, &answered, shared.clock.boot_us().saturating_sub(context.decided_us), is_timeout_shortened);
+    note_for_split(context, routed, answered.as_ref().map(Response::status), is_timeout_shortened);
+    if let Some(target) = routed.cache_target.as_ref().filter(|_| !parts.method.is_safe()) {
+        caching::written(&context.connection.worker.shared, &parts.method, target, &parts.uri, answered.as_ref().ok());
     }
-    let changed = cache_target.filter(|_| !parts.method.is_safe());
     let mut answer = match answered {
         Ok(answer) => answer,
         Err(rejection) => {
-            if let Some(target) = &changed {
-                caching::written(shared, &parts.method, target, &parts.uri, None);
-            }
             let replaced = fetch.and_then(|fetch| fetch.failed(context, &rejection)).ok_or(rejection)?;
-            context.guard = guard;
+            context.guard = routed.guard.take();
             context.leaves_unread = context.is_uploading();
-            return stored(context, route, replaced);
+            return Ok(of_content(context, replaced));
         }
     };
-    context.guard = guard;
+    context.guard = routed.guard.take();
     if let Some(mut call) = context.metering() {
-        call.answered(answer.response.status(), answer.response.headers());
-    }
-    if answer.response.status() == StatusCode::SWITCHING_PROTOCOLS {
-        if wants_websocket {
-            return open_websocket(context, answer);
-        }
-        return Err(Rejection::new(
-            ProblemType::UpstreamUnavailable { sent: true },
-            "the upstream changed the protocol unasked",
-        ));
+        call.answered(answer.status(), answer.headers());
     }
     // An upstream that closes the connection reads no more of the request body.
-    context.leaves_unread = context.is_uploading() && unread::says_close(answer.response.headers());
-    headers::clean_answer(&mut answer.response)
-        .map_err(|reason| Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason))?;
-    if let Some(target) = &changed {
-        caching::written(shared, &parts.method, target, &parts.uri, Some(&answer.response));
-    }
+    context.leaves_unread = context.is_uploading() && unread::says_close(answer.headers());
+    headers::clean_answer(&mut answer).map_err(unavailable)?;
     if let Some(fetch) = fetch {
-        answer = match fetch.settle(context, answer) {
-            CacheOutcome::Answer(answer) => return stored(context, route, answer),
-            CacheOutcome::Direct(answer) => answer,
-        };
+        answer = fetch.settle(context, answer);
     }
-    let has_body = answer.has_body();
-    let filters = change_answer(context, route, &mut answer.response, has_body)?;
-    Ok(answer.into_response(filters))
+    Ok(of_content(context, answer))
 }
 
-/// Whether a response can skip [`of_upstream`]. Every feature that reads or changes response headers must be listed
-/// here.
+/// Builds the response for content from the upstream or the cache.
+#[inline]
+pub(crate) fn of_content(context: &RequestContext, answer: Response<ResponseContent>) -> Response<ResponseBody> {
+    let origin = match context.cached {
+        Some(CacheUse::Hit | CacheUse::Stale | CacheUse::Revalidated) => ResponseOrigin::Cache,
+        Some(CacheUse::Miss | CacheUse::Bypass) | None => ResponseOrigin::Upstream,
+    };
+    answer.map(|content| ResponseBody::new(FilteredBody::new(content, origin)))
+}
+
+/// Marks a response as the content of a route without an upstream.
+pub(crate) fn of_route(mut response: Response<ResponseBody>) -> Response<ResponseBody> {
+    response.body_mut().content.origin = ResponseOrigin::Route;
+    response
+}
+
+fn note_for_split(
+    context: &RequestContext,
+    routed: &RoutedRequest<'_>,
+    status: Result<StatusCode, &Rejection>,
+    is_timeout_shortened: bool,
+) {
+    if let (Some(meter), Some(pool)) = (&routed.state.split_meter, routed.pool) {
+        let took_us = context.connection.worker.shared.clock.boot_us().saturating_sub(context.decided_us);
+        meter.note(pool, status, took_us, is_timeout_shortened);
+    }
+}
+
+fn unavailable(reason: &'static str) -> Rejection {
+    Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason)
+}
+
+/// Whether a response can skip [`of_upstream`], because nothing reads or changes its headers.
 pub(crate) fn may_pass(context: &RequestContext, routed: &RoutedRequest<'_>, answer: &UpstreamResponse) -> bool {
-    let route = routed.route;
-    let is_changed = !route.headers().response.is_empty()
-        || route.masks.is_some()
-        || route.deprecated.is_some()
-        || context.snapshot.plan.has_cors;
-    let is_read = context.is_uploading()
-        || routed.state.split_meter.is_some()
-        || routed.cache_target.is_some()
-        || route.validation.is_some()
-        || response_checks::checks_responses(route);
+    let is_read = context.is_uploading() || routed.state.split_meter.is_some() || routed.cache_target.is_some();
     // HTTP/2 has no header lines, and a response to `HEAD` declares the length of a body that is not sent.
     let has_lines = context.stream.is_none() && answer.response.version() != Version::HTTP_2;
     has_lines
         && context.method != Method::HEAD
-        && !is_changed
+        && routed.state.filters.is_empty()
         && !is_read
         && headers::may_pass(answer.response.status(), &answer.fields)
 }
@@ -128,8 +145,8 @@ pub(crate) fn passed(
         let worker = &context.connection.worker;
         worker.date.write(&*worker.shared.clock, context.answered_us, &mut lines);
     }
-    let body = ResponseSource::Upstream(std::mem::take(upstream.body_mut()));
-    let mut response = Response::new(ResponseBody::answer(FilteredBody::new(body, ResponseFilters::default())));
+    let body = ResponseContent::upstream(std::mem::take(upstream.body_mut()));
+    let mut response = Response::new(ResponseBody::new(FilteredBody::new(body, ResponseOrigin::Upstream)));
     response.body_mut().lines = Some(lines);
     *response.status_mut() = upstream.status();
     // Carries over a non-standard reason phrase.
@@ -155,40 +172,21 @@ pub(crate) fn of_rejection(
     }
 }
 
-/// Applies the route's response changes for this caller. Returns the filters for the body.
-fn change_answer<B: http_body::Body>(
-    context: &RequestContext,
-    route: &CompiledRoute,
-    answer: &mut Response<B>,
-    has_body: bool,
-) -> Result<ResponseFilters, Rejection> {
-    let check = validate::observe(context, route, answer, has_body);
-    if route.cors.is_some() {
-        cors::clean_answer(answer.headers_mut());
-    }
-    route.headers().response.apply(answer.headers_mut());
-    context.masks.cover_headers(route, answer.headers_mut());
-    let masker = match route.masks.as_ref().filter(|_| context.masks.bodies != 0) {
-        Some(rules) => filter::masker(rules, context.masks.bodies, answer, has_body)?,
-        None => None,
-    };
-    Ok(ResponseFilters { masker, check })
-}
-
-/// Applies the route's response changes for this caller to a cached response.
-pub(crate) fn stored(
-    context: &RequestContext,
-    route: &CompiledRoute,
-    mut answer: Response<ResponseSource>,
-) -> Result<Response<ResponseBody>, Rejection> {
-    let has_body = !http_body::Body::is_end_stream(answer.body());
-    let filters = change_answer(context, route, &mut answer, has_body)?;
-    Ok(answer.map(|body| ResponseBody::answer(FilteredBody::new(body, filters))))
-}
-
 /// Builds the response to a WebSocket upgrade that the upstream accepted. The connection then becomes a tunnel.
-fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Result<Response<ResponseBody>, Rejection> {
-    let unavailable = |reason| Rejection::new(ProblemType::UpstreamUnavailable { sent: true }, reason);
+///
+/// # Errors
+/// If the client did not ask for the upgrade, or the upstream switched to another protocol.
+pub(crate) fn of_upgrade(
+    context: &mut RequestContext,
+    routed: &mut RoutedRequest<'_>,
+    answer: UpstreamResponse,
+    wants_websocket: bool,
+) -> Result<Response<ResponseBody>, Rejection> {
+    note_for_split(context, routed, Ok(answer.response.status()), false);
+    if !wants_websocket {
+        return Err(unavailable("the upstream changed the protocol unasked"));
+    }
+    context.guard = routed.guard.take();
     let (head, body) = answer.response.into_parts();
     // An upstream that only relays a status still speaks HTTP, and would take unchecked requests from the tunnel.
     if !head.headers.get(header::UPGRADE).is_some_and(|to| to.as_bytes().eq_ignore_ascii_case(b"websocket")) {
@@ -201,15 +199,17 @@ fn open_websocket(context: &mut RequestContext, answer: UpstreamResponse) -> Res
         Some(upgrade) => upgrade.accept(&mut response)?,
         None => tunnel::write_upgrade(response.headers_mut()),
     }
-    if let Some(route) = context.route() {
-        context.masks.cover_headers(route, response.headers_mut());
-    }
     context.agreed = Some(NegotiatedUpgrade { upstream, idle_timeout });
-    Ok(response.map(|()| ResponseBody::text(Bytes::new())))
+    Ok(response.map(|()| ResponseBody::new(FilteredBody::new(ResponseContent::default(), ResponseOrigin::Upgrade))))
 }
 
-/// Adds the gateway's own headers and hands the context to the response body or tunnel, which keeps it until the end.
-pub(crate) fn finish(mut context: Box<RequestContext>, response: &mut Response<ResponseBody>) {
+/// The one way out. Applies the route's filters, adds the gateway's own headers, and hands the context to the response
+/// body or tunnel, which keeps it until the end.
+pub(crate) fn finish(mut context: Box<RequestContext>, parts: &Parts, response: &mut Response<ResponseBody>) {
+    let state = context.route.and_then(|route| context.snapshot.plan.route_states.get(route));
+    if state.is_none_or(|state| !state.filters.is_empty()) {
+        filter(&mut context, parts, response);
+    }
     let shared = &context.connection.worker.shared;
     let node = shared.settings.names_node.then_some(&shared.node_header);
     let mut lines = response.body_mut().lines.take();
@@ -219,9 +219,6 @@ pub(crate) fn finish(mut context: Box<RequestContext>, response: &mut Response<R
         limits.fields().write(&mut ours, context.limited.statuses());
     }
     response.body_mut().lines = lines;
-    if let Some(deprecated) = context.route().and_then(|route| route.deprecated.as_ref()) {
-        deprecated.write(response.headers_mut());
-    }
     if let Some(end) = context.key_end {
         headers::add_key_expiry_header(response.headers_mut(), end);
     }
@@ -242,4 +239,25 @@ pub(crate) fn finish(mut context: Box<RequestContext>, response: &mut Response<R
     // A rejected gRPC call has HTTP status 200, so the status of the problem is recorded instead.
     context.status = context.problem.map_or(response.status(), ProblemType::status).as_u16();
     response.body_mut().carry(context);
+}
+
+/// Changes a response for its caller, or replaces it with an error if a filter cannot.
+#[inline(never)]
+fn filter(context: &mut RequestContext, parts: &Parts, response: &mut Response<ResponseBody>) {
+    let plan = Arc::clone(&context.snapshot.plan);
+    let routed = context.route.and_then(|route| plan.compiled.routes.get(route).zip(plan.route_states.get(route)));
+    if let Some((route, state)) = routed {
+        let unchanged = std::mem::replace(response, Response::new(ResponseBody::text(Bytes::new())));
+        let mut changed = unchanged.map(|body| body.content);
+        if let Err(reason) = state.filters.change(FilterContext::new(context, route), &mut changed) {
+            *response = of_rejection(context, parts, unavailable(reason));
+            // No filter fails on a rejection, so this recursion ends.
+            return filter(context, parts, response);
+        }
+        *response = changed.map(ResponseBody::new);
+    }
+    // Outside the list, because a page may also read a rejection that came before routing.
+    if plan.has_cors {
+        cors::write(context, parts, context.seen, response.headers_mut());
+    }
 }

@@ -4,13 +4,11 @@ use crate::{
     anomalies,
     caching::{CacheLookup, CacheTarget},
     context::RequestContext,
-    filter::ActiveMasks,
-    firewall,
+    filter::{ActiveMasks, FilterContext},
     forward::{self, Upload, UploadBody, UpstreamPool},
-    in_flight::RevocationGuard,
+    in_flight::{RevocationGuard, unless_cancelled},
     listen::{client_body::ClientBody, connection::Connection},
-    suspension, token_exchange, translate,
-    validate::{self, RequestBody},
+    suspension, token_exchange,
     worker::{RouteState, Snapshot, Worker},
 };
 use access::{
@@ -25,7 +23,7 @@ use resources::{
     document::{Balance, Per, UpstreamProtocol},
     subject::{self, SubjectInputs},
 };
-use std::sync::Arc;
+use std::{pin::pin, sync::Arc};
 
 /// A request that the policies allowed, with the data that later stages need.
 pub(crate) struct RoutedRequest<'s> {
@@ -206,38 +204,23 @@ impl RoutedRequest<'_> {
         hash(std::slice::from_ref(per), &self.traits(context, headers), &context.connection.worker)
     }
 
-    /// Whether the firewall, validation or translation needs the request body.
-    pub(crate) fn is_inspected(&self) -> bool {
-        self.state.firewall.is_some() || self.route.validation.is_some() || self.route.translation().is_some()
-    }
-
-    /// Applies the firewall, validation and translation to the request. `read` is the body, if it has already been
-    /// read. Returns the body to forward.
+    /// Passes the request through the route's filters. A request that ends here is not admitted, and costs nothing.
     ///
     /// # Errors
     /// If the route does not accept the request.
-    pub(crate) async fn inspect(
+    pub(crate) async fn filter(
         &self,
         context: &mut RequestContext,
         parts: &mut Parts,
-        incoming: &mut Option<ClientBody>,
-        mut read: Option<UploadBody>,
-    ) -> Result<UploadBody, Rejection> {
-        let (bytes_max, guard) = (self.bytes_max, self.guard.as_ref());
-        if let Some(firewall) = &self.state.firewall {
-            let request = RequestBody { parts, incoming, read, bytes_max, guard };
-            // Any client can send gRPC's content type. An HTTP/1 upstream reads such a body like any other.
-            let is_grpc =
-                context.is_grpc && self.pool.is_some_and(|pool| pool.upstream().protocol != UpstreamProtocol::Http1);
-            read = Some(firewall::inspect(context, firewall, &self.authority, is_grpc, request).await?);
-        }
-        if let Some(validation) = &self.route.validation {
-            let request = RequestBody { parts, incoming, read, bytes_max, guard };
-            read = Some(validate::validate(context, validation, request).await?);
-        }
-        let mut body = read.unwrap_or_else(|| upload(context, incoming.take(), bytes_max, guard));
-        translate::request(context, self.route, parts, &mut body, guard).await?;
-        Ok(body)
+        body: &mut UploadBody,
+    ) -> Result<(), Rejection> {
+        context.withhold_admission(Stage::Validate);
+        // Any client can send gRPC's content type. An HTTP/1 upstream reads such a body like any other.
+        let is_grpc =
+            context.is_grpc && self.pool.is_some_and(|pool| pool.upstream().protocol != UpstreamProtocol::Http1);
+        let cx = FilterContext::new(context, self.route);
+        let filtering = pin!(self.state.filters.request(cx, (&self.authority, is_grpc), parts, body));
+        unless_cancelled(self.guard.as_ref(), filtering).await?
     }
 
     /// The cache lookup for this request, or `None` if it cannot be served from the cache. `parts` is the head for the

@@ -14,13 +14,13 @@ use super::{
     key_use::{KeyUseReport, KeyUses},
     limit::NodeLimits,
     maintenance,
+    message::HeldBodies,
     overload::{self, ClientRequests, Overload},
     record::LogWriter,
     resolve::CredentialResolver,
     splits,
     splits::SplitStatus,
     suspension, token_exchange,
-    validate::HeldBodies,
     worker::{Published, RevocationCheck, Shared},
 };
 use crate::{
@@ -137,7 +137,7 @@ pub fn start(
         }
     }
     if let Some(rules) = &settings.firewall {
-        crate::firewall::export_rules_metric(rules, None);
+        filter::export_rules_metric(rules, None);
     }
     let (log, buffers) = LogWriter::start(&settings.access_log, count)?;
     let compiled = Arc::new(Compiled::new(&first.registry, &Compiled::default()));
@@ -323,7 +323,7 @@ impl GatewayHandle {
             };
             shared.firewall_problem.lock().clear();
             let before = shared.published.load_full();
-            crate::firewall::export_rules_metric(&rules, before.firewall.as_deref());
+            filter::export_rules_metric(&rules, before.firewall.as_deref());
             shared.published.store(Arc::new(Published {
                 view: Arc::clone(&before.view),
                 compiled: Arc::clone(&before.compiled),

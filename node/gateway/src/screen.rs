@@ -1,8 +1,8 @@
 //! The first stage: parses the request target, and rejects or serves requests before the caller is identified.
 
 use crate::{
-    challenges, context::RequestContext, cors, forward::ResponseBody, listen::connection::Connection, loops, overload,
-    respond, suspension,
+    challenges, context::RequestContext, filter::cors, forward::ResponseBody, listen::connection::Connection, loops,
+    overload, respond, suspension,
 };
 use access::{
     problem::{ProblemType, Rejection},

@@ -2,8 +2,9 @@
 //! were too slow. Each worker keeps its own counts, and only for routes with `split_return`. The leader decides on a
 //! rollback from the counts of all nodes.
 
-use crate::forward::{NO_ANSWER_IN_TIME, UpstreamPool, UpstreamResponse};
+use crate::forward::{NO_ANSWER_IN_TIME, UpstreamPool};
 use access::problem::Rejection;
+use http::StatusCode;
 use machine::{Name, Registry};
 use metrics::gauge;
 use resources::{compile::CompiledRoute, document::SplitReturn};
@@ -77,7 +78,7 @@ impl SplitMeter {
     pub(crate) fn note(
         &self,
         pool: &UpstreamPool,
-        answer: &Result<UpstreamResponse, Rejection>,
+        answer: Result<StatusCode, &Rejection>,
         took_us: u64,
         is_timeout_shortened: bool,
     ) {
@@ -86,7 +87,7 @@ impl SplitMeter {
         let latest = self.route.split_return().and_then(|rule| rule.latency);
         let is_late = latest.is_some_and(|latest| u128::from(took_us) > latest.duration().as_micros());
         let has_failed = match answer {
-            Ok(answer) => answer.response.status().is_server_error(),
+            Ok(status) => status.is_server_error(),
             // A caller can choose a deadline that no upstream meets. Such a call is not a success either: a caller
             // could then hide the failures of others. It counts only if it has waited long enough to be late.
             Err(rejection) if is_timeout_shortened && rejection.reason == NO_ANSWER_IN_TIME => {

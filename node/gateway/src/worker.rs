@@ -10,22 +10,22 @@ use super::{
     caching::NodeCache,
     challenges::AcmeChallenges,
     draining::Draining,
-    firewall::RouteFirewall,
+    filter::RouteFilters,
     forward::{Deadlines, Mirror, UpstreamPool, discovery::Discovery, health::NodeTargets},
     in_flight::RequestsInFlight,
     key_use::{KeyUses, RecentKeyUses},
     limit::{NodeLimits, RouteLimits, WorkerLimits},
+    message::HeldBodies,
     overload::{ClientRequests, Overload},
     random::Random,
     record::{CacheMeter, LogBuffer, RouteMeter, StageMeters},
     resolve::CredentialResolver,
     splits::SplitMeter,
     suspension::RejectionCounts,
-    validate::HeldBodies,
 };
 use crate::listen::{admission::ClientConnections, connection::Connection, http1::DateField};
 use ::firewall::FirewallRules;
-use access::{CallerTokens, DecisionCache, KeyCache, TokenCache, problem::Rejection};
+use access::{CallerTokens, DecisionCache, KeyCache, TokenCache};
 use allowances::inject_bug;
 use arc_swap::{ArcSwap, ArcSwapOption};
 use http::HeaderValue;
@@ -182,8 +182,7 @@ pub(crate) struct RouteState {
     /// `None` if the route has no cache.
     pub(crate) cache_meter: Option<CacheMeter>,
     pub(crate) limits: RouteLimits,
-    /// The route's firewall, or the reason why it is unavailable.
-    pub(crate) firewall: Option<Result<Arc<RouteFirewall>, Rejection>>,
+    pub(crate) filters: RouteFilters,
 }
 
 impl Shared {
@@ -316,7 +315,8 @@ impl RoutingPlan {
         let route_states = compiled
             .routes
             .iter()
-            .map(|route| RouteState {
+            .map(|route| (route, RouteLimits::of(route, &limits)))
+            .map(|(route, limits)| RouteState {
                 pool: route
                     .upstream
                     .as_ref()
@@ -334,8 +334,8 @@ impl RoutingPlan {
                 }),
                 meter: RouteMeter::new(route.name.as_str(), worker),
                 cache_meter: route.cache.as_ref().map(|_| CacheMeter::new(route.name.as_str())),
-                limits: RouteLimits::of(route, &limits),
-                firewall: RouteFirewall::of(route, published.firewall.as_ref()),
+                filters: RouteFilters::of(route, published.firewall.as_ref(), limits.told.as_deref()),
+                limits,
             })
             .collect();
         Self {

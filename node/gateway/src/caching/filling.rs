@@ -3,7 +3,7 @@
 //! wait for the response. If the body turns out to be too large, nothing is stored and it continues at the client's
 //! pace.
 
-use crate::{filter::FilterError, forward::UpstreamBody, validate::HeldBytes};
+use crate::message::{ContentError, HeldBytes, ResponseContent};
 use bytes::Bytes;
 use http_body::{Body, Frame};
 use parking_lot::Mutex;
@@ -22,7 +22,7 @@ const AHEAD_BYTES_MAX: usize = 64 * 1024;
 struct Pipe {
     frames: VecDeque<Frame<Bytes>>,
     bytes: usize,
-    end: Option<Result<(), FilterError>>,
+    end: Option<Result<(), ContentError>>,
     /// The client has gone.
     is_deserted: bool,
     client: Option<Waker>,
@@ -30,7 +30,7 @@ struct Pipe {
 }
 
 /// The client's end of the pipe.
-pub(crate) struct FillingBody(Arc<Mutex<Pipe>>);
+pub(super) struct FillingBody(Arc<Mutex<Pipe>>);
 
 /// The upstream's end of the pipe. If its worker stops, the task is dropped early and the body ends with an error.
 struct FillSender(Arc<Mutex<Pipe>>);
@@ -38,14 +38,14 @@ struct FillSender(Arc<Mutex<Pipe>>);
 /// Reads an upstream body and passes it on.
 pub(super) struct FillSource {
     pipe: FillSender,
-    incoming: UpstreamBody,
+    incoming: ResponseContent,
     /// Memory reserved for the copy to be stored.
     held: HeldBytes,
     bytes_max: usize,
 }
 
 /// Creates a pipe that feeds a body to both a client and the store.
-pub(super) fn pipe(incoming: UpstreamBody, held: HeldBytes, bytes_max: usize) -> (FillingBody, FillSource) {
+pub(super) fn pipe(incoming: ResponseContent, held: HeldBytes, bytes_max: usize) -> (FillingBody, FillSource) {
     let pipe = Arc::<Mutex<Pipe>>::default();
     (FillingBody(Arc::clone(&pipe)), FillSource { pipe: FillSender(pipe), incoming, held, bytes_max })
 }
@@ -112,7 +112,7 @@ impl FillSender {
         .await
     }
 
-    fn end(&self, end: Result<(), FilterError>) {
+    fn end(&self, end: Result<(), ContentError>) {
         let mut pipe = self.0.lock();
         pipe.end = Some(end);
         let waiting = pipe.client.take();
@@ -124,16 +124,16 @@ impl FillSender {
 impl Drop for FillSender {
     fn drop(&mut self) {
         if self.0.lock().end.is_none() {
-            self.end(Err(FilterError::Upstream));
+            self.end(Err(ContentError::Upstream));
         }
     }
 }
 
 impl Body for FillingBody {
     type Data = Bytes;
-    type Error = FilterError;
+    type Error = ContentError;
 
-    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, FilterError>>> {
+    fn poll_frame(self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, ContentError>>> {
         let mut pipe = self.0.lock();
         if let Some(frame) = pipe.frames.pop_front() {
             pipe.bytes -= frame.data_ref().map_or(0, Bytes::len);

@@ -3,6 +3,7 @@
 use super::{CacheFetch, StoreResult};
 use crate::{
     forward::{self, UploadBody, UpstreamPool, headers},
+    message::ResponseContent,
     worker::Worker,
 };
 use http::{HeaderMap, Method, Request, Uri, Version};
@@ -33,7 +34,9 @@ pub(super) fn refresh(
         }
         let now_ms = worker.shared.clock.time().wall.0;
         // Without a client, the body is read to its end and stored, or dropped.
-        if let StoreResult::Stored(_, body) = fetch.keep(&worker, None, answer, now_ms) {
+        if let StoreResult::Stored(_, body) =
+            fetch.keep(&worker, None, answer.response.map(ResponseContent::upstream), now_ms)
+        {
             drop(body);
         }
     });

@@ -1,14 +1,14 @@
 //! Streams request and response bodies one frame at a time, only as fast as the receiver takes them.
 
-use super::{UpstreamResponse, buffer::BodyBuffer, headers::clean_trailers};
+use super::{buffer::BodyBuffer, headers::clean_trailers};
 use crate::{
     context::RequestContext,
-    filter::{FilterError, FilteredBody, ResponseFilters, ResponseSource},
+    filter::{FilteredBody, ResponseOrigin},
     in_flight,
-    in_flight::RevocationGuard,
+    in_flight::{RevocationGuard, unless_cancelled},
     listen::{client_body::ClientBody, connection::Connection, stream::Stream},
     memory::PooledBuffer,
-    validate::HeldBytes,
+    message::{ContentError, HeldBytes, ResponseContent},
 };
 use access::{
     problem::{ProblemType, Rejection},
@@ -17,7 +17,7 @@ use access::{
 use bytes::Bytes;
 use http_body::{Body as HttpBody, Frame, SizeHint};
 use std::{
-    pin::Pin,
+    pin::{Pin, pin},
     sync::{
         Arc, OnceLock,
         atomic::{AtomicU8, AtomicU64, Ordering},
@@ -94,7 +94,7 @@ struct StreamingUpload {
 }
 
 /// The result of trying to buffer a whole body.
-pub(crate) enum WholeBody {
+enum WholeBody {
     /// The whole body is buffered, and will be forwarded.
     Read(Bytes),
     /// The body exceeds the requested size. The part read is kept, and the rest is streamed.
@@ -110,16 +110,33 @@ pub(crate) enum BodyError {
     TooLarge,
     #[error("the request body was interrupted")]
     Client,
-    #[error("the upstream's body was interrupted")]
-    Upstream,
-    #[error("the upstream's body cannot be masked")]
-    Unreadable,
-    #[error("the response cost more than its request had reserved")]
-    Overrun,
-    #[error("the upstream's body stalled")]
-    Standstill,
+    #[error(transparent)]
+    Response(ContentError),
     #[error("the credential of the request is no longer valid")]
     Cancelled,
+}
+
+/// Buffers a whole body, which stays in `body` for forwarding. The inner error says why the body cannot be inspected.
+/// Such a body can still be forwarded.
+///
+/// # Errors
+/// If the body does not arrive, or the request's credential becomes invalid.
+pub(crate) async fn read_whole(
+    context: &RequestContext,
+    body: &mut UploadBody,
+    bytes_max: u64,
+    guard: Option<&RevocationGuard>,
+) -> Result<Result<Bytes, Rejection>, Rejection> {
+    let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.counted_client());
+    match unless_cancelled(guard, pin!(body.read_whole(bytes_max, held))).await? {
+        Ok(WholeBody::Read(bytes)) => Ok(Ok(bytes)),
+        Ok(WholeBody::Long) => Ok(Err(Rejection::new(ProblemType::RequestTooLarge, "too-long-to-check"))),
+        Ok(WholeBody::NoRoom) => Ok(Err(Rejection::new(ProblemType::Overloaded, "bodies-held"))),
+        Err(_) => {
+            let rejection = context.upload.as_ref().and_then(|upload| upload.rejection());
+            Err(rejection.unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off")))
+        }
+    }
 }
 
 impl UploadBody {
@@ -202,23 +219,26 @@ impl UploadBody {
 
     /// Buffers the whole body, up to `bytes_max`. The body is kept for forwarding, and so is the memory reservation
     /// `held`.
-    pub(crate) async fn read_whole(&mut self, bytes_max: u64, held: HeldBytes) -> Result<WholeBody, BodyError> {
+    async fn read_whole(&mut self, bytes_max: u64, held: HeldBytes) -> Result<WholeBody, BodyError> {
         let Some(moving) = &mut self.0 else { return Ok(WholeBody::Read(Bytes::new())) };
         // Two checks may read the body in turn; count its memory only once.
         let mut held = moving.held.take().unwrap_or(held);
         let read = std::future::poll_fn(|cx| {
-            while !moving.upload.is_received() {
-                let Some(frame) = ready!(moving.poll_next(cx)).transpose()? else { continue };
-                let length = frame.data_ref().map_or(0, Bytes::len);
-                moving.buffer.push(frame, &moving.client.0.worker.buffered_bytes);
-                if moving.buffer.bytes() as u64 > bytes_max {
+            loop {
+                // The bound is on what the client sent, whatever an earlier reader has made of it.
+                if moving.upload.bytes() > bytes_max {
                     return Poll::Ready(Ok(WholeBody::Long));
                 }
-                if !held.grow(length) {
+                if !held.grow_to(moving.buffer.bytes()) {
                     return Poll::Ready(Ok(WholeBody::NoRoom));
                 }
+                if moving.upload.is_received() {
+                    return Poll::Ready(Ok(WholeBody::Read(moving.buffer.whole())));
+                }
+                if let Some(frame) = ready!(moving.poll_next(cx)).transpose()? {
+                    moving.buffer.push(frame, &moving.client.0.worker.buffered_bytes);
+                }
             }
-            Poll::Ready(Ok(WholeBody::Read(moving.buffer.whole())))
         })
         .await;
         // Keep the reservation, which is the first reader's if the body was read before.
@@ -234,15 +254,20 @@ impl UploadBody {
         }
     }
 
-    /// Replaces a body that was read completely.
-    pub(crate) fn replace(&mut self, bytes: Bytes) {
-        let Some(moving) = &mut self.0 else { return };
+    /// Replaces a body that was read completely. Returns false if the buffer budget has no room for the new one.
+    #[must_use]
+    pub(crate) fn replace(&mut self, bytes: Bytes) -> bool {
+        let Some(moving) = &mut self.0 else { return true };
+        if !moving.held.as_mut().is_some_and(|held| held.grow_to(bytes.len())) {
+            return false;
+        }
         let held = &moving.client.0.worker.buffered_bytes;
         moving.buffer.clear(held);
         if !bytes.is_empty() {
             moving.buffer.push(Frame::data(bytes), held);
         }
         moving.incoming = None;
+        true
     }
 
     pub(crate) const fn is_empty(&self) -> bool {
@@ -367,29 +392,17 @@ pub(crate) struct ResponseBody {
     stream: Option<Arc<Stream>>,
     /// Headers that are already serialized, including `Date`. `None` if all headers are in the response's map.
     pub(crate) lines: Option<PooledBuffer>,
-    content: BodySource,
-}
-
-enum BodySource {
-    Nothing,
-    Text(Bytes),
-    /// A body from an upstream or the cache.
-    Answer(FilteredBody),
+    pub(crate) content: FilteredBody,
 }
 
 impl ResponseBody {
     /// The body of a response generated by the gateway itself.
     pub(crate) const fn text(bytes: Bytes) -> Self {
-        Self::new(BodySource::Text(bytes))
+        Self::new(FilteredBody::new(ResponseContent::whole(bytes), ResponseOrigin::Gateway))
     }
 
-    const fn new(content: BodySource) -> Self {
+    pub(crate) const fn new(content: FilteredBody) -> Self {
         Self { context: None, stream: None, lines: None, content }
-    }
-
-    /// The body of a response from an upstream or the cache.
-    pub(crate) const fn answer(body: FilteredBody) -> Self {
-        Self::new(BodySource::Answer(body))
     }
 
     /// Makes the exchange end when the body does.
@@ -402,7 +415,7 @@ impl ResponseBody {
     fn finish(&mut self) {
         if let Some(mut context) = self.context.take() {
             context.finished = true;
-            self.content = BodySource::Nothing;
+            self.content = FilteredBody::default();
         }
     }
 
@@ -416,23 +429,6 @@ impl ResponseBody {
             context.reason = reason;
         }
         Poll::Ready(Some(Err(error)))
-    }
-}
-
-impl UpstreamResponse {
-    /// Converts this into the client's response. Does not change the headers.
-    pub(crate) fn into_response(self, filters: ResponseFilters) -> http::Response<ResponseBody> {
-        let Self { response, begun, .. } = self;
-        response.map(|incoming| {
-            let body = match begun {
-                Some(begun) => ResponseSource::Continued(Box::new(begun.followed_by(incoming))),
-                None => ResponseSource::Upstream(incoming),
-            };
-            let is_over = body.is_end_stream();
-            let content =
-                if is_over { BodySource::Nothing } else { BodySource::Answer(FilteredBody::new(body, filters)) };
-            ResponseBody::new(content)
-        })
     }
 }
 
@@ -450,19 +446,11 @@ impl HttpBody for ResponseBody {
     }
 
     fn is_end_stream(&self) -> bool {
-        match &self.content {
-            BodySource::Nothing => true,
-            BodySource::Text(bytes) => bytes.is_empty(),
-            BodySource::Answer(body) => body.is_end_stream(),
-        }
+        self.content.is_end_stream()
     }
 
     fn size_hint(&self) -> SizeHint {
-        match &self.content {
-            BodySource::Nothing => SizeHint::with_exact(0),
-            BodySource::Text(bytes) => SizeHint::with_exact(bytes.len() as u64),
-            BodySource::Answer(body) => body.size_hint(),
-        }
+        self.content.size_hint()
     }
 }
 
@@ -473,32 +461,15 @@ impl ResponseBody {
             return this.cancel();
         }
         let call = this.context.as_mut().and_then(|context| context.body_metering());
-        match &mut this.content {
-            BodySource::Nothing => {
-                this.finish();
-                Poll::Ready(None)
-            }
-            BodySource::Text(bytes) => {
-                let bytes = std::mem::take(bytes);
-                this.content = BodySource::Nothing;
-                if let Some(context) = &mut this.context {
-                    context.bytes_out = bytes.len() as u64;
-                }
-                this.finish();
-                if bytes.is_empty() { Poll::Ready(None) } else { Poll::Ready(Some(Ok(Frame::data(bytes)))) }
-            }
-            BodySource::Answer(body) => {
-                let polled = body.poll_frame(cx, call);
-                let is_last = polled.is_ready() && body.is_end_stream();
-                this.pass(polled, is_last, cx)
-            }
-        }
+        let polled = this.content.poll_frame(cx, call);
+        let is_last = polled.is_ready() && this.content.is_end_stream();
+        this.pass(polled, is_last, cx)
     }
 
     /// Passes a polled frame or error on to the client.
     fn pass(
         &mut self,
-        polled: Poll<Option<Result<Frame<Bytes>, FilterError>>>,
+        polled: Poll<Option<Result<Frame<Bytes>, ContentError>>>,
         is_last: bool,
         cx: &mut Context<'_>,
     ) -> Poll<Option<Result<Frame<Bytes>, BodyError>>> {
@@ -518,10 +489,7 @@ impl ResponseBody {
                 }
                 Poll::Ready(Some(Ok(frame)))
             }
-            Poll::Ready(Some(Err(FilterError::Upstream))) => self.fail(BodyError::Upstream, "answer-broke-off"),
-            Poll::Ready(Some(Err(FilterError::Standstill))) => self.fail(BodyError::Standstill, "answer-stood-still"),
-            Poll::Ready(Some(Err(FilterError::Unreadable))) => self.fail(BodyError::Unreadable, "answer-not-maskable"),
-            Poll::Ready(Some(Err(FilterError::Overrun))) => self.fail(BodyError::Overrun, "reservation-used-up"),
+            Poll::Ready(Some(Err(error))) => self.fail(BodyError::Response(error), error.reason()),
             Poll::Ready(None) => {
                 self.finish();
                 Poll::Ready(None)

@@ -2,7 +2,7 @@
 //! dropped earlier.
 
 use super::{deadline::Watch, http1::UpgradedConnection, pool::PooledConnection};
-use crate::filter::FilterError;
+use crate::message::ContentError;
 use bytes::Bytes;
 use http_body::{Body, Frame, SizeHint};
 use std::{
@@ -59,15 +59,15 @@ impl UpstreamBody {
 
 impl Body for UpstreamBody {
     type Data = Bytes;
-    type Error = FilterError;
+    type Error = ContentError;
 
-    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, FilterError>>> {
+    fn poll_frame(mut self: Pin<&mut Self>, cx: &mut Context<'_>) -> Poll<Option<Result<Frame<Bytes>, ContentError>>> {
         let Some(coming) = &mut self.coming else {
             let whole = std::mem::take(&mut self.whole);
             return Poll::Ready((!whole.is_empty()).then(|| Ok(Frame::data(whole))));
         };
         if coming.is_broken {
-            return Poll::Ready(Some(Err(FilterError::Upstream)));
+            return Poll::Ready(Some(Err(ContentError::Upstream)));
         }
         match coming.pooled.poll_frame(cx) {
             Poll::Ready(Some(Ok(frame))) => {
@@ -86,7 +86,7 @@ impl Body for UpstreamBody {
                 self.settle();
                 Poll::Ready(None)
             }
-            Poll::Pending if coming.watch.poll(cx).is_ready() => Poll::Ready(Some(Err(FilterError::Standstill))),
+            Poll::Pending if coming.watch.poll(cx).is_ready() => Poll::Ready(Some(Err(ContentError::Standstill))),
             Poll::Pending => Poll::Pending,
         }
     }

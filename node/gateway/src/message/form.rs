@@ -36,6 +36,13 @@ pub(crate) enum FormError {
     TooManyNames,
 }
 
+impl FormError {
+    /// Whether the body is well formed, and only too large.
+    pub(crate) const fn is_of_size(self) -> bool {
+        matches!(self, Self::TooLong(_) | Self::TooManyNames)
+    }
+}
+
 /// Converts a body from the other format into `to`. `body_bytes_max` is the route's maximum for buffered bodies.
 pub(crate) fn convert(text: &[u8], to: BodyForm, body_bytes_max: u64) -> Result<String, FormError> {
     let by_route = usize::try_from(body_bytes_max).unwrap_or(usize::MAX).saturating_mul(BODY_SIZES_MAX);

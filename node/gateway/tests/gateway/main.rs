@@ -10,6 +10,7 @@ mod bank;
 mod bodies;
 mod caching;
 mod client_shares;
+mod combinations;
 mod connections;
 mod cors;
 mod costs;

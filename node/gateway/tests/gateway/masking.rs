@@ -58,17 +58,19 @@ routes:
     let reply = ask("/x?application/json,identity,200", &billing).await;
     assert_eq!(&*reply.body, SECRET.replace("a@b.example", "***").as_bytes());
 
-    // A response that cannot be parsed is rejected. An error response keeps its status and loses its body.
+    // A response that cannot be parsed is rejected. Some keep their status and lose only their body.
     for path in [
         "/x?text/html,identity,200",
         "/x?,identity,200",
-        "/x?application/json,br,200",
+        "/x?application/json,compress,200",
         "/x?application/json,identity,206",
     ] {
         assert_eq!(ask(path, &clerk).await.problem(), "502 upstream-unavailable", "{path}");
     }
-    let reply = ask("/x?text/html,identity,404", &clerk).await;
-    assert_eq!((reply.status.as_u16(), reply.body.len()), (404, 0));
+    for status in [201, 302, 404] {
+        let reply = ask(&format!("/x?text/html,identity,{status}"), &clerk).await;
+        assert_eq!((reply.status.as_u16(), reply.body.len()), (status, 0));
+    }
 }
 
 #[tokio::test]

@@ -48,7 +48,7 @@ impl HeldBytes {
     pub(crate) fn grow(&mut self, bytes: usize) -> bool {
         let mut held = self.bodies.held.lock();
         let Some(free) = self.bodies.bytes_max.checked_sub(held.bytes.saturating_add(bytes)) else { return false };
-        if let Some(client) = self.client {
+        if let Some(client) = self.client.filter(|_| bytes > 0) {
             let of_client = held.clients.get(&client).copied().unwrap_or(0).saturating_add(bytes);
             if of_client > free / CLIENT_PART {
                 return false;
@@ -59,19 +59,30 @@ impl HeldBytes {
         self.bytes += bytes;
         true
     }
-}
 
-impl Drop for HeldBytes {
-    fn drop(&mut self) {
+    /// Raises the reservation to `bytes` in total, like [`Self::grow`].
+    pub(crate) fn grow_to(&mut self, bytes: usize) -> bool {
+        bytes <= self.bytes || self.grow(bytes - self.bytes)
+    }
+
+    /// Returns all that is reserved.
+    pub(crate) fn release(&mut self) {
+        let bytes @ 1.. = std::mem::take(&mut self.bytes) else { return };
         let mut held = self.bodies.held.lock();
-        held.bytes -= self.bytes;
+        held.bytes -= bytes;
         let Some(client) = self.client else { return };
         if let Some(of_client) = held.clients.get_mut(&client) {
-            *of_client -= self.bytes;
+            *of_client -= bytes;
             if *of_client == 0 {
                 held.clients.remove(&client);
             }
         }
+    }
+}
+
+impl Drop for HeldBytes {
+    fn drop(&mut self) {
+        self.release();
     }
 }
 

@@ -1,13 +1,17 @@
 //! Validates upstream responses against the API description. In report mode a response streams through and is checked
 //! after its last byte. In block mode the whole response is buffered and checked first.
 
-use super::{HeldBytes, SHORT_BYTES_MAX, check_json, media_type};
-use crate::{caching::CacheUse, context::RequestContext, forward::UpstreamResponse, worker::Shared};
+use super::{SHORT_BYTES_MAX, check, check_json, media_type};
+use crate::{
+    filter::{FilterContext, FilteredBody},
+    message::{BodyTransform, ContentError, HeldBytes, ResponseContent},
+    worker::Shared,
+};
 use bytes::Bytes;
 use http::{Method, Response, StatusCode, header};
 use http_body::Body;
 use metrics::counter;
-use resources::compile::{CompiledRoute, RequestRules, RouteValidation};
+use resources::compile::{RequestRules, RouteValidation};
 use std::sync::{Arc, atomic::Ordering};
 use validation::{BodyRule, BodySchema, InvalidBody};
 
@@ -36,7 +40,7 @@ struct ResponseLabels {
 }
 
 /// Validates a response as it streams through.
-pub(crate) struct ResponseCheck {
+struct ResponseCheck {
     place: ResponseLabels,
     schema: Arc<BodySchema>,
     body: Vec<u8>,
@@ -46,30 +50,20 @@ pub(crate) struct ResponseCheck {
     length: Option<usize>,
 }
 
-/// Creates the streaming check of a response in report mode. Cached responses were checked when they were fetched.
-pub(crate) fn observe<B: Body>(
-    context: &RequestContext,
-    route: &CompiledRoute,
-    answer: &Response<B>,
-    has_body: bool,
-) -> Option<Box<ResponseCheck>> {
-    let validation = route.validation.as_ref().filter(|one| one.answers.as_ref().is_some_and(|one| one.reports))?;
-    if matches!(context.cached, Some(CacheUse::Hit | CacheUse::Stale | CacheUse::Revalidated)) {
-        return None;
+/// In report mode, checks a response while it streams.
+pub(crate) fn observe(cx: &FilterContext<'_>, validation: &RouteValidation, answer: &mut Response<FilteredBody>) {
+    if !validation.answers.as_ref().is_some_and(|answers| answers.reports) {
+        return;
     }
-    let (place, expected) = expected(context, route, validation, answer, has_body)?;
-    match expected {
-        ExpectedResponse::Anything => None,
-        ExpectedResponse::Nothing(reason) => {
-            place.tell(reason, None);
-            None
-        }
-        ExpectedResponse::Json(schema) => {
-            let held = HeldBytes::new(&place.shared.held_bodies, context.counted_client());
+    match expected(cx, validation, answer) {
+        None | Some((_, ExpectedResponse::Anything)) => {}
+        Some((place, ExpectedResponse::Nothing(reason))) => place.tell(reason, None),
+        Some((place, ExpectedResponse::Json(schema))) => {
             let length = answer.headers().get(header::CONTENT_LENGTH);
             let length = length.and_then(|length| length.to_str().ok()?.parse().ok());
             let bytes_max = usize::try_from(validation.bytes_max).unwrap_or(usize::MAX);
-            Some(Box::new(ResponseCheck { place, schema, body: Vec::new(), held, bytes_max, length }))
+            let check = ResponseCheck { place, schema, body: Vec::new(), held: cx.held(), bytes_max, length };
+            answer.body_mut().pipe(Some(check));
         }
     }
 }
@@ -79,15 +73,14 @@ pub(crate) fn observe<B: Body>(
 /// # Errors
 /// A one-word reason if the response does not match the API description or does not arrive.
 pub(crate) async fn check_answer(
-    context: &RequestContext,
-    route: &CompiledRoute,
-    answer: &mut UpstreamResponse,
+    cx: &FilterContext<'_>,
+    validation: &RouteValidation,
+    answer: &mut Response<ResponseContent>,
 ) -> Result<(), &'static str> {
-    let blocks = |validation: &&Arc<RouteValidation>| validation.answers.as_ref().is_some_and(|one| !one.reports);
-    let Some(validation) = route.validation.as_ref().filter(blocks) else { return Ok(()) };
-    let Some((place, expected)) = expected(context, route, validation, &answer.response, answer.has_body()) else {
+    if validation.answers.as_ref().is_none_or(|answers| answers.reports) {
         return Ok(());
-    };
+    }
+    let Some((place, expected)) = expected(cx, validation, answer) else { return Ok(()) };
     let schema = match expected {
         ExpectedResponse::Anything => return Ok(()),
         ExpectedResponse::Json(schema) => schema,
@@ -96,10 +89,8 @@ pub(crate) async fn check_answer(
             return Err("answer-not-in-api");
         }
     };
-    let held = HeldBytes::new(&place.shared.held_bodies, context.counted_client());
-    // Read one extra byte to detect a body over the limit.
-    let bytes_max = usize::try_from(validation.bytes_max).unwrap_or(usize::MAX).saturating_add(1);
-    let (body, is_whole) = answer.read_body_prefix(bytes_max, held).await?;
+    let (body, is_whole) =
+        answer.body_mut().peek(validation.bytes_max, cx.held()).await.map_err(ContentError::reason)?;
     if !is_whole {
         place.tell("too-long-to-check", None);
         return Err("answer-too-long-to-check");
@@ -116,20 +107,18 @@ pub(crate) async fn check_answer(
 
 /// What the API description requires of a response, and the labels for reporting it. `None` if the description does not
 /// cover the request, which is reported elsewhere.
-fn expected<B: Body>(
-    context: &RequestContext,
-    route: &CompiledRoute,
+fn expected<B: AsMut<ResponseContent>>(
+    cx: &FilterContext<'_>,
     validation: &RouteValidation,
-    answer: &Response<B>,
-    has_body: bool,
+    answer: &mut Response<B>,
 ) -> Option<(ResponseLabels, ExpectedResponse)> {
     let (Some(answers), RequestRules::Api(api)) = (&validation.answers, &validation.schema.rules) else { return None };
-    let described = api.find(validation.base_path.as_deref(), context.method.as_str(), context.path()).ok()?;
+    let described = api.find(validation.base_path.as_deref(), cx.method().as_str(), cx.path()).ok()?;
     let status = answer.status();
     let place = ResponseLabels {
-        shared: Arc::clone(&context.connection.worker.shared),
-        route: route.name.to_string(),
-        method: context.method.clone(),
+        shared: Arc::clone(cx.shared()),
+        route: cx.route.name.to_string(),
+        method: cx.method().clone(),
         path: described.path().to_owned(),
         status,
         mode: if answers.reports { "report" } else { "block" },
@@ -139,10 +128,12 @@ fn expected<B: Body>(
         return Some((place, ExpectedResponse::Anything));
     }
     let (media, _) = media_type(answer.headers());
+    let has_body = !answer.body_mut().as_mut().is_end_stream();
     let expected = match described.answer(&answers.rules, status.as_u16(), &media) {
         Err(_) => ExpectedResponse::Nothing("status"),
-        Ok(_) if context.method == Method::HEAD => ExpectedResponse::Anything,
+        Ok(_) if cx.method() == Method::HEAD => ExpectedResponse::Anything,
         Ok(BodyRule::Json(_) | BodyRule::Other(_)) if !has_body => ExpectedResponse::Nothing("no-body"),
+        Ok(BodyRule::Json(_)) if cx.decode(answer).is_err() => ExpectedResponse::Nothing("compressed"),
         Ok(BodyRule::Json(schema)) => match check_json(answer.headers()) {
             Ok(()) => ExpectedResponse::Json(Arc::clone(schema)),
             Err(rejection) => ExpectedResponse::Nothing(rejection.reason),
@@ -153,23 +144,21 @@ fn expected<B: Body>(
     Some((place, expected))
 }
 
-/// Validates a body. Returns `None` if the check could not be run.
-async fn check(shared: &Arc<Shared>, schema: Arc<BodySchema>, body: Bytes) -> Option<Result<(), InvalidBody>> {
-    if body.len() <= SHORT_BYTES_MAX {
-        return Some(schema.check(&body));
+/// `None` once the check has ended.
+impl BodyTransform for Option<ResponseCheck> {
+    fn push(&mut self, data: Bytes, is_last: bool) -> Result<Bytes, ContentError> {
+        *self = self.take().and_then(|check| check.see(&data, is_last));
+        Ok(data)
     }
-    let permit = Arc::clone(&shared.validations).acquire_owned().await.ok()?;
-    let checking = tokio::task::spawn_blocking(move || {
-        let checked = schema.check(&body);
-        drop(permit);
-        checked
-    });
-    checking.await.ok()
+
+    fn changes_bytes(&self) -> bool {
+        false
+    }
 }
 
 impl ResponseCheck {
     /// Buffers the next chunk as the upstream sent it. Returns `None` if the check needs no more of the response.
-    pub(crate) fn see(mut self: Box<Self>, data: &[u8]) -> Option<Box<Self>> {
+    fn see(mut self, data: &[u8], is_last: bool) -> Option<Self> {
         if self.body.len() + data.len() > self.bytes_max {
             self.place.tell("too-long-to-check", None);
             return None;
@@ -179,7 +168,7 @@ impl ResponseCheck {
             return None;
         }
         self.body.extend_from_slice(data);
-        if self.length == Some(self.body.len()) {
+        if is_last || self.length == Some(self.body.len()) {
             self.finish();
             return None;
         }
@@ -187,7 +176,7 @@ impl ResponseCheck {
     }
 
     /// Validates the body after the whole response has passed.
-    pub(crate) fn finish(self) {
+    fn finish(self) {
         let Self { place, schema, body, held, .. } = self;
         let body = Bytes::from(body);
         if body.len() <= SHORT_BYTES_MAX {

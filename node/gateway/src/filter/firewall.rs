@@ -4,14 +4,16 @@
 //! A short request is searched on its worker, a long one on a blocking thread. The client never learns which rule
 //! matched. The access log records the rules and where they matched, without the values.
 
+use super::{BodyNeed, FilterContext, context::compute};
 use crate::{
-    context::RequestContext,
-    forward::{UploadBody, UpstreamResponse},
-    in_flight::unless_cancelled,
+    forward::UploadBody,
+    message::{
+        BodyTransform, ContentError, ResponseContent,
+        charset::{self, Utf8Converter},
+        media,
+    },
     traces::TracedStage,
-    upload,
-    validate::{HeldBytes, RequestBody, read_whole},
-    worker::{RouteState, Shared},
+    worker::Shared,
 };
 use access::{
     Stage,
@@ -22,16 +24,14 @@ use firewall::{
     FirewallMode, FirewallProfile, FirewallRules, SearchBudget, SearchOutcome, SearchResult, SearchedRequest,
     SearchedResponse,
 };
-use http::{HeaderMap, HeaderValue, Method, Uri, Version, header};
+use http::{HeaderMap, HeaderValue, Method, Response, StatusCode, Uri, Version, header, request::Parts};
+use http_body::Body as _;
 use metrics::{counter, gauge};
-use resources::{
-    compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledRoute},
-    document::ValidationMode,
-};
-use std::{net::IpAddr, pin::pin, sync::Arc};
+use resources::{compile::CompiledRoute, document::ValidationMode};
+use std::{net::IpAddr, sync::Arc};
 
 /// Bytes of a response that are searched, as in ModSecurity. Leaks show up at the start of a response.
-const ANSWER_BYTES_MAX: usize = 512 * 1024;
+const ANSWER_BYTES_MAX: u64 = 512 * 1024;
 /// Maximum size of a request, head and body, that is searched on its worker: at most about 500 microseconds.
 const SHORT_BYTES_MAX: usize = 4 * 1024;
 /// The search budget of a request, in bytes read by the rules: at most 250 ms of CPU time. An ordinary request uses a
@@ -49,7 +49,6 @@ pub(crate) struct RouteFirewall {
     reports: bool,
     /// Whether responses are searched as well.
     responses: bool,
-    bytes_max: u64,
 }
 
 /// An owned copy of the request as the client sent it, which can move to a blocking thread.
@@ -90,8 +89,16 @@ impl RouteFirewall {
             profile: FirewallProfile::new(rules, firewall.paranoia, mode, &exclusions),
             reports,
             responses: firewall.responses,
-            bytes_max: route.body_bytes_max.unwrap_or(CHECKED_BYTES_DEFAULT).min(CHECKED_BYTES_MAX),
         })))
+    }
+
+    pub(super) const fn need(&self) -> BodyNeed {
+        match (self.responses, self.reports) {
+            (false, _) => BodyNeed::Nothing,
+            (true, true) => BodyNeed::Uncompressed,
+            // A client could fetch a blocked response in ranges that are too short for any rule to match.
+            (true, false) => BodyNeed::FromStart,
+        }
     }
 
     fn search(&self, request: &SentRequest, is_over: &dyn Fn() -> bool) -> SearchResult {
@@ -118,108 +125,140 @@ impl RouteFirewall {
     }
 }
 
-/// Searches a request. Returns the body to forward. `is_grpc` says whether it is a gRPC call to an upstream that can
-/// serve one.
+/// Searches a request. `is_grpc` says whether it is a gRPC call to an upstream that can serve one.
 ///
 /// # Errors
 /// If the rules deny the request or it cannot be searched, unless the route is in report mode.
-pub(crate) async fn inspect(
-    context: &mut RequestContext,
+pub(super) async fn request(
+    cx: &mut FilterContext<'_>,
     firewall: &Result<Arc<RouteFirewall>, Rejection>,
     host: &HeaderValue,
     is_grpc: bool,
-    request: RequestBody<'_>,
-) -> Result<UploadBody, Rejection> {
-    context.withhold_admission(Stage::Firewall);
-    context.enter(TracedStage::Firewall);
+    parts: &Parts,
+    body: &mut UploadBody,
+) -> Result<(), Rejection> {
+    cx.set_stage(Stage::Firewall);
+    cx.enter(TracedStage::Firewall);
     let firewall = firewall.as_ref().map_err(Rejection::clone)?;
-    let RequestBody { parts, incoming, read, bytes_max, guard } = request;
-    let mut body = read.unwrap_or_else(|| upload(context, incoming.take(), bytes_max, guard));
-    if is_grpc && !firewall.reports {
-        // An upstream that is no gRPC server could read an uninspected body as JSON or XML.
-        body.require_grpc_framing();
-    }
+    let mut headers = parts.headers.clone();
     // Skip gRPC bodies: messages stream for as long as the call lasts, in a format that no rule parses.
-    let read = match is_grpc {
-        true => Ok(Bytes::new()),
-        false => read_whole(context, &mut body, firewall.bytes_max, guard).await?,
-    };
-    let fault = match read {
-        Err(fault) => Some(fault),
-        Ok(bytes) => {
-            let mut headers = parts.headers.clone();
-            if is_grpc {
-                headers.remove(header::CONTENT_TYPE);
-            }
-            let sent = SentRequest {
-                method: parts.method.clone(),
-                uri: parts.uri.clone(),
-                version: parts.version,
-                host: host.clone(),
-                headers,
-                body: bytes,
-                client: context.client,
-            };
-            let head: usize = sent.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
-            let target = sent.uri.path_and_query().map_or(0, |target| target.as_str().len());
-            let length = head + target + sent.body.len();
-            let run_search =
-                move |firewall: &RouteFirewall, is_over: &dyn Fn() -> bool| firewall.search(&sent, is_over);
-            let searching = search(&context.connection.worker.shared, firewall, length, run_search);
-            let verdict = unless_cancelled(guard, pin!(searching)).await?;
-            verdict.and_then(|verdict| judge(context, &verdict, false)).err()
+    let read = if is_grpc {
+        if !firewall.reports {
+            // An upstream that is no gRPC server could read an uninspected body as JSON or XML.
+            body.require_grpc_framing();
         }
+        headers.remove(header::CONTENT_TYPE);
+        Ok(Bytes::new())
+    } else {
+        cx.read_whole(body).await?
     };
-    let Some(fault) = fault else {
-        context.leave();
-        return Ok(body);
+    let searched = match read {
+        Ok(body) => {
+            let (method, uri, version) = (parts.method.clone(), parts.uri.clone(), parts.version);
+            let sent = SentRequest { method, uri, version, host: host.clone(), headers, body, client: cx.client() };
+            search_request(cx, firewall, sent).await
+        }
+        Err(fault) => Err(fault),
     };
-    context.leave_failed(fault.reason);
-    count(context, firewall, fault.reason);
-    if firewall.reports { Ok(body) } else { Err(fault) }
+    cx.leave(searched.as_ref().err().map(|fault| fault.reason));
+    let Err(fault) = searched else { return Ok(()) };
+    count(cx, firewall, fault.reason);
+    if firewall.reports { Ok(()) } else { Err(fault) }
+}
+
+async fn search_request(
+    cx: &mut FilterContext<'_>,
+    firewall: &Arc<RouteFirewall>,
+    sent: SentRequest,
+) -> Result<(), Rejection> {
+    let readable = if sent.body.is_empty() { Ok(()) } else { check_readable(&sent.headers) };
+    let head: usize = sent.headers.iter().map(|(name, value)| name.as_str().len() + value.len()).sum();
+    let length = head + sent.uri.path_and_query().map_or(0, |target| target.as_str().len()) + sent.body.len();
+    let verdict =
+        search(cx.shared(), firewall, length, move |firewall, is_over| firewall.search(&sent, is_over)).await?;
+    judge(cx, &verdict, false).and(readable)
+}
+
+/// Rejects a request body in which the upstream could read text that the rules do not see.
+fn check_readable(headers: &HeaderMap) -> Result<(), Rejection> {
+    let reject = |reason, detail| Err(Rejection::new(ProblemType::UnsupportedMediaType, reason).telling(detail));
+    if media::is_coded(headers) {
+        return reject("compressed", "the body must not be compressed");
+    }
+    if !charset::declared(headers).is_some_and(encoding_rs::Encoding::is_ascii_compatible) {
+        return reject("charset", "the character set of the body is not supported: use UTF-8");
+    }
+    Ok(())
 }
 
 /// Searches a response for leaks, if the route enables that. Only the start of a long response is searched.
 ///
 /// # Errors
 /// A one-word reason if the rules deny the response or it cannot be searched, unless the route is in report mode.
-pub(crate) async fn search_answer(
-    context: &mut RequestContext,
-    state: &RouteState,
-    answer: &mut UpstreamResponse,
+pub(super) async fn check(
+    cx: &mut FilterContext<'_>,
+    firewall: &Arc<RouteFirewall>,
+    response: &mut Response<ResponseContent>,
 ) -> Result<(), &'static str> {
-    let Some(Ok(firewall)) = state.firewall.as_ref().filter(|_| context.method != Method::HEAD) else { return Ok(()) };
-    if !firewall.responses || !answer.has_body() || !is_text(answer.response.headers()) {
+    if !firewall.responses || response.body().is_end_stream() || !is_text(response.headers()) {
         return Ok(());
     }
-    let shared = Arc::clone(&context.connection.worker.shared);
-    let held = HeldBytes::new(&shared.held_bodies, context.counted_client());
-    let (body, _) = answer.read_body_prefix(ANSWER_BYTES_MAX, held).await?;
-    let (status, headers) = (answer.response.status().as_u16(), answer.response.headers().clone());
-    let length = body.len();
+    let Err(reason) = search_response(cx, firewall, response).await else { return Ok(()) };
+    if [ContentError::Upstream, ContentError::Standstill].map(ContentError::reason).contains(&reason) {
+        return Err(reason);
+    }
+    count(cx, firewall, reason);
+    if firewall.reports { Ok(()) } else { Err(reason) }
+}
+
+async fn search_response(
+    cx: &mut FilterContext<'_>,
+    firewall: &Arc<RouteFirewall>,
+    response: &mut Response<ResponseContent>,
+) -> Result<(), &'static str> {
+    let is_fragment = response.status() == StatusCode::PARTIAL_CONTENT
+        && response.headers().get(header::CONTENT_RANGE).is_none_or(media::is_in_bytes);
+    if is_fragment && (!firewall.reports || media::is_coded(response.headers())) {
+        return Err("answer-partial");
+    }
+    let body = read_text(cx, response).await.map_err(ContentError::reason)?;
+    let (status, headers, length) = (response.status().as_u16(), response.headers().clone(), body.len());
     let run_search = move |firewall: &RouteFirewall, is_over: &dyn Fn() -> bool| {
         let headers: Vec<(&[u8], &[u8])> =
             headers.iter().map(|(name, value)| (name.as_str().as_bytes(), value.as_bytes())).collect();
         let response = SearchedResponse { status, headers: &headers, body: &body };
         firewall.rules.inspect_response(&firewall.profile, &response, &SearchBudget { cost_max: COST_MAX, is_over })
     };
-    let verdict = search(&shared, firewall, length, run_search).await;
-    let Err(fault) = verdict.and_then(|verdict| judge(context, &verdict, true)) else { return Ok(()) };
-    let reason = if fault.problem == ProblemType::Forbidden { "answer-firewall" } else { fault.reason };
-    count(context, firewall, reason);
-    if firewall.reports { Ok(()) } else { Err(reason) }
+    let verdict = search(cx.shared(), firewall, length, run_search).await;
+    let judged = verdict.and_then(|verdict| judge(cx, &verdict, true));
+    judged.map_err(|fault| if fault.problem == ProblemType::Forbidden { "answer-firewall" } else { fault.reason })
+}
+
+/// The start of a response in UTF-8. The response keeps its character set, which a document may also name inside.
+async fn read_text(cx: &FilterContext<'_>, response: &mut Response<ResponseContent>) -> Result<Bytes, ContentError> {
+    let declared = charset::declared(response.headers()).ok_or(ContentError::Undecodable)?;
+    cx.decode(response)?;
+    let (start, is_whole) = response.body_mut().peek(ANSWER_BYTES_MAX, cx.held()).await?;
+    let text = Utf8Converter::new(declared).push(start.clone(), is_whole)?;
+    // A wrong declaration or byte order mark must not turn ASCII text into characters that no rule matches.
+    let is_wide = !declared.is_ascii_compatible() || start.iter().take(2).any(|byte| matches!(byte, 0 | 0xfe..));
+    Ok(if is_wide && text != start { [text, start].join(&b'\n').into() } else { text })
 }
 
 /// Whether the rules can search a response: it must be text, and not an endless stream.
 fn is_text(headers: &HeaderMap) -> bool {
-    let media = headers.get(header::CONTENT_TYPE).and_then(|media| media.to_str().ok()).unwrap_or_default();
-    let essence = media.split(';').next().unwrap_or_default().trim().to_ascii_lowercase();
-    let is_data = ["json", "xml", "javascript"].iter().any(|kind| essence.ends_with(kind));
-    essence.is_empty() || is_data || (essence.starts_with("text/") && essence != "text/event-stream")
+    let is_one = |media: &HeaderValue| {
+        let media = String::from_utf8_lossy(media.as_bytes()).to_ascii_lowercase();
+        let essence = media.split([';', ',']).next().unwrap_or_default().trim();
+        let kinds = ["json", "jsonl", "xml", "yaml", "javascript", "urlencoded", "byteranges"];
+        let is_data = kinds.iter().any(|kind| essence.ends_with(kind));
+        essence.is_empty() || is_data || (essence.starts_with("text/") && essence != "text/event-stream")
+    };
+    !headers.contains_key(header::CONTENT_TYPE) || headers.get_all(header::CONTENT_TYPE).iter().any(is_one)
 }
 
-fn count(context: &RequestContext, firewall: &RouteFirewall, reason: &'static str) {
-    let route = context.route().map(|route| route.name.to_string()).unwrap_or_default();
+fn count(cx: &FilterContext<'_>, firewall: &RouteFirewall, reason: &'static str) {
+    let route = cx.route.name.to_string();
     let mode = if firewall.reports { "report" } else { "block" };
     counter!("quorate_firewall_denied_total", "route" => route, "mode" => mode, "reason" => reason).increment(1);
 }
@@ -234,21 +273,16 @@ async fn search(
     if length <= SHORT_BYTES_MAX {
         return Ok(run_search(firewall, &|| false));
     }
-    let unsearched = || Rejection::new(ProblemType::Overloaded, "search-failed");
-    let permit = Arc::clone(&shared.validations).acquire_owned().await.map_err(|_| unsearched())?;
-    let (shared, firewall) = (Arc::clone(shared), Arc::clone(firewall));
-    // The search continues if the client disconnects, so it owns the permit.
-    let searching = tokio::task::spawn_blocking(move || {
-        let end_us = shared.clock.boot_us().saturating_add(SEARCH_US_MAX);
-        let verdict = run_search(&firewall, &|| shared.clock.boot_us() > end_us);
-        drop(permit);
-        verdict
+    let (clock, firewall) = (Arc::clone(&shared.clock), Arc::clone(firewall));
+    let searching = compute(shared, false, move || {
+        let end_us = clock.boot_us().saturating_add(SEARCH_US_MAX);
+        run_search(&firewall, &|| clock.boot_us() > end_us)
     });
-    searching.await.map_err(|_| unsearched())
+    searching.await.ok_or(Rejection::new(ProblemType::Overloaded, "search-failed"))
 }
 
 /// Records the matched rules for the access log and turns the outcome into a result.
-fn judge(context: &mut RequestContext, verdict: &SearchResult, is_answer: bool) -> Result<(), Rejection> {
+fn judge(cx: &mut FilterContext<'_>, verdict: &SearchResult, is_answer: bool) -> Result<(), Rejection> {
     if !verdict.hits.is_empty() {
         let rules = verdict.hits.iter().take(LOGGED_RULES_MAX);
         let rules = rules.map(|hit| match hit.variable.as_str() {
@@ -264,7 +298,7 @@ fn judge(context: &mut RequestContext, verdict: &SearchResult, is_answer: bool) 
         if let Some(found) = found.as_object_mut().filter(|_| is_answer) {
             found.insert("in".to_owned(), "answer".into());
         }
-        context.firewall = Some(found.to_string().into());
+        cx.log_firewall(&found);
     }
     match verdict.outcome {
         SearchOutcome::Passed => Ok(()),

@@ -2,111 +2,62 @@
 //! stage that can reject a request, so an unauthorized or rate-limited caller cannot make the gateway read a body. The
 //! whole body is buffered, checked and forwarded byte for byte as received.
 //!
-//! Buffer memory is bounded for the node and for each client ([`held`]). A short body is checked on its worker, a long
+//! Buffer memory is bounded for the node and for each client. A short body is checked on its worker, a long
 //! one on a blocking thread so that it does not delay other requests.
 
 mod answer;
-mod held;
 
-pub(crate) use answer::{ResponseCheck, check_answer, observe};
-pub(crate) use held::{HeldBodies, HeldBytes};
+pub(super) use answer::{check_answer, observe};
 
+use super::{FilterContext, context::compute};
 use crate::{
-    context::RequestContext,
-    forward::{UploadBody, WholeBody, headers::named_by_connection},
-    in_flight::{RevocationGuard, unless_cancelled},
-    listen::client_body::ClientBody,
+    forward::{UploadBody, headers::named_by_connection},
+    message::media::{self, has_ambiguous_type, media_type},
     traces::TracedStage,
-    upload,
+    worker::Shared,
 };
 use access::{
     Stage,
     problem::{ProblemType, Rejection},
 };
 use bytes::Bytes;
-use http::{HeaderMap, HeaderValue, Method, header, request::Parts};
-use http_body::Body as _;
+use http::{HeaderMap, HeaderValue, Method, request::Parts};
 use metrics::counter;
 use resources::compile::{RequestRules, RouteValidation};
-use std::{pin::pin, sync::Arc};
+use std::sync::Arc;
 use validation::{ApiRules, BodyRule, BodySchema, InvalidBody, NotDescribed, Violation, is_json};
 
 /// Maximum size of a body that is checked on its worker: about 100 microseconds.
 const SHORT_BYTES_MAX: usize = 16 * 1024;
 
-/// A request whose body has not been forwarded yet.
-pub(crate) struct RequestBody<'r> {
-    pub(crate) parts: &'r Parts,
-    pub(crate) incoming: &'r mut Option<ClientBody>,
-    /// The body, if an earlier stage had to read it.
-    pub(crate) read: Option<UploadBody>,
-    /// The route's maximum body size.
-    pub(crate) bytes_max: u64,
-    pub(crate) guard: Option<&'r RevocationGuard>,
-}
-
-/// Validates a request. Returns the body to forward.
+/// Validates a request.
 ///
 /// # Errors
 /// If the request is invalid, unless the route is in report mode.
-pub(crate) async fn validate(
-    context: &mut RequestContext,
-    validation: &Arc<RouteValidation>,
-    request: RequestBody<'_>,
-) -> Result<UploadBody, Rejection> {
-    context.withhold_admission(Stage::Validate);
-    let RequestBody { parts, incoming, read, bytes_max, guard } = request;
-    let has_body = match &read {
-        Some(read) => !read.is_empty(),
-        None => incoming.as_ref().is_some_and(|incoming| !incoming.is_end_stream()),
-    };
-    let schema = match body_schema(context, validation, parts, has_body) {
-        Ok(schema) => schema,
-        Err(fault) => {
-            judge(context, validation, fault)?;
-            None
-        }
-    };
-    let mut body = read.unwrap_or_else(|| upload(context, incoming.take(), bytes_max, guard));
-    let Some(schema) = schema else { return Ok(body) };
-    context.enter(TracedStage::Validate);
-    let fault = match read_whole(context, &mut body, validation.bytes_max, guard).await? {
-        Ok(bytes) => unless_cancelled(guard, pin!(check(context, schema, bytes))).await?.err(),
-        Err(fault) => Some(fault),
-    };
-    context.leave();
-    if let Some(fault) = fault {
-        judge(context, validation, fault)?;
-    }
-    Ok(body)
-}
-
-/// Buffers a whole body, which stays in `body` for forwarding. The inner error says why the body cannot be inspected.
-/// Such a body can still be forwarded.
-///
-/// # Errors
-/// If the body does not arrive, or the request's credential becomes invalid.
-pub(crate) async fn read_whole(
-    context: &RequestContext,
+pub(super) async fn request(
+    cx: &mut FilterContext<'_>,
+    validation: &RouteValidation,
+    parts: &Parts,
     body: &mut UploadBody,
-    bytes_max: u64,
-    guard: Option<&RevocationGuard>,
-) -> Result<Result<Bytes, Rejection>, Rejection> {
-    let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.counted_client());
-    match unless_cancelled(guard, pin!(body.read_whole(bytes_max, held))).await? {
-        Ok(WholeBody::Read(bytes)) => Ok(Ok(bytes)),
-        Ok(WholeBody::Long) => Ok(Err(Rejection::new(ProblemType::RequestTooLarge, "too-long-to-check"))),
-        Ok(WholeBody::NoRoom) => Ok(Err(Rejection::new(ProblemType::Overloaded, "bodies-held"))),
-        Err(_) => {
-            let rejection = context.upload.as_ref().and_then(|upload| upload.rejection());
-            Err(rejection.unwrap_or(Rejection::new(ProblemType::BadRequest, "body-broke-off")))
-        }
-    }
+) -> Result<(), Rejection> {
+    cx.set_stage(Stage::Validate);
+    let schema = match body_schema(cx, validation, parts, !body.is_empty()) {
+        Ok(Some(schema)) => schema,
+        Ok(None) => return Ok(()),
+        Err(fault) => return judge(cx, validation, fault),
+    };
+    cx.enter(TracedStage::Validate);
+    let checked = match cx.read_whole(body).await? {
+        Ok(bytes) => check_request(cx.shared(), schema, bytes).await,
+        Err(fault) => Err(fault),
+    };
+    cx.leave(None);
+    checked.or_else(|fault| judge(cx, validation, fault))
 }
 
 /// Checks everything except the body. Returns the body's schema, or `None` if there is no body or no schema for it.
 fn body_schema(
-    context: &RequestContext,
+    cx: &FilterContext<'_>,
     validation: &RouteValidation,
     parts: &Parts,
     has_body: bool,
@@ -119,7 +70,7 @@ fn body_schema(
         // Requests with these methods are meaningless without a body.
         RequestRules::Body(_) if [Method::POST, Method::PUT, Method::PATCH].contains(&parts.method) => Err(no_body()),
         RequestRules::Body(_) => Ok(None),
-        RequestRules::Api(api) => described(api, validation.base_path.as_deref(), context.path(), parts, has_body),
+        RequestRules::Api(api) => described(api, validation.base_path.as_deref(), cx.path(), parts, has_body),
     }
 }
 
@@ -176,33 +127,24 @@ fn described(
 }
 
 /// Rejects an invalid request or, in report mode, records that it would have been rejected.
-fn judge(context: &mut RequestContext, validation: &RouteValidation, fault: Rejection) -> Result<(), Rejection> {
-    let route = context.route.and_then(|route| context.snapshot.plan.compiled.routes.get(route));
-    let route = route.map(|route| route.name.to_string()).unwrap_or_default();
+fn judge(cx: &mut FilterContext<'_>, validation: &RouteValidation, fault: Rejection) -> Result<(), Rejection> {
+    let route = cx.route.name.to_string();
     let mode = if validation.reports { "report" } else { "block" };
     counter!("quorate_invalid_requests_total", "route" => route, "mode" => mode, "reason" => fault.reason).increment(1);
     if !validation.reports {
         return Err(fault);
     }
-    context.reported = fault.reason;
+    cx.log_invalid(fault.reason);
     Ok(())
 }
 
-async fn check(context: &RequestContext, schema: Arc<BodySchema>, body: Bytes) -> Result<(), Rejection> {
-    let checked = if body.len() <= SHORT_BYTES_MAX {
-        schema.check(&body)
-    } else {
-        let unchecked = || Rejection::new(ProblemType::Overloaded, "check-failed");
-        let permits = Arc::clone(&context.connection.worker.shared.validations);
-        let permit = permits.acquire_owned().await.map_err(|_| unchecked())?;
-        // The check continues if the client disconnects, so it owns the permit.
-        let checking = tokio::task::spawn_blocking(move || {
-            let checked = schema.check(&body);
-            drop(permit);
-            checked
-        });
-        checking.await.map_err(|_| unchecked())?
-    };
+/// Validates a body. Returns `None` if the check could not be run.
+async fn check(shared: &Shared, schema: Arc<BodySchema>, body: Bytes) -> Option<Result<(), InvalidBody>> {
+    compute(shared, body.len() <= SHORT_BYTES_MAX, move || schema.check(&body)).await
+}
+
+async fn check_request(shared: &Shared, schema: Arc<BodySchema>, body: Bytes) -> Result<(), Rejection> {
+    let checked = check(shared, schema, body).await.ok_or(Rejection::new(ProblemType::Overloaded, "check-failed"))?;
     checked.map_err(|invalid| match invalid {
         InvalidBody::Unreadable(violation) => rejection(ProblemType::InvalidBody, "unreadable", &[violation]),
         InvalidBody::Mismatch(violations) => rejection(ProblemType::InvalidBody, "schema", &violations),
@@ -224,8 +166,7 @@ fn no_body() -> Rejection {
 /// Rejects a body that the upstream could parse as something other than the JSON that is validated.
 fn check_json(headers: &HeaderMap) -> Result<(), Rejection> {
     let refuse = |reason, detail| Err(Rejection::new(ProblemType::UnsupportedMediaType, reason).telling(detail));
-    let codings = headers.get_all(header::CONTENT_ENCODING).iter();
-    if codings.into_iter().any(|coding| !coding.as_bytes().eq_ignore_ascii_case(b"identity")) {
+    if media::is_coded(headers) {
         return refuse("compressed", "the body must not be compressed");
     }
     match media_type(headers) {
@@ -234,54 +175,9 @@ fn check_json(headers: &HeaderMap) -> Result<(), Rejection> {
     }
 }
 
-/// Whether `Content-Type` is repeated, a list or not ASCII. Such a type matches a range like `*/*`, while the upstream
-/// may read it as JSON.
-fn has_ambiguous_type(headers: &HeaderMap) -> bool {
-    let is_one = |text: &str| !read_media_type(text).0.contains([',', ' ', '\t']);
-    let mut types = headers.get_all(header::CONTENT_TYPE).iter();
-    types.next().is_some_and(|value| !value.to_str().is_ok_and(is_one)) || types.next().is_some()
-}
-
-/// The media type of a body in lower case, and whether its charset is UTF-8 or unspecified. The type is empty if
-/// `Content-Type` is missing or repeated.
-pub(crate) fn media_type(headers: &HeaderMap) -> (String, bool) {
-    let mut types = headers.get_all(header::CONTENT_TYPE).iter();
-    match (types.next().and_then(|value| value.to_str().ok()), types.next()) {
-        (Some(media), None) => read_media_type(media),
-        _ => (String::new(), false),
-    }
-}
-
-fn read_media_type(text: &str) -> (String, bool) {
-    let mut parts = text.split(';').map(str::trim);
-    let essence = parts.next().unwrap_or_default().to_ascii_lowercase();
-    let is_utf_8 = parts.all(|parameter| match parameter.split_once('=') {
-        Some((name, value)) if name.trim().eq_ignore_ascii_case("charset") => {
-            value.trim().trim_matches('"').eq_ignore_ascii_case("utf-8")
-        }
-        _ => true,
-    });
-    (essence, is_utf_8)
-}
-
 #[cfg(test)]
 mod tests {
     use super::*;
-
-    #[test]
-    fn only_utf_8_json_media_types_count_as_json() {
-        for media in
-            ["application/json", "Application/JSON; charset=UTF-8", "application/merge-patch+json;charset=\"utf-8\""]
-        {
-            let (essence, is_utf_8) = read_media_type(media);
-            assert!(is_json(&essence) && is_utf_8, "{media}");
-        }
-        for media in ["", "text/json", "application/json; charset=utf-16", "application/jsonp", "application/x-ndjson"]
-        {
-            let (essence, is_utf_8) = read_media_type(media);
-            assert!(!is_json(&essence) || !is_utf_8, "{media}");
-        }
-    }
 
     /// The reason for which a `POST /x` with a body and these headers is rejected before its body is read.
     fn rejected(operation: &serde_json::Value, headers: &[(&str, &str)]) -> Option<&'static str> {

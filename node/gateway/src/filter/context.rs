@@ -1,0 +1,145 @@
+//! What a filter may know and do: the route, facts about the request, the node's budgets and the log record. It cannot
+//! reach the client's connection or the limits.
+
+use super::ActiveMasks;
+use crate::{
+    context::RequestContext,
+    cost::Metering,
+    forward::{UploadBody, read_whole},
+    message::{ContentError, HeldBytes, ResponseContent, decode},
+    traces::TracedStage,
+    worker::Shared,
+};
+use access::{Stage, problem::Rejection};
+use bytes::Bytes;
+use http::{Method, Response};
+use resources::compile::{CHECKED_BYTES_DEFAULT, CHECKED_BYTES_MAX, CompiledRoute};
+use std::{net::IpAddr, sync::Arc};
+
+/// A filter's view of one request.
+pub(crate) struct FilterContext<'c> {
+    request: &'c mut RequestContext,
+    pub(super) route: &'c CompiledRoute,
+}
+
+/// Marks a response whose body the gateway has translated into a form.
+#[derive(Clone, Copy)]
+pub(super) struct TranslatedForm;
+
+impl<'c> FilterContext<'c> {
+    pub(crate) const fn new(request: &'c mut RequestContext, route: &'c CompiledRoute) -> Self {
+        Self { request, route }
+    }
+
+    pub(super) const fn method(&self) -> &Method {
+        &self.request.method
+    }
+
+    /// The normalized path that the client requested.
+    pub(super) fn path(&self) -> &str {
+        self.request.path()
+    }
+
+    pub(super) const fn client(&self) -> IpAddr {
+        self.request.client
+    }
+
+    pub(super) const fn masks(&self) -> ActiveMasks {
+        self.request.masks
+    }
+
+    pub(super) fn shared(&self) -> &Arc<Shared> {
+        &self.request.connection.worker.shared
+    }
+
+    pub(super) fn metering(&mut self) -> Option<Metering<'_>> {
+        self.request.metering()
+    }
+
+    /// Maximum size of a body that is buffered in full.
+    pub(super) fn bytes_max(&self) -> u64 {
+        self.route.body_bytes_max.unwrap_or(CHECKED_BYTES_DEFAULT).min(CHECKED_BYTES_MAX)
+    }
+
+    /// An empty reservation in the client's part of the buffer budget.
+    pub(super) fn held(&self) -> HeldBytes {
+        HeldBytes::new(&self.shared().held_bodies, self.request.counted_client())
+    }
+
+    /// Buffers a request body: see [`read_whole`].
+    pub(super) async fn read_whole(&self, body: &mut UploadBody) -> Result<Result<Bytes, Rejection>, Rejection> {
+        // The whole phase is cancelled if the credential becomes invalid.
+        read_whole(self.request, body, self.bytes_max(), None).await
+    }
+
+    /// Removes the content coding of a response. Only the first filter that asks causes any work.
+    pub(super) fn decode<B: AsMut<ResponseContent>>(&self, response: &mut Response<B>) -> Result<(), ContentError> {
+        let mut headers = std::mem::take(response.headers_mut());
+        let decoded = decode::decode(&mut headers, response.body_mut().as_mut(), || self.held());
+        *response.headers_mut() = headers;
+        decoded
+    }
+
+    /// Names the stage that the access log shows if the request ends now.
+    pub(super) const fn set_stage(&mut self, stage: Stage) {
+        self.request.stage = stage;
+    }
+
+    /// Opens a span of the request's trace.
+    pub(super) fn enter(&mut self, stage: TracedStage) {
+        self.request.enter(stage);
+    }
+
+    /// Closes the span, with the reason of a failure.
+    pub(super) fn leave(&mut self, failure: Option<&'static str>) {
+        match failure {
+            Some(reason) => self.request.leave_failed(reason),
+            None => self.request.leave(),
+        }
+    }
+
+    /// Logs why a response lost its body.
+    pub(super) const fn log_reason(&mut self, reason: &'static str) {
+        self.request.reason = reason;
+    }
+
+    /// Logs why validation would have rejected the request.
+    pub(super) const fn log_invalid(&mut self, reason: &'static str) {
+        self.request.reported = reason;
+    }
+
+    pub(super) fn log_firewall(&mut self, findings: &serde_json::Value) {
+        self.request.firewall = Some(findings.to_string().into());
+    }
+}
+
+impl AsMut<Self> for ResponseContent {
+    fn as_mut(&mut self) -> &mut Self {
+        self
+    }
+}
+
+impl AsMut<ResponseContent> for super::FilteredBody {
+    fn as_mut(&mut self) -> &mut ResponseContent {
+        &mut self.content
+    }
+}
+
+/// Runs short work on the worker, and long work on a blocking thread, where it delays no other request. `None` if the
+/// work could not be run.
+pub(super) async fn compute<T: Send + 'static>(
+    shared: &Shared,
+    is_short: bool,
+    work: impl FnOnce() -> T + Send + 'static,
+) -> Option<T> {
+    if is_short {
+        return Some(work());
+    }
+    let permit = Arc::clone(&shared.validations).acquire_owned().await.ok()?;
+    // The work continues if the client disconnects, so it owns the permit.
+    let working = tokio::task::spawn_blocking(move || {
+        let _permit = permit;
+        work()
+    });
+    working.await.ok()
+}
