@@ -193,6 +193,7 @@ impl CombinationRig {
         let (ours, theirs) = match fields.get("translate") {
             Some(&"json") => (FORM, JSON),
             Some(_) => (JSON, FORM),
+            None if fields.contains_key("exchange") => (FORM, JSON),
             None => (JSON, JSON),
         };
         let unique = self.random(usize::MAX).to_string();
@@ -209,11 +210,15 @@ impl CombinationRig {
         ]);
         let is_http2 = self.random(2) == 0;
         headers.extend([("x-api-key", &*self.key), (probe.header.0, &value)]);
-        let body =
-            serde_json::from_str(&probe.body.replace("LONG", &"a".repeat(2000))).map(|body| written(&body, ours));
-        if body.is_ok() {
-            headers.insert("content-type", ours);
+        let mut body: Option<Value> = serde_json::from_str(&probe.body.replace("LONG", &"a".repeat(2000))).ok();
+        if fields.contains_key("exchange") {
+            let form = body.get_or_insert_default();
+            form["grant_type"] = "urn:ietf:params:oauth:grant-type:token-exchange".into();
+            form["subject_token_type"] = "urn:quorate:token-type:api-key".into();
+            form["subject_token"] = headers.remove("x-api-key").into();
         }
+        let body = body.map(|body| written(&body, ours));
+        headers.extend(body.is_some().then_some(("content-type", ours)));
         let origin = if is_http2 { format!("http://{}", headers["host"]) } else { String::new() };
         let separator = if probe.target.contains('?') { '&' } else { '?' };
         let mut request =
