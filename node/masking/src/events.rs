@@ -1,20 +1,24 @@
 //! Masks server-sent events (the `text/event-stream` of the HTML standard) that contain JSON. An event is buffered
 //! until it is complete, because its data can span several lines.
 
-use crate::{HELD_BYTES_MAX, JsonMasker, MaskError};
+use crate::{
+    HELD_BYTES_MAX, JsonMasker, MaskError,
+    deltas::{DeltaJoiner, UnmaskedEvent},
+};
 
 /// Masks one streaming response of events.
 #[derive(Debug)]
 pub struct EventMasker {
     masker: JsonMasker,
+    joiner: DeltaJoiner,
     /// The bytes of the current event. `lines` is how many of them form complete lines.
     event: Vec<u8>,
     lines: usize,
 }
 
 impl EventMasker {
-    pub(crate) const fn new(masker: JsonMasker) -> Self {
-        Self { masker, event: Vec::new(), lines: 0 }
+    pub(crate) fn new(masker: JsonMasker) -> Self {
+        Self { joiner: DeltaJoiner::new(masker.kinds()), masker, event: Vec::new(), lines: 0 }
     }
 
     pub(crate) fn push(&mut self, piece: &[u8], out: &mut Vec<u8>) -> Result<(), MaskError> {
@@ -34,9 +38,11 @@ impl EventMasker {
         Ok(())
     }
 
-    /// Drops an event that no empty line has terminated, as clients do.
-    pub(crate) fn finish(&mut self, _: &mut Vec<u8>) -> Result<(), MaskError> {
+    /// Sends the events that were held back. Drops an event that no empty line has terminated, as clients do.
+    pub(crate) fn finish(&mut self, out: &mut Vec<u8>) -> Result<(), MaskError> {
         self.event.clear();
+        self.joiner.finish();
+        self.write_ready(out);
         Ok(())
     }
 
@@ -44,8 +50,8 @@ impl EventMasker {
         let event = std::mem::take(&mut self.event);
         self.lines = 0;
         let Ok(text) = std::str::from_utf8(&event) else {
-            out.extend_from_slice(format!("data: {}\n\n", withheld(MaskError::NotUtf8)).as_bytes());
-            return;
+            self.joiner.push(UnmaskedEvent { head: Vec::new(), data: withheld(MaskError::NotUtf8) });
+            return self.write_ready(out);
         };
         let data_of = |line: &str| {
             let value = line.strip_prefix("data:").or_else(|| (line == "data").then_some(""))?;
@@ -60,16 +66,29 @@ impl EventMasker {
             let name = line.split(':').next().unwrap_or_default();
             matches!(name, "" | "event" | "id" | "retry") && !line.contains(['"', '{', '<'])
         };
+        let mut head = Vec::new();
         for line in lines().filter(is_known) {
-            out.extend_from_slice(self.masker.plain(line).as_deref().unwrap_or(line).as_bytes());
-            out.push(b'\n');
+            head.extend_from_slice(self.masker.plain(line).as_deref().unwrap_or(line).as_bytes());
+            head.push(b'\n');
         }
-        if !data.is_empty() {
-            for line in self.data(&data.join("\n")).split('\n') {
+        if data.is_empty() {
+            // A comment that keeps the connection alive must not wait.
+            out.append(&mut head);
+            out.push(b'\n');
+        } else {
+            self.joiner.push(UnmaskedEvent { head, data: data.join("\n") });
+            self.write_ready(out);
+        }
+    }
+
+    fn write_ready(&mut self, out: &mut Vec<u8>) {
+        while let Some(UnmaskedEvent { head, data }) = self.joiner.pop() {
+            out.extend_from_slice(&head);
+            for line in self.data(&data).split('\n') {
                 out.extend_from_slice(format!("data: {line}\n").as_bytes());
             }
+            out.push(b'\n');
         }
-        out.push(b'\n');
     }
 
     /// Masks the data of an event. Plain text can be searched, but its fields are unknown, unless it is too short to

@@ -24,6 +24,10 @@ MT31MU30NI28NL18NO15OM23PK24PL28PS29PT25QA29RO24RS22RU33SA24SC31SD18SE24SI19SK24
 const CARD_DIGITS: std::ops::RangeInclusive<usize> = 13..=19;
 /// Maximum length of the part of an address before its `@` (RFC 5321).
 const LOCAL_CHARS_MAX: usize = 64;
+/// Maximum length of an address, with its domain.
+const ADDRESS_CHARS_MAX: usize = 320;
+/// Maximum length of an IBAN or a card number, written in groups.
+const NUMBER_BYTES_MAX: usize = 42;
 
 /// The byte ranges of the values of these kinds in a text, in order and without overlaps.
 pub(crate) fn find(kinds: &[ValueKind], text: &str) -> Vec<Range<usize>> {
@@ -44,8 +48,29 @@ pub(crate) fn find(kinds: &[ValueKind], text: &str) -> Vec<Range<usize>> {
     apart
 }
 
+/// The offset from which the end of a text may belong to a value, if more text follows.
+pub(crate) fn unfinished_from(kinds: &[ValueKind], text: &str) -> usize {
+    let bytes = text.as_bytes();
+    let word =
+        text.char_indices().rev().take(ADDRESS_CHARS_MAX).take_while(|(_, letter)| is_local(letter) || *letter == '@');
+    let has_domain = word.clone().any(|(_, letter)| matches!(letter, '@' | '%'));
+    let word = word.take(if has_domain { ADDRESS_CHARS_MAX } else { LOCAL_CHARS_MAX });
+    let groups = bytes.iter().enumerate().rev().take(NUMBER_BYTES_MAX);
+    let groups = groups.take_while(|(_, byte)| byte.is_ascii_alphanumeric() || b" +-".contains(byte));
+    let begins_number = |at: &usize| {
+        let rest = bytes.get(*at..).unwrap_or_default();
+        let is_card = rest.first().is_some_and(u8::is_ascii_digit) && !rest.iter().any(u8::is_ascii_alphabetic);
+        let is_iban = matches!(rest, [first, second, b'0'..=b'9', ..] if first.is_ascii_alphabetic() && second.is_ascii_alphabetic());
+        (is_card && kinds.contains(&ValueKind::Card)) || (is_iban && kinds.contains(&ValueKind::Iban))
+    };
+    word.map(|(at, _)| at).chain(groups.map(|(at, _)| at).filter(begins_number)).min().unwrap_or(text.len())
+}
+
+fn is_local(letter: &char) -> bool {
+    letter.is_alphanumeric() || ".!#$%&'*+/=?^_`{|}~-".contains(*letter)
+}
+
 fn emails(text: &str) -> Vec<Range<usize>> {
-    let is_local = |letter: &char| letter.is_alphanumeric() || ".!#$%&'*+/=?^_`{|}~-".contains(*letter);
     let is_domain = |letter: &char| letter.is_alphanumeric() || matches!(letter, '-' | '.');
     let mut found = Vec::new();
     for (at, _) in text.match_indices('@') {
@@ -53,7 +78,9 @@ fn emails(text: &str) -> Vec<Range<usize>> {
         let local: usize = before.chars().rev().take(LOCAL_CHARS_MAX).take_while(is_local).map(char::len_utf8).sum();
         let domain: usize = after.chars().take_while(is_domain).map(char::len_utf8).sum();
         let domain = after.get(..domain).unwrap_or_default().trim_end_matches(['.', '-']);
-        let has_top = domain.rsplit_once('.').is_some_and(|(name, top)| !name.is_empty() && top.chars().count() > 1);
+        // A top-level domain begins with a letter, unlike the parts of `widget@4.17.21`.
+        let is_top = |label: &str| label.starts_with(char::is_alphabetic) && label.chars().count() > 1;
+        let has_top = domain.trim_start_matches('.').split('.').skip(1).any(is_top);
         if local > 0 && has_top {
             found.push(at - local..at + 1 + domain.len());
         }
@@ -139,11 +166,35 @@ fn card_end(bytes: &[u8], at: usize) -> Option<usize> {
             b' ' | b'+' | b'-' if bytes.get(place + 1).is_some_and(u8::is_ascii_digit) => continue,
             _ => break,
         }
-        if CARD_DIGITS.contains(&digits.len()) && is_edge(bytes, place + 1) && has_luhn_check(&digits) {
+        if CARD_DIGITS.contains(&digits.len())
+            && is_edge(bytes, place + 1)
+            && is_issued(&digits)
+            && has_luhn_check(&digits)
+        {
             end = Some(place + 1);
         }
     }
     end
+}
+
+/// Whether a card network uses this prefix at this length. One number in ten has a valid check digit by chance.
+fn is_issued(digits: &[u8]) -> bool {
+    let prefix = digits.iter().take(4).fold(0_u16, |prefix, digit| prefix * 10 + u16::from(*digit));
+    match prefix {
+        // Mastercard.
+        2221..=2720 | 5100..=5599 => digits.len() == 16,
+        // Mir and BORICA; JCB and others.
+        2200..=2205 | 3100..=3399 | 3500..=3599 => digits.len() >= 16,
+        // American Express.
+        3400..=3499 | 3700..=3799 => digits.len() == 15,
+        // Diners Club.
+        3000..=3099 | 3600..=3699 | 3800..=3999 => digits.len() >= 14,
+        // Visa.
+        4000..=4999 => matches!(digits.len(), 13 | 16 | 18 | 19),
+        // Maestro, which has every length, shares these with Discover, UnionPay and national networks.
+        5000..=5099 | 5600..=6999 => true,
+        _ => false,
+    }
 }
 
 fn has_luhn_check(digits: &[u8]) -> bool {
@@ -251,5 +302,16 @@ mod tests {
             assert_eq!(found(kind, &format!("é%20100%, to:{value}/%")), [value]);
         }
         assert_eq!(found(ValueKind::Card, "card%3D4111111111111111"), ["4111111111111111"]);
+    }
+
+    #[test]
+    fn timestamps_and_versions_are_not_found() {
+        for time in 20_261_227_100_000_u64..20_261_227_100_060 {
+            assert_eq!(found(ValueKind::Card, &format!("{time}, {time}123")), [""; 0]);
+        }
+        for card in ["2223003122003222", "30569309025904", "3530111333300000", "4222222222222", "6200000000000005"] {
+            assert_eq!(found(ValueKind::Card, card), [card]);
+        }
+        assert_eq!(found(ValueKind::Email, "widget@4.17.21 a@163.com b@c.org.2026"), ["a@163.com", "b@c.org.2026"]);
     }
 }

@@ -2,7 +2,7 @@
 //! inspects. Everything else passes straight through. Several values may follow each other, as in newline-delimited
 //! JSON.
 
-use crate::{COVER, MaskError, MaskRules, Positions};
+use crate::{COVER, MaskError, MaskRules, Positions, ValueKind};
 use memchr::memchr2;
 use std::{borrow::Cow, sync::Arc};
 
@@ -80,6 +80,11 @@ impl JsonMasker {
     /// Whether a rule selects values by their path, which only JSON has.
     pub(crate) fn has_fields(&self) -> bool {
         self.rules.active(self.active).any(|(_, rule)| !rule.fields.is_empty())
+    }
+
+    /// The kinds of values that the rules search for.
+    pub(crate) fn kinds(&self) -> Vec<ValueKind> {
+        self.rules.active(self.active).flat_map(|(_, rule)| rule.find.iter().copied()).collect()
     }
 
     /// Resets the parser, discarding any incomplete value.

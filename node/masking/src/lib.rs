@@ -4,6 +4,7 @@
 //!
 //! [`MaskRules`] holds the rules of a route, and [`MaskRules::masker`] creates the masker for one response.
 
+mod deltas;
 mod events;
 mod find;
 mod hash;

@@ -1,0 +1,241 @@
+//! Finds values that a language model streams in pieces: `ann`, `@example`, `.com`.
+//!
+//! An event is held back while its text may be part of an unfinished value, usually until the next word begins. A value
+//! that spans events is then moved into the first of them, where the masks find it. No event is added or reordered.
+//! Only the formats of OpenAI, Anthropic and Gemini are joined: in other streams, the next event may be hours away.
+
+use crate::{COVER, HELD_BYTES_MAX, ValueKind, find};
+use serde_json::Value;
+use std::collections::{BTreeMap, VecDeque};
+
+/// Maximum events held back: more than the longest address has characters.
+const EVENTS_MAX: usize = 512;
+/// Maximum choices in one event, and parts in one choice, that are joined. Each can make the event be written again.
+const PIECES_MAX: usize = 8;
+/// The members of a `delta` that hold a piece of text.
+const DELTA_TEXTS: [&str; 9] = [
+    "content",
+    "text",
+    "thinking",
+    "reasoning",
+    "reasoning_content",
+    "refusal",
+    "partial_json",
+    "function_call/arguments",
+    "tool_calls/0/function/arguments",
+];
+
+/// An event with data that has not been masked yet.
+#[derive(Debug)]
+pub(crate) struct UnmaskedEvent {
+    /// The lines other than `data`, ready to be sent.
+    pub(crate) head: Vec<u8>,
+    pub(crate) data: String,
+}
+
+/// The events of one stream that are held back.
+#[derive(Debug, Default)]
+pub(crate) struct DeltaJoiner {
+    kinds: Vec<ValueKind>,
+    events: VecDeque<UnmaskedEvent>,
+    /// The number of the first of `events` in the stream.
+    first: usize,
+    /// The unfinished text of each choice, by its index.
+    open: BTreeMap<u64, Vec<TextDelta>>,
+}
+
+/// A piece of text in an event.
+#[derive(Debug)]
+struct TextDelta {
+    /// The number of the event.
+    event: usize,
+    /// The JSON pointer of the text.
+    pointer: String,
+    /// Clients join the pieces of the same member.
+    member: &'static str,
+    text: String,
+}
+
+impl DeltaJoiner {
+    pub(crate) fn new(kinds: Vec<ValueKind>) -> Self {
+        Self { kinds, ..Self::default() }
+    }
+
+    pub(crate) fn push(&mut self, event: UnmaskedEvent) {
+        if self.kinds.is_empty() {
+            return self.events.push_back(event);
+        }
+        let json: Value = serde_json::from_str(&event.data).unwrap_or_default();
+        let kind = json.get("type").and_then(Value::as_str).unwrap_or_default();
+        let is_end = event.data == "[DONE]" || kind.ends_with("_stop") || kind.ends_with(".done");
+        self.events.push_back(event);
+        if kind == "content_block_delta" || (kind.starts_with("response.") && kind.ends_with(".delta")) {
+            self.add_choice(&json, "");
+        }
+        for list in ["choices", "candidates"] {
+            for (place, choice) in
+                json.get(list).and_then(Value::as_array).into_iter().flatten().take(PIECES_MAX).enumerate()
+            {
+                self.add_choice(choice, &format!("/{list}/{place}"));
+            }
+        }
+        let bytes: usize = self.events.iter().map(|event| event.head.len() + event.data.len()).sum();
+        if is_end {
+            self.finish();
+        } else if self.events.len() > EVENTS_MAX || bytes > 4 * HELD_BYTES_MAX {
+            // What cannot wait for its end is masked.
+            for delta in std::mem::take(&mut self.open).into_values().flatten() {
+                self.rewrite(&delta, COVER);
+            }
+        }
+    }
+
+    /// The next event that can be masked by itself.
+    pub(crate) fn pop(&mut self) -> Option<UnmaskedEvent> {
+        if self.open.values().filter_map(|deltas| deltas.first()).any(|delta| delta.event == self.first) {
+            return None;
+        }
+        self.events.pop_front().inspect(|_| self.first += 1)
+    }
+
+    /// Ends all texts.
+    pub(crate) fn finish(&mut self) {
+        while let Some(index) = self.open.keys().next().copied() {
+            self.settle(index, true);
+        }
+    }
+
+    /// Adds the texts of a choice at `base` in the newest event.
+    fn add_choice(&mut self, choice: &Value, base: &str) {
+        let index = choice.get("index").or_else(|| choice.get("output_index")).and_then(Value::as_u64);
+        let parts = choice.pointer("/content/parts").and_then(Value::as_array).map_or(0, Vec::len);
+        let mut places = vec![("delta", "/delta".to_owned())];
+        // The choices of a poll have a `text` too.
+        places.extend(index.map(|_| ("text", "/text".to_owned())));
+        places.extend(DELTA_TEXTS.map(|member| (member, format!("/delta/{member}"))));
+        places.extend((0..parts.min(PIECES_MAX)).map(|part| ("parts", format!("/content/parts/{part}/text"))));
+        let (index, event) = (index.unwrap_or(0), self.first + self.events.len() - 1);
+        for (member, pointer) in places {
+            let Some(text) = choice.pointer(&pointer).and_then(Value::as_str).filter(|text| !text.is_empty()) else {
+                continue;
+            };
+            if self.open.get(&index).and_then(|deltas| deltas.last()).is_some_and(|last| last.member != member) {
+                self.settle(index, true);
+            }
+            let delta = TextDelta { event, pointer: format!("{base}{pointer}"), member, text: text.to_owned() };
+            self.open.entry(index).or_default().push(delta);
+        }
+        let reason = choice.get("finish_reason").or_else(|| choice.get("finishReason")).and_then(Value::as_str);
+        self.settle(index, reason.is_some_and(|reason| !reason.is_empty()));
+    }
+
+    /// Releases the pieces of a choice that no later piece can make part of a value.
+    fn settle(&mut self, index: u64, is_end: bool) {
+        let mut deltas = self.open.remove(&index).unwrap_or_default();
+        let text: String = deltas.iter().map(|delta| delta.text.as_str()).collect();
+        let found = find::find(&self.kinds, &text);
+        let finished = if is_end { text.len() } else { find::unfinished_from(&self.kinds, &text) };
+        // The end of each piece, moved behind the value that it splits.
+        let (mut ends, mut end, mut count) = (Vec::new(), 0, 0);
+        for delta in &deltas {
+            end += delta.text.len();
+            let split = found.get(found.partition_point(|value| value.end <= end)).filter(|value| value.start < end);
+            ends.push(split.map_or(end, |value| value.end));
+            if split.is_none() && end <= finished {
+                count = ends.len();
+            }
+        }
+        let mut start = 0;
+        for (delta, end) in deltas.drain(..count).zip(ends) {
+            self.rewrite(&delta, text.get(start..end).unwrap_or_default());
+            start = end;
+        }
+        if !deltas.is_empty() {
+            self.open.insert(index, deltas);
+        }
+    }
+
+    fn rewrite(&mut self, delta: &TextDelta, text: &str) {
+        if text != delta.text
+            && let Some(event) = self.events.get_mut(delta.event - self.first)
+            && let Ok(mut json) = serde_json::from_str::<Value>(&event.data)
+            && let Some(value) = json.pointer_mut(&delta.pointer)
+        {
+            *value = text.into();
+            event.data = json.to_string();
+        }
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{MaskRule, MaskRules, Masker, Replacement};
+    use std::sync::Arc;
+
+    const CHAT: &str = r#"{"choices":[{"index":0,"delta":{"content":"TEXT"}}]}"#;
+
+    fn masker() -> Masker {
+        let find = vec![ValueKind::Email, ValueKind::Card, ValueKind::Iban];
+        let rule = MaskRule { fields: Vec::new(), find, headers: Vec::new(), with: Replacement::Last4 };
+        Arc::new(MaskRules::new(vec![rule])).masker(1, "text/event-stream").unwrap()
+    }
+
+    fn event(format: &str, text: &str) -> String {
+        format!("data: {}\n\n", format.replace("TEXT", text))
+    }
+
+    fn push(masker: &mut Masker, events: &str) -> String {
+        let mut out = Vec::new();
+        masker.push(events.as_bytes(), &mut out).unwrap();
+        String::from_utf8(out).unwrap()
+    }
+
+    #[test]
+    fn the_joined_text_is_masked_wherever_it_is_split() {
+        let text: Vec<char> =
+            "Pay 5500 0000 0000 0004 or GB82 WEST 1234 5698 7654 32, says jürgen.b@example.co.uk".chars().collect();
+        for format in [
+            CHAT,
+            r#"{"choices":[{"index":0,"text":"TEXT"}]}"#,
+            r#"{"type":"response.output_text.delta","delta":"TEXT"}"#,
+            r#"{"type":"content_block_delta","index":1,"delta":{"text":"TEXT"}}"#,
+            r#"{"candidates":[{"content":{"parts":[{"text":"TEXT"}]}}]}"#,
+        ] {
+            for size in 1..30 {
+                let events: String = text.chunks(size).map(|piece| event(format, &String::from_iter(piece))).collect();
+                let mut masker = masker();
+                let mut out = push(&mut masker, &events).into_bytes();
+                masker.finish(&mut out).unwrap();
+                let (out, template) = (String::from_utf8(out).unwrap(), event(format, "TEXT"));
+                let (before, after) = template.split_once("TEXT").unwrap();
+                assert_eq!(out.matches(before).count(), text.len().div_ceil(size));
+                assert_eq!(
+                    out.replace(before, "").replace(after, ""),
+                    "Pay ***0004 or ***4 32, says ***o.uk",
+                    "{size}"
+                );
+            }
+        }
+    }
+
+    #[test]
+    fn only_the_last_word_of_a_model_waits() {
+        let mut masker = masker();
+        let other = event(r#"{"text": "TEXT"}"#, "Hello");
+        assert_eq!(push(&mut masker, &other), other);
+        assert_eq!(push(&mut masker, &event(CHAT, "Hello")), "");
+        assert_eq!(push(&mut masker, ": ping\n\n"), ": ping\n\n");
+        assert_eq!(push(&mut masker, &event(CHAT, " world")), event(CHAT, "Hello"));
+        assert_eq!(push(&mut masker, "data: [DONE]\n\n"), event(CHAT, " world") + "data: [DONE]\n\n");
+    }
+
+    #[test]
+    fn choices_are_joined_separately_and_wait_within_a_bound() {
+        let second = event(&CHAT.replace('0', "1"), "so, ");
+        let out = push(&mut masker(), &[event(CHAT, "ann@"), second.clone(), event(CHAT, "example.com, ")].concat());
+        assert_eq!(out, [event(CHAT, "***.com"), second.clone(), event(CHAT, ", ")].concat());
+        let others = second.repeat(EVENTS_MAX);
+        assert_eq!(push(&mut masker(), &(event(CHAT, "ann@") + &others)), event(CHAT, COVER) + &others);
+    }
+}
