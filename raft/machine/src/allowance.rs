@@ -14,6 +14,7 @@ mod quotas;
 mod tenancy;
 
 pub use buckets::{AcquireSession, Buckets, Served, Sharing};
+pub(crate) use quotas::forgive_unconfirmed;
 pub use tenancy::{Tenancies, Tenancy};
 
 use crate::{

@@ -3,9 +3,9 @@
 
 use crate::{
     HOLDS_LEVEL, SHARES_LEVEL,
-    allowance::{Acquire, BucketId, Served},
+    allowance::{self, Acquire, BucketId, Served, Sharing},
     authority,
-    bucket::{Spent, Terms},
+    bucket::{QuotaReport, Spent, TALLY_LEVEL, Terms},
     canary,
     cap::{BUCKETS_MAX, CROWDED_SWEEP_PER_ENTRY_MAX, EVICTED_PER_INSERT_MAX, SWEEP_PER_ENTRY_MAX},
     cluster,
@@ -93,6 +93,9 @@ fn carry_out(state: &mut State, proposal: &Proposal) -> Result<Outcome, Proposal
             let staged = std::mem::take(&mut state.staged);
             let changes = staged.values().flat_map(|part| &part.changes);
             resource::apply_all(&mut registry, state.at.tick, *validated_against, changes)
+        }
+        Command::ForgiveUnconfirmed { bucket, subject } => {
+            allowance::forgive_unconfirmed(&mut registry, &mut state.buckets, state.at, bucket, subject)
         }
         command => change(&mut registry, state.at, command),
     };
@@ -189,6 +192,7 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
         | Command::ApplyStaged { .. }
         | Command::BookLocalUse(_)
         | Command::EndTenancy { .. }
+        | Command::ForgiveUnconfirmed { .. }
         | Command::IssueCanary { .. }
         | Command::RevokeCanary { .. } => Ok(Effect::Unchanged),
         Command::Restore(restore) => cluster::restore(registry, now, restore),
@@ -216,20 +220,25 @@ fn change(registry: &mut Registry, at: At, command: &Command) -> Result<Effect, 
 
 impl State {
     /// Serves the nodes' requests. A removed or leaving node is granted nothing. Its reports are still recorded,
-    /// because they can only return tokens.
+    /// because they only say what became of its tokens.
     pub(crate) fn acquire(&mut self, terms: Terms, acquires: &[Acquire]) -> Served {
         if acquires.is_empty() {
             return Served::default();
         }
-        let members = self.sharers();
+        let sharing = Sharing { members: self.sharers(), tallies: self.registry.feature_level >= TALLY_LEVEL };
         let (at, registry) = (self.at, &self.registry);
-        let may_have = |acquire: &Acquire| {
-            acquire.wants.is_empty() || registry.members.get(&acquire.node).is_some_and(|member| !member.is_leaving())
+        // Voiding a request records a session, which only members may have.
+        let is_void = |(_, spent): &(BucketId, Spent)| {
+            sharing.tallies && matches!(spent.of_quota(), Some(QuotaReport::Void { .. }))
+        };
+        let may_have = |acquire: &Acquire| match registry.members.get(&acquire.node) {
+            Some(member) => acquire.wants.is_empty() || !member.is_leaving(),
+            None => acquire.wants.is_empty() && !acquire.reports.iter().any(is_void),
         };
         let knows_holds = registry.feature_level >= HOLDS_LEVEL;
         let is_known = |(_, spent): &(BucketId, Spent)| knows_holds || spent.held().is_none();
         if acquires.iter().all(|acquire| may_have(acquire) && (knows_holds || acquire.reports.iter().all(is_known))) {
-            return self.buckets.serve(&registry.limits, at, terms, members, acquires);
+            return self.buckets.serve(&registry.limits, at, terms, sharing, acquires);
         }
         let acquires: Vec<Acquire> = acquires
             .iter()
@@ -237,12 +246,13 @@ impl State {
                 let mut acquire = acquire.clone();
                 if !may_have(&acquire) {
                     acquire.wants.clear();
+                    acquire.reports.retain(|report| !is_void(report) || registry.members.contains_key(&acquire.node));
                 }
                 acquire.reports.retain(is_known);
                 acquire
             })
             .collect();
-        self.buckets.serve(&registry.limits, at, terms, members, &acquires)
+        self.buckets.serve(&registry.limits, at, terms, sharing, &acquires)
     }
 
     /// The number of members among which buckets are shared; 0 below the feature level for standing shares.

@@ -94,7 +94,7 @@ pub struct Limit {
     pub rule: Rule,
     /// Incremented each time the rule changes.
     pub generation: u64,
-    /// When the rule was last changed.
+    /// When the rule was last changed, or unconfirmed tokens were last forgiven.
     pub changed: Tick,
     /// For a quota: until this time, absent buckets count as used up instead of full. Set by a restore.
     pub spent_until: Wall,

@@ -397,6 +397,13 @@ pub enum Command {
         /// When it ended.
         ended: Wall,
     },
+    /// Makes the unconfirmed tokens of a quota available again. Only from [`crate::bucket::TALLY_LEVEL`] on.
+    ForgiveUnconfirmed {
+        /// The quota and the subject.
+        bucket: crate::allowance::BucketId,
+        /// The subject as text, for the audit log.
+        subject: String,
+    },
 }
 
 /// The initial state of a cluster.
@@ -466,6 +473,7 @@ impl Command {
             | Self::DeleteSecret { .. }
             | Self::PurgeCache { .. }
             | Self::LiftSuspension { .. }
+            | Self::ForgiveUnconfirmed { .. }
             | Self::Revoke { .. } => Role::Operator,
             Self::Initialize(_)
             | Self::CreateOperator { .. }
@@ -589,6 +597,7 @@ impl Command {
             Self::DeleteSecret { .. } => "secret.delete",
             Self::PurgeCache { .. } => "cache.purge",
             Self::LiftSuspension { .. } => "suspension.lift",
+            Self::ForgiveUnconfirmed { .. } => "limit.reset",
             Self::PutNote { .. } => "note.put",
             Self::LogInOperator { .. } => "operator.log_in",
             Self::ReturnSplit { .. } => "split.return",

@@ -5,7 +5,7 @@ use crate::{
     allowance::{AcquireSession, BucketId, Tenancy},
     audit::AuditEntry,
     authority::Authority,
-    bucket::{AllowanceId, Bucket, Limit, Shares},
+    bucket::{AllowanceId, Bucket, Limit, QuotaTally, Shares},
     consumer::Consumer,
     history::ReplacedResources,
     invariant,
@@ -155,6 +155,8 @@ pub enum Record {
     PoolToken(StoredJoinToken, u32),
     /// A member of a pool, and the public key of the pool's token, under [`RecordKey::Member`].
     PoolMember(Arc<Member>, [u8; 32]),
+    /// A quota's bucket with its tally, under [`RecordKey::Bucket`].
+    TalliedBucket(Arc<Bucket>, Shares, Box<QuotaTally>),
 }
 
 /// The scalars of the state.
@@ -333,6 +335,10 @@ impl State {
                 (RecordKey::Bucket(id), Record::SharedBucket(it, shares)) => {
                     state.buckets.shares = state.buckets.shares.saturating_add(shares.len());
                     state.add_bucket(id, Arc::new(Arc::unwrap_or_clone(it).with_shares(shares)))
+                }
+                (RecordKey::Bucket(id), Record::TalliedBucket(it, shares, tally)) => {
+                    state.buckets.shares = state.buckets.shares.saturating_add(shares.len());
+                    state.add_bucket(id, Arc::new(Arc::unwrap_or_clone(it).with_shares(shares).with_tally(*tally)))
                 }
                 (RecordKey::Tenancy(id), Record::Tenancy(it)) => state.buckets.tenancies.insert(id, it).is_none(),
                 (RecordKey::NodeSession(id), Record::NodeSession(it)) => {
@@ -565,9 +571,10 @@ fn limit((name, limit): (&Name, &Limit)) -> (RecordKey, Record) {
 }
 
 fn bucket((id, bucket): (&BucketId, &Arc<Bucket>)) -> (RecordKey, Record) {
-    let record = match bucket.shares() {
-        shares if shares.is_default() => Record::Bucket(Arc::clone(bucket)),
-        shares => Record::SharedBucket(Arc::clone(bucket), shares.clone()),
+    let record = match (bucket.shares(), bucket.tally()) {
+        (shares, Some(tally)) => Record::TalliedBucket(Arc::clone(bucket), shares.clone(), Box::new(tally.clone())),
+        (shares, None) if shares.is_default() => Record::Bucket(Arc::clone(bucket)),
+        (shares, None) => Record::SharedBucket(Arc::clone(bucket), shares.clone()),
     };
     (RecordKey::Bucket(id.clone()), record)
 }

@@ -5,6 +5,7 @@
 
 #![allow(clippy::unwrap_used, clippy::panic, clippy::expect_used, reason = "a test fails by panicking")]
 
+mod quota;
 mod values;
 
 use bincode::config::standard;
@@ -80,11 +81,13 @@ fn encodings_match_the_frozen_files() {
     frozen.check_variants("key_origin", &values::key_origins());
     frozen.check_variants("record_key", &values::record_keys());
     frozen.check_variants("record", &values::records());
-    frozen.check("record-quota_bucket", &values::quota_bucket());
+    frozen.check("record-quota_bucket", &quota::plain_record());
     frozen.check_variants("rule", &values::rules());
     frozen.check_variants("window", &values::windows());
     frozen.check("answer", &values::answer());
     frozen.check("share_grants", &values::share_grants());
+    frozen.check("quota_reports", &quota::reports());
+    frozen.check("refill-reported", &machine::allowance::Refill::Reported { ttl_us: 2_000_004 });
     frozen.check("recall", &values::recall());
     for entry in fs::read_dir(&frozen.folder).unwrap() {
         let name = entry.unwrap().file_name().into_string().unwrap();

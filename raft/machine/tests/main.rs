@@ -9,6 +9,7 @@ mod frozen;
 mod hostile;
 mod property;
 mod purity;
+mod quota;
 mod removal;
 mod restore;
 mod scripts;

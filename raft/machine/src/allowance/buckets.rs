@@ -62,12 +62,6 @@ pub struct Sharing {
     pub tallies: bool,
 }
 
-impl From<u32> for Sharing {
-    fn from(members: u32) -> Self {
-        Self { members, tallies: false }
-    }
-}
-
 impl Buckets {
     /// Serves the requests of many nodes at one instant, in exactly this order: refill, expire, book, grant. Each step
     /// finishes for all touched buckets before the next begins. See [`Bucket::refill`] for why the order matters.
@@ -76,10 +70,9 @@ impl Buckets {
         limits: &OrdMap<Name, Limit>,
         at: At,
         terms: Terms,
-        sharing: impl Into<Sharing>,
+        Sharing { members, tallies }: Sharing,
         acquires: &[Acquire],
     ) -> Served {
-        let Sharing { members, tallies } = sharing.into();
         let tenants: Vec<Tenant> = match members {
             0 => Vec::new(),
             _ => acquires.iter().take(ACQUIRES_PER_ENTRY_MAX).map(|acquire| self.tenant(acquire, tallies)).collect(),

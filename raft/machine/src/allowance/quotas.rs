@@ -2,13 +2,39 @@
 
 use super::{BucketId, Buckets};
 use crate::{
-    bucket::{Bucket, Limit},
+    apply::Effect,
+    bucket::{Bucket, Limit, TALLY_LEVEL},
     cap::BUCKETS_MAX,
     name::Name,
+    outcome::{ObjectKind, ProposalRejection},
+    registry::Registry,
+    resource::Kind,
     time::{At, Wall},
 };
 use imbl::OrdMap;
 use std::sync::Arc;
+
+/// Carries out [`crate::Command::ForgiveUnconfirmed`]. The buckets change only if it succeeds.
+pub(crate) fn forgive_unconfirmed(
+    registry: &mut Registry,
+    buckets: &mut Buckets,
+    at: At,
+    id: &BucketId,
+    subject: &str,
+) -> Result<Effect, ProposalRejection> {
+    if registry.feature_level < TALLY_LEVEL {
+        return Err(ProposalRejection::NeedsFeatureLevel { needed: TALLY_LEVEL });
+    }
+    let tokens = buckets.forgive(&registry.limits, at, id);
+    let missing = || ProposalRejection::not_found(ObjectKind::Document(Kind::Limit), &id.limit);
+    let limit = registry.limits.get_mut(&id.limit).ok_or_else(missing)?;
+    if tokens == 0 {
+        return Ok(Effect::Unchanged);
+    }
+    // Nodes drop their cached denials when a limit differs. Its generation stays, so they keep their shares.
+    limit.changed = at.tick;
+    Ok(Effect::changed(format_args!("{tokens} unconfirmed of limit/{} for {subject}", id.limit), None))
+}
 
 impl Buckets {
     /// Like [`Buckets::peek`], with a tally; `None` unless the limit is a quota.
@@ -23,7 +49,7 @@ impl Buckets {
     }
 
     /// Books what a node admitted without the cluster, even beyond the quota. Does nothing unless the current window
-    /// ends at `window_end`. Only from [`crate::bucket::TALLY_LEVEL`] on.
+    /// ends at `window_end`. Only from [`TALLY_LEVEL`] on.
     pub fn book_local(
         &mut self,
         limits: &OrdMap<Name, Limit>,
@@ -40,7 +66,7 @@ impl Buckets {
     }
 
     /// Makes a quota's unconfirmed tokens available, and returns their number. Only from
-    /// [`crate::bucket::TALLY_LEVEL`] on.
+    /// [`TALLY_LEVEL`] on.
     pub fn forgive(&mut self, limits: &OrdMap<Name, Limit>, at: At, id: &BucketId) -> u64 {
         let Some(mut bucket) = self.peek_quota(limits, at, id) else { return 0 };
         let tokens = bucket.forgive();

@@ -159,7 +159,7 @@ pub(crate) fn recall() -> Recall {
 }
 
 /// A bucket whose rule has been changed, with outstanding allowances.
-fn bucket(rule: Rule) -> Bucket {
+pub(super) fn bucket(rule: Rule) -> Bucket {
     let limit = Limit { rule, generation: 5, changed: Tick(1_000_000), spent_until: Wall(0) };
     let mut bucket = Bucket::full(&limit, at());
     let allowance = Allowance {
@@ -321,6 +321,7 @@ pub(crate) fn commands() -> Vec<Command> {
         Command::RemoveMember { id: 3, key_holders: [1, 302].into() },
         Command::BookLocalUse(vec![LocalUse { bucket: bucket_id("l"), window_end: Wall(7), used: 8, unconfirmed: 9 }]),
         Command::RecordServeIsolated { began: Wall(80), ended: Wall(81) },
+        Command::ForgiveUnconfirmed { bucket: bucket_id("plan"), subject: "anna".to_owned() },
     ]
 }
 
@@ -671,6 +672,7 @@ pub(crate) fn records() -> Vec<Record> {
         })),
         Record::PoolToken(StoredJoinToken { spec: pool_token(), used_by: None, pool_max: None }, 302),
         Record::PoolMember(Arc::new(Member { id: 303, ..member() }), [0x75; 32]),
+        super::quota::record(),
     ]
 }
 
@@ -691,9 +693,4 @@ fn member() -> Member {
         revision: 292,
         pool: None,
     }
-}
-
-/// A quota bucket, to complement the rate bucket in [`records`].
-pub(crate) fn quota_bucket() -> Record {
-    Record::Bucket(Arc::new(bucket(Rule::Quota(Quota { amount: 10_000, window: Window::Day }))))
 }

@@ -5,7 +5,7 @@ use machine::{
     Actor, Command, Entry, Name, Proposal, RequestId, State,
     allowance::{Acquire, BucketId, Part, Want},
     authority::Phase,
-    bucket::{Spent, Terms},
+    bucket::{QuotaReport, Spent, Terms},
     command::{Initialize, Precondition},
     consumer::ConsumerSpec,
     key::{ImportedKey, KeyId, SecretHash},
@@ -132,7 +132,13 @@ fn terms() -> impl Strategy<Value = Terms> {
 fn acquires() -> impl Strategy<Value = Acquire> {
     let spent =
         (0..40_u64, 0..12_u64, any::<bool>()).prop_map(|(allowance, spent, close)| Spent { allowance, spent, close });
-    let reports = collection::vec((bucket_ids(), prop_oneof![3 => spent, 2 => Just(Spent::NO_SHARE)]), 0..6);
+    let of_quota = prop_oneof![
+    3 => (0..40_u64, 0..8_u64).prop_map(|(target, call)| QuotaReport::WantsShare { target, call }),
+    1 => (0..40_u64, 0..40_u64).prop_map(|(first, last)| QuotaReport::Void { first, last }),
+    1 => (0..9_u64, prop_oneof![0..40_u64, Just(u64::MAX)]).prop_map(|(number, tokens)| QuotaReport::Charge { number, tokens }),
+    ];
+    let spent = prop_oneof![spent, of_quota.prop_map(Spent::from)];
+    let reports = collection::vec((bucket_ids(), prop_oneof![5 => spent, 2 => Just(Spent::NO_SHARE)]), 0..6);
     let wants = collection::vec(wants(), 0..5);
     (0..4_u64, 0..3_u64, 0..40_u64, reports, wants).prop_map(|(node, incarnation, request, reports, wants)| Acquire {
         node,
@@ -244,6 +250,7 @@ pub(crate) fn commands() -> impl Strategy<Value = Command> {
         }),
         4 => (names(), option::of(select(vec!["/a", "/a/b", "/"])))
             .prop_map(|(route, path)| Command::PurgeCache { route, path: path.map(Into::into) }),
+        2 => bucket_ids().prop_map(|bucket| Command::ForgiveUnconfirmed { bucket, subject: "anna".to_owned() }),
         2 => (0..60_u64).prop_map(|id| Command::LiftSuspension { id }),
         3 => (names(), hashes(), preconditions()).prop_map(|(name, bytes, precondition)| {
             Command::PutNote { name, bytes: bytes.as_slice().into(), precondition }
