@@ -3,7 +3,7 @@
 
 use crate::{identify::Identity, recent::RecentMap};
 use http::HeaderValue;
-use machine::{Name, Wall};
+use machine::{Name, View, Wall};
 use serde_json::json;
 use sha2::{Digest, Sha256};
 use std::{collections::BTreeSet, sync::Arc};
@@ -38,10 +38,11 @@ impl CallerTokens {
         issuer: &IssuerSettings,
         upstream: &Name,
         keys: &Arc<SigningKeys>,
+        view: &View,
         now: Wall,
     ) -> Result<HeaderValue, SigningError> {
         let mut claims = said(identity, issuer, upstream);
-        let ends = identity.credential.not_after().map_or(u64::MAX, |end| end.0);
+        let ends = identity.credential.expires(view).map_or(u64::MAX, |end| end.0);
         let text = serde_json::to_vec(&(&claims, ends)).map_err(|_| SigningError::Crypto)?;
         let digest = Sha256::digest(text).into();
         let is_good = |signed: &&SignedToken| now < signed.renewed_from && Arc::ptr_eq(&signed.keys, keys);
@@ -54,7 +55,7 @@ impl CallerTokens {
         let token = keys.sign(KIND, &claims, now.0)?;
         let mut text = HeaderValue::try_from(&token).map_err(|_| SigningError::Crypto)?;
         text.set_sensitive(true);
-        let renewed_from = Wall(now.plus_ms(LIFE_MS / 2).0.min(end));
+        let renewed_from = now.plus_ms(LIFE_MS / 2);
         let signed = SignedToken { text: text.clone(), renewed_from, keys: Arc::clone(keys) };
         self.0.insert(digest, signed, token.len());
         Ok(text)

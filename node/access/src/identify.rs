@@ -265,19 +265,23 @@ impl Caller {
 }
 
 impl Identity {
-    /// The public part of the API key, if the credential is one.
+    /// The public part of the API key, if the credential is one or a token that was exchanged for one.
     #[must_use]
     pub fn key_id(&self) -> Option<KeyId> {
-        self.credential.key().map(|(key, _)| key.id)
+        self.credential.key().map(|(key, _)| key.id).or_else(|| self.token()?.origin.as_ref()?.key)
+    }
+
+    /// The consumer that limits and suspensions count: the caller, or the consumer whose credential was exchanged.
+    #[must_use]
+    #[inline]
+    pub fn counted_consumer(&self) -> Option<&Name> {
+        self.caller.consumer().or_else(|| self.token()?.origin.as_ref()?.consumer.as_ref())
     }
 
     /// The token, if the credential is one.
     #[must_use]
     pub fn token(&self) -> Option<&Arc<KnownToken>> {
-        self.credential.each().iter().find_map(|credential| match credential {
-            CredentialRef::Token(token) => Some(token),
-            _ => None,
-        })
+        self.credential.tokens().next()
     }
 
     /// The roles that policies see: the consumer's roles plus those listed in the token.
@@ -345,15 +349,29 @@ impl CredentialRef {
         })
     }
 
-    /// When the credential expires, as currently known.
+    /// The first instant at which the credential is rejected, as far as `view` tells.
     #[must_use]
-    pub fn not_after(&self) -> Option<Wall> {
+    pub fn not_after(&self, view: &View) -> Option<Wall> {
         match self {
             Self::Key { shown, .. } => shown.not_after,
-            Self::Token(known) => Some(known.token.refused_from),
+            Self::Token(known) => known.source_expires(view).into_iter().chain([known.token.refused_from]).min(),
             Self::Other(credential) => credential.not_after(),
-            Self::All(credentials) => credentials.iter().filter_map(Self::not_after).min(),
+            Self::All(credentials) => credentials.iter().filter_map(|one| one.not_after(view)).min(),
         }
+    }
+
+    /// The latest expiry of a token that is derived from this credential. It excludes the clock skew, which the
+    /// verifier adds again.
+    pub(crate) fn expires(&self, view: &View) -> Option<Wall> {
+        self.tokens().map(|known| known.token.expires).chain(self.not_after(view)).min()
+    }
+
+    /// The tokens that were presented.
+    pub fn tokens(&self) -> impl Iterator<Item = &Arc<KnownToken>> {
+        self.each().iter().filter_map(|credential| match credential {
+            Self::Token(known) => Some(known),
+            _ => None,
+        })
     }
 
     /// Checks the credential against a newer view. Returns its state in that view, or `None` if it is no longer valid.

@@ -33,5 +33,5 @@ pub use identify::{
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};
-pub use traded::{ExchangeOptions, exchange_claims};
+pub use traded::{ExchangeOptions, exchange_claims, inherit_claims};
 pub use who_could::{MethodsAllowed, RouteAccess, RouteCaller, who_could};

@@ -2,8 +2,13 @@
 //! Such a token is valid only as long as those credentials are. Otherwise it would outlive a revocation by up to an
 //! hour.
 
+mod inherited;
+
+pub(crate) use inherited::ExchangeOrigin;
+pub use inherited::inherit_claims;
+
 use crate::{
-    identify::{CredentialRef, Identity},
+    identify::{Caller, CredentialRef, Identity},
     problem::{ProblemType, Rejection},
 };
 use data_encoding::HEXLOWER;
@@ -15,7 +20,7 @@ use machine::{
 };
 use serde_json::{Value, json};
 use sha2::{Digest, Sha256};
-use std::{sync::Arc, time::Duration};
+use std::{collections::BTreeSet, sync::Arc, time::Duration};
 use tokens::{ClaimPath, Claims, IssuerSettings, SIGNED_LIFE_MAX, TokenClaims};
 
 /// The claim that names the credentials behind a token.
@@ -39,6 +44,8 @@ pub(crate) enum ExchangeSource {
     Token(Name, RevocableToken),
     /// The consumer that an exchanged token identified.
     Consumer(Name),
+    /// A consumer whose roles were copied into the token, and those roles.
+    Roles(Name, BTreeSet<Name>),
 }
 
 /// Builds the claims of the cluster's token for this caller. `id` is its `jti`.
@@ -51,32 +58,19 @@ pub fn exchange_claims(
     wish: &ExchangeOptions,
     lifetime: Duration,
     id: &str,
+    view: &View,
     now: Wall,
 ) -> Result<Claims, Rejection> {
     let refused = |reason, detail: &'static str| Rejection::new(ProblemType::BadRequest, reason).telling(detail);
-    let mut sources = Vec::new();
-    for credential in identity.credential.each() {
-        match credential {
-            CredentialRef::Key { key, shown } => {
-                let secret = (key.origin == KeyOrigin::Issued).then(|| fingerprint(&shown.hash));
-                sources.push(json!({ "key": key.id.to_string(), "secret": secret }));
-            }
-            CredentialRef::Token(known) => {
-                // A token that itself came from an exchange also passes on its own sources.
-                if let Some(Value::Array(of_token)) = known.token.claims.get(SOURCES) {
-                    sources.extend(of_token.iter().cloned());
-                }
-                sources.push(json!({
-                    "issuer": known.token.issuer, "iss": *known.token.issuer_url, "sub": known.token.subject.as_deref(),
-                    "jti": known.token.id.as_deref(), "iat": known.token.issued_at.map(|at| at.0),
-                }));
-            }
-            CredentialRef::Other(_) | CredentialRef::All(_) => {
-                return Err(refused("untradable-credential", "this credential cannot be exchanged"));
-            }
-        }
+    let sources = sources(identity, issuer)
+        .ok_or_else(|| refused("untradable-credential", "this credential cannot be exchanged"))?;
+    // An earlier exchange for this issuer may have narrowed the audience.
+    let earlier = sources.iter().filter(|source| source.get("iss").is_some_and(|iss| *iss == *issuer.issuer));
+    let mut permitted = issuer.audiences.clone();
+    for held in earlier.filter_map(|source| source.get("aud")) {
+        permitted.retain(|one| held == one || held.as_array().is_some_and(|list| list.iter().any(|held| held == one)));
     }
-    if wish.audiences.iter().any(|wanted| !issuer.audiences.contains(wanted)) {
+    if permitted.is_empty() || wish.audiences.iter().any(|wanted| !permitted.contains(wanted)) {
         return Err(refused("exchange-audience", "invalid_target: there are no tokens for this audience"));
     }
     let held = identity.scopes();
@@ -87,12 +81,12 @@ pub fn exchange_claims(
         Some(wanted) => wanted.clone(),
         None => held.join(" "),
     };
-    let audiences = if wish.audiences.is_empty() { &issuer.audiences } else { &wish.audiences };
+    let audiences = if wish.audiences.is_empty() { &permitted } else { &wish.audiences };
     let end = now.plus_ms(u64::try_from(lifetime.min(SIGNED_LIFE_MAX).as_millis()).unwrap_or(u64::MAX));
-    let end = identity.credential.not_after().map_or(end, |own| own.min(end));
-    // A token's `not_after` includes the clock skew, which every further exchange would add again.
-    let end = identity.token().map_or(end, |known| known.token.expires.min(end));
-    let name = identity.caller.name();
+    let end = identity.credential.expires(view).map_or(end, |own| own.min(end));
+    // A token that is exchanged again keeps its subject, or policies would see a new principal each time.
+    let again = identity.token().filter(|known| known.token.is_exchanged && known.token.issuer == issuer.name);
+    let name = again.and_then(|known| known.token.subject.as_deref()).unwrap_or(identity.caller.name());
     let mut claims = Claims::new();
     let said = [
         ("iss", json!(*issuer.issuer)),
@@ -127,6 +121,41 @@ pub fn exchange_claims(
     Ok(claims)
 }
 
+/// The entries of [`SOURCES`], or `None` if the credential cannot be exchanged. The first is the [`ExchangeOrigin`].
+fn sources(identity: &Identity, issuer: &IssuerSettings) -> Option<Vec<Value>> {
+    let mut sources = Vec::new();
+    for credential in identity.credential.each() {
+        let (mut source, earlier, is_origin) = match credential {
+            CredentialRef::Key { key, shown } => {
+                let secret = (key.origin == KeyOrigin::Issued).then(|| fingerprint(&shown.hash));
+                (json!({ "key": key.id.to_string(), "secret": secret }), None, true)
+            }
+            CredentialRef::Token(known) => {
+                let token = &known.token;
+                let source = json!({
+                    "issuer": token.issuer, "iss": *token.issuer_url, "sub": token.subject.as_deref(),
+                    "jti": token.id.as_deref(), "iat": token.issued_at.map(|at| at.0), "until": token.refused_from.0,
+                    "aud": token.claims.get("aud").filter(|_| token.is_exchanged),
+                });
+                (source, token.claims.get(SOURCES).and_then(Value::as_array), !token.is_exchanged)
+            }
+            CredentialRef::Other(_) | CredentialRef::All(_) => return None,
+        };
+        let members = source.as_object_mut()?;
+        members.retain(|name, value| name != "aud" || !value.is_null());
+        if let Caller::Consumer(consumer) = &identity.caller {
+            members.insert("consumer".to_owned(), json!(consumer.name));
+            if !names_consumers(issuer) {
+                members.insert("roles".to_owned(), json!(consumer.roles));
+            }
+        }
+        // A token that itself came from an exchange also passes on its own sources.
+        sources.extend(earlier.into_iter().flatten().cloned());
+        sources.insert(if is_origin { 0 } else { sources.len() }, source);
+    }
+    Some(sources)
+}
+
 /// Whether the issuer's `consumer` is one of the claims in which an exchange writes the caller's name.
 fn names_consumers(issuer: &IssuerSettings) -> bool {
     issuer.consumer.as_ref().is_some_and(|path| matches!(path.as_str(), "sub" | "client_id"))
@@ -144,8 +173,12 @@ impl ExchangeSource {
     /// A source is malformed.
     pub(crate) fn read(claims: &TokenClaims) -> Result<Vec<Self>, ()> {
         let Some(sources) = claims.get(SOURCES) else { return Ok(Vec::new()) };
-        let mut sources: Vec<Self> =
-            sources.as_array().ok_or(())?.iter().map(Self::of).collect::<Option<_>>().ok_or(())?;
+        let entries = sources.as_array().ok_or(())?;
+        let mut sources: Vec<Self> = entries.iter().map(Self::of).collect::<Option<_>>().ok_or(())?;
+        for (consumer, roles) in entries.iter().filter_map(|entry| entry.get("consumer").zip(entry.get("roles"))) {
+            let (consumer, roles) = serde_json::from_value(json!([consumer, roles])).map_err(drop)?;
+            sources.push(Self::Roles(consumer, roles));
+        }
         // A key leads to its consumer, but a token does not. `sub` is a valid name only if the caller was a consumer.
         if sources.iter().any(|source| matches!(source, Self::Token(..))) {
             let consumer = claims.get("sub").and_then(Value::as_str).and_then(|name| Name::new(name).ok());
@@ -165,6 +198,13 @@ impl ExchangeSource {
         Some(Self::Token(issuer, RevocableToken::new(&url, text("sub"), text("jti"), issued_at)))
     }
 
+    /// When the key's secret expires. A rotation can set that after the exchange.
+    pub(crate) fn expires(&self, view: &View) -> Option<Wall> {
+        let Self::Key(id, shown) = self else { return None };
+        let mut secrets = view.registry.keys.get(id)?.secrets();
+        secrets.find(|secret| shown.as_ref().is_none_or(|shown| fingerprint(&secret.hash) == *shown))?.not_after
+    }
+
     /// Whether the credential is still valid.
     pub(crate) fn holds(&self, view: &View, now: Wall) -> bool {
         let registry = &view.registry;
@@ -178,6 +218,9 @@ impl ExchangeSource {
             Self::Token(issuer, token) => {
                 registry.document(Kind::Issuer, issuer).is_some() && !registry.is_token_revoked(token)
             }
+            Self::Roles(name, roles) => {
+                registry.consumers.get(name).is_some_and(|consumer| consumer.enabled && consumer.roles == *roles)
+            }
             Self::Consumer(name) => registry.consumers.get(name).is_some_and(|consumer| consumer.enabled),
         }
     }
@@ -186,13 +229,13 @@ impl ExchangeSource {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::identify::{Caller, KnownToken};
+    use crate::identify::KnownToken;
     use machine::{
         consumer::Consumer,
         resource::Document,
         revocation::{Revocation, Revoked},
     };
-    use std::collections::{BTreeMap, BTreeSet};
+    use std::collections::BTreeMap;
     use tokens::{KeySet, TrustedIssuer};
 
     const NOW: Wall = Wall(1_800_000_000_000);
@@ -217,7 +260,8 @@ mod tests {
     /// The holder of the token that `identity` gets in an exchange. `id` is its `jti`.
     fn exchanged(identity: &Identity, id: &str) -> Identity {
         let (settings, wish) = (issuer("gateway").settings, ExchangeOptions::default());
-        let claims = exchange_claims(identity, &settings, &wish, Duration::from_secs(600), id, NOW).unwrap();
+        let claims =
+            exchange_claims(identity, &settings, &wish, Duration::from_secs(600), id, &View::default(), NOW).unwrap();
         bearer("gateway", Value::Object(claims))
     }
 
@@ -293,8 +337,15 @@ mod tests {
             gateway.settings.consumer = Some(ClaimPath::new(consumer));
             gateway.settings.roles = ClaimPath::new(roles);
             gateway.settings.scopes = Some(ClaimPath::new("permissions"));
-            let claims =
-                exchange_claims(&identity, &gateway.settings, &ExchangeOptions::default(), SIGNED_LIFE_MAX, "1", NOW);
+            let claims = exchange_claims(
+                &identity,
+                &gateway.settings,
+                &ExchangeOptions::default(),
+                SIGNED_LIFE_MAX,
+                "1",
+                &View::default(),
+                NOW,
+            );
             let token = tokens::assume(claims.unwrap(), &gateway, NOW).unwrap();
             assert_eq!([token.roles.join(" "), token.scopes.join(" ")], [expected, "read"], "{consumer}");
         }

@@ -113,8 +113,8 @@ impl RequestsInFlight {
     }
 
     /// Cancels the requests whose credentials have expired. Returns how many.
-    pub(crate) fn check_expiry(&self, now: Wall) -> usize {
-        let end_of = |place: &TrackedRequest| place.credential.as_ref().and_then(CredentialRef::not_after);
+    pub(crate) fn check_expiry(&self, view: &View, now: Wall) -> usize {
+        let end_of = |place: &TrackedRequest| place.credential.as_ref()?.not_after(view);
         self.cancel(|place| end_of(place).is_some_and(|end| now >= end))
     }
 

@@ -42,7 +42,8 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
                 let _ = done.send(());
             }
             _ = ticks.tick() => {
-                let cancelled = worker.in_flight.check_expiry(worker.shared.clock.time().wall);
+                let view = Arc::clone(&worker.shared.published.load().view);
+                let cancelled = worker.in_flight.check_expiry(&view, worker.shared.clock.time().wall);
                 end(&worker, cancelled).await;
                 count = count.wrapping_add(1);
                 if count.is_multiple_of(CHECKS_PER_USE) {

@@ -12,7 +12,7 @@ use crate::{
     worker::Shared,
 };
 use access::{
-    API_KEY, ASSERTION_SCHEME, ExchangeOptions, Identity, exchange_claims,
+    API_KEY, ASSERTION_SCHEME, ExchangeOptions, Identity, exchange_claims, inherit_claims,
     problem::{ProblemType, Rejection},
 };
 use bytes::Bytes;
@@ -140,7 +140,9 @@ fn give(
     let id = str::from_utf8(&id).unwrap_or_default();
     let now = worker.shared.clock.time().wall;
     let lifetime = exchange.lifetime.map_or(LIFETIME, units::Span::duration);
-    let claims = exchange_claims(identity, &issuer.settings, wish, lifetime, id, now)?;
+    let snapshot = &context.snapshot;
+    let mut claims = exchange_claims(identity, &issuer.settings, wish, lifetime, id, &snapshot.view, now)?;
+    inherit_claims(&mut claims, identity, &issuer.settings, &snapshot.view, &snapshot.plan.compiled);
     let token = keys.sign("at+jwt", &claims, now.0);
     let token = token.map_err(|error| match error {
         SigningError::TooLong => {

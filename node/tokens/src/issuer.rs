@@ -4,6 +4,9 @@ use crate::{Algorithm, ClaimPath, KeySet};
 use machine::Name;
 use std::{sync::Arc, time::Duration};
 
+/// Default tolerance for the difference between an issuer's clock and the cluster's.
+pub const CLOCK_SKEW_DEFAULT: Duration = Duration::from_secs(30);
+
 /// The requirements for an issuer's tokens.
 #[derive(Clone, Debug)]
 pub struct IssuerSettings {
@@ -21,6 +24,8 @@ pub struct IssuerSettings {
     pub profile: TokenProfile,
     /// Whether tokens must be bound to a client's key or certificate, which makes stolen tokens useless.
     pub bound_only: bool,
+    /// Whether the cluster signs this issuer's tokens.
+    pub is_cluster: bool,
     /// The claim that names the consumer.
     pub consumer: Option<ClaimPath>,
     /// The claim that lists roles.
@@ -57,9 +62,10 @@ impl IssuerSettings {
             issuer: issuer.into(),
             audiences,
             algorithms: Vec::new(),
-            clock_skew: Duration::from_secs(30),
+            clock_skew: CLOCK_SKEW_DEFAULT,
             profile: TokenProfile::default(),
             bound_only: false,
+            is_cluster: false,
             consumer: None,
             roles: ClaimPath::new("roles"),
             scopes: None,

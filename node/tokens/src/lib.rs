@@ -32,10 +32,10 @@ pub use algorithm::Algorithm;
 pub use claims::{ClaimPath, Claims, Confirmation, TokenClaims};
 pub use error::TokenError;
 pub use introspection::{claimed_issuer, introspected};
-pub use issuer::{IssuerSettings, TokenProfile, TrustedIssuer};
+pub use issuer::{CLOCK_SKEW_DEFAULT, IssuerSettings, TokenProfile, TrustedIssuer};
 pub use key_set::{Import, InvalidKeySet, KeySet, Skipped};
 pub use signing::{SIGNED_LIFE_MAX, SigningError, SigningKeys};
-pub use verify::{TokenVerifier, VerifiedToken, assume, verify};
+pub use verify::{COUNTED_CLAIMS, TokenVerifier, VerifiedToken, assume, verify};
 
 /// Maximum bytes of a token. Large tokens list hundreds of groups, and a larger one would hardly fit in a request head.
 pub const TOKEN_BYTES_MAX: usize = 16 * 1024;

@@ -14,6 +14,9 @@ use std::sync::Arc;
 /// Maximum headers that a [`TokenVerifier`] remembers. An issuer uses one header for each of its keys.
 const HEADERS_MAX: usize = 16;
 
+/// The claim of an exchanged token that holds its source's values of the claims that limits count by.
+pub const COUNTED_CLAIMS: &str = "quorate_counted";
+
 /// A token that a trusted issuer signed, that is meant for this gateway and is currently valid.
 #[derive(Clone, Debug)]
 pub struct VerifiedToken {
@@ -41,6 +44,8 @@ pub struct VerifiedToken {
     pub confirmation: Option<Confirmation>,
     /// All claims.
     pub claims: TokenClaims,
+    /// Whether the cluster signed the token, in an exchange.
+    pub is_exchanged: bool,
 }
 
 /// Verifies a token against the trusted issuers.
@@ -191,6 +196,7 @@ pub(crate) fn read_claims(
         scopes: claims::scopes(claims, settings)?,
         confirmation: claims::confirmation(claims)?,
         claims: TokenClaims::without_text(claims),
+        is_exchanged: settings.is_cluster,
     })
 }
 
@@ -212,9 +218,11 @@ impl VerifiedToken {
         json::members(&self.claims.text).map_or(true, |claims| claims::is_unverified(&claims, name, value))
     }
 
-    /// Looks up a claim. `None` if it is absent or null.
+    /// Looks up a claim that a limit counts by. An exchanged token has its source's value.
+    /// `None` if it is absent or null.
     #[must_use]
     pub fn claim(&self, path: &ClaimPath) -> Option<&Value> {
-        path.find(self.claims.members()).filter(|value| !value.is_null())
+        let inherited = self.is_exchanged.then(|| self.claims.get(COUNTED_CLAIMS)?.get(path.as_str())).flatten();
+        inherited.or_else(|| path.find(self.claims.members())).filter(|value| !value.is_null())
     }
 }

@@ -52,11 +52,14 @@ fn part(per: &Per, route: &Name, caller: Option<&Identity>) -> String {
     let known = match per {
         Per::Key => caller.and_then(|caller| match caller.key_id() {
             Some(id) => Some(SubjectPart::Key(id)),
-            None => caller.token()?.subject().map(|subject| SubjectPart::Subject(subject)),
+            None => caller.token()?.counted_subject().map(|subject| SubjectPart::Subject(subject)),
         }),
-        Per::Consumer => caller.map(|caller| match caller.caller.consumer() {
+        Per::Consumer => caller.map(|caller| match caller.counted_consumer() {
             Some(consumer) => SubjectPart::Name(consumer),
-            None => SubjectPart::Subject(caller.caller.name()),
+            None => caller
+                .token()
+                .and_then(|known| known.counted_subject())
+                .map_or(SubjectPart::Absent, |subject| SubjectPart::Subject(subject)),
         }),
         Per::Route => Some(SubjectPart::Name(route)),
         Per::Claim(path) => caller.and_then(|caller| caller.token()?.token.claim(path)).map(SubjectPart::Claim),

@@ -26,8 +26,9 @@ impl ExplainedCaller<'_> {
     ) -> Explanation {
         let address = self.client.map(suspended_address);
         let key = self.identity.and_then(Identity::key_id).map(Suspended::Key);
-        let consumer = self.identity.and_then(|identity| identity.caller.consumer()).cloned().map(Suspended::Consumer);
-        let subject = self.identity.and_then(|identity| identity.token()?.subject().cloned()).map(Suspended::Subject);
+        let consumer = self.identity.and_then(Identity::counted_consumer).cloned().map(Suspended::Consumer);
+        let subject =
+            self.identity.and_then(|identity| identity.token()?.counted_subject().cloned()).map(Suspended::Subject);
         let found = [address, key, consumer, subject].into_iter().flatten().find_map(|who| {
             let suspension = registry.suspension(&who).filter(|one| one.until > now)?;
             let rule = rules.rules.iter().find(|rule| rule.name == suspension.rule);

@@ -7,7 +7,7 @@ use crate::{
     decide::{AccessRequest, Rules},
     fingerprint::Fingerprint,
     recent::RecentMap,
-    traded::ExchangeSource,
+    traded::{ExchangeOrigin, ExchangeSource},
 };
 use http::{HeaderMap, header};
 use machine::{Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
@@ -40,6 +40,8 @@ pub struct KnownToken {
     revocable: OnceLock<Box<RevocableToken>>,
     /// The credentials that were exchanged for this token, if the cluster issued it.
     sources: Vec<ExchangeSource>,
+    /// The first of those credentials.
+    pub(super) origin: Option<Box<ExchangeOrigin>>,
 }
 
 /// The tokens that one worker has verified, by the fingerprint of their text.
@@ -216,7 +218,11 @@ pub(super) fn still_holds(view: &View, known: &KnownToken, now: Wall) -> bool {
 }
 
 impl KnownToken {
-    pub(crate) fn new(token: VerifiedToken, fingerprint: Fingerprint) -> Self {
+    pub(crate) fn new(mut token: VerifiedToken, fingerprint: Fingerprint) -> Self {
+        let origin = ExchangeOrigin::of(&token);
+        if let Some(end) = origin.as_ref().and_then(|origin| origin.refused_from) {
+            token.refused_from = token.refused_from.min(end);
+        }
         let subject = token.subject.as_ref().map(|subject| [token.issuer.as_str(), "/", subject].concat().into());
         // An invalid consumer name is ignored.
         let consumer = token.consumer.as_ref().and_then(|name| Name::new(name).ok());
@@ -224,7 +230,7 @@ impl KnownToken {
         // Unreadable sources are replaced by a key that does not exist, so the token is rejected.
         let sources =
             ExchangeSource::read(&token.claims).unwrap_or_else(|()| vec![ExchangeSource::Key(KeyId([0; 10]), None)]);
-        Self { named: named(&token), token, fingerprint, subject, consumer, revocable, sources }
+        Self { named: named(&token), token, fingerprint, subject, consumer, revocable, sources, origin }
     }
 
     /// A fingerprint of everything that policies read from the token. A caller's tokens differ each time but mostly carry
@@ -248,6 +254,20 @@ impl KnownToken {
     #[must_use]
     pub const fn subject(&self) -> Option<&Arc<str>> {
         self.subject.as_ref()
+    }
+
+    /// The subject that limits and suspensions count: that of the original token, if this one was exchanged for it.
+    #[must_use]
+    pub fn counted_subject(&self) -> Option<&Arc<str>> {
+        self.origin
+            .as_ref()
+            .filter(|origin| origin.key.is_none())
+            .map_or(self.subject(), |origin| origin.subject.as_ref())
+    }
+
+    /// When a key that was exchanged for this token expires.
+    pub(super) fn source_expires(&self, view: &View) -> Option<Wall> {
+        self.sources.iter().filter_map(|source| source.expires(view)).min()
     }
 
     /// The key or certificate that the client must prove it holds, if the token is bound to one.

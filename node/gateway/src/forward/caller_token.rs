@@ -30,7 +30,14 @@ pub(crate) fn write(
     let issuer = issuers.find(|issuer| issuer.settings.name == *name).ok_or(unavailable("no-signing-key"))?;
     let keys = worker.shared.signing_keys.load_full().ok_or(unavailable("no-signing-key"))?;
     let now = worker.shared.clock.time().wall;
-    let token = worker.caller_tokens.lock().token(identity, &issuer.settings, &upstream.name, &keys, now);
+    let token = worker.caller_tokens.lock().token(
+        identity,
+        &issuer.settings,
+        &upstream.name,
+        &keys,
+        &context.snapshot.view,
+        now,
+    );
     headers.insert(IDENTITY, token.map_err(|_| unavailable("token-not-signed"))?);
     Ok(())
 }

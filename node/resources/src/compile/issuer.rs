@@ -6,12 +6,9 @@ use crate::{
     resource_set,
 };
 use machine::{Name, Registry, resource::Kind};
-use std::{sync::Arc, time::Duration};
+use std::sync::Arc;
 use tokens::{ClaimPath, IssuerSettings, KeySet, TrustedIssuer};
 use units::Span;
-
-/// Default tolerance for the difference between an issuer's clock and the cluster's.
-const CLOCK_SKEW: Duration = Duration::from_secs(30);
 
 /// The revisions of an issuer's document and of its keys, if they were fetched.
 pub(super) type Revisions = (u64, Option<u64>);
@@ -69,6 +66,7 @@ fn keys(registry: &Registry, name: &Name, issuer: &document::Issuer, unreadable:
 fn settings(name: &Name, issuer: document::Issuer) -> IssuerSettings {
     let document::Issuer {
         issuer,
+        jwks_url,
         audiences,
         algorithms,
         profile,
@@ -83,10 +81,11 @@ fn settings(name: &Name, issuer: document::Issuer) -> IssuerSettings {
         algorithms,
         profile,
         bound_only: bound_tokens,
+        is_cluster: jwks_url.as_deref() == Some(document::OWN_KEYS),
         consumer,
         roles: roles.unwrap_or_else(|| ClaimPath::new("roles")),
         scopes,
-        clock_skew: clock_skew.map_or(CLOCK_SKEW, Span::duration),
+        clock_skew: clock_skew.map_or(tokens::CLOCK_SKEW_DEFAULT, Span::duration),
         ..IssuerSettings::new(name.clone(), &issuer, audiences)
     }
 }
