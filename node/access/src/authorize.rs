@@ -262,7 +262,10 @@ policies:
             Fingerprint::of([json!(claims).to_string()]),
         );
         let subject = known.subject().unwrap().clone();
-        Identity { caller: Caller::Subject(subject), credential: CredentialRef::Token(Arc::new(known)) }
+        Identity {
+            caller: Caller::Subject(subject),
+            credential: CredentialRef::Token { known: Arc::new(known), names_consumer: false },
+        }
     }
 
     struct Gate(Compiled, Mutex<DecisionCache>);
@@ -352,7 +355,10 @@ forbid(principal == Consumer::\"evil\", action, resource);",
             let question = TokenQuestion::new(&introspection, "opaque", digest);
             resolved.record_introspection(&question, answer.as_bytes(), Wall(0));
             let known = resolved.cached_introspection(&digest, &introspection, Wall(0)).unwrap().unwrap();
-            Identity { caller: Caller::Subject("corp/ann".into()), credential: CredentialRef::Token(known) }
+            Identity {
+                caller: Caller::Subject("corp/ann".into()),
+                credential: CredentialRef::Token { known, names_consumer: false },
+            }
         };
         let gate = Gate::new("permit(principal, action, resource) when { context.scopes.contains(\"write\") };");
         assert!(gate.may(&introspected("read write"), "GET", "/a", "192.0.2.1"));

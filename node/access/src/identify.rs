@@ -48,7 +48,7 @@ pub enum Caller {
     Subject(Arc<str>),
 }
 
-/// The credential behind an identity. It holds no secret.
+/// The credential behind an identity. It holds no secret, except for an opaque token that is introspected again.
 #[derive(Clone, Debug)]
 pub enum CredentialRef {
     /// An API key.
@@ -59,7 +59,12 @@ pub enum CredentialRef {
         shown: Secret,
     },
     /// A token of an issuer.
-    Token(Arc<KnownToken>),
+    Token {
+        /// The token.
+        known: Arc<KnownToken>,
+        /// Whether the token identified a consumer, and so ends when that consumer is deleted.
+        names_consumer: bool,
+    },
     /// A credential whose contents no other code reads.
     Other(Arc<dyn ProvenCredential>),
     /// Several credentials that are required together. The first identifies the caller.
@@ -307,7 +312,7 @@ impl Identity {
                 CredentialRef::Key { key, .. } => {
                     scopes.extend(key.scopes().into_iter().flat_map(|scopes| scopes.iter()).map(Name::as_str));
                 }
-                CredentialRef::Token(known) => scopes.extend(known.token.scopes.iter().map(|scope| &**scope)),
+                CredentialRef::Token { known, .. } => scopes.extend(known.token.scopes.iter().map(|scope| &**scope)),
                 CredentialRef::Other(_) | CredentialRef::All(_) => {}
             }
         }
@@ -330,7 +335,9 @@ impl CredentialRef {
         match (self, method) {
             (Self::Key { key, .. }, Method::ApiKey) => key.origin != KeyOrigin::Password,
             (Self::Key { key, .. }, Method::Basic) => key.origin == KeyOrigin::Password,
-            (Self::Token(known), Method::Token(only)) => only.as_ref().is_none_or(|only| *only == known.token.issuer),
+            (Self::Token { known, .. }, Method::Token(only)) => {
+                only.as_ref().is_none_or(|only| *only == known.token.issuer)
+            }
             (Self::Other(credential), method) => credential.method() == *method,
             (Self::All(credentials), Method::All(methods)) => {
                 credentials.len() == methods.len()
@@ -354,7 +361,7 @@ impl CredentialRef {
     pub fn not_after(&self, view: &View) -> Option<Wall> {
         match self {
             Self::Key { shown, .. } => shown.not_after,
-            Self::Token(known) => known.source_expires(view).into_iter().chain([known.token.refused_from]).min(),
+            Self::Token { known, .. } => known.source_expires(view).into_iter().chain([known.token.refused_from]).min(),
             Self::Other(credential) => credential.not_after(),
             Self::All(credentials) => credentials.iter().filter_map(|one| one.not_after(view)).min(),
         }
@@ -369,7 +376,7 @@ impl CredentialRef {
     /// The tokens that were presented.
     pub fn tokens(&self) -> impl Iterator<Item = &Arc<KnownToken>> {
         self.each().iter().filter_map(|credential| match credential {
-            Self::Token(known) => Some(known),
+            Self::Token { known, .. } => Some(known),
             _ => None,
         })
     }
@@ -382,7 +389,9 @@ impl CredentialRef {
                 let key = view.registry.keys.get(&key.id)?;
                 api_key::check(view, key, Some(&shown.hash), || now).ok().map(|identity| identity.credential)
             }
-            Self::Token(known) => token::still_holds(view, known, now).then(|| self.clone()),
+            Self::Token { known, names_consumer } => {
+                token::still_holds(view, known, *names_consumer, now).then(|| self.clone())
+            }
             Self::Other(credential) => credential.still_holds(view, now).then(|| self.clone()),
             Self::All(credentials) => {
                 let renewed: Option<Vec<Self>> = credentials.iter().map(|one| one.renewed(view, now)).collect();

@@ -12,7 +12,7 @@ use machine::{
     key::{Key, KeyId, SecretHash},
 };
 use parking_lot::Mutex;
-use resources::compile::CompiledIntrospection;
+use resources::compile::{ClaimSource, Compiled, CompiledIntrospection};
 use sha2::{Digest, Sha256};
 use std::{fmt, sync::Arc, time::Duration};
 use tokens::TokenError;
@@ -43,6 +43,7 @@ pub enum PendingCredential {
 }
 
 /// A token that must be introspected.
+#[derive(Clone)]
 pub struct TokenQuestion {
     /// The issuer's introspection settings.
     pub introspection: Arc<CompiledIntrospection>,
@@ -182,16 +183,36 @@ impl ResolvedCredentials {
         holds.then(|| known.said.clone())
     }
 
+    /// Whether the latest introspection of a token in flight rejected it.
+    #[must_use]
+    pub fn is_withdrawn(&self, known: &KnownToken) -> bool {
+        known.question.as_ref().is_some_and(|question| self.tokens.lock().refused.get(&question.digest).is_some())
+    }
+
+    /// The introspection that is due for a token in flight, because its cached result has expired.
+    #[must_use]
+    pub fn due(&self, known: &KnownToken, compiled: &Compiled, now: Wall) -> Option<PendingCredential> {
+        let asked = known.question.as_ref()?;
+        let current = compiled.introspections.iter().find(|one| one.issuer.settings.name == known.token.issuer)?;
+        // The name may now belong to another provider, which must not get the token.
+        let is_due = current.issuer.settings.issuer == known.token.issuer_url
+            && self.cached_introspection(&asked.digest, current, now).is_none();
+        is_due.then(|| PendingCredential::Token(TokenQuestion::new(current, &asked.token, asked.digest)))
+    }
+
     /// Caches an issuer's introspection response.
     pub fn record_introspection(&self, question: &TokenQuestion, answer: &[u8], now: Wall) {
         let TokenQuestion { introspection, digest, .. } = question;
         // Policy decisions are cached under this hash, and the issuer may report other claims for the same token later.
         let fingerprint = Fingerprint::of([digest.as_slice(), answer]);
-        let said = tokens::introspected(answer, &introspection.issuer, now)
-            .map(|token| Arc::new(KnownToken::new(token, fingerprint)));
+        let said = tokens::introspected(answer, &introspection.issuer, now).map(|token| {
+            let mut known = KnownToken::new(token, fingerprint);
+            known.question = matches!(introspection.source, ClaimSource::Server(_)).then(|| Box::new(question.clone()));
+            Arc::new(known)
+        });
         let holds = if said.is_ok() { introspection.cache } else { REFUSED_FOR.min(introspection.cache) };
         let until = now.plus_ms(u64::try_from(holds.as_millis()).unwrap_or(u64::MAX));
-        let bytes = if said.is_ok() { answer.len() + TOKEN_BYTES } else { TOKEN_BYTES };
+        let bytes = if said.is_ok() { answer.len() + question.token.len() + TOKEN_BYTES } else { TOKEN_BYTES };
         let mut tokens = self.tokens.lock();
         let Tokens { active, refused } = &mut *tokens;
         // Remove any earlier result with the opposite outcome.

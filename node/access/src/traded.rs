@@ -130,7 +130,7 @@ fn sources(identity: &Identity, issuer: &IssuerSettings) -> Option<Vec<Value>> {
                 let secret = (key.origin == KeyOrigin::Issued).then(|| fingerprint(&shown.hash));
                 (json!({ "key": key.id.to_string(), "secret": secret }), None, true)
             }
-            CredentialRef::Token(known) => {
+            CredentialRef::Token { known, .. } => {
                 let token = &known.token;
                 let source = json!({
                     "issuer": token.issuer, "iss": *token.issuer_url, "sub": token.subject.as_deref(),
@@ -254,7 +254,10 @@ mod tests {
             crate::fingerprint::Fingerprint::of([""]),
         );
         let subject = Arc::clone(known.subject().unwrap());
-        Identity { caller: Caller::Subject(subject), credential: CredentialRef::Token(Arc::new(known)) }
+        Identity {
+            caller: Caller::Subject(subject),
+            credential: CredentialRef::Token { known: Arc::new(known), names_consumer: false },
+        }
     }
 
     /// The holder of the token that `identity` gets in an exchange. `id` is its `jti`.

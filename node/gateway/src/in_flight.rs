@@ -1,6 +1,6 @@
 //! The authenticated requests that one worker has in flight. A request is cancelled when its credential becomes
 //! invalid: its key, token or client certificate is revoked or expires, the overlap of a rotation ends, or its consumer
-//! is disabled or deleted.
+//! is disabled or deleted. A token also ends when its issuer withdraws it or its signing key.
 //!
 //! A worker checks its list when a view with changed keys or consumers is published, before that view counts as
 //! enforced. It checks for expiry once a second. Both checks run on the worker's own thread, and a request reads its
@@ -12,11 +12,12 @@
 
 use crate::key_use::KeyUses;
 use access::{
-    CredentialRef,
+    CredentialRef, KnownToken, ResolvedCredentials,
     problem::{ProblemType, Rejection},
 };
 use machine::{View, Wall};
 use parking_lot::Mutex;
+use resources::compile::Compiled;
 use std::{
     pin::Pin,
     sync::{
@@ -99,8 +100,9 @@ impl RequestsInFlight {
         RevocationGuard { in_flight: Arc::clone(self), index }
     }
 
-    /// Cancels the requests whose credentials are invalid in this view. Returns how many.
-    pub(crate) fn check(&self, view: &View, now: Wall) -> usize {
+    /// Cancels the requests whose credentials are invalid in this view. Returns how many. `changed` has the resources, if
+    /// an issuer has changed since the last check.
+    pub(crate) fn check(&self, view: &View, changed: Option<&Compiled>, now: Wall) -> usize {
         self.cancel(|place| {
             if place.certificate.is_some_and(|sha256| view.registry.is_certificate_revoked(&sha256)) {
                 return true;
@@ -108,14 +110,27 @@ impl RequestsInFlight {
             let Some(credential) = &mut place.credential else { return false };
             let Some(renewed) = credential.renewed(view, now) else { return true };
             *credential = renewed;
-            false
+            changed.is_some_and(|compiled| credential.tokens().any(|known| !known.is_trusted(compiled)))
         })
     }
 
-    /// Cancels the requests whose credentials have expired. Returns how many.
-    pub(crate) fn check_expiry(&self, view: &View, now: Wall) -> usize {
-        let end_of = |place: &TrackedRequest| place.credential.as_ref()?.not_after(view);
-        self.cancel(|place| end_of(place).is_some_and(|end| now >= end))
+    /// Cancels the requests whose credentials have expired or were withdrawn by their issuer. Returns how many, and the
+    /// introspected tokens of the others.
+    pub(crate) fn check_expiry(
+        &self,
+        view: &View,
+        resolved: &ResolvedCredentials,
+        now: Wall,
+    ) -> (usize, Vec<Arc<KnownToken>>) {
+        let mut introspected = Vec::new();
+        let cancelled = self.cancel(|place| {
+            let Some(credential) = &place.credential else { return false };
+            let has_ended = credential.not_after(view).is_some_and(|end| now >= end)
+                || credential.tokens().any(|known| resolved.is_withdrawn(known));
+            introspected.extend(credential.tokens().filter(|known| !has_ended && known.is_introspected()).cloned());
+            has_ended
+        });
+        (cancelled, introspected)
     }
 
     /// Records a use of the key of every request in flight.

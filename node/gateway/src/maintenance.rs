@@ -1,7 +1,7 @@
 //! A worker's background task. It cancels in-flight requests whose credential is no longer valid: immediately on
 //! request, and once a second for expired credentials. It also evicts unused limit state.
 
-use super::{Worker, anomalies, suspension, worker::RevocationCheck};
+use super::{Worker, anomalies, resolve::TokenRechecks, suspension, worker::RevocationCheck};
 use crate::listen::connection::Connection;
 use metrics::{counter, gauge};
 use std::{
@@ -32,18 +32,26 @@ pub(crate) async fn run(worker: Arc<Worker>, mut asked: mpsc::Receiver<Revocatio
     let mut ticks = interval(CHECK_INTERVAL);
     ticks.set_missed_tick_behavior(MissedTickBehavior::Delay);
     let mut count: u64 = 0;
+    let mut rechecks = TokenRechecks::default();
+    let mut issuers = Vec::new();
     loop {
         tokio::select! {
             check = asked.recv() => {
                 let Some(done) = check else { return };
-                let view = Arc::clone(&worker.shared.published.load().view);
-                let cancelled = worker.in_flight.check(&view, worker.shared.clock.time().wall);
+                let published = worker.shared.published.load_full();
+                let compiled = &*published.compiled;
+                let is_same = issuers.iter().map(Arc::as_ptr).eq(compiled.issuers.iter().map(Arc::as_ptr));
+                issuers.clone_from(&compiled.issuers);
+                let changed = (!is_same).then_some(compiled);
+                let cancelled = worker.in_flight.check(&published.view, changed, worker.shared.clock.time().wall);
                 end(&worker, cancelled).await;
                 let _ = done.send(());
             }
             _ = ticks.tick() => {
                 let view = Arc::clone(&worker.shared.published.load().view);
-                let cancelled = worker.in_flight.check_expiry(&view, worker.shared.clock.time().wall);
+                let now = worker.shared.clock.time().wall;
+                let (cancelled, introspected) = worker.in_flight.check_expiry(&view, &worker.shared.resolver.known, now);
+                rechecks.start(&worker.shared, introspected);
                 end(&worker, cancelled).await;
                 count = count.wrapping_add(1);
                 if count.is_multiple_of(CHECKS_PER_USE) {

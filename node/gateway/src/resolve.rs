@@ -5,6 +5,10 @@
 //! client's share of them, and how many run concurrently. Clients take turns, and requests that need the same check
 //! share it. A check continues when its client disconnects, because otherwise a client could start any number of them.
 
+mod recheck;
+
+pub(crate) use recheck::TokenRechecks;
+
 use crate::{
     context::RequestContext, forward::credential, overload::ClientRequests, traces::TracedStage, worker::Shared,
 };

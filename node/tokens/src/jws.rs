@@ -19,6 +19,7 @@ pub(crate) struct Jws<'a> {
 }
 
 /// The parsed header of a token.
+#[derive(Debug)]
 pub(crate) struct JwsHeader {
     /// The header as the token has it.
     encoded: Box<[u8]>,

@@ -46,6 +46,8 @@ pub struct VerifiedToken {
     pub claims: TokenClaims,
     /// Whether the cluster signed the token, in an exchange.
     pub is_exchanged: bool,
+    /// Names the signing key. `None` for a token that was not verified by its signature.
+    header: Option<Arc<JwsHeader>>,
 }
 
 /// Verifies a token against the trusted issuers.
@@ -82,6 +84,7 @@ impl TokenVerifier {
         let jws = Jws::parse(token, TOKEN_BYTES_MAX, EmbeddedKey::Refused, &self.headers)?;
         let mut token = accepted(&jws, &jws.claims()?, issuers, now)?;
         token.claims.text = jws.payload;
+        token.header = Some(Arc::clone(&jws.header));
         if !self.headers.iter().any(|known| Arc::ptr_eq(known, &jws.header)) {
             if self.headers.len() == HEADERS_MAX {
                 self.headers.remove(0);
@@ -197,6 +200,7 @@ pub(crate) fn read_claims(
         confirmation: claims::confirmation(claims)?,
         claims: TokenClaims::without_text(claims),
         is_exchanged: settings.is_cluster,
+        header: None,
     })
 }
 
@@ -204,6 +208,25 @@ impl VerifiedToken {
     /// Rejects an unbound token if the issuer requires bound ones.
     pub(crate) const fn check_bound(&self, settings: &IssuerSettings) -> Result<(), TokenError> {
         if settings.bound_only && self.confirmation.is_none() { Err(TokenError::Unbound) } else { Ok(()) }
+    }
+
+    /// Whether the issuer still has the token's `iss`, audience, algorithm and key id. The signature is not verified again.
+    #[must_use]
+    pub fn fits(&self, issuer: &TrustedIssuer) -> bool {
+        let TrustedIssuer { settings, keys } = issuer;
+        let is_signed = self.header.as_ref().is_none_or(|header| {
+            // There are no keys between a change of their URL and the next fetch.
+            settings.allows(header.algorithm)
+                && (keys.is_empty() || keys.candidates(header.key_id.as_deref(), header.algorithm).is_ok())
+        });
+        let has_audience = || {
+            json::members(&self.claims.text)
+                .is_ok_and(|claims| claims::check_audience(&claims, &settings.audiences).is_ok())
+        };
+        is_signed
+            && self.issuer_url == settings.issuer
+            && self.check_bound(settings).is_ok()
+            && (settings.audiences.is_empty() || has_audience())
     }
 
     /// The token's attributes that a revocation can match.

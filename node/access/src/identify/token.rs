@@ -6,6 +6,7 @@ use super::{Caller, CredentialLocation, CredentialRef, Identity, Presented, Unid
 use crate::{
     decide::{AccessRequest, Rules},
     fingerprint::Fingerprint,
+    pending::TokenQuestion,
     recent::RecentMap,
     traded::{ExchangeOrigin, ExchangeSource},
 };
@@ -13,6 +14,7 @@ use http::{HeaderMap, header};
 use machine::{Name, View, Wall, key::KeyId, resource::Kind, revocation::RevocableToken};
 use parking_lot::Mutex;
 use policy::ContextUse;
+use resources::compile::Compiled;
 use std::{
     str,
     sync::{Arc, OnceLock},
@@ -42,6 +44,8 @@ pub struct KnownToken {
     sources: Vec<ExchangeSource>,
     /// The first of those credentials.
     pub(super) origin: Option<Box<ExchangeOrigin>>,
+    /// The question that introspection answered. It is asked again while requests with the token are in flight.
+    pub(crate) question: Option<Box<TokenQuestion>>,
 }
 
 /// The tokens that one worker has verified, by the fingerprint of their text.
@@ -90,7 +94,8 @@ pub(super) fn identify(
         return Err(reason::REVOKED_TOKEN.into());
     }
     let caller = caller(rules.view, &known)?;
-    Ok((Identity { caller, credential: CredentialRef::Token(known) }, place))
+    let names_consumer = caller.consumer().is_some();
+    Ok((Identity { caller, credential: CredentialRef::Token { known, names_consumer } }, place))
 }
 
 /// The scheme under which the gateway passes on the SAML assertion of a token exchange. It is ignored in a client's
@@ -208,13 +213,13 @@ fn caller(view: &View, known: &KnownToken) -> Result<Caller, Unidentified> {
     }
 }
 
-/// Whether an in-flight request that began with this token may continue. Later changes to the issuer's keys and
-/// settings do not matter, but the issuer must still be trusted.
-pub(super) fn still_holds(view: &View, known: &KnownToken, now: Wall) -> bool {
+/// Whether an in-flight request that began with this token may continue. The issuer's keys and settings are
+/// checked by [`KnownToken::is_trusted`].
+pub(super) fn still_holds(view: &View, known: &KnownToken, names_consumer: bool, now: Wall) -> bool {
     now < known.token.refused_from
         && view.registry.document(Kind::Issuer, &known.token.issuer).is_some()
         && !known.is_revoked(view, now)
-        && caller(view, known).is_ok()
+        && caller(view, known).is_ok_and(|caller| !names_consumer || caller.consumer().is_some())
 }
 
 impl KnownToken {
@@ -230,7 +235,7 @@ impl KnownToken {
         // Unreadable sources are replaced by a key that does not exist, so the token is rejected.
         let sources =
             ExchangeSource::read(&token.claims).unwrap_or_else(|()| vec![ExchangeSource::Key(KeyId([0; 10]), None)]);
-        Self { named: named(&token), token, fingerprint, subject, consumer, revocable, sources, origin }
+        Self { named: named(&token), token, fingerprint, subject, consumer, revocable, sources, origin, question: None }
     }
 
     /// A fingerprint of everything that policies read from the token. A caller's tokens differ each time but mostly carry
@@ -263,6 +268,18 @@ impl KnownToken {
             .as_ref()
             .filter(|origin| origin.key.is_none())
             .map_or(self.subject(), |origin| origin.subject.as_ref())
+    }
+
+    /// Whether the current keys and settings of its issuer still accept the token.
+    #[must_use]
+    pub fn is_trusted(&self, compiled: &Compiled) -> bool {
+        compiled.issuers.iter().any(|issuer| issuer.settings.name == self.token.issuer && self.token.fits(issuer))
+    }
+
+    /// Whether the token's issuer is asked about it, and can therefore withdraw it.
+    #[must_use]
+    pub const fn is_introspected(&self) -> bool {
+        self.question.is_some()
     }
 
     /// When a key that was exchanged for this token expires.
@@ -315,7 +332,7 @@ mod tests {
     use crate::pending::ResolvedCredentials;
     use data_encoding::BASE64URL_NOPAD;
     use resources::{
-        compile::{ClaimSource, Compiled, CompiledIntrospection, CompiledTarget, IntrospectionServer},
+        compile::{ClaimSource, CompiledIntrospection, CompiledTarget, IntrospectionServer},
         document::{SecretReference, Target},
     };
     use std::time::Duration;

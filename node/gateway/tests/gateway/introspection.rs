@@ -122,3 +122,18 @@ async fn local_revocation_is_immediate_and_the_issuers_is_delayed() {
     cluster.clock.wall_ms.store(NOW_MS + 60_000, Ordering::SeqCst);
     assert_eq!(client.ask(call("good-2")).await.problem(), "401 unauthenticated");
 }
+
+#[tokio::test]
+async fn a_stream_survives_an_outage_and_ends_when_the_issuer_revokes_its_token() {
+    use crate::tokens::{assert_cut, assert_open, endless, stream};
+    let upstream = endless().await;
+    let (issuer, cluster) = start(&upstream).await;
+    let mut body = stream(&cluster, "/", "good-1").await;
+    issuer.is_down.store(true, Ordering::SeqCst);
+    cluster.clock.wall_ms.store(NOW_MS + 60_000, Ordering::SeqCst);
+    until("two more calls", || issuer.asked.load(Ordering::SeqCst) >= 3).await;
+    assert_open(&mut body).await;
+    issuer.has_revoked.store(true, Ordering::SeqCst);
+    issuer.is_down.store(false, Ordering::SeqCst);
+    assert_cut(body).await;
+}

@@ -24,6 +24,8 @@ use tokens::Algorithm;
 mod signer;
 use signer::Signer;
 
+mod exchanged;
+
 static SIGNER: LazyLock<Signer> = LazyLock::new(Signer::new);
 
 const ISSUER: &str = "https://id.example.com";
@@ -187,12 +189,7 @@ async fn tokens_are_checked_against_current_issuer_keys_and_settings() {
 
 #[tokio::test]
 async fn a_token_that_is_revoked_ends_its_requests_in_flight() {
-    let upstream = Upstream::start(|_| async {
-        let begun = futures::stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"begun")))]);
-        let endless = futures::StreamExt::chain(begun, futures::stream::pending());
-        Response::new(BodyExt::boxed(BodyExt::map_err(StreamBody::new(endless), |never| match never {})))
-    })
-    .await;
+    let upstream = endless().await;
     let mut cluster = start(&upstream).await;
     let mut streams = Vec::new();
     for subject in ["alice", "bob", "carol"] {
@@ -274,4 +271,54 @@ async fn a_bound_token_needs_a_new_proof_for_each_request() {
     assert_eq!(told("DPoP", &bound, &[&proof("4", "GET"), &proof("5", "GET")]).await, wrong_proof);
     assert_eq!(told("DPoP", &token(json!({})), &[&proof("6", "GET")]).await, wrong_proof, "it is bound to no key");
     assert_eq!(told("Bearer", &bound, &[&proof("7", "GET")]).await, r#"Bearer error="invalid_token""#);
+}
+
+/// An upstream whose responses never end.
+pub async fn endless() -> Upstream {
+    Upstream::start(|_| async {
+        let begun = futures::stream::iter([Ok::<_, Infallible>(Frame::data(Bytes::from_static(b"begun")))]);
+        let endless = futures::StreamExt::chain(begun, futures::stream::pending());
+        Response::new(BodyExt::boxed(BodyExt::map_err(StreamBody::new(endless), |never| match never {})))
+    })
+    .await
+}
+
+/// Starts a response of the [`endless`] upstream.
+pub async fn stream(cluster: &Cluster, path: &str, token: &str) -> hyper::body::Incoming {
+    let response = Client::connect(cluster.address()).await.send(call(path, token)).await.unwrap();
+    assert_eq!(response.status(), 200);
+    let mut body = response.into_body();
+    assert!(soon("a piece", body.frame()).await.unwrap().is_ok());
+    body
+}
+
+pub async fn assert_open(body: &mut hyper::body::Incoming) {
+    assert!(tokio::time::timeout(Duration::from_millis(100), body.frame()).await.is_err());
+}
+
+pub async fn assert_cut(mut body: hyper::body::Incoming) {
+    assert!(soon("the cut", body.frame()).await.unwrap().is_err());
+}
+
+#[tokio::test]
+async fn streams_end_with_their_consumer_signing_key_or_audience() {
+    let upstream = endless().await;
+    let mut cluster = start(&upstream).await;
+    let of_consumer = stream(&cluster, "/corp", &token(json!({ "azp": "acme" }))).await;
+    let mut of_subject = stream(&cluster, "/corp", &token(json!({ "azp": "unknown" }))).await;
+    let mut of_other_key = stream(&cluster, "/corp", &SIGNER.sign(Algorithm::Rs256, &claims())).await;
+    let changes = vec![Change::DeleteConsumer { name: Name::new("acme").unwrap() }];
+    let validated_against = cluster.state.registry.resources_revision;
+    cluster.command(Command::ApplyResources { validated_against, changes }).await;
+    assert_cut(of_consumer).await;
+    assert_open(&mut of_subject).await;
+    put_keys(&mut cluster, &json!({ "keys": [SIGNER.jwk("rsa")] })).await;
+    assert_cut(of_subject).await;
+    assert_open(&mut of_other_key).await;
+    cluster
+        .apply(&format!(
+            "consumers: {{ acme: {{}} }}\nissuers: {{ corp: {{ issuer: '{ISSUER}', audiences: [billing] }} }}"
+        ))
+        .await;
+    assert_cut(of_other_key).await;
 }

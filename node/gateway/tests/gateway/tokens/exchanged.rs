@@ -1,0 +1,143 @@
+//! Tokens that the cluster signs never have more than the credential that they derive from.
+
+use super::*;
+use access::credential::Credential;
+use gateway::{GatewayOptions, SecretSource};
+use machine::{Registry, secret::SealingKeyId};
+use resources::{SIGNING_SECRET, document::SecretReference};
+use std::sync::Arc;
+use tokens::SigningKeys;
+use zeroize::Zeroizing;
+
+/// Secrets that are stored without sealing.
+#[derive(Debug)]
+struct UnsealedSecrets;
+
+impl SecretSource for UnsealedSecrets {
+    fn value(&self, registry: &Registry, reference: &SecretReference) -> Result<Zeroizing<Vec<u8>>, String> {
+        let SecretReference::Sealed(name) = reference else { panic!() };
+        Ok(Zeroizing::new(registry.secrets[name].sealed.to_vec()))
+    }
+}
+
+/// A gateway with an exchange at `/token`. Its issuer `gateway` names no consumers.
+async fn exchanging(upstream: &Upstream) -> Cluster {
+    let url = upstream.url();
+    let route = "upstream: u, authenticate: [api_key, token]";
+    let text = format!(
+        "issuers:
+  corp: {{ issuer: '{ISSUER}', audiences: [orders], clock_skew: 5s }}
+  gateway: {{ issuer: 'https://gateway.test', audiences: [a, b], jwks_url: cluster }}
+upstreams: {{ u: {{ targets: ['{url}'], identity_token: gateway }} }}
+consumers: {{ acme: {{ roles: [partner] }} }}
+limits:
+  key: {{ rate: 1/hour, per: key, scope: node }}
+  consumer: {{ rate: 1/hour, per: consumer, scope: node }}
+  claim: {{ rate: 1/hour, per: 'claim:sub', scope: node }}
+routes:
+  token: {{ paths: [/token], methods: [POST], exchange: {{ issuer: gateway }}, authenticate: [api_key, token] }}
+  any: {{ paths: [/any], {route} }}
+  key: {{ paths: [/key], {route}, limits: [key] }}
+  consumer: {{ paths: [/consumer], {route}, limits: [consumer] }}
+  claim: {{ paths: [/claim], {route}, limits: [claim] }}
+policies:
+  all: permit(principal, action, resource);
+  guests: forbid(principal, action, resource == Route::\"any\") when {{ context.claims has guest }};
+"
+    );
+    let mut cluster =
+        Cluster::start_with(GatewayOptions { secrets: Arc::new(UnsealedSecrets), ..settings() }, &text).await;
+    put_keys(&mut cluster, &SIGNER.key_set()).await;
+    let signing = SigningKeys::due(None, "test", NOW_MS).unwrap().unwrap();
+    let (name, sealed) = (Name::new(SIGNING_SECRET).unwrap(), signing.to_secret().as_slice().into());
+    let secret = Command::SetSecret { name, key: SealingKeyId::default(), sealed, precondition: Precondition::Any };
+    cluster.done(Actor::Node(1), secret).await;
+    let (issuer, keys) = (Name::new("gateway").unwrap(), signing.published().into_bytes().into());
+    cluster.done(Actor::Node(1), Command::PutKeySet { issuer, source: "cluster".into(), keys }).await;
+    cluster
+}
+
+/// The token that an exchange gives, or its problem.
+async fn exchange(cluster: &Cluster, credential: &str, more: &str) -> Result<String, String> {
+    let kind =
+        if credential.starts_with("qk_") { "quorate:token-type:api-key" } else { "ietf:params:oauth:token-type:jwt" };
+    let grant = "grant_type=urn:ietf:params:oauth:grant-type:token-exchange";
+    let form = format!("{grant}&subject_token={credential}&subject_token_type=urn:{kind}&{more}");
+    let request = Request::post("/token").header("content-type", "application/x-www-form-urlencoded");
+    let reply = ask(cluster.address(), request.body(full(form)).unwrap()).await;
+    reply.json()["access_token"].as_str().map(str::to_owned).ok_or_else(|| reply.problem())
+}
+
+async fn status(cluster: &Cluster, path: &str, credential: &str) -> u16 {
+    ask(cluster.address(), call(path, credential)).await.status.as_u16()
+}
+
+fn claims_of(token: &str) -> Value {
+    use base64::{Engine, engine::general_purpose::URL_SAFE_NO_PAD};
+    serde_json::from_slice(&URL_SAFE_NO_PAD.decode(token.split('.').nth(1).unwrap()).unwrap()).unwrap()
+}
+
+#[tokio::test]
+async fn exchanges_share_the_limits_of_the_first_credential() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = exchanging(&upstream).await;
+    let key = cluster.create_key("acme", None, &[]).await;
+    // A provider's token cannot claim a key's quota.
+    let alice = token(json!({ "quorate_sources": [{ "key": key.id().to_string() }] }));
+    for (first, paths) in [(alice, &["/claim"][..]), (key.text().to_string(), &["/key"])] {
+        let second = exchange(&cluster, &first, "").await.unwrap();
+        let third = exchange(&cluster, &second, "").await.unwrap();
+        for path in paths {
+            for (credential, expected) in [(&second, 200), (&first, 429), (&third, 429)] {
+                assert_eq!(status(&cluster, path, credential).await, expected, "{path}");
+            }
+        }
+    }
+}
+
+#[tokio::test]
+async fn an_exchange_neither_widens_the_audience_nor_drops_a_forbidden_claim() {
+    let upstream = Upstream::echo().await;
+    let cluster = exchanging(&upstream).await;
+    let narrow = exchange(&cluster, &token(json!({ "guest": true })), "audience=a").await.unwrap();
+    assert_eq!(exchange(&cluster, &narrow, "audience=b").await.unwrap_err(), "400 bad-request");
+    let again = exchange(&cluster, &narrow, "").await.unwrap();
+    let claims = claims_of(&again);
+    assert_eq!(json!([claims["aud"], claims["sub"], claims["tenant"]]), json!(["a", "corp/alice", null]));
+    assert_eq!(status(&cluster, "/any", &again).await, 403);
+}
+
+#[tokio::test]
+async fn derived_tokens_end_with_their_source() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = exchanging(&upstream).await;
+    let end = NOW_MS / 1000 + 60;
+    let short = token(json!({ "exp": end }));
+    let identity = ask(cluster.address(), call("/any", &short)).await.received("x-quorate-identity").unwrap();
+    assert_eq!(claims_of(&identity)["exp"], end);
+    let exchanged = exchange(&cluster, &short, "").await.unwrap();
+    assert_eq!(status(&cluster, "/any", &exchanged).await, 200);
+    cluster.clock.wall_ms.store(NOW_MS + 65_000, Ordering::SeqCst);
+    assert_eq!(status(&cluster, "/any", &exchanged).await, 401, "the source's issuer allows 5 s of skew");
+
+    let key = cluster.create_key("acme", None, &[]).await;
+    let with_roles = exchange(&cluster, &key.text(), "").await.unwrap();
+    assert_eq!(status(&cluster, "/any", &with_roles).await, 200);
+    cluster.apply("consumers: { acme: { roles: [other] } }").await;
+    assert_eq!(status(&cluster, "/any", &with_roles).await, 401);
+}
+
+#[tokio::test]
+async fn the_end_of_an_overlap_cuts_the_stream_of_an_exchanged_token() {
+    let upstream = endless().await;
+    let mut cluster = exchanging(&upstream).await;
+    let key = cluster.create_key("acme", None, &[]).await;
+    let mut body = stream(&cluster, "/any", &exchange(&cluster, &key.text(), "").await.unwrap()).await;
+    let (id, hash) = (key.id(), Credential::generate().unwrap().hash());
+    cluster
+        .command(Command::RotateKey { id, hash, overlap_ms: 3_000, not_after: None, precondition: Precondition::Any })
+        .await;
+    assert_open(&mut body).await;
+    cluster.clock.wall_ms.fetch_add(3_000, Ordering::SeqCst);
+    assert_cut(body).await;
+}
