@@ -172,7 +172,10 @@ pub(crate) fn count(context: &RequestContext, headers: &HeaderMap, kind: Rejecti
         };
         let Some(who) = who else { continue };
         // One bad key that is sent repeatedly must not get other clients at the same address suspended.
-        let once_per = credential.filter(|_| rule.document.per == SuspendedBy::Ip);
+        // That holds only if the credential is the cause: an attacker can add a constant header to any request.
+        let is_identified = context.consumer.is_some() || context.subject.is_some();
+        let is_cause = is_unknown || (kind == RejectionKind::Forbidden && is_identified);
+        let once_per = credential.filter(|_| is_cause && rule.document.per == SuspendedBy::Ip);
         tell(&context.connection.worker, rule, RejectedRequest { who, once_per });
     }
 }
@@ -223,7 +226,9 @@ pub(crate) fn announce(before: &Registry, after: &Registry, node: NodeId, now: W
         let (DiffItem::Add(who, new) | DiffItem::Update { new: (who, new), .. }) = item else { continue };
         if new.node == node && new.until > now {
             let seconds = new.until.0.saturating_sub(new.since.0) / 1_000;
-            tracing::warn!(id = new.id, kind = who.kind(), caller = %who, rule = %new.rule, seconds, "a caller is suspended");
+            // A token's subject may hold line breaks and escape sequences.
+            let caller = who.to_string().escape_debug().to_string();
+            tracing::warn!(id = new.id, kind = who.kind(), %caller, rule = %new.rule, seconds, "a caller is suspended");
             counter!("quorate_suspensions_total", "suspension" => new.rule.to_string()).increment(1);
         }
     }
