@@ -200,7 +200,9 @@ fn a_token_is_revoked_on_every_node_when_the_command_returns() {
     let Some(provider) = IdentityProvider::start() else { return };
     let upstream = Upstream::echo();
     let mut cluster = Cluster::start(3);
-    cluster.ctl().apply(&resources(&upstream.url(), &provider.issuer()));
+    cluster
+        .ctl()
+        .apply(&resources(&upstream.url(), &provider.issuer()).replace("profile:", "clock_skew: 1s, profile:"));
     let token = provider.token("ES256");
     for place in 1..=3 {
         eventually("the token is accepted", || is_taken(&cluster.node(place).client().send(call(&token))));
@@ -226,10 +228,9 @@ fn a_token_is_revoked_on_every_node_when_the_command_returns() {
     cluster.node_mut(paused).process.as_mut().unwrap().signal(Signal::CONT);
     let answer = waiting.join().unwrap();
     assert!(matches!(answer.status, 401 | 503), "the node used state from before the revocation: {answer}");
-    let later = provider.token("ES256");
     for place in 1..=3 {
         eventually("tokens that are issued later are accepted", || {
-            is_taken(&cluster.node(place).client().send(call(&later)))
+            is_taken(&cluster.node(place).client().send(call(&provider.token("ES256"))))
         });
     }
 }
@@ -403,4 +404,43 @@ policies:
     eventually("newly issued tokens are accepted", || {
         is_taken(&client.send(call(&traded(KEY, text(&another, "key")))))
     });
+}
+
+/// One node that introspects tokens at a provider whose clock is 20 s ahead. All tokens belong to `subject`.
+fn introspecting(subject: &str, more: &str) -> (Cluster, Upstream) {
+    let answer = json!({ "active": true, "token_type": "Bearer", "sub": subject, "iat": now_ms() / 1000 + 20 });
+    let provider =
+        Upstream::with(move |_| tests::upstream::Reply { body: answer.to_string().into(), ..Default::default() });
+    let (cluster, url) = (Cluster::start_with(1, &[("IDP_SECRET", "secret")]), provider.url());
+    cluster.ctl().apply(&format!(
+        "issuers: {{ corp: {{ issuer: '{url}', introspection: {{ url: '{url}/i', client_id: a, client_secret: 'env:IDP_SECRET' }} }} }}
+upstreams: {{ backend: {{ targets: ['{url}'] }} }}
+routes: {{ orders: {{ paths: [/orders], upstream: backend, authenticate: [token] }} }}
+policies: {{ ann: 'permit(principal == Subject::\"corp/ann\", action, resource);' }}
+{more}"
+    ));
+    (cluster, provider)
+}
+
+#[test]
+fn a_revocation_covers_the_tokens_of_an_issuer_whose_clock_is_ahead() {
+    let (cluster, _provider) = introspecting("ann", "");
+    let client = cluster.node(1).client();
+    eventually("the token is accepted", || is_taken(&client.send(call("opaque"))));
+    let ran = cluster.ctl().run(["tokens", "revoke", "--issuer", "corp", "--subject", "ann"]);
+    client.send(call("opaque")).problem(401, "unauthenticated");
+    let said = ran.stdout + &ran.stderr;
+    assert!(said.contains("in the next 30s") && said.contains("no iat"), "{said}");
+}
+
+#[test]
+fn a_suspended_subject_stays_on_one_line_of_the_log() {
+    let rule = "suspensions: { s: { after: 1/hour, of: [forbidden], per: key, for: 1h } }";
+    let (cluster, _provider) = introspecting("eve\nINFO forged \u{1b}[8m", rule);
+    let log = eventually("the suspension is logged", || {
+        let answer = cluster.node(1).client().send(call("opaque"));
+        let process = cluster.node(1).process.as_ref().unwrap();
+        Some(process.stdout() + &process.stderr()).filter(|log| log.contains("[8m")).ok_or(answer.to_string())
+    });
+    assert!(!log.contains("\nINFO forged") && !log.contains("\u{1b}[8m"), "{log}");
 }

@@ -6,7 +6,10 @@ use pki::problem::Problem;
 use proto::admin::{
     RevokeCertificateRequest, RevokeTokensReply, RevokeTokensRequest, WriteResult, revocations_server::Revocations,
 };
-use resources::{document::Resource, resource_set};
+use resources::{
+    document::{Issuer, Resource},
+    resource_set,
+};
 use std::sync::Arc;
 use tonic::{Request, Response, Status};
 
@@ -19,7 +22,7 @@ impl Revocations for Admin {
         let caller = caller(&request)?;
         let request = request.into_inner();
         let write = Write::new(request.write)?;
-        let (issuer, is_trusted) = issuer(&self.read().await?.registry, &request.issuer)?;
+        let (issuer, trusted) = issuer(&self.read().await?.registry, &request.issuer)?;
         let of = || Arc::clone(&issuer);
         let what = match (request.id.as_str(), request.subject.as_str()) {
             ("", "") => Revoked::Issuer { issuer: of() },
@@ -28,10 +31,23 @@ impl Revocations for Admin {
             _ => return Err(Problem::invalid("name one token by its id, or all of a subject, not both").into()),
         };
         let given = |ms: u64| (ms > 0).then_some(Wall(ms));
-        let (issued_before, ends) = (given(request.issued_before_ms), given(request.ends_at_ms));
+        let is_by_time = request.id.is_empty();
+        // A token that exists now can have an `iat` in the future, by as much as its issuer's clock may be ahead.
+        let skew = trusted.iter().filter(|one| !one.has_own_keys()).map(Issuer::skew).max();
+        let skew = skew.filter(|skew| is_by_time && request.issued_before_ms == 0 && !skew.is_zero());
+        let ahead =
+            skew.map(|skew| self.raft().time().wall.plus_ms(u64::try_from(skew.as_millis()).unwrap_or(u64::MAX)));
+        let (issued_before, ends) = (given(request.issued_before_ms).or(ahead), given(request.ends_at_ms));
         let done = self.write(&caller, &write, Command::Revoke { what, issued_before, ends }).await?;
         let mut result = done.result();
-        if !is_trusted {
+        result.notices.extend(skew.map(|skew| {
+            format!("the issuer's clock may be ahead by its clock_skew, so tokens issued in the next {skew:?} are revoked too")
+        }));
+        if is_by_time && trusted.iter().any(|one| one.introspection.is_some()) {
+            let notice = "if introspection returns no iat, later tokens are rejected too: have the provider return iat";
+            result.notices.push(notice.to_owned());
+        }
+        if trusted.is_empty() {
             result
                 .notices
                 .push(format!("no issuer of the resource files has the iss {issuer}: its tokens are rejected anyway"));
@@ -53,19 +69,22 @@ impl Revocations for Admin {
     }
 }
 
-/// Resolves an issuer, given by resource name or by `iss`, to its `iss` and whether it is currently trusted.
-fn issuer(registry: &Registry, written: &str) -> Result<(Arc<str>, bool), Problem> {
+/// Resolves an issuer, given by resource name or by `iss`, to its `iss` and the resources that have that `iss`.
+fn issuer(registry: &Registry, written: &str) -> Result<(Arc<str>, Vec<Issuer>), Problem> {
     let trusted = registry.documents_of(Kind::Issuer).filter_map(|(name, document)| {
         match resource_set::stored(Kind::Issuer, name, document) {
-            Ok(Resource::Issuer(issuer)) => Some((name, issuer.issuer)),
+            Ok(Resource::Issuer(issuer)) => Some((name, Issuer::clone(&issuer))),
             _ => None,
         }
     });
-    let trusted: Vec<(&Name, String)> = trusted.collect();
+    let trusted: Vec<(&Name, Issuer)> = trusted.collect();
     let by_name = trusted.iter().find(|(name, _)| name.as_str() == written);
-    match by_name.or_else(|| trusted.iter().find(|(_, iss)| iss == written)) {
-        Some((_, iss)) => Ok((iss.as_str().into(), true)),
-        None if written.contains("://") => Ok((written.into(), false)),
+    match by_name.or_else(|| trusted.iter().find(|(_, one)| one.issuer == written)) {
+        Some((_, found)) => {
+            let same = trusted.iter().map(|(_, one)| one).filter(|one| one.issuer == found.issuer);
+            Ok((found.issuer.as_str().into(), same.cloned().collect()))
+        }
+        None if written.contains("://") => Ok((written.into(), Vec::new())),
         None => {
             let not_found = Problem::not_found(machine::outcome::ObjectKind::Document(Kind::Issuer), written);
             Err(not_found

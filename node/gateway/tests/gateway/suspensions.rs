@@ -31,6 +31,9 @@ impl Scene {
         let mut settings = settings();
         settings.allowances = Arc::clone(&allowances);
         settings.workers = 1;
+        let mut files = firewall::RuleFiles::default();
+        files.insert("rules/a.conf", "SecRule ARGS \"@rx attack\" \"id:10,phase:2,deny,t:none\"\n".to_owned());
+        settings.firewall = Some(Arc::new(firewall::FirewallRules::compile(&files).unwrap()));
         settings.trusted_proxies = vec!["127.0.0.1/32".parse().unwrap()];
         let text = format!(
             "upstreams: {{ u: {{ targets: ['{}'] }} }}
@@ -211,4 +214,14 @@ async fn explain_names_the_suspension() {
     assert!(!refused.allowed && refused.stage == "route", "{refused:?}");
     assert!(refused.reason.starts_with("429 suspended: the ip 192.0.2.1 is suspended by guessers"), "{refused:?}");
     assert!(explained(Some("192.0.2.2")).allowed && explained(None).allowed);
+}
+
+#[tokio::test]
+async fn a_constant_credential_does_not_hide_firewall_rejections() {
+    let mut scene = Scene::new("attackers: { after: 4/min, of: [firewall], per: ip, for: 10min }").await;
+    scene.cluster.apply("routes: { w: { paths: [/w], upstream: u, authenticate: [none], firewall: {} } }").await;
+    for _ in 0..5 {
+        assert_eq!(scene.ask("192.0.2.1", "GET", "/w?q=attack", "constant").await, "403 forbidden");
+    }
+    assert_eq!(scene.who(), ["ip 192.0.2.1"]);
 }

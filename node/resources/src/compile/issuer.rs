@@ -6,7 +6,7 @@ use crate::{
     resource_set,
 };
 use machine::{Name, Registry, resource::Kind};
-use std::sync::Arc;
+use std::{sync::Arc, time::Duration};
 use tokens::{ClaimPath, IssuerSettings, KeySet, TrustedIssuer};
 use units::Span;
 
@@ -63,29 +63,26 @@ fn keys(registry: &Registry, name: &Name, issuer: &document::Issuer, unreadable:
     })
 }
 
+impl document::Issuer {
+    /// How far the issuer's clock and the cluster's may differ.
+    #[must_use]
+    pub fn skew(&self) -> Duration {
+        self.clock_skew.map_or(tokens::CLOCK_SKEW_DEFAULT, Span::duration)
+    }
+}
+
 fn settings(name: &Name, issuer: document::Issuer) -> IssuerSettings {
-    let document::Issuer {
-        issuer,
-        jwks_url,
-        audiences,
-        algorithms,
-        profile,
-        bound_tokens,
-        consumer,
-        roles,
-        scopes,
-        clock_skew,
-        ..
-    } = issuer;
+    let (clock_skew, is_cluster) = (issuer.skew(), issuer.has_own_keys());
+    let document::Issuer { issuer, audiences, algorithms, profile, bound_tokens, consumer, roles, scopes, .. } = issuer;
     IssuerSettings {
         algorithms,
         profile,
         bound_only: bound_tokens,
-        is_cluster: jwks_url.as_deref() == Some(document::OWN_KEYS),
+        is_cluster,
         consumer,
         roles: roles.unwrap_or_else(|| ClaimPath::new("roles")),
         scopes,
-        clock_skew: clock_skew.map_or(tokens::CLOCK_SKEW_DEFAULT, Span::duration),
+        clock_skew,
         ..IssuerSettings::new(name.clone(), &issuer, audiences)
     }
 }
