@@ -100,3 +100,20 @@ fn an_expiring_key_is_announced_and_rotated_and_its_old_secret_retired() {
         if answers == [200, 200] { Ok(()) } else { Err(format!("{answers:?}")) }
     });
 }
+
+#[test]
+fn an_imported_key_can_be_given_in_place_of_its_id() {
+    use aws_lc_rs::digest::{SHA256, digest};
+    const KEY: &str = "legacy-0123456789";
+    let cluster = Cluster::start(1);
+    let ctl = cluster.ctl();
+    ctl.apply("consumers: { acme: {} }\nlimits: { plan: { quota: 5/day, per: key } }");
+    let hash: String = digest(&SHA256, KEY.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    ctl.run_with_input(["-o", "json", "keys", "import", "-"], &format!("sha256,consumer\n{hash},acme\n")).done();
+    let id = text(&ctl.json(["keys", "show", KEY]), "id").to_owned();
+    assert_eq!(text(&ctl.json(["limits", "usage", "plan", "--subject", KEY]), "subject"), id);
+    let unknown = ctl.run_json(["keys", "revoke", "legacy-unknown"]).refused(1).to_string();
+    assert!(unknown.contains("nor a key that was imported") && !unknown.contains("legacy"), "{unknown}");
+    ctl.json(["keys", "revoke", KEY]);
+    assert_eq!(text(&ctl.json(["keys", "show", &id]), "state"), "revoked");
+}

@@ -43,7 +43,8 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
         Some(file) => file::read_text(file, CERTIFICATE_BYTES_MAX)?.0,
         None => String::new(),
     };
-    let request = ExplainRequest { key, key_id: key_id.unwrap_or_default(), method, url, token, certificate, client };
+    let key_id = crate::keys::resolve(session, &key_id.unwrap_or_default()).await?;
+    let request = ExplainRequest { key, key_id, method, url, token, certificate, client };
     let call = async |channel| ResourcesClient::new(channel).explain(request.clone()).await;
     let reply = session.client.read(call).await?;
     let named = |text: &str| Some(text.to_owned()).filter(|text| !text.is_empty());

@@ -11,6 +11,7 @@ use crate::render::{Block, CommandOutput};
 use crate::session::Session;
 use crate::written::Written;
 use crate::{client, duration, file, moment};
+use aws_lc_rs::digest::{SHA256, digest};
 use clap::ValueEnum;
 use proto::admin::keys_client::KeysClient;
 use proto::admin::{
@@ -26,6 +27,12 @@ const PAGE_KEYS: u32 = 1_000;
 
 /// Larger than any valid password. The cluster enforces the exact limit.
 const PASSWORD_BYTES_MAX: u64 = 4 * 1024;
+
+/// Length of a key id.
+const ID_CHARS: usize = 16;
+
+/// Shorter text is taken for a mistyped id, not for an imported key.
+const IMPORTED_BYTES_MIN: usize = 8;
 
 /// Runs a `keys` subcommand.
 pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Failure> {
@@ -43,14 +50,14 @@ pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Fai
             create(session, request).await
         }
         KeysVerb::List { consumer, state, limit } => list(session, consumer, state, limit.unwrap_or(usize::MAX)).await,
-        KeysVerb::Show { id } => show(session, id_of(&id).to_owned()).await,
+        KeysVerb::Show { id } => show(session, resolve(session, &id).await?).await,
         KeysVerb::Rotate(RotateKey { id, finish: true, unused_for, .. }) => {
-            uses::finish_rotation(session, id_of(&id), unused_for).await
+            uses::finish_rotation(session, &resolve(session, &id).await?, unused_for).await
         }
         KeysVerb::Rotate(RotateKey { id, overlap, expires, password_stdin, .. }) => {
             let request = RotateKeyRequest {
                 write: None,
-                id: id_of(&id).to_owned(),
+                id: resolve(session, &id).await?,
                 overlap_ms: duration::millis(overlap.unwrap_or_default()),
                 password: chosen_password(password_stdin)?,
                 ttl_ms: duration::millis(expires.unwrap_or_default()),
@@ -59,7 +66,7 @@ pub async fn run(session: &Session, verb: KeysVerb) -> Result<CommandOutput, Fai
         }
         KeysVerb::Renew(which) => renew::run(session, which).await,
         KeysVerb::Revoke { id } => {
-            let id = id_of(&id).to_owned();
+            let id = resolve(session, &id).await?;
             if session.asks() {
                 let key = find(session, &id).await?;
                 let name = if key.name.is_empty() { String::new() } else { format!(" ({})", key.name) };
@@ -78,6 +85,21 @@ pub fn id_of(written: &str) -> &str {
         Some(rest) => rest.split('_').next().unwrap_or_default(),
         None => written,
     }
+}
+
+/// Whether a text has the form of a key id.
+pub fn is_id(text: &str) -> bool {
+    text.len() == ID_CHARS && text.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7'))
+}
+
+/// Like [`id_of`], but also takes an imported key. That holds no id, so the cluster is asked for it by the key's hash.
+pub async fn resolve(session: &Session, written: &str) -> Result<String, Failure> {
+    let id = id_of(written);
+    if is_id(id) || id.len() < IMPORTED_BYTES_MIN {
+        return Ok(id.to_owned());
+    }
+    let hash: String = digest(&SHA256, written.as_bytes()).as_ref().iter().map(|byte| format!("{byte:02x}")).collect();
+    Ok(find(session, &format!("sha256:{hash}")).await?.id)
 }
 
 async fn find(session: &Session, id: &str) -> Result<KeyData, Failure> {

@@ -12,9 +12,6 @@ use proto::admin::{LimitUsageReply, LimitUsageRequest, Outstanding};
 use serde::Serialize;
 use serde_json::Value;
 
-/// Length of a key id.
-const KEY_ID_CHARS: usize = 16;
-
 /// Runs a `limits` subcommand.
 pub async fn run(session: &Session, verb: LimitsVerb) -> Result<CommandOutput, Failure> {
     match verb {
@@ -48,7 +45,11 @@ async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Fa
         // The limit's `per` defines the order of the subject's parts.
         let spec = resources::spec(session, KindArg::Limit, &asked.name).await?;
         let per = per(&spec).ok_or_else(|| Failure::malformed("`per` of the limit"))?;
-        parts(&asked.name, &per, asked.subject)?
+        let mut parts = parts(&asked.name, &per, asked.subject)?;
+        for (_, part) in per.iter().zip(&mut parts).filter(|(per, _)| *per == "key") {
+            *part = key_id(&keys::resolve(session, part).await?)?;
+        }
+        parts
     };
     let request = LimitUsageRequest { name: asked.name, subject, overflow: asked.overflow };
     let reply = session.client.read(async |channel| resources(channel).limit_usage(request.clone()).await).await?;
@@ -101,8 +102,7 @@ fn per(spec: &Value) -> Option<Vec<String>> {
     }
 }
 
-/// Splits a subject into its parts and strips key secrets. Error messages never echo the input, because it may be a
-/// key.
+/// Splits a subject into its parts. Error messages never echo the input, because it may be a key.
 fn parts(limit: &str, per: &[String], written: Vec<String>) -> Result<Vec<String>, Failure> {
     let wanted = per.len();
     let parts: Vec<String> = match written.as_slice() {
@@ -121,14 +121,13 @@ fn parts(limit: &str, per: &[String], written: Vec<String>) -> Result<Vec<String
             format!("limit {limit} counts by {counts}: a subject of it has {wanted} {noun}, not {}", parts.len());
         return Err(Failure::usage(message, hint()));
     }
-    per.iter().zip(parts).map(|(per, part)| if per == "key" { key_id(&part) } else { Ok(part) }).collect()
+    Ok(parts)
 }
 
 /// Extracts and validates the key id from a bare id or a full key.
 fn key_id(written: &str) -> Result<String, Failure> {
     let id = keys::id_of(written);
-    let is_id = id.len() == KEY_ID_CHARS && id.bytes().all(|byte| matches!(byte, b'a'..=b'z' | b'2'..=b'7'));
-    if is_id {
+    if keys::is_id(id) {
         Ok(id.to_owned())
     } else {
         Err(Failure::usage(
@@ -200,13 +199,12 @@ mod tests {
 
     #[test]
     fn key_secrets_are_stripped_from_subjects_and_errors() {
-        assert_eq!(read(&["key"], &[ID]).unwrap(), [ID]);
-        assert_eq!(read(&["key"], &[&format!("qk_{ID}_secretsecret")]).unwrap(), [ID]);
-        assert_eq!(read(&["ip", "key"], &[&format!("::1,qk_{ID}_secretsecret")]).unwrap(), ["::1", ID]);
+        assert_eq!(key_id(ID).ok().unwrap(), ID);
+        assert_eq!(key_id(&format!("qk_{ID}_secretsecret")).ok().unwrap(), ID);
         // A header value is passed on unchanged, even if it looks like a key.
         assert_eq!(read(&["header:x"], &["qk_a_b"]).unwrap(), ["qk_a_b"]);
         for secret in ["sesame", "qk_sesame", "qk__sesame", "sesamesesamesesame"] {
-            let said = read(&["key"], &[secret]).unwrap_err();
+            let said = key_id(secret).unwrap_err().message;
             assert!(!said.contains("sesame"), "{said}");
         }
     }

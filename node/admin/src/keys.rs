@@ -105,8 +105,9 @@ impl Keys for Admin {
     }
 
     async fn show(&self, request: Request<ShowKeyRequest>) -> Result<Response<KeyInfo>, Status> {
-        let id = key_id(&request.into_inner().id)?;
+        let written = request.into_inner().id;
         let view = self.read().await?;
+        let id = written.strip_prefix("sha256:").map_or_else(|| key_id(&written), |hash| imported_id(&view, hash))?;
         let key = view.registry.keys.get(&id).ok_or_else(|| Problem::not_found(ObjectKind::Key, &id.to_string()))?;
         Ok(Response::new(info(key, now(&view, self.raft()))))
     }
@@ -298,6 +299,16 @@ pub(super) fn label(text: String) -> Option<String> {
 
 pub(super) fn scopes(texts: &[String]) -> Result<BTreeSet<Name>, Problem> {
     texts.iter().map(|text| name(text)).collect()
+}
+
+/// The id of the imported key with this SHA-256, in hexadecimal digits.
+fn imported_id(view: &View, sha256: &str) -> Result<KeyId, Problem> {
+    let mut hash = SecretHash([0; 32]);
+    let key = hex::decode_to_slice(sha256, &mut hash.0).ok().and_then(|()| view.registry.key_of_hash(&hash));
+    key.map(|key| key.id).ok_or_else(|| {
+        Problem::invalid("this is neither a key id, which has 16 characters, nor a key that was imported")
+            .hint("`quoratectl keys list` shows the ids")
+    })
 }
 
 pub(super) fn key_id(text: &str) -> Result<KeyId, Problem> {
