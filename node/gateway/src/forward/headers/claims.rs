@@ -109,7 +109,7 @@ static CLAIMS: &[(&str, AllowedSender)] = &[
     ("x-original-for", Proxies),
     ("x-original-forwarded-for", Proxies),
     ("x-original-host", Proxies),
-    ("x-original-method", Proxies),
+    ("x-original-method", Neither),
     ("x-original-path", Proxies),
     ("x-original-prefix", Proxies),
     ("x-original-proto", Proxies),
@@ -309,6 +309,13 @@ mod tests {
             "xx-real-ip",
         ] {
             assert!(!is_untrusted_header(&name(ordinary), false), "{ordinary}");
+        }
+    }
+
+    #[test]
+    fn not_even_a_trusted_proxy_may_override_the_method() {
+        for header in ["x-http-method", "x-http-method-override", "x-method-override", "x-original-method"] {
+            assert!(is_untrusted_header(&name(header), true), "{header}");
         }
     }
 }
