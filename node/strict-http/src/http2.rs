@@ -4,6 +4,10 @@
 //! bytes that the gateway sends, so an ordinary client never comes close to exhausting it. Plain values: no I/O, no
 //! clock.
 
+mod trailers;
+
+pub use trailers::TrailerMarker;
+
 /// The burst size of the budget, in frames.
 const BUDGET_MAX: u32 = 4096;
 /// The sustained rate, in frames per second.
@@ -73,8 +77,11 @@ impl Frames {
             }
             let taken = (HEADER_BYTES - self.header_bytes).min(bytes.len());
             let (come, rest) = bytes.split_at(taken);
-            for (place, byte) in self.header.iter_mut().skip(self.header_bytes).zip(come) {
-                *place = *byte;
+            match come.first_chunk() {
+                Some(whole) => self.header = *whole,
+                None => {
+                    self.header.iter_mut().skip(self.header_bytes).zip(come).for_each(|(place, byte)| *place = *byte)
+                }
             }
             self.header_bytes += taken;
             bytes = rest;

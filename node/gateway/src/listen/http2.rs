@@ -21,7 +21,7 @@ use std::{
     task::{Context, Poll, ready},
     time::Duration,
 };
-use strict_http::http2::Frames;
+use strict_http::http2::{Frames, TrailerMarker};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 
 /// An idle HTTP/2 connection exchanges no bytes, so pings are needed to detect a dead peer.
@@ -60,7 +60,9 @@ where
         }))
     });
     let frames = Frames::new(PREFACE.len());
-    let stream = GatheredWriter::new(CountedFrames { wire, frames, connection: Arc::clone(connection) });
+    let (trailers, changed) = (TrailerMarker::new(PREFACE.len()), Vec::new());
+    let stream =
+        GatheredWriter::new(CountedFrames { wire, frames, trailers, changed, connection: Arc::clone(connection) });
     let builder = builder(&connection.worker.shared.settings.caps, Arc::clone(connection));
     let served = pin!(builder.serve_connection(TokioIo::new(stream.share()), service));
     let gathering = pin!(stream.drive(served));
@@ -94,6 +96,9 @@ fn builder(caps: &ClientCaps, connection: Arc<Connection>) -> http2::Builder<Str
 struct CountedFrames<S> {
     wire: Wire<S>,
     frames: Frames,
+    trailers: TrailerMarker,
+    /// Frames that `trailers` has rewritten and hyper has yet to read.
+    changed: Vec<u8>,
     connection: Arc<Connection>,
 }
 
@@ -107,14 +112,27 @@ impl<S> CountedFrames<S> {
 
 impl<S: AsyncRead + Unpin> AsyncRead for CountedFrames<S> {
     fn poll_read(mut self: Pin<&mut Self>, cx: &mut Context<'_>, buf: &mut ReadBuf<'_>) -> Poll<io::Result<()>> {
-        let Self { wire, frames, connection } = &mut *self;
+        let Self { wire, frames, trailers, changed, connection } = &mut *self;
         let before = buf.filled().len();
-        ready!(Pin::new(wire).poll_read(cx, buf))?;
-        let come = buf.filled().get(before..).unwrap_or_default();
-        if frames.count(come, || connection.worker.shared.clock.boot_us()).is_err() {
-            counter!("quorate_http2_floods_total").increment(1);
-            return Poll::Ready(Err(io::Error::other("too many HTTP/2 frames that carry no request")));
+        while changed.is_empty() {
+            ready!(Pin::new(&mut *wire).poll_read(cx, buf))?;
+            let come = buf.filled().get(before..).unwrap_or_default();
+            if frames.count(come, || connection.worker.shared.clock.boot_us()).is_err() {
+                counter!("quorate_http2_floods_total").increment(1);
+                return Poll::Ready(Err(io::Error::other("too many HTTP/2 frames that carry no request")));
+            }
+            let unchanged = trailers.push(come, changed);
+            if unchanged == come.len() {
+                return Poll::Ready(Ok(()));
+            }
+            buf.set_filled(before + unchanged);
+            // Returning without a byte would signal the end of the connection.
+            if unchanged > 0 {
+                return Poll::Ready(Ok(()));
+            }
         }
+        let rest = changed.split_off(changed.len().min(buf.remaining()));
+        buf.put_slice(&std::mem::replace(changed, rest));
         Poll::Ready(Ok(()))
     }
 }

@@ -649,3 +649,31 @@ async fn a_response_may_have_200_headers_but_not_2000() {
     assert_eq!((reply.status.as_u16(), reply.headers.get_all("set-cookie").iter().count()), (200, 200));
     assert_eq!(client.get("/open/2000", "").await.problem(), "502 upstream-unavailable");
 }
+
+#[tokio::test]
+async fn a_pseudo_header_in_trailers_is_a_stream_error() {
+    let upstream = Canned::start(&[]).await;
+    let cluster = Cluster::start(&resources(&upstream.url)).await;
+    let mut client = connect(cluster.address(), &[]).await;
+    // The last pseudo-header enters the compression table, where 0xbe finds it.
+    let head =
+        [vec![0x83, 0x86], field(b":path", b"/open/x"), b"\x41\x01a".to_vec(), field(b"trailer", b"x-sum")].concat();
+    let good = [vec![0x20], field(b"x-sum", b"1")].concat();
+    for (id, trailers) in [(1, vec![0x83]), (3, field(b":path", b"/a")), (5, vec![0xbe]), (7, good)] {
+        let end = frame(HEADERS, END_HEADERS | END_STREAM, id, &trailers);
+        client
+            .write_all(&[frame(HEADERS, END_HEADERS, id, &head), frame(DATA, 0, id, b"a"), end].concat())
+            .await
+            .unwrap();
+        let (mut header, mut payload) = ([0; 9], Vec::new());
+        while u32::from(header[8]) != id {
+            soon("a frame", client.read_exact(&mut header)).await.unwrap();
+            payload.resize(usize::from(header[1]) << 8 | usize::from(header[2]), 0);
+            soon("a frame", client.read_exact(&mut payload)).await.unwrap();
+        }
+        // RST_STREAM with PROTOCOL_ERROR.
+        assert_eq!(header[3] == 3 && payload == [0, 0, 0, 1], id != 7, "{header:?}");
+    }
+    assert_eq!(upstream.seen.lock().unwrap().len(), 1);
+    assert!(upstream.last().ends_with("\r\n0\r\nx-sum: 1\r\n\r\n"), "{}", upstream.last());
+}
