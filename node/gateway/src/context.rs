@@ -11,6 +11,7 @@ use super::{
     },
     grpc,
     in_flight::RevocationGuard,
+    isolation::OptOuts,
     limit::{LimitState, MessageLimits, RouteLimits},
     memory, record,
     traces::{self, TraceNotes},
@@ -55,6 +56,7 @@ pub(crate) struct RequestContext {
     pub(crate) snapshot: Arc<Snapshot>,
     /// Whether the node held a valid lease when the request began. The view was read after this check.
     pub(crate) has_lease: bool,
+    pub(crate) opt_outs: OptOuts,
     /// The last stage that the request entered. See [`Self::is_admitted`] for the outcome.
     pub(crate) stage: Stage,
     decision: RequestDecision,
@@ -161,6 +163,7 @@ impl RequestContext {
         memory::boxed(|| Self {
             snapshot,
             has_lease,
+            opt_outs: OptOuts::default(),
             stage: Stage::Route,
             decision: RequestDecision::NotAdmitted,
             is_grpc,
@@ -222,6 +225,7 @@ impl RequestContext {
         let worker = &self.connection.worker;
         let shared = &worker.shared;
         self.has_lease = shared.holds_lease(shared.clock.boot_us());
+        self.opt_outs = OptOuts::default();
         self.snapshot = worker.snapshot();
         self.route = None;
         self.stage = Stage::Route;

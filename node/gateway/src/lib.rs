@@ -22,6 +22,7 @@ mod grpc;
 #[cfg(any(test, feature = "fuzzing"))]
 pub mod head_invariants;
 mod in_flight;
+mod isolation;
 mod key_use;
 mod limit;
 pub mod listen;
@@ -79,6 +80,10 @@ pub(crate) async fn handle(
     parts: &mut Parts,
     body: ClientBody,
 ) -> Response<ResponseBody> {
+    if !context.has_lease {
+        // Boxed so that the future stays small.
+        Box::pin(isolation::wait_for_lease(&mut context, &parts.headers)).await;
+    }
     let mut incoming = Some(body);
     let mut response = match pass(&mut context, parts, &mut incoming).await {
         Ok(response) => response,

@@ -4,8 +4,8 @@
 //! first, from this node's buckets ([`locals`]), and refunded if a cluster limit rejects the request. Cluster limits
 //! are charged together by [`allowances::admit`], from allowances that the node holds. A warm request (its worker has
 //! cached its slots, and they hold tokens) does not wait and shares no lock with another thread, because the slots are
-//! in a per-worker map ([`slots`]). If the node holds no tokens, the request waits for an allowance, up to the route's
-//! timeout. Shadow limits are counted afterwards and never reject.
+//! in a per-worker map ([`slots`]). If the node holds no tokens, the request waits for them ([`waiting`]).
+//! Shadow limits are counted afterwards and never reject.
 //!
 //! [`resources::compile`] compiles the limits of a route, [`resources::subject`] determines the subject that they
 //! count, and [`allowances::Allowances`] obtains tokens for the node.
@@ -18,17 +18,14 @@ mod messages;
 mod metered;
 mod slots;
 mod subjects;
+mod waiting;
 
 pub(crate) use fields::{RateLimitStatus, is_rate_limit_field};
 pub(crate) use kept::{NodeLimits, RouteLimits, WorkerLimit, WorkerLimits};
 pub(crate) use messages::MessageLimits;
 pub(crate) use metered::HeldCost;
 
-use super::{
-    context::RequestContext,
-    in_flight::{RevocationGuard, unless_cancelled},
-    worker::Worker,
-};
+use super::{context::RequestContext, in_flight::RevocationGuard, worker::Worker};
 use access::{
     Stage,
     problem::{ProblemType, Rejection},
@@ -109,19 +106,20 @@ pub(crate) async fn limit(
         };
         return reserved.map(LimitsPassed);
     }
-    let limited = &mut context.limited;
     let mut attempt = Attempt { worker, limits, traits, held: SmallVec::new(), admitted_us: Cell::new(0) };
-    let spent = match attempt.spend(&mut limited.statuses) {
+    let spent = match attempt.spend(&mut context.limited.statuses) {
         ChargeResult::Dry(parts) => {
-            let began_us = worker.shared.clock.boot_us();
             // Boxed so that the future stays small for requests that do not wait.
-            let mut waiting = Box::pin(worker.shared.settings.allowances.wait(&parts, limits.wait));
-            let verdict = unless_cancelled(guard, waiting.as_mut()).await?;
-            limited.waited_us = worker.shared.clock.boot_us().saturating_sub(began_us).max(1);
-            attempt.judge(verdict, &parts, worker.shared.clock.boot_us(), &mut limited.statuses)
+            let waited = Box::pin(waiting::wait(context, worker, limits, traits.headers, &parts, guard)).await;
+            let obtained = waited.inspect_err(|_| context.limited.statuses.clear())?;
+            let now_us = worker.shared.clock.boot_us();
+            let spent = attempt.judge_obtained(&obtained, &parts, now_us, &mut context.limited.statuses);
+            obtained.into_iter().flatten().for_each(|held| held.settle(limits.cost, worker, now_us));
+            spent
         }
         spent => spent,
     };
+    let limited = &mut context.limited;
     if matches!(spent, ChargeResult::Admitted) {
         attempt.settle(true);
         limited.admitted_us = attempt.admitted_us.get();

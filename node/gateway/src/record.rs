@@ -32,6 +32,9 @@ pub(crate) fn record(context: &mut RequestContext, now_us: u64) {
     }
     meter.count(context.status, context.is_admitted(), now_us.saturating_sub(context.began_us));
     worker.stages.count(context);
+    for name in context.opt_outs.names().filter(|_| context.is_admitted()) {
+        metrics::counter!("quorate_opt_out_requests_total", "opt_out" => name).increment(1);
+    }
     if let Some(mut lines) = worker.log.lines() {
         log::write(&mut lines, context, now_us);
     }

@@ -7,6 +7,7 @@ use crate::{
     filter::{ActiveMasks, FilterContext},
     forward::{self, Upload, UploadBody, UpstreamPool},
     in_flight::{RevocationGuard, unless_cancelled},
+    isolation,
     listen::{client_body::ClientBody, connection::Connection},
     suspension, token_exchange,
     worker::{RouteState, Snapshot, Worker},
@@ -84,7 +85,7 @@ pub(crate) fn authorize<'s>(
         resolved: Some(&shared.resolver.known),
         proofs: Some(&shared.proofs),
         is_exchange: context.exchange.is_some(),
-        has_lease: context.has_lease,
+        has_lease: context.has_lease || isolation::waives_lease(context, target)?,
     };
     let certificate = connection.tls.as_ref().and_then(|tls| tls.client.as_ref());
     let request = AccessRequest {

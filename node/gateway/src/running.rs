@@ -475,7 +475,11 @@ impl GatewayHandle {
             in_flight: shared.in_flight.load(Ordering::Relaxed),
             routes: published.compiled.routes.len(),
             unreadable: published.compiled.unreadable.clone(),
-            serves_isolated: published.compiled.routes.iter().any(|route| route.serves_isolated),
+            serves_isolated: published
+                .compiled
+                .routes
+                .iter()
+                .any(|route| crate::isolation::opt_out(shared, &published.view, route).is_ok()),
         }
     }
 }

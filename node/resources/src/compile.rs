@@ -126,6 +126,8 @@ pub struct CompiledRoute {
     pub response_timeout: Option<Duration>,
     /// Whether a node without a lease serves this route from its last known state.
     pub serves_isolated: bool,
+    /// How long after its last lease a node does so. `None` means without a bound.
+    pub isolated_max: Option<Duration>,
     /// Whether in-flight requests are cancelled when their credential becomes invalid.
     pub cuts_on_revoke: bool,
     /// The route's limits. All of them must admit a request.
@@ -134,8 +136,8 @@ pub struct CompiledRoute {
     pub cost: u64,
     /// The path ambiguities that the route permits.
     pub paths_may_hold: Ambiguities,
-    /// How long a request may wait for tokens.
-    pub allowance_wait: Duration,
+    /// How long a request may wait for the cluster. With `None`, it waits through a short fault.
+    pub allowance_wait: Option<Duration>,
     /// The upstream, or why the route is unavailable. For a split, its first upstream. `Ok(None)` if the gateway
     /// responds itself.
     pub upstream: RouteUpstream,
@@ -500,6 +502,7 @@ fn compile_route<'p>(
         policies,
         body_bytes_max: schema::body_bytes_max(route, defaults),
         serves_isolated: serves_isolated(Some(route), defaults),
+        isolated_max: route.isolated_max.or(defaults.isolated_max).map(units::Span::duration),
         cuts_on_revoke: route.on_revoke.or(defaults.on_revoke) != Some(OnRevoke::Finish),
         response_timeout: route.response_timeout.or(defaults.response_timeout).map(units::Span::duration),
         limits: Vec::new(),
@@ -514,7 +517,7 @@ fn compile_route<'p>(
         deprecated: route.deprecated.as_ref().map(|deprecated| Arc::new(DeprecationHeaders::new(deprecated))),
         cost: route.cost.fixed(),
         paths_may_hold: route.paths_may_hold,
-        allowance_wait: defaults.allowance_wait.map_or(limit::ALLOWANCE_WAIT, units::Span::duration),
+        allowance_wait: defaults.allowance_wait.map(units::Span::duration),
         upstream,
         source: source.clone(),
     }

@@ -63,6 +63,9 @@ pub struct Defaults {
     /// What a node without a lease does with requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub when_isolated: Option<WhenIsolated>,
+    /// How long after its last lease a node follows `when_isolated: serve`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub isolated_max: Option<Span>,
     /// What a revocation does to requests in flight.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_revoke: Option<OnRevoke>,
@@ -161,6 +164,9 @@ pub struct Route {
     /// What a node without a lease does with the route's requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub when_isolated: Option<WhenIsolated>,
+    /// How long after its last lease a node follows `when_isolated: serve`.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub isolated_max: Option<Span>,
     /// What a revocation does to the route's in-flight requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub on_revoke: Option<OnRevoke>,
@@ -271,6 +277,19 @@ pub struct LimitDocument {
     pub max_subjects: Option<u32>,
     /// The unit that is counted, such as `tokens`. `None` means requests.
     pub unit: Option<Name>,
+    /// What a node does when it cannot get tokens from the cluster.
+    pub when_unavailable: WhenUnavailable,
+}
+
+/// What a node does when it cannot get a limit's tokens from the cluster.
+#[derive(Clone, Copy, Debug, Default, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "lowercase")]
+pub enum WhenUnavailable {
+    /// The node rejects requests.
+    #[default]
+    Deny,
+    /// The node admits its part of the limit.
+    Local,
 }
 
 /// What a limit counts by.
@@ -408,6 +427,9 @@ impl Serialize for LimitDocument {
         }
         if let Some(unit) = &self.unit {
             map.serialize_entry("unit", unit)?;
+        }
+        if self.when_unavailable != WhenUnavailable::default() {
+            map.serialize_entry("when_unavailable", &self.when_unavailable)?;
         }
         map.end()
     }

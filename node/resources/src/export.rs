@@ -127,7 +127,7 @@ mod tests {
             OriginPattern, PathTemplate, Per, PolicyMode, Priority, ProxyProtocol, Redirect, RedirectTarget,
             RejectionKind, RequestDescription, RequestFirewall, RequestShare, RequestValidation, RequestsMax, Rewrite,
             RouteCache, Scope, SecretReference, SplitBy, SplitReturn, SuspendedBy, SuspensionExceptions, Target,
-            UpstreamProtocol, UpstreamTarget, ValidationMode, WhenIsolated,
+            UpstreamProtocol, UpstreamTarget, ValidationMode, WhenIsolated, WhenUnavailable,
         },
         key_header::KeyHeader,
         parse::parse,
@@ -398,6 +398,7 @@ mod tests {
                     && !limits.is_empty()
                     && cost(body_bytes_max.unwrap_or(0), &limits).told().is_empty(),
                 when_isolated: bits[3].then_some(WhenIsolated::Serve),
+                isolated_max: bits[3].then_some(Span::from_ms(90_000)),
                 on_revoke: bits[3].then_some(OnRevoke::Finish),
                 body_bytes_max,
                 response_timeout: body_bytes_max.map(|ms| Span::from_ms(ms + 1)),
@@ -495,6 +496,7 @@ mod tests {
                     mode: if bits[1] { LimitMode::Enforce } else { LimitMode::Shadow },
                     max_subjects: if needed { Some(most.unwrap_or(1)) } else { most.filter(|_| unbounded) },
                     unit: bits[0].then(|| Name::new("tokens").unwrap()),
+                    when_unavailable: if needed { WhenUnavailable::Local } else { WhenUnavailable::Deny },
                 }
             })
     }

@@ -127,6 +127,19 @@ pub fn serves_isolated(registry: &Registry) -> bool {
     })
 }
 
+/// The feature level that the fields of a stored document need. An older release could not read the document, and
+/// would stop serving the routes that depend on it.
+#[must_use]
+pub fn fields_level(kind: Kind, bytes: &[u8]) -> u32 {
+    let field = match kind {
+        Kind::Defaults | Kind::Route => "isolated_max",
+        Kind::Limit => "when_unavailable",
+        _ => return 0,
+    };
+    let is_used = serde_json::from_slice::<serde_json::Value>(bytes).is_ok_and(|json| json.get(field).is_some());
+    if is_used { machine::isolation::ISOLATION_LEVEL } else { 0 }
+}
+
 /// A kind of resource that does not exist.
 #[derive(Clone, Debug, PartialEq, Eq, thiserror::Error)]
 #[error(

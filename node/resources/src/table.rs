@@ -213,6 +213,7 @@ mod tests {
             limit_messages: false,
             translate: None,
             when_isolated: None,
+            isolated_max: None,
             on_revoke: None,
             body_bytes_max: None,
             response_timeout: None,

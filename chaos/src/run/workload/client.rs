@@ -9,8 +9,8 @@ use tests::{
     client::{Answer, Client, get},
 };
 
-/// The request timeout: longer than a lease plus the allowance wait. A slower request counts as lost.
-const PATIENCE: Duration = Duration::from_secs(3);
+/// The request timeout: longer than a node waits for the cluster. A slower request counts as lost.
+const PATIENCE: Duration = Duration::from_secs(5);
 
 /// Sends requests to one node until the workload stops.
 pub(super) fn work(shared: &Shared, place: usize, mut random: Random) {

@@ -137,7 +137,17 @@ mod tests {
     fn limit(name: &str, rule: Rule) -> CompiledLimit {
         let name = Name::new(name).unwrap();
         let (per, scope) = (vec![Per::Key], Scope::Cluster);
-        CompiledLimit { name, revision: 1, rule, per, scope, is_enforced: true, subjects_max: None, unit: None }
+        CompiledLimit {
+            name,
+            revision: 1,
+            rule,
+            per,
+            scope,
+            is_enforced: true,
+            subjects_max: None,
+            unit: None,
+            admits_locally: false,
+        }
     }
 
     fn rate(tokens: u64, period_us: u64, burst: u64) -> Rule {

@@ -32,6 +32,8 @@ const LOCAL_SUBJECTS_MAX: u32 = 100_000;
 /// Maximum requests per worker that wait to be counted by shadow limits. Kept low because each occupies a position in
 /// the queue for allowances, which requests under enforced limits need.
 const SHADOWS_MAX: usize = 256;
+/// How long those requests wait, unless `allowance_wait` is set.
+const SHADOW_WAIT: Duration = Duration::from_millis(250);
 
 /// The state of a limit that all workers of a node share.
 pub(crate) struct NodeLimit {
@@ -75,7 +77,10 @@ pub(crate) struct RouteLimits {
     pub(super) cost: u64,
     /// The metered costs, if the route has any.
     pub(crate) told: Option<Box<RouteCosts>>,
-    pub(super) wait: Duration,
+    /// The operator's `allowance_wait`.
+    pub(super) wait: Option<Duration>,
+    /// Whether all enforced cluster limits have `when_unavailable: local`.
+    pub(super) admit_locally: bool,
     /// Whether each WebSocket message counts as a request.
     pub(super) of_messages: bool,
 }
@@ -125,7 +130,7 @@ impl WorkerLimit {
         match allowances::admit(&parts, worker.shared.clock.boot_us()) {
             TokenResult::Admitted { .. } => {}
             TokenResult::Refused { .. } => return true,
-            TokenResult::Dry => self.count_later(worker, parts, limits.wait),
+            TokenResult::Dry => self.count_later(worker, parts, limits.wait.unwrap_or(SHADOW_WAIT)),
         }
         false
     }
@@ -238,7 +243,9 @@ impl RouteLimits {
         let fields = RateLimitFields::of(enforced.iter().map(|limit| &*limit.node.compiled));
         let told = RouteCosts::of(route.metered_costs(), &enforced);
         let (cost, wait, of_messages) = (route.cost, route.allowance_wait, route.limits_messages());
-        Self { enforced, locals, shared, shadow, fields, cost, told, wait, of_messages }
+        let admit_locally =
+            enforced.iter().all(|limit| limit.node.locals.is_some() || limit.node.compiled.admits_locally);
+        Self { enforced, locals, shared, shadow, fields, cost, told, wait, admit_locally, of_messages }
     }
 
     /// The route's rate limit headers.
@@ -305,6 +312,7 @@ mod tests {
             is_enforced: true,
             subjects_max: None,
             unit: None,
+            admits_locally: false,
         };
         NodeLimits::of(&[Arc::new(limit)], before)
     }

@@ -1,7 +1,14 @@
 //! Limits on WebSocket messages, for routes that count each message as a request. A message cannot get a 429, so a
 //! rejected message closes the WebSocket. The upstream never receives a message over the limit.
 
-use super::{SlotCharges, kept, kept::RouteLimits, local::Now, locals::LocalBuckets, slots::SlotCharge};
+use super::{
+    SlotCharges, kept,
+    kept::RouteLimits,
+    local::Now,
+    locals::LocalBuckets,
+    slots::SlotCharge,
+    waiting::{self, ObtainedTokens},
+};
 use crate::worker::Worker;
 use allowances::TokenResult;
 use futures::future::BoxFuture;
@@ -22,9 +29,9 @@ use std::{
 pub(crate) struct MessageLimits {
     limits: SmallVec<[MessageLimit; 2]>,
     cost: u64,
-    wait: Duration,
+    wait: Option<Duration>,
     /// The pending wait for an allowance. The lock is never contended and only makes this type `Sync`.
-    waiting: Option<Mutex<BoxFuture<'static, (TokenResult, SlotCharges)>>>,
+    waiting: Option<Mutex<BoxFuture<'static, (ObtainedTokens, SlotCharges)>>>,
 }
 
 /// A limit and the subject that it counts.
@@ -80,6 +87,7 @@ impl MessageLimits {
         let cost = self.cost.saturating_mul(messages);
         if self.waiting.is_none() {
             let mut parts = SlotCharges::new();
+            let mut admit_locally = true;
             // With a single limit nothing else can reject the message, so the tokens are spent immediately.
             let is_single = self.limits.len() == 1;
             for MessageLimit { limit, per, subject, reserved } in &mut self.limits {
@@ -100,6 +108,7 @@ impl MessageLimits {
                     });
                     taken.is_some()
                 } else {
+                    admit_locally &= limit.node.compiled.admits_locally;
                     let slot = limit.slots.find(subject).or_else(|| limit.fetch(worker, subject));
                     slot.map(|slot| parts.push((slot, cost))).is_some()
                 };
@@ -117,16 +126,20 @@ impl MessageLimits {
                 TokenResult::Refused { .. } => return Poll::Ready(refuse(&parts, worker)),
                 TokenResult::Dry => {}
             }
-            let (allowances, wait) = (Arc::clone(&worker.shared.settings.allowances), self.wait);
+            let (shared, until) = (Arc::clone(&worker.shared), waiting::deadline(&worker.shared, self.wait));
             self.waiting = Some(Mutex::new(Box::pin(async move {
-                let verdict = allowances.wait(&parts, wait).await;
-                (verdict, parts)
+                let obtained = waiting::obtain(&shared, &parts, until, admit_locally).await;
+                (obtained, parts)
             })));
         }
         let Some(waiting) = &mut self.waiting else { return Poll::Ready(false) };
-        let (verdict, parts) = ready!(waiting.get_mut().as_mut().poll(cx));
+        let (obtained, parts) = ready!(waiting.get_mut().as_mut().poll(cx));
         self.waiting = None;
-        Poll::Ready(matches!(verdict, TokenResult::Admitted { .. }) || refuse(&parts, worker))
+        let Ok(held) = obtained else { return Poll::Ready(refuse(&parts, worker)) };
+        for (held, (_, cost)) in held.into_iter().zip(&parts) {
+            held.settle(*cost, worker, worker.shared.clock.boot_us());
+        }
+        Poll::Ready(true)
     }
 }
 

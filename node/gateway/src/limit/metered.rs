@@ -6,24 +6,23 @@ use super::{
     kept::{RouteLimits, WorkerLimit},
     refuse,
     slots::SlotCharge,
+    waiting::{self, NoTokens, ObtainedTokens},
 };
 use crate::{
-    context::RequestContext,
-    cost::MeteredCall,
-    in_flight::{RevocationGuard, unless_cancelled},
-    limit::RateLimitStatus,
-    worker::Worker,
+    context::RequestContext, cost::MeteredCall, in_flight::RevocationGuard, limit::RateLimitStatus, worker::Worker,
 };
 use access::problem::{ProblemType, Rejection};
-use allowances::{Reservation, Reservations, TokenResult};
+use allowances::{Reservation, Reservations, TokenResult, outage::LocalReservation};
 use machine::limit::Rule;
 use resources::{subject, subject::SubjectInputs};
 use smallvec::SmallVec;
-use std::{cell::Cell, pin::pin, sync::Arc};
+use std::{cell::Cell, sync::Arc};
 
 /// A call's reservation against one limit.
 pub(crate) enum HeldCost {
     Cluster(Reservation),
+    /// Tokens from the node's part of a cluster limit, while the cluster is out of reach.
+    Local(Box<LocalReservation>),
     /// Tokens from a bucket of a limit with `scope: node`.
     Node(Box<NodeReservation>),
 }
@@ -43,6 +42,7 @@ impl HeldCost {
             Self::Cluster(reservation) => {
                 reservation.settle(cost, now_us);
             }
+            Self::Local(reservation) => reservation.settle(cost),
             Self::Node(reservation) => reservation.settle(cost, worker),
         }
     }
@@ -172,6 +172,7 @@ fn reserve_each(
         return ReserveAttempt::Waits(parts);
     }
     context.limited.admitted_us = if parts.is_empty() || reserved.is_err() { 0 } else { now_us };
+    let reserved = reserved.map(|all| all.into_iter().map(HeldCost::Cluster).collect()).map_err(NoTokens::Cluster);
     ReserveAttempt::Decided(decide(context, worker, limits, traits, &parts, (reserved, now_us)))
 }
 
@@ -184,12 +185,11 @@ pub(super) async fn wait(
     parts: SlotCharges,
     guard: Option<&RevocationGuard>,
 ) -> Result<(), Rejection> {
-    let began_us = worker.shared.clock.boot_us();
-    let tokens = pin!(worker.shared.settings.allowances.wait_reserving(&parts, limits.wait));
-    let reserved = unless_cancelled(guard, tokens).await?;
-    let now_us = worker.shared.clock.boot_us();
-    context.limited.waited_us = now_us.saturating_sub(began_us).max(1);
-    decide(context, worker, limits, traits, &parts, (reserved, now_us))
+    let reserved = waiting::wait(context, worker, limits, traits.headers, &parts, guard).await.inspect_err(|_| {
+        context.limited.statuses.clear();
+        context.call.iter_mut().for_each(|call| call.give_back(worker));
+    })?;
+    decide(context, worker, limits, traits, &parts, (reserved, worker.shared.clock.boot_us()))
 }
 
 /// Admits or rejects the call by the result that the cluster limits gave at `now_us`.
@@ -199,12 +199,11 @@ fn decide(
     limits: &RouteLimits,
     traits: &SubjectInputs<'_>,
     parts: &[SlotCharge],
-    (reserved, now_us): (Result<Reservations, TokenResult>, u64),
+    (reserved, now_us): (ObtainedTokens, u64),
 ) -> Result<(), Rejection> {
     let Some(call) = context.call.as_mut() else { return Ok(()) };
     let (limited, mut attempt) = (&mut context.limited, attempt(worker, limits, traits));
-    let verdict = reserved.as_ref().err().copied().unwrap_or(TokenResult::Admitted { at_us: 0 });
-    let spent = attempt.judge(verdict, parts, now_us, &mut limited.statuses);
+    let spent = attempt.judge_obtained(&reserved, parts, now_us, &mut limited.statuses);
     let reservations = match reserved {
         Ok(reservations) => reservations,
         Err(_) => {
@@ -212,8 +211,8 @@ fn decide(
             return Err(refuse(&mut attempt, spent, limited));
         }
     };
-    for (place, reservation) in limits.shared.iter().zip(reservations) {
-        call.hold(*place, reservation.tokens(), HeldCost::Cluster(reservation));
+    for ((place, (_, tokens)), held) in limits.shared.iter().zip(parts).zip(reservations) {
+        call.hold(*place, *tokens, held);
     }
     limited.shadowed = attempt.count_shadows();
     call.admitted(worker);

@@ -277,6 +277,12 @@ pub(super) fn write(lines: &mut Lines, context: &RequestContext, now_us: u64) {
         line.extend_from_slice(found.as_bytes());
     }
     limits(line, context);
+    let mut opt_outs = context.opt_outs.names();
+    if let Some(first) = opt_outs.next() {
+        text(line, r#","opt_outs":["#, first);
+        opt_outs.for_each(|name| text(line, ",", name));
+        line.push(b']');
+    }
     if let Some(call) = &context.call
         && let Some(told) = context.limits().and_then(|limits| limits.told.as_deref())
     {

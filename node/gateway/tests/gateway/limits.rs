@@ -371,6 +371,21 @@ async fn without_the_cluster_a_limit_is_unavailable_and_not_ignored() {
     }
 }
 
+#[tokio::test]
+async fn a_request_that_loses_its_access_while_it_waits_is_rejected_and_not_charged() {
+    let route = |path: &str| format!("  a: {{ paths: [{path}], upstream: u, policies: off, limits: [plan] }}");
+    let mut scene = Scene::unserved("  plan: { quota: 2/day, per: key }", &route("/a"), "", |_| {}).await;
+    let (mut client, key) = (scene.client().await, scene.key.text());
+    let change = async {
+        until("the request waits", || scene.settings.allowances.holds().waiting == 1).await;
+        scene.apply(&format!("routes:\n{}", route("/b"))).await;
+        scene.bank.serve(Arc::clone(&scene.settings.allowances))
+    };
+    let (reply, _refresher) = tokio::join!(client.get("/a", &key), change);
+    assert_eq!(reply.problem(), "404 no-route");
+    assert_eq!(scene.ask(3, "/b").await, 2);
+}
+
 /// An allowance that arrives after its request has timed out serves later requests.
 #[tokio::test]
 async fn a_short_allowance_wait_still_warms_the_bucket() {

@@ -2,14 +2,11 @@
 
 use super::{Compiled, Read};
 use crate::{
-    document::{LimitDocument, LimitMode, Per, Resource, Route, Scope},
+    document::{LimitDocument, LimitMode, Per, Resource, Route, Scope, WhenUnavailable},
     resource_set,
 };
 use machine::{Name, Registry, limit::Rule, resource::Kind};
-use std::{collections::HashMap, sync::Arc, time::Duration};
-
-/// How long a request waits for an allowance, unless the defaults set another time.
-pub(super) const ALLOWANCE_WAIT: Duration = Duration::from_millis(250);
+use std::{collections::HashMap, sync::Arc};
 
 /// A limit, ready to count.
 #[derive(Debug, PartialEq, Eq)]
@@ -30,6 +27,8 @@ pub struct CompiledLimit {
     pub subjects_max: Option<u32>,
     /// The unit that is counted, or `None` for requests.
     pub unit: Option<Name>,
+    /// Whether a node admits its part of the limit while it cannot reach the cluster.
+    pub admits_locally: bool,
 }
 
 impl CompiledLimit {
@@ -43,6 +42,7 @@ impl CompiledLimit {
             is_enforced: limit.mode == LimitMode::Enforce,
             subjects_max: limit.max_subjects,
             unit: limit.unit,
+            admits_locally: limit.when_unavailable == WhenUnavailable::Local,
         }
     }
 }

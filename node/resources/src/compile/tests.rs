@@ -151,7 +151,7 @@ fn routes_know_their_limits_and_are_refused_without_them() {
     let route = before.routes.iter().find(|route| route.name.as_str() == "b").unwrap();
     let named: Vec<_> = route.limits.iter().map(|limit| (limit.name.as_str(), limit.is_enforced)).collect();
     assert_eq!(named, [("y", false), ("x", true)], "in the route's order");
-    assert_eq!((route.cost, route.allowance_wait), (3, Duration::from_secs(1)));
+    assert_eq!((route.cost, route.allowance_wait), (3, Some(Duration::from_secs(1))));
     put(&mut registry, Kind::Limit, "y", r#"{"quota":"6/day","per":"ip","scope":"node"}"#);
     let after = Compiled::new(&registry, &before);
     assert!(Arc::ptr_eq(&after.limits[0], &before.limits[0]) && !Arc::ptr_eq(&after.limits[1], &before.limits[1]));

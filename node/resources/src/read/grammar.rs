@@ -28,6 +28,8 @@ use validation::CompileBudget;
 const ROUTE_LIMITS_MAX: usize = cap::PARTS_PER_WANT_MAX;
 /// The longest configurable wait for an allowance. Beyond it, rejecting the request is better.
 const ALLOWANCE_WAIT_MAX: Span = Span::from_ms(10_000);
+/// Upper bound for `isolated_max`: a year. Leaving the field out means no bound.
+const ISOLATED_MAX: Span = Span::from_ms(365 * 24 * 3_600_000);
 
 impl DocumentReader<'_> {
     /// Reads a whole file.
@@ -103,6 +105,7 @@ impl DocumentReader<'_> {
     fn defaults(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<Defaults> {
         let known = [
             "when_isolated",
+            "isolated_max",
             "body_bytes_max",
             "response_timeout",
             "allowance_wait",
@@ -114,6 +117,7 @@ impl DocumentReader<'_> {
         let before = self.places.len();
         let defaults = Defaults {
             when_isolated: self.when_isolated(&fields, path),
+            isolated_max: self.isolated_max(&fields, path),
             key_headers: self.field(&fields, path, "key_headers", Self::key_headers).unwrap_or_default(),
             on_revoke: self.on_revoke(&fields, path),
             body_bytes_max: self.field(&fields, path, "body_bytes_max", Self::bytes),
@@ -197,6 +201,7 @@ impl DocumentReader<'_> {
             "policies",
             "attributes",
             "when_isolated",
+            "isolated_max",
             "on_revoke",
             "body_bytes_max",
             "response_timeout",
@@ -250,6 +255,7 @@ impl DocumentReader<'_> {
             translate: self
                 .field(&fields, path, "translate", |reader, node, path| reader.one_of(node, path, &BodyForm::NAMED)),
             when_isolated: self.when_isolated(&fields, path),
+            isolated_max: self.isolated_max(&fields, path),
             on_revoke: self.on_revoke(&fields, path),
             body_bytes_max: self.field(&fields, path, "body_bytes_max", Self::bytes),
             response_timeout: self.field(&fields, path, "response_timeout", Self::timeout),
@@ -357,6 +363,12 @@ impl DocumentReader<'_> {
                 None
             }
         }
+    }
+
+    fn isolated_max(&mut self, fields: &Fields<'_>, path: &Path<'_>) -> Option<Span> {
+        self.field(fields, path, "isolated_max", |reader, node, path| {
+            reader.span(node, path, Span::from_ms(1_000), ISOLATED_MAX)
+        })
     }
 
     fn when_isolated(&mut self, fields: &Fields<'_>, path: &Path<'_>) -> Option<WhenIsolated> {

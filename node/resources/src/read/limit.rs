@@ -2,7 +2,7 @@
 
 use super::{DocumentReader, Fields, Path, issuer::claim_path};
 use crate::{
-    document::{LimitDocument, LimitMode, Per, Scope},
+    document::{LimitDocument, LimitMode, Per, Scope, WhenUnavailable},
     rule,
     tree::{Value, YamlNode},
 };
@@ -20,7 +20,7 @@ const WHAT_PER: &str = "key, consumer, route, ip, header:NAME or claim:NAME";
 
 impl DocumentReader<'_> {
     pub(super) fn limit(&mut self, node: &YamlNode, path: &Path<'_>) -> Option<LimitDocument> {
-        let known = ["rate", "burst", "quota", "per", "scope", "mode", "max_subjects", "unit"];
+        let known = ["rate", "burst", "quota", "per", "scope", "mode", "max_subjects", "unit", "when_unavailable"];
         let fields = self.fields(node, path, &known)?;
         let before = self.places.len();
         let rule = self.rule(&fields, node, path);
@@ -44,11 +44,18 @@ impl DocumentReader<'_> {
             number
         });
         let unit = self.field(&fields, path, "unit", Self::name);
+        let when_unavailable = self.field(&fields, path, "when_unavailable", |reader, node, path| {
+            if scope == Some(Scope::Node) {
+                reader.wrong(node.position, path, "does not apply with scope: node, which needs no cluster: remove it");
+            }
+            reader.one_of(node, path, &[("deny", WhenUnavailable::Deny), ("local", WhenUnavailable::Local)])
+        });
+        let when_unavailable = when_unavailable.unwrap_or_default();
         if self.places.len() > before {
             return None;
         }
         let (scope, mode) = (scope.unwrap_or_default(), mode.unwrap_or_default());
-        let limit = LimitDocument { rule: rule?, per: per?, scope, mode, max_subjects, unit };
+        let limit = LimitDocument { rule: rule?, per: per?, scope, mode, max_subjects, unit, when_unavailable };
         self.check_subjects(&limit, &fields, node, path);
         (self.places.len() == before).then_some(limit)
     }
