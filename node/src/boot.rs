@@ -1,7 +1,8 @@
 //! A node's lifecycle, from settings to shutdown. This is the only file that wires all components together. Nothing
 //! listens until the settings, the data directory and the keys are validated. The gateway accepts no request until the
-//! node has every write that was acknowledged while it was down.
+//! node has every write that was acknowledged while it was down, unless it is alone ([`catching_up`]).
 
+mod catching_up;
 mod departure;
 mod expiry;
 mod gateway_settings;
@@ -19,6 +20,7 @@ use crate::{
     config::{NodeConfig, TlsListener, value::TimingProfile},
     directory::{Directory, DirectoryError},
     faults,
+    isolation::IsolationKeeper,
     issuers::IssuerKeys,
     key_notices::KeyNotices,
     load,
@@ -177,6 +179,8 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     let consensus = begin_consensus(&settings, &prepared, timing, &publishing, &condition, bound.cluster).await?;
     let Consensus { raft, registrar, issuers, targets, answers, port, console } = consensus;
     condition.has_raft(raft.clone());
+    let isolation = IsolationKeeper::open(prepared.directory.path(), &prepared.identity, raft.clone())?;
+    tasks.add(tokio::spawn(Arc::clone(&isolation).keep()));
     let console_tls = prepared.console_tls(&settings)?;
     // Start the console before the gateway, which waits for a leader, so that it can show why there is none.
     if let (Some(console), Some(listener)) = (console, bound.console) {
@@ -241,9 +245,9 @@ pub async fn run(settings: NodeConfig, running: RunOptions) -> Result<(), BootEr
     };
     condition.drains();
     systemd::stopping();
-    let was_away = ended == ShutdownReason::Removed && gateway.is_none();
+    let was_away = ended == ShutdownReason::Removed && (gateway.is_none() || raft.lease().expiry_us() == 0);
     let ended = tokio::select! {
-        ended = end(&settings, ended, gateway, &raft, port) => ended,
+        ended = end(&settings, ended, gateway, &raft, port, &isolation) => ended,
         () = signals.again() => {
             tracing::info!("received a second stop signal: not waiting any longer");
             return Ok(());
@@ -476,7 +480,7 @@ pub(crate) fn routes(
     admin::add_services(routes, registrar, allows, Arc::new(targets.key_uses()))
 }
 
-/// Joins consensus, waits until this node has every acknowledged write, then starts the gateway.
+/// Joins consensus, waits until this node has every acknowledged write or is alone, then starts the gateway.
 async fn begin_serving(
     settings: &NodeConfig,
     prepared: &BootInputs,
@@ -488,11 +492,11 @@ async fn begin_serving(
     let BootInputs { directory, identity, first_entry, certificates, firewall, .. } = prepared;
     let raft = registrar.raft();
     begin_cluster(raft, directory, identity, first_entry.as_ref()).await?;
-    catch_up(raft).await;
     // Fetch sealing keys now, so that a new node can unseal all secrets from its first request. Later fetches run in
     // the background.
-    let view = raft.view();
-    let _ = tokio::time::timeout(SEALING_KEYS_TIMEOUT, registrar.fetch_sealing_keys(&view)).await;
+    if catching_up::wait(raft).await {
+        let _ = tokio::time::timeout(SEALING_KEYS_TIMEOUT, registrar.fetch_sealing_keys(&raft.view())).await;
+    }
     let clock = Arc::new(NodeClock::new(SystemClock, raft.clone()));
     let certificates = certificates.as_ref().and_then(CertificateStore::certificates);
     let sealing = registrar.sealing().clone();
@@ -519,6 +523,7 @@ async fn end(
     gateway: Option<gateway::GatewayHandle>,
     raft: &raft::Handle,
     port: ClusterPort,
+    isolation: &Arc<IsolationKeeper>,
 ) -> Result<FinalMembership, BootError> {
     let (delay, timeout, is_hurried) = match &ended {
         ShutdownReason::Told { in_a_hurry: false } => (settings.drain_delay, settings.drain_timeout, false),
@@ -543,6 +548,7 @@ async fn end(
     if let Some(gateway) = gateway {
         gateway.drain(timeout).await;
     }
+    isolation.finish().await;
     let membership = departure::stop(raft, &ended).await;
     port.stop(PORT_TIMEOUT).await;
     tracing::info!("the node has stopped");
@@ -654,18 +660,6 @@ const SEALING_KEYS_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The delay between retries of startup steps that need the cluster.
 const RETRY: Duration = Duration::from_millis(100);
-
-/// Waits until this node has applied every write acknowledged so far.
-async fn catch_up(raft: &raft::Handle) {
-    let mut said = None;
-    while let Err(error) = raft.read().await {
-        if said.as_ref() != Some(&error) {
-            tracing::info!(%error, "waiting for the cluster");
-            said = Some(error);
-        }
-        tokio::time::sleep(RETRY).await;
-    }
-}
 
 /// Background tasks, aborted when the node stops.
 #[derive(Default)]

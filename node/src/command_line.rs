@@ -33,6 +33,18 @@ pub enum NodeCommand {
     /// Renew the node's certificate when certificates are signed externally.
     #[command(subcommand)]
     Certificate(CertificateVerb),
+    /// Serve all routes on this machine's node during an outage, giving up revocation fences and exact limits.
+    ServeIsolated {
+        /// How long, at most 24h. It also ends when the node gets a lease. 0s ends it now.
+        #[arg(long = "for", value_name = "TIME")]
+        duration: Span,
+        /// Node settings file (TOML).
+        #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
+        config: Option<PathBuf>,
+        /// Settings of the node.
+        #[command(flatten)]
+        settings: Box<WrittenSettings>,
+    },
     /// Recover from the permanent loss of a majority by making this node the only member.
     Recover(Box<Recover>),
     /// Convert a stopped node's data directory from the format of commit 8528e00.

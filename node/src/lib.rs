@@ -18,6 +18,7 @@ pub mod faults;
 pub mod fuzzing;
 pub mod init;
 pub mod inspect;
+pub mod isolation;
 pub mod issuers;
 pub mod join;
 mod key_notices;

@@ -6,7 +6,7 @@ use quorate::{
     boot,
     command_line::{self, CertificateVerb, Init, LocalOperatorsVerb, LocalSnapshotVerb, NodeCommand, NodeCommandLine},
     config::{self, NodeConfig, check, value::TelemetrySignal},
-    dev, faults, init, inspect, join, logging, migrate, operators,
+    dev, faults, init, inspect, isolation, join, logging, migrate, operators,
     ownership::DirectoryOwner,
     recover, renew, restore, telemetry,
 };
@@ -78,6 +78,10 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
         NodeCommand::Migrate(options) => {
             let settings = config::load(options.config.as_deref(), options.settings.clone())?;
             print(&prepare(&settings, || Ok(migrate::migrate(&settings, &options)?))?)?;
+        }
+        NodeCommand::ServeIsolated { duration, config, settings } => {
+            let settings = config::load(config.as_deref(), *settings)?;
+            print(&isolation::order::give(&settings.data_dir, duration)?)?;
         }
         NodeCommand::Recover(options) => {
             let settings = config::load(options.config.as_deref(), options.settings)?;

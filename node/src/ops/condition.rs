@@ -94,7 +94,7 @@ impl Condition {
         let _ = self.raft.set(raft);
     }
 
-    /// Records that the data plane is serving, with every write acknowledged before its start.
+    /// Records that the data plane is serving.
     pub fn has_gateway(&self, gateway: gateway::GatewayHandle) {
         let _ = self.gateway.set(gateway);
     }
@@ -112,14 +112,17 @@ impl Condition {
         if self.draining.load(Ordering::Acquire) {
             return Err(NotReady::Draining);
         }
-        let local = self.raft.get().ok_or(NotReady::Starting)?.local();
+        let raft = self.raft.get().ok_or(NotReady::Starting)?;
+        let local = raft.local();
         if local.failed.is_some() {
             return Err(NotReady::Failed);
         }
-        if local.session == raft::SessionStatus::Removed {
+        if local.session == raft::SessionStatus::Removed
+            || (local.authority_ms == 0 && raft.allowances().outage().is_removed())
+        {
             return Err(NotReady::Removed);
         }
-        if self.gateway.get().is_none() {
+        if self.gateway.get().is_none() || raft.lease().expiry_us() == 0 {
             return Err(NotReady::CatchingUp);
         }
         if local.authority_ms == 0 {

@@ -80,9 +80,18 @@ fn encode<T: serde::Serialize>(value: &T) -> Result<Bytes, Status> {
 
 /// Rejects a proposal that its caller may not make. The actor in the log is either the authenticated caller, or an
 /// operator that a voter has authenticated: a voter holds the cluster's CA key and is as trusted as an admin. A member
-/// that is eligible but not yet a voter cannot act for operators. All other node commands are proposed by the leader
-/// itself.
+/// that is eligible but not yet a voter cannot act for operators. Any member may report what it has served. All other
+/// node commands are proposed by the leader itself.
 fn permit(node: &Node, caller: AuthenticatedNode, proposal: &Proposal) -> Result<(), Status> {
+    if let (Actor::Node(actor), true) = (&proposal.actor, proposal.command.is_own_report()) {
+        let state = &node.applied().state;
+        // An older release cannot read the entry. A learner must not fill the tables of requests and audit entries.
+        let has_room = node.is_eligible(caller.node) || state.requests.len() < machine::cap::REQUESTS_MAX / 8;
+        if state.registry.feature_level < machine::isolation::ISOLATION_LEVEL || !has_room {
+            return Err(Status::permission_denied("the cluster does not take this report now"));
+        }
+        return caller.speaks_for(*actor);
+    }
     if !node.is_eligible(caller.node) {
         return Err(Status::permission_denied(format!("node {} has no vote and cannot propose", caller.node)));
     }
