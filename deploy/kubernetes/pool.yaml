@@ -61,7 +61,7 @@ spec:
             timeoutSeconds: 5
             failureThreshold: 6
           readinessProbe:
-            httpGet: { path: /readyz, port: ops }
+            httpGet: { path: /serving, port: ops }
             periodSeconds: 2
             failureThreshold: 2
           securityContext:

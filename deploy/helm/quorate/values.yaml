@@ -39,9 +39,9 @@ tls:
   # A Secret of type kubernetes.io/tls. With it HTTPS is served on port 443.
   secretName: ""
 
-# /readyz takes a node out of the service while it is cut off from the majority. /serving leaves it in as long as a route says
-# `when_isolated: serve`: for gateways whose routes do.
-readiness: /readyz
+# /serving keeps a node that is cut off from the majority in the service for as long as it serves any route. /readyz takes it out,
+# so that the service has no endpoints when the majority is lost.
+readiness: /serving
 
 # What happens to a pod for which there is no other host, or no zone with fewer pods: DoNotSchedule or ScheduleAnyway.
 spread:
