@@ -70,3 +70,21 @@ routes:
         if lines.contains(r#""path":"/users/***""#) { Ok(()) } else { Err("it is not there") }
     });
 }
+
+#[test]
+fn the_path_of_a_request_without_a_route_is_masked_in_the_log() {
+    ctl().apply(
+        r#"
+routes:
+  masked-posts:
+    { hosts: [masked-posts.test], paths: ["/posts/{id}"], methods: [POST], upstream: echo, mask: [{ find: [email] }] }
+"#,
+    );
+    let log = dev().node(1).data_dir.join("../access.log");
+    dev().client(1).send(get("/posts/eve%40example.com").host("masked-posts.test"));
+    eventually("the log has the path without the address", || {
+        let lines = fs::read_to_string(&log).unwrap_or_default();
+        assert!(!lines.contains("/posts/eve"), "the log contains the masked value");
+        if lines.contains(r#""path":"/posts/***","status":405"#) { Ok(()) } else { Err("it is not there") }
+    });
+}
