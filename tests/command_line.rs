@@ -1,5 +1,7 @@
 //! Command-line output and behaviour that users and scripts rely on.
 
+mod import;
+
 use crate::shared::{ctl, dev};
 use std::{path::Path, process::Command};
 use tests::{cluster::quorate, programs};

@@ -80,7 +80,7 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         root.get(section).maps().into_iter().filter_map(|node| Some((node.get("id").text()?, node))).collect()
     };
     let rules = root.get("global_rules").maps();
-    let global = rules.iter().flat_map(|rule| rule.get("plugins").entries());
+    let global = rules.iter().flat_map(|rule| plugins_of(*rule));
     let apisix = Apisix {
         upstreams: by_id("upstreams"),
         services: by_id("services"),
@@ -95,6 +95,13 @@ pub fn read(draft: &mut Draft, text: &str) -> Result<(), Vec<Diagnostic>> {
         read_route(draft, &apisix, route);
     }
     Ok(())
+}
+
+/// The plugins of a route, service, consumer or rule. One without a value has its defaults. Plugins that are not written
+/// as a map count as one unknown plugin.
+fn plugins_of(owner: Lookup<'_>) -> impl Iterator<Item = (&str, Lookup<'_>)> {
+    let plugins = owner.get("plugins");
+    plugins.all_entries().chain((!plugins.items().is_empty()).then_some(("list (plugins must be a map)", plugins)))
 }
 
 /// `_meta.disable` switches a plugin off.
@@ -115,14 +122,14 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
             draft.remark(RemarkKind::Missing, route.line, format!("route {}: left out, because {reason}", route.name));
         draft.leave_out(Section::Routes, &route.name, vec![remark]);
         let owners = [service, shared.unwrap_or_default(), node];
-        let mut plugins = owners.into_iter().flat_map(|owner| owner.get("plugins").entries());
-        if unresolved_reference(apisix, node).is_some()
-            || plugins.any(|(name, config)| plugin::protects(draft, name, config))
-        {
-            let patterns = paths(node).into_iter().map(|rule| rule.pattern).collect();
-            let hosts = node.either(&["hosts", "host"]).texts();
-            draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns });
-        }
+        let own: BTreeMap<_, _> = owners.into_iter().flat_map(plugins_of).collect();
+        let own: Vec<_> = own.into_iter().map(|(name, config)| PluginUse::new(name, config, 0, name)).collect();
+        let mut guard =
+            draft.protection_by(|draft, route| plugin::apply_all(draft, &own.iter().collect::<Vec<_>>(), route));
+        guard.is_closed |= unresolved_reference(apisix, node).is_some();
+        let patterns = paths(node).into_iter().map(|rule| rule.pattern).collect();
+        let hosts = node.either(&["hosts", "host"]).texts();
+        draft.lose(LostRoute { name: route.name, line: route.line, hosts, patterns, guard });
         return;
     }
     let hosts = node.either(&["hosts", "host"]).texts();
@@ -137,6 +144,9 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
         route.remarks.push(draft.remark(RemarkKind::Closed, node.get(field).line(), message));
     }
     route.paths = paths(node);
+    let uris = node.either(&["uris", "uri"]).texts();
+    route.matching.has_string_prefixes = uris.iter().any(|uri| uri.contains('*') && !uri.contains("/*"));
+    route.matching.is_wider = uris.iter().any(|uri| uri.contains("*/"));
     let named = |owner: Lookup<'_>| owner.get("upstream_id").text().and_then(|id| apisix.upstreams.get(&id)).copied();
     let upstream = [node, service].into_iter().find_map(|owner| {
         let own = owner.get("upstream");
@@ -158,7 +168,7 @@ fn read_route(draft: &mut Draft, apisix: &Apisix<'_>, node: Lookup<'_>) {
     let mut plugins: BTreeMap<&str, PluginUse<'_>> = BTreeMap::new();
     for owner in [Some(service), shared, Some(node)].into_iter().flatten() {
         let owner_name = owner.either(&["name", "id"]).text().unwrap_or_else(|| route.name.clone());
-        for (name, plugin) in owner.get("plugins").entries() {
+        for (name, plugin) in plugins_of(owner) {
             if is_enabled(&(name, plugin)) {
                 plugins.insert(name, PluginUse::new(name, plugin, plugin.line(), &owner_name));
             } else {

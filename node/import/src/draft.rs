@@ -6,7 +6,7 @@ mod lost;
 mod route;
 
 pub use guard::Guard;
-pub use lost::LostRoute;
+pub use lost::{LostRoute, OldMatching};
 pub use route::{HeaderEdits, RouteDraft};
 
 use crate::{
@@ -20,7 +20,6 @@ use serde_json::{Map, Value, json};
 use sha2::{Digest, Sha256};
 use std::{
     collections::{BTreeMap, BTreeSet},
-    fmt::Write,
     rc::Rc,
     sync::Arc,
 };
@@ -34,6 +33,9 @@ const IDLE_TIMEOUT: Span = Span::from_ms(60_000);
 
 /// Name of the policy that keeps routes closed. The name is reserved.
 const CLOSED: &str = "closed-by-import";
+
+/// Maximum routes that one such policy closes, which keeps it within the size of a policy.
+const CLOSED_ROUTES_MAX: usize = 250;
 
 /// The comment at the top of that policy.
 const OPENING: &str = "// These routes let nothing through. To open one, say on the route and in policies who may, and delete its line.\n";
@@ -82,6 +84,8 @@ pub struct Draft {
     /// The routes that claim each pair of host and path shape, with their methods.
     taken: BTreeMap<(String, String), Vec<PathClaim>>,
     closed: Vec<String>,
+    /// The names of the policies that close them.
+    closing: Vec<String>,
     /// Protected routes that are left out.
     lost: Vec<LostRoute>,
     /// Remarks already made, so that they are not repeated.
@@ -97,7 +101,7 @@ struct PathClaim {
     /// Empty means all methods.
     methods: Vec<String>,
     route: String,
-    is_open: bool,
+    old: Rc<lost::OldRoute>,
 }
 
 /// A section of the file, in the order in which it is written.
@@ -151,6 +155,7 @@ impl Draft {
             role_names: BTreeMap::new(),
             taken: BTreeMap::new(),
             closed: Vec::new(),
+            closing: vec![CLOSED.to_owned()],
             lost: Vec::new(),
             said: BTreeSet::new(),
         }
@@ -166,6 +171,18 @@ impl Draft {
     /// Whether this text is new. A remark that applies to many resources is attached only to the first.
     pub fn is_news(&mut self, text: &str) -> bool {
         self.budget.spend(1, text.len()) && self.said.insert(text.to_owned())
+    }
+
+    /// Reports a difference in behaviour that many routes may have, at the first of them.
+    pub fn remark_once(&mut self, remark: Remark) {
+        if self.is_news(&remark.message) {
+            self.remarks.push(remark);
+        }
+    }
+
+    /// Whether this route is closed.
+    pub fn is_closed(&self, route: &str) -> bool {
+        self.closed.iter().any(|closed| closed == route)
     }
 
     /// Reserves a valid, unused name that is as close as possible to `wanted`.
@@ -282,16 +299,18 @@ impl Draft {
             .filter(|route| route.body != DraftBody::LeftOut)
             .map(|route| route.name.as_str())
             .collect();
-        let mut text = OPENING.to_owned();
-        let empty = text.len();
-        for route in self.closed.iter().filter(|route| there.contains(route.as_str())) {
-            // Writing to a string cannot fail.
-            let _ = writeln!(text, "forbid(principal, action, resource == Route::\"{route}\");");
+        let closed = self.closed.iter().filter(|route| there.contains(route.as_str()));
+        let lines: Vec<String> =
+            closed.map(|route| format!("forbid(principal, action, resource == Route::\"{route}\");\n")).collect();
+        while self.closing.len() * CLOSED_ROUTES_MAX < lines.len() {
+            let name = self.name(Section::Policies, CLOSED);
+            self.closing.push(name);
         }
         let policies = self.entries.entry(Section::Policies).or_default();
-        policies.retain(|policy| policy.name != CLOSED);
-        if text.len() > empty {
-            policies.push(DraftEntry { name: CLOSED.to_owned(), body: DraftBody::Policy(text), remarks: Vec::new() });
+        policies.retain(|policy| !self.closing.contains(&policy.name));
+        for (name, lines) in self.closing.iter().zip(lines.chunks(CLOSED_ROUTES_MAX)) {
+            let body = DraftBody::Policy(OPENING.to_owned() + &lines.concat());
+            policies.push(DraftEntry { name: name.clone(), body, remarks: Vec::new() });
         }
         if policies.is_empty() {
             self.entries.remove(&Section::Policies);

@@ -86,14 +86,21 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) {
         let message = format!("route {}: {reason}", new.name);
         let remark = draft.remark(RemarkKind::Missing, new.line, message);
         draft.leave_out(Section::Routes, &new.name, vec![remark]);
-        if config.plugins_for(route).iter().any(|plugin| plugin::protects(draft, plugin)) {
-            let rules = paths(draft, config, node, "", &mut new);
-            let patterns = rules.into_iter().map(|rule| rule.pattern).collect();
-            draft.lose(LostRoute { name: new.name, line: new.line, hosts: node.get("hosts").texts(), patterns });
-        }
+        let guard = draft.protection_by(|draft, new| plugin::apply_all(draft, config, route, new));
+        let rules = paths(draft, config, node, "", &mut new);
+        let is_known = !node.get("expression").is_there() && !new.has_lost_paths;
+        let patterns = rules.into_iter().filter(|_| is_known).map(|rule| rule.pattern).collect();
+        read_hosts(draft, node, &mut new);
+        draft.lose(LostRoute { name: new.name, line: new.line, hosts: new.hosts, patterns, guard });
         return;
     }
     read_hosts(draft, node, &mut new);
+    new.matching.priority = priority(config, node);
+    if !new.methods.is_empty() && config.routes.len() > 1 {
+        let message =
+            "methods: another method on the same path gets 405, and does not go on to a route with a shorter path";
+        draft.remark_once(draft.remark(RemarkKind::Changed, new.line, message));
+    }
     for (field, value) in node.entries().filter(|(field, _)| !ROUTE_FIELDS.contains(field)) {
         let message = format!("route {}: the field {field} has no counterpart", new.name);
         new.remarks.push(draft.remark(RemarkKind::Missing, value.line(), message));
@@ -114,6 +121,7 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) {
         }
         new.guard.is_closed = true;
         new.paths = paths(draft, config, node, "", &mut new);
+        plugin::apply_all(draft, config, route, &mut new);
         draft.put_route(new);
         return;
     };
@@ -121,6 +129,15 @@ fn read_route(draft: &mut Draft, config: &Config<'_>, route: &KongRoute<'_>) {
     new.paths = paths(draft, config, node, &address.path, &mut new);
     plugin::apply_all(draft, config, route, &mut new);
     draft.put_route(new);
+}
+
+/// Kong prefers routes with more kinds of conditions, then those with hosts, then expressions by their priority.
+fn priority(config: &Config<'_>, node: Lookup<'_>) -> i64 {
+    let [hosts, paths, methods] =
+        ["hosts", "paths", "methods"].map(|field| i64::from(!node.get(field).items().is_empty()));
+    let is_expression = node.get("paths").texts().iter().any(|path| config.expression(path).is_some());
+    let own = node.get("regex_priority").text().and_then(|text| text.parse::<i32>().ok()).filter(|_| is_expression);
+    ((4 * (hosts + paths + methods) + 2 * hosts + i64::from(is_expression)) << 32) + i64::from(own.unwrap_or(0))
 }
 
 /// The reason to leave a route out: it matches on something other than path, host or method. Its requests then go to
@@ -185,6 +202,7 @@ fn paths(draft: &Draft, config: &Config<'_>, node: Lookup<'_>, base: &str, route
             break;
         }
         let text = path.text().unwrap_or_else(|| "/".to_owned());
+        route.matching.has_string_prefixes |= !text.contains('$');
         let onto = |path: &str| match (strips, base.is_empty()) {
             (true, _) => Some(if base.is_empty() { "/".to_owned() } else { base.to_owned() }),
             (false, true) => None,
@@ -201,6 +219,7 @@ fn paths(draft: &Draft, config: &Config<'_>, node: Lookup<'_>, base: &str, route
             continue;
         };
         if found.is_wider {
+            route.matching.is_wider = true;
             let message = format!("path {text}: an expression becomes whole segments, which take more paths");
             route.remarks.push(draft.remark(RemarkKind::Changed, path.line(), message));
         }

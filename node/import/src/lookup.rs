@@ -54,9 +54,13 @@ impl<'a> Lookup<'a> {
 
     /// A map's non-null entries, in document order.
     pub fn entries(self) -> impl Iterator<Item = (&'a str, Self)> {
+        self.all_entries().filter(|(_, value)| value.is_there())
+    }
+
+    /// A map's entries, including those without a value.
+    pub fn all_entries(self) -> impl Iterator<Item = (&'a str, Self)> {
         let entries = self.map().iter().take_while(move |entry| self.spend(1, ITEM_BYTES + entry.key.len()));
-        let entries = entries.map(move |entry| (entry.key.as_str(), self.of_entry(entry)));
-        entries.filter(|(_, value)| value.is_there())
+        entries.map(move |entry| (entry.key.as_str(), self.of_entry(entry)))
     }
 
     /// A field of a map.

@@ -136,13 +136,45 @@ pub fn read(draft: &mut Draft, text: &str, included: FindIncluded<'_>) -> Result
         server.inside().iter().any(|one| one.name == "listen" && one.words.iter().any(|word| word == "ssl"))
     };
     servers.sort_by_key(|(_, server)| !has_tls(server));
+    let mut named_hosts = Vec::new();
     for (scope, server) in servers {
         if !draft.budget.spend(1, scope.cost()) {
             break;
         }
-        read_server(draft, &shared, &scope.with(server.inside()), server);
+        let scope = scope.with(server.inside());
+        read_server(draft, &shared, &scope, server);
+        named_hosts.extend(hosts(&scope, &server_names(&scope), server, &mut Vec::new()).map(|hosts| (server, hosts)));
+    }
+    if let Some((first, _)) = named_hosts.first()
+        && named_hosts.iter().all(|(_, hosts)| !hosts.is_empty())
+    {
+        let message = "hosts that no server_name lists get 404, and no longer go to the first server";
+        draft.remarks.push(remark(RemarkKind::Changed, first, message));
+    }
+    for (server, hosts) in named_hosts {
+        reject_other_paths(draft, server, hosts);
     }
     Ok(())
+}
+
+/// In nginx, a request never leaves the server of its host. Here it would go on to the routes for all hosts.
+fn reject_other_paths(draft: &mut Draft, server: &Directive, mut hosts: Vec<String>) {
+    // A server that only redirects to HTTPS leaves its requests to another one.
+    hosts.retain(|host| answers_itself(server).is_none() && draft.falls_through(host));
+    let Some(name) = hosts.first().map(|host| format!("{host}-not-found")) else { return };
+    draft.put_route(RouteDraft {
+        name,
+        line: server.line,
+        file: Some(Arc::clone(&server.file)),
+        hosts,
+        paths: path::below("/", None),
+        answer: crate::answer::ResponseDraft::fixed(404, None, String::new()),
+        ..RouteDraft::default()
+    });
+}
+
+fn server_names<'a>(scope: &BlockScope<'a>) -> Vec<&'a str> {
+    scope.here("server_name").flat_map(|names| names.words.iter().map(String::as_str)).collect()
 }
 
 /// The server-level `return`, if any. It makes all locations unreachable.
@@ -174,10 +206,16 @@ fn reach(server: &Directive) -> Reach {
 }
 
 fn read_server(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_>, server: &Directive) {
-    let names: Vec<&str> = scope.here("server_name").flat_map(|names| names.words.iter().map(String::as_str)).collect();
+    let names = server_names(scope);
     let label = names.iter().find(|name| **name != "_").copied().unwrap_or("default").to_owned();
     let mut remarks = Vec::new();
-    let Some(hosts) = hosts(scope, &names, server, &mut remarks) else {
+    let hosts = hosts(scope, &names, server, &mut remarks);
+    if !remarks.is_empty() && shared.has_several_servers {
+        let message =
+            format!("server {label}: requests for the names that are left out may go to the routes of another server");
+        remarks.push(remark(RemarkKind::Exposed, server, message));
+    }
+    let Some(hosts) = hosts else {
         draft.leave_out(Section::Routes, &label, remarks);
         return;
     };

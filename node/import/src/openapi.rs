@@ -143,7 +143,13 @@ fn groups(root: Lookup<'_>, base: &str) -> Vec<OperationGroup> {
         let item = resolved(root, item);
         for (method, operation) in item.entries().filter(|(name, _)| METHODS.contains(name)) {
             let own = operation.get("security");
-            let (guard, said) = guard(root, if own.is_set() { own } else { root.get("security") });
+            let (mut guard, mut said) = guard(root, if own.is_set() { own } else { root.get("security") });
+            let first_url = |owner: Lookup<'_>| owner.get("servers").maps().first()?.get("url").text();
+            if first_url(operation).or_else(|| first_url(item)).is_some_and(|url| Some(url) != first_url(root)) {
+                said.push((RemarkKind::Missing, format!("{text}: its own servers are not imported")));
+                said.push((RemarkKind::Closed, format!("{text}: it would go to the wrong server: name its upstream")));
+                guard.is_closed = true;
+            }
             let method = method.to_ascii_uppercase();
             // `/a/{id}:cancel` and `/a/{id}:close` are the same path for routing.
             let alike = by_shape.entry(path::shape(&pattern)).or_default();
@@ -176,12 +182,16 @@ fn guard(root: Lookup<'_>, security: Lookup<'_>) -> (Guard, Vec<(RemarkKind, Str
         return (guard, said);
     }
     let alternatives = security.maps();
-    if alternatives.iter().any(|alternative| alternative.entries().next().is_none()) {
+    if !security.is_there() || security.is_map() || alternatives.len() < security.items().len() {
+        close(&mut guard, "security is not a list of requirements: write authenticate");
+        return (guard, said);
+    }
+    if alternatives.iter().any(|alternative| alternative.all_entries().next().is_none()) {
         return (guard, said);
     }
     let mut changed = Vec::new();
     for alternative in alternatives {
-        let names: Vec<&str> = alternative.entries().map(|(name, _)| name).collect();
+        let names: Vec<&str> = alternative.all_entries().map(|(name, _)| name).collect();
         let [name] = names.as_slice() else {
             close(
                 &mut guard,

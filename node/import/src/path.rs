@@ -118,11 +118,30 @@ pub fn covers(outer: &str, inner: &str) -> bool {
 
 /// Whether some path matches both patterns, and the gateway prefers `pattern` for it.
 pub fn wins_over(pattern: &str, other: &str) -> bool {
-    let rank = |pattern: &str| {
-        let kind = |segment: &str| u8::from(segment.starts_with('{')) + u8::from(segment.starts_with("{*"));
-        (pattern.contains("{*"), pattern.split('/').map(kind).collect::<Vec<_>>())
-    };
     overlap(pattern, other) && rank(pattern) < rank(other)
+}
+
+/// The order in which the gateway prefers the patterns that match a path.
+pub fn rank(pattern: &str) -> impl Ord + use<> {
+    let parameters: Vec<bool> = pattern.split('/').map(|segment| segment.starts_with('{')).collect();
+    (pattern.contains("{*"), std::cmp::Reverse(parameters.len()), parameters)
+}
+
+/// The pattern for the paths that match both patterns, if there are any.
+pub fn intersection(one: &str, other: &str) -> Option<String> {
+    if !overlap(one, other) {
+        return None;
+    }
+    let (mut one, mut other, mut common) = (one.split('/'), other.split('/'), Vec::new());
+    while let (Some(left), Some(right)) = (one.next(), other.next()) {
+        let is_left_wider = left.starts_with("{*") || (left.starts_with('{') && !right.starts_with('{'));
+        common.push(if is_left_wider { right } else { left });
+        if left.starts_with("{*") || right.starts_with("{*") {
+            break;
+        }
+    }
+    common.extend(one.chain(other));
+    Some(common.join("/"))
 }
 
 /// Whether some path matches both patterns.

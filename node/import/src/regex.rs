@@ -89,8 +89,22 @@ pub fn rewrite(rules: &mut Vec<PathRule>, expression: &str, replacement: &str) -
         } else if rules.iter().any(|rule| path::covers(&rule.pattern, &pattern)) {
             rules.push(new);
         }
+        // The expression may match more than the route: `^/(.*)` on a route for `/orders`.
+        for rule in rules.iter_mut().filter(|rule| rule.rewrite.is_none() && path::covers(&pattern, &rule.pattern)) {
+            *rule = path::exact(&rule.pattern, Some(&narrowed(&pattern, &target, &rule.target())));
+        }
     }
     true
+}
+
+/// Replaces the parameters of `pattern` in `target` by the segments of `path` that they match.
+fn narrowed(pattern: &str, target: &str, path: &str) -> String {
+    let matched: Vec<(&str, &str)> = pattern.split('/').zip(path.splitn(pattern.split('/').count(), '/')).collect();
+    let filled = target.split('/').map(|segment| {
+        let parameter = matched.iter().find(|(name, _)| name.starts_with('{') && name.replace("{*", "{") == segment);
+        parameter.map_or(segment, |(_, value)| value)
+    });
+    filled.collect::<Vec<_>>().join("/")
 }
 
 impl RegexPath {

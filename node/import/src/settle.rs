@@ -85,6 +85,9 @@ pub fn settle(mut draft: Draft) -> Result<Translation, Vec<Diagnostic>> {
 fn remove_rejected(draft: &mut Draft, section: Section, index: usize, place: &Diagnostic, one_field: bool) {
     let message = |what: &str| format!("{what}: left out, because {}", place.message);
     let file = draft.file.clone();
+    // A closed route must stay, or its requests would go to other routes.
+    let entry = draft.entries.get(&section).and_then(|entries| entries.get(index));
+    let is_closed = section == Section::Routes && entry.is_some_and(|entry| draft.is_closed(&entry.name));
     let Some(entry) = draft.entries.get_mut(&section).and_then(|entries| entries.get_mut(index)) else { return };
     let remark = |kind: RemarkKind, what: &str, entry: &mut DraftEntry| {
         let line = entry.remarks.first().map_or(0, |first| first.line);
@@ -93,9 +96,9 @@ fn remove_rejected(draft: &mut Draft, section: Section, index: usize, place: &Di
     let path = place.field.split_once(&format!("{}.", entry_key(&entry.name))).map_or("", |(_, path)| path).to_owned();
     let first = path.split(['.', '[']).next().unwrap_or_default();
     // Remove these fields entirely, because an empty list inside them would mean "all".
-    let path = if matches!(first, "cors" | "validate") { first.to_owned() } else { path.clone() };
+    let path = if matches!(first, "cors" | "validate" | "rewrite") { first.to_owned() } else { path.clone() };
     if one_field
-        && OPTIONAL.contains(&first)
+        && (OPTIONAL.contains(&first) || (is_closed && matches!(first, "rewrite" | "limits")))
         && let DraftBody::Fields(fields) = &mut entry.body
         && remove(fields, &path)
     {

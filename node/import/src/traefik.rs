@@ -7,7 +7,7 @@ mod service;
 
 use crate::{
     answer,
-    draft::{Draft, LostRoute, RouteDraft, Section},
+    draft::{Draft, LostRoute, OldMatching, RouteDraft, Section},
     lookup::Lookup,
     mistake, path,
     remark::RemarkKind,
@@ -73,17 +73,17 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
     let http = root.get("http");
     let protection = outer_protection(root, router);
     let text = router.any_case("rule").text().unwrap_or_default();
+    let middlewares = middleware::names(router);
     let leave_out = |draft: &mut Draft, reason: &str| {
         let remark =
             draft.remark(RemarkKind::Missing, router.line(), format!("router {name}: left out, because {reason}"));
         draft.leave_out(Section::Routes, name, vec![remark]);
-        if protection.is_some() || middleware::protects(draft, http, &router.any_case("middlewares").texts()) {
-            // Only the hosts can be extracted from the rule.
-            let hosts = rule::hosts(&text);
-            draft.lose(LostRoute { name: name.to_owned(), line: router.line(), hosts, patterns: Vec::new() });
-        }
+        let mut guard = draft.protection_by(|draft, route| middleware::apply_all(draft, http, &middlewares, route));
+        guard.is_closed |= protection.is_some();
+        // Only the hosts can be extracted from the rule.
+        let hosts = rule::hosts(&text);
+        draft.lose(LostRoute { name: name.to_owned(), line: router.line(), hosts, patterns: Vec::new(), guard });
     };
-    let middlewares = router.any_case("middlewares").texts();
     if !router.any_case("tls").is_set() && middlewares.iter().any(|name| middleware::redirects(http, name)) {
         return leave_out(draft, answer::HTTPS_REDIRECT_REMARK);
     }
@@ -110,6 +110,18 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
     if let Some(reason) = protection {
         remarks.push(draft.remark(RemarkKind::Closed, router.line(), format!("router {name}: {reason}")));
     }
+    if router.any_case("tls").is_set() {
+        let message = "tls: routers for HTTPS alone now serve plain HTTP too: set gateway.https_redirect, or close the plain port";
+        draft.remark_once(draft.remark(RemarkKind::Exposed, router.any_case("tls").line(), message));
+    }
+    if router.any_case("tls").any_case("certResolver").is_there() {
+        let message = "certResolver: write the hosts under certificates (docs/certificates.md)";
+        draft.remark_once(draft.remark(RemarkKind::Changed, router.any_case("tls").line(), message));
+    }
+    // By default, the longer rule wins.
+    let priority = router.any_case("priority").text().and_then(|text| text.parse().ok()).filter(|own| *own != 0);
+    let priority = priority.unwrap_or_else(|| i64::try_from(text.len()).unwrap_or(i64::MAX));
+    let has_string_prefixes = text.contains("PathPrefix") || (text.contains("PathRegexp") && !text.contains('$'));
     for alternative in alternatives {
         let mut route = RouteDraft {
             name: name.to_owned(),
@@ -118,6 +130,7 @@ fn read_router(draft: &mut Draft, root: Lookup<'_>, name: &str, router: Lookup<'
             methods: alternative.methods.unwrap_or_default(),
             paths: alternative.paths.unwrap_or_else(|| path::below("/", None)),
             remarks: std::mem::take(&mut remarks),
+            matching: OldMatching { priority, has_string_prefixes, is_wider: !alternative.notes.is_empty() },
             ..RouteDraft::default()
         };
         route.guard.is_closed = protection.is_some();

@@ -391,7 +391,9 @@ fn nginx_expressions_that_no_longer_protect_all_their_paths_are_reported() {
     for (protected, open, exposed) in [
         ("~* ^/admin/", "/shop/", true),
         ("~ ^/admin/", "/admin/reports/", true),
-        ("~ ^/[^/]+/admin/", "/shop/", true),
+        ("~ ^/[^/]+/admin/", "/shop/", false),
+        ("~ ^/[^/]+/admin/", "/shop/admin/", true),
+        ("^~ /admin/", "~ ^/admin/reports/", true),
         ("~ ^/admin/", "~ ^/admin/reports/", true),
         ("~ ^/admin/", "^~ /admin/reports/", false),
         ("~ ^/admin/", "= /admin/health", false),
@@ -425,4 +427,98 @@ routes:
 
     let resources = imported(ImportSource::Apisix, &text.replace("key-auth", "basic-auth"));
     assert!(resources.contains(r#"forbid(principal, action, resource == Route::"a-2");"#), "{resources}");
+}
+
+fn kong_routes(routes: &str) -> String {
+    format!("{{ _format_version: '3.0', services: [{{ name: s, url: 'http://a.test/v2', routes: [{routes}] }}] }}")
+}
+
+#[test]
+fn a_closed_route_keeps_its_rewrite_limits_and_access_list() {
+    let plugins =
+        "{ name: jwt }, { name: acl, config: { allow: [staff] } }, { name: rate-limiting, config: { day: 1 } }";
+    let resources =
+        imported(ImportSource::Kong, &kong_routes(&format!("{{ name: a, paths: [/a/], plugins: [{plugins}] }}")));
+    assert!(is_closed(&resources) && !resources.contains("permit("), "{resources}");
+    for kept in ["/v2/{rest}", "limits: [a-day]", r#"unless { principal in [Role::"staff"] }"#] {
+        assert!(resources.contains(kept), "{kept}: {resources}");
+    }
+}
+
+#[test]
+fn requests_that_go_to_a_weaker_route_are_reported() {
+    let (key, staff) = ("{ name: key-auth }", "{ name: key-auth }, { name: acl, config: { allow: [staff] } }");
+    for (protected, other, plugins, exposed) in [
+        ("paths: [/a]", "/", "", true),
+        ("paths: [/a]", "/", key, true),
+        ("paths: [/a]", "/", staff, false),
+        ("paths: [/a/]", "/", "", false),
+        ("paths: [/a]", "/b", "", false),
+        ("expression: x", "/b", key, true),
+        ("expression: x", "/b", staff, false),
+        ("paths: [/a/], methods: [POST]", "/a/b", "", true),
+        ("paths: [/a/]", "/a/b", "", false),
+        ("paths: [/a/]", "~/a/[0-9]+$", "", true),
+        ("paths: [/a/]", "/a/", key, true),
+    ] {
+        let text = kong_routes(&format!(
+            "{{ paths: ['{other}'], plugins: [{plugins}] }}, {{ {protected}, plugins: [{staff}] }}"
+        ));
+        assert_eq!(is_exposed(ImportSource::Kong, &text), exposed, "{text}");
+    }
+    for (fields, exposed) in [("", true), ("priority: 99", false), ("priority: 99, tls: {}", true)] {
+        let text = format!(
+            "
+http:
+  routers:
+    a: {{ rule: 'PathPrefix(`/admin/`)', service: s, middlewares: [login] }}
+    site: {{ rule: 'Host(`a.test`)', service: s, {fields} }}
+  services: {{ s: {{ loadBalancer: {{ servers: [{{ url: 'http://a.test' }}] }} }} }}
+"
+        );
+        assert_eq!(is_exposed(ImportSource::Traefik, &text), exposed, "{fields}");
+    }
+    for (flag, exposed) in [("last", true), ("break", false)] {
+        let text = nginx_with(&format!(
+            "location /a/ {{ deny all; }} location /b/ {{ rewrite ^/b/(.*) /a/$1 {flag}; proxy_pass http://a.test; }}"
+        ));
+        assert_eq!(is_exposed(ImportSource::Nginx, &text), exposed, "{flag}");
+    }
+}
+
+#[test]
+fn protection_that_cannot_be_read_never_counts_as_absent() {
+    let apisix = |plugins: &str| {
+        imported(
+            ImportSource::Apisix,
+            &format!("routes: [{{ id: a, uri: /a, upstream: {{ nodes: {{ 'a.test:80': 1 }} }}, plugins: {plugins} }}]"),
+        )
+    };
+    assert!(apisix("{ key-auth: null }").contains("key_headers: [apikey]"));
+    for plugins in
+        ["[{ name: key-auth }]", "{ ip-restriction: null }", "{ multi-auth: {} }", "{ limit-count: { count: $N } }"]
+    {
+        assert!(is_closed(&apisix(plugins)), "{plugins}");
+    }
+    assert!(is_closed(&imported(
+        ImportSource::Kong,
+        &kong_routes("{ name: a, plugins: [{ name: rate-limiting, config: { day: $N } }] }")
+    )));
+    for security in ["[{ key: null }]", "{ key: [] }", "[key]", "null", "[], servers: [{ url: 'http://b.test' }]"] {
+        let text = format!("{{ openapi: 3.1.0, paths: {{ /a: {{ get: {{ security: {security} }} }} }} }}");
+        assert!(is_closed(&imported(ImportSource::Openapi, &text)), "{security}");
+    }
+}
+
+#[test]
+fn more_routes_are_closed_than_one_policy_holds() {
+    let locations: Vec<String> = (0..1_000).map(|number| format!("location /p{number}/ {{ deny all; }}")).collect();
+    let resources = imported(ImportSource::Nginx, &nginx_with(&(locations.concat() + "location /a/ { deny all; }")));
+    assert_eq!(resources.matches("forbid(").count(), 1_001);
+}
+
+#[test]
+fn a_rewrite_that_matches_more_than_its_location_is_kept() {
+    let resources = nginx_location("rewrite ^/(.*) /v2/$1 break;");
+    assert!(resources.contains(r#"rewrite: { path: "/v2/a/{rest}" }"#), "{resources}");
 }

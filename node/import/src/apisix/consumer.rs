@@ -1,6 +1,6 @@
 //! Imports APISIX consumers and the SHA-256 hashes of their keys.
 
-use super::{is_enabled, plugin::protects};
+use super::{is_enabled, plugin::protects, plugins_of};
 use crate::{
     draft::{Draft, Section},
     lookup::Lookup,
@@ -57,7 +57,7 @@ pub fn read(draft: &mut Draft, root: Lookup<'_>) {
 
 /// Whether a consumer or a group has a plugin that may refuse its requests.
 fn is_restricted(draft: &Draft, owner: Lookup<'_>) -> bool {
-    let mut plugins = owner.get("plugins").entries().filter(is_enabled);
+    let mut plugins = plugins_of(owner).filter(is_enabled);
     plugins.any(|(name, config)| !CREDENTIALS.contains(&name) && protects(draft, name, config))
 }
 

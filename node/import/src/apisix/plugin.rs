@@ -77,9 +77,12 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, name: &str, config: Looku
         // Any one of several methods, which maps to a list of methods.
         "multi-auth" => {
             for (name, config) in
-                config.get("auth_plugins").maps().into_iter().flat_map(|one| one.entries().collect::<Vec<_>>())
+                config.get("auth_plugins").maps().into_iter().flat_map(|one| one.all_entries().collect::<Vec<_>>())
             {
                 identify(draft, plugin, name, config, route);
+            }
+            if route.guard.methods.is_empty() && !route.guard.is_closed {
+                plugin.close(draft, route, "its auth_plugins cannot be read: write authenticate");
             }
         }
         _ => plugin.close(
@@ -95,6 +98,9 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let mut say = |kind, text: &str| plugin.remark_once(draft, route, kind, text);
     match plugin.name.as_str() {
         "limit-count" | "limit-req" => limit(draft, plugin, route),
+        "ip-restriction" | "consumer-restriction" if !config.is_map() => {
+            plugin.close(draft, route, "it has no whitelist or blacklist: say in a policy who may call");
+        }
         "consumer-restriction" => restrict(draft, plugin, route),
         "ip-restriction" => {
             route.guard.denied_networks.extend(config.get("blacklist").texts());
@@ -208,7 +214,7 @@ fn limit(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         (rule, true)
     };
     let Some(rule) = rule else {
-        plugin.remark_once(draft, route, RemarkKind::Missing, "limits are whole numbers above 0: this one is left out");
+        plugin.close(draft, route, limit::UNREADABLE);
         return;
     };
     let wanted = config.get("group").text().unwrap_or_else(|| plugin.owner.clone());
@@ -266,7 +272,7 @@ fn rewrite(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
                 RemarkKind::Missing,
                 "a path with variables has no counterpart: parameters of the route's paths have",
             );
-        } else {
+        } else if draft.budget.spend(route.paths.len(), uri.len()) {
             for rule in &mut route.paths {
                 *rule = path::exact(&rule.pattern, Some(&uri));
             }
@@ -275,6 +281,9 @@ fn rewrite(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
         let parts = config.get("regex_uri").texts();
         for pair in parts.chunks(2) {
             let [expression, replacement] = pair else { continue };
+            if !draft.budget.spend(1, path::cost(&route.paths)) {
+                break;
+            }
             if !regex::rewrite(&mut route.paths, expression, replacement) {
                 let text = format!("regex_uri {expression}: parameters of a rewrite are whole segments");
                 plugin.remark_once(draft, route, RemarkKind::Missing, &text);

@@ -36,6 +36,21 @@ impl Guard {
         )
     }
 
+    /// Whether these rules may admit a caller that `other` rejects.
+    pub fn admits_more_than(&self, other: &Self) -> bool {
+        let is_part = |part: &[String], all: &[String]| part == all || part.iter().all(|one| all.contains(one));
+        // An empty list allows every caller.
+        let allows_more =
+            |own: &[String], other: &[String]| !other.is_empty() && (own.is_empty() || !is_part(own, other));
+        !self.is_closed
+            && (other.is_closed
+                || allows_more(&self.methods, &other.methods)
+                || allows_more(&self.allowed, &other.allowed)
+                || allows_more(&self.allowed_networks, &other.allowed_networks)
+                || !is_part(&other.denied, &self.denied)
+                || !is_part(&other.denied_networks, &self.denied_networks))
+    }
+
     /// Adds the authentication and policy fields to a route.
     pub fn write(&self, fields: &mut Map<String, Value>) {
         if self.methods.is_empty() {
@@ -61,13 +76,15 @@ impl Guard {
         [&self.allowed, &self.denied, &self.allowed_networks, &self.denied_networks].iter().any(|list| !list.is_empty())
     }
 
-    /// The policy for the named route; `None` if it needs none.
+    /// The policy for the named route; `None` if it needs none. That of a closed route only forbids, so that its
+    /// restrictions hold whatever an operator permits when opening it.
     pub fn policy(&self, route: &str) -> Option<String> {
-        if self.is_closed || self.methods.is_empty() || !self.has_conditions() {
+        if !self.has_conditions() {
             return None;
         }
         let resource = format!("resource == Route::\"{route}\"");
         let mut text = match self.allowed.as_slice() {
+            _ if self.is_closed => String::new(),
             [] => format!("permit(principal, action, {resource});\n"),
             [one] => format!("permit(principal in {one}, action, {resource});\n"),
             several => {
@@ -75,7 +92,10 @@ impl Guard {
             }
         };
         let denied = (!self.denied.is_empty()).then(|| format!("principal in [{}]", self.denied.join(", ")));
+        let allowed =
+            (self.is_closed && !self.allowed.is_empty()).then(|| format!("principal in [{}]", self.allowed.join(", ")));
         let forbidden = [
+            ("unless", allowed),
             ("when", denied),
             ("when", network::in_any(&self.denied_networks)),
             ("unless", network::in_any(&self.allowed_networks)),
@@ -86,6 +106,6 @@ impl Guard {
                 let _ = writeln!(text, "forbid(principal, action, {resource}) {word} {{ {condition} }};");
             }
         }
-        Some(text)
+        (!text.is_empty()).then_some(text)
     }
 }

@@ -1,10 +1,15 @@
-//! Checks whether an open route now receives the requests of a protected route that could not be imported.
+//! Finds requests that a protected route of the old gateway received, and that a weaker route receives now: because the
+//! route is left out, because its prefix ended inside a segment, or because routes are chosen in another order.
 
-use super::{Draft, PathClaim};
-use crate::{path, remark::RemarkKind};
+use super::{Draft, Guard, PathClaim};
+use crate::{
+    ImportSource, path,
+    remark::{Remark, RemarkKind, plain},
+};
+use std::{cell::Cell, collections::BTreeSet, sync::Arc};
 
-/// Maximum omitted routes to check, because each is compared with every imported route.
-const LOST_MAX: usize = 1_000;
+/// Maximum comparisons of routes, whose number is quadratic. Beyond it, the report says that the search is incomplete.
+const COMPARISONS_MAX: usize = 50_000_000;
 
 /// A protected route that was omitted from the resource file.
 #[derive(Clone, Debug)]
@@ -15,45 +20,210 @@ pub struct LostRoute {
     pub hosts: Vec<String>,
     /// The path patterns; empty if they are unknown.
     pub patterns: Vec<String>,
+    pub guard: Guard,
+}
+
+/// How the old gateway chose a route, where Quorate differs.
+#[derive(Clone, Copy, Debug, Default)]
+pub struct OldMatching {
+    /// Of two routes that matched a request, the one with the higher priority won.
+    pub priority: i64,
+    /// Whether `/admin` also matched `/admins`.
+    pub has_string_prefixes: bool,
+    /// Whether the patterns match more than the expression did.
+    pub is_wider: bool,
+}
+
+/// A route of the old gateway.
+#[derive(Debug)]
+pub(super) struct OldRoute {
+    pub file: Arc<str>,
+    pub line: u32,
+    pub guard: Guard,
+    pub matching: OldMatching,
+}
+
+/// A host, the shape of a path, and a route that takes both.
+type Claimed<'d> = (&'d str, &'d str, &'d PathClaim);
+
+struct ExposureSearch<'d> {
+    draft: &'d Draft,
+    claims: Vec<Claimed<'d>>,
+    comparisons: Cell<usize>,
 }
 
 impl Draft {
     /// Records an omitted route. It is checked at the end, when all routes are known.
     pub fn lose(&mut self, route: LostRoute) {
-        self.lost.push(route);
+        if route.guard != Guard::default() {
+            self.lost.push(route);
+        }
     }
 
-    /// Reports omitted protected routes whose requests an open route may now receive.
-    pub fn find_exposed(&mut self) {
-        let lost = std::mem::take(&mut self.lost);
-        if lost.len() > LOST_MAX {
-            let message = format!("{} protected routes are left out: see who takes their requests", lost.len());
-            self.remarks.push(self.remark(RemarkKind::Exposed, 0, message));
-        }
-        for lost in lost.into_iter().take(LOST_MAX) {
-            if !self.budget.spend(self.taken.len(), lost.hosts.len() + 4 * lost.patterns.len()) {
-                return;
-            }
-            let fits = |((host, shape), _): &(&(String, String), &Vec<PathClaim>)| {
-                let same_host = host.is_empty() || lost.hosts.iter().any(|lost| path::is_within(lost, host));
-                let covers = |pattern: &String| path::covers(shape, &path::shape(pattern));
-                (same_host || lost.hosts.is_empty()) && (lost.patterns.is_empty() || lost.patterns.iter().any(covers))
-            };
-            let mut heirs: Vec<_> = self.taken.iter().filter(fits).collect();
-            if !lost.patterns.is_empty() {
-                // The most specific route receives the requests: by host, then by path.
-                heirs
-                    .sort_by_key(|((host, shape), _)| (host.is_empty(), std::cmp::Reverse(shape.matches('/').count())));
-                heirs.truncate(1);
-            }
-            let open = heirs.into_iter().flat_map(|(_, takings)| takings).find(|taking| taking.is_open);
-            if let Some(open) = open.map(|taking| &taking.route) {
-                let message = format!(
-                    "{}: it was protected and is left out, and the open route {open} may take its requests",
-                    lost.name
-                );
-                self.remarks.push(self.remark(RemarkKind::Exposed, lost.line, message));
-            }
-        }
+    /// Whether requests for a host reach the routes of a wildcard or of all hosts, if it has no route for their path.
+    pub fn falls_through(&self, host: &str) -> bool {
+        let host = host.to_ascii_lowercase();
+        !self.taken.contains_key(&(host.clone(), "/{*}".to_owned()))
+            && hosts_tried(&host).any(|other| other != host && self.shapes_of(&other).next().is_some())
     }
+
+    /// Reports protected routes whose requests a weaker route may now receive.
+    pub fn find_exposed(&mut self) {
+        let claims = self
+            .taken
+            .iter()
+            .flat_map(|((host, shape), all)| all.iter().map(|one| (host.as_str(), shape.as_str(), one)));
+        let search = ExposureSearch { draft: self, claims: claims.collect(), comparisons: Cell::new(0) };
+        let mut remarks = Vec::new();
+        for lost in &self.lost {
+            if let Some(heir) = search.heir_of_lost(lost) {
+                let message = format!(
+                    "{}: it was protected and is left out, and {} may take its requests",
+                    lost.name,
+                    heir.described()
+                );
+                remarks.push(self.remark(RemarkKind::Exposed, lost.line, message));
+            }
+        }
+        let mut seen = BTreeSet::new();
+        for claimed in &search.claims {
+            let OldRoute { file, line, .. } = &*claimed.2.old;
+            for message in [search.beyond_prefix(*claimed), search.overtaken(*claimed), search.widened(*claimed)]
+                .into_iter()
+                .flatten()
+            {
+                let message = plain(&format!("{}: {message}", claimed.2.route));
+                if seen.insert(message.clone()) {
+                    remarks.push(Remark { kind: RemarkKind::Exposed, file: Arc::clone(file), line: *line, message });
+                }
+            }
+        }
+        if !search.may_compare() {
+            let message =
+                "there are too many routes to compare them all: check the protected paths with `quoratectl explain`";
+            remarks.push(self.remark(RemarkKind::Exposed, 0, message));
+        }
+        self.remarks.extend(remarks);
+    }
+
+    fn shapes_of(&self, host: &str) -> impl Iterator<Item = (&str, &[PathClaim])> + use<'_> {
+        let host = host.to_owned();
+        let all = self.taken.range((host.clone(), String::new())..).take_while(move |((other, _), _)| *other == host);
+        all.map(|((_, shape), claims)| (shape.as_str(), claims.as_slice()))
+    }
+}
+
+impl<'d> ExposureSearch<'d> {
+    fn heir_of_lost(&self, lost: &LostRoute) -> Option<&'d PathClaim> {
+        let any = [String::new()];
+        let hosts = if lost.hosts.is_empty() { &any[..] } else { &lost.hosts };
+        let takes = |other: Claimed<'_>, host: &str| match lost.patterns.as_slice() {
+            [] => common_host(host, other.0).is_some(),
+            patterns => patterns.iter().any(|pattern| self.receives(other, host, &path::shape(pattern))),
+        };
+        let heir = self.others().find(|other| {
+            other.2.old.guard.admits_more_than(&lost.guard)
+                && hosts.iter().take_while(|_| self.may_compare()).any(|host| takes(*other, &host.to_ascii_lowercase()))
+        });
+        heir.map(|(_, _, heir)| heir)
+    }
+
+    /// Looks for a weaker route that receives the paths which continue the last segment of a prefix.
+    fn beyond_prefix(&self, (host, shape, claim): Claimed<'_>) -> Option<String> {
+        // nginx rejects the methods that a location does not take. The other gateways try the next route.
+        let rejects_methods = self.draft.source == ImportSource::Nginx && !claim.methods.is_empty();
+        let is_protected = rejects_methods || claim.old.guard != Guard::default();
+        if !is_protected || !claim.old.matching.has_string_prefixes || shape.ends_with(['}', '/']) {
+            return None;
+        }
+        self.draft.taken.get(&(host.to_owned(), format!("{shape}/{{*}}")))?;
+        let longer = [format!("{shape}.x"), format!("{shape}.x/{{}}")];
+        let heir = longer.iter().flat_map(|path| self.receivers(host, path)).find(|heir| {
+            heir.is_weaker_than(claim) || (rejects_methods && heir.methods.is_empty() && !heir.old.guard.is_closed)
+        })?;
+        Some(format!(
+            "its prefix also protected paths such as {shape}.json, which now go to {}: add those that exist to its paths",
+            heir.described()
+        ))
+    }
+
+    /// Looks for a weaker route that is more specific, but did not win in the old gateway.
+    fn overtaken(&self, (host, shape, claim): Claimed<'_>) -> Option<String> {
+        if claim.old.guard == Guard::default() {
+            return None;
+        }
+        let (_, _, heir) = self.others().find(|other| {
+            let OldMatching { priority, is_wider, .. } = other.2.old.matching;
+            (is_wider || priority < claim.old.matching.priority)
+                && other.2.is_weaker_than(claim)
+                && self.receives(*other, host, shape)
+        })?;
+        let cause =
+            if heir.old.matching.is_wider { "matches more than its expression did" } else { "is more specific" };
+        Some(format!("it was protected, and {} now takes some of its requests, because it {cause}", heir.described()))
+    }
+
+    /// Checks whether an open route forwards paths that its expression did not match, and that no other route served.
+    fn widened(&self, (host, shape, claim): Claimed<'_>) -> Option<String> {
+        let is_open = claim.old.guard == Guard::default();
+        let others =
+            || self.receivers_among(host, shape, |claims| claims.iter().any(|other| !other.old.matching.is_wider));
+        (claim.old.matching.is_wider && is_open && others().iter().all(|other| other.old.guard.is_closed)).then(|| {
+            "it is open and matches more than its expression did, so it serves paths that were rejected".to_owned()
+        })
+    }
+
+    /// Whether a route receives some of the requests for this host and shape.
+    fn receives(&self, (own_host, own_shape, claim): Claimed<'_>, host: &str, shape: &str) -> bool {
+        let Some(host) = common_host(own_host, host).filter(|_| self.may_compare()) else { return false };
+        path::intersection(own_shape, shape)
+            .is_some_and(|common| self.receivers(host, &common).iter().any(|one| std::ptr::eq(one, claim)))
+    }
+
+    /// The routes that Quorate chooses from by method, for a typical path of this shape.
+    fn receivers(&self, host: &str, shape: &str) -> &'d [PathClaim] {
+        self.receivers_among(host, shape, |_| true)
+    }
+
+    fn receivers_among(&self, host: &str, shape: &str, counts: fn(&[PathClaim]) -> bool) -> &'d [PathClaim] {
+        let best = hosts_tried(host).find_map(|host| {
+            let all = self.draft.shapes_of(&host).take_while(|_| self.may_compare());
+            all.filter(|(other, claims)| counts(claims) && path::covers(other, shape))
+                .min_by_key(|(other, _)| path::rank(other))
+        });
+        best.map_or(&[], |(_, claims)| claims)
+    }
+
+    fn others(&self) -> impl Iterator<Item = Claimed<'d>> {
+        self.claims.iter().copied().take_while(|_| self.may_compare())
+    }
+
+    fn may_compare(&self) -> bool {
+        self.comparisons.replace(self.comparisons.get() + 1) < COMPARISONS_MAX
+    }
+}
+
+impl PathClaim {
+    fn is_weaker_than(&self, other: &Self) -> bool {
+        let takes_any = self.methods.is_empty() || other.methods.is_empty();
+        self.old.guard.admits_more_than(&other.old.guard)
+            && (takes_any || self.methods.iter().any(|method| other.methods.contains(method)))
+    }
+
+    fn described(&self) -> String {
+        let kind = if self.old.guard == Guard::default() { "open" } else { "less protected" };
+        format!("the {kind} route {}", self.route)
+    }
+}
+
+/// The host patterns that Quorate tries for a host, in order. The empty one matches any host.
+fn hosts_tried(host: &str) -> impl Iterator<Item = String> {
+    let wildcards = host.match_indices('.').filter_map(|(dot, _)| Some(format!("*{}", host.get(dot..)?)));
+    std::iter::once(host.to_owned()).chain(wildcards).chain([String::new()])
+}
+
+/// The narrower of two host patterns, if one contains the other.
+fn common_host<'h>(one: &'h str, other: &'h str) -> Option<&'h str> {
+    let mut orders = [(one, other), (other, one)].into_iter();
+    orders.find(|(inner, outer)| outer.is_empty() || path::is_within(inner, outer)).map(|(inner, _)| inner)
 }

@@ -1,7 +1,7 @@
 //! Routes in the draft. One source route can become several, because a route has a single rewrite whose parameters must
 //! exist in all its paths.
 
-use super::{Draft, DraftBody, DraftEntry, Guard, LostRoute, PathClaim, Section};
+use super::{Draft, DraftBody, DraftEntry, Guard, LostRoute, OldMatching, PathClaim, Section, lost::OldRoute};
 use crate::{
     answer::ResponseDraft,
     budget::{self, BYTES_PER_OUTPUT_BYTE, ITEM_BYTES},
@@ -9,7 +9,7 @@ use crate::{
     remark::{Remark, RemarkKind},
 };
 use serde_json::{Map, Value, json};
-use std::{collections::BTreeMap, sync::Arc};
+use std::{collections::BTreeMap, rc::Rc, sync::Arc};
 
 /// Paths, keyed by the hosts and the methods for which they are still free.
 type Remainders = BTreeMap<(Vec<String>, Vec<String>), Vec<PathRule>>;
@@ -30,6 +30,7 @@ pub struct RouteDraft {
     pub paths: Vec<PathRule>,
     /// Whether some of the route's paths have no equivalent and were dropped.
     pub has_lost_paths: bool,
+    pub matching: OldMatching,
     /// Empty if the route has no upstream.
     pub upstream: String,
     /// Weighted upstreams, used instead of `upstream`.
@@ -72,11 +73,16 @@ impl HeaderEdits {
 }
 
 impl Draft {
-    /// Whether `apply` protects a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
+    /// Whether `apply` protects a route.
     pub fn would_protect(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> bool {
+        self.protection_by(apply) != Guard::default()
+    }
+
+    /// How `apply` protects a route. It runs on a scratch draft, so it leaves no resources or remarks behind.
+    pub fn protection_by(&self, apply: impl FnOnce(&mut Self, &mut RouteDraft)) -> Guard {
         let mut route = RouteDraft { paths: path::below("/", None), ..RouteDraft::default() };
-        apply(&mut Self { budget: std::rc::Rc::clone(&self.budget), ..Self::new(self.source, &self.file) }, &mut route);
-        route.is_protected()
+        apply(&mut Self { budget: Rc::clone(&self.budget), ..Self::new(self.source, &self.file) }, &mut route);
+        route.protection()
     }
 
     /// Adds a route, or records why it is omitted.
@@ -88,9 +94,9 @@ impl Draft {
             route.guard.is_closed = true;
             self.say(&mut route, RemarkKind::Closed, reason);
         }
-        if route.has_lost_paths && route.is_protected() {
+        if route.has_lost_paths {
             let (name, hosts) = (route.name.clone(), route.hosts.clone());
-            self.lose(LostRoute { name, line: route.line, hosts, patterns: Vec::new() });
+            self.lose(LostRoute { name, line: route.line, hosts, patterns: Vec::new(), guard: route.protection() });
         }
         let name = self.name(Section::Routes, &route.name);
         let remainders = self.without_overlaps(&mut route, &name);
@@ -107,7 +113,8 @@ impl Draft {
             self.leave_out(Section::Routes, &name, route.remarks);
             return;
         }
-        if route.upstream.is_empty() && route.split.is_empty() && route.answer.is_none() {
+        let goes_nowhere = route.upstream.is_empty() && route.split.is_empty() && route.answer.is_none();
+        if goes_nowhere {
             route.upstream = self.nowhere();
         }
         // The order of the paths decides which part keeps the name.
@@ -116,8 +123,7 @@ impl Draft {
             let rewrite = match &route.answer {
                 Some(ResponseDraft::Redirect { .. }) => Some(rule.target()),
                 Some(ResponseDraft::Fixed { .. }) => None,
-                // A closed route forwards no requests, so its rewrites do not matter.
-                None => rule.rewrite.clone().filter(|_| !route.guard.is_closed),
+                None => rule.rewrite.clone().filter(|_| !goes_nowhere),
             };
             match parts.iter_mut().find(|(of, _)| *of == rewrite) {
                 Some((_, patterns)) => patterns.push(rule.pattern.clone()),
@@ -142,8 +148,9 @@ impl Draft {
             };
             self.entries.entry(Section::Routes).or_default().push(entry);
             if route.guard.is_closed {
-                self.closed.push(name);
-            } else if let Some(text) = policy {
+                self.closed.push(name.clone());
+            }
+            if let Some(text) = policy {
                 let policy = self.name(Section::Policies, &name);
                 let entry = DraftEntry { name: policy, body: DraftBody::Policy(text), remarks: Vec::new() };
                 self.entries.entry(Section::Policies).or_default().push(entry);
@@ -165,7 +172,9 @@ impl Draft {
     fn without_overlaps(&mut self, route: &mut RouteDraft, name: &str) -> Remainders {
         let mut remainders = Remainders::new();
         let hosts = if route.hosts.is_empty() { vec![String::new()] } else { route.hosts.clone() };
-        let is_open = !route.is_protected();
+        let file = Arc::clone(route.file.as_ref().unwrap_or(&self.file));
+        let old = Rc::new(OldRoute { file, line: route.line, guard: route.protection(), matching: route.matching });
+        let is_weaker = |other: &PathClaim| other.old.guard.admits_more_than(&old.guard);
         let mut lost: Vec<(String, String, bool)> = Vec::new();
         route.paths.retain(|rule| {
             if self.budget.is_spent() {
@@ -191,10 +200,10 @@ impl Draft {
                 }
                 others.extend(claims);
             }
-            // An open route is the one to report.
-            if let Some(other) = others.into_iter().min_by_key(|other| !other.is_open) {
+            // A weaker route is the one to report.
+            if let Some(other) = others.into_iter().min_by_key(|other| !is_weaker(other)) {
                 if other.route != name {
-                    lost.push((rule.pattern.clone(), other.route.clone(), other.is_open && !is_open));
+                    lost.push((rule.pattern.clone(), other.route.clone(), is_weaker(other)));
                 }
                 for (methods, free_hosts) in free {
                     let free_hosts = if route.hosts.is_empty() { Vec::new() } else { free_hosts };
@@ -203,7 +212,7 @@ impl Draft {
                 return false;
             }
             for host in &hosts {
-                let taking = PathClaim { methods: route.methods.clone(), route: name.to_owned(), is_open };
+                let taking = PathClaim { methods: route.methods.clone(), route: name.to_owned(), old: Rc::clone(&old) };
                 self.taken.entry(key(host)).or_default().push(taking);
             }
             true
@@ -242,9 +251,10 @@ fn cors_for_methods(mut cors: Value, methods: &[String]) -> Option<Value> {
 }
 
 impl RouteDraft {
-    /// Whether the route refuses some or all requests.
-    fn is_protected(&self) -> bool {
-        self.guard != Guard::default() || matches!(self.answer, Some(ResponseDraft::Fixed { status: 400.., .. }))
+    /// The route's access rules. A fixed error response counts as closed.
+    fn protection(&self) -> Guard {
+        let refuses = matches!(self.answer, Some(ResponseDraft::Fixed { status: 400.., .. }));
+        Guard { is_closed: self.guard.is_closed || refuses, ..self.guard.clone() }
     }
 
     fn fields(&self, patterns: &[String], rewrite: Option<String>) -> Map<String, Value> {
@@ -285,8 +295,7 @@ impl RouteDraft {
             }
         }
         self.guard.write(&mut fields);
-        // A closed route authenticates callers whatever the original did, and its limits would count nothing.
-        if !self.limits.is_empty() && !self.guard.is_closed {
+        if !self.limits.is_empty() {
             fields.insert("limits".to_owned(), json!(self.limits));
         }
         let times = [("body_bytes_max", &self.body_bytes_max), ("response_timeout", &self.response_timeout)];

@@ -22,6 +22,10 @@ pub fn apply(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope<'_
             route.remarks.push(remark(RemarkKind::Missing, zone, message));
             continue;
         };
+        if zone.word(0).ends_with("uri") && per == "route" {
+            let message = format!("limit_req_zone {name}: all paths of a route now share the limit that each had");
+            draft.remark_once(remark(RemarkKind::Changed, zone, message));
+        }
         let burst =
             limit.words.iter().find_map(|word| word.strip_prefix("burst=")).and_then(|text| text.parse::<u64>().ok());
         let waits = burst.is_some() && !limit.words.iter().any(|word| word == "nodelay");

@@ -74,11 +74,18 @@ pub fn read_all(draft: &mut Draft, shared: &NginxGlobals<'_>, scope: &BlockScope
 }
 
 /// Reports protected expressions that lose requests to a more specific open route. In nginx an expression wins over
-/// later expressions, and over all prefixes without `^~`.
+/// later expressions, and over all prefixes without `^~`. A prefix with `^~` wins over expressions.
 fn remark_overtaken(draft: &mut Draft, routes: &[(&Directive, LocationRoute)]) {
+    let has_guards = routes.iter().any(|(_, route)| route.is_guarded);
     let patterns: usize = routes.iter().map(|(_, route)| route.patterns.len()).sum();
     for (index, (location, route)) in routes.iter().enumerate() {
-        if !route.is_guarded || !location.word(0).starts_with('~') {
+        let searches_again =
+            |one: &&Directive| one.name == "rewrite" && one.word(2) != "break" && !answer::redirects(one);
+        if let Some(rewrite) = location.inside().iter().find(searches_again).filter(|_| route.is_open && has_guards) {
+            let message = "rewrite without break: the new path is no longer checked against the protected locations";
+            draft.remarks.push(remark(RemarkKind::Exposed, rewrite, message));
+        }
+        if !route.is_guarded || !location.word(0).starts_with(['~', '^']) {
             continue;
         }
         if !draft.budget.spend(route.patterns.len(), patterns * ITEM_BYTES / 4) {
@@ -86,6 +93,7 @@ fn remark_overtaken(draft: &mut Draft, routes: &[(&Directive, LocationRoute)]) {
         }
         let overtakes = routes.iter().enumerate().find(|(other_index, (other, open))| {
             let lost_in_nginx = match other.word(0) {
+                other if location.word(0) == "^~" => other.starts_with('~'),
                 "=" | "^~" => false,
                 "~" | "~*" => *other_index > index,
                 _ => true,
@@ -171,6 +179,13 @@ fn read<'a>(
     }
     rewrites(&scope, &mut paths, &mut route.remarks);
     route.paths = paths;
+    route.matching.has_string_prefixes =
+        (is_guarded || !route.methods.is_empty()) && !text.contains('$') && location.word(0) != "=";
+    route.matching.is_wider =
+        matches!(kind, LocationKind::Expression) && regex::translate(text).is_some_and(|found| found.is_wider);
+    if let Some(address) = &address {
+        remark_redirects(draft, &scope, location, text, address);
+    }
     if let Some(answer) = scope.here("return").next() {
         if let Err(reason) = answer::apply(draft, &scope, answer, &server.label, &mut route) {
             route.guard.is_closed = true;
@@ -188,6 +203,25 @@ fn read<'a>(
     let is_open = !is_guarded && !route.guard.is_closed;
     draft.put_route(route);
     Some(LocationRoute { patterns, is_guarded, is_open })
+}
+
+/// Reports the redirects that nginx sends or changes for a proxying location without being asked.
+fn remark_redirects(
+    draft: &mut Draft,
+    scope: &BlockScope<'_>,
+    location: &Directive,
+    path: &str,
+    address: &PassAddress,
+) {
+    if path.len() > 1 && path.starts_with('/') && path.ends_with('/') {
+        let message = "a request for a location without its last slash is no longer redirected to the location";
+        draft.remark_once(remark(RemarkKind::Changed, location, message));
+    }
+    let is_moved = address.path.as_ref().is_some_and(|onto| onto != path);
+    if is_moved && scope.nearest_one("proxy_redirect").is_none_or(|one| one.word(0) != "off") {
+        let message = "proxy_redirect: the Location of an upstream's redirect is not changed back to the client's path";
+        draft.remark_once(remark(RemarkKind::Changed, location, message));
+    }
 }
 
 /// Derives a route name: `orders` for `/orders/`. Includes the server's name if there are several servers.
@@ -280,7 +314,9 @@ fn paths(
         return None;
     };
     if found.is_wider && !is_guarded {
-        let message = format!("location {text}: an expression becomes whole segments, which take more paths");
+        let message = format!(
+            "location {text}: an expression becomes whole segments, which take more paths, also from other upstreams"
+        );
         remarks.push(remark(RemarkKind::Changed, location, message));
     }
     if location.word(0) == "~*" && is_guarded {

@@ -41,9 +41,11 @@ pub fn redirects(http: Lookup<'_>, name: &str) -> bool {
     node.get("redirectScheme").is_there() || inside
 }
 
-/// Whether middlewares may refuse requests, other than by a rate limit.
-pub fn protects(draft: &Draft, http: Lookup<'_>, names: &[String]) -> bool {
-    draft.would_protect(|draft, route| apply_all(draft, http, names, route))
+/// The middlewares of a router or chain. What is not a name counts as an unknown middleware.
+pub fn names(owner: Lookup<'_>) -> Vec<String> {
+    let list = owner.any_case("middlewares");
+    let items = if list.entries().next().is_some() { vec![list] } else { list.items() };
+    items.into_iter().map(|item| item.text().unwrap_or_else(|| "(not a name)".to_owned())).collect()
 }
 
 /// Applies a router's middlewares in order.
@@ -60,7 +62,7 @@ pub fn apply_all(draft: &mut Draft, http: Lookup<'_>, names: &[String], route: &
         }
         let node = http.any_case("middlewares").get(local_name(&name));
         match node.entries().next() {
-            Some(("chain", chain)) => waiting.extend(chain.any_case("middlewares").texts().into_iter().rev()),
+            Some(("chain", chain)) => waiting.extend(self::names(chain).into_iter().rev()),
             _ => apply(draft, node, &name, route),
         }
     }
@@ -83,6 +85,8 @@ fn apply(draft: &mut Draft, node: Lookup<'_>, name: &str, route: &mut RouteDraft
     draft.budget.spend(route.paths.len(), copied.len());
     match kind {
         "stripPrefix" => {
+            let message = "stripPrefix: upstreams do not get the prefix in X-Forwarded-Prefix";
+            draft.remark_once(draft.remark(RemarkKind::Changed, line, message));
             for prefix in config.get("prefixes").texts() {
                 if !draft.budget.spend(1, path::cost(&route.paths) + route.paths.len() * prefix.len()) {
                     break;
@@ -113,6 +117,14 @@ fn apply(draft: &mut Draft, node: Lookup<'_>, name: &str, route: &mut RouteDraft
         }
         "headers" => headers(draft, name, config, route),
         "rateLimit" => rate_limit(draft, name, config, route),
+        "ipAllowList" | "ipWhiteList" if !route.guard.allowed_networks.is_empty() => {
+            close(
+                draft,
+                route,
+                line,
+                format!("middleware {name}: a second list of addresses: add it to the route's policy"),
+            );
+        }
         "ipAllowList" | "ipWhiteList" => {
             route.guard.allowed_networks = config.get("sourceRange").texts();
             if route.guard.allowed_networks.is_empty() {
@@ -318,6 +330,9 @@ fn rate_limit(draft: &mut Draft, name: &str, config: Lookup<'_>, route: &mut Rou
     let rate = units.iter().find_map(|(name, length)| Some((rate(*length).filter(|rate| *rate > 0)?, name)));
     let Some((rate, unit)) = rate else {
         // Without an average the middleware limits nothing.
+        if config.any_case("average").text().is_some_and(|average| average != "0") {
+            close(draft, route, config.line(), format!("middleware {name}: {}", limit::UNREADABLE));
+        }
         return;
     };
     let burst = config.get("burst").number().unwrap_or(1).max(1);

@@ -32,6 +32,8 @@ fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft, edit
         for item in config.get(how).get("headers").items() {
             let Some(text) = item.text() else { continue };
             let (name, value) = text.split_once(':').unwrap_or((text.as_str(), ""));
+            let note = "add, append and replace always set the header, whether or not it was there";
+            plugin.remark_once(draft, route, RemarkKind::Changed, note);
             match header::to_set(name.trim(), value.trim(), value.contains("$(")) {
                 Ok(()) => drop(edits.0.insert(name.trim().to_owned(), Some(value.trim().to_owned()))),
                 Err(reason) => {

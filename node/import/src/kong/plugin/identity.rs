@@ -79,6 +79,8 @@ fn identify(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
             let names = config.get("key_names").texts();
             route.guard.key_headers = if names.is_empty() { vec!["apikey".to_owned()] } else { names };
             route.guard.methods.push("api_key".to_owned());
+            let message = "upstreams get neither the key, whatever hide_credentials said, nor Kong's X-Consumer-Username: docs/http.md lists their headers";
+            draft.remark_once(draft.remark(RemarkKind::Changed, plugin.line, message));
             if config.get("key_in_header").truth() == Some(false) {
                 plugin.close(draft, route, "keys are taken from headers alone");
             } else if config.get("key_in_query").truth() != Some(false)

@@ -18,6 +18,8 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
     for (window, seconds) in WINDOWS {
         if let Some(count) = config.get(window).number() {
             put(draft, plugin, route, window, Allowed { count, seconds }, config.get("limit_by"));
+        } else if config.get(window).is_there() {
+            plugin.close(draft, route, limit::UNREADABLE);
         }
     }
     if config.get("year").is_there() {
@@ -29,7 +31,10 @@ pub fn apply(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) 
 pub fn apply_advanced(draft: &mut Draft, plugin: &PluginUse<'_>, route: &mut RouteDraft) {
     let config = plugin.config;
     for (count, seconds) in config.get("limit").items().into_iter().zip(config.get("window_size").items()) {
-        let (Some(count), Some(seconds)) = (count.number(), seconds.number()) else { continue };
+        let (Some(count), Some(seconds)) = (count.number(), seconds.number()) else {
+            plugin.close(draft, route, limit::UNREADABLE);
+            continue;
+        };
         let window = WINDOWS.iter().find(|(_, length)| *length == seconds);
         let window = window.map_or_else(|| format!("{seconds}s"), |(window, _)| (*window).to_owned());
         put(draft, plugin, route, &window, Allowed { count, seconds }, config.get("identifier"));
@@ -45,7 +50,7 @@ fn put(
     allowed: Allowed,
     counts_by: Lookup<'_>,
 ) {
-    let Some(rule) = allowed.rule() else { return };
+    let Some(rule) = allowed.rule() else { return plugin.close(draft, route, limit::UNREADABLE) };
     // On routes without authentication, Kong counts by address.
     let is_open = route.guard.methods.is_empty();
     let per = match counts_by.text().as_deref() {
