@@ -90,7 +90,8 @@ mod tests {
     use machine::allowance::BucketId;
 
     /// The first layout. Never change it.
-    const FROZEN: &str = "";
+    const FROZEN: &str =
+        "0126903aef000101010101010101010101010101010102010108090001030401016c016105060701016c01030401016c0161050607";
 
     #[test]
     fn the_frozen_file_is_read_by_its_own_node_only_and_damage_is_named() {
