@@ -5,10 +5,12 @@ mod api_key;
 mod basic;
 mod client_certificate;
 mod introspected;
+mod spare;
 mod token;
 
 pub use api_key::{KeyCache, accepts_canary};
 pub use client_certificate::ClientCertificate;
+pub use spare::remove_spare_credentials;
 pub use token::{ASSERTION_SCHEME, KnownToken, TokenCache};
 
 use crate::{

@@ -29,7 +29,7 @@ pub use decide::{Access, AccessRequest, Denied, Rules, Stage, decide};
 pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
     API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KeyCache,
-    KnownToken, Presented, ProvenCredential, TokenCache, accepts_canary,
+    KnownToken, Presented, ProvenCredential, TokenCache, accepts_canary, remove_spare_credentials,
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};

@@ -43,8 +43,8 @@ pub(crate) fn write_head(
     let wants_websocket =
         seen.upgrade && routed.state.filters.allows_websocket(context.masks) && tunnel::is_wanted(parts);
 
-    let has_token = routed.identity.as_ref().and_then(Identity::token).is_some();
-    let keeps_token = pool.upstream().forwards_token && has_token;
+    let forwards_token = pool.upstream().forwards_token;
+    let keeps_token = forwards_token && routed.identity.as_ref().and_then(Identity::token).is_some();
     let facts = headers::ForwardedRequest {
         is_trusted: context.connection.is_trusted,
         peer: &context.connection.peer_header,
@@ -59,9 +59,10 @@ pub(crate) fn write_head(
     };
     let mut lines = can_write_raw_lines(context, routed, pool).then(PooledBuffer::take);
     headers::for_upstream(&mut parts.headers, lines.as_deref_mut(), facts);
+    let (registry, compiled) = (&context.snapshot.view.registry, &context.snapshot.plan.compiled);
+    access::remove_spare_credentials(&mut parts.headers, route, registry, compiled, forwards_token);
     let mirror = routed.state.mirror.as_ref().filter(|_| !wants_websocket);
-    let mirrored =
-        mirror.and_then(|mirror| mirror.copy(&context.connection.worker, route, &parts.headers, keeps_token));
+    let mirrored = mirror.and_then(|mirror| mirror.copy(context, routed, &parts.headers, keeps_token));
     headers::remove_named(&mut parts.headers, &pool.upstream().remove_headers);
     route.headers().request.apply(&mut parts.headers);
     routed.state.filters.ask(context.masks, &mut parts.headers);

@@ -71,7 +71,11 @@ pub(crate) async fn read(
     let patience = context.connection.worker.shared.settings.caps.header_read_timeout;
     let reading = timeout(patience, Limited::new(body, FORM_BYTES_MAX).collect()).await;
     let body = reading.ok().and_then(Result::ok).ok_or_else(|| malformed("the form is too long, or timed out"))?;
-    let form = ExchangeForm::read(&Zeroizing::new(body.to_bytes().to_vec()))?;
+    let body = Zeroizing::new(body.to_bytes().to_vec());
+    if context.route().and_then(|route| route.body_bytes_max).is_some_and(|most| body.len() as u64 > most) {
+        return Err(Rejection::new(ProblemType::RequestTooLarge, "over-its-limit"));
+    }
+    let form = ExchangeForm::read(&body)?;
 
     let route = context.route.and_then(|route| context.snapshot.plan.compiled.routes.get(route));
     let places = route.map(|route| Arc::clone(&route.key_headers)).unwrap_or_default();

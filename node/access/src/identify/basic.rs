@@ -48,6 +48,14 @@ pub(super) fn identify(
     Ok((api_key::check(rules.view, key, Some(&hash), now)?, CredentialLocation::Authorization))
 }
 
+/// Whether the request has Basic credentials of a known user, whatever the password.
+pub(super) fn names_user(headers: &HeaderMap, registry: &machine::Registry) -> bool {
+    authorization(headers).is_ok_and(|shown| {
+        let user = shown.split(|byte| *byte == b':').next().unwrap_or_default();
+        str::from_utf8(user).is_ok_and(|user| registry.key_of_user(user).is_some())
+    })
+}
+
 /// The decoded `user:password`.
 fn authorization(headers: &HeaderMap) -> Result<Zeroizing<Vec<u8>>, &'static str> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();

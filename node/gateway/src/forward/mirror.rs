@@ -4,10 +4,10 @@
 use super::{
     background::{self, BackgroundError},
     body::UploadBody,
-    headers,
+    caller_token, headers,
     pool::UpstreamPool,
 };
-use crate::{Worker, context::RequestContext};
+use crate::{Worker, context::RequestContext, routed::RoutedRequest};
 use access::CDN_LOOP;
 use http::{HeaderMap, Method, Request, Uri, Version, header};
 use http_body_util::BodyExt;
@@ -66,12 +66,13 @@ impl Mirror {
     /// primary upstream. `None` if this request is not mirrored.
     pub(crate) fn copy(
         self: &Arc<Self>,
-        worker: &Worker,
-        route: &CompiledRoute,
+        context: &RequestContext,
+        routed: &RoutedRequest<'_>,
         fields: &HeaderMap,
         holds_token: bool,
     ) -> Option<Box<MirroredRequest>> {
-        if worker.random.next() % 100 >= u64::from(self.percent) {
+        let (route, snapshot) = (routed.route, &context.snapshot);
+        if context.connection.worker.random.next() % 100 >= u64::from(self.percent) {
             return None;
         }
         let upstream = self.pool.upstream();
@@ -79,11 +80,14 @@ impl Mirror {
         if holds_token && !upstream.forwards_token {
             fields.remove(header::AUTHORIZATION);
         }
+        let (registry, compiled) = (&snapshot.view.registry, &snapshot.plan.compiled);
+        access::remove_spare_credentials(&mut fields, route, registry, compiled, upstream.forwards_token);
         headers::remove_named(&mut fields, &upstream.remove_headers);
         route.headers().request.apply(&mut fields);
         if let Some(credential) = self.pool.targets().credential() {
             credential.write(&mut fields).ok()?;
         }
+        caller_token::write(context, &self.pool, routed.identity.as_ref(), &mut fields).ok()?;
         Some(Box::new(MirroredRequest { mirror: Arc::clone(self), headers: fields }))
     }
 }

@@ -322,3 +322,33 @@ async fn streams_end_with_their_consumer_signing_key_or_audience() {
         .await;
     assert_cut(of_other_key).await;
 }
+
+#[tokio::test]
+async fn a_second_credential_does_not_reach_the_upstream() {
+    use machine::key::{ImportedKey, KeyId};
+    let upstream = Upstream::echo().await;
+    let mut cluster = start(&upstream).await;
+    let (consumer, hash) = (Name::new("acme").unwrap(), access::credential::hash_of_text("legacy"));
+    let key = ImportedKey { id: KeyId([1; 10]), consumer, label: None, scopes: [].into(), hash, not_after: None };
+    cluster.command(Command::ImportKeys(vec![key])).await;
+    let (alice, foreign) = (token(json!({})), token(json!({ "iss": "https://upstream.test" })));
+    for (methods, upstream, key, token, forwarded) in [
+        ("[api_key, token]", "u", "legacy", &alice, [false, false]),
+        ("[token, api_key]", "u", "legacy", &alice, [false, false]),
+        ("{ all: [token, api_key] }", "u", "legacy", &alice, [false, false]),
+        ("{ all: [token, api_key] }", "trusting", "legacy", &alice, [false, true]),
+        ("[api_key, token]", "u", "legacy", &foreign, [false, true]),
+        ("[token, api_key]", "u", "of-the-upstream", &alice, [true, false]),
+    ] {
+        cluster
+            .apply(&format!(
+                "routes: {{ r: {{ paths: [/r], upstream: {upstream}, authenticate: {methods}, policies: off }} }}"
+            ))
+            .await;
+        let mut request = call("/r", token);
+        request.headers_mut().insert("x-api-key", key.parse().unwrap());
+        let reply = ask(cluster.address(), request).await;
+        assert_eq!(reply.status, 200);
+        assert_eq!(["x-api-key", "authorization"].map(|name| reply.received(name).is_some()), forwarded, "{methods}");
+    }
+}

@@ -84,7 +84,9 @@ async fn exchanges_share_the_limits_of_the_first_credential() {
     let key = cluster.create_key("acme", None, &[]).await;
     // A provider's token cannot claim a key's quota.
     let alice = token(json!({ "quorate_sources": [{ "key": key.id().to_string() }] }));
-    for (first, paths) in [(alice, &["/claim"][..]), (key.text().to_string(), &["/key"])] {
+    for (first, paths) in
+        [(alice, &["/key", "/consumer", "/claim"][..]), (key.text().to_string(), &["/key", "/consumer"])]
+    {
         let second = exchange(&cluster, &first, "").await.unwrap();
         let third = exchange(&cluster, &second, "").await.unwrap();
         for path in paths {
@@ -140,4 +142,22 @@ async fn the_end_of_an_overlap_cuts_the_stream_of_an_exchanged_token() {
     assert_open(&mut body).await;
     cluster.clock.wall_ms.fetch_add(3_000, Ordering::SeqCst);
     assert_cut(body).await;
+}
+
+#[tokio::test]
+async fn a_mirror_gets_an_identity_token_of_its_own() {
+    let (sender, mut copies) = tokio::sync::mpsc::channel(1);
+    let mirror = Upstream::start(move |request: Request<_>| {
+        sender.try_send(request.headers().clone()).unwrap();
+        echo(request)
+    })
+    .await;
+    let upstream = Upstream::echo().await;
+    let mut cluster = exchanging(&upstream).await;
+    let upstreams = format!("upstreams: {{ m: {{ targets: ['{}'], identity_token: gateway }} }}", mirror.url());
+    let routes = "routes: { r: { paths: [/r], upstream: u, mirror: { upstream: m }, authenticate: [token] } }";
+    cluster.apply(&format!("{upstreams}\n{routes}")).await;
+    assert_eq!(status(&cluster, "/r", &token(json!({}))).await, 200);
+    let copy = soon("the copy", copies.recv()).await.unwrap();
+    assert_eq!(claims_of(copy["x-quorate-identity"].to_str().unwrap())["aud"], "m");
 }

@@ -1,0 +1,71 @@
+//! Credentials that a request carries beside the one that identified its caller. The upstream's operator could use them,
+//! so they are not forwarded. A credential that the gateway does not know may be the upstream's own, and stays.
+
+use super::basic;
+use crate::credential::hash_of_text;
+use http::{HeaderMap, HeaderName, HeaderValue, header::AUTHORIZATION};
+use machine::Registry;
+use resources::{
+    compile::{ClaimSource, Compiled, CompiledRoute},
+    document::Method,
+};
+
+/// Removes the credentials of all of a route's methods, except tokens if `keeps_token` is set. Does nothing on a route
+/// with a single method. The caller removes the accepted credential, and all keys in Quorate's own format.
+#[inline]
+pub fn remove_spare_credentials(
+    headers: &mut HeaderMap,
+    route: &CompiledRoute,
+    registry: &Registry,
+    compiled: &Compiled,
+    keeps_token: bool,
+) {
+    if let [Method::All(_)] | [_, _, ..] = route.authenticate.methods() {
+        remove_all(headers, route, registry, compiled, keeps_token);
+    }
+}
+
+#[inline(never)]
+fn remove_all(
+    headers: &mut HeaderMap,
+    route: &CompiledRoute,
+    registry: &Registry,
+    compiled: &Compiled,
+    keeps_token: bool,
+) {
+    for method in route.authenticate.methods().iter().flat_map(Method::each) {
+        match method {
+            Method::ApiKey if !registry.keys_by_hash.is_empty() => {
+                for place in route.key_headers.iter() {
+                    remove_if(headers, &place.name, |value| {
+                        place
+                            .credential(value.as_bytes())
+                            .is_some_and(|key| registry.key_of_hash(&hash_of_text(&key)).is_some())
+                    });
+                }
+            }
+            Method::Token(only) if !keeps_token => remove_if(headers, &AUTHORIZATION, |value| {
+                token_in(value).is_some_and(|token| match tokens::claimed_issuer(token) {
+                    Some(named) => compiled.issuers.iter().any(|issuer| *issuer.settings.issuer == *named),
+                    None => compiled.introspections.iter().any(|one| {
+                        matches!(one.source, ClaimSource::Server(_))
+                            && only.as_ref().is_none_or(|only| *only == one.issuer.settings.name)
+                    }),
+                })
+            }),
+            Method::Basic if basic::names_user(headers, registry) => drop(headers.remove(AUTHORIZATION)),
+            _ => {}
+        }
+    }
+}
+
+fn token_in(value: &HeaderValue) -> Option<&str> {
+    let (scheme, token) = value.to_str().ok()?.split_once(' ')?;
+    (scheme.eq_ignore_ascii_case("bearer") || scheme.eq_ignore_ascii_case("dpop")).then(|| token.trim())
+}
+
+fn remove_if(headers: &mut HeaderMap, name: &HeaderName, is_credential: impl Fn(&HeaderValue) -> bool) {
+    if headers.get_all(name).iter().any(is_credential) {
+        headers.remove(name);
+    }
+}
