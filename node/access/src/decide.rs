@@ -192,7 +192,7 @@ pub fn decide<'s>(
     let (is_permitted, policy) = authorize::is_permitted(rules.cache, route, identity.as_ref(), &facts);
     denied.policy = policy;
     let permitted = if is_permitted {
-        readings::authorize(compiled, rules.cache, readings, identity.as_ref(), &facts)
+        readings::authorize(compiled, rules.cache, route, readings, identity.as_ref(), &facts)
     } else {
         Err(Rejection::new(ProblemType::Forbidden, "not-permitted"))
     };

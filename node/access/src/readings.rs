@@ -10,7 +10,10 @@ use crate::{
 };
 use http::Method;
 use parking_lot::Mutex;
-use resources::{compile::Compiled, table::RouteMatch};
+use resources::{
+    compile::{Compiled, CompiledRoute},
+    table::RouteMatch,
+};
 use strict_http::path::{self, PathError, ambiguity};
 
 /// Longer ambiguous paths are rejected: each of about a dozen interpretations costs a route lookup and a policy
@@ -60,10 +63,12 @@ pub(crate) fn find(
     ambiguity::readings(&target.path).into_iter().map(read).collect()
 }
 
-/// Rejects a request if the caller is not permitted one of the interpretations of its path.
+/// Rejects a request if the caller is not permitted one of the interpretations of its path, or if one of them has
+/// a guard that the request's `own` route lacks.
 pub(crate) fn authorize(
     compiled: &Compiled,
     cache: Option<&Mutex<DecisionCache>>,
+    own: &CompiledRoute,
     readings: Vec<PathReading>,
     identity: Option<&Identity>,
     facts: &RequestFacts<'_>,
@@ -77,6 +82,9 @@ pub(crate) fn authorize(
             && authorize::is_permitted(cache, route, identity, &RequestFacts { path: &path, ..*facts }).0;
         if !is_permitted {
             return Err(Rejection::new(ProblemType::Forbidden, "not-permitted-as-read"));
+        }
+        if !own.has_guards_of(route) {
+            return Err(Rejection::new(ProblemType::Forbidden, "guarded-as-read"));
         }
     }
     Ok(())

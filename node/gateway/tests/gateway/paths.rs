@@ -278,3 +278,31 @@ async fn an_upstream_cannot_set_the_gateways_headers() {
         assert_eq!(reply.headers.get_all("date").iter().count(), 1);
     }
 }
+
+#[tokio::test]
+async fn another_reading_cannot_escape_the_guards_of_its_route() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = Cluster::start(&resources(&upstream.url())).await;
+    cluster.apply("limits: { l: { rate: 100/s, per: ip, scope: node } }\nschemas: { s: { type: object } }").await;
+    let mut status = async |outer: &str, inner: &str| {
+        let both = "authenticate: [none], paths_may_hold: [semicolon]";
+        let outer = format!("outer: {{ paths: ['/o/{{*rest}}'], {both}, {outer} }}");
+        cluster.apply(&format!("routes: {{ {outer}, inner: {{ paths: [/o/people/7], {both}, {inner} }} }}")).await;
+        over_http1(&cluster, "none", "/o/people;v=1/7").await.0
+    };
+    for guard in [
+        "mask: [{ fields: [ssn] }]",
+        "firewall: {}",
+        "validate: { body: s }",
+        "limits: [l]",
+        "body_bytes_max: 10",
+        "headers: { response: { remove: [X-Backend] } }",
+    ] {
+        let guarded = format!("upstream: u, {guard}");
+        assert_eq!(status("upstream: u", &guarded).await, 403, "{guard}");
+        assert_ne!(status(&guarded, &guarded).await, 403, "{guard}");
+    }
+    assert_eq!(status("upstream: u", "respond: { status: 404 }").await, 403);
+    assert_eq!(status("upstream: u, on_revoke: finish", "upstream: u").await, 403);
+    assert_eq!(status("upstream: u, limits: [l]", "upstream: u").await, 200);
+}

@@ -1,0 +1,66 @@
+//! Compares the guards of two routes, for a request that matched one and that an upstream may read as the other.
+
+use super::CompiledRoute;
+use crate::document::{HeaderChanges, Route};
+
+impl CompiledRoute {
+    /// Whether this route applies every guard of `other`, apart from authentication and policies.
+    #[must_use]
+    pub fn has_guards_of(&self, other: &Self) -> bool {
+        let forwards = |route: &Self| !matches!(route.upstream, Ok(None));
+        if self.index == other.index || !forwards(self) {
+            return true;
+        }
+        let own = &*self.source.1;
+        // Every field is named, so that a new one does not compile until it is classified here.
+        let Route {
+            headers,
+            mask,
+            validate,
+            firewall,
+            limits,
+            cost,
+            limit_messages,
+            cache,
+            // Compared below in their compiled form, which includes the defaults.
+            destination: _,
+            when_isolated: _,
+            on_revoke: _,
+            body_bytes_max: _,
+            // Checked for each reading by the crate `access`.
+            hosts: _,
+            paths: _,
+            methods: _,
+            paths_may_hold: _,
+            authenticate: _,
+            policies: _,
+            attributes: _,
+            // Not guards.
+            split_by: _,
+            split_return: _,
+            mirror: _,
+            rewrite: _,
+            cors: _,
+            deprecated: _,
+            key_headers: _,
+            translate: _,
+            response_timeout: _,
+            priority: _,
+        } = &*other.source.1;
+        let changes = |own: &HeaderChanges, other: &HeaderChanges| other.0.iter().all(|change| own.0.contains(change));
+        let is_charged_alike = own.cost == *cost && (own.limit_messages || !limit_messages);
+        // A fixed response is a usual way to block a path.
+        forwards(other)
+            && changes(&own.headers.request, &headers.request)
+            && changes(&own.headers.response, &headers.response)
+            // Policies may lift a mask on one route and not on the other.
+            && mask.iter().all(|mask| mask.unless_permitted.is_none() && own.mask.contains(mask))
+            && (validate.is_none() || own.validate == *validate)
+            && (firewall.is_none() || own.firewall == *firewall)
+            && limits.iter().all(|limit| is_charged_alike && own.limits.contains(limit))
+            && (!self.shares_responses() || own.cache == *cache)
+            && (other.serves_isolated || !self.serves_isolated)
+            && (self.cuts_on_revoke || !other.cuts_on_revoke)
+            && other.body_bytes_max.is_none_or(|other| self.body_bytes_max.is_some_and(|own| own <= other))
+    }
+}
