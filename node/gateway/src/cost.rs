@@ -84,6 +84,8 @@ pub(crate) struct MeteredCall {
     costs: SmallVec<[CallCost; 1]>,
     /// `None` until the response begins, and if no cost is [`CostKnown::AtEnd`].
     answer: Option<Box<SeenResponse>>,
+    /// The last target to which no connection could be opened.
+    pub(crate) unreachable: Option<Arc<str>>,
 }
 
 /// A call together with the costs of its route. The call does not own them, which saves it a reference count.
@@ -571,8 +573,10 @@ pub(crate) fn may_have_reached(context: &RequestContext) -> bool {
     // A route without an upstream does the work itself.
     let has_responded =
         || context.problem.is_none() && context.route().is_some_and(|route| matches!(route.upstream, Ok(None)));
+    // The context names a target once the request is sent to it, or once connecting to it has failed.
+    let is_sent = context.call.as_ref().is_some_and(|call| context.upstream != call.unreachable);
     context.is_admitted()
-        && (context.upstream.is_some() || has_responded())
+        && (is_sent || has_responded())
         && !matches!(context.cached, Some(CacheUse::Hit | CacheUse::Stale))
         && match context.problem {
             Some(ProblemType::Overloaded | ProblemType::UpstreamUnavailable { sent: false }) => false,

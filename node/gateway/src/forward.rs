@@ -332,6 +332,9 @@ fn not_connected(context: &mut RequestContext, pool: &UpstreamPool, error: &Conn
         shared.target_checks.notify_one();
     }
     context.upstream = pool.upstream().targets.get(target).map(|target| target.text.clone());
+    if let Some(call) = &mut context.call {
+        call.unreachable.clone_from(&context.upstream);
+    }
     context.leave_failed(reason);
 }
 
