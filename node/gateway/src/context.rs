@@ -244,11 +244,10 @@ impl RequestContext {
         denied.rejection
     }
 
-    /// Records the caller's identity.
+    /// Records the caller's identity. For an exchanged token, it is that of the original credential.
     pub(crate) fn identified(&mut self, identity: &Identity) {
-        self.consumer = identity.caller.consumer().cloned();
-        self.subject = identity.token().and_then(|known| known.subject()).cloned();
-        self.key = None;
+        self.consumer = identity.counted_consumer().cloned();
+        self.subject = identity.token().and_then(|known| known.counted_subject()).cloned();
         self.key_end = None;
         if let Some((key, shown)) = identity.credential.key() {
             let Worker { shared, key_uses, .. } = &*self.connection.worker;
@@ -258,6 +257,8 @@ impl RequestContext {
                 let notice_ms = u64::try_from(shared.settings.key_notice.as_millis()).unwrap_or(u64::MAX);
                 key.is_ending(*end, notice_ms, shared.clock.time().wall)
             });
+        } else {
+            self.key = identity.key_id();
         }
     }
 

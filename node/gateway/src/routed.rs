@@ -160,8 +160,8 @@ impl RoutedRequest<'_> {
         let token = self.identity.as_ref().and_then(Identity::token);
         SubjectInputs {
             key: context.key,
-            consumer: self.caller().and_then(Caller::consumer),
-            subject: token.and_then(|known| known.subject()).map(|subject| &**subject),
+            consumer: self.identity.as_ref().and_then(Identity::counted_consumer),
+            subject: token.and_then(|known| known.counted_subject()).map(|subject| &**subject),
             token: token.map(|known| &known.token),
             route: &self.route.name,
             client: context.client,

@@ -14,6 +14,7 @@ mod client_identity;
 mod cors;
 mod deprecated;
 mod destination;
+mod guards;
 mod introspection;
 mod issuer;
 mod limit;

@@ -20,7 +20,7 @@ pub fn remove_spare_credentials(
     compiled: &Compiled,
     keeps_token: bool,
 ) {
-    if let [Method::All(_)] | [_, _, ..] = route.authenticate.methods() {
+    if route.authenticate.methods().len() > 1 {
         remove_all(headers, route, registry, compiled, keeps_token);
     }
 }

@@ -335,8 +335,7 @@ async fn a_second_credential_does_not_reach_the_upstream() {
     for (methods, upstream, key, token, forwarded) in [
         ("[api_key, token]", "u", "legacy", &alice, [false, false]),
         ("[token, api_key]", "u", "legacy", &alice, [false, false]),
-        ("{ all: [token, api_key] }", "u", "legacy", &alice, [false, false]),
-        ("{ all: [token, api_key] }", "trusting", "legacy", &alice, [false, true]),
+        ("[token, api_key]", "trusting", "legacy", &alice, [false, true]),
         ("[api_key, token]", "u", "legacy", &foreign, [false, true]),
         ("[token, api_key]", "u", "of-the-upstream", &alice, [true, false]),
     ] {

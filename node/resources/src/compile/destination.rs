@@ -1,7 +1,5 @@
 //! The destination of a route's requests: the path sent to the upstream, or the URL of a redirect.
 
-mod guards;
-
 use super::{Compiled, CompiledRoute, CompiledUpstream, Read};
 use crate::document::{Destination, Redirect, Route};
 use machine::Name;
