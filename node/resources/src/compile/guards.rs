@@ -25,6 +25,7 @@ impl CompiledRoute {
             // Compared below in their compiled form, which includes the defaults.
             destination: _,
             when_isolated: _,
+            isolated_max: _,
             on_revoke: _,
             body_bytes_max: _,
             // Checked for each reading by the crate `access`.
@@ -59,8 +60,13 @@ impl CompiledRoute {
             && (firewall.is_none() || own.firewall == *firewall)
             && limits.iter().all(|limit| is_charged_alike && own.limits.contains(limit))
             && (!self.shares_responses() || own.cache == *cache)
-            && (other.serves_isolated || !self.serves_isolated)
+            && (!self.serves_isolated || (other.serves_isolated && is_within(self.isolated_max, other.isolated_max)))
             && (self.cuts_on_revoke || !other.cuts_on_revoke)
-            && other.body_bytes_max.is_none_or(|other| self.body_bytes_max.is_some_and(|own| own <= other))
+            && is_within(self.body_bytes_max, other.body_bytes_max)
     }
+}
+
+/// Whether the maximum `own` is at least as strict as `other`. `None` is no maximum.
+fn is_within<T: Ord>(own: Option<T>, other: Option<T>) -> bool {
+    other.is_none_or(|other| own.is_some_and(|own| own <= other))
 }
