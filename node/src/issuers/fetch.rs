@@ -98,7 +98,8 @@ impl Fetcher {
             .method(Method::GET)
             .uri(path)
             .header(header::HOST, &target.authority)
-            .header(header::ACCEPT, "application/json")
+            // The Kubernetes API server offers its keys only in the second type.
+            .header(header::ACCEPT, "application/json, application/jwk-set+json")
             .header(header::USER_AGENT, "quorate")
             .body(Full::default())
             .map_err(|error| failed(error.to_string()))?;

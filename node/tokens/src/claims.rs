@@ -136,9 +136,14 @@ impl fmt::Display for ClaimPath {
     }
 }
 
+/// A claim, unless it is absent or `null`, which some serializers write for an absent one.
+fn given<'c, 't>(claims: &'c Members<'t>, name: &str) -> Option<&'c Json<'t>> {
+    claims.get(name).filter(|value| !matches!(value, Json::Null))
+}
+
 /// Reads an optional claim that must be a string.
 pub(crate) fn text<'c>(claims: &'c Members<'_>, name: &'static str) -> Result<Option<&'c str>, TokenError> {
-    claims.get(name).map(|value| value.as_text().ok_or(TokenError::ClaimType(name))).transpose()
+    given(claims, name).map(|value| value.as_text().ok_or(TokenError::ClaimType(name))).transpose()
 }
 
 /// Reads a claim that revocations match on. A value longer than a revocation can hold is rejected, because it could not
@@ -152,7 +157,7 @@ fn revocable<'c>(claims: &'c Members<'_>, name: &'static str) -> Result<Option<&
 
 /// Seconds since 1970, maybe with a fraction (RFC 7519, section 2).
 pub(crate) fn date(claims: &Members<'_>, name: &'static str) -> Result<Option<Wall>, TokenError> {
-    let Some(value) = claims.get(name) else { return Ok(None) };
+    let Some(value) = given(claims, name) else { return Ok(None) };
     let seconds = if let Json::Number(number) = value { number.as_f64() } else { None };
     let seconds = seconds.filter(|seconds| (0.0..=DATE_MAX).contains(seconds));
     let seconds = seconds.ok_or(TokenError::ClaimType(name))?;
@@ -197,7 +202,11 @@ pub(crate) fn check<'c>(
 /// Checks that `aud`, a string or a list of strings, contains one of our audiences.
 pub(crate) fn check_audience(claims: &Members<'_>, ours: &[String]) -> Result<(), TokenError> {
     let is_ours = |audience: &str| ours.iter().any(|ours| ours == audience);
-    let named = match claims.get("aud") {
+    let named = match given(claims, "aud") {
+        // Amazon Cognito names the app client in the `aud` of ID tokens, but in the `client_id` of access tokens.
+        None if claims.get("token_use").and_then(Json::as_text) == Some("access") => {
+            is_ours(text(claims, "client_id")?.ok_or(TokenError::ClaimMissing("aud"))?)
+        }
         None => return Err(TokenError::ClaimMissing("aud")),
         Some(Json::Text(audience)) => is_ours(audience),
         Some(list @ Json::List(_)) => texts(list).ok_or(TokenError::ClaimType("aud"))?.into_iter().any(is_ours),
@@ -244,20 +253,37 @@ pub(crate) fn is_unverified(claims: &Members<'_>, path: &str, value: &str) -> bo
 
 /// The roles that the token lists.
 pub(crate) fn roles(claims: &Members<'_>, settings: &IssuerSettings) -> Result<Vec<Box<str>>, TokenError> {
-    match settings.roles.find(claims) {
-        None | Some(Json::Null) => Ok(Vec::new()),
-        Some(value) => {
-            let roles = texts(value).ok_or(TokenError::MappedClaimType)?;
-            Ok(roles.into_iter().map(Into::into).collect())
+    let roles = match settings.roles.find(claims) {
+        None | Some(Json::Null) => Some(Vec::new()),
+        Some(Json::Text(role)) => Some(vec![(**role).into()]),
+        Some(Json::List(items)) => items.iter().filter(|item| !is_disabled(item)).map(role).collect(),
+        // Zitadel maps each role to the organizations that grant it.
+        Some(Json::Object(roles)) => {
+            roles.iter().map(|(name, grants)| Members::of(grants).map(|_| name.into())).collect()
         }
-    }
+        Some(_) => None,
+    };
+    roles.ok_or(TokenError::MappedClaimType)
+}
+
+/// An item of a list of roles. Casdoor lists objects, whose names are unique only within their owner.
+fn role(item: &Json<'_>) -> Option<Box<str>> {
+    let Json::Object(role) = item else { return item.as_text().map(Into::into) };
+    let name = role.get("name")?.as_text()?;
+    Some(
+        role.get("owner").and_then(Json::as_text).map_or_else(|| name.into(), |owner| format!("{owner}/{name}").into()),
+    )
+}
+
+fn is_disabled(role: &Json<'_>) -> bool {
+    matches!(Members::of(role).and_then(|role| role.get("isEnabled")), Some(Json::Bool(false)))
 }
 
 /// The token's scopes: a list, or one space-separated string (RFC 8693, section 4.2).
 pub(crate) fn scopes(claims: &Members<'_>, settings: &IssuerSettings) -> Result<Vec<Box<str>>, TokenError> {
     let found = match &settings.scopes {
         Some(path) => path.find(claims),
-        None => claims.get("scope").or_else(|| claims.get("scp")),
+        None => given(claims, "scope").or_else(|| claims.get("scp")),
     };
     match found {
         None | Some(Json::Null) => Ok(Vec::new()),
@@ -271,7 +297,7 @@ pub(crate) fn scopes(claims: &Members<'_>, settings: &IssuerSettings) -> Result<
 
 /// Reads `cnf`. An unknown confirmation method cannot be proved, so the token is rejected.
 pub(crate) fn confirmation(claims: &Members<'_>) -> Result<Option<Confirmation>, TokenError> {
-    let members = match claims.get("cnf") {
+    let members = match given(claims, "cnf") {
         None => return Ok(None),
         Some(Json::Object(members)) => members,
         Some(_) => return Err(TokenError::ClaimType("cnf")),
@@ -280,9 +306,11 @@ pub(crate) fn confirmation(claims: &Members<'_>) -> Result<Option<Confirmation>,
         let bytes = value.as_text().and_then(|text| URL_SAFE_NO_PAD.decode(text).ok());
         bytes.and_then(|bytes| bytes.try_into().ok()).ok_or(TokenError::ClaimType("cnf"))
     };
-    match (members.get("jkt"), members.get("x5t#S256"), members.len()) {
-        (Some(thumbprint), None, 1) => Ok(Some(Confirmation::Key(digest(thumbprint)?))),
-        (None, Some(sha256), 1) => Ok(Some(Confirmation::Certificate(digest(sha256)?))),
+    // Members that are no confirmation method are ignored (RFC 7800, section 3.1). Keycloak adds one.
+    let has_other = ["jwk", "jwe", "jku", "kid"].iter().any(|name| given(members, name).is_some());
+    match (given(members, "jkt"), given(members, "x5t#S256"), has_other) {
+        (Some(thumbprint), None, false) => Ok(Some(Confirmation::Key(digest(thumbprint)?))),
+        (None, Some(sha256), false) => Ok(Some(Confirmation::Certificate(digest(sha256)?))),
         _ => Err(TokenError::ClaimType("cnf")),
     }
 }

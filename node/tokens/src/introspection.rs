@@ -27,6 +27,7 @@ pub fn introspected(answer: &[u8], issuer: &TrustedIssuer, now: Wall) -> Result<
     if claims.remove("active") != Some(Value::Bool(true)) {
         return Err(TokenError::Inactive);
     }
+    claims.retain(|_, value| !value.is_null());
     // Fill in claims that a token must have but a response may omit.
     let end = (now.0 / 1_000).saturating_add(LIFE_S);
     claims.entry("iss").or_insert_with(|| json!(*settings.issuer));
@@ -105,6 +106,7 @@ mod tests {
             (&[][..], active.clone(), "alice until +86430s"),
             (&[][..], with(json!({ "exp": 1_800_000_600 })), "alice until +630s"),
             (&[][..], with(json!({ "exp": 1_799_999_000 })), "expired-token"),
+            (&[][..], with(json!({ "exp": null, "iss": null, "jti": null })), "alice until +86430s"),
             (&[][..], json!({ "active": false }), "inactive-token"),
             (&[][..], json!({ "active": "true", "sub": "alice" }), "inactive-token"),
             (&[][..], json!({ "sub": "alice" }), "inactive-token"),

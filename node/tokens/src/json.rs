@@ -68,8 +68,8 @@ impl<'t> Members<'t> {
         self.0.iter().map(|(name, _)| &**name)
     }
 
-    pub(crate) const fn len(&self) -> usize {
-        self.0.len()
+    pub(crate) fn iter(&self) -> impl Iterator<Item = (&str, &Json<'t>)> {
+        self.0.iter().map(|(name, value)| (&**name, value))
     }
 
     fn to_map(&self) -> Map<String, Value> {

@@ -353,3 +353,26 @@ fn an_unverified_address_names_no_consumer() {
         assert_eq!(token.is_unverified(path, value), !is_named, "{more}");
     }
 }
+
+#[test]
+fn claims_are_read_in_the_shapes_that_providers_use() {
+    let issuer = corp(&SIGNER.key_set());
+    let read = |more: Value| judge(&issuer, &token_with(&more));
+    assert!(read(json!({ "jti": null, "nbf": null, "iat": null, "cnf": null })).is_ok());
+    assert_eq!(read(json!({ "exp": null })).err(), Some(TokenError::ClaimMissing("exp")));
+
+    let keycloak = read(json!({ "cnf": { "jkt": base64([7; 32]), "kc-jkt-type": "DPoP" } })).unwrap();
+    assert_eq!(keycloak.confirmation, Some(Confirmation::Key([7; 32])));
+    assert!(read(json!({ "cnf": { "jkt": base64([7; 32]), "kid": "other" } })).is_err());
+
+    let cognito =
+        |aud: Value, kind, client| read(json!({ "aud": aud, "token_use": kind, "client_id": client })).is_ok();
+    assert!(cognito(Value::Null, "access", "orders"));
+    assert!(!cognito(Value::Null, "access", "billing") && !cognito(Value::Null, "id", "orders"));
+    assert!(!cognito(json!("billing"), "access", "orders"));
+
+    let zitadel = read(json!({ "roles": { "reader": { "1": "org.example" } } })).unwrap();
+    assert_eq!(texts(&zitadel.roles), ["reader"]);
+    let casdoor = json!([{ "owner": "org", "name": "sales" }, { "name": "admin", "isEnabled": false }]);
+    assert_eq!(texts(&read(json!({ "roles": casdoor })).unwrap().roles), ["org/sales"]);
+}
