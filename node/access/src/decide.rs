@@ -175,7 +175,7 @@ pub fn decide<'s>(
         Ok(identified) => identified,
         Err(unidentified) => {
             denied.token = unidentified.token;
-            let rejection = unidentified.rejection().challenging(&route.authenticate);
+            let rejection = unidentified.rejection().challenging(&route.authenticate, &route.key_headers);
             denied.pending = unidentified.pending;
             return Err(denied.because(rejection));
         }

@@ -4,7 +4,10 @@
 use crate::identify::reason;
 use bytes::Bytes;
 use http::{HeaderValue, Response, StatusCode, header};
-use resources::document::{Authenticate, Method};
+use resources::{
+    document::{Authenticate, Method},
+    key_header::KeyHeader,
+};
 use std::borrow::Cow;
 
 /// A reason for the gateway to send its own error response. The names are public and stable.
@@ -212,10 +215,17 @@ impl Rejection {
 
     /// Sets the challenge from the route's authentication methods.
     #[must_use]
-    pub fn challenging(mut self, authenticate: &Authenticate) -> Self {
+    pub fn challenging(mut self, authenticate: &Authenticate, key_headers: &[KeyHeader]) -> Self {
         let mut methods = authenticate.methods().iter().flat_map(Method::each);
-        if methods.clone().any(|method| *method == Method::Basic) {
-            let takes_others = methods.any(|method| !matches!(method, Method::Basic | Method::ClientCertificate));
+        // Clients such as git send a key as a password only after a Basic challenge.
+        let is_basic =
+            |place: &KeyHeader| place.name == header::AUTHORIZATION && place.scheme.as_deref() == Some("basic");
+        let has_basic_keys = key_headers.iter().any(is_basic);
+        if methods.clone().any(|method| *method == Method::Basic || (*method == Method::ApiKey && has_basic_keys)) {
+            let takes_others = methods.any(|method| match method {
+                Method::ApiKey => !key_headers.iter().all(is_basic),
+                other => !matches!(other, Method::Basic | Method::ClientCertificate),
+            });
             self.challenge = if takes_others { Challenge::Either } else { Challenge::Basic };
         }
         self

@@ -120,3 +120,19 @@ async fn password_guessing_leaves_hash_capacity_for_others() {
     let same = clients.into_iter().map(async |mut client| client.ask(call("/till", "till-8", PASSWORD)).await.status);
     assert!(join_all(same).await.iter().all(|status| *status == 200));
 }
+
+#[tokio::test]
+async fn a_route_that_takes_keys_as_passwords_offers_basic() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = Cluster::start(&crate::harness::resources(&upstream.url())).await;
+    for (places, expected) in [
+        ("'Authorization: Basic'", &["Basic"][..]),
+        ("'Authorization: Basic', 'Authorization: Bearer'", &["Bearer", "Basic"]),
+    ] {
+        cluster.apply(&format!("routes: {{ git: {{ paths: [/git], upstream: u, key_headers: [{places}] }} }}")).await;
+        let reply = ask(cluster.address(), get("/git", "")).await;
+        let challenges = reply.headers.get_all("www-authenticate").iter();
+        let schemes: Vec<_> = challenges.filter_map(|value| value.to_str().unwrap().split(' ').next()).collect();
+        assert_eq!(schemes, expected);
+    }
+}
