@@ -1,6 +1,5 @@
 //! The signing keys of trusted token issuers. Only the leader fetches them, and every node gets them from the
-//! replicated state. So no request waits for an identity provider, and a provider's outage does not affect token
-//! verification.
+//! replicated state. So a provider's outage does not affect the verification of tokens with known keys.
 //!
 //! Keys are fetched when an issuer is new or changed, every [`REFRESH_INTERVAL`], and when a token names an unknown
 //! key. A client can forge any number of such tokens, so they trigger at most one fetch per [`UNKNOWN_KEY_INTERVAL`]

@@ -33,6 +33,9 @@ const TOKEN_BYTES: usize = 128;
 /// How long a rejection is cached. Short, because a token can be presented before all of its issuer's servers know it.
 const REFUSED_FOR: Duration = Duration::from_secs(10);
 
+/// How long tokens with unknown keys are rejected at once after a wait. The leader fetches no keys during that time.
+const KEY_WAIT_INTERVAL_MS: u64 = 10_000;
+
 /// The information needed to check a credential.
 #[derive(Debug)]
 pub enum PendingCredential {
@@ -40,6 +43,8 @@ pub enum PendingCredential {
     Password(PasswordCheck),
     /// The issuer's introspection response for an opaque token.
     Token(TokenQuestion),
+    /// The result of fetching the issuers' keys, because a token names an unknown one.
+    SigningKeys,
 }
 
 /// A token that must be introspected.
@@ -66,6 +71,8 @@ pub struct ResolvedCredentials {
     secret: [u8; 16],
     passwords: Mutex<Passwords>,
     tokens: Mutex<Tokens>,
+    /// When tokens with an unknown key may wait for a fetch again.
+    next_key_wait: Mutex<Wall>,
 }
 
 /// Password hashes, keyed by the digest of user name and password. Correct passwords are kept separately so that
@@ -104,6 +111,7 @@ impl PendingCredential {
         match self {
             Self::Password(check) => &check.digest,
             Self::Token(question) => &question.digest,
+            Self::SigningKeys => &[0; 32],
         }
     }
 }
@@ -128,7 +136,12 @@ impl Default for ResolvedCredentials {
         let passwords =
             Passwords { right: RecentMap::new(PASSWORDS_BYTES_MAX), wrong: RecentMap::new(PASSWORDS_BYTES_MAX) };
         let tokens = Tokens { active: RecentMap::new(TOKENS_BYTES_MAX), refused: RecentMap::new(REFUSED_BYTES_MAX) };
-        Self { secret, passwords: Mutex::new(passwords), tokens: Mutex::new(tokens) }
+        Self {
+            secret,
+            passwords: Mutex::new(passwords),
+            tokens: Mutex::new(tokens),
+            next_key_wait: Mutex::new(Wall(0)),
+        }
     }
 }
 
@@ -181,6 +194,16 @@ impl ResolvedCredentials {
         let known = active.get(digest).or_else(|| refused.get(digest))?;
         let holds = now < known.until && Arc::ptr_eq(&known.introspection, introspection);
         holds.then(|| known.said.clone())
+    }
+
+    /// Whether a token with an unknown key waits for a fetch.
+    pub(crate) fn may_wait_for_keys(&self, now: Wall) -> bool {
+        now >= *self.next_key_wait.lock()
+    }
+
+    /// Records the end of a wait for [`PendingCredential::SigningKeys`], whether or not new keys came.
+    pub fn record_key_wait(&self, now: Wall) {
+        *self.next_key_wait.lock() = now.plus_ms(KEY_WAIT_INTERVAL_MS);
     }
 
     /// Whether the latest introspection of a token in flight rejected it.

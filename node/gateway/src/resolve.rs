@@ -28,7 +28,7 @@ use std::{
 };
 use tokio::{
     sync::{AcquireError, OwnedSemaphorePermit, Semaphore, watch},
-    time::timeout,
+    time::{sleep, timeout},
 };
 use zeroize::Zeroizing;
 
@@ -44,6 +44,9 @@ const CLIENT_SHARE: usize = 4;
 const WAIT_MAX: Duration = Duration::from_secs(5);
 /// The timeout for an issuer's response.
 const ANSWER_TIMEOUT: Duration = Duration::from_secs(4);
+/// How long tokens with an unknown signing key wait for the leader to fetch it, and how often the node looks for it.
+const KEYS_WAIT: Duration = Duration::from_secs(2);
+const KEYS_POLL: Duration = Duration::from_millis(20);
 /// Maximum checks that one request waits for. A route can accept tokens from several issuers.
 const ROUNDS_MAX: u8 = 4;
 
@@ -142,7 +145,7 @@ impl CredentialResolver {
     const fn queue(&self, pending: &PendingCredential) -> &ResolverQueue {
         match pending {
             PendingCredential::Password(_) => &self.passwords,
-            PendingCredential::Token(_) => &self.tokens,
+            PendingCredential::Token(_) | PendingCredential::SigningKeys => &self.tokens,
         }
     }
 }
@@ -201,6 +204,11 @@ impl ResolverPermit {
         let stopping = |_| overloaded("stopping");
         let permit = queue.start(&self.turn).await.map_err(stopping)?;
         match &*self.pending {
+            PendingCredential::SigningKeys => {
+                drop(permit);
+                self.wait_for_keys().await;
+                Ok(())
+            }
             PendingCredential::Token(question) => {
                 let asked = self.ask(question).await;
                 drop(permit);
@@ -211,7 +219,7 @@ impl ResolverPermit {
                 let hashing = tokio::task::spawn_blocking(move || {
                     let hash = match &*pending {
                         PendingCredential::Password(check) => check.hash(),
-                        PendingCredential::Token(_) => None,
+                        PendingCredential::Token(_) | PendingCredential::SigningKeys => None,
                     };
                     drop(permit);
                     hash
@@ -222,6 +230,19 @@ impl ResolverPermit {
                 Ok(())
             }
         }
+    }
+
+    /// Waits until the keys of an issuer change. The request has already reported its unknown key.
+    async fn wait_for_keys(&self) {
+        let keys = || self.shared.published.load().view.registry.key_sets.clone();
+        let before = keys();
+        let changed = async {
+            while keys().ptr_eq(&before) {
+                sleep(KEYS_POLL).await;
+            }
+        };
+        let _ = timeout(KEYS_WAIT, changed).await;
+        self.shared.resolver.known.record_key_wait(self.shared.clock.time().wall);
     }
 
     async fn ask(&self, question: &TokenQuestion) -> Result<(), Rejection> {

@@ -6,7 +6,7 @@ use super::{Caller, CredentialLocation, CredentialRef, Identity, Presented, Unid
 use crate::{
     decide::{AccessRequest, Rules},
     fingerprint::Fingerprint,
-    pending::TokenQuestion,
+    pending::{PendingCredential, TokenQuestion},
     recent::RecentMap,
     traded::{ExchangeOrigin, ExchangeSource},
 };
@@ -188,6 +188,10 @@ fn known<'r>(
         // Assertions have their own, larger bound, which their parser checks.
         Err(error @ TokenError::TooLong) if is_assertion => {
             return introspected::identify(rules, text, issuers, (error, is_assertion), now);
+        }
+        // A provider may sign with a key as soon as it is published, and a 401 makes clients discard their token.
+        Err(error @ TokenError::UnknownKey) if rules.resolved.is_some_and(|known| known.may_wait_for_keys(now)) => {
+            return Err(Unidentified { token: Some(error), ..Unidentified::pending(PendingCredential::SigningKeys) });
         }
         Err(error) => return Err(error.into()),
     };

@@ -221,16 +221,17 @@ async fn limits_can_count_per_claim() {
     assert_eq!(told(json!({ "tenant": "42" })).await, 429);
 }
 
-/// A token with an unknown signing key costs only a lookup among the known keys and one notification to the node.
 #[tokio::test]
-async fn an_unknown_signing_key_notifies_the_node() {
+async fn the_first_token_of_a_new_signing_key_waits_for_the_fetch() {
     let upstream = Upstream::echo().await;
     let settings = settings();
     let told = std::sync::Arc::clone(&settings.unknown_key);
     let mut cluster = Cluster::start_with(settings, &resources(&upstream.url())).await;
     put_keys(&mut cluster, &json!({ "keys": [SIGNER.jwk("rsa")] })).await;
-    assert_eq!(ask(cluster.address(), call("/", &token(json!({})))).await.problem(), "401 unauthenticated");
+    let first = tokio::spawn(ask(cluster.address(), call("/", &token(json!({})))));
     soon("the word", told.notified()).await;
+    put_keys(&mut cluster, &SIGNER.key_set()).await;
+    assert_eq!(first.await.unwrap().status, 200);
 }
 
 /// RFC 9449: the client proves for each request that it has the key to which the token is bound.
