@@ -6,11 +6,13 @@ mod basic;
 mod client_certificate;
 mod introspected;
 mod spare;
+mod subprotocol;
 mod token;
 
 pub use api_key::{KeyCache, accepts_canary};
 pub use client_certificate::ClientCertificate;
 pub use spare::remove_spare_credentials;
+pub use subprotocol::remove_subprotocol_token;
 pub use token::{ASSERTION_SCHEME, KnownToken, TokenCache};
 
 use crate::{

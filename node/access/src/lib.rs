@@ -30,6 +30,7 @@ pub use fields::{CDN_LOOP, FieldsSeen, TRACEPARENT};
 pub use identify::{
     API_KEY, ASSERTION_SCHEME, Caller, ClientCertificate, CredentialLocation, CredentialRef, Identity, KeyCache,
     KnownToken, Presented, ProvenCredential, TokenCache, accepts_canary, remove_spare_credentials,
+    remove_subprotocol_token,
 };
 pub use impact::{AccessDifference, AccessImpact, access_impact};
 pub use pending::{PasswordCheck, PendingCredential, ResolvedCredentials, TokenQuestion};

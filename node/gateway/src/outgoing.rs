@@ -40,11 +40,14 @@ pub(crate) fn write_head(
 ) -> Result<Outgoing, Rejection> {
     context.confirm_admission();
     let (route, seen) = (routed.route, context.seen);
-    let wants_websocket =
-        seen.upgrade && routed.state.filters.allows_websocket(context.masks) && tunnel::is_wanted(parts);
-
     let forwards_token = pool.upstream().forwards_token;
     let keeps_token = forwards_token && routed.identity.as_ref().and_then(Identity::token).is_some();
+    let mut wants_websocket = false;
+    if seen.upgrade {
+        wants_websocket = routed.state.filters.allows_websocket(context.masks) && tunnel::is_wanted(parts);
+        access::remove_subprotocol_token(&mut parts.headers, route, keeps_token);
+    }
+
     let facts = headers::ForwardedRequest {
         is_trusted: context.connection.is_trusted,
         peer: &context.connection.peer_header,

@@ -2,7 +2,9 @@
 //! `Authorization: DPoP` with a proof that the client holds the key that the token is bound to (RFC 9449). A cached
 //! token costs one hash and a revocation check; its signature is not verified again.
 
-use super::{Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, introspected, reason};
+use super::{
+    Caller, CredentialLocation, CredentialRef, Identity, Presented, Unidentified, introspected, reason, subprotocol,
+};
 use crate::{
     decide::{AccessRequest, Rules},
     fingerprint::Fingerprint,
@@ -136,10 +138,10 @@ fn check_proof(
     if is_first { Ok(()) } else { Err(reason::REPLAYED_PROOF.into()) }
 }
 
-/// The token after `Bearer` or `DPoP`.
+/// The token after `Bearer` or `DPoP`, or else in a WebSocket subprotocol.
 fn authorization(headers: &HeaderMap, is_exchange: bool) -> Result<(Scheme, &str), Unidentified> {
     let mut values = headers.get_all(header::AUTHORIZATION).iter();
-    let value = values.next().ok_or(reason::NONE)?;
+    let Some(value) = values.next() else { return Ok((Scheme::Bearer, subprotocol::token(headers)?)) };
     if values.next().is_some() {
         return Err(reason::SEVERAL.into());
     }

@@ -352,3 +352,23 @@ async fn a_second_credential_does_not_reach_the_upstream() {
         assert_eq!(["x-api-key", "authorization"].map(|name| reply.received(name).is_some()), forwarded, "{methods}");
     }
 }
+
+#[tokio::test]
+async fn a_web_page_offers_its_token_as_a_subprotocol() {
+    let upstream = Upstream::echo().await;
+    let cluster = start(&upstream).await;
+    let alice = token(json!({}));
+    let open = async |path: &str, offered: String| {
+        let request = Request::get(path).header("connection", "upgrade").header("upgrade", "websocket");
+        let request =
+            request.header("sec-websocket-key", "AAAAAAAAAAAAAAAAAAAAAA==").header("sec-websocket-protocol", offered);
+        ask(cluster.address(), request.body(full("")).unwrap()).await
+    };
+    let seen = |reply: Reply| ["sec-websocket-protocol", "authorization"].map(|name| reply.received(name));
+    assert_eq!(seen(open("/", format!("chat, bearer.{alice}")).await), [Some("chat".into()), None]);
+    assert_eq!(seen(open("/corp", format!("bearer.{alice}")).await), [None, Some(format!("Bearer {alice}"))]);
+    assert_eq!(open("/", format!("bearer.{alice}, bearer.x")).await.status, 401);
+    assert_eq!(open("/", "chat, bearer.x".into()).await.status, 401);
+    let plain = Request::get("/").header("sec-websocket-protocol", format!("bearer.{alice}"));
+    assert_eq!(ask(cluster.address(), plain.body(full("")).unwrap()).await.status, 401);
+}
