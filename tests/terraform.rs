@@ -1,5 +1,6 @@
 //! The Terraform provider over the whole lifecycle of a cluster's resources, driven by the real OpenTofu binary.
 
+use rustix::process::{Pid, Signal, kill_process_group};
 use std::{
     fs,
     os::unix::fs::symlink,
@@ -10,7 +11,9 @@ use tests::{
     Cluster, Upstream,
     client::get,
     ctl::Ctl,
+    eventually,
     json::{Value, find, list, text},
+    process::Process,
     programs,
 };
 
@@ -187,8 +190,9 @@ impl Terraform {
     }
 }
 
-fn revision(ctl: &Ctl) -> u64 {
-    ctl.json(["cluster", "status"])["revision"].as_u64().unwrap()
+/// The number of changes to resources. The cluster's own tasks raise the revision too.
+fn applies(ctl: &Ctl) -> usize {
+    list(&ctl.json(["audit"]), "").iter().filter(|entry| entry["action"] == "resources.apply").count()
 }
 
 /// A certificate signing request. Its private key is discarded.
@@ -260,9 +264,9 @@ fn terraform_creates_updates_and_destroys_cluster_resources() {
     assert_eq!(address, "quorate_resources.internal");
     let names = |when: &str| change[when]["resources"].as_object().unwrap().keys().cloned().collect::<Vec<_>>();
     assert_eq!(names("after"), ["route.returns", "route.stock", "upstream.returns", "upstream.stock"]);
-    let revision_before = revision(&ctl);
+    let applies_before = applies(&ctl);
     terraform.apply();
-    assert_eq!(revision(&ctl), revision_before + 1);
+    assert_eq!(applies(&ctl), applies_before + 1);
     client.send(get("/returns")).ok();
     client.send(get("/billing")).problem(404, "no-route");
 
@@ -307,5 +311,29 @@ fn the_terraform_provider_supports_every_resource_kind() {
     for kind in listed.split(", ") {
         let resource = format!("resource \"quorate_{kind}\"");
         assert!(CONFIGURATION.contains(&resource), "{kind} has no resource in Terraform, or is not tested here");
+    }
+}
+
+#[test]
+fn an_interrupted_apply_records_every_key_that_it_created() {
+    const KEYS: usize = 300;
+    let Some(program) = programs::installed("tofu") else { return };
+    let cluster = Cluster::first("");
+    cluster.ctl().apply("consumers: { acme: {} }");
+    let terraform = Terraform::new(program, &cluster, &[]);
+    let provider = CONFIGURATION.split_once("variable").unwrap().0;
+    let keys = format!("resource \"quorate_key\" \"many\" {{\n count = {KEYS}\n consumer = \"acme\"\n}}\n");
+    fs::write(terraform.folder.path().join("main.tf"), format!("{provider}{keys}")).unwrap();
+    for (signal, log) in [(Signal::INT, "interrupted"), (Signal::TERM, "terminated")] {
+        let command = terraform.command(&["apply", "-no-color", "-auto-approve", "-refresh=false"]);
+        let mut apply = Process::start_and_keep(command, &terraform.folder.path().join(log));
+        eventually("a key is created", || apply.stdout().find("Creation complete").ok_or_else(|| apply.tail()));
+        // A terminal signals the whole process group, which includes the provider.
+        kill_process_group(Pid::from_raw(apply.pid().try_into().unwrap()).unwrap(), signal).unwrap();
+        apply.exit_code();
+        let created = list(&cluster.ctl().json(["keys", "list"]), "").len();
+        assert!(created < KEYS, "the apply ended before the signal");
+        assert_eq!(terraform.run(&["state", "list"]).lines().count(), created, "{}", apply.tail());
+        assert!(!apply.stderr().contains("Plugin did not respond"), "{}", apply.tail());
     }
 }

@@ -17,6 +17,7 @@ use rustls_pki_types::{CertificateDer, PrivateKeyDer, UnixTime, pem::PemObject};
 use std::{
     io::{self, Write},
     net::Ipv4Addr,
+    os::unix::process::parent_id,
     pin::Pin,
     sync::Arc,
     task::{Context, Poll},
@@ -25,6 +26,7 @@ use std::{
 use tokio::{
     io::{AsyncRead, AsyncWrite, ReadBuf},
     net::{TcpListener, TcpStream},
+    signal::unix::{SignalKind, signal},
     sync::mpsc,
 };
 use tokio_rustls::{TlsAcceptor, server::TlsStream};
@@ -42,6 +44,8 @@ const VERSIONS: (u8, u8) = (1, 6);
 const MESSAGE_BYTES_MAX: usize = 256 * 1024 * 1024;
 /// Grace period for calls in flight when Terraform shuts the provider down.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// How often the provider checks that Terraform still runs.
+const PARENT_CHECK_INTERVAL: Duration = Duration::from_millis(500);
 
 /// Why the provider could not be served.
 #[derive(Debug, thiserror::Error)]
@@ -69,11 +73,15 @@ pub fn is_started_by_terraform() -> bool {
     std::env::var(COOKIE.0).is_ok_and(|value| value == COOKIE.1)
 }
 
-/// Serves Terraform until it requests a shutdown.
+/// Serves Terraform until it requests a shutdown or exits.
 ///
 /// # Errors
 /// If the handshake or the server fails.
 pub async fn serve(schemas: Schemas, questions: mpsc::Sender<ProviderCall>) -> Result<(), ServeError> {
+    // Ctrl-C reaches the whole process group, and so does the SIGTERM of a cancelled CI job. Terraform then waits for the
+    // calls in flight, records their results and shuts the provider down. Exiting earlier would lose created keys.
+    let _ignored = (signal(SignalKind::interrupt())?, signal(SignalKind::terminate())?);
+    let parent = parent_id();
     let client = std::env::var("PLUGIN_CLIENT_CERT").map_err(|_| ServeError::NoCertificate)?;
     let client = CertificateDer::from_pem_slice(client.as_bytes()).map_err(|_| ServeError::NoCertificate)?;
     let own = rcgen::generate_simple_self_signed(vec!["localhost".to_owned()])?;
@@ -114,9 +122,17 @@ pub async fn serve(schemas: Schemas, questions: mpsc::Sender<ProviderCall>) -> R
     let served = tokio::select! {
         served = server.serve_with_incoming_shutdown(ReceiverStream::new(incoming), shutdown) => served,
         () = late => Ok(()),
+        () = orphaned(parent) => Ok(()),
     };
     accepting.abort();
     Ok(served?)
+}
+
+/// Completes when Terraform has exited without shutting the provider down.
+async fn orphaned(parent: u32) {
+    while parent_id() == parent {
+        tokio::time::sleep(PARENT_CHECK_INTERVAL).await;
+    }
 }
 
 fn tls(
