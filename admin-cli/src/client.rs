@@ -60,6 +60,10 @@ pub struct AdminClient {
     /// The context file, which stores the voters' key fingerprints.
     context: PathBuf,
     voters: RefCell<Voters>,
+    /// The voters' addresses, as last stored in the context.
+    voter_addresses: RefCell<Vec<String>>,
+    /// Whether the endpoints come from the context, and not from `--endpoint`.
+    follows_voters: bool,
     /// Whether to accept nodes that cannot prove that they are voters.
     unproved: Cell<bool>,
 }
@@ -88,7 +92,8 @@ impl AdminClient {
         timeout: Duration,
         wishes: WriteSettings,
     ) -> Result<Self, Failure> {
-        let endpoints = if endpoints.is_empty() { &context.endpoints } else { &endpoints };
+        let follows_voters = endpoints.is_empty();
+        let endpoints = if follows_voters { &context.endpoints } else { &endpoints };
         let endpoints = endpoints.iter().map(|text| transport::endpoint(text)).collect::<Result<Vec<_>, _>>()?;
         let deadline =
             Instant::now().checked_add(timeout).ok_or_else(|| Failure::usage("--timeout is too long", ""))?;
@@ -102,6 +107,8 @@ impl AdminClient {
             current: RefCell::default(),
             context: context.path.clone(),
             voters: RefCell::new(context.voters.clone()),
+            voter_addresses: RefCell::new(context.voter_addresses.clone()),
+            follows_voters,
             unproved: Cell::new(false),
         })
     }
@@ -309,15 +316,19 @@ impl AdminClient {
         let answer = tokio::time::timeout(self.remaining(), client.prove_membership(request)).await;
         let answer = answer.unwrap_or_else(|_| Err(Status::deadline_exceeded("no response in time")));
         let proof = answer.map_err(|status| self.unproved(&status))?.into_inner();
-        let voters = proof::check(&proof, &challenge, key, known).map_err(|why| Unusable {
+        let (voters, addresses) = proof::check(&proof, &challenge, key, known).map_err(|why| Unusable {
             failure: Failure::new(Exit::Unreachable, NOT_VOUCHED, format!("{}: {why}", self.endpoint()), ""),
             passes: false,
         })?;
-        if voters != *self.voters.borrow() {
+        if voters != *self.voters.borrow() || addresses != *self.voter_addresses.borrow() {
             // If the context cannot be written, it keeps its old voter list.
-            let _ = keep_voters(&self.context, &voters);
+            let _ = keep_voters(&self.context, &voters, &addresses);
         }
         self.voters.replace(voters);
+        if self.follows_voters {
+            self.learn(addresses.clone());
+        }
+        self.voter_addresses.replace(addresses);
         Ok(())
     }
 

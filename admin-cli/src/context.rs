@@ -1,6 +1,10 @@
 //! Contexts: a cluster, its addresses and an operator's credentials. Finds, reads and writes context files. Connecting
 //! is in `client.rs`.
 
+mod voters;
+
+pub use voters::keep_voters;
+
 use crate::client::{Voters, transport};
 use crate::exit::Failure;
 use crate::file::{self, StagedFile};
@@ -33,6 +37,9 @@ pub struct ContextFile {
     /// SHA-256 of the public keys of the cluster's voters. `quoratectl` keeps it up to date.
     #[serde(default, skip_serializing_if = "Voters::is_empty")]
     pub voters: Voters,
+    /// The endpoints that are voters' addresses. `quoratectl` removes these, and no others, when their nodes leave.
+    #[serde(default, skip_serializing_if = "Vec::is_empty")]
+    pub voter_addresses: Vec<String>,
     /// A file with the trusted CA certificates.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub ca: Option<PathBuf>,
@@ -65,6 +72,8 @@ pub struct Context {
     pub endpoints: Vec<String>,
     /// The voters known to the context; empty if it has never connected to the cluster.
     pub voters: Voters,
+    /// See [`ContextFile::voter_addresses`].
+    pub voter_addresses: Vec<String>,
     /// The CAs that sign node certificates.
     pub authorities: Vec<CertificateDer<'static>>,
     /// The operator's certificate chain, leaf first.
@@ -123,6 +132,7 @@ impl Context {
             operator: file.operator,
             endpoints: file.endpoints,
             voters: file.voters,
+            voter_addresses: file.voter_addresses,
             authorities: certificates(name, "ca", &authorities_pem)?,
             certificates: certificates(name, "certificate", &certificate_pem)?,
             key,
@@ -217,26 +227,6 @@ impl LoginContext {
         }
         file::replace(&self.path, Zeroizing::new(write_table(&table, &name)?).as_bytes(), 0o600)
     }
-}
-
-/// Stores the voters' key fingerprints in a context file and leaves the rest of the file unchanged.
-pub fn keep_voters(path: &Path, voters: &Voters) -> Result<(), Failure> {
-    #[derive(Deserialize)]
-    struct Known {
-        voters: Option<toml::Spanned<Voters>>,
-    }
-    let (text, name) = file::read_text(path, CONTEXT_BYTES_MAX)?;
-    let mut text = Zeroizing::new(text);
-    let known: Known =
-        toml::from_str(&text).map_err(|error| Failure::usage(format!("{name}: {}", error.message()), ""))?;
-    let listed = voters.iter().map(|voter| format!("\"{voter}\"")).collect::<Vec<_>>().join(", ");
-    match known.voters {
-        Some(known) if known.get_ref() == voters => return Ok(()),
-        Some(known) => text.replace_range(known.span(), &format!("[{listed}]")),
-        // Top-level keys must come before any TOML table.
-        None => text.insert_str(0, &format!("voters = [{listed}]\n")),
-    }
-    file::replace(path, text.as_bytes(), mode(path))
 }
 
 /// Reads a context file as a TOML table. Also returns the file's name for error messages.

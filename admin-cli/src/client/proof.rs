@@ -32,14 +32,14 @@ pub fn sha256(bytes: &[u8]) -> String {
     })
 }
 
-/// Verifies the proof for `node` and returns the current voters, or the reason for rejection. If `known` is empty, any
-/// signer is accepted.
+/// Verifies the proof for `node` and returns the current voters and their addresses, or the reason for rejection. If
+/// `known` is empty, any signer is accepted.
 pub fn check(
     proof: &ProveMembershipReply,
     challenge: &[u8],
     node: &str,
     known: &Voters,
-) -> Result<Voters, &'static str> {
+) -> Result<(Voters, Vec<String>), &'static str> {
     let signer = fingerprint(&proof.signer);
     if !known.is_empty() && !known.contains(&signer) {
         return Err("its membership proof is not signed by a known voter");
@@ -61,7 +61,8 @@ pub fn check(
     if !voters.contains(node) || voters.len() > VOTERS_MAX {
         return Err("it may not vote");
     }
-    Ok(voters)
+    let addresses = statement.addresses.iter().filter_map(|address| super::transport::endpoint(address).ok());
+    Ok((voters, addresses.take(VOTERS_MAX).collect()))
 }
 
 #[cfg(test)]
@@ -78,7 +79,8 @@ mod tests {
     fn proof(signer: &KeyPair, member: &KeyPair, voters: &[&KeyPair]) -> ProveMembershipReply {
         let voters = voters.iter().map(|key| of(key)).collect();
         let statement =
-            MembershipStatement { challenge: CHALLENGE.to_vec(), member: of(member), voters }.encode_to_vec();
+            MembershipStatement { challenge: CHALLENGE.to_vec(), member: of(member), voters, addresses: Vec::new() }
+                .encode_to_vec();
         let signature = signer.sign(&[MEMBERSHIP_LABEL, &statement].concat()).unwrap();
         ProveMembershipReply { statement, signature, signer: signer.subject_public_key_info() }
     }
@@ -89,7 +91,7 @@ mod tests {
         let known = Voters::from([of(&first), of(&second), of(&removed)]);
         let check = |proof: &ProveMembershipReply, node: &KeyPair| check(proof, &CHALLENGE, &of(node), &known);
         let now = Voters::from([of(&first), of(&second)]);
-        assert_eq!(check(&proof(&second, &first, &[&first, &second]), &first), Ok(now));
+        assert_eq!(check(&proof(&second, &first, &[&first, &second]), &first), Ok((now, Vec::new())));
 
         let forged = proof(&removed, &removed, &[&removed]);
         assert_eq!(check(&forged, &removed), Err("its membership proof is not signed by another voter"));
@@ -116,8 +118,8 @@ mod tests {
         let [only, newer] = [0; 2].map(|_| KeyPair::generate().unwrap());
         let proof = proof(&only, &only, &[&only, &newer]);
         let now = Voters::from([of(&only), of(&newer)]);
-        assert_eq!(check(&proof, &CHALLENGE, &of(&only), &Voters::from([of(&only)])), Ok(now.clone()));
-        assert_eq!(check(&proof, &CHALLENGE, &of(&only), &Voters::new()), Ok(now.clone()));
+        assert_eq!(check(&proof, &CHALLENGE, &of(&only), &Voters::from([of(&only)])), Ok((now.clone(), Vec::new())));
+        assert_eq!(check(&proof, &CHALLENGE, &of(&only), &Voters::new()), Ok((now.clone(), Vec::new())));
         assert!(check(&proof, &CHALLENGE, &of(&only), &now).is_err());
     }
 }

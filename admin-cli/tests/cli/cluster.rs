@@ -67,7 +67,12 @@ impl Cluster for Node {
         let challenge = request.into_inner().challenge;
         let vouched = self.inner.vouched.lock().unwrap();
         let (signer, voters) = vouched.as_ref().ok_or_else(|| Status::unimplemented("no proof"))?;
-        let statement = MembershipStatement { challenge, member: self.inner.key.clone(), voters: voters.clone() };
+        let statement = MembershipStatement {
+            challenge,
+            member: self.inner.key.clone(),
+            voters: voters.clone(),
+            addresses: Vec::new(),
+        };
         let statement = statement.encode_to_vec();
         let signature = signer.sign(&[proto::MEMBERSHIP_LABEL, &statement].concat()).unwrap();
         Ok(Response::new(ProveMembershipReply { statement, signature, signer: signer.subject_public_key_info() }))

@@ -58,7 +58,10 @@ impl Registrar {
                 Err(error) => why = error,
             }
         }
-        Err(Problem::new(Code::Unavailable, "not_vouched", format!("no voter vouches for this node: {why}")))
+        // This node may be able to vouch for a voter whose address the client lacks.
+        let others = self.voters(view).iter().map(|voter| voter.address.clone()).collect();
+        Err(Problem::new(Code::Unavailable, "not_vouched", format!("no voter vouches for this node: {why}"))
+            .ask(others))
     }
 
     async fn ask_to_vouch(&self, member: Arc<Member>, request: VouchRequest) -> Result<ProveMembershipReply, String> {
@@ -86,9 +89,14 @@ impl Registrar {
         let votes = |member: &&Arc<Member>| member.standing == MemberStanding::Eligible && voting.contains(&member.id);
         let Some(member) = members.get(&node).filter(votes) else { return Ok(None) };
         let voters = members.values().filter(votes).map(|member| fingerprint(&member.public_key)).collect();
-        let statement =
-            MembershipStatement { challenge: challenge.to_vec(), member: fingerprint(&member.public_key), voters }
-                .encode_to_vec();
+        let addresses = members.values().filter(votes).map(|member| member.address.clone()).collect();
+        let statement = MembershipStatement {
+            challenge: challenge.to_vec(),
+            member: fingerprint(&member.public_key),
+            voters,
+            addresses,
+        }
+        .encode_to_vec();
         let signed = [MEMBERSHIP_LABEL, &statement].concat();
         let signature = authority::sign(&self.trust.store().node_key_pem()?, &signed)?;
         Ok(Some(VouchReply { statement: statement.into(), signature: signature.into() }))
