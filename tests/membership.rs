@@ -4,6 +4,7 @@
 use tests::{
     Cluster, Upstream,
     client::get,
+    ctl::Ctl,
     dev::node_status,
     eventually,
     json::{find, list, text},
@@ -137,6 +138,39 @@ fn the_only_holder_of_the_ca_key_is_removed_only_after_it_has_handed_the_key_ove
     let fourth = cluster.prepare("n4");
     let join = fourth.quorate("join", &["--peer", &cluster.peer(), "--token", &cluster.token()]);
     assert_eq!(join.code, 0, "{join}");
+}
+
+#[test]
+fn removing_all_voters_at_once_keeps_the_ca_key() {
+    let mut cluster = Cluster::start(3);
+    cluster.add(&[]);
+    std::thread::scope(|scope| {
+        for name in ["n1", "n2", "n3"] {
+            let ctl = cluster.ctl();
+            // Any of these may be rejected.
+            scope.spawn(move || ctl.run(["--timeout", "5s", "--no-wait", "members", "remove", name]));
+        }
+    });
+    cluster.node(4).wait_for_authority_key();
+}
+
+#[test]
+fn the_endpoints_of_a_context_follow_the_voters() {
+    let mut cluster = Cluster::first("");
+    cluster.add(&[]);
+    cluster.wait_until_voting(2);
+    let ctl = Ctl::new(cluster.ctl().context());
+    ctl.json_soon(&["members", "list"]);
+    // This context is not used again until the first node is down, so it does not know the third.
+    let unused = Ctl::new(ctl.context().with_file_name("unused.toml"));
+    std::fs::copy(ctl.context(), unused.context()).unwrap();
+    cluster.add(&[]);
+    cluster.wait_until_voting(3);
+    cluster.node_mut(1).kill();
+    unused.json_soon(&["members", "list"]);
+    ctl.json_soon(&["members", "remove", "n1"]);
+    let context = std::fs::read_to_string(ctl.context()).unwrap();
+    assert_eq!([1, 2, 3].map(|place| context.contains(&cluster.node(place).cluster)), [false, true, true], "{context}");
 }
 
 #[test]

@@ -1,19 +1,24 @@
 //! Membership.
 
 use super::{Admin, caller, cluster::role, write::Write};
+use futures::future::join_all;
 use machine::{
     Command, Registry, View,
-    member::{MemberStanding, NodeId},
+    authority::Phase,
+    member::{KEY_HOLDERS_LEVEL, MemberStanding, NodeId},
 };
 use pki::{
-    enrol::{active_sha256, others},
+    enrol::{active_sha256, eligible},
     problem::Problem,
 };
 use proto::admin::{
     ListMembersReply, ListMembersRequest, MemberInfo, MemberRequest, WriteResult, members_server::Members,
 };
-use std::collections::BTreeSet;
-use tonic::{Request, Response, Status};
+use std::{collections::BTreeSet, time::Duration};
+use tonic::{Code, Request, Response, Status};
+
+/// How long a removal waits for further holders of the CA key when this node is one. A dead voter must not delay it.
+const FURTHER_HOLDERS_TIMEOUT: Duration = Duration::from_secs(1);
 
 #[tonic::async_trait]
 impl Members for Admin {
@@ -80,33 +85,42 @@ impl Admin {
             return Err(machine::ProposalRejection::Conflict { object, expected, actual: member.revision }.into());
         }
         let mut notices = Vec::new();
+        let mut command = Command::SetStanding { id, standing };
         if standing == MemberStanding::Leaving {
-            self.refuse_last_key_holder(&view, id).await?;
+            let key_holders = self.other_key_holders(&view, id).await?;
+            if !key_holders.is_empty() && view.registry.feature_level >= KEY_HOLDERS_LEVEL {
+                command = Command::RemoveMember { id, key_holders };
+            }
             notices = self.after_removal(&view.registry, id);
         }
-        let done = self.write(&caller, &write, Command::SetStanding { id, standing }).await?;
+        let done = self.write(&caller, &write, command).await?;
         Ok(Response::new(WriteResult { notices, ..done.result() }))
     }
 
-    /// Has a voter fetch the CA key if necessary, while the member that is to be removed can still send it. Fails if that
-    /// member remains the only voter with the key, because no node could then join or renew its certificate. A member
-    /// that cannot be reached may always be removed.
-    async fn refuse_last_key_holder(&self, view: &View, id: NodeId) -> Result<(), Problem> {
+    /// The voters that keep the CA key if the member `id` is removed. They fetch it now if necessary, while that member
+    /// can still send it. Fails if it remains the only holder, because no node could then join or renew its certificate.
+    /// Empty if there is no key to protect: the CA is external, or no reachable voter has its key.
+    async fn other_key_holders(&self, view: &View, id: NodeId) -> Result<BTreeSet<NodeId>, Problem> {
         let registrar = &self.registrar;
-        let Some(active) = active_sha256(view).filter(|_| !registrar.signed_outside) else { return Ok(()) };
-        let has_successor = others(view, id).any(|other| other.standing == MemberStanding::Eligible);
+        let successors: BTreeSet<NodeId> = eligible(view, id).iter().map(|other| other.id).collect();
         // Without a successor, the state machine rejects the removal, with a better reason.
-        if !has_successor {
-            return Ok(());
+        let Some(active) = active_sha256(view).filter(|_| !registrar.signed_outside && !successors.is_empty()) else {
+            return Ok(BTreeSet::new());
+        };
+        // An interrupted rotation may have left the next CA's key on that member alone.
+        for incoming in view.registry.authorities.values().filter(|authority| authority.phase == Phase::Incoming) {
+            self.key_holders(view, &incoming.sha256, &successors).await;
         }
-        let holds_here = self.raft().local().voter && registrar.fetch(&active).await.is_ok();
-        if holds_here && others(view, id).any(|other| other.id == registrar.node) {
-            return Ok(());
+        let holders = self.key_holders(view, &active, &successors).await;
+        if !holders.is_disjoint(&successors) {
+            return Ok(&holders & &successors);
         }
-        let mut answers = registrar.ask_to_hold(&active, registrar.voters(view)).await;
-        answers.push((registrar.node, holds_here && id == registrar.node));
-        if !answers.into_iter().filter_map(|(node, holds)| holds.then_some(node)).eq([id]) {
-            return Ok(());
+        // Other nodes reject the calls of a removed node, so their silence would prove nothing.
+        if self.read().await?.registry.members.get(&registrar.node).is_none_or(|own| own.is_leaving()) {
+            return Err(Problem::new(Code::Unavailable, "no_leader", "this node is leaving the cluster"));
+        }
+        if !holders.contains(&id) {
+            return Ok(BTreeSet::new());
         }
         let hint = "wait until `quoratectl cluster status` shows another running voter; a cluster that is set to one \
                     voter needs `quoratectl cluster settings set --voters 3` for that";
@@ -114,10 +128,27 @@ impl Admin {
             .hint(hint))
     }
 
+    /// Has all voters fetch a CA key, and returns those that confirm that they hold it.
+    async fn key_holders(&self, view: &View, sha256: &[u8; 32], successors: &BTreeSet<NodeId>) -> BTreeSet<NodeId> {
+        let registrar = &self.registrar;
+        let holds_here = self.raft().local().voter && registrar.fetch(sha256).await.is_ok();
+        let responses = if holds_here && successors.contains(&registrar.node) {
+            let others = registrar.voters(view).into_iter().filter(|voter| successors.contains(&voter.id));
+            let ask = |voter| tokio::time::timeout(FURTHER_HOLDERS_TIMEOUT, registrar.ask_to_hold(sha256, vec![voter]));
+            let asking: Vec<_> = others.map(ask).collect();
+            join_all(asking).await.into_iter().flatten().flatten().collect()
+        } else {
+            registrar.ask_to_hold(sha256, registrar.voters(view)).await
+        };
+        let all = responses.into_iter().chain([(registrar.node, holds_here)]);
+        all.filter_map(|(node, holds)| holds.then_some(node)).collect()
+    }
+
     /// The manual steps that remain after a node is removed.
     fn after_removal(&self, registry: &Registry, id: NodeId) -> Vec<String> {
         let Some(member) = registry.members.get(&id) else { return Vec::new() };
-        let mut notices = vec![format!("take {} out of the endpoints of context files", member.address)];
+        let mut notices =
+            vec![format!("take {} out of the endpoints of scripts and read-only context files", member.address)];
         let had_key = self.raft().voters().contains(&id) || member.standing == MemberStanding::Eligible;
         if had_key && !self.registrar.signed_outside {
             notices.push(format!(
@@ -130,7 +161,8 @@ impl Admin {
 
     /// Like [`Self::after_removal`], for a retry. The registry no longer says whether the node could vote.
     fn after_earlier_removal(&self) -> Vec<String> {
-        let mut notices = vec!["take the node's address out of the endpoints of context files".to_owned()];
+        let mut notices =
+            vec!["take the node's address out of the endpoints of scripts and read-only context files".to_owned()];
         if !self.registrar.signed_outside {
             let notice = "if the node could vote, it may have held the key of the cluster's authority: if an outsider \
                           may have had access to the node or its disk, replace the authority with \
