@@ -63,3 +63,19 @@ fn audit_who_could_reports_past_access_after_it_was_removed() {
     let error = ctl.run_json(["audit", "who-could", "--at", "2001-01-01T00:00:00Z", &route]).refused(1);
     assert!(text(&error, "message").contains("begins at 20"), "{error}");
 }
+
+#[test]
+fn every_resource_of_a_large_change_can_be_found() {
+    let cluster = tests::Cluster::first("");
+    let ctl = cluster.ctl();
+    let consumers: String = (1000..1200).map(|number| format!("  customer-{number}: {{}}\n")).collect();
+    let applied =
+        ctl.apply(&format!("consumers:\n{consumers}policies:\n  wide: permit(principal, action, resource);\n"));
+    assert_eq!(ctl.run_json(["audit"]).stdout.matches("consumer/customer-1").count(), 200);
+    for subject in ["policy/wide", "consumer/customer-1150"] {
+        let found = ctl.json(["audit", "--subject", subject]);
+        let [entry] = list(&found, "") else { panic!("{found}") };
+        assert_eq!(entry["to_revision"], applied["revision"]);
+    }
+    ctl.json(["audit", "verify"]);
+}

@@ -16,6 +16,8 @@ use tonic::Status;
 const ENTRIES_MAX: usize = 200;
 /// Maximum time spent searching the log.
 const SEARCH_TIMEOUT: Duration = Duration::from_secs(3);
+/// Ends the subject of a change whose further entries are left out.
+const CONTINUED: &str = " and more";
 const HOUR_MS: u64 = 60 * 60 * 1_000;
 /// The time ranges on offer: name, label and hours.
 const SINCE: [(&str, &str, u64); 5] = [
@@ -33,6 +35,8 @@ pub(super) struct AuditFilter {
     pub actor: String,
     /// Lower-case words that must all occur in the entry's action or subject.
     pub about: String,
+    /// Whether to show only the first entry of a change that has several.
+    pub is_brief: bool,
 }
 
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
@@ -42,6 +46,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         since_ms: visit.here.now_ms.saturating_sub(hours.saturating_mul(HOUR_MS)),
         actor: visit.fields.get("actor").to_owned(),
         about: visit.fields.get("about").to_lowercase(),
+        is_brief: false,
     };
     let found = newest(visit, &wanted, ENTRIES_MAX).await;
     let options = SINCE.map(|(name, text, _)| (name, text));
@@ -52,7 +57,7 @@ pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
         input("What", "about", visit.fields.get("about"), "route, key, a name"),
     );
     let content = match found {
-        Ok(found) if found.is_empty() => empty("Nothing was changed", &format!("No entry of {text} matches.")),
+        Ok(found) if found.is_empty() => empty("No change found", &format!("No entry of {text} matches.")),
         Ok(found) => entries(&found, visit.here.now_ms),
         // Keep the form, so that the operator can narrow the search.
         Err(late) if late.status == StatusCode::GATEWAY_TIMEOUT => late.to_html(),
@@ -78,9 +83,17 @@ async fn newest_of(
     most: usize,
     timeout: Duration,
 ) -> Result<Vec<AuditEntry>, ApiFailure> {
-    let mut found = VecDeque::new();
+    let mut found: VecDeque<AuditEntry> = VecDeque::new();
     let search = async {
         while let Some(entry) = stream.next().await.transpose()? {
+            if wanted.is_brief
+                && let Some(first) = found.front_mut().filter(|first| first.to_revision == entry.to_revision)
+            {
+                if !first.subject.ends_with(CONTINUED) {
+                    first.subject.push_str(CONTINUED);
+                }
+                continue;
+            }
             let text = format!("{} {}", entry.action, entry.subject).to_lowercase();
             if wanted.about.split_whitespace().all(|word| text.contains(word)) {
                 found.push_front(entry);
@@ -131,6 +144,7 @@ fn in_words(action: &str) -> &str {
         "token.revoke" => "revoked tokens",
         "certificate.revoke" => "revoked a certificate",
         "secret.set" => "set a secret",
+        "limit.reset" => "forgave unconfirmed tokens",
         "cache.purge" => "purged a cache",
         "settings.put" => "changed the cluster's settings",
         other => other,
@@ -141,6 +155,23 @@ fn in_words(action: &str) -> &str {
 mod tests {
     use super::*;
     use futures::stream;
+
+    #[tokio::test]
+    async fn a_change_with_several_entries_is_searched_whole_and_summarized_in_one() {
+        let entry = |(to_revision, subject): (u64, &str)| AuditEntry {
+            to_revision,
+            subject: subject.to_owned(),
+            ..AuditEntry::default()
+        };
+        let log = || stream::iter([(1, "a"), (2, "b"), (2, "c"), (2, "d")].map(entry)).map(Ok::<AuditEntry, Status>);
+        let search = AuditFilter { about: "d".to_owned(), ..AuditFilter::default() };
+        assert_eq!(newest_of(log(), &search, 2, SEARCH_TIMEOUT).await, Ok(vec![entry((2, "d"))]));
+        let brief = AuditFilter { is_brief: true, ..AuditFilter::default() };
+        assert_eq!(
+            newest_of(log(), &brief, 2, SEARCH_TIMEOUT).await,
+            Ok([(2, "b and more"), (1, "a")].map(entry).to_vec())
+        );
+    }
 
     #[tokio::test]
     async fn a_search_that_times_out_does_not_show_old_entries_as_the_newest() {

@@ -22,8 +22,11 @@ const DAY_MS: u64 = 24 * 60 * 60 * 1_000;
 pub(super) async fn show(visit: &Visit) -> Result<PageContent, ApiFailure> {
     let recent = &visit.console.recent;
     let mut suspensions = visit.admin.suspensions(ReadAt::Here);
-    let wanted =
-        audit::AuditFilter { since_ms: visit.here.now_ms.saturating_sub(DAY_MS), ..audit::AuditFilter::default() };
+    let wanted = audit::AuditFilter {
+        since_ms: visit.here.now_ms.saturating_sub(DAY_MS),
+        is_brief: true,
+        ..audit::AuditFilter::default()
+    };
     let (status, targets, suspended, changes) = futures::join!(
         recent.status(&visit.admin),
         recent.targets(&visit.admin),
