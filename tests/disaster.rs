@@ -1,6 +1,8 @@
 //! A new cluster can be restored from an automatic backup. The other recovery procedures are in docs/recover.md, whose
 //! commands `packages.rs` runs.
 
+mod twice;
+
 use std::fs;
 use tests::{
     Cluster, Upstream,

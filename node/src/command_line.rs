@@ -319,7 +319,7 @@ pub enum LocalSnapshotVerb {
 /// `quorate snapshot restore`.
 #[derive(Clone, Debug, Args)]
 pub struct RestoreArgs {
-    /// Snapshot file.
+    /// Snapshot file, or a folder from which the newest intact snapshot is taken.
     pub file: PathBuf,
     /// Node settings file (TOML).
     #[arg(long, env = "QUORATE_CONFIG", value_name = "FILE")]
@@ -327,11 +327,14 @@ pub struct RestoreArgs {
     /// Revision of the snapshot. Confirms that all later changes will be lost.
     #[arg(long, value_name = "REVISION")]
     pub accept_loss_after: Option<u64>,
-    /// Data directory of a stopped node of the old cluster. Its revocations are carried over. Can be repeated.
+    /// Data directory of a stopped node of the old cluster, or a folder of them. Its revocations and quota counts are
+    /// carried over. Can be repeated.
     #[arg(long = "surviving", value_name = "FOLDER")]
     pub surviving: Vec<PathBuf>,
-    /// Reset all quotas to unused. By default each quota counts as exhausted until its current window ends, because
-    /// usage since the snapshot is unknown.
+    /// Count every quota as used up until its current window ends, so that none is exceeded.
+    #[arg(long, conflicts_with = "reset_quotas")]
+    pub exhaust_quotas: bool,
+    /// Reset all quotas to unused. By default they continue from the newest known counts.
     #[arg(long)]
     pub reset_quotas: bool,
     /// Name of the first operator, who gets the admin role. Replaces an operator with the same name in the snapshot.

@@ -90,28 +90,29 @@ impl Prepared {
     pub fn report(&self, settings: &NodeConfig, config: Option<&Path>, output: Output) -> String {
         let cluster = hex::encode(self.cluster);
         match output {
-            Output::Json => format!(
-                "{}\n",
-                serde_json::json!({
-                    "cluster": cluster,
-                    "node": self.node,
-                    "name": settings.name.as_str(),
-                    "data_dir": settings.data_dir,
-                    "context": self.context,
-                    "join_token": self.token.as_ref().map(|token| token.as_str()),
-                    "join_token_expires_at_ms": self.token.as_ref().map(|_| self.token_not_after_ms),
-                    "already": self.token.is_none(),
-                    "secrets_to_set": self.secrets_to_set.iter().map(Name::as_str).collect::<Vec<_>>(),
-                    "must_reseal": self.must_reseal,
-                    "lost_changes": self.lost_changes,
-                })
-            ),
+            Output::Json => format!("{}\n", self.json(settings)),
             Output::Text => {
                 self.report_text(settings, &cluster, &config_flag(config))
                     + &secrets_to_set_hint(&self.secrets_to_set)
                     + &self.redo_hint()
             }
         }
+    }
+
+    pub(crate) fn json(&self, settings: &NodeConfig) -> serde_json::Value {
+        serde_json::json!({
+            "cluster": hex::encode(self.cluster),
+            "node": self.node,
+            "name": settings.name.as_str(),
+            "data_dir": settings.data_dir,
+            "context": self.context,
+            "join_token": self.token.as_ref().map(|token| token.as_str()),
+            "join_token_expires_at_ms": self.token.as_ref().map(|_| self.token_not_after_ms),
+            "already": self.token.is_none(),
+            "secrets_to_set": self.secrets_to_set.iter().map(Name::as_str).collect::<Vec<_>>(),
+            "must_reseal": self.must_reseal,
+            "lost_changes": self.lost_changes,
+        })
     }
 
     /// Instructions for changes that a restore has undone.

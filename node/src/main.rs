@@ -104,10 +104,15 @@ fn perform(command: NodeCommand) -> anyhow::Result<()> {
                 file,
                 accept_loss_after: options.accept_loss_after,
                 surviving: &options.surviving,
-                quotas_are_spent: !options.reset_quotas,
+                quotas: match (options.exhaust_quotas, options.reset_quotas) {
+                    (true, _) => restore::QuotaRestore::Exhaust,
+                    (false, true) => restore::QuotaRestore::Reset,
+                    (false, false) => restore::QuotaRestore::Continue,
+                },
             };
-            let prepared = prepare(&settings, || Ok(restore::restore(&settings, &new, &wish, clock)?))?;
-            print(&prepared.report(&settings, config.as_deref(), *output))?;
+            let restored = prepare(&settings, || Ok(restore::restore(&settings, &new, &wish, clock)?))?;
+            print(&restored.report(&settings, config.as_deref(), *output))?;
+            std::io::stderr().write_all(restored.warnings().as_bytes())?;
         }
     }
     Ok(())

@@ -165,6 +165,7 @@ impl Recovery {
              the one that shows the highest log entry;\n\
              - the other nodes, which are removed. They must be stopped for good: a majority of them would go on as a cluster of\n  \
              its own, with its own keys and limits:\n\n{list}\n\
+             Quotas continue from this node's counts. What was used after that entry may be admitted again.\n\n\
              Nothing has been changed. To do it:\n\n  quorate recover{config} --force-new-cluster\n",
         )
     }

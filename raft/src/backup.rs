@@ -1,12 +1,15 @@
 //! Backups: a snapshot file that includes every acknowledged write, streamed in chunks.
 
 use crate::{
+    codec::{self, form::LogPositionForm},
     handle::{Backup, ReadError},
     node::Node,
     state_store::StateStoreError,
 };
 use bytes::Bytes;
-use std::{fs::File, io::Read, sync::Arc};
+use machine::Wall;
+use std::{fs::File, io::Read, path::Path, sync::Arc};
+use storage::snapshot::Reader;
 use tokio::sync::mpsc;
 
 /// Size of one chunk.
@@ -16,6 +19,15 @@ const PIECE_BYTES: usize = 256 * 1024;
 const PIECES_AHEAD: usize = 4;
 
 type Pieces = mpsc::Sender<Result<Bytes, ReadError>>;
+
+impl Backup {
+    /// The time, log index and cluster id in the head of a backup file, if that can be read. The rest is not verified.
+    #[must_use]
+    pub fn head(file: &Path) -> Option<(Wall, u64, [u8; 16])> {
+        let place: LogPositionForm = codec::decode(Reader::open(file).ok()?.head()).ok()?;
+        Some((place.at.wall, place.last.map_or(0, |last| last.index), place.cluster))
+    }
+}
 
 impl Node {
     /// See [`crate::Handle::snapshot`].

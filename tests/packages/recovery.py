@@ -19,11 +19,12 @@ END
 quoratectl apply -f more.yaml
 for key in kept revoked; do quoratectl keys create --consumer acme -o json >$key.json; done
 install -d -o quorate /var/backups/quorate
-quoratectl snapshot save /var/backups/quorate/quorate-2d385b48bd51-20261221T060013Z-r1234.quorate
-# An older file, of the cluster before an earlier restore, that sorts last by name.
+quoratectl snapshot save /var/backups/quorate/backup-2026-12-21.quorate
+# An unusable file that sorts last by name.
 touch /var/backups/quorate/quorate-ffffffffffff-20261220T060013Z-r1200.quorate
 chown quorate /var/backups/quorate/*
 quoratectl keys revoke "$(jq -r .id revoked.json)"
+quoratectl keys create --consumer acme
 # Nothing is done to a node that runs.
 quorate recover --config /etc/quorate/node.toml 2>&1 | grep 'a node runs there'
 """
@@ -59,6 +60,8 @@ def recover_page(world, shells):
     step("docs/recover.md: recover from a lost majority")
     follow(PAGE, commands[:restore], shells)
     answers("200 401")
+    code, output = run["node2"]("quoratectl cluster join-token")
+    assert code == 0, output
     run["node3"]("systemctl start --no-block quorate")
     removed = "journalctl --unit quorate | grep 'the cluster has removed this node: it stops'"
     until("an old node that comes back is refused", lambda: run["node3"](removed)[0] == 0)
@@ -67,7 +70,12 @@ def recover_page(world, shells):
     assert unit("NRestarts") == "0"
     step("docs/recover.md: restore a backup")
     follow(PAGE, commands[restore:again], shells)
-    # The quota counts as used up; and what the surviving directory knows to be revoked stays so.
-    answers("429 401")
+    # The quota continues; and what the surviving directory knows to be revoked stays so.
+    answers("200 401")
+    step("docs/recover.md: restore again, after another revocation")
+    code, output = run["node1"]('quoratectl keys revoke "$(jq -r .id kept.json)"')
+    assert code == 0, output
+    follow(PAGE, commands[restore:again], shells)
+    answers("401 401")
     step("docs/recover.md: restore redundancy, recover admin access")
     follow(PAGE, commands[again:], shells)

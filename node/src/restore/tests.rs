@@ -1,10 +1,11 @@
-//! Which credentials of a backup are rejected after a restore with a surviving data directory.
+//! What a restore takes over from surviving data directories, and what it reports as lost.
 
-use super::*;
+use super::{survivor::Survivor, *};
 use machine::{
-    At, Proposal, Registry,
+    At, Name, Proposal, State,
+    command::Precondition,
     consumer::ConsumerSpec,
-    key::{KeyState, SecretHash},
+    key::{KeyId, KeyState, SecretHash},
     member::MemberSpec,
     operator::Role,
     resource::{Change, Kind},
@@ -100,12 +101,30 @@ fn cluster() -> State {
     with_consumer(&state, "acme")
 }
 
+fn related(backup: &State, survivors: &[State]) -> Vec<Survivor> {
+    survivors.iter().map(|state| Survivor::new("old".into(), state.clone(), backup).unwrap()).collect()
+}
+
 /// Applies the same commands as `restore`.
-fn restored(backup: &State, survivor: State) -> Registry {
-    let restore = Restore { first: first(2), quotas_are_spent: true };
+fn restored_as(seed: u8, backup: &State, survivors: &[State]) -> State {
+    let restore = Restore { first: first(seed), quotas_are_spent: false };
     let state = after_by(backup, Actor::Bootstrap, Command::Restore(Box::new(restore)));
-    let commands = revocations(backup, &[survivor], &name("admin"));
-    commands.into_iter().fold(state, |state, command| after(&state, rebased(command, &state.registry))).registry
+    let commands = revocations::revocations(backup, &related(backup, survivors), &name("admin"));
+    commands.into_iter().fold(state, |state, command| after(&state, rebased(command, &state.registry)))
+}
+
+fn restored(backup: &State, survivor: State) -> Registry {
+    restored_as(2, backup, &[survivor]).registry
+}
+
+fn was_resealed(backup: &State, survivor: &State) -> bool {
+    related(backup, std::slice::from_ref(survivor))
+        .iter()
+        .any(|survivor| losses::was_resealed(&backup.registry, survivor))
+}
+
+fn lost_changes(backup: &State, survivors: &[State]) -> Vec<String> {
+    losses::lost_changes(&backup.registry, &related(backup, survivors))
 }
 
 #[test]
@@ -200,9 +219,9 @@ fn replaced_signing_keys_neither_sign_nor_verify() {
 fn only_a_reseal_after_the_backup_must_be_repeated() {
     let backup = with_secret(&cluster(), "orders", 1);
     let resealed = with_secret(&backup, "orders", 2);
-    assert!(was_resealed(&backup.registry, &resealed.registry));
-    assert!(!was_resealed(&resealed.registry, &backup.registry), "the survivor is older");
-    assert!(!was_resealed(&backup.registry, &with_secret(&backup, "orders", 1).registry), "the key is the same");
+    assert!(was_resealed(&backup, &resealed));
+    assert!(!was_resealed(&resealed, &backup), "the survivor is older");
+    assert!(!was_resealed(&backup, &with_secret(&backup, "orders", 1)), "the key is the same");
 }
 
 #[test]
@@ -217,7 +236,8 @@ fn an_operator_that_first_logged_in_after_the_backup_stays_revoked() {
     let survivor = after_by(&backup, Actor::Node(1), log_in("eve", 4));
     let survivor = after_by(&survivor, Actor::Node(1), log_in("ada", 5));
     let survivor = after(&survivor, Command::RevokeOperator { name: name("eve") });
-    let twice = revocations(&backup, &[survivor.clone(), survivor.clone()], &name("admin"));
+    let twice =
+        revocations::revocations(&backup, &related(&backup, &[survivor.clone(), survivor.clone()]), &name("admin"));
     assert_eq!(twice.len(), 2, "created and revoked once, however many survivors know of it");
     let registry = restored(&backup, survivor);
     assert!(registry.operators.get(&name("eve")).unwrap().revoked_at.is_some());
@@ -247,8 +267,44 @@ fn resources_changed_after_the_backup_are_named() {
     let backup = with_secret(&with_issuer(&cluster(), "corp", "https://id.example"), "orders", 1);
     let survivor = changed(&backup, Change::DeleteDocument { kind: Kind::Issuer, name: name("corp") });
     let survivor = with_secret(&with_certificates(&survivor, &["cn:new"]), "orders", 1);
-    let lost = lost_changes(&backup.registry, &[cluster(), survivor]);
+    let lost = lost_changes(&backup, &[cluster(), survivor]);
     assert_eq!(lost, ["consumer/acme", "issuer/corp", "secret/orders"]);
-    assert!(lost_changes(&backup.registry, &[cluster()]).is_empty(), "the survivor is older");
-    assert!(lost_changes(&backup.registry, &[with_key(&backup)]).is_empty(), "only a key is new");
+    assert!(lost_changes(&backup, &[cluster()]).is_empty(), "the survivor is older");
+    assert!(lost_changes(&backup, &[with_key(&backup)]).is_empty(), "only a key is new");
 }
+
+#[test]
+fn an_older_survivor_does_not_disable_a_consumer_that_was_enabled_again() {
+    let set = |state: &State, enabled| {
+        after(state, Command::SetConsumerEnabled { name: name("acme"), enabled, precondition: Precondition::Any })
+    };
+    let old = set(&cluster(), false);
+    assert!(restored(&set(&old, true), old).consumers.get(&name("acme")).unwrap().enabled);
+}
+
+#[test]
+fn a_survivor_of_another_branch_does_not_revoke_what_it_never_saw() {
+    let abandoned = ["a", "b", "c", "d"].iter().fold(cluster(), |state, consumer| with_consumer(&state, consumer));
+    for fork in [cluster(), restored_as(4, &cluster(), &[])] {
+        let backup = with_key(&fork);
+        assert!(abandoned.registry.revision > backup.registry.revision);
+        assert_eq!(key_state(&restored(&backup, abandoned.clone())), KeyState::Active);
+    }
+    let foreign = after_by(&State::default(), Actor::Bootstrap, Command::Initialize(Box::new(first(9))));
+    assert!(Survivor::new("old".into(), with_consumer(&foreign, "acme"), &cluster()).is_none());
+}
+
+#[test]
+fn created_and_rotated_keys_are_lost_unless_they_were_revoked() {
+    let lost = |backup: &State, survivors: &[State]| {
+        losses::lost_keys(&backup.registry, &related(backup, survivors), START).len()
+    };
+    let created = || with_key(&cluster());
+    let revoked = after(&created(), Command::RevokeKey { id: KEY, precondition: Precondition::Any });
+    assert_eq!(lost(&cluster(), &[created(), created()]), 1);
+    assert_eq!(lost(&created(), &[rotated(&created())]), 1);
+    assert_eq!(lost(&rotated(&created()), &[created()]), 0);
+    assert_eq!(lost(&cluster(), &[created(), revoked]), 0);
+}
+
+mod quota_counts;

@@ -1,0 +1,136 @@
+//! The quota counts with which a restored cluster starts. Rates are not carried over: their buckets start full.
+//!
+//! Counts are copied, not buckets: a survivor's buckets follow rules, nodes and a clock that the backup does not know.
+
+use super::survivor::Survivor;
+use machine::{
+    Name, State, Wall,
+    allowance::BucketId,
+    bucket::Bucket,
+    cap::BUCKETS_MAX,
+    limit::{Quota, Rule},
+    resource::Kind,
+};
+use resources::{
+    document::{LimitDocument, Resource, Scope},
+    resource_set,
+};
+use std::{
+    path::{Path, PathBuf},
+    sync::Arc,
+};
+
+/// What quotas start from after a restore.
+#[derive(Clone, Copy, Debug, PartialEq, Eq)]
+pub enum QuotaRestore {
+    /// The newest known counts. Later use may be admitted a second time.
+    Continue,
+    /// Nothing is left until the current window ends, so the quota is never exceeded.
+    Exhaust,
+    /// Nothing is used.
+    Reset,
+}
+
+/// How one quota is restored.
+#[derive(Debug)]
+pub(super) struct RestoredQuota {
+    pub(super) name: Name,
+    pub(super) rule: String,
+    pub(super) amount: u64,
+    pub(super) window_end: Wall,
+    pub(super) start: QuotaRestore,
+    /// The file or directory with the newest counts, and their time.
+    pub(super) source: PathBuf,
+    pub(super) counted_at: Wall,
+    pub(super) counts: Vec<SubjectCount>,
+}
+
+/// What one subject is charged in the current window.
+#[derive(Debug)]
+pub(super) struct SubjectCount {
+    bucket: BucketId,
+    pub(super) used: u64,
+    /// Unavailable, but not known to be used in this window: mostly what nodes of the old cluster held.
+    pub(super) unconfirmed: u64,
+}
+
+/// Decides how each cluster-wide quota of the backup is restored.
+pub(super) fn plan(
+    wanted: QuotaRestore,
+    backup: (&Path, &State),
+    survivors: &[Survivor],
+    now: Wall,
+) -> Vec<RestoredQuota> {
+    let restored = |name: &Name| {
+        let (quota, document) = quota_of(backup.1, name)?;
+        // The source is chosen for each limit: the change that is being undone may have deleted or redefined one.
+        let counts_alike = |state: &State| {
+            quota_of(state, name).is_some_and(|(other, its)| {
+                (other.window, &its.per, &its.unit) == (quota.window, &document.per, &document.unit)
+            })
+        };
+        // After a restore that exhausted the quota, buckets say nothing about real use.
+        let has_counts = |state: &State| state.registry.limits.get(name).is_some_and(|limit| limit.spent_until <= now);
+        let sources = survivors.iter().map(|survivor| (survivor.folder.as_path(), &survivor.state)).chain([backup]);
+        let (source, state) = sources
+            .filter(|(_, state)| counts_alike(state))
+            .max_by_key(|(_, state)| (has_counts(state), state.at.wall, state.at.tick))?;
+        let start = if wanted == QuotaRestore::Continue && !has_counts(state) { QuotaRestore::Exhaust } else { wanted };
+        Some(RestoredQuota {
+            name: name.clone(),
+            rule: document.rule_text(),
+            amount: quota.amount,
+            window_end: quota.window.end(now),
+            start,
+            source: source.to_owned(),
+            counted_at: state.at.wall,
+            counts: if start == QuotaRestore::Continue { counts(state, name, now) } else { Vec::new() },
+        })
+    };
+    backup.1.registry.limits.keys().filter_map(restored).collect()
+}
+
+/// Writes the counts into the restored state, which has no buckets yet.
+pub(super) fn install(quotas: &[RestoredQuota], state: &mut State) {
+    for quota in quotas.iter().filter(|quota| quota.start != QuotaRestore::Exhaust) {
+        let Some(limit) = state.registry.limits.get_mut(&quota.name) else { continue };
+        limit.spent_until = Wall(0);
+        if quota.window_end <= state.at.wall {
+            continue;
+        }
+        for count in quota.counts.iter().take(BUCKETS_MAX.saturating_sub(state.buckets.buckets.len())) {
+            let bucket = Bucket::resumed(limit, state.at, count.used, count.unconfirmed, state.registry.feature_level);
+            state.buckets.buckets.insert(count.bucket.clone(), Arc::new(bucket));
+        }
+    }
+}
+
+fn quota_of(state: &State, name: &Name) -> Option<(Quota, LimitDocument)> {
+    let Rule::Quota(quota) = state.registry.limits.get(name)?.rule else { return None };
+    match resource_set::stored(Kind::Limit, name, state.registry.document(Kind::Limit, name)?) {
+        Ok(Resource::Limit(document)) if document.scope != Scope::Node => Some((quota, document)),
+        _ => None,
+    }
+}
+
+fn counts(state: &State, name: &Name, now: Wall) -> Vec<SubjectCount> {
+    let first = BucketId { limit: name.clone(), subject: Vec::new().into() };
+    let count = |id: &BucketId| {
+        let bucket = state
+            .buckets
+            .peek_quota(&state.registry.limits, state.at, id)
+            .filter(|bucket| bucket.window_end() > now)?;
+        let known = bucket.quota_use();
+        let (used, unconfirmed) =
+            (known.used, known.held.saturating_add(known.unconfirmed).saturating_add(known.carried));
+        (used > 0 || unconfirmed > 0).then(|| SubjectCount { bucket: id.clone(), used, unconfirmed })
+    };
+    state
+        .buckets
+        .buckets
+        .range(first..)
+        .map(|(id, _)| id)
+        .take_while(|id| id.limit == *name)
+        .filter_map(count)
+        .collect()
+}
