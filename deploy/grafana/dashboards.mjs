@@ -145,7 +145,7 @@ const limits = {
       'Callers that the nodes currently track for cluster-wide limits.',
       `sum(${one('quorate_limit_slots')})`),
     stat('Tokens held', 'short',
-      'Granted to nodes and not spent yet. If a node dies, what it held is missing for about two seconds; of a quota, until its window ends.',
+      'Granted to nodes in allowances and shares, and not spent yet. If a node dies, what it held is missing for about two seconds; of a quota, until its window ends.',
       `sum(${one('quorate_limit_stranded_tokens')})`),
 
     'What callers notice',
@@ -161,6 +161,12 @@ const limits = {
     graph('Counted in a shared bucket, by limit', 'reqps',
       'More callers than max_subjects: the excess callers share one bucket and can exhaust it for each other. Raise max_subjects, or find the source of the fake callers.',
       ofLimit('quorate_limit_overflows_total')),
+    graph('Quota tokens held, by limit', 'short',
+      'Granted to nodes and not reported as spent, shares included. They still belong to the callers.',
+      { '{{limit}}': `max by (limit) (${one('quorate_quota_held_tokens', 'limit=~"$limit"')})` }),
+    graph('Quota tokens unconfirmed, by limit', 'short',
+      'Held by a node when it lost its lease. They return with the node, unless it crashed: quoratectl limits reset LIMIT --subject CALLER --unconfirmed gives them back.',
+      { '{{limit}}': `max by (limit) (${one('quorate_quota_unconfirmed_tokens', 'limit=~"$limit"')})` }),
 
     'How nodes get their allowances',
     graph('Requests that had to wait', 'reqps',

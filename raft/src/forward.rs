@@ -235,6 +235,7 @@ impl Node {
             available: bucket.available(),
             outstanding: outstanding.into_iter().filter(|(_, amount)| *amount > 0).collect(),
             window_end: matches!(bucket.rule(), Rule::Quota(_)).then(|| bucket.window_end()),
+            quota: state.buckets.peek_quota(&state.registry.limits, at, id).map(|bucket| bucket.quota_use()),
         }
     }
 

@@ -154,6 +154,8 @@ pub struct Usage {
     pub outstanding: Vec<(NodeId, u64)>,
     /// The end of a quota's current window; `None` for a rate.
     pub window_end: Option<Wall>,
+    /// A quota's accounts; `None` for a rate.
+    pub quota: Option<machine::bucket::QuotaUse>,
 }
 
 /// The tonic services that the node's cluster port mounts, with their message sizes set.

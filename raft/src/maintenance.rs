@@ -1,8 +1,11 @@
 //! Background maintenance: checkpoints, snapshot files (up to which openraft purges the log), free disk space checks,
 //! and gauges. Writes run on blocking threads, one at a time.
 
+mod quota_gauges;
+
 use crate::{node::Node, state_store::StateStoreError, status::RaftRole, timing::Maintenance};
 use machine::At;
+use quota_gauges::QuotaGauges;
 use std::{sync::Arc, time::Duration};
 use tokio::time::Instant;
 
@@ -27,6 +30,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
     let mut stopping = node.watch_stopping();
     let mut gathered = UnsavedChanges { checkpoint_bytes: 0, checkpoint_at: Instant::now(), snapshot_bytes: 0 };
     let (mut disk_at, mut clock_at) = (Instant::now(), Instant::now());
+    let mut quotas = QuotaGauges::default();
     node.disk.check();
     while !*stopping.borrow_and_update() {
         tokio::select! {
@@ -42,6 +46,7 @@ pub(crate) async fn keep(node: Arc<Node>) {
             snapshot_if_due(&node, &mut gathered).await;
         }
         gauge(&node);
+        quotas.step(&node.applied().state, node.time());
         if clock_at.elapsed() >= CLOCK_CHECK_INTERVAL {
             node.step_down_if_clock_off().await;
             clock_at = Instant::now();

@@ -19,8 +19,8 @@ pub use session::{
 use imbl::OrdMap;
 use machine::{
     HOLDS_LEVEL, Name, SHARES_LEVEL, State,
-    allowance::{Acquire, AcquireReply, BucketId, Recall},
-    bucket::{Incarnation, Limit},
+    allowance::{Acquire, AcquireReply, BucketId, Recall, Refill},
+    bucket::{Incarnation, Limit, TALLY_LEVEL},
     member::NodeId,
 };
 use outage::Outage;
@@ -65,7 +65,7 @@ pub struct Allowances {
     caps: AllowanceCaps,
     inner: Mutex<AllowancesState>,
     /// Wakes the refresher when there is something to request before its next cycle.
-    wanted: Notify,
+    wanted: Arc<Notify>,
     outage: Arc<Outage>,
 }
 
@@ -101,7 +101,7 @@ pub struct AllowanceStats {
     pub slots: usize,
     /// Requests waiting for tokens.
     pub waiting: usize,
-    /// Unspent tokens in the allowances this node holds.
+    /// Unspent tokens in the allowances and shares that this node holds.
     pub tokens: u64,
     /// Standing shares this node holds.
     pub shares: usize,
@@ -143,8 +143,10 @@ impl Allowances {
         metrics::counter!("quorate_limit_granted_tokens_total").increment(0);
         metrics::counter!("quorate_limit_shares_granted_total").increment(0);
         metrics::counter!("quorate_limit_shares_recalled_total").increment(0);
+        let wanted = Arc::new(Notify::new());
+        let wake = Arc::clone(&wanted);
         let inner = AllowancesState {
-            ledger: Ledger::new(node, incarnation, pace),
+            ledger: Ledger::new(node, incarnation, pace).with_wake(move || wake.notify_one()),
             queues: BTreeMap::new(),
             waiting: 0,
             next_waiter: 0,
@@ -152,7 +154,7 @@ impl Allowances {
         };
         // The ledger's patience is the duration of a lease.
         let outage = Arc::new(Outage::new(Arc::clone(&clock), pace.patience_us, caps.waiting));
-        Self { clock, caps, inner: Mutex::new(inner), wanted: Notify::new(), outage }
+        Self { clock, caps, inner: Mutex::new(inner), wanted, outage }
     }
 
     /// The node's state for serving without the cluster.
@@ -289,8 +291,11 @@ impl Allowances {
         // With an older reading, tokens that expired during a pause of this machine could be spent.
         inner.serve(self.clock.boot_us());
         drop(inner);
-        let tokens = answer.grants.iter().map(|grant| grant.amount).fold(0, u64::saturating_add);
-        metrics::counter!("quorate_limit_grants_total").increment(answer.grants.len() as u64);
+        let in_shares =
+            answer.shares.iter().filter(|it| matches!(it.refill, Refill::Reported { .. })).map(|it| it.level);
+        let tokens = answer.grants.iter().map(|grant| grant.amount).chain(in_shares).fold(0, u64::saturating_add);
+        metrics::counter!("quorate_limit_grants_total")
+            .increment(answer.grants.iter().filter(|grant| grant.amount > 0).count() as u64);
         metrics::counter!("quorate_limit_shares_granted_total").increment(answer.shares.len() as u64);
         metrics::counter!("quorate_limit_granted_tokens_total").increment(tokens);
         true
@@ -335,6 +340,9 @@ impl Allowances {
         self.limits_changed(limits, &state.registry.limits);
         if state.registry.feature_level >= HOLDS_LEVEL {
             lock(&self.inner).ledger.enable_holds();
+        }
+        if state.registry.feature_level >= TALLY_LEVEL {
+            lock(&self.inner).ledger.enable_tallies(&state.registry.limits, self.clock.boot_us());
         }
         if state.registry.feature_level >= SHARES_LEVEL {
             let number = state.buckets.tenancies.get(&node).map_or(0, |tenancy| tenancy.number);
@@ -384,7 +392,11 @@ impl Allowances {
     pub fn holds(&self) -> AllowanceStats {
         let now_us = self.clock.boot_us();
         let inner = lock(&self.inner);
-        let tokens = inner.ledger.slots().map(|slot| slot.remaining(now_us)).fold(0, u64::saturating_add);
+        let tokens = inner
+            .ledger
+            .slots()
+            .map(|slot| slot.remaining(now_us).saturating_add(slot.share_level(now_us)))
+            .fold(0, u64::saturating_add);
         let shares = inner.ledger.slots().filter(|slot| slot.held_share(now_us).is_some()).count();
         AllowanceStats { slots: inner.ledger.len(), waiting: inner.waiting, tokens, shares }
     }

@@ -51,11 +51,13 @@ pub enum Mutation {
     LeaseBeforeTheState,
     /// A node whose session broke does not reconnect.
     StaysAlone,
+    /// A node reports every allowance and share that it closes as fully spent.
+    ClosesAsSpent,
 }
 
 impl Mutation {
     /// Every bug and its name.
-    pub const ALL: [(Self, &'static str); 16] = [
+    pub const ALL: [(Self, &'static str); 17] = [
         (Self::IgnoresTheLease, "ignores-the-lease"),
         (Self::OneTokenTooMany, "one-token-too-many"),
         (Self::AcknowledgesBeforeTheFence, "acknowledges-before-the-fence"),
@@ -72,6 +74,7 @@ impl Mutation {
         (Self::ShortLeases, "short-leases"),
         (Self::LeaseBeforeTheState, "lease-before-the-state"),
         (Self::StaysAlone, "stays-alone"),
+        (Self::ClosesAsSpent, "closes-as-spent"),
     ];
 }
 

@@ -8,7 +8,11 @@
 use crate::{codec, node::Node};
 use allowances::{Allowances, Clock};
 use bytes::Bytes;
-use machine::allowance::{Acquire, AcquireReply};
+use machine::{
+    allowance::{Acquire, AcquireReply},
+    bucket::Spent,
+    cap::LIMIT_TOKENS_MAX,
+};
 use std::{sync::Arc, time::Duration};
 use tokio::{
     sync::{Notify, watch},
@@ -59,7 +63,11 @@ impl RequestQueue {
         self.pending.subscribe()
     }
 
-    fn put(&self, acquire: Acquire) {
+    fn put(&self, mut acquire: Acquire) {
+        allowances::inject_bug!(ClosesAsSpent, {
+            let closes = acquire.reports.iter_mut().filter(|(_, it)| it.close && *it != Spent::NO_SHARE);
+            closes.for_each(|(_, it)| it.spent = LIMIT_TOKENS_MAX);
+        });
         match codec::encode(&acquire) {
             Ok(record) => {
                 self.pending.send_replace(Some(Arc::new(PendingRequest { acquire, record, written: Instant::now() })));

@@ -32,6 +32,7 @@ impl Ledger {
             for (name, limit) in limits.into_iter().filter(|(_, limit)| matches!(limit.rule, Rule::Quota(_))) {
                 self.limit_changed(name, Some(limit), now_us);
             }
+            self.check_requests.wake();
         }
     }
 
@@ -63,7 +64,13 @@ impl CheckRequests {
 
     pub(super) fn add(&self, number: u64) {
         let is_new = self.numbers().insert(number);
-        if let (true, Some(wake)) = (is_new, self.wake.get()) {
+        if is_new {
+            self.wake();
+        }
+    }
+
+    fn wake(&self) {
+        if let Some(wake) = self.wake.get() {
             wake();
         }
     }
@@ -82,3 +89,6 @@ impl fmt::Debug for CheckRequests {
         f.debug_struct("CheckRequests").finish_non_exhaustive()
     }
 }
+
+#[cfg(test)]
+mod tests;

@@ -1,0 +1,115 @@
+//! One node's ledger against the real buckets: how the share of a quota follows demand over minutes.
+
+use crate::{
+    lease::Lease,
+    ledger::{Ledger, RefreshSettings, TokenResult, admit},
+};
+use machine::{
+    At, Name, State, Tick, Wall,
+    allowance::{BucketId, Sharing},
+    bucket::{Limit, QuotaUse, Terms},
+    limit::{Quota, Rule, Window},
+};
+use std::sync::Arc;
+
+const SECOND_US: u64 = 1_000_000;
+const AMOUNT: u64 = 1_000_000;
+const PACE: RefreshSettings = RefreshSettings {
+    cycle_us: 5_000,
+    renew_us: SECOND_US,
+    election_us: 900_000,
+    idle_us: 1_500_000,
+    patience_us: 2 * SECOND_US,
+    return_us: 200_000,
+    share_idle_us: 300 * SECOND_US,
+};
+
+struct OneNode {
+    ledger: Ledger,
+    state: State,
+    now_us: u64,
+    entries: u64,
+    waits: u64,
+}
+
+fn id(caller: u64) -> BucketId {
+    BucketId { limit: Name::new("plan").unwrap(), subject: caller.to_be_bytes().as_slice().into() }
+}
+
+impl OneNode {
+    fn new() -> Self {
+        let (mut state, rule) = (State::default(), Rule::Quota(Quota { amount: AMOUNT, window: Window::Month }));
+        state
+            .registry
+            .limits
+            .insert(id(0).limit, Limit { rule, generation: 1, changed: Tick(0), spent_until: Wall(0) });
+        let mut ledger = Ledger::new(1, 1, PACE).with_lease(Arc::new(Lease::until(u64::MAX)));
+        ledger.enforce_tenancy(0, 0);
+        ledger.enable_tallies(&state.registry.limits, 0);
+        Self { ledger, state, now_us: 0, entries: 0, waits: 0 }
+    }
+
+    /// Runs the refresher for a while. The cluster replies at once.
+    fn pass(&mut self, span_us: u64) {
+        let until_us = self.now_us + span_us;
+        while let Some(next_us) = self.ledger.next_us().filter(|next_us| *next_us <= until_us) {
+            self.now_us = next_us.max(self.now_us + 1);
+            let Some(acquire) = self.ledger.collect(self.now_us) else { continue };
+            let (request, at) = (acquire.request, At { tick: Tick(self.now_us), wall: Wall(self.now_us / 1_000) });
+            let (terms, sharing) =
+                (Terms { ttl_us: 2 * SECOND_US, margin_us: 0 }, Sharing { members: 3, tallies: true });
+            let served = self.state.buckets.serve(&self.state.registry.limits, at, terms, sharing, &[acquire]);
+            self.ledger.accept(request, &served.answers[0], self.now_us);
+            self.entries += 1;
+        }
+        self.now_us = self.now_us.max(until_us);
+    }
+
+    /// Admits a request, and returns the remainder that its response shows.
+    fn request(&mut self, caller: u64) -> u64 {
+        let parts = [(self.ledger.slot(&id(caller), AMOUNT, self.now_us), 1)];
+        if admit(&parts, self.now_us) == TokenResult::Dry {
+            self.waits += 1;
+            self.ledger.wait(&parts);
+            self.pass(1);
+            self.ledger.done_waiting(&parts);
+            assert!(matches!(admit(&parts, self.now_us), TokenResult::Admitted { .. }));
+        }
+        parts[0].0.outlook(self.now_us)
+    }
+
+    fn counts(&self, caller: u64) -> QuotaUse {
+        self.state.buckets.buckets[&id(caller)].quota_use()
+    }
+}
+
+#[test]
+fn a_share_grows_with_demand_and_shrinks_within_a_minute() {
+    let mut node = OneNode::new();
+    for sent in 1..=6_000 {
+        assert_eq!(node.request(0), AMOUNT - sent);
+        node.pass(10_000);
+    }
+    assert_eq!(node.waits, 1, "top-ups arrive before the share runs out");
+    assert!((500..=3_000).contains(&node.counts(0).held), "{:?}", node.counts(0));
+    node.pass(5 * SECOND_US);
+    assert_eq!(node.counts(0).used, 6_000);
+    node.pass(55 * SECOND_US);
+    assert_eq!(node.counts(0).held, 32);
+    let entries = node.entries;
+    node.pass(400 * SECOND_US);
+    assert_eq!((node.counts(0).held, node.entries - entries, node.ledger.len()), (0, 1, 0));
+}
+
+#[test]
+fn light_callers_share_their_reports_and_top_ups() {
+    let (mut node, callers, requests) = (OneNode::new(), 500, 20_000);
+    for sent in 0..requests {
+        node.request(sent % callers);
+        node.pass(10_000);
+    }
+    assert_eq!(node.waits, callers);
+    assert!(node.entries - callers < requests / 100, "{} entries", node.entries);
+    node.pass(5 * SECOND_US);
+    assert!((0..callers).map(|caller| node.counts(caller)).all(|it| it.used == 40 && it.held <= 32));
+}
