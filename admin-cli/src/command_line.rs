@@ -406,6 +406,15 @@ pub enum LimitsVerb {
     Resource(ResourceVerb),
     /// Show the remaining amount of a limit for one subject, and how much each node holds.
     Usage(LimitUsage),
+    /// Give a subject back the tokens of a quota that crashed nodes left unconfirmed.
+    Reset {
+        /// The quota and the subject.
+        #[command(flatten)]
+        bucket: LimitUsage,
+        /// Reset the unconfirmed tokens. Some may have been spent, so the quota can be exceeded by their number.
+        #[arg(long, required = true)]
+        unconfirmed: bool,
+    },
 }
 
 /// `suspensions`.
@@ -423,7 +432,7 @@ pub enum SuspensionsVerb {
     Rules(ResourceVerb),
 }
 
-/// `limits usage`.
+/// `limits usage` and `limits reset`.
 #[derive(Args, Debug)]
 pub struct LimitUsage {
     /// Name of the limit.
@@ -433,7 +442,7 @@ pub struct LimitUsage {
     /// value, or an empty value for requests without the header.
     #[arg(long, value_name = "S", allow_hyphen_values = true)]
     pub subject: Vec<String>,
-    /// Show the overflow bucket, which all subjects beyond `max_subjects` share.
+    /// Select the overflow bucket, which all subjects beyond `max_subjects` share.
     #[arg(long, conflicts_with = "subject")]
     pub overflow: bool,
 }

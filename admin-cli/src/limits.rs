@@ -1,4 +1,4 @@
-//! `quoratectl limits`: the common resource subcommands, plus `usage`. Subjects are split here because one part may be
+//! `quoratectl limits`: the common resource subcommands, `usage`, `reset`. Subjects are split here because one part may be
 //! a full key, whose secret must not leave this program.
 
 use crate::command_line::{LimitUsage, LimitsVerb};
@@ -8,7 +8,8 @@ use crate::moment;
 use crate::render::{Block, CommandOutput};
 use crate::resources::{self, KindArg, resources};
 use crate::session::Session;
-use proto::admin::{LimitUsageReply, LimitUsageRequest, Outstanding};
+use crate::written::Written;
+use proto::admin::{LimitUsageReply, LimitUsageRequest, Outstanding, ResetLimitRequest};
 use serde::Serialize;
 use serde_json::Value;
 
@@ -17,6 +18,7 @@ pub async fn run(session: &Session, verb: LimitsVerb) -> Result<CommandOutput, F
     match verb {
         LimitsVerb::Resource(verb) => resources::run(session, KindArg::Limit, verb).await,
         LimitsVerb::Usage(asked) => usage(session, asked).await,
+        LimitsVerb::Reset { bucket, unconfirmed } => reset(session, bucket, unconfirmed).await,
     }
 }
 
@@ -28,9 +30,14 @@ struct UsageData {
     mode: String,
     available: u64,
     outstanding: Vec<Outstanding>,
-    /// A lower bound on the amount used. Set for quotas only.
+    /// Confirmed use. Set for quotas only, like the next two.
     #[serde(skip_serializing_if = "Option::is_none")]
     used: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    unconfirmed: Option<u64>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    carried: Option<u64>,
+    held: u64,
     limit_value: u64,
     #[serde(skip_serializing_if = "Option::is_none")]
     window_end: Option<String>,
@@ -38,7 +45,20 @@ struct UsageData {
     reset_ms: Option<u64>,
 }
 
-async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Failure> {
+async fn reset(session: &Session, asked: LimitUsage, unconfirmed: bool) -> Result<CommandOutput, Failure> {
+    let LimitUsageRequest { name, subject, overflow } = bucket(session, asked).await?;
+    let request = ResetLimitRequest { write: None, name, subject, overflow, unconfirmed };
+    let result = session
+        .client
+        .write("quoratectl limits usage", async |channel, write| {
+            resources(channel).reset_limit(ResetLimitRequest { write: Some(write), ..request.clone() }).await
+        })
+        .await?;
+    Ok(Written::from(result)
+        .answer(format!("The subject's unconfirmed tokens of {} are available again.", request.name)))
+}
+
+async fn bucket(session: &Session, asked: LimitUsage) -> Result<LimitUsageRequest, Failure> {
     let subject = if asked.overflow {
         Vec::new()
     } else {
@@ -51,15 +71,19 @@ async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Fa
         }
         parts
     };
-    let request = LimitUsageRequest { name: asked.name, subject, overflow: asked.overflow };
+    Ok(LimitUsageRequest { name: asked.name, subject, overflow: asked.overflow })
+}
+
+async fn usage(session: &Session, asked: LimitUsage) -> Result<CommandOutput, Failure> {
+    let request = bucket(session, asked).await?;
     let reply = session.client.read(async |channel| resources(channel).limit_usage(request.clone()).await).await?;
     Ok(answer(reply))
 }
 
 fn answer(reply: LimitUsageReply) -> CommandOutput {
     let held = reply.outstanding.iter().fold(0, |sum: u64, one| sum.saturating_add(one.amount));
-    // A lower bound: nodes may have spent tokens that they hold without reporting it yet.
-    let used = reply.limit_value.saturating_sub(reply.available).saturating_sub(held);
+    // A node of an older release does not send `used`.
+    let used = reply.used.unwrap_or_else(|| reply.limit_value.saturating_sub(reply.available).saturating_sub(held));
     let window_end = reply.window_end_ms.and_then(moment::text);
     let mut pairs = vec![
         ("limit", reply.limit.clone()),
@@ -69,7 +93,9 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         ("available", format!("{} of {}", reply.available, reply.limit_value)),
     ];
     if reply.window_end_ms.is_some() {
-        pairs.push(("used", format!("{used} at the least")));
+        pairs.push(("used", used.to_string()));
+        pairs.extend(reply.unconfirmed.map(|tokens| ("unconfirmed", tokens.to_string())));
+        pairs.extend(reply.carried.filter(|tokens| *tokens > 0).map(|tokens| ("carried", tokens.to_string())));
     }
     pairs.extend(window_end.clone().map(|end| ("window ends", end)));
     let outstanding = reply.outstanding;
@@ -86,6 +112,9 @@ fn answer(reply: LimitUsageReply) -> CommandOutput {
         available: reply.available,
         outstanding,
         used: reply.window_end_ms.map(|_| used),
+        unconfirmed: reply.unconfirmed,
+        carried: reply.carried,
+        held,
         limit_value: reply.limit_value,
         window_end,
         reset_ms: reply.reset_ms,

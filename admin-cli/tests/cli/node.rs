@@ -598,6 +598,10 @@ impl Resources for Node {
         }))
     }
 
+    async fn reset_limit(&self, _: Request<proto::admin::ResetLimitRequest>) -> Answer<WriteResult> {
+        Err(Status::unimplemented("tested on real nodes"))
+    }
+
     async fn limit_usage(&self, request: Request<LimitUsageRequest>) -> Answer<LimitUsageReply> {
         let request = request.into_inner();
         self.gate("resources.limit_usage", None, &request).await?;
@@ -616,6 +620,9 @@ impl Resources for Node {
             outstanding: if is_quota { vec![] } else { outstanding },
             window_end_ms: is_quota.then_some(NOW_MS + DAY_MS),
             reset_ms: is_quota.then_some(DAY_MS),
+            used: is_quota.then_some(9_818),
+            unconfirmed: is_quota.then_some(32),
+            carried: is_quota.then_some(0),
         }))
     }
 }

@@ -19,8 +19,9 @@ use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{
     AccessChange, ApplyReply, ApplyRequest, DeleteResourceRequest, DescribedResource, ExplainReply, ExplainRequest,
     ExportReply, ExportRequest, GetResourceRequest, LimitUsageReply, LimitUsageRequest, LimitUse, ListResourcesReply,
-    ListResourcesRequest, Place, ResourceChange, ResourceFile, ResourceInfo, ResourceName, SetConsumerEnabledRequest,
-    TestPoliciesReply, TestPoliciesRequest, ValidateReply, ValidateRequest, WriteResult, resources_server::Resources,
+    ListResourcesRequest, Place, ResetLimitRequest, ResourceChange, ResourceFile, ResourceInfo, ResourceName,
+    SetConsumerEnabledRequest, TestPoliciesReply, TestPoliciesRequest, ValidateReply, ValidateRequest, WriteResult,
+    resources_server::Resources,
 };
 use resources::{Action, AttachedFile, ChangePlan, DeleteError, Removal, ResourceKind};
 use rustls_pki_types::{CertificateDer, pem::PemObject};
@@ -222,6 +223,14 @@ impl Resources for Admin {
     ) -> Result<Response<TestPoliciesReply>, Status> {
         let caller = caller(&request)?;
         Ok(Response::new(self.decide_cases(&caller, request.into_inner()).await?))
+    }
+
+    async fn reset_limit(&self, request: Request<ResetLimitRequest>) -> Result<Response<WriteResult>, Status> {
+        let caller = caller(&request)?;
+        let mut request = request.into_inner();
+        let write = Write::new(request.write.take())?;
+        let command = self.reset_command(request).await?;
+        Ok(Response::new(self.write(&caller, &write, command).await?.result()))
     }
 
     async fn limit_usage(&self, request: Request<LimitUsageRequest>) -> Result<Response<LimitUsageReply>, Status> {

@@ -5,14 +5,16 @@ use super::{Admin, cluster::now, name};
 use allowances::CallTokens;
 use futures::future::join_all;
 use machine::{
-    Name, Registry, View,
+    Command, Name, ProposalRejection, Registry, View,
     allowance::BucketId,
+    bucket::TALLY_LEVEL,
+    limit::Rule,
     member::{Member, NodeId},
     resource::Kind,
 };
 use pki::problem::Problem;
 use proto::{
-    admin::{LimitUsageReply, LimitUsageRequest, Outstanding},
+    admin::{LimitUsageReply, LimitUsageRequest, Outstanding, ResetLimitRequest},
     peer::{LookReply, LookRequest, targets_client::TargetsClient},
 };
 use resources::{
@@ -48,9 +50,11 @@ impl Admin {
         for (node, amount) in usage.outstanding {
             outstanding.insert(node, Outstanding { node, amount, ..Outstanding::default() });
         }
+        let mut confirmed: u64 = 0;
         for (node, CallTokens { reserved, owed, unreported }) in calls {
             let held = outstanding.entry(node).or_insert(Outstanding { node, ..Outstanding::default() });
             (held.reserved, held.owed) = (reserved, owed);
+            confirmed = confirmed.saturating_add(unreported.min(held.amount));
             held.amount = held.amount.saturating_sub(unreported);
         }
         Ok(LimitUsageReply {
@@ -63,13 +67,39 @@ impl Admin {
             outstanding: outstanding.into_values().collect(),
             window_end_ms: usage.window_end.map(|end| end.0),
             reset_ms: usage.window_end.map(|end| end.0.saturating_sub(now.0)),
+            used: usage.quota.map(|quota| quota.used.saturating_add(confirmed)),
+            unconfirmed: usage.quota.map(|quota| quota.unconfirmed),
+            carried: usage.quota.map(|quota| quota.carried),
+        })
+    }
+
+    /// Checks a request to forgive unconfirmed tokens, and builds its command.
+    pub(super) async fn reset_command(&self, request: ResetLimitRequest) -> Result<Command, Problem> {
+        if !request.unconfirmed {
+            return Err(Problem::invalid("only unconfirmed tokens can be reset").hint("set unconfirmed to true"));
+        }
+        let name = name(&request.name)?;
+        let registry = &self.read().await?.registry;
+        if registry.feature_level < TALLY_LEVEL {
+            // Members of an older release could not read the entry.
+            return Err(ProposalRejection::NeedsFeatureLevel { needed: TALLY_LEVEL }.into());
+        }
+        let asked = LimitUsageRequest { name: request.name, subject: request.subject, overflow: request.overflow };
+        let subject = bucket_of(&name, &find(registry, &name)?, &asked, registry)?;
+        if registry.limits.get(&name).is_some_and(|limit| matches!(limit.rule, Rule::Rate(_))) {
+            let message = format!("the limit {name:?} is a rate: only a quota has unconfirmed tokens");
+            return Err(Problem::refused("not_a_quota", message).hint("a rate refills without a reset"));
+        }
+        Ok(Command::ForgiveUnconfirmed {
+            bucket: BucketId { limit: name, subject: subject.bytes.into() },
+            subject: subject.text,
         })
     }
 }
 
 impl Admin {
     /// Each node's local token counts for a bucket, which the replicated state does not have.
-    async fn calls(&self, view: &View, id: &BucketId) -> Vec<(NodeId, CallTokens)> {
+    pub(super) async fn calls(&self, view: &View, id: &BucketId) -> Vec<(NodeId, CallTokens)> {
         let nodes = view.registry.members.values().map(|member| async move {
             let calls = timeout(PATIENCE, self.calls_of(member, id)).await.ok()?.ok()?;
             (calls != CallTokens::default()).then_some((member.id, calls))

@@ -113,10 +113,13 @@ async fn left(visit: &Visit, reply: &LimitUsageReply) -> Html {
     let none = html!("<p class=\"quiet\">No node holds any of it now.</p>");
     let mode = if reply.mode == "shadow" { badge("idle", "Only counts: refuses nothing") } else { html!("enforced") };
     let window = reply.reset_ms.map_or_else(Html::default, |ms| html!("in {}", span(ms)));
+    let mut shown = vec![("Whom", code(&reply.subject)), ("Mode", mode), ("New window", window)];
+    shown.extend(reply.used.map(|tokens| ("Used", html!("{}", tokens))));
+    shown.extend(reply.unconfirmed.map(|tokens| ("Unconfirmed", html!("{}", tokens))));
     html!(
         "{}{}{}",
         left_of(reply),
-        facts(&[("Whom", code(&reply.subject)), ("Mode", mode), ("New window", window)]),
+        facts(&shown),
         table_with_caption("Who holds it", &["Node", "Holds", "Reserved by calls", "Owed"], &rows, &none)
     )
 }
