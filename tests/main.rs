@@ -40,6 +40,7 @@ mod ops;
 mod outside_authority;
 mod packages;
 mod passwords;
+mod quota_accounts;
 mod request_flow;
 mod resources;
 mod restart;
