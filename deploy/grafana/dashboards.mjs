@@ -139,7 +139,7 @@ const limits = {
       '503 limit-unavailable: no node could say in time whether the limit is used up. Look at the leader: the dashboard Cluster.',
       `sum(${rate('quorate_limit_unavailable_total', `limit=~"$limit",mode="enforce"`)})`, { steps: ['green', [0.1, 'red']] }),
     stat('Waiting now', 'short',
-      'Requests that wait for tokens, because their node held none. Each waits for allowance_wait (250 ms) at most.',
+      'Requests that wait for tokens, because their node held none. Each waits for allowance_wait (3.5 s on lan) at most.',
       `sum(${one('quorate_limit_waiting')})`, { steps: ['green', [100, 'orange']] }),
     stat('Buckets in use', 'short',
       'Callers that the nodes currently track for cluster-wide limits.',
