@@ -177,7 +177,8 @@ impl Node {
         // Right after startup, Raft has not reported the voters yet.
         let standing = self.raft_status();
         let votes = standing.voters.is_empty() || standing.voters.contains(&self.id);
-        !is_known || (self.is_eligible(self.id) && (votes || !needs_vote(proposal))) || self.leader_state().is_some()
+        let is_trusted = self.is_eligible(self.id) && (votes || !needs_vote(proposal));
+        !is_known || is_trusted || proposal.command.is_own_report() || self.leader_state().is_some()
     }
 
     /// See [`crate::Handle::read`].

@@ -48,8 +48,9 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::StoredAnswersOutdate
         | Method::KeyUsesReport
         | Method::TargetsLook => MethodAccess::Member,
-        Method::LeaderPropose
-        | Method::LeaderTransferTo
+        // Raft checks the command: a learner may only report what it has served without the cluster.
+        Method::LeaderPropose => MethodAccess::Member,
+        Method::LeaderTransferTo
         | Method::EnrolAuthorityKey
         | Method::EnrolHoldSealingKey
         | Method::EnrolEndorse

@@ -383,6 +383,8 @@ async fn unauthorized_and_impersonating_proposals_are_rejected() {
     assert_eq!(propose(&port, Kind::Learner, Actor::Node(learner), promote(learner)).await, Code::PermissionDenied);
     assert_eq!(propose(&port, Kind::Learner, Actor::Node(voter), promote(learner)).await, Code::PermissionDenied);
     assert_eq!(propose(&port, Kind::Voter, Actor::Node(voter), promote(learner)).await, Code::PermissionDenied);
+    let report = Command::BookLocalUse(Vec::new());
+    assert_eq!(propose(&port, Kind::Learner, Actor::Node(voter), report).await, Code::PermissionDenied);
     assert_eq!(propose(&port, Kind::Voter, Actor::Bootstrap, Command::Nothing).await, Code::PermissionDenied);
     let registry = &port.raft.view().registry;
     assert!(!registry.operators.contains_key(&name("mallory")));
