@@ -21,7 +21,7 @@ fn main() -> ExitCode {
         Ok(()) => ExitCode::SUCCESS,
         Err(error) => {
             // If standard error is closed, there is nowhere to report the failure.
-            let _ = writeln!(std::io::stderr(), "quorate: {error}");
+            let _ = writeln!(std::io::stderr(), "quorate: {}", units::text::escaped(&error.to_string()));
             ExitCode::FAILURE
         }
     }
