@@ -1,5 +1,5 @@
-//! Past releases. The changelog names the commit of each. Their programs are built once from the git history, into
-//! `target/releases` or the folder in `QUORATE_RELEASES_DIR`.
+//! The previous release. Its program is built once from the git history, into `target/releases` or the folder in
+//! `QUORATE_RELEASES_DIR`.
 
 use std::{
     fs,
@@ -8,10 +8,10 @@ use std::{
     sync::Mutex,
 };
 
-/// A release that the changelog names.
+/// A past release.
 #[derive(Clone, Debug, PartialEq, Eq)]
 pub struct Release {
-    /// The version, such as `0.1.0`.
+    /// The version that it reports. Several releases may report the same one.
     pub version: String,
     /// The commit that it was built from.
     pub commit: String,
@@ -21,28 +21,15 @@ pub struct Release {
 static BUILDING: Mutex<()> = Mutex::new(());
 
 impl Release {
-    /// The newest release whose commit is in the changelog.
+    /// The newest release that is frozen in `tests/releases`.
     pub fn last() -> Self {
-        let text = fs::read_to_string(root().join("CHANGELOG.md")).expect("a changelog");
-        Self::first_of(&text).expect("the changelog names the commit of a release")
-    }
-
-    /// The first release listed in a changelog, which is the newest.
-    fn first_of(changelog: &str) -> Option<Self> {
-        let mut version = "";
-        changelog.lines().find_map(|line| {
-            if let Some(heading) = line.strip_prefix("## [") {
-                version = heading.split(']').next()?;
-            }
-            let commit = line.strip_prefix("Commit `")?.split('`').next()?;
-            Some(Self { version: version.to_owned(), commit: commit.to_owned() })
-        })
+        Self { version: "0.2.0".to_owned(), commit: "c11637f".to_owned() }
     }
 
     /// The release's gateway binary. It is built on first use, which takes minutes.
     pub fn quorate(&self) -> PathBuf {
         let _building = BUILDING.lock().unwrap_or_else(std::sync::PoisonError::into_inner);
-        let folder = std::env::var_os("QUORATE_RELEASES_DIR").map_or_else(target, PathBuf::from).join(&self.version);
+        let folder = std::env::var_os("QUORATE_RELEASES_DIR").map_or_else(target, PathBuf::from).join(&self.commit);
         let program = folder.join("quorate");
         if !program.is_file() {
             self.build(&folder);
@@ -87,18 +74,4 @@ fn target() -> PathBuf {
     let this = std::env::current_exe().expect("the path of this program");
     let profile = this.ancestors().skip(1).find(|folder| !folder.ends_with("deps")).expect("target/<profile>");
     profile.parent().expect("target").join("releases")
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn the_last_release_is_the_newest_one_with_a_commit() {
-        let text = "## [Unreleased]\n\n## [0.3.0] - 2027-02-01\n\n## [0.2.0] - 2027-01-01\n\nCommit `abc`.\n\n## [0.1.0]\n\nCommit `def`.\n";
-        let last = Release { version: "0.2.0".to_owned(), commit: "abc".to_owned() };
-        assert_eq!(Release::first_of(text), Some(last));
-        assert_eq!(Release::first_of("## [0.2.0]\n"), None);
-        assert_eq!(Release::last().commit.len(), 40);
-    }
 }

@@ -1,0 +1,122 @@
+//! The frozen files in `releases/`. Nodes and `quoratectl` run at the date of their archive, so that its certificates,
+//! tokens and quota windows never expire.
+
+use std::{
+    fs,
+    path::{Path, PathBuf},
+    process::Command,
+    time::{SystemTime, UNIX_EPOCH},
+};
+use tempfile::TempDir;
+use tests::{
+    Ctl,
+    cluster::{Node, printed_context, quorate},
+    json::{Value, number},
+    permit::Permit,
+    programs,
+};
+
+/// An archive is opened this many seconds after it was written. All leases in it have expired by then.
+const DOWNTIME_S: i64 = 120;
+
+/// An unpacked archive.
+pub struct Archive {
+    /// The secrets in the data, and what the release reported about it.
+    pub facts: Value,
+    folder: TempDir,
+    faketime: PathBuf,
+    clock_offset_s: i64,
+    _permit: Permit,
+}
+
+impl Archive {
+    /// `None` if the test is skipped, because `xz` or `faketime` is not installed.
+    pub fn unpack(file: &Path) -> Option<Self> {
+        println!("{}", file.display());
+        programs::installed("xz")?;
+        let (faketime, _permit) = (programs::installed("faketime")?, Permit::take());
+        let folder = tempfile::tempdir().unwrap();
+        tar(&["-x"], folder.path(), file);
+        let facts = folder.path().join("facts.json");
+        let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap().as_secs().cast_signed();
+        let written = fs::metadata(&facts).unwrap().modified().unwrap();
+        let clock_offset_s = seconds(written) + DOWNTIME_S - seconds(SystemTime::now());
+        let faults = format!("utc_offset_ms = {}\ndigest_entries = 1\n", clock_offset_s * 1000);
+        fs::write(folder.path().join("faults.toml"), faults).unwrap();
+        let facts = serde_json::from_slice(&fs::read(facts).unwrap()).unwrap();
+        Some(Self { facts, folder, faketime, clock_offset_s, _permit })
+    }
+
+    pub fn path(&self, name: &str) -> PathBuf {
+        self.folder.path().join(name)
+    }
+
+    /// A node with new ports, which takes over the archived data directory `data`.
+    pub fn node(&self, name: &str, data: &str) -> Node {
+        let node = Node::prepare(self.folder.path(), name, "");
+        fs::rename(self.path(data), node.data_dir()).unwrap();
+        node
+    }
+
+    /// Starts a node at the archive's date.
+    pub fn run(&self, node: &mut Node, arguments: &[&str]) {
+        node.run_with(|command| {
+            command.arg("--unsafe-test-faults").arg(self.path("faults.toml")).args(arguments);
+        });
+    }
+
+    /// `quoratectl` with an archived context, at the archive's date.
+    pub fn ctl(&self, context: &str, node: &Node) -> Ctl {
+        let offset = format!("{:+}", self.clock_offset_s);
+        let wrapper = [self.faketime.to_str().unwrap(), "-m", "--exclude-monotonic", "-f", &offset];
+        Ctl::new(self.path(context)).at(&[&node.cluster]).under(&wrapper)
+    }
+
+    /// What `snapshot inspect` reports about the backup.
+    pub fn backup(&self) -> Value {
+        quorate(&["snapshot", "inspect", self.path("backup.quorate").to_str().unwrap(), "-o", "json"]).done()
+    }
+
+    /// Restores the backup, at today's date, and starts the new node.
+    pub fn restore(&self, options: &[&str]) -> (Node, Ctl) {
+        let mut node = Node::prepare(self.folder.path(), "restored", "");
+        let (backup, config) = (self.path("backup.quorate"), node.config());
+        let revision = number(&self.backup(), "revision").to_string();
+        let command = ["snapshot", "restore", backup.to_str().unwrap(), "--config", config.to_str().unwrap()];
+        let ran = quorate(&[&command[..], &["--accept-loss-after", &revision], options].concat());
+        assert_eq!(ran.code, 0, "{ran}");
+        node.run();
+        node.wait_ready();
+        (node, Ctl::new(printed_context(&ran)))
+    }
+}
+
+pub fn releases() -> PathBuf {
+    Path::new(env!("CARGO_MANIFEST_DIR")).join("releases")
+}
+
+/// The frozen files in a folder of `releases/`.
+pub fn frozen(folder: &str) -> Vec<PathBuf> {
+    let files = fs::read_dir(releases().join(folder)).unwrap().map(|entry| entry.unwrap().path());
+    let mut found: Vec<PathBuf> = files.filter(|file| file.is_file() && !file.ends_with("README.md")).collect();
+    found.sort();
+    assert!(!found.is_empty(), "nothing is frozen in releases/{folder}");
+    found
+}
+
+/// The commit whose programs are under test while it is frozen.
+pub fn name_to_freeze() -> String {
+    std::env::var("QUORATE_FREEZE").expect("QUORATE_FREEZE names a commit: see tests/releases/README.md")
+}
+
+/// The path for a new frozen file.
+pub fn new_frozen_file(folder: &str, extension: &str) -> PathBuf {
+    let file = releases().join(folder).join(format!("{}.{extension}", name_to_freeze()));
+    assert!(!file.exists(), "{} is frozen already", file.display());
+    file
+}
+
+pub fn tar(arguments: &[&str], folder: &Path, archive: &Path) {
+    let ran = Command::new("tar").arg("-C").arg(folder).args(["-f"]).arg(archive).args(arguments).status();
+    assert!(ran.expect("tar runs").success(), "tar {arguments:?} {}", archive.display());
+}

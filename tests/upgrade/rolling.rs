@@ -1,0 +1,154 @@
+//! Clusters that mix this build with the previous release, which is built from the git history. That takes minutes:
+//!
+//!     cargo test -p tests --test cluster upgrade::rolling -- --ignored
+
+use std::path::Path;
+use tests::{
+    Client, Cluster, Upstream,
+    balancer::Balancer,
+    client::get,
+    cluster::{Node, PATIENT},
+    eventually,
+    json::{number, text},
+    load::Load,
+    releases::Release,
+    streams::{Backend, PIECES, Talker},
+    witness::Witness,
+};
+
+#[test]
+#[ignore = "builds the release before, which takes minutes"]
+fn leadership_is_transferred_between_releases_in_both_directions() {
+    let older = Release::last().quorate();
+    let mut cluster = Cluster::start_changed(3, |node| {
+        if node.name == "n1" {
+            node.program.clone_from(&older);
+        }
+        node.environment.push((PATIENT.0, PATIENT.1.to_owned()));
+    });
+    // With the third voter down, each transfer needs the vote of the other release.
+    assert_eq!(cluster.node_mut(3).stop(), Some(0));
+    for target in [2, 1, 2, 1] {
+        let term = number(&cluster.status(), "term");
+        cluster.ctl().json(["cluster", "transfer-leader", &target.to_string()]);
+        assert_eq!(cluster.leader(), target);
+        assert_eq!(number(&cluster.status(), "term"), term + 1, "the first election must succeed");
+        cluster.ctl().apply(&format!("consumers: {{ after-{term}: {{}} }}"));
+    }
+}
+
+/// Gracefully restarts a node with `program`. Then checks that revocation works on all nodes and that traffic flows.
+fn change(cluster: &mut Cluster, place: usize, program: &Path, loads: &[Load]) {
+    assert_eq!(cluster.node_mut(place).stop(), Some(0));
+    cluster.node_mut(place).program = program.to_owned();
+    cluster.node_mut(place).run();
+    cluster.node_mut(place).wait_ready();
+    let made = cluster.ctl().json_soon(&["keys", "create", "--consumer", "acme"]);
+    let call = || get("/guarded/x").key(text(&made, "key"));
+    cluster.nodes.iter().for_each(|node| drop(node.client().send(call()).ok()));
+    cluster.ctl().json(["keys", "revoke", text(&made, "id")]);
+    cluster.nodes.iter().for_each(|node| drop(node.client().send(call()).problem(401, "unauthenticated")));
+    loads.iter().for_each(|load| load.wait_for_more(10));
+}
+
+#[test]
+#[ignore = "builds the release before, which takes minutes"]
+fn a_rolling_upgrade_and_its_rollback_fail_no_request() {
+    let (release, today) = (Release::last(), tests::programs::quorate());
+    let older = release.quorate();
+    let mut cluster = Cluster::start_changed(3, |node| {
+        node.program.clone_from(&older);
+        // Longer timeouts, so that a busy machine does not isolate a node.
+        node.environment.push(("QUORATE_TIMING", "wan".to_owned()));
+    });
+    let Some(balancer) = Balancer::haproxy(&cluster.nodes) else { return };
+    let (upstream, backend, witness) = (Upstream::echo(), Backend::start(), Witness::new());
+    cluster.apply_example(&upstream.url());
+    cluster.ctl().apply(&format!(
+        r#"
+upstreams: {{ slow: {{ targets: ["{}"] }}, witness: {{ targets: ["{}"] }} }}
+limits:
+  pace: {{ rate: 200/s, burst: 50, per: key }}
+  plan: {{ quota: 300/month, per: key }}
+routes:
+  slow: {{ paths: ["/slow/{{*rest}}"], upstream: slow }}
+  paced: {{ paths: [/paced], upstream: witness, limits: [pace] }}
+  planned: {{ paths: [/planned], upstream: witness, limits: [plan] }}
+policies:
+  all: |
+    permit(principal in Role::"reader", action, resource);
+"#,
+        backend.url(),
+        witness.url()
+    ));
+    let key = text(&cluster.ctl().json(["keys", "create", "--consumer", "acme"]), "key").to_owned();
+    let client = Client::new(&balancer.address);
+    eventually("the balancer has found the nodes", || {
+        let answer = client.try_send(get("/guarded/x").key(&key))?;
+        if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
+    });
+
+    // First exhaust a quota. It must stay exhausted across leader changes.
+    let direct: Vec<Client> = cluster.nodes.iter().map(Node::client).collect();
+    let crowd = witness.crowd(direct.clone(), &get("/planned").key(&key));
+    crowd.wait_until_refused(20);
+    drop(crowd);
+    assert_eq!(witness.admitted(), 300);
+    witness.forget();
+    let limited = witness.crowd(direct, &get("/paced").key(&key));
+    let loads = [
+        Load::start(2, |_| {
+            let (client, key) = (client.clone(), key.clone());
+            move || {
+                let answer = client.try_send(get("/guarded/x").key(&key))?;
+                if answer.status == 200 { Ok(()) } else { Err(answer.to_string()) }
+            }
+        }),
+        Load::start(2, |_| {
+            let (client, key) = (client.clone(), key.clone());
+            move || {
+                let answer = client.try_send(get("/slow/stream").key(&key))?;
+                if answer.body.len() == PIECES * 5 { Ok(()) } else { Err(answer.to_string()) }
+            }
+        }),
+        Load::start(4, |_| {
+            let mut talker = Talker::new(&balancer.address, "/slow/socket", &key);
+            move || talker.talk()
+        }),
+    ];
+    loads.iter().for_each(|load| load.wait_for_more(10));
+
+    change(&mut cluster, 1, today, &loads);
+    // The upgrade cannot be finalized yet: nodes of the previous release do not support the new feature level.
+    let told = cluster.ctl_at(1).run(["cluster", "status"]);
+    println!("{told}");
+    assert!(told.stderr.contains(&format!("the upgrade waits for n2 ({0}), n3 ({0})", release.version)), "{told}");
+    let early = cluster.ctl_at(1).run_json(["cluster", "finalize-upgrade", "--yes"]);
+    assert!(early.code != 0 && early.stderr.contains("feature_level"), "{early}");
+    change(&mut cluster, 2, today, &loads);
+    change(&mut cluster, 3, today, &loads);
+    // Roll all nodes back, then upgrade them again and finalize.
+    for program in [older.as_path(), today] {
+        for place in [3, 1, 2] {
+            change(&mut cluster, place, program, &loads);
+        }
+    }
+    let told = cluster.ctl().run(["cluster", "status"]);
+    println!("{told}");
+    assert!(told.stderr.contains("quoratectl cluster finalize-upgrade"), "{told}");
+    println!("{}", cluster.ctl().run(["cluster", "finalize-upgrade", "--yes"]));
+    let status = cluster.status();
+    assert_eq!(status["feature_level"], status["feature_level_max"], "{status}");
+    loads.iter().for_each(|load| load.wait_for_more(50));
+
+    for (what, load) in ["requests", "streams", "WebSockets"].into_iter().zip(loads) {
+        let report = load.stop();
+        println!("{what}: {} in order, {} not", report.done, report.failures.len());
+        assert!(report.failures.is_empty(), "{what}: {:#?}", report.failures);
+    }
+    println!("{:?} answers under a limit, {} admitted", limited.stop(), witness.admitted());
+    witness.never_above(50, 200);
+    for node in &cluster.nodes {
+        node.client().send(get("/planned").key(&key)).problem(429, "rate-limited");
+    }
+}
