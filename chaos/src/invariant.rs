@@ -6,6 +6,7 @@
 mod acked_survives;
 mod applied_monotonic;
 mod authority_is_exclusive_of_stale;
+mod charged_what_was_used;
 mod converged;
 mod exactly_once;
 mod faults;
@@ -24,6 +25,7 @@ mod tests;
 pub use acked_survives::AckedSurvives;
 pub use applied_monotonic::AppliedMonotonic;
 pub use authority_is_exclusive_of_stale::AuthorityIsExclusiveOfStale;
+pub use charged_what_was_used::ChargedWhatWasUsed;
 pub use converged::Converged;
 pub use exactly_once::ExactlyOnce;
 pub use keeps_serving::KeepsServing;
@@ -76,6 +78,7 @@ pub trait Invariant {
 pub fn all() -> Vec<Box<dyn Invariant>> {
     vec![
         Box::new(NeverOverspend),
+        Box::new(ChargedWhatWasUsed),
         Box::new(RevokedStaysRevoked),
         Box::new(AckedSurvives),
         Box::new(LinearizableAdmin),

@@ -167,6 +167,10 @@ pub fn run(options: &Options) -> anyhow::Result<Conclusion> {
     // The final checks are pointless unless the cluster converged.
     if finale::converge(&mut cluster, &mut report.broken) {
         finale::ask_everything(&cluster, &workload.shared, options.seed);
+        // An older release counts what a node held as used.
+        if options.from.is_none() {
+            report.void.extend(finale::read_quotas(&cluster).err());
+        }
         finale::read_audit(&cluster, &mut report.void);
     }
     watch(&mut cluster, &mut report.broken);

@@ -5,6 +5,7 @@
 use super::{
     mutation::Mutation,
     node::{ALLOWANCE_WAIT_US, Context, Node, Wake},
+    scenario::Scenario,
     trace::Admit,
     worker::Source,
     world::{Event, SECOND_US, World},
@@ -76,6 +77,10 @@ impl World {
         let node = self.random.pick(&all).copied().unwrap_or(1);
         let tokens = self.random.between(1, TOKENS_MAX);
         let most = if self.random.chance(200) { 2 * tokens } else { tokens };
+        // Some calls cost more than a whole share, so that their node must charge the cluster.
+        let is_about_quotas = self.scenario == Scenario::Quotas;
+        let most =
+            if is_about_quotas && self.has_costly_calls && self.random.chance(100) { 200 * tokens } else { most };
         let lasts_us = if self.random.chance(500) { 20_000 } else { 4 * SECOND_US };
         // All calls end before the faults are healed.
         let lasts_us = self.random.between(1, lasts_us).min(self.heals_us - self.real_us - 1);
@@ -84,7 +89,7 @@ impl World {
             let call = Call { bucket, tokens, cost, lasts_us, started_us: self.real_us };
             self.act(node, |node, context| node.begin_call(call, context));
         }
-        let gap_us = self.random.between(1, 20_000);
+        let gap_us = self.random.between(1, if is_about_quotas { 60_000 } else { 20_000 });
         self.schedule(gap_us, Event::Call);
     }
 

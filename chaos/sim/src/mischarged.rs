@@ -23,7 +23,9 @@ impl Replica {
     fn misread(&mut self, asker: &Acquire, id: &BucketId, spent: Spent, mutation: Mutation) -> Option<Spent> {
         let Some(bucket) = self.buckets.peek_quota(&self.limits, self.at, id) else { return Some(spent) };
         let recorded = bucket.allowances().get(spent.allowance);
-        for (number, allowance) in bucket.allowances().iter().filter(|(_, it)| it.expired) {
+        // A share may end with its window, before any entry has seen it unconfirmed.
+        let is_late = |it: &Allowance| it.expired || mutation == Mutation::LateCloseIntoNextWindow;
+        for (number, allowance) in bucket.allowances().iter().filter(|(_, it)| is_late(it)) {
             self.memory.unconfirmed.insert(number, (allowance.granted, bucket.window_end()));
         }
         if let Some((granted, window)) = spent.close.then(|| self.memory.unconfirmed.remove(&spent.allowance)).flatten()

@@ -88,6 +88,8 @@ pub struct World {
     removes: bool,
     changes_limits: bool,
     hostile: bool,
+    /// Whether some calls of the quota scenario cost many times their reservation.
+    pub(super) has_costly_calls: bool,
     /// The node whose replies are delayed.
     pub(super) slow: Option<NodeId>,
     /// The node whose requests to the leader are delayed.
@@ -228,6 +230,7 @@ impl World {
             removes: !learners.is_empty() && !is_about_quotas,
             changes_limits: random.chance(200),
             hostile,
+            has_costly_calls: seed.is_multiple_of(2),
             slow: (random.chance(300) && by_chance && !scenario.is_exact()).then(|| random.between(1, voter_count)),
             late_requests: None,
             silent: !by_chance,

@@ -59,6 +59,8 @@ pub enum What {
     },
     /// A limit's throughput under saturating demand, after everything settled.
     FullRate(FullRate),
+    /// A consumer's accounts of a quota, before the first request or after everything settled.
+    QuotaRead(QuotaRead),
     /// The last event: nothing is missing.
     End,
 }
@@ -465,4 +467,19 @@ pub struct FullRate {
     pub admitted: u64,
     /// The minimum that counts as the full rate, as estimated by the harness for the demand it generated.
     pub least: u64,
+}
+
+/// A consumer's accounts of a quota, read while none of its requests is in flight.
+#[derive(Clone, Debug, PartialEq, Eq, Serialize, Deserialize)]
+pub struct QuotaRead {
+    /// The only route that the quota counts, at one token a request.
+    pub route: Text,
+    /// The consumer.
+    pub consumer: Text,
+    /// The end of the window, in milliseconds since the epoch.
+    pub window_end_ms: u64,
+    /// Confirmed use.
+    pub used: u64,
+    /// Tokens of processes that ended without a final report.
+    pub unconfirmed: u64,
 }

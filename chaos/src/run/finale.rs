@@ -6,10 +6,12 @@ use super::{
     operator::within,
     workload::{Shared, attempt::Asker, client::Line, credentials::Shown, rules},
 };
-use crate::history::{Audited, FullRate, Logged, What};
+use crate::history::{Audited, FullRate, Logged, QuotaRead, What};
 use ::tests::client::{Client, get};
 use anyhow::Context as _;
-use proto::admin::{FinalizeUpgradeRequest, cluster_client::ClusterClient};
+use proto::admin::{
+    FinalizeUpgradeRequest, LimitUsageRequest, cluster_client::ClusterClient, resources_client::ResourcesClient,
+};
 use rustix::process::Signal;
 use serde_json::Value;
 use sim::random::Random;
@@ -153,6 +155,35 @@ fn measure_full_rate(cluster: &Cluster, shared: &Shared) {
     // On a busy machine the clients may send fewer requests than the rate allows.
     let least = (rate * measured_us / 1_000_000).min(asked) * LEAST_PERCENT / 100;
     shared.recorder.record(What::FullRate(FullRate { limit: limit.into(), measured_us, admitted, least }));
+}
+
+/// Reads every consumer's accounts of the billed quota into the history.
+///
+/// # Errors
+/// No member replied.
+pub fn read_quotas(cluster: &Cluster) -> Result<(), String> {
+    let patience = Duration::from_secs(20);
+    for consumer in rules::CONSUMERS {
+        let request =
+            LimitUsageRequest { name: rules::BILLED.to_owned(), subject: vec![consumer.to_owned()], overflow: false };
+        let read = |place| {
+            cluster
+                .operator
+                .ask(place, patience, async |channel| {
+                    ResourcesClient::new(channel).limit_usage(within(request.clone(), patience)).await
+                })
+                .ok()
+        };
+        let reply = cluster.members().into_iter().find_map(read).ok_or("the use of a quota could not be read")?;
+        cluster.recorder.record(What::QuotaRead(QuotaRead {
+            route: rules::BILLED.into(),
+            consumer: consumer.into(),
+            window_end_ms: reply.window_end_ms(),
+            used: reply.used(),
+            unconfirmed: reply.unconfirmed(),
+        }));
+    }
+    Ok(())
 }
 
 /// Reads the audit log into the history.

@@ -107,6 +107,7 @@ impl Workload {
         });
         applied.map_err(|failure| anyhow::anyhow!("the resources: {failure}"))?;
         rules::record(&shared.recorder, began_us);
+        super::finale::read_quotas(cluster).map_err(anyhow::Error::msg)?;
         let mut random = Random::new(seed ^ 0x1dad);
         let mut first = shared.asker(u32::MAX, cluster, &mut random);
         for _ in 0..KEYS {

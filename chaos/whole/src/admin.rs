@@ -38,12 +38,13 @@ pub(super) fn request(cluster: &Cluster, handle: &Handle) -> RequestId {
 }
 
 /// The initial limits.
-const LIMITS: [(&str, Rule); 5] = [
+const LIMITS: [(&str, Rule); 6] = [
     ("rate", rate(40, 30)),
     ("scarce", rate(5, 5)),
     ("plan", quota(300)),
     ("both-rate", rate(30, 20)),
     ("both-plan", quota(200)),
+    ("billed", quota(1_000_000)),
 ];
 
 /// Consumers that are only enabled and disabled. No client presents their keys.

@@ -1,6 +1,7 @@
 //! Exact checks that use the true times, which only a simulation knows. The history invariants are checked as well.
 
 use super::{
+    charged,
     record::{Admit, Known},
     seat::Key,
 };
@@ -18,11 +19,18 @@ const ROUNDING_US: u128 = 10;
 
 /// Runs all end-of-run checks.
 pub(super) fn all(known: &Known) -> Vec<String> {
-    let checks = [no_rate_is_exceeded, no_quota_is_exceeded, acknowledged_is_enforced, reads_are_fresh, the_history];
+    let checks = [
+        no_rate_is_exceeded,
+        no_quota_is_exceeded,
+        acknowledged_is_enforced,
+        reads_are_fresh,
+        charged::accounts_bracket_the_use,
+        the_history,
+    ];
     checks.iter().filter_map(|check| check(known).err()).collect()
 }
 
-fn admits_under<'a>(known: &'a Known, limit: &'a str) -> impl Iterator<Item = &'a Admit> {
+pub(super) fn admits_under<'a>(known: &'a Known, limit: &'a str) -> impl Iterator<Item = &'a Admit> {
     known.admits.iter().filter(move |admit| admit.limits.contains(&limit))
 }
 

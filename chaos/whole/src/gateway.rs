@@ -28,12 +28,13 @@ pub(super) struct Route {
 }
 
 /// Every route.
-pub(super) const ROUTES: [Route; 5] = [
+pub(super) const ROUTES: [Route; 6] = [
     Route { name: "open", limits: &[] },
     Route { name: "rated", limits: &["rate"] },
     Route { name: "scarce", limits: &["scarce"] },
     Route { name: "planned", limits: &["plan"] },
     Route { name: "both", limits: &["both-rate", "both-plan"] },
+    Route { name: "billed", limits: &["billed"] },
 ];
 
 /// The workers of a process.
@@ -181,6 +182,9 @@ impl Gateway {
         }
         match verdict {
             TokenResult::Admitted { at_us } => {
+                if cluster.is(Mutation::ChargedTwice) && route.name == "billed" {
+                    admit(&parts, at_us);
+                }
                 self.remember(route, &parts);
                 let at = handle.time();
                 cluster.record.event(What::Arrival(Arrival { request: number, consumer: Some(Text::from("acme")) }));

@@ -2,7 +2,7 @@
 //! ordered to.
 
 use super::{
-    admin,
+    admin, charged,
     clock::now_us,
     gateway::Gateway,
     network,
@@ -78,6 +78,7 @@ pub(super) async fn live(seat: Arc<Seat>) -> turmoil::Result {
     }
     tokio::spawn(admin::work(Arc::clone(&seat), handle.clone()));
     tokio::spawn(observe(Arc::clone(&seat), handle.clone(), incarnation));
+    tokio::spawn(charged::watch(Arc::clone(&seat), handle.clone()));
     tokio::spawn(recover(Arc::clone(&seat), handle.clone()));
     if seat.id == 1 && seat.cluster.phase() == Phase::Making {
         tokio::spawn(make(Arc::clone(&seat), handle.clone()));

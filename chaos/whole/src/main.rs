@@ -11,6 +11,7 @@
 #![allow(clippy::print_stdout, reason = "a command line tool")]
 
 mod admin;
+mod charged;
 mod check;
 mod clock;
 mod disk;

@@ -16,4 +16,6 @@ sim::bugs! {
     AllowanceReusedAfterRestart = "allowance-reused-after-restart",
     /// A partitioned node's clock runs at half speed, beyond the drift that leases and allowances tolerate.
     SlowClock = "slow-clock",
+    /// A worker takes a quota's token twice for one request.
+    ChargedTwice = "charged-twice",
 }

@@ -148,6 +148,8 @@ pub struct Known {
     pub acknowledged: Vec<Acknowledged>,
     /// Completed reads.
     pub reads: Vec<Read>,
+    /// The accounts of quotas, as nodes read them.
+    pub accounts: Vec<super::charged::AccountsRead>,
     /// All rules that each limit has had, oldest first.
     pub rules: BTreeMap<&'static str, Vec<Rule>>,
     /// The newest state that any node had.

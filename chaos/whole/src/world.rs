@@ -1,7 +1,7 @@
 //! The harness: creates the cluster, executes the plan, heals all faults, and waits for recovery.
 
 use super::{
-    Mutation, check,
+    Mutation, charged, check,
     clock::NodeClock,
     disk::Disk,
     life,
@@ -32,6 +32,9 @@ const PATIENCE_MS: u64 = 60_000;
 
 /// How long full demand is measured.
 const DEMAND_MS: u64 = 2_000;
+
+/// How long nodes may take to report their use of a quota: the promised 10 s, after a stalled worker has finished.
+const REPORTED_MS: u64 = 12_500;
 
 /// The interval at which the harness checks the nodes.
 const LOOK_MS: u64 = 20;
@@ -161,7 +164,15 @@ impl World<'_> {
         })?;
         let nodes = self.members().map(|seat| seat.id).collect();
         self.cluster.record.event(What::Settled { nodes });
-        self.full_rate()
+        let reported_ms = self.now_ms + REPORTED_MS;
+        self.full_rate()?;
+        self.phase(Phase::Quiet);
+        loop {
+            match self.cluster.record.note(|known| charged::use_is_reported(known)) {
+                Err(_) if self.now_ms < reported_ms => self.wait(LOOK_MS)?,
+                verdict => return verdict,
+            }
+        }
     }
 
     /// Checks that a limit's rate is admitted again under saturating demand.

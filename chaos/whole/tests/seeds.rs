@@ -69,5 +69,6 @@ finds! {
     finds_a_view_taken_before_the_lease: "view-before-lease" from "9" as "G2",
     finds_a_fence_that_ends_early: "enforced-early" from "11" as "G2",
     finds_an_allowance_used_again_after_a_restart: "allowance-reused-after-restart" from "2" as "G1",
+    finds_a_request_charged_twice: "charged-twice" from "11" as "G6",
     finds_a_slow_clock: "slow-clock" from "9" as "G2",
 }

@@ -13,6 +13,8 @@ pub const FLAGS: [&str; 2] = ["flag0", "flag1"];
 pub const EDITED: &str = "edited";
 /// The limit whose full rate is measured at the end, its route, and its rate.
 pub const HOT: (&str, &str, u64) = ("hot", "hot", 40);
+/// A monthly quota that never runs out, and its route. Its accounts are compared with the upstream.
+pub const BILLED: &str = "billed";
 /// A route without limits.
 pub const FREE: &str = "free";
 
@@ -26,7 +28,13 @@ struct Known {
 
 const SECOND_US: u64 = 1_000_000;
 
-const LIMITS: [Known; 6] = [
+const LIMITS: [Known; 7] = [
+    Known {
+        name: BILLED,
+        text: "quota: 100000000/month, per: consumer",
+        rule: Rule::Quota { amount: 100_000_000, window_us: 31 * 86_400 * SECOND_US },
+        per: Per::Consumer,
+    },
     Known {
         name: HOT.0,
         text: "rate: 40/s, burst: 40, per: consumer",
@@ -79,7 +87,8 @@ pub fn edited_event(rate: u64, began_us: u64, known: bool) -> What {
 }
 
 /// Routes, the limits that count their requests, and whether they serve while their node is isolated.
-const ROUTES: [(&str, &[&str], bool); 8] = [
+const ROUTES: [(&str, &[&str], bool); 9] = [
+    (BILLED, &[BILLED], false),
     (FREE, &[], false),
     (HOT.1, &[HOT.0], false),
     ("shared", &["shared"], false),
@@ -93,8 +102,9 @@ const ROUTES: [(&str, &[&str], bool); 8] = [
 /// Maps a random number to a route, favouring hot routes.
 #[must_use]
 pub fn route(number: u64) -> &'static str {
-    const OFTEN: [&str; 14] = [
+    const OFTEN: [&str; 15] = [
         FREE, FREE, FREE, "hot", "hot", "hot", "shared", "shared", "cold", "minute", "minute", "both", "edited", "lax",
+        BILLED,
     ];
     usize::try_from(number % OFTEN.len() as u64).ok().and_then(|place| OFTEN.get(place)).copied().unwrap_or(FREE)
 }
@@ -117,8 +127,13 @@ pub fn file(upstream: &str) -> String {
     text += "routes:\n";
     for (name, limits, serves) in ROUTES {
         let isolated = if serves { ", when_isolated: serve" } else { "" };
+        // A request that a revocation cancels was charged, but looks like one that was rejected.
+        let finish = if name == BILLED { ", on_revoke: finish" } else { "" };
         let limits = limits.join(", ");
-        let _ = writeln!(text, "  {name}: {{ paths: ['/{name}'], upstream: witness, limits: [{limits}]{isolated} }}");
+        let _ = writeln!(
+            text,
+            "  {name}: {{ paths: ['/{name}'], upstream: witness, limits: [{limits}]{isolated}{finish} }}"
+        );
     }
     text
 }
