@@ -364,6 +364,9 @@ impl Slot {
     pub(super) fn owe(&self, tokens: u64, now_us: u64) {
         self.owed.fetch_add(tokens, Ordering::AcqRel);
         self.pay(now_us, now_us);
+        if self.owed() > 0 {
+            self.request_check();
+        }
     }
 
     /// Clears the owed tokens, and returns their number.
@@ -390,7 +393,6 @@ impl Slot {
         }
         if owed > 0 {
             self.owed.fetch_add(owed, Ordering::AcqRel);
-            self.request_check();
         }
     }
 

@@ -2,13 +2,13 @@
 
 use crate::{
     lease::Lease,
-    ledger::{Ledger, RefreshSettings, TokenResult, admit},
+    ledger::{Ledger, RefreshSettings, Reservation, TokenResult, admit},
 };
 use machine::{
     At, Name, State, Tick, Wall,
     allowance::{BucketId, Sharing},
     bucket::{Limit, QuotaUse, Terms},
-    limit::{Quota, Rule, Window},
+    limit::{Quota, Rate, Rule, Window},
 };
 use std::sync::Arc;
 
@@ -112,4 +112,23 @@ fn light_callers_share_their_reports_and_top_ups() {
     assert!(node.entries - callers < requests / 100, "{} entries", node.entries);
     node.pass(5 * SECOND_US);
     assert!((0..callers).map(|caller| node.counts(caller)).all(|it| it.used == 40 && it.held <= 32));
+}
+
+#[test]
+fn a_debt_is_charged_at_once_and_lets_the_refresher_sleep_under_a_rate() {
+    let mut node = OneNode::new();
+    node.request(0);
+    let slot = node.ledger.find(&id(0)).unwrap();
+    let [first, second] = [1, 1].map(|tokens| Reservation::of(&slot, tokens, node.now_us).unwrap());
+    first.settle(500, node.now_us);
+    node.pass(PACE.cycle_us);
+    assert_eq!(node.counts(0).used, 501);
+
+    let rule = Rule::Rate(Rate { tokens: 1, period_us: SECOND_US, burst: 1 });
+    let rate = Limit { rule, generation: 2, changed: Tick(0), spent_until: Wall(0) };
+    node.ledger.limit_changed(&id(0).limit, Some(&rate), node.now_us);
+    second.settle(500, node.now_us);
+    node.pass(4 * PACE.cycle_us);
+    assert_eq!(slot.owed(), 499);
+    assert!(node.ledger.next_us().unwrap() > node.now_us + SECOND_US);
 }
