@@ -33,7 +33,7 @@ use tests::{
 };
 use tokio::net::TcpStream;
 
-const PARTS: [(&str, fn()); 8] = [
+const PARTS: [(&str, fn()); 9] = [
     ("warm", warm),
     ("settle", settle),
     ("fence", fence),
@@ -41,6 +41,7 @@ const PARTS: [(&str, fn()); 8] = [
     ("hot", hot),
     ("cold", cold),
     ("tail", tail),
+    ("quota", quota),
     ("burst", burst),
 ];
 
@@ -393,6 +394,34 @@ fn tail() {
         row("30 busy callers", &addresses, 30, callers * 2);
         row("callers in turn", &addresses, callers, callers * 2);
     }
+}
+
+/// Log entries for 10,000 light callers under a monthly quota, each with 0.3 requests a second. Three minutes include
+/// the first top-up of most shares.
+fn quota() {
+    let callers: u64 = std::env::var("KEYS").ok().and_then(|text| text.parse().ok()).unwrap_or(10_000);
+    let bench = Bench::start(
+        "  plan: { quota: 1000000/month, per: 'header:x-user', max_subjects: 1000000 }\n",
+        "  limited: { paths: ['/limited'], upstream: u, limits: [plan] }\n",
+    );
+    let addresses = bench.addresses();
+    println!("| | requests/s | p99 ms | entries a request | responses |\n| --- | ---: | ---: | ---: | --- |");
+    let row = |what: &str, addresses: &[String], pace: Pace| {
+        let (before, _) = bench.log();
+        let mut run = ask(addresses, 48, "/limited", &bench.key, callers, pace);
+        // The last reports follow within 5 s.
+        std::thread::sleep(Duration::from_secs(6));
+        let entries = (bench.log().0 - before) as f64 / run.count() as f64;
+        let (rate, p99) = (run.count() as f64 / run.elapsed.as_secs_f64(), run.percentile(99));
+        println!("| {what} | {rate:.0} | {p99:.2} | {entries:.4} | {:?} |", run.statuses);
+        entries
+    };
+    for address in &addresses {
+        row("first seen by a node", std::slice::from_ref(address), Pace::Count(callers));
+    }
+    let pace = Pace::Open { rate: (callers * 3).div_ceil(10), during: Duration::from_secs(180) };
+    let entries = row(&format!("{callers} light callers"), &addresses, pace);
+    assert!(entries < 0.05, "{entries} log entries a request");
 }
 
 /// How much of its limit a caller gets when every node holds a share and the caller then bursts on all nodes at once.
