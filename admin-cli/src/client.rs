@@ -140,6 +140,11 @@ impl AdminClient {
         self.voters.borrow().clone()
     }
 
+    /// The addresses of the cluster's voters.
+    pub fn voter_addresses(&self) -> Vec<String> {
+        self.voter_addresses.borrow().clone()
+    }
+
     /// Like `read`, but accepts nodes that cannot prove that they are voters. Without a majority, no node can.
     pub async fn read_unproved<T>(
         &self,

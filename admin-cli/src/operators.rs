@@ -135,6 +135,7 @@ fn context(session: &Session, name: &str, reply: &CreateOperatorReply) -> Contex
         operator: name.to_owned(),
         endpoints: if reply.addresses.is_empty() { known } else { &reply.addresses }.clone(),
         voters: session.client.voters(),
+        voter_addresses: session.client.voter_addresses(),
         ca_pem: Some(reply.authorities_pem.clone()),
         certificate_pem: Some(reply.certificate_pem.clone()),
         ..ContextFile::default()
