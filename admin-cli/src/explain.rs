@@ -27,6 +27,7 @@ struct ExplanationData {
     policies: Vec<String>,
     limits: Vec<LimitUse>,
     upstream: Option<String>,
+    opt_outs: Vec<String>,
 }
 
 /// Asks the cluster to explain the request.
@@ -54,7 +55,7 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
         Some(subject) => ("subject", subject),
         None => ("consumer", shown(&reply.consumer)),
     };
-    let pairs = vec![
+    let mut pairs = vec![
         ("allowed", if reply.allowed { "yes" } else { "no" }.into()),
         ("stage", shown(&reply.stage)),
         ("reason", shown(&reply.reason)),
@@ -63,15 +64,19 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
         ("policies", listed(&reply.policies)),
         ("upstream", shown(&reply.upstream)),
     ];
+    if !reply.opt_outs.is_empty() {
+        pairs.push(("opt-outs", listed(&reply.opt_outs)));
+    }
     let rows = reply
         .limits
         .iter()
         .map(|one| {
-            let LimitUse { limit, subject, per, rule, cost, mode, scope } = one.clone();
-            vec![limit, rule, per, subject, cost.to_string(), mode, scope]
+            let LimitUse { limit, subject, per, rule, cost, mode, scope, remaining } = one.clone();
+            let remaining = remaining.map_or_else(|| "not checked".into(), |left| left.to_string());
+            vec![limit, rule, per, subject, cost.to_string(), mode, scope, remaining]
         })
         .collect();
-    let columns = vec!["LIMIT", "RULE", "PER", "SUBJECT", "COST", "MODE", "SCOPE"];
+    let columns = vec!["LIMIT", "RULE", "PER", "SUBJECT", "COST", "MODE", "SCOPE", "REMAINING"];
     let none = if reply.allowed { "no limit counts it" } else { "no limit counts a request rejected earlier" };
     let data = ExplanationData {
         allowed: reply.allowed,
@@ -83,6 +88,7 @@ pub async fn run(session: &Session, explain: Explain) -> Result<CommandOutput, F
         policies: reply.policies,
         limits: reply.limits,
         upstream: named(&reply.upstream),
+        opt_outs: reply.opt_outs,
     };
     Ok(CommandOutput::new(data, vec![Block::Pairs(pairs), Block::Table(columns, rows, none)]))
 }

@@ -572,11 +572,13 @@ impl Resources for Node {
                 cost: 3,
                 mode: mode.into(),
                 scope: "cluster".into(),
+                remaining: (per == "key").then_some(9_000),
             };
             return Ok(Response::new(ExplainReply {
                 allowed: true,
                 stage: "forward".into(),
                 reason: "permitted by writers".into(),
+                opt_outs: vec!["when_isolated: serve".into()],
                 route: "orders".into(),
                 consumer: "acme".into(),
                 policies: vec!["writers".into()],

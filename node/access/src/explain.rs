@@ -68,6 +68,8 @@ pub struct Explanation {
     pub limits: Vec<AppliedLimit>,
     /// The upstream that the request would go to.
     pub upstream: Option<Name>,
+    /// The settings that give up a guarantee for the request during an outage.
+    pub opt_outs: Vec<String>,
 }
 
 /// Explains how a request would be handled, without sending it.
@@ -118,7 +120,7 @@ fn explained(
     Ok(match decide(rules, asked, || now) {
         Ok(access) => {
             let (identity, route) = (access.identity.as_ref(), Some(&access.route.name));
-            let explanation = permitted(view, &access, &target, uri.query());
+            let explanation = permitted(view, &access, &target, uri.query(), request.client);
             ExplainedCaller { client: request.client, identity, route }.unless_suspended(
                 registry,
                 suspensions,
@@ -143,7 +145,13 @@ impl Explanation {
     }
 }
 
-fn permitted(view: &View, access: &Access<'_>, target: &RequestTarget<'_>, query: Option<&str>) -> Explanation {
+fn permitted(
+    view: &View,
+    access: &Access<'_>,
+    target: &RequestTarget<'_>,
+    query: Option<&str>,
+    client: Option<IpAddr>,
+) -> Explanation {
     let mut reason = match (&access.identity, &access.policy) {
         (None, _) => "the route is open".to_owned(),
         (Some(_), None) => "the route skips policies".to_owned(),
@@ -160,7 +168,8 @@ fn permitted(view: &View, access: &Access<'_>, target: &RequestTarget<'_>, query
         consumer: access.identity.as_ref().and_then(|identity| identity.caller.consumer()).cloned(),
         subject: access.identity.as_ref().and_then(subject),
         policies: access.policy.as_ref().map(|policy| policy.policies.clone()).unwrap_or_default(),
-        limits: counted::counted(&view.registry, &access.route.name, access.identity.as_ref()),
+        limits: counted::counted(&view.registry, &access.route.name, access.identity.as_ref(), client),
+        opt_outs: counted::opt_outs(access.route),
         upstream: access.route.upstream.as_ref().ok().and_then(Option::as_ref).map(|upstream| upstream.name.clone()),
     }
 }

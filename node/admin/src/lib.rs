@@ -16,6 +16,7 @@ mod join_tokens;
 mod json_api;
 mod key_uses;
 mod keys;
+mod live_explain;
 mod majority;
 mod members;
 mod operators;

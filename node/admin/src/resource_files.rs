@@ -13,7 +13,9 @@ use access::{
     explain::{AppliedLimit, Explanation, HypotheticalRequest},
 };
 use machine::{
-    Command, Name, ProposalRejection, Registry, SUSPENSIONS_LEVEL, View, cap, outcome::ObjectKind, resource::Change,
+    Command, Name, ProposalRejection, Registry, SUSPENSIONS_LEVEL, View, cap,
+    outcome::ObjectKind,
+    resource::{Change, Kind},
 };
 use pki::problem::{PLACES_MAX, Problem};
 use proto::admin::{
@@ -214,7 +216,7 @@ impl Resources for Admin {
             access::explain::explain(&view.registry, now, &imagined)
         };
         let explained = self.jobs.run(&caller, explain).await?;
-        Ok(Response::new(explain_reply(explained)))
+        Ok(Response::new(self.with_live_state(explained).await))
     }
 
     async fn test_policies(
@@ -371,7 +373,8 @@ impl Admin {
         let plan = self.jobs.run(caller, plan).await?.map_err(wrong)?;
         // Members of an older release could not read the entry, so it must not even be proposed.
         let needed = plan.changes.iter().map(|change| match change {
-            Change::PutDocument { kind, .. } => kind.feature_level(),
+            Change::PutDocument { kind, bytes, .. } => kind.feature_level().max(resources::fields_level(*kind, bytes)),
+            Change::PutLimit { bytes, .. } => resources::fields_level(Kind::Limit, bytes),
             Change::PutSuspension { .. } => SUSPENSIONS_LEVEL,
             _ => 0,
         });
@@ -498,12 +501,22 @@ pub(super) fn explain_reply(explained: Explanation) -> ExplainReply {
         policies: explained.policies,
         limits: explained.limits.into_iter().map(limit_use).collect(),
         upstream: explained.upstream.map(|name| name.to_string()).unwrap_or_default(),
+        opt_outs: explained.opt_outs,
     }
 }
 
 fn limit_use(counted: AppliedLimit) -> LimitUse {
-    let AppliedLimit { limit, subject, per, rule, cost, mode, scope } = counted;
-    LimitUse { limit: limit.to_string(), subject, per, rule, cost, mode: mode.to_owned(), scope: scope.to_owned() }
+    let AppliedLimit { limit, subject, per, rule, cost, mode, scope, .. } = counted;
+    LimitUse {
+        limit: limit.to_string(),
+        subject,
+        per,
+        rule,
+        cost,
+        mode: mode.to_owned(),
+        scope: scope.to_owned(),
+        remaining: None,
+    }
 }
 
 fn reply(plan: ChangePlan, result: WriteResult) -> ApplyReply {

@@ -1,13 +1,15 @@
 //! The limits that would count a hypothetical request, and against which subjects. Only the cluster knows their
-//! remaining capacity, which changes every millisecond; `limits usage` queries it.
+//! remaining capacity, which changes every millisecond; the admin service adds it.
 
 use crate::identify::Identity;
-use machine::{Name, Registry, resource::Kind};
+use machine::{Name, Registry, allowance::BucketId, resource::Kind};
 use resources::{
-    document::{LimitDocument, MeteredCost, Per, Resource, Route},
+    compile::CompiledRoute,
+    document::{LimitDocument, MeteredCost, Per, Resource, Route, Scope},
     resource_set,
-    subject::SubjectPart,
+    subject::{self, SubjectPart},
 };
+use std::net::IpAddr;
 
 /// A limit that would count a request.
 #[derive(Clone, Debug, PartialEq, Eq)]
@@ -27,14 +29,29 @@ pub struct AppliedLimit {
     pub mode: &'static str,
     /// `cluster`, or `node` (each node counts separately).
     pub scope: &'static str,
+    /// The cluster's bucket, if there is one and the whole subject is known.
+    pub bucket: Option<BucketId>,
 }
 
 /// The limits of a route, in the route's order.
-pub(super) fn counted(registry: &Registry, route_name: &Name, caller: Option<&Identity>) -> Vec<AppliedLimit> {
+pub(super) fn counted(
+    registry: &Registry,
+    route_name: &Name,
+    caller: Option<&Identity>,
+    client: Option<IpAddr>,
+) -> Vec<AppliedLimit> {
     let Some(route) = route_of(registry, route_name) else { return Vec::new() };
     let counts = |name: &Name| {
         let limit = limit_of(registry, name)?;
-        let parts: Vec<String> = limit.per.iter().map(|per| part(per, route_name, caller)).collect();
+        let part = |per| part(per, route_name, caller, client);
+        let text = |per| part(per).map_or_else(|| format!("<{per}>"), |part| part.to_string());
+        let parts: Vec<String> = limit.per.iter().map(text).collect();
+        let known: Option<Vec<_>> = limit.per.iter().map(part).collect();
+        let bucket = known.filter(|_| limit.scope == Scope::Cluster).map(|known| {
+            let mut subject = Vec::new();
+            subject::encode_parts(known.into_iter(), &mut subject);
+            BucketId { limit: name.clone(), subject: subject.into() }
+        });
         Some(AppliedLimit {
             limit: name.clone(),
             subject: parts.join(","),
@@ -43,13 +60,29 @@ pub(super) fn counted(registry: &Registry, route_name: &Name, caller: Option<&Id
             cost: route.cost.of(name).map_or(route.cost.fixed(), MeteredCost::least),
             mode: limit.mode.as_str(),
             scope: limit.scope.as_str(),
+            bucket,
         })
     };
     route.limits.iter().filter_map(counts).collect()
 }
 
-fn part(per: &Per, route: &Name, caller: Option<&Identity>) -> String {
-    let known = match per {
+/// The settings of a route and its limits that give up a guarantee during an outage.
+pub(super) fn opt_outs(route: &CompiledRoute) -> Vec<String> {
+    let serves = route.serves_isolated.then(|| match route.isolated_max {
+        Some(max) => format!("when_isolated: serve (isolated_max: {}s)", max.as_secs_f64()),
+        None => "when_isolated: serve".to_owned(),
+    });
+    let local = route.limits.iter().filter(|limit| limit.admits_locally && limit.is_enforced);
+    serves.into_iter().chain(local.map(|limit| format!("when_unavailable: local (limit {})", limit.name))).collect()
+}
+
+fn part<'a>(
+    per: &Per,
+    route: &'a Name,
+    caller: Option<&'a Identity>,
+    client: Option<IpAddr>,
+) -> Option<SubjectPart<'a>> {
+    match per {
         Per::Key => caller.and_then(|caller| match caller.key_id() {
             Some(id) => Some(SubjectPart::Key(id)),
             None => caller.token()?.counted_subject().map(|subject| SubjectPart::Subject(subject)),
@@ -63,9 +96,9 @@ fn part(per: &Per, route: &Name, caller: Option<&Identity>) -> String {
         }),
         Per::Route => Some(SubjectPart::Name(route)),
         Per::Claim(path) => caller.and_then(|caller| caller.token()?.token.claim(path)).map(SubjectPart::Claim),
-        Per::Ip | Per::Header(_) => None,
-    };
-    known.map_or_else(|| format!("<{per}>"), |part| part.to_string())
+        Per::Ip => client.map(SubjectPart::Ip),
+        Per::Header(_) => None,
+    }
 }
 
 // An unreadable document makes its route unavailable, which is reported before this point.

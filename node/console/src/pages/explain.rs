@@ -112,11 +112,12 @@ fn explained(request: &str, reply: &ExplainReply, next: &Html) -> Html {
         ("Subject", html!("{}", reply.subject)),
         ("Policies", policies),
         ("Upstream", named("/upstreams", &reply.upstream)),
+        ("Opt-outs", html!("{}", reply.opt_outs.join(", "))),
     ]);
     let rows: Vec<Vec<Html>> = reply.limits.iter().map(limit).collect();
     let limits = table_with_caption(
         "Limits that count this request",
-        &["Limit", "Rule", "Whom it counts", "Cost", "Mode"],
+        &["Limit", "Rule", "Whom it counts", "Cost", "Remaining", "Mode"],
         &rows,
         &Html::default(),
     );
@@ -126,7 +127,8 @@ fn explained(request: &str, reply: &ExplainReply, next: &Html) -> Html {
 fn limit(used: &LimitUse) -> Vec<Html> {
     let left = link("/limits", &[("name", &used.limit), ("subject", &used.subject)], &used.limit);
     let mode = if used.mode == "shadow" { badge("idle", "Only counts") } else { html!("enforced") };
-    vec![left, html!("{}", used.rule), code(&used.subject), html!("{}", used.cost), mode]
+    let remaining = used.remaining.map_or_else(|| html!("not checked"), |left| html!("{}", left));
+    vec![left, html!("{}", used.rule), code(&used.subject), html!("{}", used.cost), remaining, mode]
 }
 
 fn stage(stage: &str) -> &str {

@@ -116,7 +116,7 @@ routes:
         };
         let limits = explain(&cluster.state.registry, Wall(NOW_MS), &request).limits;
         let line = |one: &AppliedLimit| {
-            let AppliedLimit { limit, subject, per, rule, cost, mode, scope } = one;
+            let AppliedLimit { limit, subject, per, rule, cost, mode, scope, .. } = one;
             format!("{limit}: {rule} per {per}, {subject} costs {cost}, {mode}, {scope}")
         };
         limits.iter().map(line).collect::<Vec<_>>()

@@ -1,0 +1,42 @@
+//! Completes an explanation with what the configuration cannot tell: whether a limit is used up, and whether an operator
+//! has ordered this node to serve without the cluster.
+
+use super::{Admin, resource_files::explain_reply};
+use access::{Stage, explain::Explanation};
+use futures::future::join_all;
+use machine::allowance::BucketId;
+use proto::admin::ExplainReply;
+
+impl Admin {
+    pub(super) async fn with_live_state(&self, explained: Explanation) -> ExplainReply {
+        let remaining = explained.limits.iter().map(|limit| self.remaining(limit.bucket.as_ref()));
+        let remaining = join_all(remaining).await;
+        let mut reply = explain_reply(explained);
+        for (limit, remaining) in reply.limits.iter_mut().zip(remaining) {
+            limit.remaining = remaining;
+            if let Some(left) = remaining.filter(|left| *left < limit.cost && limit.mode == "enforce" && reply.allowed)
+            {
+                reply.allowed = false;
+                Stage::Limit.name().clone_into(&mut reply.stage);
+                reply.reason = format!(
+                    "429 rate-limited: the limit {} ({}) has {left} left for {}, and the request costs {}",
+                    limit.limit, limit.rule, limit.subject, limit.cost
+                );
+            }
+        }
+        if self.raft().allowances().outage().serves_all(&self.raft().lease()) {
+            reply.opt_outs.push("serve-isolated (this node)".to_owned());
+        }
+        reply
+    }
+
+    /// The most that a subject can still spend, including what nodes hold for it. `None` without the cluster.
+    async fn remaining(&self, id: Option<&BucketId>) -> Option<u64> {
+        let id = id.filter(|_| self.raft().local().authority_ms > 0)?;
+        let usage = self.led(self.raft().usage(id)).await.ok().filter(|usage| usage.limit_value > 0)?;
+        let known = usage.outstanding.iter().map(|(_, held)| *held).fold(usage.available, u64::saturating_add);
+        let calls = self.calls(&self.raft().view(), id).await;
+        let gone = calls.iter().flat_map(|(_, calls)| [calls.unreported, calls.reserved, calls.owed]);
+        Some(gone.fold(known, u64::saturating_sub))
+    }
+}
