@@ -37,6 +37,7 @@ mod monitoring;
 mod node_keys;
 mod operator_login;
 mod ops;
+mod outages;
 mod outside_authority;
 mod packages;
 mod passwords;
