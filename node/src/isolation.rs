@@ -5,7 +5,7 @@
 mod journal;
 pub mod order;
 
-use allowances::outage::{LocalLedger, Outage};
+use allowances::outage::{LocalLedger, OutageState};
 use clock::SystemClock;
 use journal::{IsolationJournal, OrderedPeriod};
 use machine::{Actor, Command, Outcome, ProposalRejection, RequestId, Wall, isolation::ISOLATION_LEVEL};
@@ -32,7 +32,7 @@ const PERIODS_MAX: usize = 256;
 /// The owner of the journal.
 pub(crate) struct IsolationKeeper {
     raft: raft::Handle,
-    outage: Arc<Outage>,
+    outage: Arc<OutageState>,
     folder: PathBuf,
     /// Its local use is only filled in for writing.
     journal: Mutex<IsolationJournal>,

@@ -23,7 +23,7 @@ use machine::{
     bucket::{Incarnation, Limit, TALLY_LEVEL},
     member::NodeId,
 };
-use outage::Outage;
+use outage::OutageState;
 use session::ledger::Ledger;
 use std::{
     collections::{BTreeMap, VecDeque},
@@ -66,7 +66,7 @@ pub struct Allowances {
     inner: Mutex<AllowancesState>,
     /// Wakes the refresher when there is something to request before its next cycle.
     wanted: Arc<Notify>,
-    outage: Arc<Outage>,
+    outage: Arc<OutageState>,
 }
 
 struct AllowancesState {
@@ -153,13 +153,13 @@ impl Allowances {
             closed: false,
         };
         // The ledger's patience is the duration of a lease.
-        let outage = Arc::new(Outage::new(Arc::clone(&clock), pace.patience_us, caps.waiting));
+        let outage = Arc::new(OutageState::new(Arc::clone(&clock), pace.patience_us, caps.waiting));
         Self { clock, caps, inner: Mutex::new(inner), wanted, outage }
     }
 
     /// The node's state for serving without the cluster.
     #[must_use]
-    pub const fn outage(&self) -> &Arc<Outage> {
+    pub const fn outage(&self) -> &Arc<OutageState> {
         &self.outage
     }
 

@@ -22,7 +22,7 @@ use tokio::{
 const LEASE_POLL: Duration = Duration::from_millis(25);
 
 /// A node's state for serving without the cluster.
-pub struct Outage {
+pub struct OutageState {
     clock: Arc<dyn Clock>,
     lease_us: u64,
     started_us: u64,
@@ -43,11 +43,11 @@ pub struct Outage {
 /// Tokens that a request has reserved from the node's part of a limit. Dropping it spends them.
 #[derive(Debug)]
 pub struct LocalReservation {
-    outage: Arc<Outage>,
+    outage: Arc<OutageState>,
     tokens: Option<LocalTokens>,
 }
 
-impl Outage {
+impl OutageState {
     pub(crate) fn new(clock: Arc<dyn Clock>, lease_us: u64, waiting_max: usize) -> Self {
         Self {
             started_us: clock.boot_us(),
@@ -217,9 +217,9 @@ impl Drop for LocalReservation {
     }
 }
 
-impl std::fmt::Debug for Outage {
+impl std::fmt::Debug for OutageState {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        f.debug_struct("Outage").finish_non_exhaustive()
+        f.debug_struct("OutageState").finish_non_exhaustive()
     }
 }
 
