@@ -79,8 +79,8 @@ impl World {
         let most = if self.random.chance(200) { 2 * tokens } else { tokens };
         // Some calls cost more than a whole share, so that their node must charge the cluster.
         let is_about_quotas = self.scenario == Scenario::Quotas;
-        let most =
-            if is_about_quotas && self.has_costly_calls && self.random.chance(100) { 200 * tokens } else { most };
+        let may_be_costly = is_about_quotas && self.has_costly_calls && BUCKETS.last() == Some(&place);
+        let most = if may_be_costly && self.random.chance(100) { 200 * tokens } else { most };
         let lasts_us = if self.random.chance(500) { 20_000 } else { 4 * SECOND_US };
         // All calls end before the faults are healed.
         let lasts_us = self.random.between(1, lasts_us).min(self.heals_us - self.real_us - 1);
