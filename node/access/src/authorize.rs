@@ -7,7 +7,7 @@ use crate::{
     identify::{Caller, CredentialRef, Identity},
 };
 use http::Method;
-use machine::{Name, consumer::Consumer};
+use machine::{Name, View, consumer::Consumer};
 use parking_lot::Mutex;
 use policy::{ContextUse, PolicyDecision, Principal, PrincipalId, RequestAttributes, RoutePolicies};
 use resources::compile::CompiledRoute;
@@ -51,6 +51,7 @@ struct CachedDecision {
 
 /// Returns whether a caller may use a route, plus the policy decision if policies were evaluated for this call.
 pub(crate) fn is_permitted(
+    view: &View,
     cache: Option<&Mutex<DecisionCache>>,
     route: &CompiledRoute,
     identity: Option<&Identity>,
@@ -80,7 +81,7 @@ pub(crate) fn is_permitted(
         scheme: facts.scheme,
         client: facts.client,
     };
-    let decision = policies.evaluate(&principal(identity), facts.method.as_str(), &request);
+    let decision = evaluate(view, policies, identity, facts.method.as_str(), &request);
     if let Some(cache) = cache {
         let remembered = CachedDecision {
             route: route.index,
@@ -95,7 +96,13 @@ pub(crate) fn is_permitted(
 
 /// Whether policies permit a caller an action other than an HTTP method, such as seeing masked values.
 #[must_use]
-pub fn may(policies: &RoutePolicies, identity: &Identity, action: &str, request: &AccessRequest<'_>) -> bool {
+pub fn may(
+    view: &View,
+    policies: &RoutePolicies,
+    identity: &Identity,
+    action: &str,
+    request: &AccessRequest<'_>,
+) -> bool {
     let key_id = identity.key_id();
     let attributes = RequestAttributes {
         scopes: &identity.scopes(),
@@ -106,7 +113,33 @@ pub fn may(policies: &RoutePolicies, identity: &Identity, action: &str, request:
         scheme: request.scheme,
         client: request.client,
     };
-    policies.evaluate(&principal(identity), action, &attributes).allowed
+    evaluate(view, policies, identity, action, &attributes).allowed
+}
+
+/// Evaluates the policies for a caller. An exchange gives a caller a new principal, which must not escape a `forbid` or
+/// the environment of the principal that it had before.
+fn evaluate(
+    view: &View,
+    policies: &RoutePolicies,
+    identity: &Identity,
+    action: &str,
+    request: &RequestAttributes<'_>,
+) -> PolicyDecision {
+    let decision = policies.evaluate(&principal(identity), action, request);
+    let Some(former) = former_principal(view, identity).filter(|_| decision.allowed) else { return decision };
+    let of_former = policies.evaluate(&former, action, request);
+    // A denial that names no policy only lacks a `permit`, and that may name the new principal alone.
+    let is_forbidden = !of_former.allowed && (of_former.is_of_other_environment || !of_former.policies.is_empty());
+    if is_forbidden { of_former } else { decision }
+}
+
+/// The principal of the credential that the caller's token was exchanged for, if it differs from the token's.
+fn former_principal<'i>(view: &'i View, identity: &'i Identity) -> Option<Principal<'i>> {
+    let origin = identity.token().filter(|_| identity.caller.consumer().is_none())?.origin.as_ref()?;
+    Some(match &origin.consumer {
+        Some(name) => Principal { roles: identity.roles(), ..principal_of(view.registry.consumers.get(name)?) },
+        None => subject_principal(origin.subject.as_ref()?, identity.roles()),
+    })
 }
 
 /// The token's claims, if the policies read the context.
@@ -280,7 +313,7 @@ policies:
             let RouteMatch::Route(index) = self.0.find("", path, &method) else { panic!() };
             let facts =
                 RequestFacts { method: &method, host: "h", path, scheme: "http", client: client.parse().unwrap() };
-            is_permitted(Some(&self.1), &self.0.routes[index], Some(caller), &facts).0
+            is_permitted(&View::default(), Some(&self.1), &self.0.routes[index], Some(caller), &facts).0
         }
 
         fn remembered(&self) -> usize {

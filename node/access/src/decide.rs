@@ -189,10 +189,10 @@ pub fn decide<'s>(
         scheme: request.scheme,
         client: request.client,
     };
-    let (is_permitted, policy) = authorize::is_permitted(rules.cache, route, identity.as_ref(), &facts);
+    let (is_permitted, policy) = authorize::is_permitted(rules.view, rules.cache, route, identity.as_ref(), &facts);
     denied.policy = policy;
     let permitted = if is_permitted {
-        readings::authorize(compiled, rules.cache, route, readings, identity.as_ref(), &facts)
+        readings::authorize(rules.view, compiled, rules.cache, route, readings, identity.as_ref(), &facts)
     } else {
         Err(Rejection::new(ProblemType::Forbidden, "not-permitted"))
     };

@@ -9,6 +9,7 @@ use crate::{
     target::RequestTarget,
 };
 use http::Method;
+use machine::View;
 use parking_lot::Mutex;
 use resources::{
     compile::{Compiled, CompiledRoute},
@@ -66,6 +67,7 @@ pub(crate) fn find(
 /// Rejects a request if the caller is not permitted one of the interpretations of its path, or if one of them has
 /// a guard that the request's `own` route lacks.
 pub(crate) fn authorize(
+    view: &View,
     compiled: &Compiled,
     cache: Option<&Mutex<DecisionCache>>,
     own: &CompiledRoute,
@@ -79,7 +81,7 @@ pub(crate) fn authorize(
             route.authenticate.methods().iter().any(|method| identity.credential.is_accepted_by(method))
         };
         let is_permitted = (route.authenticate.is_open() || identity.is_some_and(accepts))
-            && authorize::is_permitted(cache, route, identity, &RequestFacts { path: &path, ..*facts }).0;
+            && authorize::is_permitted(view, cache, route, identity, &RequestFacts { path: &path, ..*facts }).0;
         if !is_permitted {
             return Err(Rejection::new(ProblemType::Forbidden, "not-permitted-as-read"));
         }

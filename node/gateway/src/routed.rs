@@ -110,7 +110,7 @@ pub(crate) fn authorize<'s>(
     };
     context.stage = Stage::Authorize;
     context.route = Some(route.index);
-    context.masks = ActiveMasks::of(route, identity.as_ref(), &request);
+    context.masks = ActiveMasks::of(&snapshot.view, route, identity.as_ref(), &request);
     if let Some(identity) = &identity {
         context.identified(identity);
         suspension::check_caller(context)?;

@@ -45,7 +45,7 @@ pub struct KnownToken {
     /// The credentials that were exchanged for this token, if the cluster issued it.
     sources: Vec<ExchangeSource>,
     /// The first of those credentials.
-    pub(super) origin: Option<Box<ExchangeOrigin>>,
+    pub(crate) origin: Option<Box<ExchangeOrigin>>,
     /// The question that introspection answered. It is asked again while requests with the token are in flight.
     pub(crate) question: Option<Box<TokenQuestion>>,
 }

@@ -14,7 +14,7 @@ use crate::{
 use access::{AccessRequest, Identity};
 use bytes::Bytes;
 use http::{HeaderMap, HeaderName, HeaderValue, Response, StatusCode, header};
-use machine::Registry;
+use machine::{Registry, View};
 use masking::{HASH_KEY_BYTES_MIN, MaskRules, Masker};
 use policy::RoutePolicies;
 use resources::{
@@ -34,11 +34,16 @@ pub(crate) struct ActiveMasks {
 }
 
 impl ActiveMasks {
-    pub(crate) fn of(route: &CompiledRoute, identity: Option<&Identity>, request: &AccessRequest<'_>) -> Self {
+    pub(crate) fn of(
+        view: &View,
+        route: &CompiledRoute,
+        identity: Option<&Identity>,
+        request: &AccessRequest<'_>,
+    ) -> Self {
         let Some(rules) = &route.masks else { return Self::default() };
         let roles = identity.map(Identity::roles).unwrap_or_default();
         let is_permitted = |policies: &RoutePolicies, action: &str| {
-            identity.is_some_and(|identity| access::may(policies, identity, action, request))
+            identity.is_some_and(|identity| access::may(view, policies, identity, action, request))
         };
         let all = route.masks_for(|role| roles.contains(&role.as_str()), is_permitted);
         Self { bodies: all & rules.of_bodies(), all }

@@ -161,3 +161,16 @@ async fn a_mirror_gets_an_identity_token_of_its_own() {
     let copy = soon("the copy", copies.recv()).await.unwrap();
     assert_eq!(claims_of(copy["x-quorate-identity"].to_str().unwrap())["aud"], "m");
 }
+
+#[tokio::test]
+async fn a_forbid_on_the_original_principal_applies_to_its_tokens() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = exchanging(&upstream).await;
+    let key = cluster.create_key("acme", None, &[]).await.text().to_string();
+    for (first, principal) in [(token(json!({})), r#"Subject::"corp/alice""#), (key, r#"Consumer::"acme""#)] {
+        let exchanged = exchange(&cluster, &first, "").await.unwrap();
+        assert_eq!(status(&cluster, "/any", &exchanged).await, 200);
+        cluster.apply(&format!("policies: {{ ban: 'forbid(principal == {principal}, action, resource);' }}")).await;
+        assert_eq!(status(&cluster, "/any", &exchanged).await, 403, "{principal}");
+    }
+}
