@@ -143,6 +143,14 @@ impl BodySchema {
     /// # Errors
     /// [`InvalidBody`], with the locations of the violations.
     pub fn check(&self, body: &[u8]) -> Result<(), InvalidBody> {
+        self.check_within(body, |_| true)
+    }
+
+    /// Checks a body, and lists several violations only if `reserve` grants the bytes that this may take.
+    ///
+    /// # Errors
+    /// As [`Self::check`].
+    pub fn check_within(&self, body: &[u8], reserve: impl FnOnce(usize) -> bool) -> Result<(), InvalidBody> {
         let extent = scan::scan(body).map_err(InvalidBody::Unreadable)?;
         // `scan` has just accepted this body with the same grammar.
         let document = JsonText::parse(body).map_err(|error| InvalidBody::Unreadable(Violation::syntax(&error)))?;
@@ -154,7 +162,7 @@ impl BodySchema {
             let violations = if self.multiplies && extent.depth > MULTIPLIED_DEPTH_MAX {
                 Vec::new()
             } else if extent.values <= LISTED_VALUES_MAX
-                && self.violations.can_list(extent, body.len(), self.has_alternatives)
+                && self.violations.listing_bytes(extent, body.len(), self.has_alternatives).is_some_and(reserve)
             {
                 self.validator
                     .iter_errors(document.root())

@@ -32,14 +32,15 @@ impl ViolationsPerValue {
         Self { shallow, deep: counter.count(schema, None) }
     }
 
-    /// Whether all violations of a body of `bytes` bytes fit into [`LISTING_BYTES_MAX`].
-    pub(crate) fn can_list(&self, extent: Extent, bytes: usize, has_alternatives: bool) -> bool {
+    /// The memory that all violations of a body of `bytes` bytes may take, unless it exceeds [`LISTING_BYTES_MAX`].
+    pub(crate) fn listing_bytes(&self, extent: Extent, bytes: usize, has_alternatives: bool) -> Option<usize> {
         let values = extent.values + 1;
         // A value is copied for its own violations, and for those of each value around it.
         let copies = if has_alternatives { (extent.depth + 1) * (bytes + values * COPY_BYTES) } else { bytes };
         // Escapes can double the length of a pointer.
         let once = extent.pointer_bytes.saturating_mul(2).saturating_add(values * VIOLATION_BYTES + copies);
-        once.saturating_mul(*self.shallow.get(extent.depth).unwrap_or(&self.deep)) <= LISTING_BYTES_MAX
+        let total = once.saturating_mul(*self.shallow.get(extent.depth).unwrap_or(&self.deep));
+        (total <= LISTING_BYTES_MAX).then_some(total)
     }
 }
 

@@ -232,3 +232,12 @@ fn measure_validation_cost() {
         println!("{} bytes: {:.1} us", body.len(), (ran_us() - began) as f64 / rounds as f64);
     }
 }
+
+#[test]
+fn without_memory_only_the_first_violation_is_listed() {
+    let schema = BodySchema::compile(&serde_json::json!({ "items": { "type": "string" } })).unwrap();
+    for (has_room, listed) in [(true, 3), (false, 1)] {
+        let checked = schema.check_within(b"[1,2,3]", |_| has_room);
+        assert!(matches!(checked, Err(InvalidBody::Mismatch(violations)) if violations.len() == listed));
+    }
+}

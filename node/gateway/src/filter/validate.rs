@@ -12,7 +12,10 @@ pub(super) use answer::{check_answer, observe};
 use super::{FilterContext, context::compute};
 use crate::{
     forward::{UploadBody, headers::named_by_connection},
-    message::media::{self, has_ambiguous_type, media_type},
+    message::{
+        HeldBytes,
+        media::{self, has_ambiguous_type, media_type},
+    },
     traces::TracedStage,
     worker::Shared,
 };
@@ -48,7 +51,7 @@ pub(super) async fn request(
     };
     cx.enter(TracedStage::Validate);
     let checked = match cx.read_whole(body).await? {
-        Ok(bytes) => check_request(cx.shared(), schema, bytes).await,
+        Ok(bytes) => check_request(cx, schema, bytes).await,
         Err(fault) => Err(fault),
     };
     cx.leave(None);
@@ -139,12 +142,19 @@ fn judge(cx: &mut FilterContext<'_>, validation: &RouteValidation, fault: Reject
 }
 
 /// Validates a body. Returns `None` if the check could not be run.
-async fn check(shared: &Shared, schema: Arc<BodySchema>, body: Bytes) -> Option<Result<(), InvalidBody>> {
-    compute(shared, body.len() <= SHORT_BYTES_MAX, move || schema.check(&body)).await
+async fn check(
+    shared: &Shared,
+    mut held: HeldBytes,
+    schema: Arc<BodySchema>,
+    body: Bytes,
+) -> Option<Result<(), InvalidBody>> {
+    compute(shared, body.len() <= SHORT_BYTES_MAX, move || schema.check_within(&body, |bytes| held.grow(bytes))).await
 }
 
-async fn check_request(shared: &Shared, schema: Arc<BodySchema>, body: Bytes) -> Result<(), Rejection> {
-    let checked = check(shared, schema, body).await.ok_or(Rejection::new(ProblemType::Overloaded, "check-failed"))?;
+async fn check_request(cx: &FilterContext<'_>, schema: Arc<BodySchema>, body: Bytes) -> Result<(), Rejection> {
+    let checked = check(cx.shared(), cx.held(), schema, body)
+        .await
+        .ok_or(Rejection::new(ProblemType::Overloaded, "check-failed"))?;
     checked.map_err(|invalid| match invalid {
         InvalidBody::Unreadable(violation) => rejection(ProblemType::InvalidBody, "unreadable", &[violation]),
         InvalidBody::Mismatch(violations) => rejection(ProblemType::InvalidBody, "schema", &violations),

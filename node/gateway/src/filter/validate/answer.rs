@@ -95,7 +95,7 @@ pub(crate) async fn check_answer(
         place.tell("too-long-to-check", None);
         return Err("answer-too-long-to-check");
     }
-    match check(&place.shared, schema, body).await {
+    match check(&place.shared, cx.held(), schema, body).await {
         Some(Ok(())) => Ok(()),
         Some(Err(invalid)) => {
             place.tell("schema", Some(&invalid));
@@ -177,19 +177,18 @@ impl ResponseCheck {
 
     /// Validates the body after the whole response has passed.
     fn finish(self) {
-        let Self { place, schema, body, held, .. } = self;
+        let Self { place, schema, body, mut held, .. } = self;
         let body = Bytes::from(body);
         if body.len() <= SHORT_BYTES_MAX {
-            if let Err(invalid) = schema.check(&body) {
+            if let Err(invalid) = schema.check_within(&body, |bytes| held.grow(bytes)) {
                 place.tell("schema", Some(&invalid));
             }
             return;
         }
         tokio::spawn(async move {
-            if let Some(Err(invalid)) = check(&place.shared, schema, body).await {
+            if let Some(Err(invalid)) = check(&place.shared, held, schema, body).await {
                 place.tell("schema", Some(&invalid));
             }
-            drop(held);
         });
     }
 }
