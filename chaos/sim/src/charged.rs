@@ -1,7 +1,11 @@
 //! G6: a caller is charged what it used. The accounts of every quota after every entry are compared with the requests
 //! that were really admitted.
 
-use super::{replica::Replica, trace::Trace, worker::Source};
+use super::{
+    replica::{Payload, Replica},
+    trace::Trace,
+    worker::Source,
+};
 use machine::{
     Wall,
     allowance::BucketId,
@@ -20,19 +24,19 @@ pub(super) struct WindowAccounts {
     states: Vec<(u64, QuotaUse)>,
     /// The allowances that were seen so far.
     sources: BTreeSet<AllowanceId>,
-    /// For each grant of a share: the real time, the node, and all that the node then held in shares.
+    /// For each grant of a share: the real time, the node, and its tokens in shares beyond its waiting requests.
     shares: Vec<(u64, NodeId, u64)>,
 }
 
 impl Trace {
     /// Records the accounts of all quotas after the first application of an entry.
-    pub(super) fn record_accounts(&mut self, replica: &Replica, real_us: u64) {
+    pub(super) fn record_accounts(&mut self, replica: &Replica, payload: &Payload, real_us: u64) {
         for (id, _) in replica.buckets.buckets.iter().filter(|(_, bucket)| bucket.tally().is_some()) {
             let Some(bucket) = replica.buckets.peek_quota(&replica.limits, replica.at, id) else { continue };
             let window = self.accounts.entry((id.clone(), bucket.window_end())).or_default();
             for (_, new) in bucket.standing().filter(|(mark, _)| !window.sources.contains(&mark.id)) {
-                let held = bucket.standing().filter(|(_, it)| it.node == new.node).map(|(_, it)| it.left()).sum();
-                window.shares.push((real_us, new.node, held));
+                let held: u64 = bucket.standing().filter(|(_, it)| it.node == new.node).map(|(_, it)| it.left()).sum();
+                window.shares.push((real_us, new.node, held.saturating_sub(waiting(payload, new.node, id))));
             }
             window.sources.extend(bucket.allowances().iter().map(|(number, _)| number));
             if window.states.last().is_none_or(|(_, last)| *last != bucket.quota_use()) {
@@ -99,4 +103,11 @@ impl Trace {
         }
         Ok(())
     }
+}
+
+/// The requests that waited on a node for a bucket. They spend their tokens as soon as the grant arrives.
+fn waiting(payload: &Payload, node: NodeId, id: &BucketId) -> u64 {
+    let Payload::Acquires { acquires, .. } = payload else { return 0 };
+    let wants = acquires.iter().filter(|acquire| acquire.node == node).flat_map(|acquire| &acquire.wants);
+    wants.filter(|want| want.parts.iter().any(|part| part.bucket == *id)).map(|want| want.waiting).sum()
 }

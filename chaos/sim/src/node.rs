@@ -648,7 +648,7 @@ impl Node {
             }
         }
         if number > context.trace.entries {
-            context.trace.record_accounts(&self.replica, context.real_us);
+            context.trace.record_accounts(&self.replica, payload, context.real_us);
         }
         context.trace.entry(number, payload);
         context.trace.tenancies(&self.replica.buckets.tenancies, context.real_us);
