@@ -6,7 +6,7 @@ use allowances::Allowances;
 use clock::SystemClock;
 use machine::{
     At, Name, State, Tick, Wall,
-    allowance::Buckets,
+    allowance::{Buckets, Sharing},
     bucket::{Limit, Terms},
     limit::Rule,
 };
@@ -18,6 +18,8 @@ use std::{
 use tokio::{task::JoinHandle, time::sleep};
 
 const TERMS: Terms = Terms { ttl_us: 20_000_000, margin_us: 1_000_000 };
+/// Quota accounts as at the newest feature level, without standing shares.
+const SHARING: Sharing = Sharing { members: 0, tallies: true };
 
 /// The cluster's buckets and limit definitions.
 #[derive(Clone, Default)]
@@ -60,7 +62,7 @@ impl Bank {
                     let mut safe = bank.0.lock().unwrap();
                     let at = At { tick: Tick(SystemClock.boot_us()), wall: Wall(NOW_MS) };
                     let limits = safe.limits.clone().into_iter().collect();
-                    safe.buckets.acquire(&limits, at, TERMS, std::slice::from_ref(&acquire)).remove(0)
+                    safe.buckets.serve(&limits, at, TERMS, SHARING, std::slice::from_ref(&acquire)).answers.remove(0)
                 };
                 // Simulates the network round trip.
                 sleep(Duration::from_millis(1)).await;
