@@ -104,7 +104,7 @@ pub const fn access(method: Method) -> MethodAccess {
         | Method::SecretsDelete
         | Method::CachePurge
         | Method::SuspensionsLift
-| Method::ResourcesResetLimit
+        | Method::ResourcesResetLimit
         | Method::ResourcesApply
         | Method::ResourcesDelete
         | Method::ResourcesSetConsumerEnabled => MethodAccess::Write(Operator),

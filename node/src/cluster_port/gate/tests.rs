@@ -117,7 +117,9 @@ fn methods_are_authorized_by_kind_of_caller() {
         (LIST_KEYS, &anonymous, Code::Unauthenticated),
         ("/grpc.reflection.v1.ServerReflection/Info", &anonymous, Code::Unauthenticated),
         (PROPOSE, &node(1), Code::Ok),
-        (PROPOSE, &node(3), Code::PermissionDenied),
+        // Raft checks the command: see `unauthorized_and_impersonating_proposals_are_rejected`.
+        (PROPOSE, &node(3), Code::Ok),
+        (AUTHORITY_KEY, &node(3), Code::PermissionDenied),
         (READ_INDEX, &node(3), Code::Ok),
         (SESSION, &node(2), Code::Ok),
         (READ_INDEX, &node(2), Code::NotFound),

@@ -101,6 +101,7 @@ pub const OPTIONS: &[RouteOption] = &[
     ]),
     option(&[("policies", "on"), KEYS], &[GuardProbe { target: "private", holds: |r| r.status == 403, ..GET }]),
     option(&[("attributes", "{ team: a }")], &[]),
+    option(&[("when_isolated", "serve")], &[]),
     option(&[("isolated_max", "1h"), ("when_isolated", "serve")], &[]),
     option(&[("on_revoke", "finish")], &[]),
     option(&[("body_bytes_max", "1024")], &[GuardProbe { body: r#"{"id":"LONG"}"#, holds: |r| r.status == 413, ..POST }]),
