@@ -127,8 +127,15 @@ impl DecodedContent {
     /// Decodes one piece, which may be empty.
     fn step(&mut self) -> Result<Bytes, ContentError> {
         let has_members = matches!(self.coding, ContentCoding::Gzip | ContentCoding::Zstd);
-        if self.decoder.is_none() && self.bytes_in > 0 && !has_members {
-            return Err(ContentError::Undecodable);
+        if self.decoder.is_none() && self.bytes_in > 0 {
+            // Some servers send their whole output buffer, and clients ignore the zeros at its end.
+            if self.input.iter().all(|byte| *byte == 0) {
+                self.input.clear();
+                return Ok(Bytes::new());
+            }
+            if !has_members {
+                return Err(ContentError::Undecodable);
+            }
         }
         let decoder = self.decoder.get_or_insert_with(|| self.coding.decoder(&self.input));
         let (mut input, mut output) =

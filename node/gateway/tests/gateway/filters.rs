@@ -129,7 +129,7 @@ async fn a_compressed_response_is_decoded_for_every_filter() {
         assert_eq!(delivered(&[MASK], &headers, cut).await, "aborted", "{format}");
     }
     let headers = [("content-type", JSON), ("content-encoding", "gzip")];
-    let members = [compressed("gzip", br#"{"pin""#), compressed("gzip", b":1}")].concat();
+    let members = [compressed("gzip", br#"{"pin""#), compressed("gzip", b":1}"), vec![0; 9]].concat();
     assert_eq!(delivered(&[MASK], &headers, members).await, r#"200 {"pin":"***"}"#);
     let image = [("content-type", "image/png"), ("content-encoding", "gzip")];
     assert_eq!(delivered(&[FIREWALL], &image, "as sent").await, r#"200 "gzip" as sent"#);
