@@ -15,6 +15,8 @@ async fn one_node_bootstraps_a_cluster_only_once() {
     other.cluster = [9; 16];
     assert_eq!(node.bootstrap(other).await.unwrap(), Outcome::Refused(ProposalRejection::AlreadyInitialized));
 
+    // A fence does not wait for a node that has no lease yet.
+    cluster.has_lease(1).await;
     let written = cluster.write(1).await;
     assert_eq!(written.fence, [(1, FenceState::Applied)]);
     let local = node.local();
@@ -28,6 +30,9 @@ async fn one_node_bootstraps_a_cluster_only_once() {
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn newcomers_follow_then_vote_and_every_node_takes_writes() {
     let cluster = Cluster::of(3).await;
+    for id in 1..=3 {
+        cluster.has_lease(id).await;
+    }
     for through in 1..=3 {
         let written = cluster.write(through).await;
         assert_eq!(written.fence, [1, 2, 3].map(|node| (node, FenceState::Applied)));

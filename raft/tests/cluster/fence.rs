@@ -4,6 +4,11 @@ use crate::harness::{Cluster, PATIENCE, done, operator, request, token, until};
 use raft::{Fence, FenceState};
 use std::time::Duration;
 
+/// The index of the View that a node's workers have. The node reports it later, after a sync.
+fn workers_index(cluster: &Cluster, id: u64) -> u64 {
+    cluster.running().find(|(running, _)| *running == id).unwrap().1.enforced.borrow().index
+}
+
 fn state(fence: &[(u64, FenceState)], node: u64) -> FenceState {
     fence.iter().find(|(id, _)| *id == node).unwrap().1
 }
@@ -43,7 +48,7 @@ async fn a_fence_waits_out_the_lease_of_a_node_that_does_not_enforce() {
 
     gate.send_replace(true);
     cluster.has_lease(slow).await;
-    assert!(cluster.node(slow).local().enforced >= written.index, "the lease comes with the state");
+    assert!(workers_index(&cluster, slow) >= written.index, "the lease comes with the state");
     let written = cluster.write(leader).await;
     assert_eq!(state(&written.fence, slow), FenceState::Applied);
 }
@@ -58,7 +63,7 @@ async fn a_fence_waits_out_an_isolated_node_but_not_a_cleanly_stopped_one() {
     assert_eq!(state(&written.fence, stopped), FenceState::Applied);
     cluster.links.isolate(cut, false);
     cluster.has_lease(cut).await;
-    assert!(cluster.node(cut).local().enforced >= written.index, "the lease comes with the state");
+    assert!(workers_index(&cluster, cut) >= written.index, "the lease comes with the state");
     until("the node to come back", async || {
         let written = cluster.write(leader).await;
         (state(&written.fence, cut) == FenceState::Applied).then_some(())
