@@ -32,7 +32,7 @@ pub struct Archive {
 impl Archive {
     /// `None` if the test is skipped, because `xz` or `faketime` is not installed.
     pub fn unpack(file: &Path) -> Option<Self> {
-        println!("{}", file.display());
+        eprintln!("{}", file.display());
         programs::installed("xz")?;
         let (faketime, _permit) = (programs::installed("faketime")?, Permit::take());
         let folder = tempfile::tempdir().unwrap();
@@ -40,6 +40,7 @@ impl Archive {
         let facts = folder.path().join("facts.json");
         let seconds = |time: SystemTime| time.duration_since(UNIX_EPOCH).unwrap().as_secs().cast_signed();
         let written = fs::metadata(&facts).unwrap().modified().unwrap();
+        #[expect(clippy::disallowed_methods, reason = "the offset is relative to this machine's date")]
         let clock_offset_s = seconds(written) + DOWNTIME_S - seconds(SystemTime::now());
         let faults = format!("utc_offset_ms = {}\ndigest_entries = 1\n", clock_offset_s * 1000);
         fs::write(folder.path().join("faults.toml"), faults).unwrap();
