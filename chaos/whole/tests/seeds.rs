@@ -3,10 +3,21 @@
 
 #![allow(clippy::panic, clippy::unwrap_used, reason = "a test fails by panicking")]
 
-use std::process::{Command, Output};
+use std::{
+    process::{Command, Output},
+    sync::RwLock,
+};
+
+/// Held exclusively by the test that needs an idle machine.
+static MACHINE: RwLock<()> = RwLock::new(());
 
 /// Runs the simulator, and returns whether it succeeded and its output.
 fn whole(arguments: &[&str]) -> (bool, String) {
+    let _shared = MACHINE.read();
+    simulate(arguments)
+}
+
+fn simulate(arguments: &[&str]) -> (bool, String) {
     let Output { status, stdout, stderr } = Command::new(env!("CARGO_BIN_EXE_whole")).args(arguments).output().unwrap();
     let said = format!("{}{}", String::from_utf8_lossy(&stdout), String::from_utf8_lossy(&stderr));
     (status.success(), said)
@@ -31,9 +42,10 @@ fn the_seeds_that_found_defects_are_green() {
 #[test]
 fn a_seed_says_it_all() {
     // On a busy machine, two simultaneous events can swap order: see docs/testing.md.
+    let _alone = MACHINE.write();
     let mut runs = Vec::new();
     let is_repeated = (0..6).any(|_| {
-        let run = whole(&["--seed", "11"]);
+        let run = simulate(&["--seed", "11"]);
         assert!(run.1.contains("trace"), "{}", run.1);
         let is_known = runs.contains(&run);
         runs.push(run);
