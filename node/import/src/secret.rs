@@ -22,7 +22,11 @@ pub fn is_in_header(name: &str, value: &str) -> bool {
     let is_key = is_token(value) && !value.contains("://") && value.split(['-', '.', '_', ':']).any(is_random);
     let has_scheme = value.split_once(' ').is_some_and(|(scheme, _)| SCHEMES.contains(&&*scheme.to_ascii_lowercase()));
     let is_challenge = name.to_ascii_lowercase().ends_with("-authenticate");
-    !value.is_empty() && (is_secret_name(name) || is_key || (has_scheme && !is_challenge))
+    // A connection string or JSON. A URL loses only its secret parts.
+    let fields = value.to_ascii_lowercase().replace(['"', ' '], "");
+    let has_field = !value.contains("://")
+        && ["password=", "password:", "pwd=", "secret=", "secret:"].iter().any(|field| fields.contains(field));
+    !value.is_empty() && (is_secret_name(name) || has_field || is_key || (has_scheme && !is_challenge))
 }
 
 /// Replaces the secrets in all URLs of the draft, such as the token in the query of a health check.

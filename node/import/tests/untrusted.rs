@@ -57,6 +57,8 @@ fn secrets_are_not_copied() {
     let header = |header: &str| location(&format!("proxy_pass http://a.test; proxy_set_header {header};"));
     for text in [
         header("X-Auth-Key tulip"),
+        header("PHP_AUTH_PW tulip"),
+        header("X-Conn 'User=ann;Password=tulip'"),
         header("X-Upstream 'Bearer tulip'"),
         header("X-Origin-Check tulip8Zq31LmX0aa7Ttw"),
         header("X-Store https://ann:tulip@a.test"),

@@ -20,8 +20,22 @@ const SECRET_PARTS: [&str; 12] = [
     "signature",
 ];
 /// Words that mean the same at the end of a name: `X-Auth-Key`, but not `X-Key-Version`.
-const SECRET_ENDS: [&str; 12] =
-    ["key", "accesskey", "authkey", "auth", "authentication", "bearer", "jwt", "hmac", "sig", "pass", "pwd", "session"];
+const SECRET_ENDS: [&str; 14] = [
+    "key",
+    "accesskey",
+    "authkey",
+    "auth",
+    "authentication",
+    "bearer",
+    "jwt",
+    "hmac",
+    "sig",
+    "dsn",
+    "pass",
+    "pw",
+    "pwd",
+    "session",
+];
 
 /// Whether `c` is a control character other than newline and tab, or a bidirectional or invisible Unicode character
 /// (UTS 39, UAX 9).
