@@ -64,11 +64,14 @@ pub fn exchange_claims(
     let refused = |reason, detail: &'static str| Rejection::new(ProblemType::BadRequest, reason).telling(detail);
     let sources = sources(identity, issuer)
         .ok_or_else(|| refused("untradable-credential", "this credential cannot be exchanged"))?;
-    // An earlier exchange for this issuer may have narrowed the audience.
-    let earlier = sources.iter().filter(|source| source.get("iss").is_some_and(|iss| *iss == *issuer.issuer));
+    // An earlier exchange may have narrowed the audience. Audiences of another issuer count if this one shares any.
+    let is_shared = |held: &Value| issuer.audiences.iter().any(|one| lists(held, one));
+    let earlier = sources.iter().filter(|source| {
+        source.get("iss").is_some_and(|iss| *iss == *issuer.issuer) || source.get("aud").is_some_and(is_shared)
+    });
     let mut permitted = issuer.audiences.clone();
     for held in earlier.filter_map(|source| source.get("aud")) {
-        permitted.retain(|one| held == one || held.as_array().is_some_and(|list| list.iter().any(|held| held == one)));
+        permitted.retain(|one| lists(held, one));
     }
     if permitted.is_empty() || wish.audiences.iter().any(|wanted| !permitted.contains(wanted)) {
         return Err(refused("exchange-audience", "invalid_target: there are no tokens for this audience"));
@@ -119,6 +122,11 @@ pub fn exchange_claims(
         claims.insert("cnf".to_owned(), bound.clone());
     }
     Ok(claims)
+}
+
+/// Whether an `aud` claim lists an audience.
+fn lists(claim: &Value, audience: &str) -> bool {
+    claim == audience || claim.as_array().is_some_and(|list| list.iter().any(|one| one == audience))
 }
 
 /// The entries of [`SOURCES`], or `None` if the credential cannot be exchanged. The first is the [`ExchangeOrigin`].

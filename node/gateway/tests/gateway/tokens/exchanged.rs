@@ -174,3 +174,16 @@ async fn a_forbid_on_the_original_principal_applies_to_its_tokens() {
         assert_eq!(status(&cluster, "/any", &exchanged).await, 403, "{principal}");
     }
 }
+
+#[tokio::test]
+async fn a_second_issuer_does_not_widen_the_audience() {
+    let upstream = Upstream::echo().await;
+    let mut cluster = exchanging(&upstream).await;
+    let narrow = exchange(&cluster, &token(json!({})), "audience=a").await.unwrap();
+    let text = "issuers: { second: { issuer: 'https://second.test', audiences: [a, b], jwks_url: cluster } }
+routes: { token: { paths: [/token], methods: [POST], exchange: { issuer: second }, authenticate: [token] } }";
+    cluster.apply(text).await;
+    let (issuer, keys) = (Name::new("second").unwrap(), SIGNER.key_set().into_bytes().into());
+    cluster.done(Actor::Node(1), Command::PutKeySet { issuer, source: "cluster".into(), keys }).await;
+    assert_eq!(claims_of(&exchange(&cluster, &narrow, "").await.unwrap())["aud"], "a");
+}
