@@ -130,7 +130,8 @@ pub(crate) async fn read_whole(
     let held = HeldBytes::new(&context.connection.worker.shared.held_bodies, context.counted_client());
     match unless_cancelled(guard, pin!(body.read_whole(bytes_max, held))).await? {
         Ok(WholeBody::Read(bytes)) => Ok(Ok(bytes)),
-        Ok(WholeBody::Long) => Ok(Err(Rejection::new(ProblemType::RequestTooLarge, "too-long-to-check"))),
+        Ok(WholeBody::Long) => Ok(Err(Rejection::new(ProblemType::RequestTooLarge, "too-long-to-check")
+            .telling(format!("the maximum is {bytes_max} bytes")))),
         Ok(WholeBody::NoRoom) => Ok(Err(Rejection::new(ProblemType::Overloaded, "bodies-held"))),
         Err(_) => {
             let rejection = context.upload.as_ref().and_then(|upload| upload.rejection());
