@@ -183,7 +183,7 @@ async fn a_second_issuer_does_not_widen_the_audience() {
     let text = "issuers: { second: { issuer: 'https://second.test', audiences: [a, b], jwks_url: cluster } }
 routes: { token: { paths: [/token], methods: [POST], exchange: { issuer: second }, authenticate: [token] } }";
     cluster.apply(text).await;
-    let (issuer, keys) = (Name::new("second").unwrap(), SIGNER.key_set().into_bytes().into());
+    let (issuer, keys) = (Name::new("second").unwrap(), SIGNER.key_set().to_string().into_bytes().into());
     cluster.done(Actor::Node(1), Command::PutKeySet { issuer, source: "cluster".into(), keys }).await;
     assert_eq!(claims_of(&exchange(&cluster, &narrow, "").await.unwrap())["aud"], "a");
 }
