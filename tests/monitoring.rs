@@ -168,13 +168,14 @@ consumers:
   acme: {{ roles: [reader] }}
 limits:
   few: {{ rate: 1/min, per: route }}
+  plan: {{ quota: 1000000/month, per: route }}
   tried: {{ rate: 1/min, per: route, mode: shadow }}
   crowded: {{ rate: 1000/s, per: "header:X-Caller", max_subjects: 1 }}
 routes:
   guarded: {{ paths: ["/guarded"], upstream: backend }}
   sick: {{ paths: ["/sick"], upstream: sick, authenticate: [none], policies: off }}
   few: {{ paths: ["/few"], upstream: backend, authenticate: [none], policies: off, limits: [few] }}
-  crowded: {{ paths: ["/crowded"], upstream: backend, authenticate: [none], policies: off, limits: [tried, crowded] }}
+  crowded: {{ paths: ["/crowded"], upstream: backend, authenticate: [none], policies: off, limits: [tried, crowded, plan] }}
 policies:
   readers: |
     permit(principal in Role::"reader", action == Action::"GET", resource == Route::"guarded");
