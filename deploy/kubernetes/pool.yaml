@@ -1,5 +1,6 @@
 # Nodes that follow the load: they join the cluster of the Helm chart with one token, never vote, and leave it when they are taken away. For the
 # release `quorate` in the namespace `gateway`; change these names, and the image, to yours.
+# Prefer the chart's `pool.enabled`, whose pods share the release's settings and volumes. These pods serve only plain HTTP, over IPv4.
 #
 #   token=$(quoratectl cluster join-token --nodes 10 --expires 365d --output json | jq --raw-output .token)
 #   kubectl --namespace gateway create secret generic quorate-pool --from-literal "token=$token"
@@ -48,7 +49,7 @@ spec:
               valueFrom: { secretKeyRef: { name: quorate-pool, key: token } }
           ports:
             - { name: http, containerPort: 8080 }
-            - { name: https, containerPort: 8443 }
+            # No port is named https, so the Service sends these pods nothing from port 443.
             - { name: cluster, containerPort: 7400 }
             - { name: ops, containerPort: 9400 }
           startupProbe:

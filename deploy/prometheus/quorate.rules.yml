@@ -39,6 +39,16 @@ groups:
         annotations:
           summary: "no node holds a lease from a majority: requests and admin writes are refused"
           runbook: docs/alerts.md#quoratenomajority
+      - alert: QuorateNoTargets
+        # A deleted pod has no `up` series, not one that is 0. The first part names a cluster that had targets during the last day.
+        expr: >-
+          (count by (cluster) (up{job="quorate"}) or 0 * count by (cluster) (last_over_time(up{job="quorate"}[1d]))) == 0
+          or on () absent(up{job="quorate"})
+        for: 2m
+        labels: { severity: critical }
+        annotations:
+          summary: "Prometheus has no node to scrape: all nodes are gone, or the job is not named quorate"
+          runbook: docs/alerts.md#quoratenotargets
       - alert: QuorateNodeNotReady
         expr: quorate_ready == 0 or up{job="quorate"} == 0
         for: 1m

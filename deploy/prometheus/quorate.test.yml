@@ -7,11 +7,30 @@ tests:
     interval: 1m
     # One node that is cut off is not enough.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x20' }
       - { series: 'quorate_lease_remaining_seconds{instance="n1"}', values: '2x10 0x10' }
       - { series: 'quorate_lease_remaining_seconds{instance="n2"}', values: '0x10 0x20' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [{ labels: '{alertname="QuorateNoMajority"}', value: 1 }] }
+  - name: QuorateNoTargets
+    interval: 1m
+    # Cluster b loses its pods, and later cluster a.
+    input_series:
+      - { series: 'up{job="quorate",cluster="a",instance="n1"}', values: '1x30 stale' }
+      - { series: 'up{job="quorate",cluster="a",instance="n2"}', values: '1x2 stale' }
+      - { series: 'up{job="quorate",cluster="b",instance="n3"}', values: '1x10 stale' }
+    promql_expr_test:
+      - { expr: 'group by (alertname, cluster) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
+      - { expr: 'group by (alertname, cluster) (ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [{ labels: '{alertname="QuorateNoTargets",cluster="b"}', value: 1 }] }
+      - { expr: 'group by (alertname, cluster) (ALERTS{alertstate="firing"})', eval_time: 40m, exp_samples: [{ labels: '{alertname="QuorateNoTargets",cluster="a"}', value: 1 }, { labels: '{alertname="QuorateNoTargets",cluster="b"}', value: 1 }] }
+  - name: QuorateNoTargets under another job name
+    interval: 1m
+    input_series:
+      - { series: 'up{job="quorate-nodes",instance="n1"}', values: '1x10' }
+    promql_expr_test:
+      - { expr: 'group by (alertname, cluster) (ALERTS{alertstate="firing"})', eval_time: 0m, exp_samples: [] }
+      - { expr: 'group by (alertname, cluster) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [{ labels: '{alertname="QuorateNoTargets"}', value: 1 }] }
   - name: QuorateNodeNotReady
     interval: 1m
     input_series:
@@ -24,6 +43,7 @@ tests:
     interval: 1m
     # The third voter is gone.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_raft_voters{instance="n1"}', values: '3x40' }
       - { series: 'quorate_raft_role{instance="n1",role="leader"}', values: '1x40' }
       - { series: 'quorate_raft_role{instance="n2",role="follower"}', values: '1x40' }
@@ -34,6 +54,7 @@ tests:
   - name: QuorateLeaderChanges
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_raft_term{instance="n1"}', values: '7x20 7+1x10' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 20m, exp_samples: [] }
@@ -41,6 +62,7 @@ tests:
   - name: QuorateLagging
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_raft_lag{instance="n1"}', values: '3x10 5000x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -48,6 +70,7 @@ tests:
   - name: QuorateSlowCommits
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x45' }
       - { series: 'quorate_raft_commit_seconds_bucket{instance="n1",le="0.01"}', values: '0+60x15 900x45' }
       - { series: 'quorate_raft_commit_seconds_bucket{instance="n1",le="2.5"}', values: '0+60x15 900+60x45' }
       - { series: 'quorate_raft_commit_seconds_bucket{instance="n1",le="+Inf"}', values: '0+60x15 900+60x45' }
@@ -58,6 +81,7 @@ tests:
     interval: 1m
     # The leader makes one a minute, until it does not.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_canary_last_success_timestamp_seconds{instance="n1"}', values: '0+60x10 600x40' }
       - { series: 'quorate_canary_last_success_timestamp_seconds{instance="n2"}', values: '0x50' }
     promql_expr_test:
@@ -66,6 +90,7 @@ tests:
   - name: QuorateStatesDiffer
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_states_differing{instance="n1"}', values: '0x10 1x40' }
       - { series: 'quorate_states_differing{instance="n2"}', values: '0x50' }
     promql_expr_test:
@@ -74,6 +99,7 @@ tests:
   - name: QuorateClockOff
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_clock_offset_seconds{instance="n1"}', values: '0.01x10 -3x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -81,6 +107,7 @@ tests:
   - name: QuorateResourcesUnreadable
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_resources_unreadable{instance="n1"}', values: '0x10 1x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -88,6 +115,7 @@ tests:
   - name: QuorateDiskLow
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_disk_low{instance="n1"}', values: '0x10 1x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -96,6 +124,7 @@ tests:
     interval: 1m
     # From 50 GB on, 3 GB an hour.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x540' }
       - { series: 'quorate_disk_free_bytes{instance="n1"}', values: '50e9x60 50e9-50e6x480' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 60m, exp_samples: [] }
@@ -104,6 +133,7 @@ tests:
     interval: 1m
     # The newest backup of all nodes counts: made at 1:00, a day old 24 hours later.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x1600' }
       - { series: 'quorate_backup_last_success_timestamp_seconds{instance="n1"}', values: '0x1500' }
       - { series: 'quorate_backup_last_success_timestamp_seconds{instance="n2"}', values: '3600x1600' }
     promql_expr_test:
@@ -112,6 +142,7 @@ tests:
   - name: QuorateBackupFailing
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_backup_failures_total{instance="n1"}', values: '0x10 1x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -119,6 +150,7 @@ tests:
   - name: QuorateCertificateEnds
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_certificate_expiry_timestamp_seconds{instance="n1"}', values: '2592000x10 400000x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -126,6 +158,7 @@ tests:
   - name: QuorateAdminAccessEnds
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_admin_access_expiry_timestamp_seconds{instance="n1"}', values: '7776000x10 1000000x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -133,6 +166,7 @@ tests:
   - name: QuorateHttpsCertificateEnds
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_gateway_certificate_expiry_timestamp_seconds{instance="n1",certificate="api.example.com"}', values: '2592000x10 1000000x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -140,6 +174,7 @@ tests:
   - name: QuorateHttpsCertificateUnusable
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_gateway_certificates_unusable{instance="n1"}', values: '0x10 1x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -148,6 +183,7 @@ tests:
     interval: 1m
     # One attempt that fails is no news: it is repeated.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x100' }
       - { series: 'quorate_certificate_order_failures{instance="n1",certificate="shop"}', values: '0x10 1x5 0x10 1x80' }
       - { series: 'quorate_certificate_order_failures{instance="n2",certificate="shop"}', values: '0x10 1x5 0x10 1x80' }
     promql_expr_test:
@@ -157,6 +193,7 @@ tests:
     interval: 1m
     # An upstream that was deleted has no targets in either state.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x20' }
       - { series: 'quorate_upstream_targets{instance="n1",upstream="orders",state="well"}', values: '2x10 0x10' }
       - { series: 'quorate_upstream_targets{instance="n1",upstream="orders",state="passed_over"}', values: '0x10 2x10' }
       - { series: 'quorate_upstream_targets{instance="n1",upstream="deleted",state="well"}', values: '0x20' }
@@ -167,6 +204,7 @@ tests:
   - name: QuorateTargetPassedOver
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_upstream_targets{instance="n1",upstream="orders",state="well"}', values: '2x10 1x30' }
       - { series: 'quorate_upstream_targets{instance="n1",upstream="orders",state="passed_over"}', values: '0x10 1x30' }
     promql_expr_test:
@@ -175,6 +213,7 @@ tests:
   - name: QuorateUpstreamSaturated
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_upstream_shed_total{instance="n1",upstream="orders",priority="low"}', values: '0x10 0+600x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 15m, exp_samples: [] }
@@ -182,6 +221,7 @@ tests:
   - name: QuorateSplitReturned
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x20' }
       - { series: 'quorate_split_returns{instance="n1"}', values: '0x10 1x20' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -190,6 +230,7 @@ tests:
     interval: 1m
     # Requests that the gateway itself refuses do not count.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x25' }
       - { series: 'quorate_requests_total{instance="n1",route="orders",status="200",decision="allowed"}', values: '0+600x40' }
       - { series: 'quorate_requests_total{instance="n1",route="orders",status="502",decision="allowed"}', values: '0x10 0+60x30' }
       - { series: 'quorate_requests_total{instance="n1",route="orders",status="503",decision="refused"}', values: '0+600x40' }
@@ -199,6 +240,7 @@ tests:
   - name: QuorateIssuerKeysFailing
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x50' }
       - { series: 'quorate_issuer_key_fetches_total{instance="n1",issuer="corp",result="failed"}', values: '0x10 0+1x50' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -206,6 +248,7 @@ tests:
   - name: QuorateOverloaded
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_refusals_total{instance="n1",problem="overloaded",reason="memory"}', values: '0x10 0+600x30' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -213,6 +256,7 @@ tests:
   - name: QuorateConnectionsRefused
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_connections_refused_total{instance="n1",listener="tls",reason="connections"}', values: '0x10 0+60x30' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -220,6 +264,7 @@ tests:
   - name: QuorateMemoryHigh
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_memory_max_bytes{instance="n1"}', values: '1000x40' }
       - { series: 'quorate_memory_bytes{instance="n1"}', values: '500x10 950x30' }
     promql_expr_test:
@@ -228,6 +273,7 @@ tests:
   - name: QuorateAccessLogDropped
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_access_log_dropped_total{instance="n1"}', values: '0x10 0+5x30' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -235,6 +281,7 @@ tests:
   - name: QuorateTelemetryDropped
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x40' }
       - { series: 'quorate_telemetry_dropped_total{instance="n1",signal="traces"}', values: '0x10 0+60x40' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -243,6 +290,7 @@ tests:
     interval: 1m
     # A limit in shadow refuses no request.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_limit_unavailable_total{instance="n1",limit="burst",mode="enforce"}', values: '0x10 0+60x30' }
       - { series: 'quorate_limit_unavailable_total{instance="n1",limit="tried",mode="shadow"}', values: '0+60x40' }
     promql_expr_test:
@@ -251,6 +299,7 @@ tests:
   - name: QuorateLimitOverflows
     interval: 1m
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x50' }
       - { series: 'quorate_limit_overflows_total{instance="n1",limit="burst"}', values: '0x10 0+60x50' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -259,6 +308,7 @@ tests:
     interval: 1m
     # From one in two seconds to twenty a second.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x320' }
       - { series: 'quorate_refusals_total{instance="n1",problem="unauthenticated",reason="no-credential"}', values: '0+30x300 9000+1200x30' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 300m, exp_samples: [] }
@@ -267,6 +317,7 @@ tests:
     interval: 1m
     # Every node says the same of the cluster.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x30' }
       - { series: 'quorate_suspended_callers{instance="n1"}', values: '3x10 11x20' }
       - { series: 'quorate_suspended_callers{instance="n2"}', values: '3x10 11x20' }
     promql_expr_test:
@@ -276,6 +327,7 @@ tests:
     interval: 1m
     # From two requests a second to sixty.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x320' }
       - { series: 'quorate_requests_total{instance="n1",route="orders",status="200",decision="allowed"}', values: '0+120x300 36000+3600x30' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 300m, exp_samples: [] }
@@ -284,6 +336,7 @@ tests:
     interval: 1m
     # The first one counts too, because the counter was there before.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x20' }
       - { series: 'quorate_unusual_callers_total{instance="n1",kind="network"}', values: '0x10 1x20' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10m, exp_samples: [] }
@@ -292,6 +345,7 @@ tests:
     interval: 15m
     # After a week at ten requests a second there is one.
     input_series:
+      - { series: 'up{job="quorate",instance="n1"}', values: '1x696' }
       - { series: 'quorate_requests_total{instance="n1",route="orders",status="200",decision="allowed"}', values: '0+9000x680 6129000+900x16' }
     promql_expr_test:
       - { expr: 'group by (alertname) (ALERTS{alertstate="firing"})', eval_time: 10200m, exp_samples: [] }

@@ -4,15 +4,19 @@ file systems of the images that deploy/image/build.sh makes, each pod in a netwo
 the API of Kubernetes. As root:
     tests/packages/pods.py target/debug
 """
-import base64, http.server, json, os, pathlib, re, shutil, ssl, subprocess, sys, threading, time, urllib.request
+import base64, http.server, json, os, pathlib, re, shutil, socket, ssl, subprocess, sys, threading, time, urllib.request
 
-import kubernetes_validate, yaml
+import chart, yaml
 from isolation import isolate, network, plug, run, step, until
 
 REPOSITORY = pathlib.Path(__file__).resolve().parents[2]
 NAMESPACE, RELEASE, USER = "gateway", "quorate", 65532
 HOST = "10.99.0.1"
 SECRET = f"/api/v1/namespaces/{NAMESPACE}/secrets/{RELEASE}-cluster"
+VALUES = {
+    "settings": {"drain_delay": "100ms", "gateway_body_bytes_max": 10485760, "gateway_trusted_proxies": ["10.1.0.0/16", "10.2.0.0/16"]},
+    "backups": {"claim": "shared"}, "tls": {"enabled": True}, "pool": {"enabled": True},
+}
 
 
 class Api(http.server.BaseHTTPRequestHandler):
@@ -141,10 +145,11 @@ class World:
         network(HOST)
 
         run(REPOSITORY / "deploy/image/build.sh", programs, self.work / "image", env=os.environ | {"COMPRESSION": "1"})
-        chart = run("helm", "template", RELEASE, REPOSITORY / "deploy/helm/quorate", "--namespace", NAMESPACE, 
-                    "--set", "settings.drain_delay=100ms,backups.claim=shared")
-        documents = {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(chart) if one}
+        rendered = run("helm", "template", RELEASE, REPOSITORY / "deploy/helm/quorate", "--namespace", NAMESPACE,
+                       "--values", "-", input=json.dumps(VALUES))
+        documents = {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(rendered) if one}
         self.pod = documents["StatefulSet", RELEASE]["spec"]["template"]["spec"]
+        self.pool = documents["Deployment", f"{RELEASE}-pool"]["spec"]["template"]["spec"]
         self.job = documents["CronJob", f"{RELEASE}-renew"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]
         for container in self.pod["initContainers"] + self.pod["containers"]:
             tag = container["image"].split(":")[1]
@@ -192,29 +197,6 @@ class World:
 
     def all_vote(self, count=3):
         return len([one for one in self.members().values() if one["role"] in ("leader", "voter")]) == count
-
-
-def check_chart():
-    """Every template, with all that can be turned on, by Helm and by the schemas of Kubernetes."""
-    chart = REPOSITORY / "deploy/helm/quorate"
-    options = ["--set", "serviceMonitor.enabled=true,autoscaling.enabled=true,tls.secretName=web,service.annotations.a=b,image.pullSecrets[0].name=x"]
-    run("helm", "lint", "--strict", chart, *options)
-    for document in yaml.safe_load_all(run("helm", "template", RELEASE, chart, *options)):
-        # Its schema is the Prometheus operator's.
-        if document["kind"] != "ServiceMonitor":
-            kubernetes_validate.validate(document, "1.37", strict=True)
-
-
-def pool(world):
-    """The pod of deploy/kubernetes/pool.yaml, which is for a release as this one is called."""
-    documents = list(yaml.safe_load_all((REPOSITORY / "deploy/kubernetes/pool.yaml").read_text()))
-    for document in documents:
-        kubernetes_validate.validate(document, "1.37", strict=True)
-    spec = documents[0]["spec"]["template"]["spec"]
-    container = spec["containers"][0]
-    container["image"] = world.pod["containers"][0]["image"]
-    next(one for one in container["env"] if one["name"] == "QUORATE_DRAIN_DELAY")["value"] = "100ms"
-    return spec
 
 
 def story(world):
@@ -291,10 +273,12 @@ def story(world):
 
     step("a pod that follows the load joins with the token of all, and leaves the cluster when it is taken away")
     world.secrets["quorate-pool"] = world.control("cluster", "join-token", "--nodes", "1")
-    follower = Pod(world, "pool-x2x4q", spec=pool(world))
+    follower = Pod(world, "pool-x2x4q", spec=world.pool)
     follower.start()
     until("it is ready", follower.is_ready)
     assert world.members()[follower.name]["role"] == "learner"
+    for pod in (pods[0], follower):
+        socket.create_connection((pod.address, 8443), timeout=5).close()
     follower.stop()
     until("it is forgotten", lambda: follower.name not in world.members())
 
@@ -312,7 +296,7 @@ def story(world):
 
 PROGRAMS = pathlib.Path(sys.argv[1]).resolve()
 work = isolate()
-check_chart()
+chart.check()
 world = World(work, PROGRAMS)
 try:
     story(world)

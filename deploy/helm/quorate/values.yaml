@@ -12,10 +12,25 @@ image:
   pullSecrets: []
 
 # Settings of all nodes, by the names of docs/settings.md without QUORATE_, for example
-#   gateway_trusted_proxies: 10.0.0.0/8
+#   gateway_trusted_proxies: [10.0.0.0/8, 192.168.0.0/16]
+#   gateway_body_bytes_max: 10485760
 settings:
   # Time for all hosts to learn that a pod is terminating.
   drain_delay: 10s
+
+# How long a pod may take to stop. Unless set: drain_delay plus drain_timeout plus 20 s, and at least 60 s.
+terminationGracePeriodSeconds: null
+
+# The family of the pods' primary address: IPv4 or IPv6. With IPv6 the nodes listen on [::].
+ipFamily: IPv4
+
+# Volumes for files that settings name, such as firewall rules or bucket credentials, and where every node mounts them.
+extraVolumes: []
+extraVolumeMounts: []
+
+# For all pods of the chart.
+nodeSelector: {}
+tolerations: []
 
 storage:
   size: 5Gi
@@ -34,9 +49,13 @@ resources:
 service:
   type: ClusterIP
   annotations: {}
+  # For LoadBalancer and NodePort. Local keeps the client's address; Cluster, the default of Kubernetes, usually hides it.
+  externalTrafficPolicy: ""
 
 tls:
-  # A Secret of type kubernetes.io/tls. With it HTTPS is served on port 443.
+  # Serve HTTPS on port 443 with the certificates stored in the cluster, such as those from ACME.
+  enabled: false
+  # A Secret of type kubernetes.io/tls. With it HTTPS is served on port 443, regardless of `enabled`.
   secretName: ""
 
 # /serving keeps a node that is cut off from the majority in the service for as long as it serves any route. /readyz takes it out,
@@ -63,9 +82,22 @@ networkPolicy:
 serviceMonitor:
   enabled: false
   labels: {}
+  # The label `cluster` of all metrics. NAMESPACE/RELEASE unless set.
+  cluster: ""
 
 # Adds and removes non-voting nodes. `replicas` is the minimum.
 autoscaling:
   enabled: false
   maxReplicas: 10
   cpu: 70
+
+# Non-voting nodes without a volume, which leave the cluster when they stop (docs/kubernetes.md). Excludes `autoscaling.enabled`.
+pool:
+  enabled: false
+  # The Secret whose key `token` holds a pool token. RELEASE-pool unless set.
+  tokenSecret: ""
+  replicas: 1
+  # Scales by the metric quorate_nodes_wanted, which needs a Prometheus adapter. `replicas` is the minimum.
+  autoscaling:
+    enabled: false
+    maxReplicas: 10

@@ -3,6 +3,21 @@ app.kubernetes.io/name: quorate
 app.kubernetes.io/instance: {{ .Release.Name }}
 {{- end }}
 
+{{- /*
+The StatefulSet's pods, without those of a pool. "selector" matches both and cannot change: a StatefulSet's selector is immutable.
+Kubernetes sets this label itself, so pods that an upgrade has not replaced yet have it too.
+*/}}
+{{- define "stateful-selector" -}}
+matchLabels: {{- include "selector" . | nindent 2 }}
+matchExpressions:
+  - { key: statefulset.kubernetes.io/pod-name, operator: Exists }
+{{- end }}
+
+{{- define "pool-selector" -}}
+{{ include "selector" . }}
+app.kubernetes.io/component: pool
+{{- end }}
+
 {{- define "labels" -}}
 {{ include "selector" . }}
 app.kubernetes.io/version: {{ .Chart.AppVersion | quote }}

@@ -69,6 +69,7 @@ spec:
           {{- with .Values.image.pullSecrets }}
           imagePullSecrets: {{- toYaml . | nindent 12 }}
           {{- end }}
+          {{- include "placement" . | nindent 10 }}
           containers:
             - name: renew
               image: {{ include "image" . }}-join

@@ -8,10 +8,16 @@ metadata:
   {{- end }}
 spec:
   type: {{ .Values.service.type }}
+  {{- with .Values.service.externalTrafficPolicy }}
+  {{- if eq $.Values.service.type "ClusterIP" }}
+  {{- fail "service.externalTrafficPolicy needs service.type LoadBalancer or NodePort" }}
+  {{- end }}
+  externalTrafficPolicy: {{ . }}
+  {{- end }}
   selector: {{- include "selector" . | nindent 4 }}
   ports:
     - { name: http, port: 80, targetPort: http }
-    {{- if .Values.tls.secretName }}
+    {{- if include "https-port" . }}
     - { name: https, port: 443, targetPort: https }
     {{- end }}
 ---
@@ -70,10 +76,18 @@ metadata:
     {{- toYaml . | nindent 4 }}
     {{- end }}
 spec:
+  # Alerts and dashboards look for the job `quorate`. Without this the job has the name of the Service.
+  jobLabel: app.kubernetes.io/name
   selector:
     matchLabels:
       {{- include "selector" . | nindent 6 }}
       quorate/metrics: "true"
   endpoints:
-    - { port: ops, path: /metrics, interval: 15s }
+    - port: ops
+      path: /metrics
+      interval: 15s
+      relabelings:
+        - action: replace
+          targetLabel: cluster
+          replacement: {{ .Values.serviceMonitor.cluster | default (printf "%s/%s" .Release.Namespace .Release.Name) | quote }}
 {{- end }}

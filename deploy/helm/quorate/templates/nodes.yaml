@@ -17,103 +17,41 @@ spec:
       labels: {{- include "labels" . | nindent 8 }}
     spec:
       serviceAccountName: {{ .Release.Name }}
-      automountServiceAccountToken: false
-      # Kubernetes would put variables like QUORATE_PORT into the environment.
-      enableServiceLinks: false
-      securityContext: {{- include "pod-security" . | nindent 8 }}
-      {{- with .Values.image.pullSecrets }}
-      imagePullSecrets: {{- toYaml . | nindent 8 }}
-      {{- end }}
-      # More than drain_delay and the 30 s that requests may take.
-      terminationGracePeriodSeconds: 60
+      {{- include "node-pod" . | nindent 6 }}
       topologySpreadConstraints:
         - topologyKey: kubernetes.io/hostname
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.hosts }}
-          labelSelector: { matchLabels: { {{- include "selector" . | replace "\n" ", " }} } }
+          labelSelector: {{- include "stateful-selector" . | nindent 12 }}
         - topologyKey: topology.kubernetes.io/zone
           maxSkew: 1
           whenUnsatisfiable: {{ .Values.spread.zones }}
-          labelSelector: { matchLabels: { {{- include "selector" . | replace "\n" ", " }} } }
+          labelSelector: {{- include "stateful-selector" . | nindent 12 }}
       initContainers:
         - name: join
           image: {{ include "image" . }}-join
           imagePullPolicy: {{ .Values.image.pullPolicy }}
           command: [/bin/sh, /join/join.sh, prepare]
           env: &environment
-            - name: QUORATE_NAME
-              valueFrom: { fieldRef: { fieldPath: metadata.name } }
-            # From Kubernetes 1.35 on; empty before.
-            - name: QUORATE_ZONE
-              valueFrom: { fieldRef: { fieldPath: "metadata.labels['topology.kubernetes.io/zone']" } }
+            {{- include "node-environment" . | nindent 12 }}
             - { name: QUORATE_CLUSTER_ADVERTISE, value: "$(QUORATE_NAME).{{ .Release.Name }}-nodes.{{ .Release.Namespace }}.svc:7400" }
-            # A folder of its own: file systems have others at the top.
-            - { name: QUORATE_DATA_DIR, value: /var/lib/quorate/node }
             - { name: QUORATE_VOTERS, value: {{ .Values.voters | quote }} }
-            {{- if .Values.tls.secretName }}
-            - { name: QUORATE_GATEWAY_TLS_CERTIFICATES, value: "/etc/quorate/tls/tls.crt:/etc/quorate/tls/tls.key" }
-            {{- end }}
-            {{- if .Values.backups.claim }}
-            - { name: QUORATE_BACKUP_FOLDER, value: /var/backups/quorate }
-            {{- end }}
-            {{- range $name, $value := .Values.settings }}
-            - { name: QUORATE_{{ upper $name }}, value: {{ $value | toString | quote }} }
-            {{- end }}
+            {{- include "settings-environment" . | nindent 12 }}
             {{- include "join-environment" . | nindent 12 }}
           securityContext: {{- include "container-security" . | nindent 12 }}
           resources:
             requests: { cpu: 50m, memory: 64Mi }
             limits: { memory: 256Mi }
           volumeMounts:
-            - { name: data, mountPath: /var/lib/quorate }
+            {{- include "node-mounts" . | nindent 12 }}
             {{- include "join-mounts" . | nindent 12 }}
-            {{- if .Values.tls.secretName }}
-            - { name: tls, mountPath: /etc/quorate/tls, readOnly: true }
-            {{- end }}
       containers:
         - name: quorate
-          image: {{ include "image" . }}
-          imagePullPolicy: {{ .Values.image.pullPolicy }}
           env: *environment
-          ports:
-            - { name: http, containerPort: 8080 }
-            - { name: https, containerPort: 8443 }
-            - { name: cluster, containerPort: 7400 }
-            - { name: ops, containerPort: 9400 }
-          # Loading a large state takes its time.
-          startupProbe:
-            httpGet: { path: /livez, port: ops }
-            periodSeconds: 2
-            failureThreshold: 300
-          livenessProbe:
-            httpGet: { path: /livez, port: ops }
-            periodSeconds: 10
-            timeoutSeconds: 5
-            failureThreshold: 6
-          readinessProbe:
-            httpGet: { path: {{ .Values.readiness }}, port: ops }
-            periodSeconds: 2
-            failureThreshold: 2
-          securityContext: {{- include "container-security" . | nindent 12 }}
-          resources: {{- toYaml .Values.resources | nindent 12 }}
-          volumeMounts:
-            - { name: data, mountPath: /var/lib/quorate }
-            {{- if .Values.backups.claim }}
-            - { name: backups, mountPath: /var/backups/quorate }
-            {{- end }}
-            {{- if .Values.tls.secretName }}
-            - { name: tls, mountPath: /etc/quorate/tls, readOnly: true }
-            {{- end }}
+          {{- include "node-container" . | nindent 10 }}
       volumes:
         {{- include "join-volumes" . | nindent 8 }}
-        {{- if .Values.backups.claim }}
-        - name: backups
-          persistentVolumeClaim: { claimName: {{ .Values.backups.claim }} }
-        {{- end }}
-        {{- if .Values.tls.secretName }}
-        - name: tls
-          secret: { secretName: {{ .Values.tls.secretName }} }
-        {{- end }}
+        {{- include "node-volumes" . | nindent 8 }}
   volumeClaimTemplates:
     - metadata:
         name: data
@@ -133,8 +71,7 @@ metadata:
   labels: {{- include "labels" . | nindent 4 }}
 spec:
   maxUnavailable: 1
-  selector:
-    matchLabels: {{- include "selector" . | nindent 6 }}
+  selector: {{- include "stateful-selector" . | nindent 4 }}
 {{- if .Values.autoscaling.enabled }}
 ---
 apiVersion: autoscaling/v2

@@ -1,0 +1,196 @@
+"""Checks what the Helm chart renders. pods.py calls it; it also runs alone, without root or built programs."""
+
+import pathlib
+import shutil
+import subprocess
+import tempfile
+
+import kubernetes_validate
+import yaml
+
+DEPLOY = pathlib.Path(__file__).resolve().parents[2] / "deploy"
+CHART = DEPLOY / "helm/quorate"
+# The selector of the first release. Kubernetes rejects an upgrade that changes it.
+SELECTOR = {"app.kubernetes.io/name": "quorate", "app.kubernetes.io/instance": "quorate"}
+OLD_POD = SELECTOR | {"statefulset.kubernetes.io/pod-name": "quorate-0"}
+EVERYTHING = """
+serviceMonitor: { enabled: true }
+tls: { secretName: web }
+backups: { claim: shared }
+image: { pullSecrets: [{ name: x }] }
+service: { type: LoadBalancer, externalTrafficPolicy: Local, annotations: { a: b } }
+nodeSelector: { role: edge }
+tolerations: [{ key: edge, operator: Exists }]
+extraVolumes: [{ name: rules, configMap: { name: rules } }]
+extraVolumeMounts: [{ name: rules, mountPath: /etc/quorate/rules }]
+"""
+POOL = "pool: { enabled: true }\n"
+
+
+def helm(values, *arguments):
+    command = ["helm", *arguments, "--namespace", "gateway", "--values", "-"]
+    return subprocess.run(command, input=values, capture_output=True, text=True, check=False)
+
+
+def render(values="", chart=CHART):
+    done = helm(values, "template", "quorate", chart)
+    assert done.returncode == 0, done.stderr
+    return {(one["kind"], one["metadata"]["name"]): one for one in yaml.safe_load_all(done.stdout) if one}
+
+
+def pod(documents, kind="StatefulSet", name="quorate"):
+    return documents[kind, name]["spec"]["template"]["spec"]
+
+
+def environment(spec):
+    variables = [one for one in spec["containers"][0]["env"] if one["name"].startswith("QUORATE_")]
+    found = {one["name"].removeprefix("QUORATE_").lower(): one.get("value") for one in variables}
+    assert len(found) == len(variables), variables
+    return found
+
+
+def selects(selector, labels):
+    expressions = selector.get("matchExpressions", [])
+    assert all(one["operator"] == "Exists" for one in expressions)
+    return selector["matchLabels"].items() <= labels.items() and all(one["key"] in labels for one in expressions)
+
+
+def test_all_documents_are_valid():
+    documents = list(yaml.safe_load_all((DEPLOY / "kubernetes/pool.yaml").read_text()))
+    for scaling in ("autoscaling: { enabled: true }", "pool: { enabled: true, autoscaling: { enabled: true } }"):
+        linted = helm(EVERYTHING + scaling, "lint", "--strict", CHART)
+        assert linted.returncode == 0, linted.stdout
+        documents += [one for one in render(EVERYTHING + scaling).values() if one not in documents]
+    for document in documents:
+        # Its schema is the Prometheus operator's.
+        if document["kind"] != "ServiceMonitor":
+            kubernetes_validate.validate(document, "1.37", strict=True)
+
+
+def test_metrics_have_the_job_and_cluster_that_alerts_expect():
+    for values, cluster in (("", "gateway/quorate"), (", cluster: main", "main")):
+        documents = render(f"serviceMonitor: {{ enabled: true{values} }}")
+        monitor = documents["ServiceMonitor", "quorate"]["spec"]
+        assert documents["Service", "quorate-nodes"]["metadata"]["labels"][monitor["jobLabel"]] == "quorate"
+        relabeling = {"action": "replace", "targetLabel": "cluster", "replacement": cluster}
+        assert monitor["endpoints"][0]["relabelings"] == [relabeling]
+
+
+def test_settings_reach_the_node_as_written():
+    cases = {
+        "gateway_body_bytes_max": ("10485760", "10485760"),
+        "disk_free_min": ("107374182400", "107374182400"),
+        "gateway_workers": ("0", "0"),
+        "telemetry_sample_ratio": ("0.00001", "0.00001"),
+        "gateway_trusted_proxies": ("[10.0.0.0/8, 'fd00::/8']", "10.0.0.0/8,fd00::/8"),
+        "operator_login_admins": ("[12345678, a&b]", "12345678,a&b"),
+        "log_level": ("info,raft=debug", "info,raft=debug"),
+        "gateway_node_header": ("false", "false"),
+        "access_log": ("off", "off"),
+        "gateway_dns_servers": ("[]", "unset"),
+        "backup_keep": ("null", "unset"),
+    }
+    values = "settings:\n" + "".join(f"  {name}: {written}\n" for name, (written, _) in cases.items())
+    found = environment(pod(render(values)))
+    for name, (_, expected) in cases.items():
+        assert found.get(name, "unset") == expected, (name, found)
+
+
+def test_port_443_is_open_exactly_when_nodes_listen():
+    for values, bind, port in (
+        ("", None, None),
+        ("tls: { enabled: true }", "0.0.0.0:8443", 8443),
+        ("tls: { secretName: web }", None, 8443),
+        ("settings: { gateway_tls_bind: '0.0.0.0:9443' }", "0.0.0.0:9443", 9443),
+        ("{ tls: { enabled: true }, settings: { gateway_tls_bind: off } }", "off", None),
+    ):
+        documents = render(values)
+        ports = {one["name"]: one["containerPort"] for one in pod(documents)["containers"][0]["ports"]}
+        served = {one["port"]: ports[one["targetPort"]] for one in documents["Service", "quorate"]["spec"]["ports"]}
+        assert (environment(pod(documents)).get("gateway_tls_bind"), served.get(443)) == (bind, port), values
+
+
+def test_the_grace_period_outlasts_the_drain():
+    for values, seconds in (
+        ("", 60),
+        ("settings: { drain_timeout: 5min }", 330),
+        ("settings: { drain_delay: 1500ms, drain_timeout: 1h30m }", 5422),
+        ("settings: { drain_delay: null, drain_timeout: 1s }", 60),
+        ("terminationGracePeriodSeconds: 1000000", 1000000),
+    ):
+        assert pod(render(values))["terminationGracePeriodSeconds"] == seconds, values
+
+
+def test_placement_and_volumes_reach_every_pod():
+    documents, values = render(EVERYTHING + POOL), yaml.safe_load(EVERYTHING)
+    nodes = [pod(documents), pod(documents, "Deployment", "quorate-pool")]
+    for spec in [*nodes, documents["CronJob", "quorate-renew"]["spec"]["jobTemplate"]["spec"]["template"]["spec"]]:
+        assert (spec["nodeSelector"], spec["tolerations"]) == (values["nodeSelector"], values["tolerations"])
+    for spec in nodes:
+        assert values["extraVolumes"][0] in spec["volumes"]
+        assert "gateway_tls_certificates" in environment(spec)
+        for container in spec["containers"] + spec.get("initContainers", []):
+            assert values["extraVolumeMounts"][0] in container["volumeMounts"]
+    assert documents["Service", "quorate"]["spec"]["externalTrafficPolicy"] == "Local"
+
+
+def test_pool_pods_serve_but_do_not_count_as_voters():
+    documents = render(POOL)
+    standalone = next(yaml.safe_load_all((DEPLOY / "kubernetes/pool.yaml").read_text()))["spec"]["template"]
+    assert "https" not in [one["name"] for one in standalone["spec"]["containers"][0]["ports"]]
+    pool = documents["Deployment", "quorate-pool"]["spec"]
+    assert not selects(pool["selector"], OLD_POD)
+    selectors = [one["labelSelector"] for one in pod(documents)["topologySpreadConstraints"]]
+    selectors.append(documents["PodDisruptionBudget", "quorate"]["spec"]["selector"])
+    for template in (pool["template"], standalone):
+        labels = template["metadata"]["labels"]
+        assert SELECTOR.items() <= labels.items()
+        assert all(selects(one, OLD_POD) and not selects(one, labels) for one in selectors)
+
+
+def test_ipv6_pods_listen_on_ipv6_and_advertise_with_brackets():
+    documents = render(POOL + "ipFamily: IPv6\ntls: { secretName: web }")
+    pool = environment(pod(documents, "Deployment", "quorate-pool"))
+    assert pool["cluster_advertise"] == "[$(POD_ADDRESS)]:7400"
+    for found in (pool, environment(pod(documents))):
+        binds = [found[f"{name}_bind"] for name in ("gateway", "gateway_tls", "cluster", "ops")]
+        assert binds == ["[::]:8080", "[::]:8443", "[::]:7400", "[::]:9400"]
+    # The node must still demand a decision about plain HTTP, which asks for no client certificate.
+    assert "gateway_bind" not in environment(pod(render("ipFamily: IPv6\nsettings: { gateway_tls_client_ca: /ca }")))
+
+
+def test_an_upgrade_keeps_selectors_and_needs_no_new_values():
+    """`helm upgrade --reuse-values` renders the new templates with the defaults of the installed chart."""
+    values = yaml.safe_load((CHART / "values.yaml").read_text())
+    first = "replicas voters image settings storage backups resources readiness spread networkPolicy autoscaling"
+    values = {name: values[name] for name in first.split()}
+    values |= {"service": {"type": "ClusterIP"}, "tls": {"secretName": ""}, "serviceMonitor": {"enabled": False}}
+    with tempfile.TemporaryDirectory() as folder:
+        chart = shutil.copytree(CHART, pathlib.Path(folder) / "quorate")
+        (chart / "values.yaml").write_text(yaml.safe_dump(values))
+        for changes in ("", EVERYTHING + "pool: { enabled: true, autoscaling: { enabled: true } }", POOL):
+            documents = render(changes, chart)
+            assert documents == render(changes)
+            assert documents["StatefulSet", "quorate"]["spec"]["selector"] == {"matchLabels": SELECTOR}
+            for service in ("quorate", "quorate-nodes"):
+                assert documents["Service", service]["spec"]["selector"] == SELECTOR
+
+
+def test_values_that_cannot_work_are_rejected():
+    for values, message in (
+        (POOL + "autoscaling: { enabled: true }", "either pool.enabled or autoscaling.enabled"),
+        ("service: { externalTrafficPolicy: Local }", "needs service.type"),
+        ("settings: { gateway: { workers: 2 } }", "gateway"),
+    ):
+        done = helm(values, "template", "quorate", CHART)
+        assert done.returncode != 0 and message in done.stderr, (values, done.stderr)
+
+
+def check():
+    for name, test in globals().items():
+        if name.startswith("test_"):
+            test()
+
+
+if __name__ == "__main__":
+    check()
