@@ -213,7 +213,12 @@ pub(crate) async fn forward(
                 let body = UpstreamBody::new(pooled, watch, upstream.idle_timeout, context.answered_us);
                 return Ok(UpstreamResponse::new(response, body));
             }
-            Err(SendFailure::NotSent(unsent)) => *body = unsent,
+            Err(SendFailure::NotSent(unsent)) => {
+                *body = unsent;
+                if pooled.is_shared() && retry.refused(pool, pooled.target()) {
+                    no_answer(&worker, pool, pooled.target(), CLOSED_WITHOUT_ANSWER);
+                }
+            }
             Err(SendFailure::TimedOut) => {
                 return Err(timed_out(&worker, pool, &pooled, &mut place, is_timeout_shortened));
             }

@@ -79,6 +79,8 @@ struct StreamingUpload {
     incoming: Option<ClientBody>,
     /// Data received and not yet passed on.
     buffer: BodyBuffer,
+    /// A copy of everything passed on so far, while the request may have to be resent.
+    sent: Option<Box<BodyBuffer>>,
     upload: Arc<Upload>,
     bytes_max: u64,
     /// The client's connection and, over HTTP/2, its stream.
@@ -157,6 +159,7 @@ impl UploadBody {
         Self(Some(Box::new(StreamingUpload {
             incoming,
             buffer,
+            sent: None,
             upload,
             bytes_max,
             client,
@@ -178,6 +181,7 @@ impl UploadBody {
         Some(Self(Some(Box::new(StreamingUpload {
             incoming: None,
             buffer: moving.buffer.copy(&moving.client.0.worker.buffered_bytes),
+            sent: None,
             upload: Arc::new(upload),
             bytes_max: moving.bytes_max,
             client: moving.client.clone(),
@@ -192,6 +196,43 @@ impl UploadBody {
     pub(super) fn poll_cancelled(&self, cx: &mut Context<'_>) -> Poll<()> {
         let guard = self.0.as_ref().and_then(|moving| moving.guard.as_ref());
         guard.map_or(Poll::Pending, |guard| guard.poll_for_upload(cx))
+    }
+
+    /// Whether the gateway has given up the client's HTTP/2 stream.
+    pub(super) fn is_abandoned(&self) -> bool {
+        self.0.as_ref().and_then(|moving| moving.client.1.as_deref()).is_some_and(Stream::is_abandoned)
+    }
+
+    /// Keeps a copy of what is passed on from now, for [`Self::rewind`], as long as it fits in a buffer.
+    pub(super) fn keep_sent(&mut self) {
+        if let Some(moving) = &mut self.0 {
+            moving.sent.get_or_insert_default();
+        }
+    }
+
+    /// Frees the copy that [`Self::keep_sent`] began.
+    pub(super) fn forget_sent(&mut self) {
+        if let Some(moving) = &mut self.0 {
+            moving.forget_sent();
+        }
+    }
+
+    /// Returns the body to its first byte. `None` if no copy was kept, or the upload has failed.
+    pub(super) fn rewind(mut self) -> Option<Self> {
+        let Some(moving) = &mut self.0 else { return Some(self) };
+        if moving.upload.rejection().is_some() {
+            return None;
+        }
+        let mut whole = *moving.sent.take()?;
+        let held = &moving.client.0.worker.buffered_bytes;
+        while let Some(frame) = moving.buffer.pop(held) {
+            whole.push(frame, held);
+        }
+        moving.buffer = whole;
+        if moving.upload.is_done() {
+            moving.upload.state.store(RECEIVED, Ordering::Relaxed);
+        }
+        Some(self)
     }
 
     /// The number of bytes buffered.
@@ -300,6 +341,11 @@ impl HttpBody for UploadBody {
             }
             moving.expects_grpc = false;
         }
+        if let (Some(sent), Poll::Ready(Some(Ok(frame)))) = (&mut moving.sent, &polled)
+            && !sent.push_copy(frame, &moving.client.0.worker.buffered_bytes)
+        {
+            moving.forget_sent();
+        }
         if moving.upload.is_received() && moving.buffer.is_empty() {
             moving.upload.state.store(DONE, Ordering::Relaxed);
         }
@@ -362,6 +408,12 @@ impl StreamingUpload {
         Poll::Ready(Some(Ok(frame)))
     }
 
+    fn forget_sent(&mut self) {
+        if let Some(mut sent) = self.sent.take() {
+            sent.clear(&self.client.0.worker.buffered_bytes);
+        }
+    }
+
     fn is_at_end(&self) -> bool {
         self.incoming.as_ref().is_none_or(HttpBody::is_end_stream)
     }
@@ -380,6 +432,7 @@ impl StreamingUpload {
 impl Drop for StreamingUpload {
     fn drop(&mut self) {
         self.set_waits(false);
+        self.forget_sent();
         self.buffer.clear(&self.client.0.worker.buffered_bytes);
         self.held = None;
     }
@@ -410,12 +463,18 @@ impl ResponseBody {
     pub(crate) fn carry(&mut self, mut context: Box<RequestContext>) {
         context.finished = context.method == http::Method::HEAD || self.is_end_stream();
         self.stream.clone_from(&context.stream);
+        if let Some(stream) = self.stream.as_ref().filter(|_| context.is_grpc) {
+            stream.allow_quiet_body(!context.finished);
+        }
         self.context = Some(context);
     }
 
     fn finish(&mut self) {
         if let Some(mut context) = self.context.take() {
             context.finished = true;
+            if let Some(stream) = &self.stream {
+                stream.allow_quiet_body(false);
+            }
             self.content = FilteredBody::default();
         }
     }

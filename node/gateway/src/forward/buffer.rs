@@ -45,6 +45,19 @@ impl BodyBuffer {
         self.bytes() >= BUFFER_BYTES_MAX || held.load(Relaxed) >= WORKER_BUFFERS_BYTES_MAX
     }
 
+    /// Adds a copy of a frame. Returns `false`, and adds nothing, if it does not fit.
+    pub(super) fn push_copy(&mut self, frame: &Frame<Bytes>, held: &AtomicUsize) -> bool {
+        if let Some(data) = frame.data_ref() {
+            if self.bytes() + data.len() > BUFFER_BYTES_MAX || held.load(Relaxed) >= WORKER_BUFFERS_BYTES_MAX {
+                return false;
+            }
+            self.push(Frame::data(data.clone()), held);
+        } else if let Some(trailers) = frame.trailers_ref() {
+            self.trailers = Some(Frame::trailers(trailers.clone()));
+        }
+        true
+    }
+
     pub(super) fn push(&mut self, frame: Frame<Bytes>, held: &AtomicUsize) {
         match frame.into_data() {
             Ok(data) => {

@@ -25,6 +25,7 @@ use hyper_util::rt::TokioIo;
 use parking_lot::Mutex;
 use resources::compile::CompiledTarget;
 use std::{
+    error::Error as _,
     sync::Arc,
     task::{Context, Poll, ready},
 };
@@ -61,7 +62,9 @@ pub(crate) struct StreamSender {
     requests: SendRequest<SharedUpload>,
     users: Arc<()>,
     /// Set while waiting for the response head.
-    sending: Option<BoxFuture<'static, SendResult>>,
+    sending: Option<(BoxFuture<'static, SendResult>, SharedUpload)>,
+    /// Whether the upstream has announced that the connection takes no more requests.
+    is_going_away: bool,
     answer: Option<Incoming>,
     upload: UploadHandle,
 }
@@ -101,7 +104,12 @@ pub(super) struct SharedSender(SendRequest<SharedUpload>, Arc<()>);
 
 impl StreamSender {
     pub(super) fn new(shared: SharedSender) -> Self {
-        Self { requests: shared.0, users: shared.1, sending: None, answer: None, upload: UploadHandle::default() }
+        let SharedSender(requests, users) = shared;
+        Self { requests, users, sending: None, is_going_away: false, answer: None, upload: UploadHandle::default() }
+    }
+
+    pub(super) const fn is_going_away(&self) -> bool {
+        self.is_going_away
     }
 
     pub(super) fn is_closed(&self) -> bool {
@@ -117,24 +125,34 @@ impl StreamSender {
             adapt(&mut request, target);
         }
         let request = request.map(SharedUpload::new);
-        self.upload = request.body().handle();
-        self.sending = Some(Box::pin(self.requests.try_send_request(request)));
+        let body = request.body().clone();
+        self.upload = body.handle();
+        self.sending = Some((Box::pin(self.requests.try_send_request(request)), body));
     }
 
     pub(super) fn poll_answer(&mut self, cx: &mut Context<'_>) -> Poll<Result<Response<()>, SendFailure>> {
-        let Some(sending) = &mut self.sending else { return Poll::Ready(Err(SendFailure::Broken)) };
+        let Some((sending, _)) = &mut self.sending else { return Poll::Ready(Err(SendFailure::Broken)) };
         let sent = ready!(sending.as_mut().poll(cx));
-        self.sending = None;
+        let Some((_, upload)) = self.sending.take() else { return Poll::Ready(Err(SendFailure::Broken)) };
         Poll::Ready(match sent {
             Ok(response) => {
+                upload.commit();
                 let (parts, body) = response.into_parts();
                 self.answer = Some(body);
                 Ok(Response::from_parts(parts, ()))
             }
-            Err(mut error) => Err(match error.take_message().and_then(|request| request.into_body().into_unsent()) {
-                Some(body) => SendFailure::NotSent(body),
-                None => SendFailure::Broken,
-            }),
+            Err(mut error) => {
+                let is_unsent = error.take_message().is_some();
+                let error = error.into_error();
+                let cause = error.source().and_then(|cause| cause.downcast_ref::<h2::Error>());
+                let remote = cause.filter(|cause| cause.is_remote());
+                // The upstream did not process a stream that it refused, or one above the last id of its GOAWAY
+                // (RFC 9113, 8.7). h2 reports a GOAWAY only to those streams.
+                self.is_going_away = remote.is_some_and(h2::Error::is_go_away);
+                let is_refused = remote.is_some_and(|cause| cause.reason() == Some(h2::Reason::REFUSED_STREAM));
+                let body = if is_unsent || is_refused || self.is_going_away { upload.take_back() } else { None };
+                Err(body.map_or(SendFailure::Broken, SendFailure::NotSent))
+            }
         })
     }
 
@@ -159,6 +177,7 @@ impl StreamSender {
 impl Drop for StreamSender {
     /// A cancelled request drops its sender, so the upload needs no task of its own before this point.
     fn drop(&mut self) {
+        self.sending = None;
         self.upload.watch();
     }
 }

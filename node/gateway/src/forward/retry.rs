@@ -1,9 +1,10 @@
 //! The retry policy: whether a request is sent again, and the budget for that. Choosing a target, recording its health
 //! and sending are not done here.
 //!
-//! A request is resent if none of it was sent, or if it is idempotent, has no body and got no response. It is charged
-//! to its limits once, however often it is sent. A missing response on an idle connection that the upstream has just
-//! closed is not a failure. Any other resend after a missing response counts against the [`RetryBudget`].
+//! A request is resent if none of it was sent, if an HTTP/2 upstream refused it unprocessed, or if it is idempotent, has
+//! no body and got no response. It is charged to its limits once, however often it is sent. A missing response on an
+//! idle connection that the upstream has just closed is not a failure. Any other resend after a missing response counts
+//! against the [`RetryBudget`].
 
 use super::{
     connect::ConnectError,
@@ -16,6 +17,9 @@ use http::Method;
 const ATTEMPTS_MAX: u8 = 6;
 /// Idle connections that one request tries before it opens a new one.
 const IDLE_ATTEMPTS_MAX: u8 = 2;
+/// Refusals of one request that count as a failure. A healthy upstream refuses a request once or twice, when it ends a
+/// connection or before its stream limit is known.
+const REFUSALS_MAX: u8 = 3;
 /// Requests that earn one retry, so that retries add at most a fifth to the load of a failing upstream.
 const REQUESTS_PER_RETRY: u32 = 5;
 /// Maximum retries that can be saved up, for when a target dies with requests in flight.
@@ -31,6 +35,8 @@ pub(super) struct RetryState {
     attempts: u8,
     /// Attempts that a target accepted and did not respond to.
     unanswered: u8,
+    /// Attempts that an HTTP/2 upstream did not process.
+    refusals: u8,
     /// The targets that failed. Nearly always `None`.
     tried: Option<Box<TargetSet>>,
     /// The last failure. Smaller than a whole `Rejection`, which matters because it lives as long as the request waits.
@@ -44,6 +50,7 @@ impl RetryState {
             may_repeat: method.is_idempotent() && !has_body,
             attempts: 0,
             unanswered: 0,
+            refusals: 0,
             tried: None,
             problem: ProblemType::UpstreamUnavailable { sent: false },
             reason: "no-target",
@@ -86,6 +93,19 @@ impl RetryState {
             ProblemType::UpstreamUnavailable { sent: false }
         };
         self.reason = error.reason;
+    }
+
+    /// Notes that an HTTP/2 target did not process the request. Returns `true` if that counts as a failure of the
+    /// target, which the request then avoids.
+    #[cold]
+    pub(super) fn refused(&mut self, pool: &UpstreamPool, target: usize) -> bool {
+        self.reason = CLOSED_WITHOUT_ANSWER;
+        self.refusals += 1;
+        let has_failed = self.refusals == REFUSALS_MAX;
+        if has_failed && pool.upstream().targets.len() > 1 {
+            self.tried.get_or_insert_default().insert(target);
+        }
+        has_failed
     }
 
     /// Decides whether to resend a request whose connection closed without a response. `was_stale` says whether the

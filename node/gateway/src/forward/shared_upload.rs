@@ -1,4 +1,4 @@
-//! A request body that hyper sends to an HTTP/2 upstream, and that a revocation can take back.
+//! A request body that hyper sends to an HTTP/2 upstream, and that a resend or a revocation can take back.
 //!
 //! hyper does not poll a body while the upstream grants no flow-control window or no free stream, and may keep it after
 //! the response is dropped. Such a body cannot notice a revocation, and every revocation on the worker would wait for
@@ -17,7 +17,8 @@ use std::{
 };
 use tokio::runtime::Handle;
 
-/// The body that hyper owns. `None` if the request has no body.
+/// The body that hyper sends. `None` if the request has no body.
+#[derive(Clone)]
 pub(super) struct SharedUpload(Option<Arc<Mutex<UploadSlot>>>);
 
 /// Refers to a [`SharedUpload`] until hyper drops it.
@@ -34,10 +35,11 @@ struct UploadSlot {
 }
 
 impl SharedUpload {
-    pub(super) fn new(body: UploadBody) -> Self {
+    pub(super) fn new(mut body: UploadBody) -> Self {
         if body.is_empty() {
             return Self(None);
         }
+        body.keep_sent();
         Self(Some(Arc::new(Mutex::new(UploadSlot { body: Some(body), sender: None, watcher: None }))))
     }
 
@@ -45,9 +47,27 @@ impl SharedUpload {
         UploadHandle(self.0.as_ref().map_or_else(Weak::new, Arc::downgrade))
     }
 
-    /// Takes back the body of a request that was not sent. `None` if the request was cancelled.
-    pub(super) fn into_unsent(self) -> Option<UploadBody> {
-        self.0.map_or(Some(UploadBody::empty()), |slot| slot.lock().body.take())
+    /// Takes back the whole body of a request that the upstream did not process. `None` if the request was cancelled,
+    /// or more was sent than is kept.
+    pub(super) fn take_back(self) -> Option<UploadBody> {
+        self.0.map_or(Some(UploadBody::empty()), |slot| slot.lock().take_body()?.rewind())
+    }
+
+    /// Notes that the response has begun, so that the request will not be resent.
+    pub(super) fn commit(self) {
+        if let Some(slot) = &self.0
+            && let Some(body) = &mut slot.lock().body
+        {
+            body.forget_sent();
+        }
+    }
+}
+
+impl UploadSlot {
+    /// Takes the body from hyper, which resets the stream when it finds the body gone.
+    fn take_body(&mut self) -> Option<UploadBody> {
+        self.sender.take().into_iter().for_each(Waker::wake);
+        self.body.take()
     }
 }
 
@@ -62,16 +82,16 @@ impl UploadHandle {
         }
     }
 
-    /// Drops the body if its request is cancelled. Ready when the body is gone.
+    /// Drops the body if its request is cancelled or its client has stalled. The body keeps the client's stream open
+    /// until then. Ready when the body is gone.
     fn poll_ended(&self, cx: &mut Context<'_>) -> Poll<()> {
         let Some(shared) = self.0.upgrade() else { return Poll::Ready(()) };
         let mut slot = shared.lock();
-        if slot.body.as_ref().is_some_and(|body| body.poll_cancelled(cx).is_pending()) {
+        if slot.body.as_ref().is_some_and(|body| !body.is_abandoned() && body.poll_cancelled(cx).is_pending()) {
             slot.watcher = Some(cx.waker().clone());
             return Poll::Pending;
         }
-        slot.body = None;
-        slot.sender.take().into_iter().for_each(Waker::wake);
+        drop(slot.take_body());
         Poll::Ready(())
     }
 }

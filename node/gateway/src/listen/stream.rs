@@ -29,11 +29,24 @@ pub(crate) struct Stream {
     /// The length of the response piece that the client has not yet taken, and the number of pieces so far.
     piece: AtomicU64,
     pieces: AtomicU64,
+    may_be_quiet: AtomicBool,
+    is_abandoned: AtomicBool,
 }
 
 impl Stream {
     pub(crate) fn waits_for_body(&self, waits: bool) {
         self.body_waits.store(waits, Relaxed);
+    }
+
+    /// Exempts the request body from the stall check. The two directions of a gRPC call are independent, so a client
+    /// may only listen while the response is open. The upstream's `idle_timeout` bounds such a call.
+    pub(crate) fn allow_quiet_body(&self, is_allowed: bool) {
+        self.may_be_quiet.store(is_allowed, Relaxed);
+    }
+
+    /// Whether the client stalled, so that the stream was given up.
+    pub(crate) fn is_abandoned(&self) -> bool {
+        self.is_abandoned.load(Relaxed)
     }
 
     pub(crate) fn body_came(&self, bytes: u64) {
@@ -85,6 +98,7 @@ async fn until_stalled(
         while timer.poll(cx).is_ready() {
             if let Some(what) = look.stalled(&stream, caps, interval) {
                 end_stalled(what);
+                stream.is_abandoned.store(true, Relaxed);
                 return Poll::Ready(());
             }
             timer.rearm(interval);
@@ -108,7 +122,7 @@ impl StreamSample {
     fn stalled(&mut self, stream: &Stream, caps: &ClientCaps, interval: Duration) -> Option<&'static str> {
         let now = Instant::now();
         let waited = |since: Instant| now.saturating_duration_since(since) + interval;
-        if stream.body_waits.load(Relaxed) {
+        if stream.body_waits.load(Relaxed) && !stream.may_be_quiet.load(Relaxed) {
             let bytes = stream.body_bytes.load(Relaxed);
             let (at_first, since) = *self.body.get_or_insert((bytes, now));
             if waited(since) > caps.idle_timeout {

@@ -307,3 +307,143 @@ async fn the_firewall_exempts_only_bodies_with_grpc_framing() {
     let reply = client.ask(post(r#"{"q":"attack"}"#)).await;
     assert!(reply.headers.get("grpc-status").is_some_and(|status| status != "0"), "{reply:?}");
 }
+
+/// How [`raw_upstream`] treats a request that it has read to its end.
+#[derive(Clone, Copy)]
+enum Treatment {
+    /// Responds with the body that it received.
+    Echo,
+    /// Resets the stream with this error code.
+    Reset(u8),
+    /// Sends a GOAWAY whose last stream id is this much below the request's, and closes.
+    GoAway(u32),
+}
+
+const REFUSED_STREAM: Treatment = Treatment::Reset(7);
+const INTERNAL_ERROR: Treatment = Treatment::Reset(2);
+
+/// An HTTP/2 server that treats its requests as `script` says, and later ones like the last. Returns its resources and
+/// its count of requests.
+async fn raw_upstream(script: &'static [Treatment]) -> (String, Arc<AtomicUsize>) {
+    let listener = TcpListener::bind("127.0.0.1:0").await.unwrap();
+    let text = resources(&format!("http://{}", listener.local_addr().unwrap()));
+    let seen = Arc::new(AtomicUsize::new(0));
+    let count = Arc::clone(&seen);
+    tokio::spawn(async move {
+        while let Ok((stream, _)) = listener.accept().await {
+            tokio::spawn(serve_raw(stream, script, Arc::clone(&count)));
+        }
+    });
+    (text.replace("targets: [", "protocol: http2, targets: ["), seen)
+}
+
+async fn serve_raw(mut stream: TcpStream, script: &[Treatment], seen: Arc<AtomicUsize>) -> std::io::Result<()> {
+    use tokio::io::{AsyncReadExt, AsyncWriteExt};
+    let frame = |kind: u8, flags: u8, id: u32, payload: &[u8]| {
+        let length = u32::try_from(payload.len()).unwrap().to_be_bytes();
+        [&length[1..], &[kind, flags], &id.to_be_bytes(), payload].concat()
+    };
+    stream.read_exact(&mut [0; 24]).await?;
+    // SETTINGS with a stream window of 1 MiB, and as much for the connection.
+    stream.write_all(&[frame(4, 0, 0, &[0, 4, 0, 16, 0, 0]), frame(8, 0, 0, &[0, 16, 0, 0])].concat()).await?;
+    let mut body = Vec::new();
+    loop {
+        let mut head = [0; 9];
+        stream.read_exact(&mut head).await?;
+        let mut payload = vec![0; u32::from_be_bytes([0, head[0], head[1], head[2]]) as usize];
+        stream.read_exact(&mut payload).await?;
+        let (kind, is_last, id) = (head[3], head[4] & 1 == 1, u32::from_be_bytes(head[5..].try_into().unwrap()));
+        match kind {
+            0 => body.extend(payload),
+            4 if !is_last => stream.write_all(&frame(4, 1, 0, &[])).await?,
+            _ => {}
+        }
+        if kind > 1 || !is_last {
+            continue;
+        }
+        let body = std::mem::take(&mut body);
+        match script[seen.fetch_add(1, Ordering::SeqCst).min(script.len() - 1)] {
+            Treatment::Echo => stream.write_all(&[frame(1, 4, id, &[0x88]), frame(0, 1, id, &body)].concat()).await?,
+            Treatment::Reset(code) => stream.write_all(&frame(3, 0, id, &[0, 0, 0, code])).await?,
+            Treatment::GoAway(below) => {
+                stream.write_all(&frame(7, 0, 0, &[id.saturating_sub(below).to_be_bytes(), [0; 4]].concat())).await?;
+                stream.shutdown().await?;
+            }
+        }
+    }
+}
+
+/// A POST whose body comes in these pieces.
+fn post_of(content_type: &str, pieces: Vec<String>) -> Request<AnyBody> {
+    let frames = futures::stream::iter(pieces).map(|piece| Ok::<_, Infallible>(Frame::data(piece.into())));
+    let body = AnyBody::new(StreamBody::new(frames).map_err(|never| match never {}));
+    Request::post("/open/x").header("content-type", content_type).body(body).unwrap()
+}
+
+#[tokio::test]
+async fn a_post_that_the_upstream_did_not_process_is_resent_whole() {
+    use Treatment::{Echo, GoAway};
+    for script in [&[REFUSED_STREAM, Echo][..], &[GoAway(2), Echo], &[GoAway(2), REFUSED_STREAM, Echo]] {
+        // The gateway buffers the first body before it sends it, and streams the second.
+        for content_type in ["text/plain", "application/grpc"] {
+            let (text, seen) = raw_upstream(script).await;
+            let cluster = Cluster::start(&text).await;
+            let pieces = ["one", "two", "three"].map(String::from).into();
+            let reply = grpc_client(&cluster).await.ask(post_of(content_type, pieces)).await;
+            assert_eq!((reply.status.as_u16(), &reply.body[..]), (200, &b"onetwothree"[..]), "{reply:?}");
+            assert_eq!(seen.load(Ordering::SeqCst), script.len());
+        }
+    }
+}
+
+#[tokio::test]
+async fn a_post_that_may_have_been_processed_or_was_not_kept_is_not_resent() {
+    use Treatment::{Echo, GoAway};
+    for (script, bytes) in [(&[INTERNAL_ERROR, Echo], 10), (&[GoAway(0), Echo], 10), (&[REFUSED_STREAM, Echo], 70_000)]
+    {
+        let (text, seen) = raw_upstream(script).await;
+        let cluster = Cluster::start(&text).await;
+        let reply = grpc_client(&cluster).await.ask(post_of("text/plain", vec!["x".repeat(bytes)])).await;
+        assert_eq!((reply.status.as_u16(), seen.load(Ordering::SeqCst)), (502, 1), "{reply:?}");
+    }
+}
+
+#[tokio::test]
+async fn a_target_that_refuses_every_stream_gets_a_bounded_number_of_attempts() {
+    let (text, seen) = raw_upstream(&[REFUSED_STREAM]).await;
+    let cluster = Cluster::start(&text).await;
+    let reply = grpc_client(&cluster).await.ask(post_of("text/plain", vec!["x".into()])).await;
+    assert_eq!((reply.status.as_u16(), seen.load(Ordering::SeqCst)), (503, 6), "{reply:?}");
+}
+
+/// The gateway gives up the plain request because its body is quiet. The gRPC call began earlier, so it would be given
+/// up first.
+#[tokio::test]
+async fn a_quiet_grpc_call_outlives_a_stalled_upload_which_is_reset_at_once() {
+    let upstream = Http2Upstream::start(echo_pieces).await;
+    let mut with = settings();
+    with.caps.idle_timeout = Duration::from_secs(2);
+    let cluster = Cluster::start_with(with, &upstream.resources()).await;
+    let mut client = grpc_client(&cluster).await;
+    let mut open = async |content_type: &str| {
+        let (mut messages, coming) = mpsc::unbounded::<&'static str>();
+        messages.start_send("first").unwrap();
+        let body = StreamBody::new(coming.map(|text| Ok::<_, Infallible>(Frame::data(text.into()))));
+        let body = AnyBody::new(body.map_err(|never| match never {}));
+        let request = Request::post("/open/Chat/Talk").header("content-type", content_type).body(body).unwrap();
+        let mut response = client.send(request).await.unwrap().into_body();
+        assert_eq!(soon("the echo", response.frame()).await.unwrap().unwrap().into_data().unwrap(), "first");
+        (messages, response)
+    };
+    let (mut messages, call) = open("application/grpc").await;
+    // Twice, so that the call is quiet for well over the timeout.
+    for _ in 0..2 {
+        let (_open, mut upload) = open("text/plain").await;
+        assert!(soon("the reset of the stalled upload", upload.frame()).await.unwrap().is_err());
+    }
+    messages.start_send("last").unwrap();
+    messages.disconnect();
+    let rest = soon("the end of the call", call.collect()).await.unwrap();
+    assert_eq!(rest.trailers().unwrap()["grpc-status"], "0");
+    assert_eq!(rest.to_bytes(), "last");
+}

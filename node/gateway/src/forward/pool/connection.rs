@@ -51,7 +51,7 @@ pub(crate) struct Permit {
 
 /// Why a request got no response.
 pub(crate) enum SendFailure {
-    /// Nothing was sent. Returns the request body.
+    /// Nothing was sent, or the upstream has said that it processed nothing. Returns the whole request body.
     NotSent(UploadBody),
     /// Part of the request may have been sent.
     Broken,
@@ -124,7 +124,7 @@ impl PooledConnection {
             }
     }
 
-    /// Retires a shared connection after a timeout, so that the next request does not wait on it too.
+    /// Retires a shared connection after a timeout or a GOAWAY, so that the next request does not use it too.
     pub(in crate::forward) fn give_up(&self) {
         if let ConnectionVersion::Http2(stream) = &self.version
             && let Some(target) = self.permit.pool.state.lock().targets.get_mut(self.permit.target)
@@ -159,7 +159,11 @@ impl PooledConnection {
         match &mut self.version {
             ConnectionVersion::Http1(connection) => connection.poll_answer(cx),
             ConnectionVersion::Http2(stream) => {
-                stream.poll_answer(cx).map_ok(|answer| answer.map(|()| FieldLines::none()))
+                let polled = stream.poll_answer(cx);
+                if stream.is_going_away() {
+                    self.give_up();
+                }
+                polled.map_ok(|answer| answer.map(|()| FieldLines::none()))
             }
         }
     }
