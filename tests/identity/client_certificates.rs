@@ -1,7 +1,7 @@
 //! Client certificates that must be rejected. Each is created with openssl and presented to a real node, which must
 //! report the expected reason. `docs/hostile-certificates.md` lists them; `UPDATE_GOLDEN=1` regenerates it.
 
-use crate::https;
+use crate::traffic::https;
 use std::{
     collections::BTreeMap,
     fmt::Write as _,

@@ -1,6 +1,6 @@
 //! The web application firewall: how rules block, report and exclude attacks, and what the logs and metrics show.
 
-use crate::{shared, tours};
+use crate::{docs::tours, shared};
 use rustix::process::Signal;
 use std::fs;
 use tests::{

@@ -1,7 +1,7 @@
 //! Prometheus and Grafana: alerts fire when they should, dashboards are well formed, and queries return data from a
 //! live cluster.
 
-use crate::https;
+use crate::traffic::https;
 use std::{
     collections::BTreeSet,
     fs,

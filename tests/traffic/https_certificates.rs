@@ -4,7 +4,7 @@
 mod faulty_authority;
 mod orders;
 
-use crate::secrets::files_with;
+use crate::admin::secrets::files_with;
 use rcgen::{CertificateParams, KeyPair};
 use rustls::{
     ClientConfig, ClientConnection, DigitallySignedStruct, Error, SignatureScheme,

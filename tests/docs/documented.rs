@@ -1,8 +1,8 @@
 //! The documentation covers every setting, metric and command. Its recipes work, and it has no broken links.
 
 use crate::{
-    packages::live,
     shared::{Corner, dev},
+    tools::packages::live,
 };
 use std::{collections::BTreeSet, path::Path, process::Command};
 use tests::{client::get, cluster::quorate, programs};

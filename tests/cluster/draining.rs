@@ -3,7 +3,7 @@
 //! GOAWAY reports a stream as unprocessed, the client may retry it (RFC 9113, 6.8), so it must not have reached the
 //! upstream.
 
-use crate::grpc;
+use crate::traffic::grpc;
 use http_body_util::{BodyExt, Full};
 use hyper::client::conn::http2;
 use hyper_util::rt::{TokioExecutor, TokioIo};

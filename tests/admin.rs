@@ -1,0 +1,13 @@
+//! The admin API, the command line and the console.
+
+mod admin_api;
+mod admin_flow;
+mod audit;
+mod bad_input;
+mod command_line;
+mod compliance;
+mod console;
+mod resources;
+pub mod secrets;
+mod snapshot;
+mod top;

@@ -1,0 +1,14 @@
+//! Clusters under faults and changes: failover, membership, recovery and upgrades.
+
+mod disaster;
+mod draining;
+mod failover;
+mod full_disk;
+mod membership;
+mod node_keys;
+mod outages;
+mod outside_authority;
+mod restart;
+mod scale;
+mod upgrade;
+mod wrong_date;

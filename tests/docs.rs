@@ -1,0 +1,4 @@
+//! The manual is complete, and its commands print what it shows.
+
+mod documented;
+pub mod tours;

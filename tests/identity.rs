@@ -1,0 +1,9 @@
+//! The credentials of callers and operators, and their revocation.
+
+mod client_certificates;
+mod key_life;
+mod operator_login;
+mod passwords;
+mod revocation;
+mod suspensions;
+mod tokens;

@@ -1,0 +1,9 @@
+//! Quorate beside other programs: load balancers, monitoring, packaging and third-party suites.
+
+mod load_balancer;
+mod monitoring;
+mod outside_servers;
+pub mod packages;
+mod suites;
+mod telemetry;
+mod terraform;

@@ -1,0 +1,17 @@
+//! Requests through real nodes: protocols, filters, limits and upstreams.
+
+mod connection_floods;
+mod costs;
+mod firewall;
+pub mod grpc;
+mod http_cache;
+pub mod https;
+mod https_certificates;
+mod limit_usage;
+mod limits;
+mod masks;
+mod ops;
+mod quota_accounts;
+mod request_flow;
+mod upstreams;
+mod validation;
