@@ -17,7 +17,6 @@ pub mod isolation;
 pub mod job;
 mod load;
 pub mod logging;
-mod members;
 pub mod ops;
 mod outbound;
 pub mod ownership;

@@ -35,7 +35,7 @@ impl Admin {
         let id = id.filter(|_| self.raft().local().authority_ms > 0)?;
         let usage = self.led(self.raft().usage(id)).await.ok().filter(|usage| usage.limit_value > 0)?;
         let known = usage.outstanding.iter().map(|(_, held)| *held).fold(usage.available, u64::saturating_add);
-        let calls = self.calls(&self.raft().view(), id).await;
+        let calls = self.calls(id).await;
         let gone = calls.iter().flat_map(|(_, calls)| [calls.unreported, calls.reserved, calls.owed]);
         Some(gone.fold(known, u64::saturating_sub))
     }

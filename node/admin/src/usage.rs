@@ -3,16 +3,11 @@
 
 use super::{Admin, cluster::now, name};
 use allowances::CallTokens;
-use futures::future::join_all;
 use machine::{
-    Command, Name, ProposalRejection, Registry, View,
-    allowance::BucketId,
-    bucket::TALLY_LEVEL,
-    limit::Rule,
-    member::{Member, NodeId},
+    Command, Name, ProposalRejection, Registry, allowance::BucketId, bucket::TALLY_LEVEL, limit::Rule, member::NodeId,
     resource::Kind,
 };
-use pki::problem::Problem;
+use pki::{ask::ask_members, problem::Problem};
 use proto::{
     admin::{LimitUsageReply, LimitUsageRequest, Outstanding, ResetLimitRequest},
     peer::{LookReply, LookRequest, targets_client::TargetsClient},
@@ -23,8 +18,7 @@ use resources::{
     subject::{Named, WrongSubject},
 };
 use std::{collections::BTreeMap, time::Duration};
-use tokio::time::timeout;
-use tonic::Status;
+use tonic::{Status, transport::Channel};
 
 /// Timeout for a node to report what its calls have reserved. A slower node is left out.
 const PATIENCE: Duration = Duration::from_secs(1);
@@ -45,7 +39,7 @@ impl Admin {
         }
         let now = now(&view, self.raft());
         // Query the nodes second: tokens that a node reports in between then count as held, not as spent twice.
-        let calls = self.calls(&view, &id).await;
+        let calls = self.calls(&id).await;
         let mut outstanding: BTreeMap<u64, Outstanding> = BTreeMap::new();
         for (node, amount) in usage.outstanding {
             outstanding.insert(node, Outstanding { node, amount, ..Outstanding::default() });
@@ -99,19 +93,14 @@ impl Admin {
 
 impl Admin {
     /// Each node's local token counts for a bucket, which the replicated state does not have.
-    pub(super) async fn calls(&self, view: &View, id: &BucketId) -> Vec<(NodeId, CallTokens)> {
-        let nodes = view.registry.members.values().map(|member| async move {
-            let calls = timeout(PATIENCE, self.calls_of(member, id)).await.ok()?.ok()?;
-            (calls != CallTokens::default()).then_some((member.id, calls))
-        });
-        join_all(nodes).await.into_iter().flatten().collect()
+    pub(super) async fn calls(&self, id: &BucketId) -> Vec<(NodeId, CallTokens)> {
+        let replies = ask_members(&self.registrar, PATIENCE, |channel| self.calls_of(channel, id)).await;
+        let replies = replies.into_iter().filter_map(|(member, calls)| Some((member.id, calls?)));
+        replies.filter(|(_, calls)| *calls != CallTokens::default()).collect()
     }
 
-    async fn calls_of(&self, member: &Member, id: &BucketId) -> Result<CallTokens, Status> {
-        if member.id == self.raft().local().node {
-            return Ok(self.raft().allowances().calls(id));
-        }
-        let channel = self.registrar.dial(member).await?;
+    async fn calls_of(&self, channel: Option<Channel>, id: &BucketId) -> Result<CallTokens, Status> {
+        let Some(channel) = channel else { return Ok(self.raft().allowances().calls(id)) };
         let request =
             LookRequest { limit: id.limit.to_string(), subject: id.subject.to_vec().into(), ..LookRequest::default() };
         let LookReply { reserved, owed, unreported, .. } =

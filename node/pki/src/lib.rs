@@ -18,11 +18,13 @@
 //! - `trust`: the current TLS settings, which can be replaced while connections are served.
 //! - `pinned`: a joining node's first connection, made before it trusts any CA.
 //! - `dial`: connections to other nodes, authenticated as this node.
+//! - `ask`: one query to all nodes at once.
 //! - `enrol`: how nodes join, renew and vote.
 //! - `problem`: the errors of admin calls.
 //! - `sealing`: the keys that decrypt the secrets in the replicated state.
 //! - `renewal`: renews the node's certificate and keeps the CA key on the voters.
 
+pub mod ask;
 pub mod authority;
 pub mod certificate;
 pub mod dial;

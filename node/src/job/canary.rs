@@ -5,13 +5,12 @@
 //! Below [`CANARY_LEVEL`] there is no canary key. A log entry that changes nothing takes the place of the revocation.
 
 use super::{propose, runner::LeaderJob};
-use crate::members::ask_members;
 use access::credential::Credential;
 use bytes::Bytes;
 use gateway::GatewayHandle;
 use machine::{CANARY_LEVEL, Command};
 use metrics::gauge;
-use pki::enrol::Registrar;
+use pki::{ask::ask_members, enrol::Registrar};
 use proto::peer::{LookReply, LookRequest, targets_client::TargetsClient};
 use raft::{CommittedWrite, Fence, FenceState};
 use std::{

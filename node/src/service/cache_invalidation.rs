@@ -1,10 +1,9 @@
 //! Cache invalidation between nodes: each node tells the others which URLs it has seen written to. This is best effort:
 //! an unreachable node keeps serving its cached responses until they are stale or purged.
 
-use crate::members::ask_members;
 use gateway::{GatewayHandle, OutdatedUrl};
 use metrics::counter;
-use pki::enrol::Registrar;
+use pki::{ask::ask_members, enrol::Registrar};
 use proto::peer::{
     self, OutdateReply, OutdateRequest, stored_answers_client::StoredAnswersClient,
     stored_answers_server::StoredAnswers,

@@ -1,13 +1,12 @@
 //! Reports when key secrets were last presented to any node. The node that receives the query asks the others. Uses are
 //! neither replicated nor persisted, so each node only knows those since its last start.
 
-use crate::members::ask_members;
 use admin::{KeyUseSource, NodeKeyUse};
 use bytes::Bytes;
 use futures::future::BoxFuture;
 use gateway::{GatewayHandle, KeyUseReport};
 use machine::key::SecretHash;
-use pki::enrol::Registrar;
+use pki::{ask::ask_members, enrol::Registrar};
 use proto::peer::{KeyUsesReply, KeyUsesRequest, SecretUse, key_uses_client::KeyUsesClient, key_uses_server::KeyUses};
 use std::{
     fmt,

@@ -2,7 +2,6 @@
 //! others.
 
 use crate::{
-    members::ask_members,
     ops::{
         samples::{MetricLine, MetricSample, read},
         start_metrics,
@@ -10,6 +9,7 @@ use crate::{
     service::upstream_health::UpstreamHealth,
 };
 use machine::allowance::BucketId;
+use pki::ask::ask_members;
 use proto::{
     admin::{MetricValue, NodeTraffic, TrafficReply, TrafficRequest, UsedBucket, traffic_server::Traffic},
     peer::{CountedValue, LookRequest, targets_client::TargetsClient},

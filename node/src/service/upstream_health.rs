@@ -3,12 +3,11 @@
 
 use crate::{
     job::canary::Canary,
-    members::ask_members,
     service::{key_uses::KeyUseReader, traffic},
 };
 use gateway::{FirewallStatus, GatewayHandle, TargetStatus};
 use machine::{Name, allowance::BucketId, member::Member};
-use pki::enrol::Registrar;
+use pki::{ask::ask_members, enrol::Registrar};
 use proto::{
     admin::{
         FirewallRulesReply, FirewallRulesRequest, NodeFirewallRules, NodeTargets, TargetHealth, UpstreamHealthReply,

@@ -1,15 +1,15 @@
 //! Queries all nodes of the cluster at once.
 
+use crate::enrol::Registrar;
 use futures::future::join_all;
 use machine::member::Member;
-use pki::enrol::Registrar;
 use std::{sync::Arc, time::Duration};
 use tokio::time::timeout;
 use tonic::{Status, transport::Channel};
 
 /// Calls `ask` for each member, with a channel to it, or with `None` for this node. The reply is `None` for a member
 /// that fails or does not respond within `time_max`.
-pub(crate) async fn ask_members<T, F: Future<Output = Result<T, Status>>>(
+pub async fn ask_members<T, F: Future<Output = Result<T, Status>>>(
     registrar: &Registrar,
     time_max: Duration,
     ask: impl Fn(Option<Channel>) -> F,
