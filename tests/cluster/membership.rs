@@ -155,6 +155,23 @@ fn removing_all_voters_at_once_keeps_the_ca_key() {
 }
 
 #[test]
+fn a_node_that_may_vote_again_keeps_the_ca_key_but_a_demoted_node_deletes_it() {
+    let cluster = Cluster::start(3);
+    cluster.nodes.iter().for_each(tests::cluster::Node::wait_for_authority_key);
+    cluster.ctl().json_soon(&["cluster", "settings", "set", "--voters", "1"]);
+    let learners: Vec<String> = eventually("two nodes lose their vote", || {
+        let members = cluster.ctl().json_soon(&["members", "list"]);
+        let learners = list(&members, "").iter().filter(|member| text(member, "role") == "learner");
+        let names: Vec<String> = learners.map(|member| text(member, "name").to_owned()).collect();
+        if names.len() == 2 { Ok(names) } else { Err(members.to_string()) }
+    });
+    let holds = |name: &str| cluster.nodes.iter().find(|node| node.name == name).unwrap().has_authority_key();
+    cluster.ctl().json_soon(&["members", "demote", &learners[0]]);
+    eventually("the demoted node deletes the key", || if holds(&learners[0]) { Err("it is there") } else { Ok(()) });
+    assert!(holds(&learners[1]), "a removal of the last voter may still rely on this copy");
+}
+
+#[test]
 fn the_endpoints_of_a_context_follow_the_voters() {
     let mut cluster = Cluster::first("");
     cluster.add(&[]);

@@ -315,17 +315,14 @@ impl Node {
 
     /// Waits until the node has the cluster CA's key. A node fetches it when it becomes a voter.
     pub fn wait_for_authority_key(&self) {
-        let pki = self.data_dir().join("pki");
-        eventually("the authority's key", || {
-            let files = fs::read_dir(&pki).map_err(|error| error.to_string())?;
-            let mut names = files.filter_map(|file| Some(file.ok()?.file_name().to_string_lossy().into_owned()));
-            // Ignore a file that is still being written.
-            if names.any(|name| name.starts_with("authority-") && name.ends_with(".pem")) {
-                Ok(())
-            } else {
-                Err("it is not there".to_owned())
-            }
-        });
+        eventually("the authority's key", || if self.has_authority_key() { Ok(()) } else { Err("it is not there") });
+    }
+
+    /// Whether the node has the cluster CA's key. A file that is still being written does not count.
+    pub fn has_authority_key(&self) -> bool {
+        let files = fs::read_dir(self.data_dir().join("pki")).into_iter().flatten();
+        let mut names = files.filter_map(|file| Some(file.ok()?.file_name().to_string_lossy().into_owned()));
+        names.any(|name| name.starts_with("authority-") && name.ends_with(".pem"))
     }
 
     /// A client of its gateway.

@@ -2,7 +2,7 @@
 //!
 //! A certificate is renewed after two thirds of its lifetime, or immediately when another CA becomes active. A voter
 //! fetches the keys of the active and the incoming CA. A node that is no longer a voter deletes its copy once a voter
-//! confirms that it holds the key.
+//! that stays in the cluster confirms that it holds the key.
 //!
 //! With an external CA, no node can renew certificates and there is no CA key to keep. This task then only logs a
 //! reminder when the certificate is due.
@@ -11,7 +11,7 @@ use super::{authority, certificate::Validity, outside::time, trust::ActiveCertif
 use crate::enrol::{Registrar, SignError, active_sha256};
 use machine::{View, authority::Phase, member::MemberStanding};
 use std::{collections::BTreeSet, sync::Arc, time::Duration};
-use tokio::{sync::watch, task::JoinHandle};
+use tokio::{sync::watch, task::JoinHandle, time::Instant};
 
 /// Check interval while nothing relevant changes. It also bounds the wait after a wrong system date is corrected.
 const EVERY: Duration = Duration::from_secs(10);
@@ -22,6 +22,10 @@ const WITHOUT_VOTE: Duration = Duration::from_secs(1);
 const AFTER_FAILURE: Duration = Duration::from_secs(5);
 /// Minimum interval between checks when the registry changes quickly.
 const PAUSE: Duration = Duration::from_millis(200);
+/// How long a node that may vote again keeps the CA key without a vote. `members remove` relies on a voter's
+/// confirmation that it holds the key, and `settings set --voters` can take that vote before the removal is committed.
+/// A voter that has just restarted may also not know of its vote yet. Far longer than either takes.
+const KEPT_WITHOUT_VOTE: Duration = Duration::from_secs(60);
 
 /// Interval between reminders.
 const REMIND_MS: u64 = 60 * 60 * 1000;
@@ -38,6 +42,7 @@ pub fn start(registrar: Registrar) -> JoinHandle<()> {
 async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
     let mut known = BTreeSet::new();
     let mut reminded_ms = None;
+    let mut without_vote_since = None;
     loop {
         let view = Arc::clone(&views.borrow_and_update());
         // Read before the check, so that a vote gained during the check causes another.
@@ -45,7 +50,9 @@ async fn run(registrar: Registrar, mut views: watch::Receiver<Arc<View>>) {
         let checked = if registrar.signed_outside {
             remind(&registrar, &mut reminded_ms)
         } else {
-            check(&registrar, &view, &mut known).await
+            let is_voter = registrar.raft().local().voter;
+            without_vote_since = (!is_voter).then(|| without_vote_since.unwrap_or_else(Instant::now));
+            check(&registrar, &view, &mut known, without_vote_since.map(|since| since.elapsed())).await
         };
         let wait = match checked {
             Ok(()) if is_candidate(&registrar, &view) => WITHOUT_VOTE,
@@ -95,7 +102,13 @@ fn concerns(registrar: &Registrar, view: &View) -> (bool, Option<MemberStanding>
     (registrar.raft().voters().contains(&registrar.node), standing, authorities)
 }
 
-async fn check(registrar: &Registrar, view: &View, known: &mut BTreeSet<[u8; 32]>) -> Result<(), SignError> {
+/// `without_vote` is how long this node has had no vote, or `None` for a voter.
+async fn check(
+    registrar: &Registrar,
+    view: &View,
+    known: &mut BTreeSet<[u8; 32]>,
+    without_vote: Option<Duration>,
+) -> Result<(), SignError> {
     let Some(member) = view.registry.members.get(&registrar.node) else { return Ok(()) };
     // A CA that is no longer registered has been retired. Only an attacker could still use its key.
     let registered: BTreeSet<[u8; 32]> = view.registry.authorities.keys().copied().collect();
@@ -113,10 +126,10 @@ async fn check(registrar: &Registrar, view: &View, known: &mut BTreeSet<[u8; 32]
         .collect();
     let mut outcome = Ok(());
     for sha256 in wanted {
-        if !registrar.raft().local().voter {
-            give_up_if_others_hold(registrar, view, &sha256).await?;
-        } else if let Err(error) = registrar.fetch(&sha256).await {
-            outcome = Err(error);
+        match without_vote {
+            None => outcome = registrar.fetch(&sha256).await.map(drop).and(outcome),
+            Some(time) if member.standing == MemberStanding::Eligible && time < KEPT_WITHOUT_VOTE => {}
+            Some(_) => give_up_if_others_hold(registrar, view, &sha256).await?,
         }
     }
 
@@ -150,7 +163,9 @@ async fn give_up_if_others_hold(registrar: &Registrar, view: &View, sha256: &[u8
     if matches!(registrar.held(sha256), Ok(None)) {
         return Ok(());
     }
-    if registrar.ask_to_hold(sha256, registrar.voters(view)).await.iter().any(|(_, holds)| *holds) {
+    // The removal of a leaving voter may have relied on this copy.
+    let staying = registrar.voters(view).into_iter().filter(|voter| !voter.is_leaving()).collect();
+    if registrar.ask_to_hold(sha256, staying).await.iter().any(|(_, holds)| *holds) {
         registrar.give_up(sha256)?;
         tracing::info!("this node is no longer a voter and has deleted the CA key");
     }
