@@ -119,6 +119,28 @@ fn only_nodes_whose_certificates_were_given_are_trusted() {
     ctl.json_soon(&["cluster", "finalize-upgrade", "--yes"]);
 }
 
+#[test]
+fn a_cluster_with_an_external_ca_is_migrated_without_the_ca_key() {
+    let Some(archive) = archive() else { return };
+    let mut nodes = nodes(&archive);
+    // These two things distinguish the data directory of such a cluster.
+    for data in nodes.iter().map(Node::data_dir) {
+        let identity = fs::read_to_string(data.join("node.json")).unwrap();
+        fs::write(data.join("node.json"), identity.replacen('{', r#"{"signed_outside": true,"#, 1)).unwrap();
+        let is_key = |file: &&std::path::PathBuf| file.file_name().unwrap().to_str().unwrap().starts_with("authority-");
+        files(&data.join("pki")).iter().filter(is_key).for_each(|file| fs::remove_file(file).unwrap());
+    }
+    let all = certificates(&archive, &nodes);
+    nodes.iter().for_each(|node| assert_migrated(&migrate(node, &all, &[])));
+    start(&archive, &mut nodes);
+    wait_for_equal_states(&nodes);
+    let ctl = archive.ctl(ADMIN, &nodes[0]);
+    let _upstream = connect_upstream(&ctl, &archive.facts);
+    nodes.iter().for_each(|node| check_keys(node, &archive.facts));
+    let rotation = ctl.run_json(["ca", "rotate", "--yes"]);
+    assert!(rotation.code != 0 && rotation.to_string().contains("signed_outside"), "{rotation}");
+}
+
 /// Makes an empty Raft call with the node's certificate.
 fn is_rejected_for_its_key(node: &Node, peer: &str) -> bool {
     let mut curl = Command::new("curl");
