@@ -19,10 +19,17 @@ use tracing_subscriber::{
 /// The crates that the log exporter itself uses. If their events were exported, each batch would cause another.
 const EXPORTERS: [&str; 6] = ["h2", "hyper", "hyper_util", "rustls", "tonic", "tower"];
 
+/// The folders that group a crate's modules. Released directives name the modules without them.
+const FOLDERS: [(&str, &[&str]); 2] = [
+    ("quorate", &["command", "job", "ops", "service"]),
+    ("gateway", &["action", "admission", "client", "io", "pipeline", "request", "runtime", "state"]),
+];
+
 /// Starts logging, and exporting to a collector if there is one. A second call has no effect.
 pub fn start(log: &LogOutputSettings, exported: Option<LogLayer>) {
     // The level was validated with the other settings.
     let mut filter: Targets = log.level.parse().unwrap_or_else(|_| Targets::new().with_default(tracing::Level::INFO));
+    filter = with_folders(&filter);
     if let Ok(level) = log.level.parse::<LevelFilter>() {
         // openraft warns several times a second about each unreachable peer, which buries the node's own messages. To
         // see its output, name it in the level: `info,openraft=info`.
@@ -36,6 +43,20 @@ pub fn start(log: &LogOutputSettings, exported: Option<LogLayer>) {
     let quiet = EXPORTERS.iter().map(|target| (*target, LevelFilter::OFF));
     let exported = exported.map(|layer| layer.with_filter(filter.clone().with_targets(quiet)));
     let _ = tracing_subscriber::registry().with(layer.with_filter(filter)).with(exported).try_init();
+}
+
+/// Makes a directive such as `quorate::backup=debug` apply to `quorate::job::backup` too.
+fn with_folders(filter: &Targets) -> Targets {
+    let mut wider = filter.clone();
+    for (target, level) in filter {
+        let Some((name, module)) = target.split_once("::") else { continue };
+        let folders = FOLDERS.iter().filter(|(known, _)| *known == name).flat_map(|(_, folders)| *folders);
+        wider.extend(folders.map(|folder| (format!("{name}::{folder}::{module}"), level)));
+        if let ("gateway", Some(rest)) = (name, module.strip_prefix("listen::tls")) {
+            wider.extend([(format!("gateway::tls{rest}"), level)]);
+        }
+    }
+    wider
 }
 
 /// Removes the secrets that can be recognized by their form: API keys, and credentials in URLs.
@@ -62,6 +83,14 @@ impl<W: Write> Write for EventWriter<W> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_directive_finds_its_module_without_the_folder() {
+        let filter = with_folders(&"info,quorate::backup=debug,gateway::listen::tls=debug".parse().unwrap());
+        let shows = |target| filter.would_enable(target, &tracing::Level::DEBUG);
+        assert!(shows("quorate::job::backup::bucket") && shows("gateway::tls::failure"));
+        assert!(!shows("quorate::job::canary") && !shows("gateway::listen::http1"));
+    }
 
     #[test]
     fn an_event_is_one_line_without_secrets_in_both_formats() {
