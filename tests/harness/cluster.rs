@@ -77,7 +77,7 @@ impl Cluster {
     }
 
     fn several(count: usize, environment: Vec<(&'static str, String)>, change: impl Fn(&mut Node)) -> Self {
-        let permit = Permit::take();
+        let permit = Permit::for_nodes(count);
         let mut cluster = Self { _permit: Some(permit), ..Self::begin("", environment, &change) };
         for _ in 1..count {
             cluster.add_changed(&[], &change);
