@@ -146,6 +146,28 @@ fn modules_are_name_rs_beside_a_folder_of_that_name() {
 }
 
 #[test]
+fn every_test_file_is_compiled() {
+    let sources = sources();
+    let is_declared = |path: &PathBuf| {
+        let (Some(folder), Some(name)) = (path.parent(), path.file_stem().and_then(|name| name.to_str())) else {
+            return false;
+        };
+        let parents = [folder.with_extension("rs"), folder.join("main.rs"), folder.join("lib.rs")];
+        let declares = |text: &String| text.contains(&format!("mod {name};"));
+        // Cargo finds the files in a crate's `tests` folder, unless `main.rs` is there.
+        let is_program = folder.ends_with("tests") && !sources.contains_key(&folder.join("main.rs"));
+        let is_named = |text: &String| text.contains(&format!("/{name}.rs\"]"));
+        is_program
+            || ["main", "lib", "tidy"].contains(&name)
+            || parents.iter().filter_map(|parent| sources.get(parent)).any(declares)
+            || sources.values().any(is_named)
+    };
+    let tests = sources.iter().filter(|(_, text)| text.contains("#[test]") || text.contains("#[tokio::test"));
+    let orphans: Vec<&PathBuf> = tests.map(|(path, _)| path).filter(|path| !is_declared(path)).collect();
+    assert!(orphans.is_empty(), "no module list names these files, so their tests never run: {orphans:#?}");
+}
+
+#[test]
 fn nothing_is_left_to_be_done() {
     let marks = [["TO", "DO"].concat(), ["FIX", "ME"].concat(), ["X", "XX"].concat()];
     let mut left = Vec::new();
