@@ -160,7 +160,13 @@ fn a_node_that_may_vote_again_keeps_the_ca_key_but_a_demoted_node_deletes_it() {
     cluster.nodes.iter().for_each(tests::cluster::Node::wait_for_authority_key);
     cluster.ctl().json_soon(&["cluster", "settings", "set", "--voters", "1"]);
     let learners: Vec<String> = eventually("two nodes lose their vote", || {
-        let members = cluster.ctl().json_soon(&["members", "list"]);
+        // No other voter can vouch for the last one.
+        cluster.ctl().run(["cluster", "trust", "--yes"]);
+        let listed = cluster.ctl().run_json(["members", "list"]);
+        if listed.code != 0 {
+            return Err(listed.to_string());
+        }
+        let members = listed.done();
         let learners = list(&members, "").iter().filter(|member| text(member, "role") == "learner");
         let names: Vec<String> = learners.map(|member| text(member, "name").to_owned()).collect();
         if names.len() == 2 { Ok(names) } else { Err(members.to_string()) }

@@ -387,5 +387,8 @@ fn renegotiated(openssl: &Openssl, address: &str) -> String {
     client.stderr.take().unwrap().read_to_string(&mut said).unwrap();
     drop(input);
     client.wait().unwrap();
-    if said.contains("no renegotiation") { "no renegotiation".to_owned() } else { said }
+    // The node sends an alert or closes the connection. A second handshake would print the node's certificate again.
+    let is_refused =
+        said.split_once("RENEGOTIATING").is_some_and(|(_, then)| then.contains(":error:") && !then.contains("depth="));
+    if is_refused { "no renegotiation".to_owned() } else { said }
 }
