@@ -11,6 +11,7 @@
 //! No `match` here has a wildcard, so a filter that is missing from a phase does not compile. Filters do not import each
 //! other, and see a request only through [`FilterContext`].
 
+pub(crate) mod compress;
 pub(crate) mod context;
 pub(crate) mod cors;
 pub(crate) mod firewall;
@@ -51,7 +52,7 @@ impl RouteFilters {
                 Filter::Validate(validation) => validate::request(&mut cx, validation, head, body).await?,
                 Filter::Translate(upstream) => translate::request(&mut cx, *upstream, head, body).await?,
                 Filter::Meter => meter::request(&mut cx, head, body)?,
-                Filter::Deprecation(_) | Filter::Mask(_) | Filter::Headers | Filter::Cors => {}
+                Filter::Compress | Filter::Deprecation(_) | Filter::Mask(_) | Filter::Headers | Filter::Cors => {}
             }
         }
         Ok(())
@@ -73,7 +74,7 @@ impl RouteFilters {
                 Filter::Validate(validation) => validate::check_answer(&cx, validation, response).await?,
                 Filter::Firewall(Ok(firewall)) => firewall::check(&mut cx, firewall, response).await?,
                 Filter::Firewall(Err(unavailable)) => return Err(unavailable.reason),
-                Filter::Deprecation(_) | Filter::Mask(_) | Filter::Headers | Filter::Cors => {}
+                Filter::Compress | Filter::Deprecation(_) | Filter::Mask(_) | Filter::Headers | Filter::Cors => {}
             }
         }
         Ok(())
@@ -97,6 +98,7 @@ impl RouteFilters {
                 Filter::Mask(rules) => mask::change(&mut cx, rules, response)?,
                 Filter::Deprecation(headers) => headers.write(response.headers_mut()),
                 Filter::Meter => meter::change(&mut cx, response),
+                Filter::Compress => compress::change(&mut cx, response),
                 Filter::Firewall(_) | Filter::Translate(_) => {}
             }
         }
@@ -107,12 +109,14 @@ impl RouteFilters {
 impl Filter {
     /// Whether the last phase applies to responses of this origin.
     const fn changes(&self, origin: ResponseOrigin) -> bool {
-        use ResponseOrigin::{Cache, Gateway, Upgrade, Upstream};
+        use ResponseOrigin::{Cache, Gateway, Route, Upgrade, Upstream};
         match self {
             Self::Deprecation(_) => true,
             // A rule that sets `Cache-Control` or `Content-Type` for the route's content would be wrong on a 429.
             Self::Headers => !matches!(origin, Gateway),
             Self::Mask(_) | Self::Cors => matches!(origin, Upstream | Cache | Upgrade),
+            // Any client can cause a rejection, so it must stay cheap.
+            Self::Compress => matches!(origin, Upstream | Cache | Route),
             // A cached response was checked when it was fetched.
             Self::Validate(_) | Self::Meter => matches!(origin, Upstream),
             Self::Firewall(_) | Self::Translate(_) => false,
